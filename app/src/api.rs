@@ -24,31 +24,31 @@ use wiber_api::service::MemberChange;
 /// Starts every node that is not running.
 #[server(prefix = "/api/fn", endpoint = "start_cluster", protocol = Http<JsonOrForm, Json>)]
 pub async fn start_cluster() -> Result<StartReport, ApiError> {
-    answer(on_server::service()?.start_cluster().await)
+    to_api_result(on_server::cluster_service()?.start_cluster().await)
 }
 
 /// Stops every running node gracefully, all at once. A node that the gateway could not start again keeps running.
 #[server(prefix = "/api/fn", endpoint = "stop_cluster", protocol = Http<JsonOrForm, Json>)]
 pub async fn stop_cluster() -> Result<Vec<ActionReport>, ApiError> {
-    let service = on_server::service()?;
+    let service = on_server::cluster_service()?;
     let running: Vec<String> = service
         .view()
         .nodes
         .into_iter()
-        .filter(|node| node.start_refusal.is_none() && node.runs())
+        .filter(|node| node.start_refusal.is_none() && node.is_up())
         .map(|node| node.id)
         .collect();
     let stopping = running
         .into_iter()
         .map(|node| service.act(node, NodeAction::Stop));
     let stopped = futures_util::future::join_all(stopping).await;
-    answer(stopped.into_iter().collect())
+    to_api_result(stopped.into_iter().collect())
 }
 
 /// Starts, stops, kills or restarts one node.
 #[server(name = ActOnNode, prefix = "/api/fn", endpoint = "node_action", protocol = Http<JsonOrForm, Json>)]
 pub async fn node_action(node: String, action: NodeAction) -> Result<ActionReport, ApiError> {
-    answer(on_server::service()?.act(node, action).await)
+    to_api_result(on_server::cluster_service()?.act(node, action).await)
 }
 
 /// Adds the node `id` to the cluster, in place of the member `replaces` if it is given.
@@ -61,14 +61,14 @@ pub async fn add_member(
         Some(old) => MemberChange::Replace { id: old, with: id },
         None => MemberChange::Add { id },
     };
-    answer(on_server::service()?.change_members(change).await)
+    to_api_result(on_server::cluster_service()?.change_members(change).await)
 }
 
 /// Removes a member from the cluster. Its process keeps running.
 #[server(prefix = "/api/fn", endpoint = "remove_member", protocol = Http<JsonOrForm, Json>)]
 pub async fn remove_member(id: String) -> Result<MembersReport, ApiError> {
-    answer(
-        on_server::service()?
+    to_api_result(
+        on_server::cluster_service()?
             .change_members(MemberChange::Remove { id })
             .await,
     )
@@ -83,7 +83,7 @@ pub async fn clock_fault(
     #[server(default)] drift_ppm: Option<f64>,
 ) -> Result<InjectedFault, ApiError> {
     let fault = wiber_protocol::status::ClockFault { skew_ms, drift_ppm };
-    answer(on_server::service()?.clock_fault(node, fault).await)
+    to_api_result(on_server::cluster_service()?.clock_fault(node, fault).await)
 }
 
 /// Publishes one message to a conversation. A retry with the same `message_id` does not publish the message twice.
@@ -102,14 +102,14 @@ pub async fn publish(
         message_id,
         exact: exact.unwrap_or(false),
     };
-    answer(on_server::service()?.publish(convo, request).await)
+    to_api_result(on_server::cluster_service()?.publish(convo, request).await)
 }
 
 /// Returns the last `count` records of a conversation, oldest first.
 #[server(name = ReadHistory, prefix = "/api/fn", endpoint = "history", protocol = Http<JsonOrForm, Json>)]
 pub async fn history(convo: String, count: usize) -> Result<HistoryPage, ApiError> {
-    answer(
-        on_server::service()?
+    to_api_result(
+        on_server::cluster_service()?
             .history(convo, count.min(wiber_api::service::HISTORY_LIMIT))
             .await,
     )
@@ -160,7 +160,7 @@ impl FromServerFnError for ApiError {
 
 /// Returns the error of a form that was sent to one of `paths`. Without wasm, the server puts such an error into the
 /// page's URL.
-pub fn error_of_form(paths: &[&str]) -> Option<ApiError> {
+pub fn submitted_form_error(paths: &[&str]) -> Option<ApiError> {
     let error = use_context::<ServerActionError>()?;
     paths
         .contains(&error.path())
@@ -203,7 +203,7 @@ impl<T: DeserializeOwned> Decodes<T> for JsonOrFormEncoding {
 }
 
 #[cfg(feature = "ssr")]
-fn answer<T>(result: Result<T, wiber_api::service::ServiceError>) -> Result<T, ApiError> {
+fn to_api_result<T>(result: Result<T, wiber_api::service::ServiceError>) -> Result<T, ApiError> {
     result.map_err(|error| {
         on_server::set_status(error.http_status());
         ApiError {
@@ -224,7 +224,7 @@ mod on_server {
     use super::ApiError;
     use wiber_api::service::ClusterService;
 
-    pub(super) fn service() -> Result<Arc<dyn ClusterService>, ApiError> {
+    pub(super) fn cluster_service() -> Result<Arc<dyn ClusterService>, ApiError> {
         use_context().ok_or_else(|| {
             set_status(503);
             ApiError {

@@ -138,7 +138,7 @@ pub fn App() -> impl IntoView {
         <Router base=prefix>
             <Head />
             <RoleNote />
-            <main id="main" tabindex="-1" data-stale=derived(move || Cause::of(live).map(Cause::name))>
+            <main id="main" tabindex="-1" data-stale=derived(move || Cause::from_live(live).map(Cause::name))>
                 <Routes fallback=NotFound>
                     // The server renders pages with a conversation completely, so that they are readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />

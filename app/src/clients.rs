@@ -7,10 +7,10 @@ mod users;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     console::ClusterClients,
     role::UserRole,
-    words::{bytes, counted, grouped, list, per_second, real},
+    words::{as_float, bytes, count_with_noun, group_digits, join_with_and, per_second},
 };
 use wiber_protocol::clients::{ConnectedClient, NodeClients};
 
@@ -19,10 +19,10 @@ use crate::{
     markup::{Markup, markup},
     reactive::memo,
     rest::{self, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         controls::field,
-        parts::{NONE, paragraph, section, span, stale_note, text_if, when},
+        parts::{NONE, paragraph, section, span, stale_note, text_if, time_or_age_text},
         sheet::{Columns, Row, sheet},
     },
 };
@@ -40,7 +40,7 @@ const COLUMNS: Columns = &[
 ];
 const MAX_ROWS: usize = 100;
 
-fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<&NodeClients>) -> Row {
+fn client_row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<&NodeClients>) -> Row {
     let rate = |count: fn(&ConnectedClient) -> u64| {
         let rate = before
             .filter(|before| before.at_ms < node.at_ms)
@@ -50,14 +50,14 @@ fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<
                     .iter()
                     .find(|old| (&old.address, old.since_ms) == (&client.address, client.since_ms))?;
                 Some(
-                    real(count(client).saturating_sub(count(same))) * 1_000.0
-                        / real(node.at_ms - before.at_ms),
+                    as_float(count(client).saturating_sub(count(same))) * 1_000.0
+                        / as_float(node.at_ms - before.at_ms),
                 )
             });
         markup!(
             "{} <span class=qq>{} in all</span>",
             rate.map(per_second).unwrap_or_default(),
-            grouped(count(client))
+            group_digits(count(client))
         )
     };
     let more = client.subscription_count - client.subscriptions.len() as u64;
@@ -66,7 +66,7 @@ fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<
             .name
             .iter()
             .chain([&client.address])
-            .map(|text| isolated(text))
+            .map(|text| isolate_bidi(text))
             .collect::<Vec<_>>()
             .join(" "),
         node.node.clone(),
@@ -77,21 +77,25 @@ fn row(live: Live, node: &NodeClients, client: &ConnectedClient, before: Option<
         }
         .to_owned(),
         client.user.clone().unwrap_or(NONE.to_owned()),
-        when(live, client.since_ms, node.at_ms),
-        isolated(&client.subscriptions.join(", "))
-            + &text_if(more > 0, format!(" and {} more", grouped(more))),
+        time_or_age_text(live, client.since_ms, node.at_ms),
+        isolate_bidi(&client.subscriptions.join(", "))
+            + &text_if(more > 0, format!(" and {} more", group_digits(more))),
     ];
     let figures = [
         rate(|client| client.sent),
         rate(|client| client.received),
-        Markup::of(&bytes(client.backlog_bytes)),
+        Markup::from_part(&bytes(client.backlog_bytes)),
     ];
     (
         format!(
             "{} {} {} {}",
             node.node, client.since_ms, client.port, client.address
         ),
-        texts.iter().map(|text| Markup::of(text)).chain(figures).collect(),
+        texts
+            .iter()
+            .map(|text| Markup::from_part(text))
+            .chain(figures)
+            .collect(),
     )
 }
 
@@ -107,7 +111,7 @@ pub fn ClientsPage() -> impl IntoView {
         ]
     });
     let rows: Memo<Vec<Row>> = memo(move || {
-        let ([before, now], wanted) = (&*reports.read(), Markup::of(&wanted.get()));
+        let ([before, now], wanted) = (&*reports.read(), Markup::from_part(&wanted.get()));
         let mut all: Vec<_> = now
             .nodes
             .iter()
@@ -121,7 +125,7 @@ pub fn ClientsPage() -> impl IntoView {
             )
         });
         let rows = all.into_iter().map(|(node, client)| {
-            row(
+            client_row(
                 live,
                 node,
                 client,
@@ -139,7 +143,10 @@ pub fn ClientsPage() -> impl IntoView {
     let count = move || reports.read()[1].nodes.iter().map(|node| node.count).sum::<u64>();
     let unknown = memo(move || {
         let names = &reports.read()[1].unknown;
-        text_if(!names.is_empty(), format!(" · no list from {}", list(names)))
+        text_if(
+            !names.is_empty(),
+            format!(" · no list from {}", join_with_and(names)),
+        )
     });
     let extent = memo(move || {
         text_if(
@@ -147,7 +154,7 @@ pub fn ClientsPage() -> impl IntoView {
             format!(
                 "{} of {}. A node names only its busiest connections.",
                 rows.read().len(),
-                grouped(count())
+                group_digits(count())
             ),
         )
     });
@@ -162,17 +169,18 @@ pub fn ClientsPage() -> impl IntoView {
         ),
         paragraph("small q", extent),
     ];
-    let tools = may(UserRole::Publish).then(|| {
-        view! { <div class="two needs-wasm">{vec![tail::tail(), request::request()]}</div> }.into_any()
+    let tools = has_role(UserRole::Publish).then(|| {
+        view! { <div class="two needs-wasm">{vec![tail::tail_section(), request::request_form()]}</div> }
+            .into_any()
     });
     view! {
         <Title text="Clients · Wiber" />
         <div class="lede">
-            <h1>{span("", memo(move || counted(count(), "connection", "connections")))}{span("alarm", unknown)}</h1>
+            <h1>{span("", memo(move || count_with_noun(count(), "connection", "connections")))}{span("alarm", unknown)}</h1>
             {crate::ui::addresses::addresses()}
         </div>
         {stale_note(loaded.error, memo(move || loaded.value.read().is_some()))}
-        {users::users(memo(move || reports.read()[1].app_users.clone()))}
+        {users::users_section(memo(move || reports.read()[1].app_users.clone()))}
         {tools}
         {section("", "Connections", "Users of HTTP and of this page appear as connections of the gateway.".into_any(), connections)}
     }

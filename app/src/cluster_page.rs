@@ -26,7 +26,7 @@ use crate::{
 #[component]
 pub fn ClusterPage() -> impl IntoView {
     let live = use_live();
-    let facts = ClusterSignals::of(live);
+    let facts = ClusterSignals::from_live(live);
     let unstarted = memo(move || is_unstarted(&live.nodes()));
     provide_context(OpenConversation::default());
     let query = use_query_map();
@@ -41,7 +41,7 @@ pub fn ClusterPage() -> impl IntoView {
         <div class="cluster-page" class:on-tour=on_tour class:unstarted=unstarted>
             <div class="cluster-stage">
                 <Lede facts />
-                {attention::attention()}
+                {attention::attention_section()}
                 {tour(on_tour)}
                 <TheLog facts />
                 <div class="two">
@@ -50,8 +50,8 @@ pub fn ClusterPage() -> impl IntoView {
                 </div>
             </div>
         </div>
-        {dock("timeline", lazy::when::<lazy::DockedTimeline>)}
-        {dock("terminals", lazy::when::<lazy::DockedTerminals>)}
+        {dock("timeline", lazy::show_when::<lazy::DockedTimeline>)}
+        {dock("terminals", lazy::show_when::<lazy::DockedTerminals>)}
     }
     .into_any()
 }
@@ -62,7 +62,7 @@ fn tour(on_tour: Memo<bool>) -> AnyView {
         <section class="tour" aria-label="The tour">
             <p class="tour-head"><i>"The tour"</i><a class="word" href=prefixed("/")>"leave"</a></p>
             <p class="tour-unavailable">"The tour needs JavaScript."</p>
-            {lazy::when::<lazy::Tour>(on_tour)}
+            {lazy::show_when::<lazy::Tour>(on_tour)}
         </section>
     }
     .into_any()

@@ -26,7 +26,7 @@ use wiber_api::{
     role::UserRole,
     service::{Consistency, HistoryPage},
     view::NodeView,
-    words::encoded,
+    words::percent_encode,
 };
 use wiber_protocol::conversation::{side_of, sorted_topic};
 
@@ -38,7 +38,7 @@ use crate::{
     reconnect::Link,
     rest,
     ui::{
-        parts::{link as anchor, relation},
+        parts::{link as anchor, link_rel},
         title_text,
     },
 };
@@ -239,25 +239,25 @@ fn Loaded(
         consistency: RwSignal::new(consistency),
         sender: RwSignal::new(sender),
         draft: RwSignal::new(String::new()),
-        send_error: RwSignal::new(api::error_of_form(&[Publish::PATH]).map(|error| error.detail)),
+        send_error: RwSignal::new(api::submitted_form_error(&[Publish::PATH]).map(|error| error.detail)),
         #[cfg(feature = "hydrate")]
         is_sending: StoredValue::new(false),
     };
     #[cfg(feature = "hydrate")]
     if is_valid {
         link::keep_current(context);
-        deletions::watch(context);
+        deletions::watch_for_deletions(context);
     }
     OpenConversation::register(context);
     let title = if let Some(seat) = seat {
         let href = crate::pages::topic(&convo);
-        let rel = relation(&href);
+        let rel = link_rel(&href);
         view! { <h2>{seat.other.get_value()}</h2><p><a href=href rel=rel>{convo.clone()}</a></p> }.into_any()
     } else {
         let name = memo(move || context.convo.get_value());
         view! {
-            <h2 id="conversation" class:vh=by_itself>{anchor("", memo(move || own_page(&name.read(), context)), name)}</h2>
-            <p>{anchor("", memo(move || in_messenger(context)), memo(|| "Direct messages".to_owned()))}</p>
+            <h2 id="conversation" class:vh=by_itself>{anchor("", memo(move || conversation_href(&name.read(), context)), name)}</h2>
+            <p>{anchor("", memo(move || messenger_href(context)), memo(|| "Direct messages".to_owned()))}</p>
         }
         .into_any()
     };
@@ -265,35 +265,35 @@ fn Loaded(
         <div class="title">{title}{is_valid.then(|| view! { <ConnectionState context /> })}</div>
         <div class="set">
             {list::messages(context, read_error)}
-            {sorted_topic(&convo).map_or_else(|| forms::write_box(context), |sorted| elsewhere(sorted, context))}
+            {sorted_topic(&convo).map_or_else(|| forms::message_form(context), |sorted| shared_topic_notice(sorted, context))}
         </div>
-        {seat.is_none().then(|| forms::other_conversation(context))}
+        {seat.is_none().then(|| forms::open_conversation_form(context))}
     }
 }
 
 /// Returns the link to the page of `convo`, which keeps the sender.
-fn own_page(convo: &str, context: Context) -> String {
+fn conversation_href(convo: &str, context: Context) -> String {
     prefixed(&format!(
         "/dm/{}?as={}",
-        encoded(convo),
-        encoded(&context.sender.read())
+        percent_encode(convo),
+        percent_encode(&context.sender.read())
     ))
 }
 
 /// Returns the link to the Messages page, with the open conversation if it is one of the sender's.
-fn in_messenger(context: Context) -> String {
+fn messenger_href(context: Context) -> String {
     let (convo, sender) = (context.convo.get_value(), context.sender.get());
-    let query =
-        side_of(&convo, &sender).map(|_| format!("?as={}&topic={}", encoded(&sender), encoded(&convo)));
+    let query = side_of(&convo, &sender)
+        .map(|_| format!("?as={}&topic={}", percent_encode(&sender), percent_encode(&convo)));
     prefixed(&format!("/messages{}", query.unwrap_or_default()))
 }
 
 /// Renders a link to `sorted`, the topic that the two people normally share. The link replaces the message form,
 /// because sending here would split their history across two topics.
-fn elsewhere(sorted: String, context: Context) -> AnyView {
+fn shared_topic_notice(sorted: String, context: Context) -> AnyView {
     let sorted = memo(move || sorted.clone());
     let href = context.seat.map_or_else(
-        || memo(move || own_page(&sorted.read(), context)),
+        || memo(move || conversation_href(&sorted.read(), context)),
         |seat| seat.sorted_href,
     );
     view! { <p class="elsewhere">"These two people write to each other in "{anchor("", href, sorted)}"."</p> }
@@ -306,7 +306,7 @@ fn ConnectionState(context: Context) -> impl IntoView {
     let words = move || match (context.link.get(), context.stalled.get()) {
         _ if context.live.paused() => "paused".to_owned(),
         (Link::Live, Some(_)) => "no node answers".to_owned(),
-        (link, _) => link.words(),
+        (link, _) => link.label(),
     };
     let state = move || match (context.link.get(), context.stalled.with(Option::is_some)) {
         (Link::Live, true) => "stalled",

@@ -9,16 +9,16 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
 use wiber_api::{
     election::{ElectionResult, ElectionStep, ElectionStory, ElectionTrace},
-    node_state::{NodeState, in_state},
-    words::{encoded, lasting},
+    node_state::{NodeState, node_names_in_state},
+    words::{duration_from_us, percent_encode},
 };
 
 use self::player::Player;
 use crate::{
     live::use_live,
-    markup::shown,
+    markup::inner_html_signal,
     message::links::{self, link},
-    past::{election_link, is_past},
+    past::{election_link, is_in_recording},
     reactive::{derived, each_name, memo},
     rest::{Loaded, Refresh, load},
     ui::{
@@ -36,7 +36,7 @@ pub fn ElectionPage() -> impl IntoView {
     let params = use_query_map();
     let term = memo(move || params.read().get("term"));
     let loaded = load::<ElectionTrace>(Refresh::Seconds(2), move || {
-        let query = term.get().map(|term| format!("?term={}", encoded(&term)));
+        let query = term.get().map(|term| format!("?term={}", percent_encode(&term)));
         format!("/api/trace/election{}", query.unwrap_or_default())
     });
     replay(term, loaded)
@@ -44,7 +44,7 @@ pub fn ElectionPage() -> impl IntoView {
 
 /// Shows the `loaded` election. `term` is the term that the URL asks for.
 pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) -> AnyView {
-    let (live, is_past) = (use_live(), is_past());
+    let (live, is_past) = (use_live(), is_in_recording());
     let story = memo(move || loaded.read(|trace| trace.story.clone()).unwrap_or_default());
     let elections = memo(move || loaded.value.get().unwrap_or_default().elections);
     let is_empty = derived(move || story.read().steps.is_empty());
@@ -64,7 +64,7 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
             .unwrap_or_default()
             .to_owned()
     });
-    let has_leader = memo(move || !in_state(&live.nodes(), NodeState::Leader).is_empty());
+    let has_leader = memo(move || !node_names_in_state(&live.nodes(), NodeState::Leader).is_empty());
     let gloss = derived(move || {
         if is_empty.get() {
             return if !is_past && loaded.value.with(Option::is_some) {
@@ -82,7 +82,7 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
         story.with(|story| format!(
             "The election of {} took {}. It plays at a hundredth of its speed, and each step stays long enough to be read.{now}",
             live.time_of_day(story.result.at_us / 1_000),
-            lasting(story.took_us),
+            duration_from_us(story.took_us),
         ))
     });
     let player = Player::new(story);
@@ -91,18 +91,18 @@ pub(crate) fn replay(term: Memo<Option<String>>, loaded: Loaded<ElectionTrace>) 
         <div class="retold one-election">
             <div class="lede">
                 <h1><span class="leader">{winner}</span>{rest}</h1>
-                {neighbours(story, elections)}
+                {previous_next_links(story, elections)}
                 <p class="gloss">{gloss}</p>
             </div>
             <ErrorNote error=loaded.error.into() />
-            <div hidden=is_empty>{scene(story, player)}{stretched(story, player)}</div>
-            {others(elections)}
+            <div hidden=is_empty>{scene(story, player)}{steps_figure(story, player)}</div>
+            {other_elections_list(elections)}
         </div>
     }
     .into_any()
 }
 
-fn neighbours(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionResult>>) -> AnyView {
+fn previous_next_links(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionResult>>) -> AnyView {
     let to = move |by: isize| {
         derived(move || {
             let (own, all) = (story.read().result.term, elections.get());
@@ -118,7 +118,7 @@ fn neighbours(story: Memo<ElectionStory>, elections: Memo<Vec<ElectionResult>>) 
     };
     let timeline = derived(move || {
         let at_us = story.with(|story| story.steps.first().map(|_| story.result.at_us));
-        (at_us.is_some() || !is_past()).then(|| links::timeline(at_us))
+        (at_us.is_some() || !is_in_recording()).then(|| links::timeline_link(at_us))
     });
     view! { <p class="actions">{link("word earlier", to(1))}{link("word later", to(-1))}{link("btn", timeline)}</p> }.into_any()
 }
@@ -134,19 +134,19 @@ fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
             <div>
                 {player.controls()}
                 <div class="replay-words" aria-live="polite" aria-atomic="true">
-                    <p class="small q">{text(|step| format!("at {}", lasting(step.at_us)))}</p>
+                    <p class="small q">{text(|step| format!("at {}", duration_from_us(step.at_us)))}</p>
                     <h2>{text(|step| step.sentence.clone())}</h2>
                     <p class="replay-why">{text(|step| step.explanation.clone())}</p>
                     <p class="small q">"The technical name of this step: "<i>{text(|step| step.jargon.clone())}</i></p>
                 </div>
             </div>
-            <div class="replay-stage" aria-hidden="true" inner_html=shown(move || step.with(stage::draw))></div>
+            <div class="replay-stage" aria-hidden="true" inner_html=inner_html_signal(move || step.with(stage::draw))></div>
         </section>
     }
     .into_any()
 }
 
-fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
+fn steps_figure(story: Memo<ElectionStory>, player: Player) -> AnyView {
     let figure = move || {
         // Read the story before `player.current`, or the effect could miss a change of the story. See
         // `Player::position`.
@@ -166,11 +166,11 @@ fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
     view! {
         <section>
             <div class="title">
-                <h2>{derived(move || format!("{}, stretched", lasting(story.read().took_us)))}</h2>
+                <h2>{derived(move || format!("{}, stretched", duration_from_us(story.read().took_us)))}</h2>
                 <p>"Above, each step has the same width. Below is when it really happened."</p>
             </div>
             <div class="set replay-fan">
-                <div aria-hidden="true" inner_html=shown(figure)></div>
+                <div aria-hidden="true" inner_html=inner_html_signal(figure)></div>
                 <nav aria-label="Steps">{player.step_links()}</nav>
             </div>
             <p class="way-key small q">{key}</p>
@@ -179,7 +179,7 @@ fn stretched(story: Memo<ElectionStory>, player: Player) -> AnyView {
     .into_any()
 }
 
-fn others(elections: Memo<Vec<ElectionResult>>) -> AnyView {
+fn other_elections_list(elections: Memo<Vec<ElectionResult>>) -> AnyView {
     let live = use_live();
     let terms = memo(move || elections.with(|all| all.iter().map(|one| one.term.to_string()).collect()));
     let items = each_name(terms, move |term| {

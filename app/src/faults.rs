@@ -34,10 +34,10 @@ pub fn FaultsPage() -> impl IntoView {
     let is_allowed = memo(move || !studio.model.read().allowing.is_empty());
     view! {
         <div class="fault-studio">
-            {lede::lede(studio, report)}
+            {lede::headline_section(studio, report)}
             <div class="two">
                 <div>
-                    {move || if is_allowed.get() { (stage(studio), scenario_list::scenarios(studio)).into_any() } else { how_to_allow(studio) }}
+                    {move || if is_allowed.get() { (fault_editor_section(studio), scenario_list::scenarios(studio)).into_any() } else { enable_faults_notice(studio) }}
                 </div>
                 <div>
                     {logs::logs()}
@@ -50,7 +50,7 @@ pub fn FaultsPage() -> impl IntoView {
     .into_any()
 }
 
-fn stage(studio: Studio) -> AnyView {
+fn fault_editor_section(studio: Studio) -> AnyView {
     let body = view! {
         {partition::partition(studio)}
         <div class="fault-stage">{diagram::diagram(studio)}{panel::panel(studio)}</div>
@@ -64,7 +64,7 @@ fn stage(studio: Studio) -> AnyView {
     )
 }
 
-fn how_to_allow(studio: Studio) -> AnyView {
+fn enable_faults_notice(studio: Studio) -> AnyView {
     let allowing = crate::ui::parts::Operation::default();
     let can_allow = move || !studio.is_locked() && studio.report.read(|report| report.can_allow);
     let allow = move |_| {

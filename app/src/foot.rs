@@ -14,7 +14,7 @@ use crate::{
 pub struct GatewayCommit(pub &'static str);
 
 /// Names the running nodes that were built from another commit than the gateway.
-fn other_commits(nodes: &[NodeView], own: &str) -> String {
+fn commit_mismatch_note(nodes: &[NodeView], own: &str) -> String {
     let mut builds: Vec<(&str, Vec<&str>)> = Vec::new();
     for node in nodes.iter().filter(|node| node.live) {
         let Some(status) = &node.status else { continue };
@@ -27,7 +27,7 @@ fn other_commits(nodes: &[NodeView], own: &str) -> String {
     }
     let clauses = builds.iter().map(|(commit, ids)| {
         let verb = if ids.len() == 1 { "runs" } else { "run" };
-        format!("{} {verb} {commit}", wiber_api::words::list(ids))
+        format!("{} {verb} {commit}", wiber_api::words::join_with_and(ids))
     });
     clauses.collect::<Vec<_>>().join("; ")
 }
@@ -59,7 +59,7 @@ pub fn Foot() -> impl IntoView {
     };
     let commit = SharedValue::new_str(commit).into_inner();
     let version = wiber_protocol::version_line(&commit);
-    let others = memo(move || other_commits(&live.nodes(), &commit));
+    let others = memo(move || commit_mismatch_note(&live.nodes(), &commit));
     view! {
         <footer class="foot">
             <p>
@@ -69,7 +69,7 @@ pub fn Foot() -> impl IntoView {
                     <code title=move || cluster.get()>{derived(move || cluster.get().map(|id| shortened(&id)))}</code>
                 </span>
                 <span hidden=move || left_out.get() == 0>
-                    <code>{derived(move || wiber_api::words::grouped(left_out.get()))}</code>
+                    <code>{derived(move || wiber_api::words::group_digits(left_out.get()))}</code>
                     " RPCs between nodes omitted from the trace by sampling"
                 </span>
                 <span>"Wiber "<code>{version}</code></span>
@@ -110,9 +110,9 @@ mod tests {
             never_seen,
         ];
         assert_eq!(
-            other_commits(&nodes, "aaaa"),
+            commit_mismatch_note(&nodes, "aaaa"),
             "n2 runs bbbb; n3 and n4 run an older version"
         );
-        assert_eq!(other_commits(&nodes[..1], "aaaa"), "");
+        assert_eq!(commit_mismatch_note(&nodes[..1], "aaaa"), "");
     }
 }

@@ -11,7 +11,7 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
 use wiber_api::goals::Scene;
 
-use self::catalog::{GOALS, Place};
+use self::catalog::{GOALS, GoalLocation};
 use crate::{
     markup::{Markup, markup},
     prefix::prefixed,
@@ -25,7 +25,7 @@ pub fn GoalsPage() -> impl IntoView {
     let open = memo(move || {
         let query = query.read();
         Some(
-            Scene::NAMED
+            Scene::ALL_WITH_NAMES
                 .iter()
                 .find(|named| query.get_str("scene") == Some(named.0))?
                 .1,
@@ -58,8 +58,8 @@ pub fn GoalsPage() -> impl IntoView {
 fn overview() -> AnyView {
     let items = GOALS.iter().map(|goal| {
         let place = match goal.place {
-            Place::Scene(_) => "a scene",
-            Place::Page(_, name) => name,
+            GoalLocation::Scene(_) => "a scene",
+            GoalLocation::Page(_, name) => name,
         };
         markup!(
             r#"<li><a href="{}">{}</a><p>{}</p><i class="small q">{}</i></li>"#,

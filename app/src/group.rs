@@ -27,7 +27,7 @@ mod tests;
 mod track;
 
 use leptos::prelude::*;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups, nats_consumer},
     job::JOBS_FORMAT,
@@ -42,15 +42,15 @@ use crate::{
     rest::{self, Loaded, Refresh},
 };
 
-pub(crate) use self::tabs::is_bad;
+pub(crate) use self::tabs::is_problem_state;
 pub use self::{
-    headline::trouble,
-    life::past,
+    headline::worst_group_clause,
+    life::deleted_message_history,
     nats::stream_note,
     page::GroupPage,
     parked::redrive_button,
-    phrases::messages,
-    readers::readers,
+    phrases::message_count_text,
+    readers::group_positions_figure,
     states::{squares, states},
 };
 
@@ -73,7 +73,7 @@ impl Groups {
         self.read(|topic| topic.is_detailed && topic.nats_subjects.is_none())
     }
 
-    pub fn are_none(self) -> bool {
+    pub fn has_no_groups(self) -> bool {
         self.read(|topic| topic.group_count == 0)
     }
 
@@ -97,12 +97,12 @@ impl Groups {
                 return String::new();
             }
             let query = only.map(|name| match nats_consumer(&name) {
-                Some(consumer) => format!("?consumer={}", encoded(consumer)),
-                None => format!("?group={}", encoded(&name)),
+                Some(consumer) => format!("?consumer={}", percent_encode(consumer)),
+                None => format!("?group={}", percent_encode(&name)),
             });
             format!(
                 "/api/topics/{}/groups{}",
-                encoded(&topic),
+                percent_encode(&topic),
                 query.unwrap_or_default()
             )
         });
@@ -165,14 +165,14 @@ impl Group {
         })
     }
 
-    fn text(
+    fn text_memo(
         self,
         read: impl Fn(&TopicGroups, &GroupReport) -> String + Send + Sync + 'static,
     ) -> Memo<String> {
         memo(move || self.read(&read))
     }
 
-    fn drawn(
+    fn markup_memo(
         self,
         draw: impl Fn(&TopicGroups, &GroupReport) -> Markup + Send + Sync + 'static,
     ) -> Memo<Markup> {
@@ -208,8 +208,8 @@ impl Group {
     fn api_path(self) -> String {
         format!(
             "/api/groups/{}/{}",
-            encoded(&self.all.topic.get()),
-            encoded(&self.name.get())
+            percent_encode(&self.all.topic.get()),
+            percent_encode(&self.name.get())
         )
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Returns the path of the navigation item to which a page belongs.
-fn place_of(path: &str) -> &str {
+fn nav_item_of(path: &str) -> &str {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     match parts[..] {
         [] | ["nodes", _] => "/",
@@ -44,7 +44,7 @@ fn tab_of(place: &str) -> &str {
 }
 
 /// Renders the tabs, followed by the navigation items of the current tab.
-fn places(place: Signal<String>) -> Vec<AnyView> {
+fn nav_items(place: Signal<String>) -> Vec<AnyView> {
     let link = move |path: &'static str, name: &'static str, is_tab: bool| {
         let current = derived(move || match place.get() {
             place if place == path => Some("page"),
@@ -75,13 +75,13 @@ fn places(place: Signal<String>) -> Vec<AnyView> {
 pub fn Head() -> impl IntoView {
     let (path, prefix) = (use_location().pathname, prefixed(""));
     let place =
-        derived(move || path.with(|path| place_of(path.strip_prefix(&prefix).unwrap_or(path)).to_owned()));
+        derived(move || path.with(|path| nav_item_of(path.strip_prefix(&prefix).unwrap_or(path)).to_owned()));
     view! {
         <div class="head-wrap">
             <header class="head">
                 {brand(prefixed("/"), "Wiber, the cluster")}
                 <nav class="places" aria-label="Pages">
-                    {places(place)}
+                    {nav_items(place)}
                 </nav>
                 <div class="head-end">
                     <Freshness />
@@ -113,14 +113,14 @@ pub fn brand(home: String, label: &'static str) -> impl IntoView {
 #[component]
 fn Freshness() -> impl IntoView {
     let live = use_live();
-    let state = derived(move || match (Cause::of(live), live.connection()) {
+    let state = derived(move || match (Cause::from_live(live), live.connection()) {
         (Some(cause), _) => cause.name(),
         (None, Connection::Rendered) => "rendered",
         (None, Connection::Recorded) => "recorded",
         (None, _) => "live",
     });
     let words = derived(move || match state.get() {
-        "rendered" => format!("as of {}", to_the_second(live, live.heard_at_ms())),
+        "rendered" => format!("as of {}", to_the_second(live, live.last_frame_at_ms())),
         state => state.to_owned(),
     });
     let pause = move |_| live.set_paused(!live.paused_untracked());

@@ -3,13 +3,13 @@
 use leptos::prelude::*;
 use wiber_api::{
     invariants::{Invariant, InvariantsReport, Light, Violation},
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 
 use crate::{
     live::{Connection, Live, use_live},
     pages,
-    past::{event_link, is_past},
+    past::{event_link, is_in_recording},
     reactive::{derived, memo},
     rest::{Loaded, Refresh, load},
     ui::{
@@ -73,14 +73,14 @@ fn light(invariant: Invariant, report: Loaded<InvariantsReport>, live: Live) -> 
         }) => live.time_of_day(violation.at_ms),
         Some(Light {
             checks: checks @ 1.., ..
-        }) => counted(checks, "check", "checks"),
+        }) => count_with_noun(checks, "check", "checks"),
         _ => String::new(),
     });
     view! {
         <li data-state=state>
             <h3>{invariant.title()}</h3>
             <span class="verdict small">{state}</span>
-            <div class="compared small">{move || violation.get().map_or_else(|| compared(invariant), evidence)}</div>
+            <div class="compared small">{move || violation.get().map_or_else(|| check_description(invariant), evidence)}</div>
             <span class="num">{basis}</span>
         </li>
     }
@@ -88,7 +88,7 @@ fn light(invariant: Invariant, report: Loaded<InvariantsReport>, live: Live) -> 
 }
 
 /// Says what one check compares.
-fn compared(invariant: Invariant) -> AnyView {
+fn check_description(invariant: Invariant) -> AnyView {
     let (before, word, text, after) = match invariant {
         Invariant::OneLeader => (
             "Each report of a leader, against all earlier reports for its ",
@@ -129,13 +129,13 @@ fn evidence(violation: Violation) -> AnyView {
     let nodes = violation.nodes.iter().map(|id| match violation.log_index {
         Some(index) => (
             pages::log_entry(id, index),
-            format!("entry {} on {id}", grouped(index)),
+            format!("entry {} on {id}", group_digits(index)),
         ),
         None => (pages::node(id), format!("the log of {id}")),
     });
     let links = [events]
         .into_iter()
-        .chain(nodes.filter(|_| !is_past()))
+        .chain(nodes.filter(|_| !is_in_recording()))
         .map(|(href, text)| view! { <a href=href>{text}</a> })
         .collect_view();
     view! {

@@ -18,11 +18,11 @@ mod waterfall;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
-use wiber_api::bidi::isolated;
+use wiber_api::bidi::isolate_bidi;
 
 use self::{
     actions::Actions,
-    headline::{HeadlineParts, absent, tell},
+    headline::{HeadlineParts, job_headline, missing_job_headline},
     state::{Address, Job},
 };
 use crate::{
@@ -72,7 +72,7 @@ fn page(job: Job) -> AnyView {
     };
     view! {
         <div class="job-page">
-            {vec![lede(job, actions), stale_note(job.outline.error, job.is_known), reuse(job), origin(job), actions.panel()]}
+            {vec![lede(job, actions), stale_note(job.outline.error, job.is_known), id_reuse_notice(job), copy_notice(job), actions.panel()]}
             {move || job.is_known.get().then(|| untrack(parts))}
         </div>
     }
@@ -82,14 +82,14 @@ fn page(job: Job) -> AnyView {
 fn lede(job: Job, actions: Actions) -> AnyView {
     let told: Memo<HeadlineParts> = memo(move || {
         if job.is_stored.get() {
-            tell(
+            job_headline(
                 &job.address.read().queue,
                 &job.record.read(),
                 job.queue.value.read().as_ref(),
                 job.clock.get(),
             )
         } else {
-            absent(
+            missing_job_headline(
                 job.outline.value.read().is_some(),
                 job.outline.error.get().as_ref(),
                 job.is_known.get(),
@@ -97,9 +97,9 @@ fn lede(job: Job, actions: Actions) -> AnyView {
         }
     });
     let subject = memo(move || match &job.address.read().id {
-        _ if job.is_known.get() => isolated(&title(&job.record.read())),
+        _ if job.is_known.get() => isolate_bidi(&title(&job.record.read())),
         id if id.is_empty() => "This job".to_owned(),
-        id => isolated(id),
+        id => isolate_bidi(id),
     });
     let (class, verb) = (
         memo(move || told.read().class.to_owned()),
@@ -128,7 +128,7 @@ fn lede(job: Job, actions: Actions) -> AnyView {
 }
 
 /// Points out that the job is a fresh copy, because a copy looks much like its original.
-fn origin(job: Job) -> AnyView {
+fn copy_notice(job: Job) -> AnyView {
     let serial = parameter(&use_location().search.get(), "copy_of").parse::<u64>();
     let href = serial
         .ok()
@@ -143,7 +143,7 @@ fn origin(job: Job) -> AnyView {
 }
 
 /// Points to the newer job, if the id was used again.
-fn reuse(job: Job) -> AnyView {
+fn id_reuse_notice(job: Job) -> AnyView {
     let note = memo(move || {
         let newer = job.outline.read(|outline| outline.newer_serial);
         let newer = newer.map(|serial| Address {

@@ -1,7 +1,7 @@
 //! The table of jobs that a queue's tabs, the search and a job's children share.
 
 use leptos::prelude::*;
-use wiber_api::{board::cause_line, words::grouped};
+use wiber_api::{board::cause_line, words::group_digits};
 use wiber_protocol::job::{Attempt, JobRecord, JobStatus, StepKind};
 
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     pages,
     reactive::memo,
     ui::{
-        clock::{Clock, length},
+        clock::{Clock, format_duration},
         parts::text_if,
         sheet::{Columns, anchor, bdi, sheet},
     },
@@ -18,7 +18,7 @@ use crate::{
 
 /// Up to this many rows, a table updates its texts on each clock tick. A larger table updates them only when its jobs
 /// change, because each tick would recompute all its cells.
-const TICKING_ROWS: usize = 30;
+const MAX_TICKING_ROWS: usize = 30;
 const COLUMNS: Columns = &[
     ("job-name", "job"),
     ("job-queue", "queue"),
@@ -32,7 +32,7 @@ const COLUMNS: Columns = &[
 
 /// One row of the job table.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Listed {
+pub(crate) struct JobRow {
     pub queue: String,
     pub job: JobRecord,
     /// An extra line in the row's details.
@@ -41,7 +41,7 @@ pub(crate) struct Listed {
     pub more: Markup,
 }
 
-impl Listed {
+impl JobRow {
     pub(crate) fn new(queue: impl Into<String>, job: JobRecord) -> Self {
         Self {
             queue: queue.into(),
@@ -88,7 +88,7 @@ impl Listed {
                 r#"<b class="{}">{}</b> {}"#,
                 state_class(job.state),
                 job.state.word(),
-                circumstance(job)
+                state_detail(job)
             ),
             job.key.iter().map(|key| bdi(key)).collect(),
             data.chain(result)
@@ -98,9 +98,9 @@ impl Listed {
             job.attempts
                 .last()
                 .iter()
-                .map(|last| grouped(last.attempt))
+                .map(|last| group_digits(last.attempt))
                 .collect(),
-            when(job, clock).iter().collect(),
+            time_text(job, clock).iter().collect(),
             self.more.clone(),
         ]
     }
@@ -135,7 +135,7 @@ pub(crate) fn host(attempt: &Attempt) -> &str {
 }
 
 /// Returns the words that follow a job's state.
-fn circumstance(job: &JobRecord) -> Markup {
+fn state_detail(job: &JobRecord) -> Markup {
     match (job.state, job.attempts.last(), &job.sleeps_in) {
         (JobStatus::Running, Some(last), _) => markup!("on {}", bdi(host(last))),
         (JobStatus::Sleeping, _, Some(step)) if step.kind == StepKind::Join => {
@@ -146,39 +146,39 @@ fn circumstance(job: &JobRecord) -> Markup {
         (JobStatus::Delayed, ..) if job.due_ms.is_none() => markup!("by its unique name"),
         (JobStatus::Cancelled, ..) if job.successor.is_some() => markup!("and replaced"),
         (JobStatus::Done, ..) if let Some((from, to)) = job.enqueued_ms.zip(job.ended_ms) => {
-            markup!("after {}", length(to - from))
+            markup!("after {}", format_duration(to - from))
         }
         _ => Markup::default(),
     }
 }
 
-fn when(job: &JobRecord, clock: Clock) -> Option<String> {
+fn time_text(job: &JobRecord, clock: Clock) -> Option<String> {
     Some(match (job.state, job.ended_ms, job.due_ms, job.attempts.last()) {
-        (_, Some(ended_ms), ..) => format!("ended {}", clock.moment(ended_ms)),
+        (_, Some(ended_ms), ..) => format!("ended {}", clock.format_time(ended_ms)),
         (JobStatus::Running, .., Some(last)) => format!("started {}", clock.ago(last.started_ms)),
         (JobStatus::Sleeping, _, Some(due_ms), _) => format!("times out {}", clock.until(due_ms)),
         (_, _, Some(due_ms), _) => format!("due {}", clock.until(due_ms)),
-        _ => format!("enqueued {}", clock.moment(job.enqueued_ms?)),
+        _ => format!("enqueued {}", clock.format_time(job.enqueued_ms?)),
     })
 }
 
 /// Renders the table, or the text `nothing` if there are no jobs. When the user presses an action button, `act` is
 /// called with the action's verb and the row.
 pub(crate) fn table(
-    jobs: Memo<Vec<Listed>>,
+    jobs: Memo<Vec<JobRow>>,
     shows_queue: bool,
     nothing: Memo<String>,
-    act: Option<Callback<(String, Listed)>>,
+    act: Option<Callback<(String, JobRow)>>,
 ) -> AnyView {
     let live = use_live();
     let rows = memo(move || {
         let (jobs, offset_min) = (jobs.read(), live.utc_offset_min());
-        let clock = if jobs.len() <= TICKING_ROWS {
-            Clock::of(live)
+        let clock = if jobs.len() <= MAX_TICKING_ROWS {
+            Clock::from_live(live)
         } else {
             Clock {
                 offset_min,
-                ..untrack(|| Clock::of(live))
+                ..untrack(|| Clock::from_live(live))
             }
         };
         jobs.iter()

@@ -10,7 +10,7 @@ use leptos::{html::Dialog, prelude::*};
 use crate::pages::PAGES;
 
 /// After `g`, the next letter opens a page only if it is pressed within this time, in milliseconds.
-pub const SEQUENCE_MS: f64 = 1_200.0;
+pub const KEY_SEQUENCE_TIMEOUT_MS: f64 = 1_200.0;
 /// The CSS selector of the message box.
 pub const PUBLISH_BOX: &str = "[data-focus=\"publish\"]";
 
@@ -32,7 +32,7 @@ pub enum KeyAction {
 }
 
 /// The keys besides those that open a page, as the dialog lists them.
-const LISTED: [(&str, &str); 11] = [
+const LISTED_SHORTCUTS: [(&str, &str); 11] = [
     ("m", "write a message"),
     ("p", "pause and resume"),
     ("j k", "earlier and later event in “What happened”"),
@@ -60,7 +60,7 @@ impl Keys {
         let after_g = self
             .g_at_ms
             .take()
-            .is_some_and(|g_at_ms| now_ms - g_at_ms <= SEQUENCE_MS);
+            .is_some_and(|g_at_ms| now_ms - g_at_ms <= KEY_SEQUENCE_TIMEOUT_MS);
         if after_g && let Some((_, href, _)) = PAGES.iter().find(|(letter, ..)| *letter == key) {
             return Some(KeyAction::Go(href));
         }
@@ -93,8 +93,8 @@ pub fn KeyBoard() -> impl IntoView {
     let enabled = RwSignal::new(true);
     #[cfg(feature = "hydrate")]
     listener::listen(dialog, enabled);
-    let mut rows = Vec::from(PAGES.map(|(letter, _, name)| listed(&format!("g {letter}"), name)));
-    rows.extend(LISTED.map(|(keys, meaning)| listed(keys, meaning)));
+    let mut rows = Vec::from(PAGES.map(|(letter, _, name)| shortcut_row(&format!("g {letter}"), name)));
+    rows.extend(LISTED_SHORTCUTS.map(|(keys, meaning)| shortcut_row(keys, meaning)));
     view! {
         <dialog class="keys" node_ref=dialog aria-labelledby="keys">
             <h2 id="keys">"Keyboard shortcuts"</h2>
@@ -111,7 +111,7 @@ pub fn KeyBoard() -> impl IntoView {
     .into_any()
 }
 
-fn listed(keys: &str, meaning: &'static str) -> AnyView {
+fn shortcut_row(keys: &str, meaning: &'static str) -> AnyView {
     let keys: Vec<_> = keys
         .split(' ')
         .map(|key| view! { <kbd>{key.to_owned()}</kbd> }.into_any())
@@ -161,7 +161,7 @@ mod tests {
     fn a_late_letter_counts_on_its_own() {
         let mut keys = Keys::default();
         keys.press("g", 0.0);
-        assert_eq!(keys.press("c", SEQUENCE_MS + 1.0), None);
+        assert_eq!(keys.press("c", KEY_SEQUENCE_TIMEOUT_MS + 1.0), None);
         keys.press("g", 5_000.0);
         assert_eq!(keys.press("p", 5_100.0), Some(KeyAction::Pause));
     }

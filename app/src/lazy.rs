@@ -93,16 +93,16 @@ impl<P: Part> LazyRoute for Page<P> {
     }
 
     async fn view(_: Self) -> AnyView {
-        named(
+        with_part_marker(
             P::NAME,
             P::download()
                 .await
-                .unwrap_or(|| when::<P>(crate::reactive::memo(|| true))),
+                .unwrap_or(|| show_when::<P>(crate::reactive::memo(|| true))),
         )
     }
 }
 
-fn named(name: &'static str, create: fn() -> AnyView) -> AnyView {
+fn with_part_marker(name: &'static str, create: fn() -> AnyView) -> AnyView {
     view! {
         {create()}
         <i id="part" data-name=name hidden></i>
@@ -111,7 +111,7 @@ fn named(name: &'static str, create: fn() -> AnyView) -> AnyView {
 }
 
 /// Shows the part `P` while `wanted` is true. The server renders nothing.
-pub fn when<P: Part>(wanted: Memo<bool>) -> AnyView {
+pub fn show_when<P: Part>(wanted: Memo<bool>) -> AnyView {
     let create = RwSignal::new(None::<fn() -> AnyView>);
     Effect::new(move |_| {
         if wanted.get() {

@@ -110,7 +110,7 @@ fn rendered_view() -> ClusterView {
         if let Some(service) = use_context::<Arc<dyn ClusterService>>() {
             let mut view = service.view();
             view.keep_newest_trace(RENDERED_TRACE_EVENTS, RENDERED_TRACE_EVENTS / 8);
-            view.nodes.iter_mut().for_each(NodeView::drop_lists);
+            view.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
             return view;
         }
     }
@@ -155,7 +155,7 @@ impl Live {
 
     /// Stops the live updates while a player shows a recording: ends any pause, and closes the WebSocket. The updates
     /// resume when the calling effect runs again or is dropped.
-    pub fn suspend(self) {
+    pub fn suspend_updates(self) {
         self.set_paused(false);
         self.players.update(|count| *count += 1);
         on_cleanup(move || {
@@ -211,7 +211,7 @@ impl Live {
     }
 
     /// Makes the gateway send trace events, until the calling component is removed or the calling effect runs again.
-    pub fn want_trace(self) {
+    pub fn subscribe_to_trace(self) {
         self.trace_readers.update(|count| *count += 1);
         on_cleanup(move || {
             self.trace_readers.try_update(|count| *count -= 1);
@@ -258,12 +258,12 @@ impl Live {
 
     /// Returns the time at which the newest frame arrived, by the gateway's clock, in milliseconds since the Unix
     /// epoch.
-    pub fn heard_at_ms(self) -> i64 {
+    pub fn last_frame_at_ms(self) -> i64 {
         self.heard_at_ms.get()
     }
 
-    /// Like [`Self::heard_at_ms`], but the caller is not notified when the value changes.
-    pub fn heard_at_untracked(self) -> i64 {
+    /// Like [`Self::last_frame_at_ms`], but the caller is not notified when the value changes.
+    pub fn last_frame_at_untracked(self) -> i64 {
         self.heard_at_ms.get_untracked()
     }
 
@@ -297,7 +297,7 @@ impl Live {
     }
 
     /// Replaces the whole view by `view`, a snapshot from the gateway.
-    pub fn take_snapshot(self, view: ClusterView) {
+    pub fn apply_snapshot(self, view: ClusterView) {
         self.trace.update(|mark| {
             *mark = TraceMark {
                 epoch: mark.epoch.wrapping_add(1),
@@ -313,7 +313,7 @@ impl Live {
 
     /// Applies one change from the gateway. Returns an error if an earlier change is missing. The caller must then get
     /// a new snapshot.
-    pub fn take_change(self, seq: u64, at_ms: i64, change: Change) -> Result<(), SequenceGap> {
+    pub fn apply_change(self, seq: u64, at_ms: i64, change: Change) -> Result<(), SequenceGap> {
         let events = change.trace.len() as u64;
         self.view
             .try_update_value(|view| view.apply(seq, at_ms, change))

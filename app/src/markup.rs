@@ -1,7 +1,7 @@
 //! HTML and SVG as text, for figures that would be slow or large as views.
 //!
 //! Only [`markup!`] and string literals can create tags. All other text is escaped when it is inserted. Markup reaches
-//! the page only through [`shown`] and [`append_to`].
+//! the page only through [`inner_html_signal`] and [`append_to`].
 
 use std::{
     borrow::Cow,
@@ -35,7 +35,7 @@ impl Markup {
         Self(fmt::format(arguments))
     }
 
-    pub fn of(part: &dyn Part) -> Self {
+    pub fn from_part(part: &dyn Part) -> Self {
         markup!("{}", part)
     }
 
@@ -133,7 +133,7 @@ macro_rules! needs_no_escaping {
 needs_no_escaping!(bool, f64, i32, i64, u16, u32, u64, usize);
 
 /// Returns the value of an element's `inner_html`.
-pub fn shown(read: impl Fn() -> Markup + Send + Sync + 'static) -> Signal<String> {
+pub fn inner_html_signal(read: impl Fn() -> Markup + Send + Sync + 'static) -> Signal<String> {
     derived(move || read().0)
 }
 

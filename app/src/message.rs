@@ -10,13 +10,13 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
     message::{FollowedMessage, MessagePlace, MessageTrace, MessageWay},
-    words::{encoded, grouped, real, within},
+    words::{as_float, error_bound, group_digits, percent_encode},
 };
 
 use self::links::{link, use_replace_query};
 use crate::{
     live::use_live,
-    markup::shown,
+    markup::inner_html_signal,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// The page keeps polling for this many seconds, because slow nodes and readers add steps late.
-const SETTLING_S: u32 = 3;
+const LATE_STEPS_POLL_S: u32 = 3;
 
 const NO_SUCH_MESSAGE: [&str; 2] = [
     "There is no such message",
@@ -49,7 +49,7 @@ pub fn MessagePage() -> impl IntoView {
     let query = memo(move || {
         let pair = |name| {
             let value = parameter(&search.read(), name);
-            (!value.is_empty()).then(|| format!("{name}={}", encoded(&value)))
+            (!value.is_empty()).then(|| format!("{name}={}", percent_encode(&value)))
         };
         ["topic", "offset"]
             .into_iter()
@@ -78,7 +78,10 @@ pub fn MessagePage() -> impl IntoView {
     let part = move |place: usize| derived(move || words.read().0[place].clone());
     let offer = derived(move || match loaded.value.get()?.nearest {
         Some(MessagePlace { topic, offset }) => {
-            let text = format!("Follow the nearest complete one: {} of {topic}", grouped(offset));
+            let text = format!(
+                "Follow the nearest complete one: {} of {topic}",
+                group_digits(offset)
+            );
             Some((pages::message(&topic, offset), text))
         }
         None => message
@@ -90,11 +93,11 @@ pub fn MessagePage() -> impl IntoView {
         <div class="retold one-message">
             <div class="lede">
                 <h1>{part(0)}<b class="committed">{part(1)}</b>{part(2)}</h1>
-                {neighbours(message)}
+                {previous_next_links(message)}
                 <p class="gloss">{derived(move || words.get().1)}" "{link("", offer)}</p>
             </div>
             <ErrorNote error=loaded.error.into() />
-            {where_the_time_went(way)}
+            {latency_breakdown(way)}
             {facts(message)}
         </div>
     }
@@ -111,7 +114,11 @@ fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo
         if let Some(FollowedMessage { place, .. }) = message.get()
             && query.with_untracked(String::is_empty)
         {
-            replace_query.run(format!("topic={}&offset={}", encoded(&place.topic), place.offset));
+            replace_query.run(format!(
+                "topic={}&offset={}",
+                percent_encode(&place.topic),
+                place.offset
+            ));
         }
     });
     Effect::new(move |before: Option<()>| {
@@ -120,7 +127,7 @@ fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo
             Some(error) => error.status != Some(422),
             None => loaded.value.with_untracked(Option::is_some),
         };
-        let is_open = message.with_untracked(Option::is_none) || waited_s.get_value() < SETTLING_S;
+        let is_open = message.with_untracked(Option::is_none) || waited_s.get_value() < LATE_STEPS_POLL_S;
         if before.is_some() && is_worth_asking && is_open {
             *waited_s.write_value() += 1;
             loaded.reload();
@@ -128,18 +135,22 @@ fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo
     });
 }
 
-fn neighbours(message: Memo<Option<FollowedMessage>>) -> AnyView {
+fn previous_next_links(message: Memo<Option<FollowedMessage>>) -> AnyView {
     let to = move |offset: fn(&FollowedMessage) -> Option<u64>| {
         derived(move || {
             let message = message.get()?;
             let offset = offset(&message)?;
             Some((
                 pages::message(&message.place.topic, offset),
-                format!("offset {}", grouped(offset)),
+                format!("offset {}", group_digits(offset)),
             ))
         })
     };
-    let timeline = derived(move || Some(links::timeline(message.get().map(|message| message.received_us))));
+    let timeline = derived(move || {
+        Some(links::timeline_link(
+            message.get().map(|message| message.received_us),
+        ))
+    });
     view! {
         <p class="actions">
             {link("word earlier", to(|message| message.previous))}
@@ -150,7 +161,7 @@ fn neighbours(message: Memo<Option<FollowedMessage>>) -> AnyView {
     .into_any()
 }
 
-fn where_the_time_went(way: Memo<MessageWay>) -> AnyView {
+fn latency_breakdown(way: Memo<MessageWay>) -> AnyView {
     let key = explained_text(
         "A hollow square: the [entry] is in a node’s memory. A solid one: it is [flushed] to the disk. The green dot: the \
          [leader] knows that a [majority] has it, so it is [committed]. The axis is [cluster time]. Clients record nothing, \
@@ -165,13 +176,13 @@ fn where_the_time_went(way: Memo<MessageWay>) -> AnyView {
         ],
     );
     view! {
-        <section hidden=derived(move || !way.with(texts::is_drawn))>
+        <section hidden=derived(move || !way.with(texts::has_recorded_steps))>
             <div class="title">
                 <h2>"Where the time went"</h2>
                 <p>"The message waited for the strong steps. The faint steps ran in parallel."</p>
-                <p class="end">{derived(move || way.with(texts::sum).unwrap_or_default())}</p>
+                <p class="end">{derived(move || way.with(texts::latency_sum_text).unwrap_or_default())}</p>
             </div>
-            <div class="set" inner_html=shown(move || way.with(figure::draw))></div>
+            <div class="set" inner_html=inner_html_signal(move || way.with(figure::draw))></div>
             <p class="way-key small q">
                 <b>{derived(move || way.read().notes.join(" "))}</b>" "{key}
             </p>
@@ -191,9 +202,9 @@ fn facts(message: Memo<Option<FollowedMessage>>) -> AnyView {
         let Some(message) = message.get() else {
             return String::new();
         };
-        let bound = message
-            .bound_us
-            .map_or("(clock not synchronised)".into(), |us| within(real(us) / 1e3));
+        let bound = message.bound_us.map_or("(clock not synchronised)".into(), |us| {
+            error_bound(as_float(us) / 1e3)
+        });
         format!(
             "{} {bound} by {}",
             live.time_of_day(message.received_us / 1_000),
@@ -209,15 +220,24 @@ fn facts(message: Memo<Option<FollowedMessage>>) -> AnyView {
         (
             "[offset]",
             Some(Word::Offset),
-            plain(|of| grouped(of.place.offset)),
+            plain(|of| group_digits(of.place.offset)),
         ),
         ("id", None, plain(|of| of.id)),
         (
             "[entry]",
             Some(Word::Entry),
-            linked(|of| (pages::log_entry(&of.node, of.log_index), grouped(of.log_index))),
+            linked(|of| {
+                (
+                    pages::log_entry(&of.node, of.log_index),
+                    group_digits(of.log_index),
+                )
+            }),
         ),
-        ("[Lamport]", Some(Word::Lamport), plain(|of| grouped(of.lamport))),
+        (
+            "[Lamport]",
+            Some(Word::Lamport),
+            plain(|of| group_digits(of.lamport)),
+        ),
         ("received", None, received.into_any()),
     ];
     let facts = facts.map(|(name, word, value)| {

@@ -11,7 +11,7 @@ use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 
 use self::{
-    address::{Address, Side},
+    address::{Address, PersonParams},
     name_form::name_form,
 };
 use crate::{
@@ -24,9 +24,9 @@ use crate::{
 #[component]
 pub fn MessagesPage() -> impl IntoView {
     let (live, search) = (use_live(), use_location().search);
-    let (facts, remembered) = (ClusterSignals::of(live), RwSignal::new(None::<String>));
+    let (facts, remembered) = (ClusterSignals::from_live(live), RwSignal::new(None::<String>));
     let address = memo(move || Address::parse(&search.read(), remembered.read().as_deref()));
-    let [first, second] = [0, 1].map(|number| Side { address, number });
+    let [first, second] = [0, 1].map(|number| PersonParams { address, number });
     #[cfg(feature = "hydrate")]
     remember_person(first, remembered);
     let is_pair = memo(move || second.has("as"));
@@ -47,7 +47,7 @@ pub fn MessagesPage() -> impl IntoView {
                 <ClusterControls facts />
                 <p class="gloss">
                     {state}". “Stored” means: on the disks of a majority. "
-                    {link("", memo(move || address.read().with_other_seating()), switch)}
+                    {link("", memo(move || address.read().second_messenger_toggle_href()), switch)}
                 </p>
             </div>
             <section class="messages-nodes" aria-label="Nodes">
@@ -60,7 +60,7 @@ pub fn MessagesPage() -> impl IntoView {
 }
 
 /// Renders a seat: one person's messenger, or the form that asks for the person's name.
-fn seat(side: Side) -> AnyView {
+fn seat(side: PersonParams) -> AnyView {
     let content = each_name(memo(move || vec![side.get("as")]), move |person| {
         if !person.is_empty() {
             return vec![inbox::inbox(side, person.clone()), thread::thread(side, person)].into_any();
@@ -84,15 +84,15 @@ fn seat(side: Side) -> AnyView {
 
 /// Keeps the first person's name in the browser, and uses it when the address names nobody.
 #[cfg(feature = "hydrate")]
-fn remember_person(side: Side, remembered: RwSignal<Option<String>>) {
-    const KEY: &str = "wiber person";
+fn remember_person(side: PersonParams, remembered: RwSignal<Option<String>>) {
+    const STORAGE_KEY: &str = "wiber person";
     // Without a storage, the page asks for the name each time.
     Effect::new(move |_| {
         let storage = window().local_storage().ok()??;
         if side.has("as") {
-            storage.set_item(KEY, &side.get("as")).ok()?;
+            storage.set_item(STORAGE_KEY, &side.get("as")).ok()?;
         }
-        remembered.set(storage.get_item(KEY).ok()?);
+        remembered.set(storage.get_item(STORAGE_KEY).ok()?);
         Some(())
     });
 }

@@ -11,7 +11,7 @@ use leptos_router::hooks::use_location;
 use wiber_api::{
     slowdown::RunningTime,
     sort::sort_by_key,
-    words::{counted, encoded},
+    words::{count_with_noun, percent_encode},
 };
 use wiber_protocol::job::{Figures, NameFigures};
 
@@ -19,7 +19,7 @@ use self::charts::Span;
 pub use self::slowest::Slowest;
 use crate::{
     live::use_live,
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     pages,
     reactive::{each_name, memo},
     rest::{self, Loaded, Refresh},
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The number of job names that are drawn until the user asks for more.
-const FIRST_NAMES: usize = 6;
+const INITIAL_JOB_NAMES: usize = 6;
 /// The number of animation frames (about two seconds) for which the section is kept in view while the rest of the page
 /// loads.
 const SETTLING_FRAMES: u32 = 120;
@@ -54,7 +54,7 @@ fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) 
     let judged = |name| {
         (
             name,
-            RunningTime::of(&of.queue, name, &of.marks, figures.at_ms).unwrap_or_default(),
+            RunningTime::from_figures(&of.queue, name, &of.marks, figures.at_ms).unwrap_or_default(),
         )
     };
     let mut names: Vec<(&NameFigures, _)> = of.names.iter().map(judged).collect();
@@ -71,12 +71,12 @@ fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) 
         key: format!("{} {:?}", name.others, name.name),
         name: match &name.name {
             Some(name) => anchor(
-                &format!("{}?name={}", pages::queue(&of.queue), encoded(name)),
+                &format!("{}?name={}", pages::queue(&of.queue), percent_encode(name)),
                 name,
             ),
-            None => markup!("<em>{}</em>", texts::nameless(name.others)),
+            None => markup!("<em>{}</em>", texts::unnamed_job_label(name.others)),
         },
-        finding: texts::finding(time, clock),
+        finding: texts::slowdown_text(time, clock),
         charts: span.charts(name, &of.marks, time.slowdown.as_ref(), clock),
     };
     names.iter().take(most).map(row).collect()
@@ -94,16 +94,16 @@ fn row(rows: Memo<Vec<Row>>, key: String) -> AnyView {
     view! {
         <div class="name-row">
             <div>
-                <h3 inner_html=shown(move || name.get())></h3>
+                <h3 inner_html=inner_html_signal(move || name.get())></h3>
                 {paragraph("small alarm", memo(move || row.read().finding.clone()))}
             </div>
-            <div class="board-charts" inner_html=shown(move || row.read().charts.clone())></div>
+            <div class="board-charts" inner_html=inner_html_signal(move || row.read().charts.clone())></div>
         </div>
     }
     .into_any()
 }
 
-fn switch(span: Memo<Span>, chosen: RwSignal<Option<Span>>) -> AnyView {
+fn span_switch(span: Memo<Span>, chosen: RwSignal<Option<Span>>) -> AnyView {
     let buttons = Span::ALL.map(|of| {
         let is_pressed = memo(move || (span.get() == of).to_string());
         view! { <button type="button" class="word" aria-pressed=is_pressed on:click=move |_| chosen.set(Some(of))>{of.name()}</button> }.into_any()
@@ -149,7 +149,7 @@ fn keep_in_view(top: Option<i32>, frames: u32) {
 
 pub(crate) fn load_figures(queue: String) -> Loaded<Figures> {
     rest::load(Refresh::Seconds(10), move || {
-        format!("/api/queues/{}/figures", encoded(&queue))
+        format!("/api/queues/{}/figures", percent_encode(&queue))
     })
 }
 
@@ -158,14 +158,17 @@ fn worst_finding(figures: &Figures, clock: Clock) -> Option<Markup> {
     let times = of
         .names
         .iter()
-        .filter_map(|name| RunningTime::of(&of.queue, name, &of.marks, figures.at_ms));
+        .filter_map(|name| RunningTime::from_figures(&of.queue, name, &of.marks, figures.at_ms));
     let slow: Vec<_> = times.filter(|time| time.slowdown.is_some()).collect();
     let worst = slow.iter().max_by(|a, b| a.factor().total_cmp(&b.factor()))?;
-    let others = counted(slow.len() as u64 - 1, "more name is", "more names are");
+    let others = count_with_noun(slow.len() as u64 - 1, "more name is", "more names are");
     Some(markup!(
         r##"<p><b>{}</b> {} {}<a href="#names" rel="external">See the charts</a></p>"##,
-        bdi(worst.name.as_deref().unwrap_or(texts::nameless(worst.others))),
-        texts::finding(worst, clock),
+        bdi(worst
+            .name
+            .as_deref()
+            .unwrap_or(texts::unnamed_job_label(worst.others))),
+        texts::slowdown_text(worst, clock),
         text_if(slow.len() > 1, others + " slow. ")
     ))
 }
@@ -181,9 +184,17 @@ pub(crate) fn slow_note(loaded: Loaded<Figures>) -> AnyView {
 pub(crate) fn name_charts(loaded: Loaded<Figures>) -> AnyView {
     let (live, search) = (use_live(), use_location().search);
     let (chosen, shows_all) = (RwSignal::new(None), RwSignal::new(false));
-    let span = memo(move || chosen.get().unwrap_or_else(|| loaded.read(Span::fitting)));
+    let span = memo(move || {
+        chosen
+            .get()
+            .unwrap_or_else(|| loaded.read(Span::shortest_fitting))
+    });
     let rows = memo(move || {
-        let most = if shows_all.get() { usize::MAX } else { FIRST_NAMES };
+        let most = if shows_all.get() {
+            usize::MAX
+        } else {
+            INITIAL_JOB_NAMES
+        };
         let wanted = parameter(&search.read(), "name");
         loaded.read(|of| rows(of, span.get(), texts::clock(live, of.at_ms), &wanted, most))
     });
@@ -194,9 +205,9 @@ pub(crate) fn name_charts(loaded: Loaded<Figures>) -> AnyView {
         let label = if shows_all.get() {
             "show fewer names".to_owned()
         } else {
-            format!("show all {}", counted(count as u64, "name", "names"))
+            format!("show all {}", count_with_noun(count as u64, "name", "names"))
         };
-        text_if(count > FIRST_NAMES, label)
+        text_if(count > INITIAL_JOB_NAMES, label)
     });
     let deploys = memo(move || {
         let text = loaded.read(|of| {
@@ -220,7 +231,7 @@ pub(crate) fn name_charts(loaded: Loaded<Figures>) -> AnyView {
             <div class="title">
                 <h2>"Jobs by name"</h2>
                 <p>"A bold time is the latest point’s mean; the other figures cover the chart. A dashed line marks a new version."</p>
-                {switch(span, chosen)}
+                {span_switch(span, chosen)}
             </div>
             <div class="set">{content}</div>
             <div class="sheet-form">{foot}</div>

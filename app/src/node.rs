@@ -20,7 +20,7 @@ use self::charts::Measure;
 use crate::{
     cluster::{controls::NodeControls, facts::ClusterSignals, icons::state_icon},
     live::{Live, use_live},
-    markup::{Markup, shown},
+    markup::{Markup, inner_html_signal},
     reactive::{derived, each_name, memo},
     rest::{Loaded, Refresh, load},
     terminal::terminal_of,
@@ -50,7 +50,7 @@ pub fn NodePage() -> impl IntoView {
         live,
         id,
         node: memo(move || live.node(&id.get())),
-        facts: ClusterSignals::of(live),
+        facts: ClusterSignals::from_live(live),
         activity: load(Refresh::Seconds(2), || "/api/activity".to_owned()),
     };
     // A list with the node's name, or an empty list if the node does not exist. Views are keyed by the name in this
@@ -112,7 +112,7 @@ fn node_link(page: Page, id: String) -> AnyView {
         }
     });
     view! {
-        <a href=href aria-current=current class=derived(move || state.get().colour().class()) title=derived(move || state.get().word())>
+        <a href=href aria-current=current class=derived(move || state.get().colour().class()) title=derived(move || state.get().label())>
             {move || state_icon(state.get())}
             {id}
         </a>
@@ -138,11 +138,11 @@ fn details(page: Page, id: String) -> AnyView {
         .into_any();
     let publish = "From receiving a message to its OK, on the same scale.".into_any();
     view! {
-        <ul class="node-rates small" inner_html=shown(move || rates.get())></ul>
+        <ul class="node-rates small" inner_html=inner_html_signal(move || rates.get())></ul>
         <ErrorNote error=page.activity.error.into() />
         <div class="halves">
-            {section("Whose disk is slow?", flush, multiples(page, Measure::Flush))}
-            {section("How long do publishers wait?", publish, multiples(page, Measure::Publish))}
+            {section("Whose disk is slow?", flush, comparison_charts(page, Measure::Flush))}
+            {section("How long do publishers wait?", publish, comparison_charts(page, Measure::Publish))}
         </div>
         {log::log_beside(page, peers::peers(page), peers::membership(page))}
         {terminal_of(id)}
@@ -150,16 +150,17 @@ fn details(page: Page, id: String) -> AnyView {
     .into_any()
 }
 
-fn multiples(page: Page, measure: Measure) -> AnyView {
+fn comparison_charts(page: Page, measure: Measure) -> AnyView {
     let panels = memo(move || {
         page.live
             .nodes()
             .iter()
-            .map(|node| charts::Panel::of(node, &page.id.get()))
+            .map(|node| charts::Panel::from_node(node, &page.id.get()))
             .collect::<Vec<_>>()
     });
-    let html = memo(move || charts::multiples(measure, &panels.get(), page.activity.value.read().as_ref()));
-    view! { <div class="multiples" inner_html=shown(move || html.get())></div> }.into_any()
+    let html =
+        memo(move || charts::draw_node_panels(measure, &panels.get(), page.activity.value.read().as_ref()));
+    view! { <div class="multiples" inner_html=inner_html_signal(move || html.get())></div> }.into_any()
 }
 
 fn section(title: &'static str, how: AnyView, content: AnyView) -> AnyView {
@@ -174,7 +175,7 @@ fn section(title: &'static str, how: AnyView, content: AnyView) -> AnyView {
 
 /// Renders a table from the markup of each row's cells. Unchanged rows keep their focus and selection.
 fn table(class: &'static str, columns: &[(&'static str, Option<Word>)], rows: Memo<Vec<Markup>>) -> AnyView {
-    let row = |cells: Markup| view! { <tr inner_html=shown(move || cells.clone())></tr> };
+    let row = |cells: Markup| view! { <tr inner_html=inner_html_signal(move || cells.clone())></tr> };
     let heads = columns.iter().map(|&(text, word)| {
         view! { <th scope="col">{word.map_or_else(|| text.into_any(), |word| explained(word, text))}</th> }
     });
@@ -192,6 +193,6 @@ fn remark(text: Memo<String>) -> AnyView {
     view! { <p class="remark small" hidden=memo(move || text.read().is_empty())>{text}</p> }.into_any()
 }
 
-fn in_ms(us: u32) -> String {
+fn format_us_as_ms(us: u32) -> String {
     format!("{}{NBSP}ms", millis(f64::from(us) / 1_000.0))
 }

@@ -10,8 +10,8 @@ use axum::{
 use leptos::prelude::*;
 use wiber_api::{
     fixture::{
-        at_positions, blank, clocks_agree, cluster, gone, live, one_outvoted, unsynchronised, with_members,
-        with_other_folder,
+        at_positions, clocks_agree, cluster, killed_node, live_node, one_wrong_clock, unstarted_node,
+        unsynchronised, with_members, with_other_folder,
     },
     service::{
         ActionDone, ActionReport, ClusterService, HistoryPage, MemberChange, MembersReport, NodeAction,
@@ -31,7 +31,7 @@ struct FakeService {
 }
 
 impl FakeService {
-    fn with(nodes: &[NodeView]) -> Arc<Self> {
+    fn with_nodes(nodes: &[NodeView]) -> Arc<Self> {
         Arc::new(Self {
             view: cluster(nodes),
             actions: Mutex::default(),
@@ -84,7 +84,7 @@ impl ClusterService for FakeService {
             let allowed = self
                 .view
                 .node(&node)
-                .is_some_and(crate::time::faults::are_allowed);
+                .is_some_and(crate::time::faults::accepts_clock_faults);
             if !allowed {
                 return Err(ServiceError::Forbidden(format!(
                     "{node} was not started with --allow-faults."
@@ -114,7 +114,7 @@ async fn page(path: &str, nodes: &[NodeView]) -> String {
     // that another test renders at that time would wait forever.
     static ROUTES_LISTED: std::sync::Once = std::sync::Once::new();
     ROUTES_LISTED.call_once(|| drop(leptos_axum::generate_route_list(App)));
-    let service: Arc<dyn ClusterService> = FakeService::with(nodes);
+    let service: Arc<dyn ClusterService> = FakeService::with_nodes(nodes);
     let options = LeptosOptions::builder().output_name("wiber").build();
     let render = leptos_axum::render_app_async_with_context(
         move || provide_context(service.clone()),
@@ -178,9 +178,9 @@ const FORM: &str = "application/x-www-form-urlencoded";
 #[tokio::test]
 async fn the_cluster_page_is_complete_without_wasm() {
     let nodes = [
-        at_positions(live("n1", Role::Follower, 7), [281, 281, 288, 293]),
-        at_positions(live("n2", Role::Leader, 7), [284, 286, 291, 297]),
-        gone("n3", false),
+        at_positions(live_node("n1", Role::Follower, 7), [281, 281, 288, 293]),
+        at_positions(live_node("n2", Role::Leader, 7), [284, 286, 291, 297]),
+        killed_node("n3", false),
     ];
     let page = page("/", &nodes).await;
     for said in [
@@ -199,14 +199,17 @@ async fn the_cluster_page_is_complete_without_wasm() {
 
 #[tokio::test]
 async fn every_state_has_its_headline() {
-    let candidate = live("n1", Role::Candidate, 8);
+    let candidate = live_node("n1", Role::Candidate, 8);
     let cases: [(&[NodeView], &str); 3] = [
         (&[], "No nodes are known"),
         (
-            &[blank("n1"), blank("n2"), blank("n3")],
+            &[unstarted_node("n1"), unstarted_node("n2"), unstarted_node("n3")],
             "Three nodes, none of them running",
         ),
-        (&[candidate, gone("n2", false), gone("n3", false)], "No quorum."),
+        (
+            &[candidate, killed_node("n2", false), killed_node("n3", false)],
+            "No quorum.",
+        ),
     ];
     for (nodes, headline) in cases {
         assert!(page("/", nodes).await.contains(headline), "{headline}");
@@ -215,18 +218,22 @@ async fn every_state_has_its_headline() {
 
 #[tokio::test]
 async fn the_error_of_a_submitted_form_is_shown() {
-    let service = FakeService::with(&[blank("n1")]);
+    let service = FakeService::with_nodes(&[unstarted_node("n1")]);
     let (status, back_to) = call(&service, "node_action", FORM, "text/html", "node=n9&action=kill").await;
     assert_eq!(status, StatusCode::FOUND);
     let path = back_to
         .strip_prefix("http://localhost")
         .expect("the form redirects back to its page");
-    assert!(page(path, &[blank("n1")]).await.contains("There is no node n9."));
+    assert!(
+        page(path, &[unstarted_node("n1")])
+            .await
+            .contains("There is no node n9.")
+    );
 }
 
 #[tokio::test]
 async fn a_form_and_a_json_body_have_the_same_effect() {
-    let service = FakeService::with(&[live("n1", Role::Leader, 1)]);
+    let service = FakeService::with_nodes(&[live_node("n1", Role::Leader, 1)]);
     let form = call(&service, "node_action", FORM, "text/html", "node=n1&action=kill").await;
     assert_eq!(form, (StatusCode::FOUND, "http://localhost/?".to_owned()));
     let (status, body) = call(
@@ -257,7 +264,7 @@ async fn a_form_and_a_json_body_have_the_same_effect() {
 
 #[tokio::test]
 async fn a_failed_call_returns_a_status_and_a_detail() {
-    let service = FakeService::with(&[live("n1", Role::Leader, 1)]);
+    let service = FakeService::with_nodes(&[live_node("n1", Role::Leader, 1)]);
     let answers = [
         (
             "node_action",
@@ -286,12 +293,12 @@ async fn a_failed_call_returns_a_status_and_a_detail() {
 
 #[tokio::test]
 async fn stopping_the_cluster_stops_only_running_nodes_that_can_be_started_again() {
-    let mut elsewhere = live("n4", Role::Follower, 1);
+    let mut elsewhere = live_node("n4", Role::Follower, 1);
     elsewhere.start_refusal = Some("n4 runs on box, not on this machine: start it there.".to_owned());
-    let service = FakeService::with(&[
-        live("n1", Role::Leader, 1),
-        gone("n2", true),
-        live("n3", Role::Follower, 1),
+    let service = FakeService::with_nodes(&[
+        live_node("n1", Role::Leader, 1),
+        killed_node("n2", true),
+        live_node("n3", Role::Follower, 1),
         elsewhere,
     ]);
     let (status, _) = call(&service, "stop_cluster", JSON, JSON, "{}").await;
@@ -312,7 +319,7 @@ async fn stopping_the_cluster_stops_only_running_nodes_that_can_be_started_again
 
 #[tokio::test]
 async fn the_time_page_is_complete_without_wasm() {
-    let page = page("/time", &one_outvoted()).await;
+    let page = page("/time", &one_wrong_clock()).await;
     for said in [
         "n3’s clock is outvoted:",
         " 5.000\u{a0}s ahead of the two that agree",
@@ -342,7 +349,7 @@ async fn the_time_page_is_complete_without_wasm() {
 async fn every_state_of_the_clocks_has_its_headline() {
     let cases: [(&[NodeView], &str); 4] = [
         (&[], "No nodes are known"),
-        (&[blank("n1")], "One clock, and its node does not run"),
+        (&[unstarted_node("n1")], "One clock, and its node does not run"),
         (&clocks_agree(), "3 of 3 clocks agree"),
         (&unsynchronised(), "n1 reaches 1 of 3 clocks"),
     ];
@@ -361,7 +368,7 @@ async fn a_clock_fault_can_be_injected_only_where_allowed() {
     assert!(sent.contains("action=\"/api/fn/clock_fault\""));
     assert!(sent.contains("Inject a clock fault into n3") && !sent.contains("Inject a clock fault into n1"));
 
-    let service = FakeService::with(&nodes);
+    let service = FakeService::with_nodes(&nodes);
     let asked = r#"{"node":"n3","skew_ms":5000,"drift_ppm":-20.5}"#;
     assert_eq!(
         call(&service, "clock_fault", JSON, JSON, asked).await,
@@ -410,9 +417,9 @@ async fn a_clock_fault_can_be_injected_only_where_allowed() {
 #[tokio::test]
 async fn a_node_that_is_no_member_is_shown_with_the_way_out() {
     let mut nodes = [
-        with_other_folder(live("n1", Role::Learner, 7)),
-        live("n2", Role::Leader, 7),
-        live("n3", Role::Follower, 7),
+        with_other_folder(live_node("n1", Role::Learner, 7)),
+        live_node("n2", Role::Leader, 7),
+        live_node("n3", Role::Follower, 7),
     ];
     with_members(&mut nodes, &["n1", "n2", "n3"], 3);
     let page = page("/", &nodes).await;
@@ -428,7 +435,7 @@ async fn a_node_that_is_no_member_is_shown_with_the_way_out() {
 
 #[tokio::test]
 async fn members_can_be_changed_with_a_form_and_the_refusal_is_shown() {
-    let service = FakeService::with(&[live("n1", Role::Leader, 1)]);
+    let service = FakeService::with_nodes(&[live_node("n1", Role::Leader, 1)]);
     let refusals = [
         ("add_member", r#"{"id":"n4"}"#, r#"Add { id: \"n4\" }"#),
         (
@@ -447,7 +454,7 @@ async fn members_can_be_changed_with_a_form_and_the_refusal_is_shown() {
     let path = back_to
         .strip_prefix("http://localhost")
         .expect("the form redirects back to its page");
-    let shown = page(path, &[live("n1", Role::Leader, 1)]).await;
+    let shown = page(path, &[live_node("n1", Role::Leader, 1)]).await;
     assert!(shown.contains("Add { id: "), "{shown}");
 }
 

@@ -1,7 +1,7 @@
 //! The pages of the dashboard, and the links to them. Each link includes the gateway's prefix.
 
 use leptos_router::NavigateOptions;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::{job_op::serial_at, jobs::QUEUE_GROUP};
 
 use crate::prefix::prefixed;
@@ -25,7 +25,7 @@ pub const PAGES: [(&str, &str, &str); 13] = [
 ];
 
 pub fn node(id: &str) -> String {
-    prefixed(&format!("/nodes/{}", encoded(id)))
+    prefixed(&format!("/nodes/{}", percent_encode(id)))
 }
 
 /// A node's page, with its log entries around `index`.
@@ -34,7 +34,7 @@ pub fn log_entry(id: &str, index: u64) -> String {
 }
 
 pub fn topic(name: &str) -> String {
-    prefixed(&format!("/topics/{}", encoded(name)))
+    prefixed(&format!("/topics/{}", percent_encode(name)))
 }
 
 /// A topic's page, with the message at `offset` selected.
@@ -47,11 +47,11 @@ pub fn group(topic_name: &str, name: &str) -> String {
     if name == QUEUE_GROUP {
         return queue(topic_name);
     }
-    format!("{}/groups/{}", topic(topic_name), encoded(name))
+    format!("{}/groups/{}", topic(topic_name), percent_encode(name))
 }
 
 pub fn queue(name: &str) -> String {
-    prefixed(&format!("/queues/{}", encoded(name)))
+    prefixed(&format!("/queues/{}", percent_encode(name)))
 }
 
 /// The page of a job. Without a `serial`, it shows the newest job with this id.
@@ -60,7 +60,7 @@ pub fn job(queue_name: &str, id: &str, serial: Option<u64>) -> String {
     format!(
         "{}/job?id={}{}",
         queue(queue_name),
-        encoded(id),
+        percent_encode(id),
         serial.unwrap_or_default()
     )
 }
@@ -72,11 +72,11 @@ pub fn job_at(queue_name: &str, offset: u64) -> String {
 
 /// The search for jobs in all queues.
 pub fn search(text: &str) -> String {
-    prefixed(&format!("/jobs?find={}", encoded(text)))
+    prefixed(&format!("/jobs?find={}", percent_encode(text)))
 }
 
 pub fn worker(name: &str) -> String {
-    prefixed(&format!("/workers?name={}", encoded(name)))
+    prefixed(&format!("/workers?name={}", percent_encode(name)))
 }
 
 /// Returns the decoded segments of a page's path after the prefix. Use this instead of the router's parameters, which
@@ -95,7 +95,7 @@ pub fn segments(path: &str) -> Vec<String> {
 pub fn message(topic: &str, offset: u64) -> String {
     prefixed(&format!(
         "/timeline/message?topic={}&offset={offset}",
-        encoded(topic)
+        percent_encode(topic)
     ))
 }
 
@@ -105,7 +105,7 @@ pub fn election(term: u64) -> String {
 }
 
 /// Returns the options for going to a link of this module without scrolling to the top.
-pub fn in_place() -> NavigateOptions {
+pub fn no_scroll_options() -> NavigateOptions {
     NavigateOptions {
         resolve: false,
         scroll: false,

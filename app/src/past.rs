@@ -9,7 +9,7 @@ use crate::{pages, prefix::prefixed};
 
 /// The context of all components inside the player.
 #[derive(Clone, Copy)]
-pub struct Past {
+pub struct RecordingContext {
     /// The start of a query that names this recording. It is empty or ends with `&`.
     pub query: StoredValue<String>,
     /// Whether the recorded nodes followed the rules of Raft. If they did not, the page must not claim Raft's
@@ -19,27 +19,27 @@ pub struct Past {
     pub row_note: Option<Callback<String, AnyView>>,
 }
 
-pub fn use_past() -> Option<Past> {
+pub fn use_recording() -> Option<RecordingContext> {
     use_context()
 }
 
-pub fn is_past() -> bool {
-    use_past().is_some()
+pub fn is_in_recording() -> bool {
+    use_recording().is_some()
 }
 
 /// Renders `view`, except in a recording.
-pub fn only_now(view: &dyn Fn() -> AnyView) -> Option<AnyView> {
-    (!is_past()).then(view)
+pub fn unless_in_recording(view: &dyn Fn() -> AnyView) -> Option<AnyView> {
+    (!is_in_recording()).then(view)
 }
 
 /// Returns `href`, except in a recording.
-pub fn link_now(href: String) -> Option<String> {
-    (!is_past()).then_some(href)
+pub fn href_unless_recording(href: String) -> Option<String> {
+    (!is_in_recording()).then_some(href)
 }
 
 /// Returns the link to the timeline at the event of `at_ms`.
 pub fn event_link(at_ms: i64) -> String {
-    match use_past() {
+    match use_recording() {
         Some(past) => format!("?{}view=timeline&event={at_ms}", past.query.get_value()),
         None => prefixed(&format!("/timeline?at={at_ms}")),
     }
@@ -47,7 +47,7 @@ pub fn event_link(at_ms: i64) -> String {
 
 /// Returns the link to the election of `term`. An election can be explained only if the nodes followed the rules of Raft.
 pub fn election_link(term: u64) -> Option<String> {
-    match use_past() {
+    match use_recording() {
         Some(past) => past
             .is_intact
             .then(|| format!("?{}view=elections&term={term}", past.query.get_value())),

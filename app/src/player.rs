@@ -65,7 +65,7 @@ fn player(default: Source) -> AnyView {
     let (problem, picker) = (RwSignal::new(String::new()), NodeRef::<Input>::new());
     Effect::new(move |_| {
         if source.get() != Source::Nothing {
-            live.suspend();
+            live.suspend_updates();
         }
     });
     #[cfg(feature = "hydrate")]

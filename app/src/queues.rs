@@ -4,8 +4,8 @@ use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
-    attention::{backlog, harms},
-    words::{counted, encoded, grouped, per_second},
+    attention::{describe_backlog, describe_harms},
+    words::{count_with_noun, group_digits, per_second, percent_encode},
 };
 use wiber_protocol::{
     job::JobStatus,
@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    group::is_bad,
+    group::is_problem_state,
     markup::{Markup, markup},
     names::Slowest,
     pages,
@@ -26,7 +26,7 @@ use crate::{
     ui::{
         controls::{link, named_field, text},
         headline::separator,
-        parts::{NONE, paragraph, parameter, relation, span, stale_note, text_if},
+        parts::{NONE, link_rel, paragraph, parameter, span, stale_note, text_if},
         sheet::{Columns, Row, anchor, sheet},
     },
 };
@@ -44,26 +44,26 @@ const COLUMNS: Columns = &[
     ("num", "workers"),
 ];
 /// With more queues than this, the page offers a filter.
-const FEW_QUEUES: u64 = 20;
+const MAX_QUEUES_WITHOUT_FILTER: u64 = 20;
 /// With more queues than this, the list pushes the other sections out of the window, so the page adds links to those
 /// sections.
-const SHORT_LIST: usize = 8;
+const MAX_SHORT_LIST_QUEUES: usize = 8;
 
 fn state(queue: &QueueRow) -> Markup {
     let (of, counts) = (&queue.progress, queue.counts);
     if !of.harms.is_empty() {
         return markup!(
             "<b class=alarm>{}</b>{}",
-            harms(QUEUE_GROUP, of),
+            describe_harms(QUEUE_GROUP, of),
             text_if(queue.paused, ", paused")
         );
     }
     let words = match counts.waiting + counts.running + counts.retrying {
         _ if queue.paused => return markup!("<b>paused</b>"),
         _ if queue.deferred_until_ms.is_some() => "deferred by a worker".to_owned(),
-        1.. if of.held_by.is_some() => backlog(QUEUE_GROUP, of),
+        1.. if of.held_by.is_some() => describe_backlog(QUEUE_GROUP, of),
         _ if of.done_per_s >= 0.05 => format!("working, {}", per_second(of.done_per_s)),
-        0 if counts.sleeping > 0 => counted(counts.sleeping, "job sleeps", "jobs sleep"),
+        0 if counts.sleeping > 0 => count_with_noun(counts.sleeping, "job sleeps", "jobs sleep"),
         0 => "idle".to_owned(),
         _ if counts.running > 0 => "working".to_owned(),
         _ if counts.waiting > 0 => "jobs wait".to_owned(),
@@ -75,10 +75,10 @@ fn state(queue: &QueueRow) -> Markup {
 fn row(queue: &QueueRow, has_records: bool) -> Row {
     let (name, page) = (&queue.name, pages::queue(&queue.name));
     let count = |count, word: &str, href: String, is_bad: bool| match count {
-        0 => Markup::of(&NONE),
+        0 => Markup::from_part(&NONE),
         _ => markup!(
             r#"<a href="{href}" rel="{0}" class="{1}" aria-label="{2} {word} in {name}">{2}</a>"#,
-            relation(&href).unwrap_or_default(), text_if(is_bad, "alarm"), grouped(count); href, word, name
+            link_rel(&href).unwrap_or_default(), text_if(is_bad, "alarm"), group_digits(count); href, word, name
         ),
     };
     let mut cells = vec![anchor(&page, name), state(queue)];
@@ -89,13 +89,13 @@ fn row(queue: &QueueRow, has_records: bool) -> Row {
         } else {
             format!("{page}?state={word}")
         };
-        Some(count(queue.counts.of(state), word, href, is_bad(state)))
+        Some(count(queue.counts.of(state), word, href, is_problem_state(state)))
     }));
     let word = if queue.workers == 1 { "worker" } else { "workers" };
     cells.push(count(
         queue.workers,
         word,
-        prefixed(&format!("/workers?queue={}", encoded(name))),
+        prefixed(&format!("/workers?queue={}", percent_encode(name))),
         false,
     ));
     (name.clone(), cells)
@@ -105,7 +105,7 @@ fn lede(list: Loaded<QueueList>) -> AnyView {
     let title = memo(move || match list.read(|list| Some(list.all.count)) {
         None => "Queues".to_owned(),
         Some(0) => "No queue yet".to_owned(),
-        Some(count) => counted(count, "queue", "queues"),
+        Some(count) => count_with_noun(count, "queue", "queues"),
     });
     let clause = |class, read: fn(&QueueList) -> String| {
         let words = memo(move || list.read(read));
@@ -116,13 +116,13 @@ fn lede(list: Loaded<QueueList>) -> AnyView {
         clause("alarm nw", |QueueList { all, .. }| {
             text_if(
                 all.trouble_count > 0,
-                counted(all.trouble_count, "needs attention", "need attention"),
+                count_with_noun(all.trouble_count, "needs attention", "need attention"),
             )
         }),
         clause("nw", |QueueList { all, .. }| {
             text_if(
                 all.paused_count > 0,
-                format!("{} paused", grouped(all.paused_count)),
+                format!("{} paused", group_digits(all.paused_count)),
             )
         }),
         clause("nw", |QueueList { all, .. }| {
@@ -140,7 +140,7 @@ fn lede(list: Loaded<QueueList>) -> AnyView {
         })
         .to_owned()
     });
-    let is_short = move || !list.read(|list| list.has_records && list.queues.len() > SHORT_LIST);
+    let is_short = move || !list.read(|list| list.has_records && list.queues.len() > MAX_SHORT_LIST_QUEUES);
     view! {
         <div class="lede">
             <h1>{title}{clauses}</h1>
@@ -181,7 +181,12 @@ fn table(list: Loaded<QueueList>, filter: Memo<String>, from: Memo<u64>) -> AnyV
         move || from.get() + rows.read().len() as u64,
         move || list.read(|list| list.matching),
     );
-    let href = move |from: u64| prefixed(&format!("/queues?filter={}&from={from}", encoded(&filter.read())));
+    let href = move |from: u64| {
+        prefixed(&format!(
+            "/queues?filter={}&from={from}",
+            percent_encode(&filter.read())
+        ))
+    };
     let paging = vec![
         span(
             "q",
@@ -191,9 +196,9 @@ fn table(list: Loaded<QueueList>, filter: Memo<String>, from: Memo<u64>) -> AnyV
                     is_part,
                     format!(
                         "{}–{} of {}, the worst off first.",
-                        grouped(from.get() + 1),
-                        grouped(end()),
-                        grouped(matching())
+                        group_digits(from.get() + 1),
+                        group_digits(end()),
+                        group_digits(matching())
                     ),
                 )
             }),
@@ -214,7 +219,8 @@ fn table(list: Loaded<QueueList>, filter: Memo<String>, from: Memo<u64>) -> AnyV
     ];
     let typed = RwSignal::new(filter.get_untracked());
     Effect::new(move |_| typed.set(filter.get()));
-    let are_few = move || filter.read().is_empty() && list.read(|list| list.all.count) <= FEW_QUEUES;
+    let are_few =
+        move || filter.read().is_empty() && list.read(|list| list.all.count) <= MAX_QUEUES_WITHOUT_FILTER;
     view! {
         <section class="queue-list" aria-label="Queues">
             <form class="sheet-form" role="search" aria-label="Queues" hidden=are_few>
@@ -239,7 +245,7 @@ pub fn QueuesPage() -> impl IntoView {
     let list = rest::load::<QueueList>(Refresh::Seconds(2), move || {
         format!(
             "/api/overview/queues?filter={}&from={}",
-            encoded(&filter.read()),
+            percent_encode(&filter.read()),
             from.get()
         )
     });

@@ -32,8 +32,8 @@ where
     T: 'static,
     F: Future<Output = Result<T, ApiError>> + Send + 'static,
 {
-    type Running = Pin<Box<dyn Future<Output = Result<(), ApiError>> + Send>>;
-    fn boxed(run: Box<dyn Fn() -> Running + Send + Sync>) -> Call {
+    type CallFuture = Pin<Box<dyn Future<Output = Result<(), ApiError>> + Send>>;
+    fn boxed(run: Box<dyn Fn() -> CallFuture + Send + Sync>) -> Call {
         Action::new(move |(): &()| run())
     }
     boxed(Box::new(move || {

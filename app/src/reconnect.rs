@@ -32,7 +32,7 @@ impl Link {
     }
 
     /// Returns the text that the page shows for this state.
-    pub fn words(self) -> String {
+    pub fn label(self) -> String {
         match self {
             Self::Idle => String::new(),
             Self::Opening => "connecting".to_owned(),
@@ -98,12 +98,12 @@ pub async fn open(path: &str) -> Option<gloo_net::websocket::futures::WebSocket>
     use gloo_timers::future::TimeoutFuture;
 
     /// Timeout for the connection attempt, in milliseconds.
-    const ATTEMPT_MS: u32 = 5_000;
+    const CONNECT_TIMEOUT_MS: u32 = 5_000;
     /// The interval at which the function checks whether the WebSocket is open, in milliseconds.
     const POLL_MS: u32 = 20;
 
     let socket = WebSocket::open(&socket_url(path)?).ok()?;
-    for _ in 0..ATTEMPT_MS / POLL_MS {
+    for _ in 0..CONNECT_TIMEOUT_MS / POLL_MS {
         match socket.state() {
             State::Open => return Some(socket),
             State::Connecting => TimeoutFuture::new(POLL_MS).await,
@@ -116,7 +116,7 @@ pub async fn open(path: &str) -> Option<gloo_net::websocket::futures::WebSocket>
 /// Returns the text frames of a WebSocket that was opened with `heartbeat=true`. The stream ends when the socket closes. It
 /// also ends after a long silence, because a browser does not notice a dead connection.
 #[cfg(feature = "hydrate")]
-pub fn texts(
+pub fn text_frames(
     socket: gloo_net::websocket::futures::WebSocket,
 ) -> impl futures_util::Stream<Item = String> + Unpin {
     use futures_util::{
@@ -125,14 +125,14 @@ pub fn texts(
     };
     use gloo_net::websocket::Message;
 
-    const SILENCE_MS: u32 = 40_000;
+    const SILENCE_TIMEOUT_MS: u32 = 40_000;
 
     Box::pin(futures_util::stream::unfold(socket, |mut socket| async move {
         loop {
             // Create the timer inside an async block. `select` polls that block only if no frame is ready, so no timer
             // is created for frames that have already arrived.
             let silence = std::pin::pin!(async {
-                gloo_timers::future::TimeoutFuture::new(SILENCE_MS).await;
+                gloo_timers::future::TimeoutFuture::new(SILENCE_TIMEOUT_MS).await;
             });
             let Either::Left((Some(Ok(Message::Text(text))), _)) = select(socket.next(), silence).await
             else {
@@ -173,9 +173,9 @@ mod tests {
 
     #[test]
     fn a_lost_link_shows_when_the_next_attempt_follows() {
-        assert_eq!(Link::Lost { retry_ms: 250 }.words(), "lost, retrying");
+        assert_eq!(Link::Lost { retry_ms: 250 }.label(), "lost, retrying");
         assert_eq!(
-            Link::Lost { retry_ms: 4_000 }.words(),
+            Link::Lost { retry_ms: 4_000 }.label(),
             "lost, retrying in 4\u{a0}s"
         );
     }

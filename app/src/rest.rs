@@ -7,7 +7,7 @@ mod load;
 mod rendered;
 
 use serde::{Serialize, de::DeserializeOwned};
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 
 use crate::api::ApiError;
 
@@ -59,11 +59,11 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
 }
 
 /// Returns the answer with which the server renders the page. The browser makes no request.
-pub fn as_rendered<T: DeserializeOwned>(path: &str) -> Option<Result<T, ApiError>> {
+pub fn get_server_rendered<T: DeserializeOwned>(path: &str) -> Option<Result<T, ApiError>> {
     rendered::answer(path).as_ref().map(parse)
 }
 
-/// The answer to [`listing_of`].
+/// The answer to [`topic_listing_path`].
 #[derive(serde::Deserialize)]
 pub struct Listing {
     pub topics: Vec<wiber_protocol::line::TopicDetails>,
@@ -71,24 +71,24 @@ pub struct Listing {
 
 /// Returns the path of a topic-list request whose pattern matches `topic` as narrowly as possible. Unlike the route for
 /// one topic, the list route needs no majority and causes no messages between the nodes.
-pub fn listing_of(topic: &str) -> String {
+pub fn topic_listing_path(topic: &str) -> String {
     // A topic name may contain `>` as any of its parts, but a pattern may not. Replace such parts with `*`.
     let parts: Vec<_> = topic
         .split('.')
         .map(|part| if part == ">" { "*" } else { part })
         .collect();
-    format!("/api/topics?pattern={}", encoded(&parts.join(".")))
+    format!("/api/topics?pattern={}", percent_encode(&parts.join(".")))
 }
 
 fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, ApiError> {
-    serde_json::from_str(successful(answer)?).map_err(|error| {
+    serde_json::from_str(success_body(answer)?).map_err(|error| {
         ApiError::new(format!(
             "The gateway’s answer cannot be read: {error}. Reload the page."
         ))
     })
 }
 
-fn successful((status, body): &Answer) -> Result<&str, ApiError> {
+fn success_body((status, body): &Answer) -> Result<&str, ApiError> {
     let detail = match status {
         200..300 => return Ok(if body.is_empty() { "null" } else { body }),
         0 => "The gateway did not answer.".to_owned(),

@@ -27,7 +27,7 @@ pub fn share_role() {
 }
 
 /// Returns whether the user has at least the role `needed`.
-pub fn may(needed: UserRole) -> bool {
+pub fn has_role(needed: UserRole) -> bool {
     use_context::<UserRole>().is_none_or(|role| role >= needed)
 }
 

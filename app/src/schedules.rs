@@ -4,7 +4,7 @@ mod runs;
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
-use wiber_api::{bidi::isolated, role::UserRole, words::encoded};
+use wiber_api::{bidi::isolate_bidi, role::UserRole, words::percent_encode};
 use wiber_protocol::schedule::{ScheduleDetails, SchedulePage};
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         calendar::Zone,
         controls::{button, text},
@@ -36,8 +36,8 @@ const COLUMNS: Columns = &[
 fn api_path(of: &ScheduleDetails) -> String {
     format!(
         "/api/queues/{}/schedules/{}",
-        encoded(&of.topic),
-        encoded(&of.name)
+        percent_encode(&of.topic),
+        percent_encode(&of.name)
     )
 }
 
@@ -57,7 +57,7 @@ fn times(of: &ScheduleDetails) -> Markup {
 }
 
 /// Returns the handler of the rows' buttons.
-fn steering(page: Loaded<SchedulePage>, operation: Operation) -> Callback<(String, String)> {
+fn button_handler(page: Loaded<SchedulePage>, operation: Operation) -> Callback<(String, String)> {
     Callback::new(move |(pressed, path): (String, String)| {
         let (verb, told) = match pressed.as_str() {
             "pause" => ("pause", "Paused."),
@@ -75,7 +75,7 @@ fn steering(page: Loaded<SchedulePage>, operation: Operation) -> Callback<(Strin
 /// Shows the schedules of `topic`. An empty `topic` means all topics. `queues` lists the topics that are known to be
 /// queues whose job details the cluster keeps.
 pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
-    let (live, may_operate, shows_topic) = (use_live(), may(UserRole::Operate), topic.is_empty());
+    let (live, may_operate, shows_topic) = (use_live(), has_role(UserRole::Operate), topic.is_empty());
     let (after, operation) = (RwSignal::new(None::<String>), Operation::default());
     let page = rest::load::<SchedulePage>(Refresh::Seconds(2), move || {
         let query = [
@@ -84,7 +84,7 @@ pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
         ];
         let given = query
             .into_iter()
-            .filter_map(|(key, value)| Some(format!("{key}={}", encoded(&value?))));
+            .filter_map(|(key, value)| Some(format!("{key}={}", percent_encode(&value?))));
         format!("/api/overview/schedules?{}", given.collect::<Vec<_>>().join("&"))
     });
     let date = move |ms| {
@@ -102,15 +102,15 @@ pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
             };
             name.push(&markup!(" <em>in</em> {}", anchor(&href, &of.topic)));
         }
-        let object = format!("{} in {}", isolated(&of.name), isolated(&of.topic));
+        let object = format!("{} in {}", isolate_bidi(&of.name), isolate_bidi(&of.topic));
         let verbs = [if of.paused { "resume" } else { "pause" }, "run now"];
         let offered = verbs.iter().filter(|_| is_queue && may_operate);
         let cells = vec![
             name,
             times(of),
             runs::marks(of, &date),
-            runs::last(of, &date),
-            runs::next(of, live.now_ms(), &date),
+            runs::last_run_text(of, &date),
+            runs::next_run_text(of, live.now_ms(), &date),
             offered.map(|verb| action(verb, &object)).collect(),
         ];
         (api_path(of), cells)
@@ -135,7 +135,12 @@ pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
         ),
     ];
     let content = vec![
-        sheet(COLUMNS, rows, memo(String::new), Some(steering(page, operation))),
+        sheet(
+            COLUMNS,
+            rows,
+            memo(String::new),
+            Some(button_handler(page, operation)),
+        ),
         view! { <div class="sheet-form small">{below}</div> }.into_any(),
     ];
     let hint = "The last ten runs, the newest at the right. A tick is done, a cross has failed, a ring has not ended.";

@@ -8,9 +8,12 @@ mod findings;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
-use wiber_api::{role::UserRole, search::JobSearch, words::encoded};
+use wiber_api::{role::UserRole, search::JobSearch, words::percent_encode};
 
-use self::findings::{absence, add, gaps, headline, inside_note, reach, rows, suggestions, weight};
+use self::findings::{
+    headline, inner_matches_note, merge_step, no_match_explanation, rows, search_coverage_text, suggestions,
+    unsearched_queues_note, weighted_match_count,
+};
 use crate::{
     api::ApiError,
     job_table::table,
@@ -20,11 +23,11 @@ use crate::{
     prefix::prefixed,
     reactive::{each_name, memo},
     rest::{self, Loaded, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         clock::Clock,
         controls::{button, focus, text},
-        parts::{block, follower, paragraph, parameter, section, span, text_if},
+        parts::{block, link_navigator, paragraph, parameter, section, span, text_if},
         title_text,
     },
 };
@@ -41,7 +44,7 @@ pub fn SearchField() -> impl IntoView {
 
 /// Renders the search field. `repeats` counts how often the user has repeated the search for the `sought` text.
 fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
-    let (input, follow) = (NodeRef::<leptos::html::Input>::new(), follower());
+    let (input, follow) = (NodeRef::<leptos::html::Input>::new(), link_navigator());
     // Set the input's value only when the search text changes, so that hydration does not wipe what the user has
     // already typed.
     Effect::watch(
@@ -57,7 +60,7 @@ fn field(sought: Memo<String>, repeats: Option<RwSignal<u32>>) -> AnyView {
             None => follow(&pages::search(typed.trim())),
         }
     };
-    let (label, hint) = if may(UserRole::Publish) {
+    let (label, hint) = if has_role(UserRole::Publish) {
         ("Find a job", "id, key, name, or any text in it")
     } else {
         ("Find by name", "the whole name of a job")
@@ -88,7 +91,7 @@ impl Search {
     fn begin(sought: &str) -> Self {
         let path = format!(
             "/api/jobs?limit={PAGE_JOBS}{}",
-            text_if(!sought.is_empty(), format!("&find={}", encoded(sought)))
+            text_if(!sought.is_empty(), format!("&find={}", percent_encode(sought)))
         );
         let (path, later, is_asking) = (StoredValue::new(path), RwSignal::new(None), RwSignal::new(false));
         let first = rest::load(Refresh::Never, move || path.get_value());
@@ -102,20 +105,20 @@ impl Search {
             let Some(found) = search
                 .found
                 .get()
-                .filter(|_| search.goes_on() && !is_asking.get())
+                .filter(|_| search.is_running() && !is_asking.get())
             else {
                 return;
             };
             let path = format!(
                 "{}&next={}",
                 path.get_value(),
-                encoded(found.next.as_deref().unwrap_or_default())
+                percent_encode(found.next.as_deref().unwrap_or_default())
             );
             is_asking.set(true);
             leptos::task::spawn_local(async move {
                 // Use `try_set`, because the user may leave the page before the answer arrives.
                 match rest::get(&path).await {
-                    Ok(step) => drop(later.try_set(Some(add(found, step)))),
+                    Ok(step) => drop(later.try_set(Some(merge_step(found, step)))),
                     Err(error) => drop(search.error.try_set(Some(error))),
                 }
                 is_asking.try_set(false);
@@ -125,16 +128,19 @@ impl Search {
     }
 
     /// Returns the weighted count of the matches so far (see `weight`), or `None` if no jobs are left to search.
-    fn unfinished(self) -> Option<usize> {
+    fn found_if_unfinished(self) -> Option<usize> {
         self.found
             .read()
             .as_ref()
             .filter(|found| found.next.is_some())
-            .map(weight)
+            .map(weighted_match_count)
     }
 
-    fn goes_on(self) -> bool {
-        self.error.read().is_none() && self.unfinished().is_some_and(|count| count < self.wanted.get())
+    fn is_running(self) -> bool {
+        self.error.read().is_none()
+            && self
+                .found_if_unfinished()
+                .is_some_and(|count| count < self.wanted.get())
     }
 
     /// Renders the button that stops, continues or repeats the search. It is a single button, so that it keeps the
@@ -142,17 +148,17 @@ impl Search {
     fn control(self, repeats: RwSignal<u32>) -> AnyView {
         let has_expired = move || self.error.get().is_some_and(|error| error.status == Some(410));
         let resumable = move || {
-            self.unfinished()
+            self.found_if_unfinished()
                 .filter(|count| *count < MAX_JOBS && !has_expired())
         };
         let label = move || match resumable() {
-            _ if self.goes_on() => "Stop",
+            _ if self.is_running() => "Stop",
             Some(_) => "Search further",
             None => "Search again",
         };
         button("btn", text(move || label().to_owned()), move || {
             match resumable() {
-                _ if self.goes_on() => self.wanted.set(0),
+                _ if self.is_running() => self.wanted.set(0),
                 Some(count) => {
                     self.error.set(None);
                     self.wanted.set(count + PAGE_JOBS);
@@ -169,8 +175,8 @@ impl Search {
 fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
     let (search, live) = (Search::begin(&sought), use_live());
     let Search { found, first, .. } = search;
-    let (words, may_read) = (sought.clone(), may(UserRole::Publish));
-    let nothing = memo(move || absence(&words, found.read().as_ref(), may_read));
+    let (words, may_read) = (sought.clone(), has_role(UserRole::Publish));
+    let nothing = memo(move || no_match_explanation(&words, found.read().as_ref(), may_read));
     let words = sought.clone();
     let others = memo(move || {
         if !may_read {
@@ -187,8 +193,8 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
         None => headline(&sought, found.read().as_ref()),
     });
     let gloss = memo(move || {
-        let state = match search.unfinished() {
-            _ if search.goes_on() => " The search goes on.",
+        let state = match search.found_if_unfinished() {
+            _ if search.is_running() => " The search goes on.",
             Some(MAX_JOBS..) => " The page lists no more jobs: search for a more exact text.",
             Some(_) => " Older jobs are not searched yet.",
             None => "",
@@ -196,7 +202,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
         found
             .read()
             .as_ref()
-            .map(|found| reach(found, Clock::of(live)) + state)
+            .map(|found| search_coverage_text(found, Clock::from_live(live)) + state)
             .unwrap_or_default()
     });
     let bar = memo(move || {
@@ -228,7 +234,7 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
                 .collect()
         })
     };
-    let note: Memo<String> = memo(move || found.read().iter().map(inside_note).collect());
+    let note: Memo<String> = memo(move || found.read().iter().map(inner_matches_note).collect());
     let inside = section(
         "",
         "Inside longer numbers or generated ids",
@@ -238,7 +244,10 @@ fn results(sought: String, repeats: RwSignal<u32>) -> AnyView {
     let below = vec![
         block("job-reach", bar),
         block("job-note", others),
-        block("job-note", memo(move || found.read().iter().map(gaps).collect())),
+        block(
+            "job-note",
+            memo(move || found.read().iter().map(unsearched_queues_note).collect()),
+        ),
         table(listed(false), true, nothing, None),
     ];
     view! {

@@ -49,7 +49,7 @@ pub fn terminal_of(id: String) -> AnyView {
 }
 
 fn terminals(title: &'static str, ids: Memo<Vec<String>>) -> AnyView {
-    let (settings, facts) = (Settings::from_url(), ClusterSignals::of(use_live()));
+    let (settings, facts) = (Settings::from_url(), ClusterSignals::from_live(use_live()));
     let is_full = memo(move || ids.read().contains(&settings.full.get()));
     Effect::new(move |_| {
         if is_full.get() {

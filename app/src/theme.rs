@@ -50,7 +50,7 @@ impl Theme {
 mod stored {
     use super::Theme;
 
-    const KEY: &str = "theme";
+    const STORAGE_KEY: &str = "theme";
 
     fn storage() -> Option<web_sys::Storage> {
         web_sys::window()?.local_storage().ok()?
@@ -58,7 +58,7 @@ mod stored {
 
     pub(super) fn read() -> Theme {
         match storage()
-            .and_then(|storage| storage.get_item(KEY).ok()?)
+            .and_then(|storage| storage.get_item(STORAGE_KEY).ok()?)
             .as_deref()
         {
             Some("light") => Theme::Light,
@@ -75,10 +75,10 @@ mod stored {
         };
         if theme == Theme::System {
             let _ = root.remove_attribute("data-theme");
-            let _ = storage().map(|storage| storage.remove_item(KEY));
+            let _ = storage().map(|storage| storage.remove_item(STORAGE_KEY));
         } else {
             let _ = root.set_attribute("data-theme", theme.word());
-            let _ = storage().map(|storage| storage.set_item(KEY, theme.word()));
+            let _ = storage().map(|storage| storage.set_item(STORAGE_KEY, theme.word()));
         }
     }
 }

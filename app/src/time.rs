@@ -47,13 +47,13 @@ pub struct ClockFigureData {
 
 impl ClockFigureData {
     /// Computes the figure for `nodes`. Keeps the scale of the previous figure, `before`, if it still fits.
-    pub fn of(nodes: &[NodeView], before: Option<&Self>) -> Self {
-        let clocks = Clocks::of(nodes);
-        let scale = Scale::of(&extents(&clocks), before.map(|before| before.scale));
+    pub fn from_nodes(nodes: &[NodeView], before: Option<&Self>) -> Self {
+        let clocks = Clocks::from_nodes(nodes);
+        let scale = Scale::fitting_extents(&extents(&clocks), before.map(|before| before.scale));
         Self {
             band: clocks
                 .agreement
-                .filter(|range| scale.holds(range.from_ms) && scale.holds(range.to_ms))
+                .filter(|range| scale.can_show(range.from_ms) && scale.can_show(range.to_ms))
                 .map(|range| (scale.x(range.from_ms), scale.x(range.to_ms))),
             line: figure::step_line(&clocks, scale),
             clocks,
@@ -73,9 +73,10 @@ pub struct TimeFacts {
 }
 
 impl TimeFacts {
-    fn of(live: Live) -> Self {
-        let picture =
-            Memo::new(move |before: Option<&ClockFigureData>| ClockFigureData::of(&live.nodes(), before));
+    fn from_live(live: Live) -> Self {
+        let picture = Memo::new(move |before: Option<&ClockFigureData>| {
+            ClockFigureData::from_nodes(&live.nodes(), before)
+        });
         Self {
             picture,
             headline: memo(move || {
@@ -83,7 +84,7 @@ impl TimeFacts {
             }),
             allowing: memo(move || {
                 let nodes = live.nodes();
-                let allowing = nodes.iter().filter(|node| faults::are_allowed(node));
+                let allowing = nodes.iter().filter(|node| faults::accepts_clock_faults(node));
                 allowing.map(|node| node.id.clone()).collect()
             }),
         }
@@ -97,7 +98,7 @@ fn extents(clocks: &Clocks) -> Vec<Extent> {
         .iter()
         .filter_map(|clock| {
             Some(Extent {
-                reach_ms: clock.estimate?.reach_ms(),
+                reach_ms: clock.estimate?.max_abs_ms(),
                 agrees: clock.agreement == Agreement::Agrees,
             })
         })
@@ -107,7 +108,7 @@ fn extents(clocks: &Clocks) -> Vec<Extent> {
 #[component]
 pub fn TimePage() -> impl IntoView {
     let live = use_live();
-    let facts = TimeFacts::of(live);
+    let facts = TimeFacts::from_live(live);
     let headline = facts.headline;
     let explanation = memo(move || headline.with(|headline| headline.explanation.clone()));
     let spoken = memo(move || headline.with(Headline::plain_text));

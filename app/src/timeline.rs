@@ -71,7 +71,7 @@ pub fn DockedTimeline() -> impl IntoView {
 }
 
 /// The timeline of a recording, which ends at the shown frame.
-pub fn recorded(is_small: bool) -> AnyView {
+pub fn recorded_timeline(is_small: bool) -> AnyView {
     let title = view! {
         <div class="title">
             <h2 id="timeline">"Timeline"</h2>
@@ -116,11 +116,11 @@ fn timeline(state: State, title: AnyView) -> AnyView {
     view! {
         <section class="timeline" aria-labelledby="timeline" data-live=derived(move || state.is_live.get().to_string())>
             {title}
-            {controls::bars(state)}
+            {controls::control_bars(state)}
             {state.has_url().then(|| scrubber::scrubber(state))}
             <div class="set">{caption(state)} {stage::stage(state)} {detail::readout(state)}</div>
-            {detail::selected(state)}
-            {oddities(state)}
+            {detail::selected_event_details(state)}
+            {clock_anomalies_note(state)}
             {notes::legend()}
             <Table state />
         </section>
@@ -140,7 +140,7 @@ fn caption(state: State) -> AnyView {
     view! { <p class="shown"><b role="status">{notice}</b>{caption}</p> }.into_any()
 }
 
-fn oddities(state: State) -> AnyView {
-    let text = memo(move || notes::oddities(&state.figure.read(), state.address.read().axis));
+fn clock_anomalies_note(state: State) -> AnyView {
+    let text = memo(move || notes::explain_clock_anomalies(&state.figure.read(), state.address.read().axis));
     view! { <p class="oddities">{text}</p> }.into_any()
 }

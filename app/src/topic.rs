@@ -29,7 +29,7 @@ use self::{
 use crate::{
     group,
     reactive::{derived, memo},
-    role::may,
+    role::has_role,
     ui::{body, calendar, controls},
 };
 
@@ -50,8 +50,8 @@ pub fn TopicPage() -> impl IntoView {
 }
 
 fn page(topic: Topic) -> AnyView {
-    let feed = may(UserRole::Publish).then(|| Feed::new(topic));
-    let shown = memo(move || feed?.shown());
+    let feed = has_role(UserRole::Publish).then(|| Feed::new(topic));
+    let shown = memo(move || feed?.shown_offsets());
     let is_selected = memo(move || feed.is_some() && topic.selected.get().is_some());
     let (messages, detail) = match feed {
         Some(feed) => {
@@ -66,12 +66,12 @@ fn page(topic: Topic) -> AnyView {
                 Some(detail.into_any()),
             )
         }
-        None => (list::forbidden(), None),
+        None => (list::forbidden_notice(), None),
     };
     view! {
         <div class="topic-page">
             {lede::lede(topic)}
-            <div hidden=derived(move || topic.details.read().is_none() || topic.groups.are_none())>{group::readers(topic.groups, shown.into())}</div>
+            <div hidden=derived(move || topic.details.read().is_none() || topic.groups.has_no_groups())>{group::group_positions_figure(topic.groups, shown.into())}</div>
             <div class="topic-panes">
                 {messages}
                 {detail}

@@ -8,7 +8,7 @@ mod texts;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::overview::{Overview, OverviewQuery, TopicOrder};
 
 use crate::{
@@ -41,7 +41,7 @@ fn with_query(path: &str, filter: &str, sort: TopicOrder, after: &str) -> String
             url = format!(
                 "{url}{}{name}={}",
                 if url == path { '?' } else { '&' },
-                encoded(value)
+                percent_encode(value)
             );
         }
     }
@@ -82,7 +82,7 @@ fn paging(list: List) -> AnyView {
     let page = move |after: &str| list.query.with(|query| href(&query.filter, query.sort, after));
     let next = move || list.read(|overview| overview.next_after.clone());
     let parts = vec![
-        span("q", memo(move || list.read(texts::extent))),
+        span("q", memo(move || list.read(texts::shown_range_text))),
         link(
             "",
             memo(move || page("")),

@@ -19,7 +19,7 @@ use crate::{
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
-    role::may,
+    role::has_role,
     ui::glossary::explained_text,
 };
 
@@ -47,7 +47,7 @@ pub fn Tour() -> impl IntoView {
     mark_button(progress.step);
     let is_done = memo(move || matches!(progress.step.get(), AwaitedEvent::Done(_)));
     #[cfg(feature = "hydrate")]
-    focus::keep(is_done);
+    focus::keep_focus_in_tour(is_done);
     let lesson = move || {
         let (text, words) = scene.get().lesson();
         explained_text(text, words)
@@ -58,8 +58,8 @@ pub fn Tour() -> impl IntoView {
         {Scene::ALL.map(|listed| title(listed, scene, progress))}
         <div class="tour-scene" class:done=is_done style:order=derived(move || (scene.get() as usize).to_string())>
             <p class="tour-lesson">{lesson}</p>
-            <p class="tour-step" role="status" tabindex="-1">{derived(move || progress.step.with(AwaitedEvent::words))}</p>
-            {move || (scene.get() == Scene::Recover && is_done.get()).then(|| further(progress, conversation))}
+            <p class="tour-step" role="status" tabindex="-1">{derived(move || progress.step.with(AwaitedEvent::instruction_text))}</p>
+            {move || (scene.get() == Scene::Recover && is_done.get()).then(|| closing_links(progress, conversation))}
             <p class="tour-go">
                 {main_button(scene, progress.step, conversation)}
                 <a class="word" href=derived(move || link_after(scene.get())) hidden=is_done data-noscroll="">"skip"</a>
@@ -86,7 +86,7 @@ fn title(listed: Scene, open: Memo<Scene>, progress: Progress) -> AnyView {
 
 /// The button that performs the step, and afterwards opens the next scene.
 fn main_button(scene: Memo<Scene>, step: Memo<AwaitedEvent>, conversation: OpenConversation) -> AnyView {
-    let (may_publish, may_operate) = (may(UserRole::Publish), may(UserRole::Operate));
+    let (may_publish, may_operate) = (has_role(UserRole::Publish), has_role(UserRole::Operate));
     let offer = derived(move || match step.get() {
         AwaitedEvent::Done(_) if scene.get() == Scene::Recover => ("Finish", true),
         AwaitedEvent::Done(_) => ("Next", true),
@@ -100,12 +100,12 @@ fn main_button(scene: Memo<Scene>, step: Memo<AwaitedEvent>, conversation: OpenC
         // Ignore the second click of a double click, so that a double click on "Next" does not also kill a node.
         _ if event.detail() > 1 => {}
         AwaitedEvent::Done(_) => {
-            navigate(&link_after(scene.get_untracked()), pages::in_place());
+            navigate(&link_after(scene.get_untracked()), pages::no_scroll_options());
         }
         step => {
             if step == AwaitedEvent::Publish {
                 let is_first = scene.get_untracked() == Scene::Publish;
-                conversation.suggest(if is_first {
+                conversation.prefill_draft(if is_first {
                     "Hello from the tour"
                 } else {
                     "Is anybody there?"
@@ -130,24 +130,24 @@ fn button_of(step: &AwaitedEvent) -> Option<HtmlElement> {
 /// Draws a ring around the button of the current step, and scrolls to it.
 #[cfg(feature = "hydrate")]
 fn mark_button(step: Memo<AwaitedEvent>) {
-    const MARK: &str = "data-tour-target";
+    const HIGHLIGHT_ATTRIBUTE: &str = "data-tour-target";
     Effect::new(move |_| {
         let step = step.get();
         let Some(button) = button_of(&step) else { return };
         // Changing an attribute fails only for an invalid name.
-        let _ = button.set_attribute(MARK, "");
+        let _ = button.set_attribute(HIGHLIGHT_ATTRIBUTE, "");
         // Scroll to the top first, so that the headline stays in view if the window is tall enough for both the headline and
         // the button.
         window().scroll_to_with_x_and_y(0.0, 0.0);
         let options = web_sys::ScrollIntoViewOptions::new();
         options.set_block(web_sys::ScrollLogicalPosition::Nearest);
         button.scroll_into_view_with_scroll_into_view_options(&options);
-        on_cleanup(move || drop(button_of(&step).map(|button| button.remove_attribute(MARK))));
+        on_cleanup(move || drop(button_of(&step).map(|button| button.remove_attribute(HIGHLIGHT_ATTRIBUTE))));
     });
 }
 
 /// The links with which the tour ends.
-fn further(progress: Progress, conversation: OpenConversation) -> AnyView {
+fn closing_links(progress: Progress, conversation: OpenConversation) -> AnyView {
     let seen = progress.seen.get_untracked();
     let message = conversation
         .topic()

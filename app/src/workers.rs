@@ -6,13 +6,13 @@ use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     sort::sort_by_key,
-    words::{counted, encoded, grouped, list},
+    words::{count_with_noun, group_digits, join_with_and, percent_encode},
 };
 use wiber_protocol::job::{ListedWorker, WorkerList};
 
-use self::table::{COLUMNS, is_silent, matching, rows, running};
+use self::table::{COLUMNS, is_silent, matching, rows, running_job_count};
 use crate::{
     prefix::prefixed,
     reactive::memo,
@@ -52,20 +52,20 @@ fn headline(of: &WorkerList, name: &str, queue: &str) -> String {
     );
     let subject = match (name, count) {
         ("", 0) => "No worker".to_owned(),
-        ("", _) => text_if(of.left_out > 0, "At least ") + &counted(count, "worker", "workers"),
-        _ => isolated(name),
-    } + &text_if(!queue.is_empty(), format!(" of {}", isolated(queue)));
+        ("", _) => text_if(of.left_out > 0, "At least ") + &count_with_noun(count, "worker", "workers"),
+        _ => isolate_bidi(name),
+    } + &text_if(!queue.is_empty(), format!(" of {}", isolate_bidi(queue)));
     if count == 0 {
         return format!("{subject} is {}connected", text_if(!name.is_empty(), "not "));
     }
     let place = match hosts[..] {
         _ if of.workers.iter().any(|worker| worker.host.is_none()) => String::new(),
-        [(_, host)] => format!(" on {}", isolated(host)),
-        _ => format!(" on {}", counted(hosts.len() as u64, "host", "hosts")),
+        [(_, host)] => format!(" on {}", isolate_bidi(host)),
+        _ => format!(" on {}", count_with_noun(hosts.len() as u64, "host", "hosts")),
     };
-    let jobs = match of.workers.iter().map(running).sum() {
+    let jobs = match of.workers.iter().map(running_job_count).sum() {
         0 => "no job".to_owned(),
-        jobs => counted(jobs, "job", "jobs"),
+        jobs => count_with_noun(jobs, "job", "jobs"),
     };
     format!(
         "{subject}{place} run{} {jobs}",
@@ -77,13 +77,19 @@ fn versions(of: &WorkerList) -> String {
     let counts = tally(of, |worker| worker.version.as_deref());
     let commonest = counts.iter().rev().take(MAX_VERSIONS);
     let mut parts: Vec<_> = commonest
-        .map(|(count, version)| format!("{} ({})", isolated(version), counted(*count, "worker", "workers")))
+        .map(|(count, version)| {
+            format!(
+                "{} ({})",
+                isolate_bidi(version),
+                count_with_noun(*count, "worker", "workers")
+            )
+        })
         .collect();
     parts.extend((counts.len() > MAX_VERSIONS).then(|| format!("{} more", counts.len() - MAX_VERSIONS)));
     match counts.len() {
         _ if of.workers.is_empty() => "A worker is a process that runs the jobs of a queue. ".to_owned(),
         0 => "Give your workers a version, and the charts of their queues mark each deploy. ".to_owned(),
-        count => format!("Version{} {}. ", text_if(count > 1, "s"), list(&parts)),
+        count => format!("Version{} {}. ", text_if(count > 1, "s"), join_with_and(&parts)),
     }
 }
 
@@ -124,7 +130,7 @@ fn paged(loaded: Loaded<WorkerList>, find: Memo<String>, size: usize, is_one: Me
                 "Workers {} to {} of {}. ",
                 from + 1,
                 count.min(from + size),
-                grouped(count as u64)
+                group_digits(count as u64)
             ),
         ) + &text_if(
             loaded.read(|of| of.left_out > 0),
@@ -166,7 +172,7 @@ pub fn WorkersPage() -> impl IntoView {
             .into_iter()
             .filter(|pair| !pair.1.is_empty());
         given
-            .map(|(key, value)| format!("{key}={}", encoded(&value)))
+            .map(|(key, value)| format!("{key}={}", percent_encode(&value)))
             .collect::<Vec<_>>()
             .join("&")
     });
@@ -185,7 +191,7 @@ pub fn WorkersPage() -> impl IntoView {
         let count = loaded.read(|of| of.workers.iter().filter(|worker| is_silent(worker)).count());
         text_if(
             count > 0,
-            format!(" · {} not answer", counted(count as u64, "does", "do")),
+            format!(" · {} not answer", count_with_noun(count as u64, "does", "do")),
         )
     });
     let all = memo(move || text_if(!selection.read().is_empty(), "All workers"));
@@ -210,7 +216,7 @@ pub fn WorkersPage() -> impl IntoView {
 #[component]
 pub fn QueueWorkers(queue: String) -> impl IntoView {
     let loaded = rest::load::<WorkerList>(Refresh::Seconds(2), move || {
-        format!("/api/workers?queue={}", encoded(&queue))
+        format!("/api/workers?queue={}", percent_encode(&queue))
     });
     let hint = memo(move || match loaded.error.get() {
         Some(error) => format!("This list is not current. {}", error.detail),

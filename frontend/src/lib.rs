@@ -22,5 +22,5 @@ pub fn play() {
     use wiber_app::{lazy, reactive::memo};
 
     console_error_panic_hook::set_once();
-    leptos::mount::mount_to_body(|| lazy::when::<lazy::StaticPlayer>(memo(|| true)));
+    leptos::mount::mount_to_body(|| lazy::show_when::<lazy::StaticPlayer>(memo(|| true)));
 }

@@ -20,7 +20,7 @@ use wiber_protocol::{
 };
 
 /// The smallest positive integer that a JavaScript number cannot represent.
-const BEYOND_JS: u64 = (1 << 53) + 1;
+const FIRST_INEXACT_JS_INTEGER: u64 = (1 << 53) + 1;
 
 const GOLDEN_ENTRY: &str =
     "010101000700000001000000000020000300000000000080efcdab896745230107000000440fd2577061796c6f6164";
@@ -40,7 +40,7 @@ fn main() {}
 pub fn test_an_entry_has_the_same_bytes_as_on_a_server() {
     print_panics();
     let log_id = LogId {
-        term: BEYOND_JS,
+        term: FIRST_INEXACT_JS_INTEGER,
         index: (1 << 63) + 3,
     };
     let entry = Entry::encode(
@@ -74,7 +74,7 @@ pub fn test_a_position_beyond_2_to_the_53_survives_a_round_trip_through_json() {
     let node = NodeView {
         id: "n1".into(),
         status: Some(NodeStatus {
-            commit_index: BEYOND_JS,
+            commit_index: FIRST_INEXACT_JS_INTEGER,
             ..NodeStatus::default()
         }),
         ..NodeView::default()
@@ -96,9 +96,15 @@ pub fn test_a_position_beyond_2_to_the_53_survives_a_round_trip_through_json() {
 pub fn test_a_missed_change_is_detected() {
     print_panics();
     let mut view = ClusterView {
-        seq: BEYOND_JS,
+        seq: FIRST_INEXACT_JS_INTEGER,
         ..ClusterView::default()
     };
-    assert_eq!(view.apply(BEYOND_JS + 1, 0, Change::default()), Ok(()));
-    assert_eq!(view.apply(BEYOND_JS + 3, 0, Change::default()), Err(SequenceGap));
+    assert_eq!(
+        view.apply(FIRST_INEXACT_JS_INTEGER + 1, 0, Change::default()),
+        Ok(())
+    );
+    assert_eq!(
+        view.apply(FIRST_INEXACT_JS_INTEGER + 3, 0, Change::default()),
+        Err(SequenceGap)
+    );
 }

@@ -66,7 +66,7 @@ use wiber_broker::Session;
 use wiber_net::listening::Listener;
 use wiber_protocol::status::NodeStatus;
 
-use self::{events::Events, login::Monitor};
+use self::{events::Events, login::MonitorAccess};
 use crate::security::Gate;
 
 /// The status and the reason with which a request is refused.
@@ -106,7 +106,7 @@ pub(crate) async fn serve(
 
 /// Serves the routes in `documents` on another port, with the same rights check as the admin port. Monitoring tools
 /// address these routes by service names, so the `Host` check also accepts names that only a private network can have.
-pub(crate) async fn serve_beside(
+pub(crate) async fn serve_monitoring_routes(
     listener: Listener,
     gate: Arc<Gate>,
     host_names: Vec<String>,
@@ -114,19 +114,19 @@ pub(crate) async fn serve_beside(
     shutdown: CancellationToken,
 ) {
     let check =
-        axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service);
+        axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service_host);
     let documents = documents.layer(axum::middleware::from_fn(login::monitor_unless_probe));
     // Wrap the router in an outer router, so that the path is corrected before the routing. A middleware on the inner
     // router would run only after the routing.
     let documents = Router::new()
         .fallback_service(documents.layer(check))
-        .layer(axum::middleware::map_request(with_one_slash));
+        .layer(axum::middleware::map_request(collapse_leading_slashes));
     http::serve(listener, gate, documents, shutdown).await;
 }
 
 /// Turns a path like `//varz` into `/varz`. The NATS exporter sends such paths, because the NATS Helm chart gives it a
 /// base URL that ends in a slash.
-async fn with_one_slash(mut request: axum::extract::Request) -> axum::extract::Request {
+async fn collapse_leading_slashes(mut request: axum::extract::Request) -> axum::extract::Request {
     let target = request
         .uri()
         .path_and_query()
@@ -170,7 +170,7 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .layer(axum::middleware::from_fn(audit::log))
         .layer(axum::middleware::from_fn_with_state(
             Arc::<[String]>::from(host_names),
-            access::check,
+            access::check_host_header,
         ))
 }
 
@@ -181,6 +181,6 @@ async fn readyz(State(admin): State<Admin>) -> Response {
     }
 }
 
-async fn status(Monitor(report): Monitor) -> Json<NodeStatus> {
+async fn status(MonitorAccess(report): MonitorAccess) -> Json<NodeStatus> {
     Json(report.status())
 }

@@ -21,12 +21,12 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Session, read::render::Renderer};
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit},
+    accept::{Accepted, Acceptor, RefusalAnswer},
     listening::Listener,
-    vanished::Watch,
+    vanished::ConnectionWatch,
 };
 
-use crate::{rare::rare, security::Gate};
+use crate::{rare::poll_only_when_woken, security::Gate};
 
 pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 
@@ -41,7 +41,7 @@ pub struct Clients {
     records: Renderer,
     lag_records: u64,
     register: Mutex<register::ConnectionList>,
-    machines: Arc<Watch>,
+    machines: Arc<ConnectionWatch>,
     channels: Mutex<channels::OpenChannels>,
 }
 
@@ -49,7 +49,7 @@ impl Clients {
     /// Creates the shared state. A subscriber gets a `LAG` line when more than `lag_records` records are waiting for
     /// it. The usual value is [`LAG_RECORDS`].
     pub fn new(node: Session, lag_records: u64) -> Arc<Self> {
-        let [messages, records] = Renderer::all([
+        let [messages, records] = Renderer::with_shared_cache([
             |committed, out| committed.view().write_msg(out),
             |committed, out| committed.view().write_record(out),
         ]);
@@ -58,7 +58,7 @@ impl Clients {
             pace: Mutex::default(),
             register: Mutex::default(),
             channels: Mutex::default(),
-            turns: tokio::sync::Semaphore::new(subscription::pace::AT_ONCE),
+            turns: tokio::sync::Semaphore::new(subscription::pace::MAX_CONCURRENT_SUBSCRIPTIONS),
             messages,
             records,
             lag_records,
@@ -69,27 +69,27 @@ impl Clients {
 
 /// Accepts the clients that `gate` admits, until `stop` is cancelled.
 pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, stop: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, stop.clone())
+    let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Line, stop.clone())
         .allowing_pauses(clients.machines.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());
         wiber_broker::platform::runtime::spawn(async move {
             let counters = clients.node.counters().clone();
-            wiber_broker::observe::counters::count(&counters.connections_total);
-            wiber_broker::observe::counters::count(&counters.connections_open);
+            wiber_broker::observe::counters::increment(&counters.connections_total);
+            wiber_broker::observe::counters::increment(&counters.connections_open);
             tokio::select! {
                 biased;
-                () = rare(stop.cancelled()) => {}
-                () = rare(slot.vanished()) => {}
-                () = over_tcp(stream, &gate, clients) => {}
+                () = poll_only_when_woken(stop.cancelled()) => {}
+                () = poll_only_when_woken(slot.vanished()) => {}
+                () = serve_tcp_client(stream, &gate, clients) => {}
             }
-            wiber_broker::observe::counters::uncount(&counters.connections_open);
+            wiber_broker::observe::counters::decrement(&counters.connections_open);
             drop(slot);
         });
     }
 }
 
-async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
+async fn serve_tcp_client(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
     let address = stream.peer_addr().ok();
     if gate.is_open() {
         strangers::await_first_byte(&stream, &clients.node).await;

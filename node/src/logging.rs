@@ -27,7 +27,7 @@ const DEFAULT_FILTER: &str = "info";
 /// The log levels of libraries, unless the log filter names the library. The Raft engine's warnings are off, because
 /// the engine repeats them every second while a peer is lost. The engine's handle logs nothing useful: only that the
 /// engine has stopped, even after a clean stop.
-const LIBRARIES: &str = "openraft=error,openraft::raft=off,hyper=warn,hyper_util=warn,axum=warn,tower=warn,tokio_util=warn,mio=warn";
+const LIBRARY_LOG_LEVELS: &str = "openraft=error,openraft::raft=off,hyper=warn,hyper_util=warn,axum=warn,tower=warn,tokio_util=warn,mio=warn";
 
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -95,7 +95,10 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, ConsoleError> {
         reason: e.to_string(),
     };
     EnvFilter::builder()
-        .parse(format!("{LIBRARIES},{},{filter}", wiber_telemetry::audit::FILTER))
+        .parse(format!(
+            "{LIBRARY_LOG_LEVELS},{},{filter}",
+            wiber_telemetry::audit::AUDIT_FILTER
+        ))
         .map_err(refused)
 }
 

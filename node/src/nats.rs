@@ -26,12 +26,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     budget::output::OutputBudget,
-    observe::counters::{count, uncount},
+    observe::counters::{decrement, increment},
     platform::runtime,
     streams::NatsNode,
 };
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit},
+    accept::{Accepted, Acceptor, RefusalAnswer},
     listening::Listener,
     tls::Stream,
 };
@@ -42,7 +42,7 @@ use self::{
     jetstream::JetStream,
     router::{ConnectionId, Router},
 };
-use crate::{rare::rare, security::Gate};
+use crate::{rare::poll_only_when_woken, security::Gate};
 
 pub(crate) use self::greeting::Info;
 pub use self::pipes::Pipes;
@@ -74,12 +74,12 @@ impl Hub {
 }
 
 /// A connection in the router. Dropping it ends the connection's subscriptions.
-struct Registered<'a> {
+struct RegisteredConnection<'a> {
     hub: &'a Hub,
     id: ConnectionId,
 }
 
-impl Drop for Registered<'_> {
+impl Drop for RegisteredConnection<'_> {
     fn drop(&mut self) {
         self.hub.router.lock().remove(self.id);
         self.hub.subscribed.notify_waiters();
@@ -107,7 +107,7 @@ pub(crate) struct Port {
 impl Port {
     /// Starts the tasks of `JetStream`, which run until `stop` is cancelled.
     pub(crate) fn start(node: NatsNode, info: Info, stop: CancellationToken) -> Arc<Self> {
-        let hub = Hub::new(node.session.output().clone(), info.configured.clone());
+        let hub = Hub::new(node.session.output_budget().clone(), info.configured.clone());
         let jetstream = JetStream::start(hub.clone(), node.clone(), info.fields["domain"].as_str(), &stop);
         Arc::new(Self {
             hub,
@@ -128,19 +128,19 @@ impl Port {
             mesh::connect_all(self.hub.clone(), self.node.clone()).await;
         };
         let announce = async {
-            self.node.show_address(self.info.own.address.clone());
+            self.node.set_status_address(self.info.own.address.clone());
             self.info.lame_duck.cancelled().await;
             self.node.begin_lame_duck();
             self.info.last_call.cancelled().await;
             self.node.end_pulls();
         };
-        tokio::join!(connect, announce, self.keep_directory());
+        tokio::join!(connect, announce, self.maintain_directory());
     }
 
     /// Accepts clients until the node announces that it will stop (lame duck mode), and serves them until the node
     /// stops.
     pub(crate) async fn serve(self: Arc<Self>, listener: Listener, gate: Arc<Gate>, transport: Transport) {
-        let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, self.stop.clone())
+        let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Close, self.stop.clone())
             .allowing_pauses(Arc::default());
         while let Some(Some(Accepted { stream, peer, slot })) =
             self.info.lame_duck.run_until_cancelled(acceptor.next()).await
@@ -148,7 +148,7 @@ impl Port {
             let (port, gate) = (self.clone(), gate.clone());
             runtime::spawn(async move {
                 let open = &port.node.session.counters().nats_connections_open;
-                count(open);
+                increment(open);
                 let serve = async {
                     match transport {
                         Transport::Tcp => Box::pin(port.serve_tcp(stream, &gate)).await,
@@ -157,14 +157,14 @@ impl Port {
                 };
                 tokio::select! {
                     biased;
-                    () = rare(port.stop.cancelled()) => {}
-                    () = rare(port.node.session.await_end_of_service()) => {}
-                    () = rare(slot.vanished()) => {}
+                    () = poll_only_when_woken(port.stop.cancelled()) => {}
+                    () = poll_only_when_woken(port.node.session.await_end_of_service()) => {}
+                    () = poll_only_when_woken(slot.vanished()) => {}
                     served = serve => if let Err(error) = served {
                         tracing::debug!(target: "nats", "cannot serve {peer}: {error}");
                     },
                 }
-                uncount(open);
+                decrement(open);
                 drop(slot);
             });
         }

@@ -53,7 +53,11 @@ pub(crate) async fn run(
         &settings.file.aliases[..],
     ]
     .concat();
-    start.machine.probes = Some(guarded(UdpProbes::new(ports.time, &host)?, &access, &start));
+    start.machine.probes = Some(wrap_probe_socket(
+        UdpProbes::new(ports.time, &host)?,
+        &access,
+        &start,
+    ));
     let (clock, silence) = (start.clock.clone(), start.timings.silence);
     let broker = Arc::new(Broker::new(start));
     let ended = CancellationToken::new();
@@ -76,7 +80,7 @@ pub(crate) async fn run(
             let gate = Gate::new(access.for_nats(), broker.clone(), limits.clients);
             runtime::spawn(
                 port.clone()
-                    .serve(Listener::of(listener, &nats_host)?, gate, transport),
+                    .serve(Listener::from_socket(listener, &nats_host)?, gate, transport),
             );
         }
     }
@@ -86,8 +90,8 @@ pub(crate) async fn run(
             nats::monitor::router(port.clone(), limits.clients),
         );
         limits.admin = (limits.admin - limit).max(1);
-        runtime::spawn(admin::serve_beside(
-            Listener::of(listener, &nats_host)?,
+        runtime::spawn(admin::serve_monitoring_routes(
+            Listener::from_socket(listener, &nats_host)?,
             gate(limit),
             host_names.clone(),
             documents,
@@ -102,7 +106,7 @@ pub(crate) async fn run(
     let side: peer::SideConnectionHandler = Arc::new(move |member, connection| {
         Box::pin(nats::mesh::accept(hub.clone(), silence, member, connection))
     });
-    let listener = Listener::of(ports.rpc, &host)?;
+    let listener = Listener::from_socket(ports.rpc, &host)?;
     runtime::spawn(peer::serve(
         listener,
         gate(limits.peers),
@@ -112,7 +116,7 @@ pub(crate) async fn run(
     ));
 
     let (listener, clients) = (
-        Listener::of(ports.client, &host)?,
+        Listener::from_socket(ports.client, &host)?,
         Clients::new(broker.session(Rights::none()), LAG_RECORDS),
     );
     runtime::spawn(line::serve(
@@ -122,14 +126,14 @@ pub(crate) async fn run(
         ended.clone(),
     ));
     runtime::spawn(admin::serve(
-        Listener::of(ports.admin, &host)?,
+        Listener::from_socket(ports.admin, &host)?,
         gate(limits.admin),
         host_names,
         broker.session(Rights::none()),
         admin::upkeep::routes(reloader).merge(client_ports::routes(clients, port)),
         ended.clone(),
     ));
-    let listener = Listener::of(ports.time_lines, &host)?;
+    let listener = Listener::from_socket(ports.time_lines, &host)?;
     runtime::spawn(time::serve_line_form(
         listener,
         gate(limits.time),
@@ -143,7 +147,7 @@ pub(crate) async fn run(
 }
 
 /// Adds signatures and injected faults to the time probes.
-fn guarded(socket: UdpProbes, access: &Access, start: &Start) -> Arc<dyn ProbeSocket> {
+fn wrap_probe_socket(socket: UdpProbes, access: &Access, start: &Start) -> Arc<dyn ProbeSocket> {
     let probes = Arc::new(SignedProbes::new(Arc::new(socket), access.clone()));
     match start.machine.faults.clone() {
         Some(faults) => Arc::new(FaultyProbes::new(probes, faults)),

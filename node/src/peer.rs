@@ -6,11 +6,11 @@ use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    Broker, Peer,
-    platform::transport::{Connection, over_stream},
+    Broker, PeerOutcome,
+    platform::transport::{Connection, connection_over_stream},
 };
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit},
+    accept::{Accepted, Acceptor, RefusalAnswer},
     listening::Listener,
 };
 use wiber_protocol::ids::RaftId;
@@ -30,7 +30,7 @@ pub(crate) async fn serve(
     side: SideConnectionHandler,
     stop: CancellationToken,
 ) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, stop.clone());
+    let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Close, stop.clone());
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
         let (gate, broker, stop) = (gate.clone(), broker.clone(), stop.clone());
         let side = side.clone();
@@ -56,16 +56,16 @@ async fn serve_stream(
     let Some(stream) = gate.admit_node(stream).await else {
         return "not authenticated as a node".to_owned();
     };
-    let (chain, connection) = (stream.certificates(), over_stream(stream));
+    let (chain, connection) = (stream.certificates(), connection_over_stream(stream));
     let serve = async {
         match broker.serve_peer(connection).await {
-            Peer::Ended(reason) => reason,
-            Peer::Side(member, connection) => side(member, connection).await,
+            PeerOutcome::Ended(reason) => reason,
+            PeerOutcome::Side(member, connection) => side(member, connection).await,
         }
     };
     tokio::select! {
         biased;
-        () = gate.node_revoked(chain) => "its certificate is no longer accepted".to_owned(),
+        () = gate.await_node_revoked(chain) => "its certificate is no longer accepted".to_owned(),
         reason = serve => reason,
     }
 }

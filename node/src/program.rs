@@ -19,7 +19,7 @@ use wiber_broker::{
 use wiber_folder::{
     atomic_file::OsFiles,
     data_dir::{self, DataDir},
-    identity::{Identity, member},
+    identity::{Identity, member_from_spec},
     origin, unstarted,
 };
 use wiber_net::{
@@ -61,18 +61,18 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     let signal = runtime.block_on(async {
         tokio::select! {
             name = signals.next() => Some(name),
-            () = own_name::wait(own.listen_host()) => None,
+            () = own_name::await_own_host_name(own.listen_host()) => None,
         }
     });
     if let Some(name) = signal {
-        cli::say(format!("stopped because of {name}"));
+        cli::print_to_stderr(format!("stopped because of {name}"));
         return Ok(ExitCode::SUCCESS);
     }
-    let preparing = runtime.spawn(signals::end_unprepared());
+    let preparing = runtime.spawn(signals::exit_on_early_signal());
     let (start, serving, folder, _console) = prepare(args, commit, file, own)?;
     preparing.abort();
     if args.prepare {
-        data_dir::give_to_owner(folder.path())?;
+        data_dir::chown_to_service_user(folder.path())?;
         tracing::info!(target: "node", "{} is prepared: start it as usual", args.id);
         return Ok(ExitCode::SUCCESS);
     }
@@ -94,7 +94,7 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     let ended = ended.map_err(anyhow::Error::from).flatten();
     signals::exit_soon(match &ended {
         Ok(()) => 0,
-        Err(error) if error.is::<NotOpened>() => cli::REFUSED,
+        Err(error) if error.is::<NotOpened>() => cli::START_FAILED_EXIT_CODE,
         Err(_) => 1,
     });
     match ended {
@@ -113,7 +113,7 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     }
 }
 
-type Prepared = (Start, PortContext, DataDir, ConsoleGuard);
+type PreparedNode = (Start, PortContext, DataDir, ConsoleGuard);
 
 /// Runs the steps of the node's start that can fail. Steps that change nothing on disk come first.
 fn prepare(
@@ -121,7 +121,7 @@ fn prepare(
     commit: &'static str,
     file: ConfigFile,
     own_entry: NodeEntry,
-) -> anyhow::Result<Prepared> {
+) -> anyhow::Result<PreparedNode> {
     let pinned_log_format = parse_pin(std::env::var_os(PIN_VARIABLE))?;
     let access = Access::default();
     access.load(&file, &args.config, &own_entry)?;
@@ -141,7 +141,7 @@ fn prepare(
     check_cluster(&file, &identity, &folder)?;
     let lamport = Arc::new(Lamport::open(&folder.lamport_path(), OsFiles)?);
     let console = logging::install(
-        &folder.console_path(),
+        &folder.console_log_path(),
         &args.id,
         args.log_format,
         args.log.as_deref(),
@@ -161,7 +161,7 @@ fn prepare(
     for warning in &warnings {
         tracing::warn!(target: "node", "{warning}");
     }
-    if let Some(injected) = false_clock.injected() {
+    if let Some(injected) = false_clock.injected_fault() {
         let (skew_ms, drift_ppm) = (injected.skew_ms, injected.drift_ppm);
         tracing::warn!(target: "clock", "clock fault injected: {skew_ms:+} ms, {drift_ppm:+} ppm");
     }
@@ -170,7 +170,8 @@ fn prepare(
     }
     if args.force_new_cluster {
         let entry = args.give_up_entry;
-        identity = new_cluster::force(identity, &spec, &config, &folder, entry, args.prepare, &mut rng)?;
+        identity =
+            new_cluster::force_new_cluster(identity, &spec, &config, &folder, entry, args.prepare, &mut rng)?;
     } else {
         identity.allow_new_cluster(&folder.identity_path(), &OsFiles)?;
     }
@@ -187,8 +188,8 @@ fn prepare(
         config,
         file: file.summary(),
         expected_cluster: file.expected_cluster(),
-        timings: Timings::of(file.network),
-        own: member(&spec),
+        timings: Timings::for_network(file.network),
+        own: member_from_spec(&spec),
         warnings,
         form_without: args.form_without.clone(),
         join_only: args.rebuild,
@@ -207,7 +208,7 @@ fn prepare(
     };
     let nats_host = nats_listen.unwrap_or(own_entry.listen_host()).to_owned();
     let serving = PortContext {
-        nats: nats::Info::of(&file, &own_entry, &ports, start.identity.raft_id),
+        nats: nats::Info::from_config(&file, &own_entry, &ports, start.identity.raft_id),
         settings: Settings {
             path: args.config.clone(),
             address: widest_address(&ports, &own_entry)?,
@@ -238,7 +239,8 @@ fn open_folder(
     }
     // With `--prepare`, skip `settle`, because it may wait for other nodes. The normal start that follows runs it
     // instead.
-    let is_restored = !args.prepare && unstarted::settle(&args.data_root, spec, config, now_us, cli::say)?;
+    let is_restored = !args.prepare
+        && unstarted::resolve_unused_restore(&args.data_root, spec, config, now_us, cli::print_to_stderr)?;
     let aside = if args.rebuild && !is_restored {
         rebuild::check(&args.data_root, spec, config)?;
         data_dir::set_aside(&args.data_root, &args.id, now_us)?
@@ -256,7 +258,7 @@ fn open_folder(
         folder.identity_path().exists() || !folder.log_dir().join("vote").exists(),
         "{} is missing beside the log; {}",
         folder.identity_path().display(),
-        data_dir::REBUILD
+        data_dir::REBUILD_ADVICE
     );
     Ok((folder, aside))
 }

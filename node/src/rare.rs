@@ -27,7 +27,7 @@ impl Wake for WakeFlag {
 }
 
 /// Polls `future` again only after its own waker was called.
-pub(crate) async fn rare<F: Future>(future: F) -> F::Output {
+pub(crate) async fn poll_only_when_woken<F: Future>(future: F) -> F::Output {
     let (mut future, mut task) = (pin!(future), Waker::noop().clone());
     let bell = Arc::new(WakeFlag {
         has_rung: true.into(),
@@ -62,7 +62,7 @@ mod tests {
         let ((sender, mut receiver), polls) =
             (tokio::sync::oneshot::channel(), Arc::new(AtomicUsize::new(0)));
         let counted = polls.clone();
-        let mut waiting = Box::pin(rare(std::future::poll_fn(move |context| {
+        let mut waiting = Box::pin(poll_only_when_woken(std::future::poll_fn(move |context| {
             counted.fetch_add(1, Ordering::SeqCst);
             receiver.poll_unpin(context)
         })));

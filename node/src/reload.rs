@@ -11,7 +11,7 @@ use wiber_protocol::{
     status::Difference,
 };
 
-use crate::security::{Access, open_warning, tls_files};
+use crate::security::{Access, open_access_warning, tls_files};
 
 /// The configuration with which a node has started.
 pub(crate) struct Settings {
@@ -45,7 +45,7 @@ impl Reloader {
             |text| tracing::warn!(target: "node", "{text}"),
         ));
         let (listing, applying) = (reloader.clone(), reloader.clone());
-        files::follow(
+        files::watch_files(
             move || listing.paths(),
             move || applying.reload().map(drop),
             |text| tracing::warn!(target: "node", "{text}"),
@@ -73,18 +73,18 @@ impl Reloader {
         let result = self.apply(&mut applied).map_err(|error| format!("{error:#}"));
         let id = &self.started.own.id;
         self.broker.show_warning(
-            WARNING,
+            RELOAD_WARNING_NAME,
             result
                 .as_ref()
                 .err()
-                .map(|error| format!("{id}: {}", files::kept(error))),
+                .map(|error| format!("{id}: {}", files::unusable_file_warning(error))),
         );
         result
     }
 
     /// Returns the keys in which the members' files differ now.
     pub(crate) async fn differences(&self) -> Vec<Difference> {
-        self.broker.compare_files().await
+        self.broker.compare_config_files().await
     }
 
     fn apply(&self, applied: &mut ConfigFile) -> anyhow::Result<Vec<&'static str>> {
@@ -115,7 +115,7 @@ impl Reloader {
         }
         let expiries = access.expiries();
         access.load(&file, path, own)?;
-        self.broker.set_file(file.summary());
+        self.broker.set_config_summary(file.summary());
         self.warn_if_open(&file);
         let waiting = needs_restart(&self.started.file, &file);
         if expiries != access.expiries() {
@@ -131,7 +131,7 @@ impl Reloader {
     }
 
     fn warn_if_open(&self, file: &ConfigFile) {
-        let warning = open_warning(file, &self.started.own.id, self.started.address);
+        let warning = open_access_warning(file, &self.started.own.id, self.started.address);
         if let Some(warning) = warning.as_ref().filter(|_| !self.broker.has_warning("open")) {
             tracing::warn!(target: "node", "{warning}");
         }
@@ -140,7 +140,7 @@ impl Reloader {
 }
 
 /// The name of the warning about a file that cannot be used.
-pub(crate) const WARNING: &str = "reload";
+pub(crate) const RELOAD_WARNING_NAME: &str = "reload";
 
 fn needs_restart(started: &ConfigFile, now: &ConfigFile) -> Vec<&'static str> {
     let fixed = |nats: &NatsEntry| (nats.optional, nats.origins.clone(), nats.domain.clone());

@@ -64,7 +64,7 @@ impl Access {
             guest: users
                 .as_ref()
                 .zip(file.nats.no_auth_user.as_ref())
-                .and_then(|(users, name)| users.account_of(name)),
+                .and_then(|(users, name)| users.find_account(name)),
             users,
         };
         if let Some(security) = &rules.security {
@@ -99,7 +99,7 @@ impl Access {
     }
 
     /// Waits until the rules change so that a node with the certificates `chain` would be refused.
-    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
+    pub(crate) async fn await_node_revoked(&self, chain: Option<Chain>) {
         self.await_rules(|| {
             let rules = self.rules();
             rules
@@ -239,7 +239,7 @@ impl Security {
 }
 
 /// Returns a warning if strangers can use the node `id`, which listens on `address`.
-pub(crate) fn open_warning(file: &ConfigFile, id: &str, address: IpAddr) -> Option<String> {
+pub(crate) fn open_access_warning(file: &ConfigFile, id: &str, address: IpAddr) -> Option<String> {
     if file.insecure || address.to_canonical().is_loopback() {
         return None;
     }
@@ -264,7 +264,7 @@ mod tests {
         let warning = |address: &str, keys: &str| {
             let text = format!("nodes: [{{ id: n1, host: a, port: 1 }}]\n{keys}");
             let file = ConfigFile::parse_bytes(text.as_bytes(), "c.yaml").unwrap();
-            open_warning(&file, "n1", address.parse().unwrap())
+            open_access_warning(&file, "n1", address.parse().unwrap())
         };
         for (keys, way_out) in [
             ("", "add `tls:` and `users:`"),

@@ -10,14 +10,14 @@ pub(crate) const READ_BYTES: usize = 64 << 10;
 
 /// After receiving this many bytes in a row, a connection lets other tasks run. So its first messages are replicated
 /// while it reads the next ones. Yielding more often is slower, because every batch has a fixed cost.
-pub(crate) const TURN_BYTES: usize = 512 << 10;
+pub(crate) const YIELD_AFTER_BYTES: usize = 512 << 10;
 
 /// Minimum size of the read buffer, in bytes. It is small because there may be many idle connections.
 pub(crate) const IDLE_READ_BYTES: usize = 512;
 
 /// The read buffer grows by this factor when a read fills it. It shrinks by this factor when a read fills less than a
 /// quarter of it.
-const READ_STEP: usize = 4;
+const READ_BUFFER_GROWTH_FACTOR: usize = 4;
 
 /// Timeout for a client to send the rest of a large line, body or batch. The timeout starts when the connection gets
 /// its memory permit.
@@ -30,9 +30,9 @@ pub type Output = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 /// Adapts the size of the read buffer to the number of bytes that the last read received.
 pub(crate) fn next_read_bytes(buffer_bytes: usize, received_bytes: usize) -> usize {
     let buffer_bytes = if received_bytes >= buffer_bytes {
-        buffer_bytes * READ_STEP
-    } else if received_bytes < buffer_bytes / READ_STEP {
-        buffer_bytes / READ_STEP
+        buffer_bytes * READ_BUFFER_GROWTH_FACTOR
+    } else if received_bytes < buffer_bytes / READ_BUFFER_GROWTH_FACTOR {
+        buffer_bytes / READ_BUFFER_GROWTH_FACTOR
     } else {
         buffer_bytes
     };

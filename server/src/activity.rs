@@ -11,14 +11,14 @@ const CURRENT_SECONDS: usize = 3;
 /// The current duration uses only means from this many seconds before the newest operation.
 const CURRENT_SPAN_S: i64 = 5;
 /// There is no current duration if the newest operation is older than this.
-const CURRENT_AGE_S: i64 = 30;
+const CURRENT_MAX_AGE_S: i64 = 30;
 /// A disk is slow if its flushes take this long, and [`SLOW_FACTOR`] times as long as those of the fastest disk.
-const SLOW_US: u32 = 20_000;
+const SLOW_FLUSH_US: u32 = 20_000;
 const SLOW_FACTOR: u32 = 5;
-/// Used instead of [`SLOW_US`] while fewer than [`CURRENT_SECONDS`] seconds had flushes.
-const SLOW_AT_ONCE_US: u32 = 40_000;
+/// Used instead of [`SLOW_FLUSH_US`] while fewer than [`CURRENT_SECONDS`] seconds had flushes.
+const EARLY_SLOW_FLUSH_US: u32 = 40_000;
 /// A disk whose flushes keep taking this long is slow, whatever the other disks do.
-const SLOW_ALONE_US: u32 = 100_000;
+const ABSOLUTE_SLOW_FLUSH_US: u32 = 100_000;
 
 /// The recent activity of all nodes, by their position in the view.
 #[derive(Default)]
@@ -30,12 +30,12 @@ struct Node {
     /// The uptime and the counters in the previous report of the current event stream.
     previous: Option<(u64, Activity)>,
     /// At most [`SECONDS_KEPT`] complete seconds and the running one, oldest first.
-    seconds: VecDeque<Second>,
+    seconds: VecDeque<SecondOfActivity>,
 }
 
 /// The work that a node reported during one second.
 #[derive(Default)]
-struct Second {
+struct SecondOfActivity {
     unix_s: i64,
     /// The time that these reports cover.
     covered_ms: u64,
@@ -43,7 +43,7 @@ struct Second {
 }
 
 impl History {
-    pub(crate) fn status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) {
+    pub(crate) fn record_status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) {
         let Some(now) = status.activity else {
             return self.remove(node);
         };
@@ -54,13 +54,13 @@ impl History {
         };
         let unix_s = at_ms / 1_000;
         let running = node.seconds.pop_back_if(|second| second.unix_s == unix_s);
-        let mut second = running.unwrap_or(Second {
+        let mut second = running.unwrap_or(SecondOfActivity {
             unix_s,
-            ..Second::default()
+            ..SecondOfActivity::default()
         });
         second.covered_ms += status.uptime_ms.saturating_sub(uptime_ms);
-        add(&mut second.work.flushes, before.flushes, now.flushes);
-        add(&mut second.work.publishes, before.publishes, now.publishes);
+        add_difference(&mut second.work.flushes, before.flushes, now.flushes);
+        add_difference(&mut second.work.publishes, before.publishes, now.publishes);
         second.work.delivered += now.delivered.saturating_sub(before.delivered);
         second.work.clients = now.clients;
         if node.seconds.len() > usize::from(SECONDS_KEPT) {
@@ -70,7 +70,7 @@ impl History {
     }
 
     /// Forgets the node's previous counters, because its next report may come from another process.
-    pub(crate) fn disconnected(&mut self, node: usize) {
+    pub(crate) fn on_disconnect(&mut self, node: usize) {
         self.0.entry(node).and_modify(|node| node.previous = None);
     }
 
@@ -85,9 +85,9 @@ impl History {
         let (fastest, _) = self.0.values().filter_map(current).min()?;
         let stands_out = own / SLOW_FACTOR >= fastest;
         let is_slow = if seconds < CURRENT_SECONDS {
-            stands_out && own >= SLOW_AT_ONCE_US
+            stands_out && own >= EARLY_SLOW_FLUSH_US
         } else {
-            (stands_out && own >= SLOW_US) || own >= SLOW_ALONE_US
+            (stands_out && own >= SLOW_FLUSH_US) || own >= ABSOLUTE_SLOW_FLUSH_US
         };
         is_slow.then_some(own)
     }
@@ -121,7 +121,7 @@ impl Node {
         let (newest_s, _) = busy
             .clone()
             .next()
-            .filter(|(unix_s, _)| (now_s - unix_s).abs() <= CURRENT_AGE_S)?;
+            .filter(|(unix_s, _)| (now_s - unix_s).abs() <= CURRENT_MAX_AGE_S)?;
         let recent = busy
             .take(CURRENT_SECONDS)
             .filter(|(unix_s, _)| newest_s - unix_s <= CURRENT_SPAN_S);
@@ -130,7 +130,7 @@ impl Node {
         Some((means[(means.len() - 1) / 2], means.len()))
     }
 
-    fn series(&self, now_s: i64, value: fn(&Second) -> Option<u32>) -> Vec<Option<u32>> {
+    fn series(&self, now_s: i64, value: fn(&SecondOfActivity) -> Option<u32>) -> Vec<Option<u32>> {
         let mut series = vec![None; SECONDS_KEPT.into()];
         for second in &self.seconds {
             let place = usize::try_from(second.unix_s - now_s + i64::from(SECONDS_KEPT));
@@ -142,14 +142,14 @@ impl Node {
     }
 }
 
-impl Second {
+impl SecondOfActivity {
     fn rate(&self, count: u64) -> Option<u32> {
         let rounded = count.saturating_mul(1_000).saturating_add(self.covered_ms / 2);
         rounded.checked_div(self.covered_ms)?.try_into().ok()
     }
 }
 
-fn add(sum: &mut DurationSum, before: DurationSum, now: DurationSum) {
+fn add_difference(sum: &mut DurationSum, before: DurationSum, now: DurationSum) {
     sum.count += now.count.saturating_sub(before.count);
     sum.sum_us += now.sum_us.saturating_sub(before.sum_us);
 }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     /// Node 0 flushes once a second with these durations, and node 1 in 1 ms. Returns the history and its end.
-    fn after(flushes_ms: &[u64]) -> (History, i64) {
+    fn history_after_flushes(flushes_ms: &[u64]) -> (History, i64) {
         let (mut history, mut at_ms, mut slow_ms) = (History::default(), 0, 0);
         for (count, ms) in (0..).zip([0].iter().chain(flushes_ms)) {
             (at_ms, slow_ms) = (at_ms + 1_000, slow_ms + ms);
@@ -181,7 +181,7 @@ mod tests {
                     activity,
                     ..NodeStatus::default()
                 };
-                history.status(node, &status, at_ms);
+                history.record_status(node, &status, at_ms);
             }
         }
         (history, at_ms + 1_000)
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_disk_is_slow_after_two_seconds_and_healed_after_two_more() {
         let slow = |flushes_ms: &[u64], later_ms| {
-            let (history, at_ms) = after(flushes_ms);
+            let (history, at_ms) = history_after_flushes(flushes_ms);
             history.slow_flush_us(0, at_ms + later_ms)
         };
         assert_eq!(slow(&[1, 1, 900], 0), None);
@@ -203,12 +203,12 @@ mod tests {
 
     #[test]
     fn a_series_ends_with_the_last_complete_second_and_is_bounded() {
-        let (history, at_ms) = after(&[2, 7]);
+        let (history, at_ms) = history_after_flushes(&[2, 7]);
         let node = &history.report(at_ms).nodes[0];
         assert!(node.flush_us.ends_with(&[None, Some(2_000), Some(7_000)]));
         assert!(node.flushes_per_s.ends_with(&[Some(1)]));
         assert_eq!(
-            after(&[1; 999]).0.0[&0].seconds.len(),
+            history_after_flushes(&[1; 999]).0.0[&0].seconds.len(),
             usize::from(SECONDS_KEPT) + 1
         );
     }

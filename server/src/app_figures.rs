@@ -68,7 +68,7 @@ impl AppFigures {
         self.subscriptions.load(Relaxed)
     }
 
-    pub(crate) fn count(&self, cause: Cause) {
+    pub(crate) fn count_refusal(&self, cause: Cause) {
         self.refusals[cause as usize].fetch_add(1, Relaxed);
     }
 
@@ -78,7 +78,7 @@ impl AppFigures {
         LABELS.into_iter().zip(counts).collect()
     }
 
-    pub(crate) fn render(&self, page: &mut Page) {
+    pub(crate) fn render_metrics(&self, page: &mut Page) {
         for (name, help, value) in [
             ("users", "Connected users of applications.", self.users()),
             ("sockets", "Sockets of these users.", self.sockets()),
@@ -93,13 +93,13 @@ impl AppFigures {
                 self.subscriptions(),
             ),
         ] {
-            page.single(Kind::Gauge, &format!("wiber_gateway_app_{name}"), help, value);
+            page.write_single_metric(Kind::Gauge, &format!("wiber_gateway_app_{name}"), help, value);
         }
         let (name, help) = (
             "wiber_gateway_app_messages_total",
             "Messages that users have sent.",
         );
-        page.single(Kind::Counter, name, help, self.messages.load(Relaxed));
+        page.write_single_metric(Kind::Counter, name, help, self.messages.load(Relaxed));
         let name = "wiber_gateway_app_refusals_total";
         page.counter(name, "Refused commands and closed sockets of users.");
         for (cause, count) in self.refusals() {

@@ -38,7 +38,7 @@ use std::{
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use wiber_client::Client;
-use wiber_net::pending::Pending;
+use wiber_net::pending::PendingLogins;
 
 use self::{keys::Keys, limits::Limits, port::Port, roster::Roster, store::Store};
 use crate::{
@@ -54,7 +54,7 @@ use crate::{
 
 /// Maximum number of sockets that have not sent a token. At this limit, the address with the most such sockets loses its
 /// oldest one.
-const MAX_STRANGERS: usize = 2_048;
+const MAX_UNAUTHENTICATED_SOCKETS: usize = 2_048;
 
 #[derive(Debug, clap::Args)]
 #[expect(clippy::struct_field_names, reason = "the fields are named like their flags")]
@@ -136,8 +136,8 @@ impl AppPort {
         let Some((port, path)) = options.app_port.zip(options.app_secret_file) else {
             return Ok(None);
         };
-        let limits = Limits::with(&options.app_limit).map_err(AppPortError::Limit)?;
-        let keys = Keys::follow(path, options.app_audience).map_err(AppPortError::Keys)?;
+        let limits = Limits::from_overrides(&options.app_limit).map_err(AppPortError::Limit)?;
+        let keys = Keys::load_and_watch(path, options.app_audience).map_err(AppPortError::Keys)?;
         let wanted = SocketAddr::new(options.app_bind.unwrap_or(reach.listen_address(port).ip()), port);
         let (listener, address) = http::listen(wanted)
             .await
@@ -145,7 +145,7 @@ impl AppPort {
         let url = format!(
             "{}://{}{}",
             reach.scheme().replace("http", "ws"),
-            crate::reach::from_here(address),
+            crate::reach::locally_reachable(address),
             routes::SOCKET_PATH
         );
         Ok(Some(Self {
@@ -164,14 +164,14 @@ impl AppPort {
             let port = port.clone();
             let people = People::start(parts.client.clone(), move |event| {
                 if let Some(port) = port.upgrade() {
-                    port.roster.tell(&port.store, &event);
+                    port.roster.dispatch_event(&port.store, &event);
                 }
             });
             Port {
                 keys: self.keys,
                 store: Store::new(parts.messages, parts.client, people, parts.cluster),
                 roster: Roster::new(self.limits, figures.clone()).into(),
-                strangers: Pending::new(max_sockets.div_ceil(4).min(MAX_STRANGERS)),
+                strangers: PendingLogins::new(max_sockets.div_ceil(4).min(MAX_UNAUTHENTICATED_SOCKETS)),
                 // Ping users less often than the gateway's other WebSockets, because each ping wakes a phone. With the
                 // default interval, this gives 25 s, as in Centrifugo.
                 ping_s: (parts.ping_interval * 5 / 3)
@@ -181,7 +181,7 @@ impl AppPort {
                 closing: parts.closing.clone(),
             }
         });
-        let upkeep = port.clone().keep_up();
+        let upkeep = port.clone().run_maintenance();
         tokio::spawn(parts.closing.clone().run_until_cancelled_owned(upkeep));
         let router = routes::router(port, parts.sockets);
         tokio::spawn(http::serve(

@@ -42,7 +42,7 @@ pub use self::observer::Observer;
 pub(crate) use self::{event_texts::GatewayAction, page_feed::PageFeed, view_builder::Topology};
 
 /// Maximum number of changes that are kept for slow browsers. A browser that misses a change gets a new snapshot.
-const CHANGE_BUFFER: usize = 128;
+const MAX_BUFFERED_CHANGES: usize = 128;
 
 /// Returns the time of the gateway's clock, in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> i64 {
@@ -63,7 +63,7 @@ struct Inner {
     /// The ids of the clusters that the connected nodes belong to.
     cluster_ids: watch::Sender<BTreeSet<ClusterId>>,
     topology: watch::Sender<Topology>,
-    evidence: Mutex<evidence::Evidence>,
+    evidence: Mutex<evidence::ReportAnalysis>,
     /// Wakes the task that sends the changes, when there is a new one.
     wake: Notify,
     archive: Mutex<Archive>,
@@ -81,7 +81,7 @@ impl Cluster {
         let inner = Inner {
             builder: Mutex::new(ViewBuilder::new(&config.nodes, clock_ms())),
             clock_ms,
-            changes: broadcast::channel(CHANGE_BUFFER).0,
+            changes: broadcast::channel(MAX_BUFFERED_CHANGES).0,
             cluster_ids: watch::Sender::default(),
             topology: watch::Sender::default(),
             evidence: Mutex::default(),
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Maps the status of each live cluster member to a value.
-    pub(crate) fn of_live_members<T>(&self, value: impl Fn(&NodeStatus) -> T) -> Vec<T> {
+    pub(crate) fn map_live_members<T>(&self, value: impl Fn(&NodeStatus) -> T) -> Vec<T> {
         let builder = self.inner.builder.lock();
         let members = (builder.view().nodes.iter()).filter(|node| node.live && node.takes_part());
         (members.filter_map(|node| node.status.as_ref().map(&value))).collect()
@@ -138,8 +138,8 @@ impl Cluster {
     }
 
     /// Returns whether the process of any node is running.
-    pub(crate) fn any_runs(&self) -> bool {
-        self.inner.builder.lock().any_runs()
+    pub(crate) fn is_any_node_running(&self) -> bool {
+        self.inner.builder.lock().is_any_node_running()
     }
 
     /// Returns the view, and a receiver for all later changes.
@@ -149,13 +149,13 @@ impl Cluster {
     }
 
     /// Updates the view with a status from a node's event stream.
-    pub(crate) fn status(&self, node: usize, status: NodeStatus) {
+    pub(crate) fn update_status(&self, node: usize, status: NodeStatus) {
         let status = self.examine_status(node, status);
-        self.archive(|archive, now_us| archive.note_status(&status, now_us));
+        self.with_archive(|archive, now_us| archive.record_status(&status, now_us));
         self.update(|builder| {
-            builder.status(node, status, self.now_ms(), Instant::now());
-            replace(&self.inner.cluster_ids, builder.cluster_ids());
-            replace(&self.inner.topology, builder.topology());
+            builder.update_status(node, status, self.now_ms(), Instant::now());
+            send_if_changed(&self.inner.cluster_ids, builder.cluster_ids());
+            send_if_changed(&self.inner.topology, builder.topology());
         });
     }
 
@@ -179,10 +179,10 @@ impl Cluster {
     }
 
     /// Sets the nodes that `cluster.yaml` currently lists.
-    pub(crate) fn set_listed(&self, nodes: Vec<NodeSpec>) {
+    pub(crate) fn set_configured_nodes(&self, nodes: Vec<NodeSpec>) {
         let mut builder = self.inner.builder.lock();
         builder.listed = nodes;
-        replace(&self.inner.topology, builder.topology());
+        send_if_changed(&self.inner.topology, builder.topology());
     }
 
     /// Removes a node from the view.
@@ -192,19 +192,19 @@ impl Cluster {
     }
 
     /// Returns why a node refuses the gateway, if any node does.
-    pub(crate) fn denial(&self) -> Option<String> {
-        self.inner.builder.lock().denial()
+    pub(crate) fn denial_reason(&self) -> Option<String> {
+        self.inner.builder.lock().denial_reason()
     }
 
-    /// Like [`Self::denial`], but only if no node accepts the gateway's login. A login that only lacks a permission is
+    /// Like [`Self::denial_reason`], but only if no node accepts the gateway's login. A login that only lacks a permission is
     /// no lockout, because the other routes still work.
-    pub(crate) fn lockout(&self) -> Option<String> {
+    pub(crate) fn lockout_reason(&self) -> Option<String> {
         let lacks_right = |text: &str| {
             text.split_once(": ")
                 .is_some_and(|(_, cause)| wiber_protocol::denial::is_of_command(cause))
         };
-        self.denial()
-            .filter(|text| !lacks_right(text) && self.of_live_members(|_| ()).is_empty())
+        self.denial_reason()
+            .filter(|text| !lacks_right(text) && self.map_live_members(|_| ()).is_empty())
     }
 
     pub(crate) fn set_denial(&self, node: usize, denial: Option<String>) {
@@ -212,22 +212,22 @@ impl Cluster {
     }
 
     /// Adds to the view why the gateway cannot start a node.
-    pub(crate) fn refuse_start(&self, node: usize, reason: Option<String>) {
-        self.update(|builder| builder.refuse_start(node, reason));
+    pub(crate) fn set_start_refusal(&self, node: usize, reason: Option<String>) {
+        self.update(|builder| builder.set_start_refusal(node, reason));
     }
 
     /// Marks the node as not expected to run until a user starts it.
-    pub(crate) fn begin_idle(&self, node: usize) {
-        self.update(|builder| builder.begin_idle(node));
+    pub(crate) fn mark_initially_idle(&self, node: usize) {
+        self.update(|builder| builder.mark_initially_idle(node));
     }
 
     /// Returns a receiver of the clusters that the connected nodes belong to.
-    pub(crate) fn ids(&self) -> watch::Receiver<BTreeSet<ClusterId>> {
+    pub(crate) fn watch_cluster_ids(&self) -> watch::Receiver<BTreeSet<ClusterId>> {
         self.inner.cluster_ids.subscribe()
     }
 
     /// Waits until a new cluster has replaced the current one. Offsets of the old cluster are invalid from then on.
-    pub(crate) fn recreated(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn wait_until_recreated(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut ids = self.inner.cluster_ids.subscribe();
         let mut before = ids.borrow_and_update().clone();
         async move {
@@ -246,22 +246,22 @@ impl Cluster {
     }
 
     /// Calls `work` with the archive of trace events and the time of its clock.
-    pub(crate) fn archive<T>(&self, work: impl FnOnce(&mut Archive, i64) -> T) -> T {
+    pub(crate) fn with_archive<T>(&self, work: impl FnOnce(&mut Archive, i64) -> T) -> T {
         let mut archive = self.inner.archive.lock();
         let now_us = i64::try_from(self.inner.started.elapsed().as_micros()).unwrap_or(i64::MAX);
         work(&mut archive, now_us)
     }
 
     /// Updates the view with trace events from a node's event stream.
-    pub(crate) fn trace(&self, node: usize, batch: TraceBatch) {
-        self.archive(|archive, now_us| archive.add(&batch.events, now_us));
+    pub(crate) fn add_trace_batch(&self, node: usize, batch: TraceBatch) {
+        self.with_archive(|archive, now_us| archive.add(&batch.events, now_us));
         self.examine_trace(node, &batch);
-        self.update(|builder| builder.trace(node, batch));
+        self.update(|builder| builder.add_trace_batch(node, batch));
     }
 
     /// Adds a node's role changes that are older than its buffered trace to the list of cluster events.
-    pub(crate) fn earlier_roles(&self, node: usize, events: &[TraceEvent]) {
-        self.update(|builder| builder.earlier_roles(node, events));
+    pub(crate) fn add_earlier_role_events(&self, node: usize, events: &[TraceEvent]) {
+        self.update(|builder| builder.add_earlier_role_events(node, events));
     }
 
     /// Notices nodes that send no status. Never returns.
@@ -273,11 +273,11 @@ impl Cluster {
     }
 
     /// Marks a node as disconnected, after its event stream ended.
-    pub(crate) fn disconnected(&self, node: usize) {
-        self.inner.evidence.lock().disconnected(node);
+    pub(crate) fn mark_disconnected(&self, node: usize) {
+        self.inner.evidence.lock().on_disconnect(node);
         self.update(|builder| {
-            builder.disconnected(node);
-            replace(&self.inner.topology, builder.topology());
+            builder.mark_disconnected(node);
+            send_if_changed(&self.inner.topology, builder.topology());
         });
     }
 
@@ -288,8 +288,8 @@ impl Cluster {
     }
 
     /// Updates the view with a new state of a node's process.
-    pub(crate) fn process(&self, node: usize, state: ProcessState) {
-        self.update(|builder| builder.process(node, state));
+    pub(crate) fn set_process_state(&self, node: usize, state: ProcessState) {
+        self.update(|builder| builder.set_process_state(node, state));
     }
 
     /// Adds a cluster event for `action`, and logs its text.
@@ -313,7 +313,7 @@ impl Cluster {
     /// Sends each change to the browsers when it is due. Never returns.
     async fn publish_when_due(self) {
         loop {
-            let due = self.inner.builder.lock().due(Instant::now());
+            let due = self.inner.builder.lock().next_frame_time(Instant::now());
             tokio::select! {
                 () = self.inner.wake.notified() => {}
                 () = sleep_until(due) => self.publish(&mut self.inner.builder.lock()),
@@ -336,7 +336,7 @@ impl Cluster {
 }
 
 /// Sets the value, and notifies the receivers only if it has changed.
-fn replace<T: PartialEq>(sender: &watch::Sender<T>, now: T) {
+fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, now: T) {
     sender.send_if_modified(|value| {
         let is_changed = *value != now;
         *value = now;

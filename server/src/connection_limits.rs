@@ -3,12 +3,12 @@
 
 /// The number of file descriptors that are kept for the gateway's own work: about 10 for each node, 32 for refusals, and 20
 /// others.
-const RESERVED: usize = 128;
+const RESERVED_DESCRIPTORS: usize = 128;
 const MAX_WAITING: usize = 100_000;
 /// The gateway logs a warning if it has room for fewer waiting clients than this.
-const FEW_WAITING: usize = 3_000;
+const WAITING_WARNING_THRESHOLD: usize = 3_000;
 const MAX_REQUESTS: usize = 1_024;
-const MAX_DIRECT: usize = 128;
+const MAX_DIRECT_CONNECTIONS: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
@@ -23,8 +23,11 @@ pub(crate) struct ConnectionLimits {
 impl ConnectionLimits {
     /// Returns the limits for a process that may open `open_files` files and connections.
     pub(crate) fn new(open_files: usize) -> Self {
-        let free = open_files - RESERVED.min(open_files / 2);
-        let (requests, direct) = ((free / 8).clamp(1, MAX_REQUESTS), (free / 16).min(MAX_DIRECT));
+        let free = open_files - RESERVED_DESCRIPTORS.min(open_files / 2);
+        let (requests, direct) = (
+            (free / 8).clamp(1, MAX_REQUESTS),
+            (free / 16).min(MAX_DIRECT_CONNECTIONS),
+        );
         Self {
             waiting: free.saturating_sub(requests + direct).clamp(1, MAX_WAITING),
             requests,
@@ -39,7 +42,7 @@ impl ConnectionLimits {
     /// Returns a warning if the limit of open files allows only few waiting clients.
     pub(crate) fn warning(&self, open_files: usize) -> Option<String> {
         let waiting = self.waiting;
-        (waiting < FEW_WAITING).then(|| {
+        (waiting < WAITING_WARNING_THRESHOLD).then(|| {
             format!(
                 "at most {waiting} event streams, WebSockets and pulls can wait, because this process may open only \
                  {open_files} files and connections; a higher hard limit (`ulimit -Hn`) allows up to {MAX_WAITING}"
@@ -57,7 +60,7 @@ mod tests {
         for open_files in (256..20_000).step_by(7) {
             let limits = ConnectionLimits::new(open_files);
             assert!(
-                RESERVED + limits.connections() + limits.direct <= open_files,
+                RESERVED_DESCRIPTORS + limits.connections() + limits.direct <= open_files,
                 "{open_files}"
             );
         }

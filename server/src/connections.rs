@@ -23,7 +23,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
 };
-use wiber_net::{accept::LogInterval, vanished::Watch};
+use wiber_net::{accept::LogInterval, vanished::ConnectionWatch};
 use wiber_telemetry::metrics::{Kind, Page};
 
 use self::{budget::Budget, places::WaitingPlaces};
@@ -51,7 +51,7 @@ pub(crate) struct Connections {
     pub(crate) send_timeout: Duration,
     /// `limits.max_message` in the gateway's own file.
     pub(crate) max_message_bytes: usize,
-    pub(crate) machines: Arc<Watch>,
+    pub(crate) machines: Arc<ConnectionWatch>,
     slots: Arc<Semaphore>,
     catching_up: Semaphore,
     places: WaitingPlaces,
@@ -66,7 +66,7 @@ pub(crate) struct Connections {
 
 /// The permission for a file descriptor that is not a client's connection. It counts as one waiting client until it is
 /// dropped.
-pub(crate) type Descriptor = [OwnedSemaphorePermit; 2];
+pub(crate) type DescriptorPermit = [OwnedSemaphorePermit; 2];
 
 impl Connections {
     pub(crate) fn new(
@@ -122,12 +122,12 @@ impl Connections {
     }
 
     /// Returns the permission for a log file or a connection to a node, or `None` at the limit of waiting clients.
-    pub(crate) async fn descriptor(&self) -> Option<Descriptor> {
+    pub(crate) async fn acquire_descriptor(&self) -> Option<DescriptorPermit> {
         Some([self.places.take_any()?, self.admit().await?])
     }
 
     /// Closes the connections of clients that do not read. Never returns.
-    pub(crate) async fn sweep(self: Arc<Self>) {
+    pub(crate) async fn sweep_stalled_clients(self: Arc<Self>) {
         let mut logged = LogInterval::default();
         loop {
             sleep(SWEEP_INTERVAL).await;
@@ -149,7 +149,7 @@ impl Connections {
         // little memory.
         let worthwhile =
             blocked.iter().map(|(stall, _)| stall.bytes).sum::<usize>() / blocked.len().max(1) / 2;
-        let (mut excess, mut has_evicted) = (self.budget.excess(), false);
+        let (mut excess, mut has_evicted) = (self.budget.excess_bytes(), false);
         let is_overdrawn = self.budget.bytes() > budget::MAX_BYTES;
         for (stall, connection) in blocked {
             if stall.time >= self.send_timeout && !stall.is_excused {
@@ -169,7 +169,7 @@ impl Connections {
         has_evicted
     }
 
-    pub(crate) fn render(&self, page: &mut Page) {
+    pub(crate) fn render_metrics(&self, page: &mut Page) {
         let limit = self.limits.connections();
         for (name, help, value) in [
             (
@@ -185,7 +185,7 @@ impl Connections {
             ),
             ("output_max_bytes", "Budget for that memory.", budget::MAX_BYTES),
         ] {
-            page.single(Kind::Gauge, &format!("wiber_gateway_{name}"), help, value);
+            page.write_single_metric(Kind::Gauge, &format!("wiber_gateway_{name}"), help, value);
         }
         let name = "wiber_gateway_slow_clients_total";
         page.counter(
@@ -195,6 +195,6 @@ impl Connections {
         for (cause, count) in [("timeout", &self.timed_out), ("memory", &self.evicted)] {
             page.sample(name, &[("cause", cause)], count.load(Relaxed));
         }
-        self.places.render(page);
+        self.places.render_metrics(page);
     }
 }

@@ -14,7 +14,7 @@ use wiber_protocol::status::{ClockFault, Fault, FaultKind};
 
 use crate::{cluster::Cluster, own_cluster::OwnCluster, supervisor::Supervisor};
 
-pub(crate) use self::{admin::inject, player::Player};
+pub(crate) use self::{admin::inject, player::ScenarioPlayer};
 
 /// Access to the faults of all nodes.
 #[derive(Clone)]
@@ -50,14 +50,14 @@ impl Faults {
         // Check the node's cluster only when injecting a fault. Healing is always allowed, even if the node has changed
         // to another cluster.
         if *fault != fault.healed() {
-            OwnCluster::of(&view).check(&spec)?;
+            OwnCluster::from_view(&view).check(&spec)?;
         }
         let node = view.node(id).cloned().unwrap_or_default();
         match fault.kind {
             FaultKind::Freeze if fault.amount == 0 => {
                 self.supervisor.act(node.id, NodeAction::Resume).await.map(drop)
             }
-            FaultKind::Freeze if !injected::is_allowed(&node) => Err(admin::not_allowed(id)),
+            FaultKind::Freeze if !injected::accepts_faults(&node) => Err(admin::not_allowed(id)),
             FaultKind::Freeze => self.supervisor.act(node.id, NodeAction::Freeze).await.map(drop),
             _ if node.frozen => Err(ServiceError::WrongState(format!(
                 "{id} is frozen: resume it first."
@@ -123,7 +123,8 @@ impl Faults {
         let index = self.supervisor.index_of(&node.id)?;
         // Skip a node that is down. The exception is a node on another machine that accepts faults: it may only be
         // unreachable and still have them, so try to heal it.
-        if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::is_allowed(node)) {
+        if !node.process.is_running() && (self.supervisor.is_local(index) || !injected::accepts_faults(node))
+        {
             return Ok(());
         }
         if node.frozen {

@@ -34,32 +34,32 @@ pub(crate) use self::{
     reader::Reader,
 };
 use self::{
-    feed::{Ending, Feed, Numbering},
-    recent::Recent,
+    feed::{EndReason, Feed, TopicIncarnation},
+    recent::RecentRecords,
 };
 use crate::cluster::Cluster;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of single-key readers that get their own subscription when their topic has no feed. The node then filters
 /// out the other keys, which is cheaper for a few readers of a busy topic. Further readers share the topic's feed.
-const MAX_LONE_KEYS: usize = 64;
+const MAX_UNSHARED_KEY_READERS: usize = 64;
 
 /// The topic or pattern of a feed, and its pattern of keys.
-type Name = (Arc<str>, Option<Arc<str>>);
+type FeedKey = (Arc<str>, Option<Arc<str>>);
 
 pub(crate) struct Feeds {
     pub(crate) tails: Tails,
     client: Client,
     cluster: Cluster,
-    open: Mutex<HashMap<Name, Weak<Subscribed>>>,
-    recent: Arc<Recent>,
+    open: Mutex<HashMap<FeedKey, Weak<SubscribedFeed>>>,
+    recent: Arc<RecentRecords>,
     lone_keys: Arc<Semaphore>,
 }
 
 /// A feed with its subscription, which ends when the last reader drops this value.
-struct Subscribed {
+struct SubscribedFeed {
     feed: Arc<Feed>,
-    name: Name,
+    name: FeedKey,
     all: Arc<Feeds>,
     _source: Source,
 }
@@ -70,7 +70,7 @@ enum Source {
     Task(AbortOnDropHandle<()>),
 }
 
-impl Drop for Subscribed {
+impl Drop for SubscribedFeed {
     fn drop(&mut self) {
         let mut open = self.all.open.lock();
         if open
@@ -90,22 +90,22 @@ impl Feeds {
             cluster: cluster.clone(),
             open: Mutex::default(),
             recent: Arc::default(),
-            lone_keys: Semaphore::new(MAX_LONE_KEYS).into(),
+            lone_keys: Semaphore::new(MAX_UNSHARED_KEY_READERS).into(),
         });
-        tokio::spawn(keep(Arc::downgrade(&feeds), cluster));
+        tokio::spawn(maintain_feeds(Arc::downgrade(&feeds), cluster));
         feeds
     }
 
-    fn find(&self, name: &Name) -> Option<Arc<Subscribed>> {
+    fn find(&self, name: &FeedKey) -> Option<Arc<SubscribedFeed>> {
         self.open.lock().get(name)?.upgrade()
     }
 
     /// Returns the feed `name` if it runs, and otherwise the one that `start` makes.
-    fn find_or(
+    fn find_or_start(
         self: &Arc<Self>,
-        name: Name,
+        name: FeedKey,
         start: impl FnOnce() -> Option<(Arc<Feed>, Source)>,
-    ) -> Option<Arc<Subscribed>> {
+    ) -> Option<Arc<SubscribedFeed>> {
         // Declare `listed` before the guard, so that it is dropped after the guard. Dropping a feed takes the same
         // lock.
         let listed;
@@ -115,7 +115,7 @@ impl Feeds {
             return listed;
         }
         let (feed, source) = start()?;
-        let subscribed = Arc::new(Subscribed {
+        let subscribed = Arc::new(SubscribedFeed {
             feed,
             name: name.clone(),
             all: self.clone(),
@@ -126,10 +126,10 @@ impl Feeds {
     }
 
     /// Returns the feed of a topic, or `None` if `end` belongs to an earlier topic with the same name.
-    fn of_topic(self: &Arc<Self>, topic: &Arc<str>, end: &TopicEnd) -> Option<Arc<Subscribed>> {
+    fn topic_feed(self: &Arc<Self>, topic: &Arc<str>, end: &TopicEnd) -> Option<Arc<SubscribedFeed>> {
         loop {
-            let subscribed = self.find_or((topic.clone(), None), || {
-                let feed = Feed::new(Numbering::of(end), end.next_offset, None);
+            let subscribed = self.find_or_start((topic.clone(), None), || {
+                let feed = Feed::new(TopicIncarnation::from_topic_end(end), end.next_offset, None);
                 let (filled, recent) = (feed.clone(), self.recent.clone());
                 let tail = self.tails.follow(topic.clone(), end, move |event| match event {
                     TailEvent::Record(record) => recent.add(&filled, record.offset, record),
@@ -139,45 +139,54 @@ impl Feeds {
                         log_index,
                     } => filled.connect(node, next_offset, log_index),
                     TailEvent::Disconnected(reason) => filled.disconnect(reason),
-                    TailEvent::Ended(restart) => filled.end(Ending::of(restart.as_ref())),
+                    TailEvent::Ended(restart) => filled.end(EndReason::from_restart(restart.as_ref())),
                 });
                 Some((feed, Source::Tail(tail)))
             })?;
             match subscribed.feed.outdated_by(end) {
                 Some(ending) => subscribed.feed.end(ending),
                 None => {
-                    return (!subscribed.feed.numbering().is_later_than(end.origin)).then_some(subscribed);
+                    return (!subscribed.feed.incarnation().is_later_than(end.origin)).then_some(subscribed);
                 }
             }
         }
     }
 
     /// Returns the feed of a pattern. A new feed starts at `position`, which a reader has already reached on `node`.
-    fn of_pattern(
+    fn pattern_feed(
         self: &Arc<Self>,
-        name: Name,
+        name: FeedKey,
         subscribe: &Subscribe,
         position: u64,
         node: Arc<str>,
-    ) -> Option<Arc<Subscribed>> {
+    ) -> Option<Arc<SubscribedFeed>> {
         let by_offset = name.1.is_some();
-        self.find_or(name, || {
-            let feed = Feed::new(Numbering::in_cluster(self.tails.cluster()?), position, Some(node));
+        self.find_or_start(name, || {
+            let feed = Feed::new(
+                TopicIncarnation::in_cluster(self.tails.cluster()?),
+                position,
+                Some(node),
+            );
             let subscription = self.client.subscribe_to(&subscribe.clone().deletions()).ok()?;
-            let task = tokio::spawn(fill(feed.clone(), subscription, by_offset, self.recent.clone()));
+            let task = tokio::spawn(fill_pattern_feed(
+                feed.clone(),
+                subscription,
+                by_offset,
+                self.recent.clone(),
+            ));
             Some((feed, Source::Task(AbortOnDropHandle::new(task))))
         })
     }
 
-    pub(crate) fn render(&self, page: &mut Page) {
+    pub(crate) fn render_metrics(&self, page: &mut Page) {
         let (feeds, bytes) = (self.open.lock().len(), self.recent.bytes());
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_gateway_feeds",
             "Subscriptions that sockets and event streams share.",
             feeds,
         );
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_gateway_feed_bytes",
             "Memory of the recent records of these subscriptions.",
@@ -187,8 +196,8 @@ impl Feeds {
 }
 
 /// Drops old records, and ends all feeds when the cluster is replaced.
-async fn keep(feeds: Weak<Feeds>, cluster: Cluster) {
-    let mut recreated = Box::pin(cluster.recreated());
+async fn maintain_feeds(feeds: Weak<Feeds>, cluster: Cluster) {
+    let mut recreated = Box::pin(cluster.wait_until_recreated());
     loop {
         let is_recreated = tokio::select! {
             () = &mut recreated => true,
@@ -196,10 +205,10 @@ async fn keep(feeds: Weak<Feeds>, cluster: Cluster) {
         };
         let Some(feeds) = feeds.upgrade() else { return };
         if is_recreated {
-            recreated.set(cluster.recreated());
+            recreated.set(cluster.wait_until_recreated());
             let open = std::mem::take(&mut *feeds.open.lock());
             for subscribed in open.values().filter_map(Weak::upgrade) {
-                subscribed.feed.end(Ending::ClusterReplaced);
+                subscribed.feed.end(EndReason::ClusterReplaced);
             }
         }
         feeds.recent.trim(Instant::now());
@@ -207,7 +216,12 @@ async fn keep(feeds: Weak<Feeds>, cluster: Cluster) {
 }
 
 /// Fills the feed of a pattern.
-async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, recent: Arc<Recent>) {
+async fn fill_pattern_feed(
+    feed: Arc<Feed>,
+    mut subscription: Subscription,
+    by_offset: bool,
+    recent: Arc<RecentRecords>,
+) {
     loop {
         match subscription.next_detailed().await {
             Detailed::Record(record) => recent.add(
@@ -226,12 +240,12 @@ async fn fill(feed: Arc<Feed>, mut subscription: Subscription, by_offset: bool, 
             }
             Detailed::Other(SubscriptionEvent::Disconnected { reason }) => feed.disconnect(reason.into()),
             Detailed::Other(SubscriptionEvent::Skipped { from, to }) if from == Some(to) => {
-                feed.note_deletion();
+                feed.record_deletion();
             }
             // End the feed, so that each reader subscribes at the node itself. Which records a reader has lost depends
             // on its own position, so the feed cannot tell it.
             Detailed::Other(SubscriptionEvent::Skipped { .. }) => {
-                return feed.end(Ending::of(subscription.restart()));
+                return feed.end(EndReason::from_restart(subscription.restart()));
             }
             Detailed::Other(_) | Detailed::Live => {}
         }

@@ -16,11 +16,11 @@ use crate::{
     cluster::Cluster,
     connection_limits::ConnectionLimits,
     connections::{Connection, Connections},
-    faults::{Faults, Player},
+    faults::{Faults, ScenarioPlayer},
     goals::Goals,
     http::{self, leptos_options},
     messages::Messages,
-    moves::{Moves, as_seen_here},
+    moves::{AddressTracker, with_local_addresses},
     node_connections,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
@@ -153,7 +153,7 @@ impl Gateway {
         })?;
         let file = ConfigFile::parse_bytes(&bytes, &path.display().to_string())?;
         node_login::install(&file, &path)?;
-        let config = as_seen_here(&file);
+        let config = with_local_addresses(&file);
         // The nodes get absolute paths, so that the paths do not depend on a node's working directory.
         let absolute = |path: PathBuf| {
             std::path::absolute(&path).map_err(|source| StartError::AbsolutePath { path, source })
@@ -223,7 +223,7 @@ impl Gateway {
             tokio::spawn(
                 closing
                     .clone()
-                    .run_until_cancelled_owned(connections.clone().sweep()),
+                    .run_until_cancelled_owned(connections.clone().sweep_stalled_clients()),
             );
             connections
         };
@@ -247,13 +247,13 @@ impl Gateway {
         let recordings = crate::recording::Recordings::start(&cluster);
         let data_root = self.launcher.data_root.clone();
         let notices = Notices::new(self.tls.clone(), &self.launcher.config, &data_root);
-        notices.start(cluster.ids(), &closing);
+        notices.start(cluster.watch_cluster_ids(), &closing);
         let path = self.launcher.config.clone();
         let supervisor = Supervisor::new(&self.config, self.launcher, cluster.clone());
         let client = node_connections::client(&self.config, &connections);
         client.set_witnesses(&self.config.nodes);
         spawn_readers(&self.config, &cluster, &supervisor, client.clone());
-        let moves = Moves {
+        let moves = AddressTracker {
             path,
             cluster: cluster.clone(),
             supervisor: supervisor.clone(),
@@ -269,7 +269,7 @@ impl Gateway {
             supervisor: supervisor.clone(),
         };
         let goals = Goals::new(faults.clone(), client.clone(), closing.clone());
-        let player = Player::new(faults, client.clone());
+        let player = ScenarioPlayer::new(faults, client.clone());
         let messages = Messages::new(&client, cluster.clone(), Connection::new(&connections, None));
         let sockets = Sockets::new(self.ping_interval, closing.clone());
         let app_figures = self.app_port.zip(of_users).map(|(port, connections)| {
@@ -303,7 +303,7 @@ impl Gateway {
         let reloading = Arc::clone(&self.access.keyring).follow_files();
         tokio::spawn(closing.clone().run_until_cancelled_owned(reloading));
         let audit = self.access.keyring.audit.clone();
-        tokio::spawn(http::audit::end_periods(audit.clone()));
+        tokio::spawn(http::audit::report_suppressed_refusals(audit.clone()));
         let router = http::router(state, sockets.clone(), &connections, self.access);
         let serving = tokio::spawn(http::serve(
             self.listener,
@@ -319,10 +319,10 @@ impl Gateway {
             // The receiver is gone only during a shutdown.
             let _ = tell.send(started);
         }
-        let lockout = node_login::await_lockout(|| cluster.lockout(), || supervisor.has_own_nodes());
+        let lockout = node_login::await_lockout(|| cluster.lockout_reason(), || supervisor.has_own_nodes());
         closing.run_until_cancelled(lockout).await;
         closing.cancel();
-        tokio::join!(player.end(), goals.ended());
+        tokio::join!(player.end(), goals.wait_until_idle());
         let nodes = async {
             // Close the sockets before stopping the nodes. A closing socket tells its node that the WebSocket worker
             // keeps its jobs, and the node must still run to receive that.

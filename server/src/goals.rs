@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use wiber_api::{
-    goals::{Cast, Scene, SceneFindings, SceneRequest, SceneRun, SceneRuns},
+    goals::{Scene, SceneFindings, SceneNodes, SceneRequest, SceneRun, SceneRuns},
     injected,
     service::ServiceError,
 };
@@ -37,7 +37,7 @@ pub(crate) struct Goals {
     closing: CancellationToken,
     /// A scene holds the only permit until its changes are undone.
     turn: Arc<Semaphore>,
-    runs: Mutex<[Option<SharedRun>; Scene::NAMED.len()]>,
+    runs: Mutex<[Option<SharedRun>; Scene::ALL_WITH_NAMES.len()]>,
 }
 
 impl Goals {
@@ -63,7 +63,7 @@ impl Goals {
         let turn = self.turn.clone().try_acquire_owned();
         let turn =
             turn.map_err(|_| ServiceError::WrongState("Another scene is still playing.".to_owned()))?;
-        let (scene, cast) = (request.scene, self.cast(request)?);
+        let (scene, cast) = (request.scene, self.choose_scene_nodes(request)?);
         let run = Arc::new(Mutex::new(SceneRun {
             scene,
             began_ms: now_ms(),
@@ -84,9 +84,9 @@ impl Goals {
             };
             match played {
                 Ok(findings) => run.lock().findings = Some(findings),
-                Err(error) => stage.report("The scene has failed", Err(error)),
+                Err(error) => stage.record_if_error("The scene has failed", Err(error)),
             }
-            stage.clear(&closing).await;
+            stage.undo_changes(&closing).await;
             drop(turn);
             run.lock().is_over = true;
         });
@@ -94,17 +94,17 @@ impl Goals {
     }
 
     /// Waits until no scene plays.
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn wait_until_idle(&self) {
         drop(self.turn.acquire().await);
     }
 
-    fn cast(&self, request: &SceneRequest) -> Result<Cast, ServiceError> {
+    fn choose_scene_nodes(&self, request: &SceneRequest) -> Result<SceneNodes, ServiceError> {
         let nodes = self.faults.cluster.view().nodes;
-        let cast =
-            Cast::of(request.scene, &nodes, request.node.as_deref()).map_err(ServiceError::WrongState)?;
+        let cast = SceneNodes::choose(request.scene, &nodes, request.node.as_deref())
+            .map_err(ServiceError::WrongState)?;
         let refusing = nodes
             .iter()
-            .find(|node| cast.voters.contains(&node.id) && !injected::is_allowed(node));
+            .find(|node| cast.voters.contains(&node.id) && !injected::accepts_faults(node));
         if let Some(node) = refusing.filter(|_| request.scene.needs_faults()) {
             return Err(ServiceError::Forbidden(format!(
                 "This scene injects faults, but {} was not started with --allow-faults.",

@@ -130,7 +130,7 @@ pub(crate) fn router(
         .clone()
         .layer(from_fn_with_state(table.clone(), access::check_role))
         .with_state(gateway.clone());
-    let audited = audit::Audited::new(access.keyring.audit.clone(), &table);
+    let audited = audit::AuditConfig::new(access.keyring.audit.clone(), &table);
     let routes = functions::routes(functions, &inner)
         .merge(page::routes(&gateway, inner))
         .merge(api)
@@ -144,10 +144,10 @@ pub(crate) fn router(
         ))
         .layer(from_fn_with_state((access.clone(), table), access::check))
         .layer(from_fn_with_state(audited, audit::log))
-        .layer(from_fn(error_codes::add))
-        .layer(from_fn_with_state(access, access::origins::share))
-        .layer(from_fn_with_state(metrics, monitoring::count))
-        .layer(from_fn(headers::set))
+        .layer(from_fn(error_codes::add_error_code))
+        .layer(from_fn_with_state(access, access::origins::add_cors_headers))
+        .layer(from_fn_with_state(metrics, monitoring::count_request))
+        .layer(from_fn(headers::set_security_headers))
         .with_state(gateway);
     prefix::mount(routes, &prefix)
 }

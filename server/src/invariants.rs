@@ -29,7 +29,7 @@ type Outcome = Result<u64, Violation>;
 pub(crate) struct Checker {
     nodes: BTreeMap<usize, Reporter>,
     /// A cluster is forgotten when no node's newest report belongs to it.
-    clusters: BTreeMap<ClusterId, Ledger>,
+    clusters: BTreeMap<ClusterId, ClusterChecks>,
 }
 
 struct Reporter {
@@ -40,9 +40,9 @@ struct Reporter {
 
 /// The facts and the results of one cluster.
 #[derive(Default)]
-struct Ledger {
+struct ClusterChecks {
     leaders: leaders::Leaders,
-    logs: logs::Committed,
+    logs: logs::CommittedEntries,
     acknowledged: acknowledged::CommitClaims,
     /// The number of passed checks and the first violation.
     results: BTreeMap<Invariant, (u64, Option<Violation>)>,
@@ -50,10 +50,10 @@ struct Ledger {
 
 impl Checker {
     /// Checks a status. Returns a sentence for each invariant that is now violated for the first time.
-    pub(crate) fn status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) -> Vec<String> {
+    pub(crate) fn check_status(&mut self, node: usize, status: &NodeStatus, at_ms: i64) -> Vec<String> {
         // A node that has not opened its log reports zeros.
         let Some(cluster) = status.cluster_id.filter(|_| !status.members.is_empty()) else {
-            self.disconnected(node);
+            self.on_disconnect(node);
             return Vec::new();
         };
         let identity = |status: &NodeStatus| (status.cluster_id, status.raft_id, status.pid);
@@ -66,7 +66,7 @@ impl Checker {
         // task, so the second can be older.
         let before = known.as_ref().map(|known| &known.newest).filter(|_| reports > 1);
         let mut others = self.nodes.values().map(|other| &other.newest);
-        let agreement = others.try_for_each(|other| progress::same_offsets(other, status));
+        let agreement = others.try_for_each(|other| progress::check_same_offsets(other, status));
         let ledger = self.clusters.entry(cluster).or_default();
         let mut outcomes = vec![
             (Invariant::EqualLogs, ledger.logs.check(status)),
@@ -80,8 +80,14 @@ impl Checker {
             ));
         }
         if let Some(before) = before {
-            outcomes.push((Invariant::CommitNeverBack, progress::commit(before, status)));
-            outcomes.push((Invariant::GaplessOffsets, progress::offsets(before, status)));
+            outcomes.push((
+                Invariant::CommitNeverBack,
+                progress::check_commit_index(before, status),
+            ));
+            outcomes.push((
+                Invariant::GaplessOffsets,
+                progress::check_gapless_offsets(before, status),
+            ));
         }
         let alarms = outcomes
             .into_iter()
@@ -103,7 +109,7 @@ impl Checker {
     }
 
     /// Checks a trace event. Role events also show leaders that were replaced before they sent a status.
-    pub(crate) fn event(&mut self, node: usize, event: &TraceEvent) -> Option<String> {
+    pub(crate) fn check_event(&mut self, node: usize, event: &TraceEvent) -> Option<String> {
         if event.kind != EventKind::Role || !event.detail.as_ref()?.starts_with("leads term") {
             return None;
         }
@@ -115,7 +121,7 @@ impl Checker {
 
     /// Records that the node's event stream has ended. Its next report may come from another process, even with the
     /// same process id.
-    pub(crate) fn disconnected(&mut self, node: usize) {
+    pub(crate) fn on_disconnect(&mut self, node: usize) {
         self.nodes.entry(node).and_modify(|reporter| reporter.reports = 0);
     }
 
@@ -141,7 +147,7 @@ impl Checker {
     }
 }
 
-impl Ledger {
+impl ClusterChecks {
     fn record(&mut self, invariant: Invariant, outcome: Outcome, at_ms: i64) -> Option<String> {
         let (checks, first) = self.results.entry(invariant).or_default();
         match outcome {
@@ -159,7 +165,7 @@ impl Ledger {
     }
 }
 
-/// Creates a violation. [`Ledger::record`] adds its time.
+/// Creates a violation. [`ClusterChecks::record`] adds its time.
 fn violation(facts: String, nodes: &[&str], log_index: Option<u64>) -> Violation {
     let mut nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     nodes.dedup();

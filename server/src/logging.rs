@@ -24,7 +24,7 @@ pub(crate) use self::output::print;
 /// Starts the log of this process. `RUST_LOG` says what is logged.
 pub(crate) fn install(format: LogFormat) -> io::Result<Output<Vec<u8>>> {
     let (writer, output) = output::start()?;
-    let with_audit = |filter: &str| EnvFilter::try_new(format!("{},{filter}", audit::FILTER));
+    let with_audit = |filter: &str| EnvFilter::try_new(format!("{},{filter}", audit::AUDIT_FILTER));
     let named = std::env::var("RUST_LOG")
         .ok()
         .filter(|filter| !filter.trim().is_empty());
@@ -55,7 +55,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-        let line = Line::of_event(event, i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
+        let line = Line::from_event(event, i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
         let mut text = String::new();
         line.render_json(None, &mut text);
         writer.write_str(&text)

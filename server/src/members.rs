@@ -43,9 +43,9 @@ pub(crate) async fn change(
             biased;
             answer = admin::fetch(&spec, admin::post("/members", body.clone()), CHANGE_TIMEOUT) => answer,
             // Also watch for the node's end, because a failed machine does not close the connection.
-            () = supervisor.ended(id) => return Err(unknown_result(id, "it no longer answers")),
+            () = supervisor.wait_until_ended(id) => return Err(outcome_unknown_error(id, "it no longer answers")),
             // Give up if the new node is unknown. Returning drops the request, which cancels the change.
-            name = unknown_node(cluster, change) => return Err(ServiceError::UnknownNode(format!(
+            name = await_unknown_node(cluster, change) => return Err(ServiceError::UnknownNode(format!(
                 "{name} does not ask to join, and the cluster.yaml of this gateway does not name it. Is the name right? If \
                  so, start {name} first."
             ))),
@@ -57,8 +57,8 @@ pub(crate) async fn change(
                 refused = ServiceError::Unavailable(format!("{id} cannot be reached: {error}."));
             }
             Err(error) => {
-                return Err(crate::node_login::denied(&error.to_string())
-                    .unwrap_or_else(|| unknown_result(id, error)));
+                return Err(crate::node_login::access_denied_error(&error.to_string())
+                    .unwrap_or_else(|| outcome_unknown_error(id, error)));
             }
         }
     }
@@ -67,7 +67,7 @@ pub(crate) async fn change(
 
 /// Returns the name of the new member if that node is still unknown after `UNKNOWN_NODE_TIMEOUT`: it is neither
 /// configured nor has it asked to join. In all other cases, never returns.
-async fn unknown_node<'a>(cluster: &Cluster, change: &'a MemberChange) -> &'a str {
+async fn await_unknown_node<'a>(cluster: &Cluster, change: &'a MemberChange) -> &'a str {
     let (MemberChange::Add { id: name } | MemberChange::Replace { with: name, .. }) = change else {
         return pending().await;
     };
@@ -79,7 +79,7 @@ async fn unknown_node<'a>(cluster: &Cluster, change: &'a MemberChange) -> &'a st
     name
 }
 
-fn unknown_result(id: &str, reason: impl std::fmt::Display) -> ServiceError {
+fn outcome_unknown_error(id: &str, reason: impl std::fmt::Display) -> ServiceError {
     ServiceError::Unavailable(format!(
         "{id} did not say whether the change is complete: {reason}. See the list of members."
     ))

@@ -157,7 +157,7 @@ impl Messages {
         before: Option<u64>,
         count: u64,
     ) -> Result<HistoryPage, ServiceError> {
-        let page = self.last(convo, before, count).await?;
+        let page = self.read_last(convo, before, count).await?;
         let consistency = page.consistency;
         let messages = page
             .records
@@ -172,7 +172,11 @@ impl Messages {
 
     /// Returns the offset at which a socket of a conversation starts; see [`first_offset`]. A node answers strong reads one
     /// after the other, so concurrent sockets share one request for the topic's end.
-    pub(crate) async fn first_followed(&self, convo: &str, from: Option<u64>) -> Result<u64, ServiceError> {
+    pub(crate) async fn socket_start_offset(
+        &self,
+        convo: &str,
+        from: Option<u64>,
+    ) -> Result<u64, ServiceError> {
         self.check_any_node_runs()?;
         match (self.topic_end(convo).await, from) {
             (Ok(end), Some(from)) if from <= end.next_offset => return Ok(from.max(1)),
@@ -190,7 +194,7 @@ impl Messages {
             _ => {}
         }
         let page = self
-            .last(convo, None, from.map_or(DEFAULT_HISTORY, |_| 0))
+            .read_last(convo, None, from.map_or(DEFAULT_HISTORY, |_| 0))
             .await?;
         Ok(first_offset(&page, from))
     }
@@ -203,12 +207,12 @@ impl Messages {
 
     /// Returns whether a connected node belongs to the cluster `id`, or `None` if none has named its cluster.
     pub(crate) fn is_of_cluster(&self, id: &str) -> Option<bool> {
-        let ids = self.cluster.ids();
+        let ids = self.cluster.watch_cluster_ids();
         let ids = ids.borrow();
         (!ids.is_empty()).then(|| ids.iter().any(|known| known.to_string() == id))
     }
 
-    /// Joins a consumer group. The returned future completes when the cluster is [recreated](Cluster::recreated),
+    /// Joins a consumer group. The returned future completes when the cluster is [recreated](Cluster::wait_until_recreated),
     /// because the group is then gone.
     pub(crate) fn join(
         &self,
@@ -217,7 +221,7 @@ impl Messages {
         options: GroupOptions,
     ) -> Result<(Member, impl Future<Output = ()> + Send + use<>), LineError> {
         let member = self.client.join(topic, group, options)?;
-        Ok((member, self.cluster.recreated()))
+        Ok((member, self.cluster.wait_until_recreated()))
     }
 
     /// Returns the handle of a consumer group, or an error if no node is running.
@@ -255,7 +259,12 @@ impl Messages {
         self.client.watch_conversations(&query)
     }
 
-    async fn last(&self, convo: &str, before: Option<u64>, count: u64) -> Result<ReadPage, ServiceError> {
+    async fn read_last(
+        &self,
+        convo: &str,
+        before: Option<u64>,
+        count: u64,
+    ) -> Result<ReadPage, ServiceError> {
         self.strong_or_local(|consistency| async move {
             let read = Read::new(convo, ReadFrom::Last)
                 .limit(count)
@@ -274,11 +283,11 @@ impl Messages {
         self.check_any_node_runs()?;
         match timeout(STRONG_READ_TIMEOUT, read(Consistency::Strong)).await {
             Ok(Ok(page)) => return Ok(page),
-            Ok(Err(ReadError::Rejected(reason))) => return Err(invalid(&reason)),
+            Ok(Err(ReadError::Rejected(reason))) => return Err(invalid_request_error(&reason)),
             Ok(Err(ReadError::Unavailable(_) | ReadError::OffsetOutOfRange { .. })) | Err(_) => {}
         }
         read(Consistency::Local).await.map_err(|error| match error {
-            ReadError::Rejected(reason) => invalid(&reason),
+            ReadError::Rejected(reason) => invalid_request_error(&reason),
             ReadError::Unavailable(_) | ReadError::OffsetOutOfRange { .. } => {
                 ServiceError::Unavailable(error.to_string())
             }
@@ -287,12 +296,14 @@ impl Messages {
 
     /// Returns an error if no node is running, so that the caller does not wait for a timeout.
     fn check_any_node_runs(&self) -> Result<(), ServiceError> {
-        if self.cluster.any_runs() {
+        if self.cluster.is_any_node_running() {
             return Ok(());
         }
-        Err(ServiceError::Unavailable(self.cluster.denial().unwrap_or_else(
-            || "No node of the cluster is running.".to_owned(),
-        )))
+        Err(ServiceError::Unavailable(
+            self.cluster
+                .denial_reason()
+                .unwrap_or_else(|| "No node of the cluster is running.".to_owned()),
+        ))
     }
 }
 
@@ -332,8 +343,10 @@ fn publish_error(error: PublishError, id: String) -> PublishFailure {
         PublishError::IdConflict { id } => {
             ServiceError::IdConflict(format!("The id {id} was used for another message."))
         }
-        PublishError::Rejected(reason) => invalid(&reason),
-        PublishError::TooLarge { .. } | PublishError::OffsetMismatch { .. } => invalid(&error.to_string()),
+        PublishError::Rejected(reason) => invalid_request_error(&reason),
+        PublishError::TooLarge { .. } | PublishError::OffsetMismatch { .. } => {
+            invalid_request_error(&error.to_string())
+        }
         PublishError::IdExpired { .. } => ServiceError::IdConflict(format!("{error}.")),
         // Existing scripts expect 503 at the limit of topics.
         PublishError::TooManyTopics { .. } | PublishError::Unavailable(_) => {
@@ -347,8 +360,8 @@ fn publish_error(error: PublishError, id: String) -> PublishFailure {
 }
 
 /// Creates the error for an invalid request. If `reason` is a node's answer, its prefix `ERR usage: ` is removed.
-fn invalid(reason: &str) -> ServiceError {
-    if let Some(denied) = crate::node_login::denied(reason) {
+fn invalid_request_error(reason: &str) -> ServiceError {
+    if let Some(denied) = crate::node_login::access_denied_error(reason) {
         return denied;
     }
     ServiceError::Invalid(reason.strip_prefix("ERR usage: ").unwrap_or(reason).to_owned())

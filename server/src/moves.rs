@@ -25,10 +25,10 @@ use crate::{
     supervisor::{Supervisor, is_this_machine},
 };
 
-const PAUSE: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Moves {
+pub(crate) struct AddressTracker {
     /// The path of `cluster.yaml`.
     pub path: PathBuf,
     pub cluster: Cluster,
@@ -36,19 +36,19 @@ pub(crate) struct Moves {
     pub client: Client,
 }
 
-impl Moves {
+impl AddressTracker {
     /// Runs until it is dropped. `listed` has the nodes with which the gateway has started.
     pub(crate) async fn follow(self, mut listed: Vec<NodeSpec>) {
         let (configured, mut content) = (listed.len(), Vec::new());
         // `stored` has the address of each voter, by cluster and name. `announced` has the changed addresses, by name.
         let (mut stored, mut announced) = (BTreeMap::new(), BTreeMap::new());
         loop {
-            sleep(PAUSE).await;
+            sleep(CHECK_INTERVAL).await;
             let (path, before) = (self.path.clone(), content.clone());
             if let Ok(Some(changed)) = spawn_blocking(move || read_changed(&path, &before)).await {
                 (content, listed) = changed;
                 self.client.set_witnesses(&listed);
-                self.cluster.set_listed(listed.clone());
+                self.cluster.set_configured_nodes(listed.clone());
             }
             if let Some((cluster, members)) = self.cluster.id().zip(self.cluster.members()) {
                 for voter in members.voters() {
@@ -67,7 +67,7 @@ impl Moves {
                 let present = self.supervisor.spec(index);
                 let of_file = listed.iter().find(|node| node.id == present.id);
                 for spec in [of_file, announced.get(&present.id)].into_iter().flatten() {
-                    if *spec != present && !self.cluster.is_live(index) && self.answers(spec).await {
+                    if *spec != present && !self.cluster.is_live(index) && self.is_reachable_at(spec).await {
                         tracing::info!(
                             "{} has moved to {}",
                             spec.id,
@@ -83,8 +83,8 @@ impl Moves {
 
     /// Returns whether the node at this address has the right name. If any members are running, the node must also belong to
     /// their cluster.
-    async fn answers(&self, spec: &NodeSpec) -> bool {
-        let answer = admin::fetch(spec, admin::get("/status"), TIMEOUT).await;
+    async fn is_reachable_at(&self, spec: &NodeSpec) -> bool {
+        let answer = admin::fetch(spec, admin::get("/status"), STATUS_TIMEOUT).await;
         let status = answer
             .ok()
             .and_then(|(_, body)| serde_json::from_slice::<NodeStatus>(&body).ok());
@@ -105,12 +105,12 @@ fn read_changed(path: &Path, before: &[u8]) -> Option<(Vec<u8>, Vec<NodeSpec>)> 
         .ok()
         .filter(|content| content != before)?;
     let file = ConfigFile::parse_bytes(&content, "cluster.yaml").ok()?;
-    Some((content, as_seen_here(&file).nodes))
+    Some((content, with_local_addresses(&file).nodes))
 }
 
 /// Returns the cluster as this machine sees it. Nodes of this machine are reached at their local address, because the
 /// address that other machines use may not work here.
-pub(crate) fn as_seen_here(file: &ConfigFile) -> ClusterConfig {
+pub(crate) fn with_local_addresses(file: &ConfigFile) -> ClusterConfig {
     let mut config = file.cluster();
     for (node, entry) in config.nodes.iter_mut().zip(&file.nodes) {
         if node.host != entry.host && is_this_machine(&entry.host) {

@@ -23,7 +23,7 @@ use wiber_client::{
     Client, ClientOptions, Connecting, ConnectingReader, Incoming, NodeSpec, Outgoing, Outside,
 };
 use wiber_net::{
-    channels::{self, Channel, Opener},
+    channels::{self, Channel, ChannelOpener},
     tls::Connector,
 };
 use wiber_protocol::config::ClusterConfig;
@@ -39,15 +39,15 @@ const MAX_ANSWER_BYTES: usize = 1 << 10;
 
 /// The shared connection to one node.
 #[derive(Default)]
-enum Shared {
+enum SharedConnection {
     #[default]
     Untried,
-    Open(Opener),
+    Open(ChannelOpener),
     Failed(io::ErrorKind, String, Instant),
     Unsupported(Instant),
 }
 
-impl Shared {
+impl SharedConnection {
     /// Returns the result for [`NodeConnections::channel`], or `None` if the connection must be opened first.
     fn channel(&self) -> Option<io::Result<Option<Channel>>> {
         match self {
@@ -63,7 +63,7 @@ impl Shared {
 
 /// The slot for a node's shared connection. Its write lock is held while the connection is opened, so all waiting
 /// callers then continue together.
-type SharedSlot = Arc<tokio::sync::RwLock<Shared>>;
+type SharedSlot = Arc<tokio::sync::RwLock<SharedConnection>>;
 
 struct NodeConnections {
     connector: Connector,
@@ -85,7 +85,7 @@ pub(crate) fn client(config: &ClusterConfig, clients: &Arc<Connections>) -> Clie
     Client::within(Arc::new(outside), config, options)
 }
 
-async fn open_shared(connector: &Connector, node: &NodeSpec) -> io::Result<Shared> {
+async fn open_shared(connector: &Connector, node: &NodeSpec) -> io::Result<SharedConnection> {
     let (mut incoming, mut outgoing) = Outside::connect(connector, node).await?;
     outgoing.write_all(channels::REQUEST).await?;
     outgoing.flush().await?;
@@ -94,10 +94,10 @@ async fn open_shared(connector: &Connector, node: &NodeSpec) -> io::Result<Share
         answer.push(incoming.read_u8().await?);
     }
     if answer == channels::ACCEPTED {
-        return Ok(Shared::Open(Opener::start(incoming, outgoing)));
+        return Ok(SharedConnection::Open(ChannelOpener::start(incoming, outgoing)));
     }
     match String::from_utf8_lossy(&answer).trim_end() {
-        "ERR unknown" => Ok(Shared::Unsupported(Instant::now())),
+        "ERR unknown" => Ok(SharedConnection::Unsupported(Instant::now())),
         other => Err(io::Error::other(other.trim_start_matches("ERR ").to_owned())),
     }
 }
@@ -125,8 +125,9 @@ impl NodeConnections {
             let (connector, node) = (self.connector.clone(), node.clone());
             let opening = tokio::spawn(async move {
                 let opened = timeout(OPEN_TIMEOUT, open_shared(&connector, &node)).await;
-                *shared = (opened.unwrap_or_else(|elapsed| Err(elapsed.into())))
-                    .unwrap_or_else(|error| Shared::Failed(error.kind(), error.to_string(), Instant::now()));
+                *shared = (opened.unwrap_or_else(|elapsed| Err(elapsed.into()))).unwrap_or_else(|error| {
+                    SharedConnection::Failed(error.kind(), error.to_string(), Instant::now())
+                });
                 shared
             });
             shared = opening.await?;
@@ -160,7 +161,7 @@ impl Outside for NodeConnections {
                     true,
                 ));
             }
-            let descriptor = self.clients.descriptor().await.ok_or_else(|| {
+            let descriptor = self.clients.acquire_descriptor().await.ok_or_else(|| {
                 io::Error::other(
                     "the gateway has too many connections, and this node is too old to share one: upgrade it",
                 )

@@ -33,11 +33,11 @@ use crate::{
 };
 
 /// The pause between two attempts to connect to a node that is starting. A starting node soon opens its admin port.
-const RETRY_STARTING: Duration = Duration::from_millis(20);
+const STARTING_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause between two attempts to connect to a node whose process is known to run.
-const RETRY_RUNNING: Duration = Duration::from_millis(100);
+const RUNNING_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between two attempts to connect to a stopped node, which a user may start by hand.
-const RETRY_STOPPED: Duration = Duration::from_millis(500);
+const STOPPED_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts one task for each node, which reads the node's event stream. The tasks run until the gateway ends.
 pub(crate) fn spawn_readers(
@@ -122,14 +122,14 @@ impl Reader {
                     if let Err(error) = self.read(stream).await {
                         tracing::debug!(node = self.spec.id, %error, "the event stream ended with an error");
                     }
-                    self.cluster.disconnected(self.index);
+                    self.cluster.mark_disconnected(self.index);
                 }
                 Err(StreamError::Admin(error)) if error.is_denied() => {
                     if denial_logged.has_passed(Instant::now()) {
                         tracing::warn!("cannot read the status of {}: {error}", self.spec.id);
                     }
                     self.supervisor.admin_port_unreachable(self.index);
-                    sleep(RETRY_STOPPED).await;
+                    sleep(STOPPED_RETRY_INTERVAL).await;
                 }
                 Err(error) => {
                     tracing::trace!(node = self.spec.id, %error, "cannot open the event stream");
@@ -137,9 +137,9 @@ impl Reader {
                 }
             }
             let pause = match &*state.borrow_and_update() {
-                ProcessState::Starting { .. } => RETRY_STARTING,
-                ProcessState::Running { .. } => RETRY_RUNNING,
-                ProcessState::Stopped | ProcessState::Exited { .. } => RETRY_STOPPED,
+                ProcessState::Starting { .. } => STARTING_RETRY_INTERVAL,
+                ProcessState::Running { .. } => RUNNING_RETRY_INTERVAL,
+                ProcessState::Stopped | ProcessState::Exited { .. } => STOPPED_RETRY_INTERVAL,
             };
             tokio::select! {
                 () = sleep(pause) => {}
@@ -166,17 +166,17 @@ impl Reader {
                             }
                             is_known = true;
                         }
-                        self.cluster.status(self.index, status);
+                        self.cluster.update_status(self.index, status);
                     }
                     "trace" if is_known => {
                         let Some(batch) = self.parse::<TraceBatch>(&event) else {
                             continue;
                         };
-                        self.cluster.trace(self.index, batch);
+                        self.cluster.add_trace_batch(self.index, batch);
                     }
                     "earlier_roles" if is_known => {
                         let events: Vec<_> = self.parse(&event).unwrap_or_default();
-                        self.cluster.earlier_roles(self.index, &events);
+                        self.cluster.add_earlier_role_events(self.index, &events);
                     }
                     _ => {}
                 }

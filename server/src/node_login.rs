@@ -33,7 +33,7 @@ pub(crate) fn install(file: &ConfigFile, path: &Path) -> Result<(), NodeLoginErr
         return Err(NodeLoginError::NoUser);
     }
     login::install(connector);
-    Login::default().follow(tls.map(|tls| (path, tls)), |text| tracing::warn!("{text}"))?;
+    Login::default().watch_files(tls.map(|tls| (path, tls)), |text| tracing::warn!("{text}"))?;
     Ok(())
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn await_lockout(lockout: impl Fn() -> Option<String>, has_own_
 }
 
 /// Returns the error for a visitor if `reason` says that the nodes denied the gateway access.
-pub(crate) fn denied(reason: &str) -> Option<ServiceError> {
+pub(crate) fn access_denied_error(reason: &str) -> Option<ServiceError> {
     let detail = format!(
         "The gateway has no access to the nodes for this: {}.",
         reason.trim_start_matches("ERR ")
@@ -72,8 +72,8 @@ pub(crate) fn denied(reason: &str) -> Option<ServiceError> {
 }
 
 /// Returns the error for a visitor after a request to the admin port of the node `id` has failed.
-pub(crate) fn unanswered(id: &str, error: &AdminError) -> ServiceError {
-    denied(&error.to_string())
+pub(crate) fn admin_request_error(id: &str, error: &AdminError) -> ServiceError {
+    access_denied_error(&error.to_string())
         .unwrap_or_else(|| ServiceError::Unavailable(format!("{id} does not answer: {error}.")))
 }
 

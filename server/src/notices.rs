@@ -21,7 +21,7 @@ use wiber_protocol::ids::ClusterId;
 use crate::reach::Https;
 
 /// How long the warning about a replaced cluster is shown.
-const REPLACED_TIME: Duration = Duration::from_hours(24);
+const REPLACED_WARNING_DURATION: Duration = Duration::from_hours(24);
 
 pub(crate) struct Notices {
     https: Option<Https>,
@@ -52,7 +52,7 @@ impl Notices {
         tokio::spawn(
             closing
                 .clone()
-                .run_until_cancelled_owned(self.clone().follow(running)),
+                .run_until_cancelled_owned(self.clone().watch_cluster_id(running)),
         );
     }
 
@@ -69,7 +69,7 @@ impl Notices {
     /// Returns the current warnings. In each warning, the text after the first `;` says how to fix the problem.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let replaced = self.replaced.lock().clone();
-        let recent = replaced.filter(|(at, _)| at.elapsed() < REPLACED_TIME);
+        let recent = replaced.filter(|(at, _)| at.elapsed() < REPLACED_WARNING_DURATION);
         recent
             .map(|(_, text)| text)
             .into_iter()
@@ -77,7 +77,7 @@ impl Notices {
             .collect()
     }
 
-    async fn follow(self: Arc<Self>, mut running: watch::Receiver<ClusterIds>) {
+    async fn watch_cluster_id(self: Arc<Self>, mut running: watch::Receiver<ClusterIds>) {
         let mut known = None;
         loop {
             // Wait until all nodes agree on one new cluster id. If they are in several clusters, they report that
@@ -87,14 +87,16 @@ impl Notices {
                 return;
             };
             let (notices, before) = (self.clone(), known.replace(id));
-            if let Err(error) = tokio::task::spawn_blocking(move || notices.note(id, before)).await {
+            if let Err(error) =
+                tokio::task::spawn_blocking(move || notices.remember_cluster(id, before)).await
+            {
                 tracing::error!(%error, "cannot compare the cluster with the last known one");
             }
         }
     }
 
     /// Remembers the cluster `id`, and warns if another one was known. Blocks the thread.
-    fn note(&self, id: ClusterId, before: Option<ClusterId>) {
+    fn remember_cluster(&self, id: ClusterId, before: Option<ClusterId>) {
         let read = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<ClusterId>().ok();
         let mut replaced = before;
         for path in &self.files {
@@ -133,7 +135,7 @@ mod tests {
             let data_root = folder.path().join(data_root);
             fs::create_dir_all(&data_root).unwrap();
             let notices = Notices::new(None, &folder.path().join(config), &data_root);
-            notices.note(ClusterId(id), None);
+            notices.remember_cluster(ClusterId(id), None);
             notices.replaced.lock().is_some()
         };
         assert!(!warns("cluster.yaml", "data", 1) && !warns("cluster.yaml", "data", 1));

@@ -11,8 +11,8 @@ use wiber_protocol::{census::Census, config::NodeSpec};
 pub(crate) struct OwnCluster(Census);
 
 impl OwnCluster {
-    pub(crate) fn of(view: &ClusterView) -> Self {
-        let answers: Vec<_> = view.nodes.iter().map(NodeView::answer).collect();
+    pub(crate) fn from_view(view: &ClusterView) -> Self {
+        let answers: Vec<_> = view.nodes.iter().map(NodeView::census_entry).collect();
         Self(Census::of_statuses(&answers))
     }
 
@@ -32,7 +32,7 @@ pub(crate) fn members_from_leader(view: &ClusterView) -> Vec<Result<NodeSpec, Se
     let members = view.nodes.iter().filter(|node| node.takes_part());
     let mut members: Vec<_> = members.map(NodeView::spec).collect();
     members.sort_by_key(|node| view.leader().is_none_or(|leader| leader.id != node.id));
-    let own = OwnCluster::of(view);
+    let own = OwnCluster::from_view(view);
     members
         .into_iter()
         .map(|node| own.check(&node).map(|()| node))

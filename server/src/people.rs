@@ -19,11 +19,11 @@ use wiber_protocol::{
     people::{NewsPage, Removal},
 };
 
-pub(crate) use self::presence::Who;
-use self::presence::{BEAT, NoticeKind, Presence};
+pub(crate) use self::presence::SocketIdentity;
+use self::presence::{HEARTBEAT_INTERVAL, NoticeKind, Presence};
 
 /// News and presence changes are batched for this long, so a busy gateway handles at most 50 batches of each per second.
-const PAUSE: Duration = Duration::from_millis(20);
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of frames in a round, which is 6 MB a second. Further changes of presence wait.
 const FRAMES_PER_ROUND: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -34,25 +34,22 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
     /// A conversation of `user` has changed.
-    News {
-        user: &'a str,
-        news: &'a News,
-    },
+    News { user: &'a str, news: &'a News },
     /// News is missing, so all users must list their conversations again.
     NewsLost,
     /// Users were removed. [`People::is_removed`] tells which.
     Removal,
     Join {
         channel: &'a str,
-        who: &'a Who,
+        who: &'a SocketIdentity,
     },
     Leave {
         channel: &'a str,
-        who: &'a Who,
+        who: &'a SocketIdentity,
     },
     Typing {
         channel: &'a str,
-        who: &'a Who,
+        who: &'a SocketIdentity,
         data: &'a str,
     },
 }
@@ -168,7 +165,7 @@ impl People {
             .unwrap_or(0)
     }
 
-    pub(crate) fn join(&self, channel: &str, who: &Arc<Who>) -> PresenceGuard {
+    pub(crate) fn join(&self, channel: &str, who: &Arc<SocketIdentity>) -> PresenceGuard {
         let number = self.shared.presence.lock().join(channel, who);
         self.shared.presence_changed.notify_one();
         PresenceGuard {
@@ -178,11 +175,11 @@ impl People {
     }
 
     /// Returns the sockets of all gateways that are in a channel.
-    pub(crate) fn presence(&self, channel: &str) -> Vec<Arc<Who>> {
-        self.shared.presence.lock().of(channel)
+    pub(crate) fn presence(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
+        self.shared.presence.lock().present_in(channel)
     }
 
-    pub(crate) fn typing(&self, channel: &str, who: &Arc<Who>, data: &str) {
+    pub(crate) fn typing(&self, channel: &str, who: &Arc<SocketIdentity>, data: &str) {
         self.shared.presence.lock().typing(channel, who, data);
         self.shared.presence_changed.notify_one();
     }
@@ -196,8 +193,8 @@ impl Shared {
                 Ok(page) => {
                     failures = 0;
                     self.follows_news.send_replace(true);
-                    self.announce(&page, &sink);
-                    sleep(PAUSE).await;
+                    self.dispatch_news(&page, &sink);
+                    sleep(BATCH_INTERVAL).await;
                 }
                 Err(error) => {
                     failures += 1;
@@ -214,7 +211,7 @@ impl Shared {
         }
     }
 
-    fn announce(&self, page: &NewsPage, sink: &Sink) {
+    fn dispatch_news(&self, page: &NewsPage, sink: &Sink) {
         for Admission { key, removed_ms } in page.removals.iter().map(Admission::from) {
             let mut removals = self.removals.lock();
             let known = removals.entry(key).or_default();
@@ -247,7 +244,7 @@ impl Shared {
                 for frame in
                     std::iter::from_fn(|| self.presence.lock().next_frame(now)).take(FRAMES_PER_ROUND)
                 {
-                    next_round = now + PAUSE;
+                    next_round = now + BATCH_INTERVAL;
                     if let Err(error) = relay.send(frame) {
                         tracing::warn!("a frame of presence was not sent: {error}");
                     }
@@ -269,7 +266,7 @@ impl Shared {
                     Err(error) => tracing::debug!("a relayed text is no frame of presence: {error}"),
                 },
                 () = self.presence_changed.notified() => {}
-                () = sleep(if now < next_round { next_round - now } else { BEAT }) => {}
+                () = sleep(if now < next_round { next_round - now } else { HEARTBEAT_INTERVAL }) => {}
             }
         }
     }

@@ -19,7 +19,7 @@ pub(crate) use self::{
     https::Https,
     keyring::{Grant, Keyring},
     links::{TokenCommand, announce_tokens},
-    sessions::SESSION_TIME,
+    sessions::SESSION_LIFETIME,
     token_file::TokenError,
 };
 
@@ -33,7 +33,7 @@ pub(crate) struct ReachOptions {
     #[arg(long, env = "WIBER_PUBLIC_URL", hide_env_values = true, value_name = "URL")]
     pub(crate) public_url: Option<PublicUrl>,
     /// Let the pages of this origin use the API with a token, such as `http://localhost:5173` (repeatable)
-    #[arg(long, env = "WIBER_ALLOW_ORIGIN", hide_env_values = true, value_name = "URL", value_delimiter = ',', value_parser = origin)]
+    #[arg(long, env = "WIBER_ALLOW_ORIGIN", hide_env_values = true, value_name = "URL", value_delimiter = ',', value_parser = parse_origin)]
     pub(crate) allow_origin: Vec<String>,
     /// Serve HTTPS with this certificate chain (PEM)
     #[arg(long, env = "WIBER_TLS_CERT", value_name = "FILE", requires = "tls_key")]
@@ -50,7 +50,7 @@ pub(crate) struct ReachOptions {
 }
 
 /// Returns an origin as browsers write it.
-fn origin(text: &str) -> Result<String, &'static str> {
+fn parse_origin(text: &str) -> Result<String, &'static str> {
     let url = url::Url::parse(text)
         .ok()
         .filter(|url| matches!(url.scheme(), "http" | "https") && url.path() == "/" && !text.contains('*'));
@@ -59,7 +59,7 @@ fn origin(text: &str) -> Result<String, &'static str> {
 }
 
 /// Returns the address under which this machine reaches a listener.
-pub(crate) fn from_here(mut address: SocketAddr) -> SocketAddr {
+pub(crate) fn locally_reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {
             SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
@@ -98,7 +98,7 @@ impl ReachOptions {
 
     /// Returns the URL under which this machine reaches a gateway that listens on `address`.
     pub(crate) fn local_url(&self, address: SocketAddr) -> String {
-        let address = from_here(address);
+        let address = locally_reachable(address);
         format!("{}://{address}{}/", self.scheme(), self.prefix())
     }
 }

@@ -11,7 +11,7 @@ use tokio::{
     task::{JoinError, spawn_blocking},
 };
 use wiber_api::{
-    recording::{About, KEPT_MS, Recorder, Saved},
+    recording::{KEPT_MS, Recorder, RecordingMetadata, SavedRecording},
     view::LiveFrame,
 };
 
@@ -50,7 +50,9 @@ impl Recordings {
             let mut recorder = self.recorder.lock();
             recorder.set_checks(checks);
             let is_in_step = match frame {
-                Ok(LiveFrame::Change { seq, at_ms, change }) => recorder.change(seq, at_ms, change).is_ok(),
+                Ok(LiveFrame::Change { seq, at_ms, change }) => {
+                    recorder.record_change(seq, at_ms, change).is_ok()
+                }
                 Ok(LiveFrame::Snapshot { .. }) | Err(RecvError::Lagged(_)) => false,
                 Err(RecvError::Closed) => return,
             };
@@ -63,22 +65,25 @@ impl Recordings {
     }
 
     /// Returns the file of a period, or `None` if no frame of it is kept.
-    pub(crate) async fn save(self, period_ms: RangeInclusive<i64>) -> Result<Option<Saved>, JoinError> {
+    pub(crate) async fn save(
+        self,
+        period_ms: RangeInclusive<i64>,
+    ) -> Result<Option<SavedRecording>, JoinError> {
         let turn = Arc::clone(&self.saving).lock_owned().await;
         spawn_blocking(move || {
             let _turn = turn;
             let [from_us, to_us] = [(now_ms() - KEPT_MS).max(*period_ms.start()), *period_ms.end()]
                 .map(|ms| ms.saturating_mul(1_000));
-            let (excerpt, ahead_us) = self.cluster.archive(|archive, now_us| {
+            let (excerpt, ahead_us) = self.cluster.with_archive(|archive, now_us| {
                 (
-                    archive.for_elections(),
-                    archive.cluster_us(now_us) - now_ms() * 1_000,
+                    archive.excerpt_for_elections(),
+                    archive.cluster_time_us(now_us) - now_ms() * 1_000,
                 )
             });
-            let about = About {
+            let about = RecordingMetadata {
                 elections: excerpt
                     .stories(&(from_us.saturating_add(ahead_us)..=to_us.saturating_add(ahead_us))),
-                ..About::default()
+                ..RecordingMetadata::default()
             };
             self.recorder.lock().save(period_ms, about)
         })

@@ -10,7 +10,7 @@ use wiber_net::admin;
 use crate::{cluster::Cluster, own_cluster::members_from_leader};
 
 /// Gets a report from the leader, or else from another member. Returns `None` if the nodes give no such report.
-pub(crate) async fn ask<T: DeserializeOwned>(
+pub(crate) async fn fetch_report<T: DeserializeOwned>(
     cluster: &Cluster,
     path: &str,
     timeout: Duration,

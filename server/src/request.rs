@@ -15,7 +15,7 @@ use leptos::config::LeptosOptions;
 
 use wiber_app::PageFiles;
 
-use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Supervisor};
+use crate::{cluster::Cluster, faults::ScenarioPlayer, messages::Messages, supervisor::Supervisor};
 
 pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
@@ -44,7 +44,7 @@ pub(crate) struct GatewayState {
     pub(crate) sample: Arc<crate::sample::Sample>,
     pub(crate) notices: Arc<crate::notices::Notices>,
     pub(crate) goals: Arc<crate::goals::Goals>,
-    pub(crate) player: Arc<Player>,
+    pub(crate) player: Arc<ScenarioPlayer>,
     pub(crate) data_root: PathBuf,
     pub(crate) leptos: LeptosOptions,
     pub(crate) page_files: Arc<PageFiles>,

@@ -29,15 +29,15 @@ const STOCK: &str = "sample.stock";
 const TOPICS: [&str; 4] = [ORDERS, SHIPMENTS, STOCK, "dead.sample.orders.shipping"];
 const GROUP: &str = "shipping";
 /// Only topics with this description are deleted.
-const MARK: &str = "sample traffic";
+const SAMPLE_TOPIC_DESCRIPTION: &str = "sample traffic";
 const FIRST_ORDER: usize = 4_700;
 const FAILING_ORDER: usize = 4_711;
 /// The number of orders that are published right at the start.
 const EARLY_ORDERS: usize = 30;
 /// The busy customer's number of stores. This customer sends `BURST` orders at once every ten seconds. The quiet customer
 /// orders every two seconds.
-const STORES: usize = 8;
-const BURST: usize = 24;
+const STORE_COUNT: usize = 8;
+const BURST_ORDERS: usize = 24;
 const SHIPPING_TIME: Duration = Duration::from_millis(500);
 const ITEMS: [&str; 3] = ["chair", "desk", "shelf"];
 const SOLD_OUT: &str = "lamp";
@@ -73,7 +73,7 @@ impl Sample {
     /// Returns whether the sample's topics exist. Needs no majority.
     pub(crate) async fn exists(client: &Client) -> anyhow::Result<bool> {
         let listed = client.topics_page_detailed(Some(ORDERS), None, 1).await?;
-        Ok(listed.first().is_some_and(is_marked))
+        Ok(listed.first().is_some_and(is_sample_topic))
     }
 
     /// Starts from the beginning, unless the traffic runs.
@@ -106,7 +106,7 @@ impl Sample {
                     tracing::warn!("a worker of the sample queues has failed: {error}");
                 }
             };
-            tokio::join!(workers, queues, order(&client, &stop));
+            tokio::join!(workers, queues, publish_orders(&client, &stop));
         });
         Ok(())
     }
@@ -118,17 +118,17 @@ impl Sample {
     }
 }
 
-fn is_marked(topic: &wiber_client::TopicDetails) -> bool {
+fn is_sample_topic(topic: &wiber_client::TopicDetails) -> bool {
     topic
         .settings
         .as_ref()
-        .is_some_and(|settings| settings.description == MARK)
+        .is_some_and(|settings| settings.description == SAMPLE_TOPIC_DESCRIPTION)
 }
 
 async fn delete(client: &Client) -> anyhow::Result<()> {
     for queue in billing::QUEUES {
-        if client.topic(queue).await?.as_ref().is_some_and(is_marked) {
-            for name in billing::companions(queue) {
+        if client.topic(queue).await?.as_ref().is_some_and(is_sample_topic) {
+            for name in billing::companion_topics(queue) {
                 if client.topic(&name).await?.is_some() {
                     client.delete_topic(&name).await?;
                 }
@@ -137,7 +137,7 @@ async fn delete(client: &Client) -> anyhow::Result<()> {
         }
     }
     for name in TOPICS.iter().rev() {
-        if client.topic(name).await?.as_ref().is_some_and(is_marked) {
+        if client.topic(name).await?.as_ref().is_some_and(is_sample_topic) {
             client.delete_topic(name).await?;
         }
     }
@@ -147,12 +147,12 @@ async fn delete(client: &Client) -> anyhow::Result<()> {
 async fn prepare(client: &Client) -> anyhow::Result<()> {
     for name in TOPICS.into_iter().chain(billing::QUEUES) {
         ensure!(
-            client.topic(name).await?.as_ref().is_none_or(is_marked),
+            client.topic(name).await?.as_ref().is_none_or(is_sample_topic),
             "the topic {name} exists and is no sample; delete it first"
         );
     }
     delete(client).await?;
-    for name in billing::QUEUES.into_iter().flat_map(billing::companions) {
+    for name in billing::QUEUES.into_iter().flat_map(billing::companion_topics) {
         ensure!(
             client.topic(&name).await?.is_none(),
             "the topic {name} exists and is no sample; delete it first"
@@ -160,7 +160,7 @@ async fn prepare(client: &Client) -> anyhow::Result<()> {
     }
     for name in TOPICS {
         let settings = TopicSettings {
-            description: MARK.to_owned(),
+            description: SAMPLE_TOPIC_DESCRIPTION.to_owned(),
             max_records: Some(100_000),
             keep_per_key: (name == STOCK).then_some(5),
             ..TopicSettings::default()
@@ -191,12 +191,12 @@ async fn prepare(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn order(client: &Client, stop: &CancellationToken) {
+async fn publish_orders(client: &Client, stop: &CancellationToken) {
     let mut numbers = FIRST_ORDER..;
     for second in (0_u64..).take_while(|_| !stop.is_cancelled()) {
         let busy = match second {
             0 => EARLY_ORDERS,
-            _ if second % 10 == 0 => BURST,
+            _ if second % 10 == 0 => BURST_ORDERS,
             _ => 0,
         };
         for (at, number) in (0..busy + usize::from(second % 2 == 1)).zip(&mut numbers) {
@@ -210,7 +210,7 @@ async fn order(client: &Client, stop: &CancellationToken) {
                 1 + number % 5
             );
             let key = if at < busy {
-                format!("megamart.store-{}", 1 + number % STORES)
+                format!("megamart.store-{}", 1 + number % STORE_COUNT)
             } else {
                 "bakery.shop".to_owned()
             };

@@ -1,7 +1,7 @@
 //! Supervises the node processes: starts and stops them, finds the nodes that were started without this gateway, and
 //! notices at once when a node ends.
 //!
-//! Every node has a [`Slot`], which holds the node's process. Members that the gateway's `cluster.yaml` lacks get a
+//! Every node has a [`NodeSlot`], which holds the node's process. Members that the gateway's `cluster.yaml` lacks get a
 //! slot, too, but the gateway cannot start them. The gateway learns about a node's process in one of three ways:
 //!
 //! - The gateway starts the process itself.
@@ -38,7 +38,7 @@ use self::{
     launch::LaunchError,
     lock::LockFile,
     process::Process,
-    slot::{CurrentProcess, Slot, StopRequest},
+    slot::{CurrentProcess, NodeSlot, StopRequest},
 };
 use crate::cluster::{Cluster, GatewayAction, now_ms};
 
@@ -55,7 +55,7 @@ pub(crate) struct Supervisor {
 
 struct Inner {
     /// The configured nodes in the order of `cluster.yaml`, then the others. A slot keeps its position for ever.
-    slots: RwLock<Vec<Arc<Slot>>>,
+    slots: RwLock<Vec<Arc<NodeSlot>>>,
     launcher: Launcher,
     cluster: Cluster,
     /// Set to true when the gateway shuts down. No node is started after that.
@@ -75,15 +75,15 @@ impl Supervisor {
     pub(crate) fn new(config: &ClusterConfig, launcher: Launcher, cluster: Cluster) -> Self {
         let slot = |spec: &NodeSpec| {
             let lock = LockFile::new(&launcher.data_root, &spec.id);
-            Arc::new(Slot::new(spec.clone(), lock, true))
+            Arc::new(NodeSlot::new(spec.clone(), lock, true))
         };
         let slots: Vec<_> = config.nodes.iter().map(slot).collect();
         let is_playground = std::env::var_os(wiber_protocol::status::FAULTS_KEY_VARIABLE).is_some();
         for (index, slot) in slots.iter().enumerate() {
             if let Some(reason) = slot.start_refusal() {
-                cluster.refuse_start(index, Some(format!("{reason}.")));
+                cluster.set_start_refusal(index, Some(format!("{reason}.")));
             } else if is_playground || !slot.lock.exists() {
-                cluster.begin_idle(index);
+                cluster.mark_initially_idle(index);
             }
         }
         let closing = watch::channel(false).0;
@@ -104,7 +104,7 @@ impl Supervisor {
     pub(crate) async fn add(&self, spec: NodeSpec) -> usize {
         let lock = LockFile::new(&self.inner.launcher.data_root, &spec.id);
         // Looking up the host name blocks.
-        let slot = tokio::task::spawn_blocking(move || Arc::new(Slot::new(spec, lock, false)));
+        let slot = tokio::task::spawn_blocking(move || Arc::new(NodeSlot::new(spec, lock, false)));
         let slot = slot.await.expect("looking up a host name does not panic");
         let index = {
             let mut slots = self.inner.slots.write();
@@ -112,7 +112,9 @@ impl Supervisor {
             self.inner.cluster.add_node(&slot.spec())
         };
         if let Some(reason) = slot.start_refusal() {
-            self.inner.cluster.refuse_start(index, Some(format!("{reason}.")));
+            self.inner
+                .cluster
+                .set_start_refusal(index, Some(format!("{reason}.")));
         }
         index
     }
@@ -126,7 +128,7 @@ impl Supervisor {
         let refusal = self.slot(index).start_refusal();
         self.inner
             .cluster
-            .refuse_start(index, refusal.map(|reason| format!("{reason}.")));
+            .set_start_refusal(index, refusal.map(|reason| format!("{reason}.")));
     }
 
     /// Removes a node that [`Self::add`] has added. Its process is left alone.
@@ -136,14 +138,14 @@ impl Supervisor {
     }
 
     /// Returns the slots of all nodes that were not removed, with their positions.
-    fn slots(&self) -> Vec<(usize, Arc<Slot>)> {
+    fn slots(&self) -> Vec<(usize, Arc<NodeSlot>)> {
         let slots = self.inner.slots.read();
         let all = slots.iter().cloned().enumerate();
         all.filter(|(_, slot)| !slot.is_removed.load(Ordering::Relaxed))
             .collect()
     }
 
-    fn slot(&self, index: usize) -> Arc<Slot> {
+    fn slot(&self, index: usize) -> Arc<NodeSlot> {
         Arc::clone(&self.inner.slots.read()[index])
     }
 
@@ -158,7 +160,7 @@ impl Supervisor {
     }
 
     /// Waits until a node's process has ended or, on another machine, no longer answers.
-    pub(crate) async fn ended(&self, node: &str) {
+    pub(crate) async fn wait_until_ended(&self, node: &str) {
         if let Ok(index) = self.index_of(node) {
             // An error is impossible, because the slot keeps the sender of the state.
             let _ = self.state(index).wait_for(|state| !state.is_running()).await;
@@ -331,13 +333,13 @@ impl Supervisor {
         self.set_state(index, ProcessState::Starting { pid });
         let supervisor = self.clone();
         tokio::spawn(async move {
-            let exit = process.ended().await;
-            supervisor.has_ended(index, exit);
+            let exit = process.wait_for_exit().await;
+            supervisor.on_process_exit(index, exit);
         });
         true
     }
 
-    fn has_ended(&self, index: usize, exit: process::Exit) {
+    fn on_process_exit(&self, index: usize, exit: process::Exit) {
         let slot = self.slot(index);
         let ended = std::mem::take(&mut *slot.current.lock());
         let expected = ended.requested != StopRequest::None;
@@ -373,7 +375,7 @@ impl Supervisor {
     }
 
     fn set_state(&self, index: usize, state: ProcessState) {
-        self.inner.cluster.process(index, state.clone());
+        self.inner.cluster.set_process_state(index, state.clone());
         self.slot(index).state.send_if_modified(|known| {
             let changed = *known != state;
             *known = state;

@@ -140,7 +140,7 @@ impl Tail {
             last = last_lines(open, count, &mut tail.lines)?;
         }
         if last.len() < count
-            && let Some(mut before) = OpenFile::new(&rotated(path))?
+            && let Some(mut before) = OpenFile::new(&rotated_path(path))?
         {
             let mut rest = LineSplitter::default();
             let mut older = last_lines(&mut before, count - last.len(), &mut rest)?;
@@ -191,7 +191,7 @@ impl Tail {
 }
 
 /// Returns the name of the rotated log file: `console.log` becomes `console.log.1`.
-fn rotated(path: &Path) -> PathBuf {
+fn rotated_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".1");
     name.into()
@@ -252,7 +252,7 @@ mod tests {
         }
 
         fn rotate(&self) {
-            std::fs::rename(&self.path, rotated(&self.path)).unwrap();
+            std::fs::rename(&self.path, rotated_path(&self.path)).unwrap();
         }
     }
 
@@ -320,7 +320,7 @@ mod tests {
             // After the rotation, the program writes one more line to the renamed file before it creates the new one.
             OpenOptions::new()
                 .append(true)
-                .open(rotated(&log.path))
+                .open(rotated_path(&log.path))
                 .unwrap()
                 .write_all(format!("{round} late\n").as_bytes())
                 .unwrap();

@@ -15,16 +15,16 @@ use wiber_protocol::event::TraceEvent;
 
 pub(crate) use self::{
     archive::{Archive, TracePage},
-    message::Subject,
+    message::TracedMessage,
 };
 
 /// A copy of a part of the archive, which can be searched without its lock.
-pub(crate) struct Excerpt {
+pub(crate) struct TraceExcerpt {
     events: Vec<Arc<TraceEvent>>,
     roster: roster::Roster,
 }
 
-impl Excerpt {
+impl TraceExcerpt {
     fn events(&self) -> Vec<&TraceEvent> {
         self.events.iter().map(Arc::as_ref).collect()
     }

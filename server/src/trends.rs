@@ -10,38 +10,38 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use wiber_api::{board::Charts, console::Trend, words::real};
+use wiber_api::{board::Charts, console::Trend, words::as_float};
 use wiber_protocol::{
     group_report::GroupSummary,
     status::{NodeStatus, Role},
 };
 
-use crate::{cluster::Cluster, reports::ask};
+use crate::{cluster::Cluster, reports::fetch_report};
 
 const STEP_MS: u64 = 5_000;
-const STEPS: u64 = 720;
+const STEPS_KEPT: u64 = 720;
 /// Maximum number of names whose rates and lags are kept. At the limit, the names that have been missing from the statuses
 /// longest are dropped.
 const MAX_NAMES: usize = 512;
 /// Maximum number of groups whose progress is kept. At the limit, a new group replaces the least recently updated one.
-const CHARTED_GROUPS: usize = 256;
+const MAX_CHARTED_GROUPS: usize = 256;
 
 /// The values of [`Charts`], in the order of its fields. An unknown value is NaN.
 type Figures = [f32; 5];
 
 /// `(topic, group)`. An empty group means the topic's rate. If both are empty, the name means the whole cluster's rate.
-type Name = (String, String);
+type SeriesKey = (String, String);
 
 #[derive(Clone, Default)]
 pub(crate) struct Trends(Arc<Mutex<Samples>>);
 
-/// The stored samples. Their number is bounded by [`STEPS`] times the sum of [`MAX_NAMES`] and [`CHARTED_GROUPS`].
+/// The stored samples. Their number is bounded by [`STEPS_KEPT`] times the sum of [`MAX_NAMES`] and [`MAX_CHARTED_GROUPS`].
 #[derive(Default)]
 struct Samples {
     step: u64,
     /// The step and the value of each sample. For a rate, the value counts messages.
-    series: BTreeMap<Name, VecDeque<(u64, u64)>>,
-    progress: BTreeMap<Name, VecDeque<(u64, Figures)>>,
+    series: BTreeMap<SeriesKey, VecDeque<(u64, u64)>>,
+    progress: BTreeMap<SeriesKey, VecDeque<(u64, Figures)>>,
 }
 
 impl Trends {
@@ -60,13 +60,16 @@ impl Trends {
                     .filter(|node| node.live && !node.deposed && !is_late)
                     .filter_map(|node| node.status.as_ref());
                 let leader = statuses.find(|status| status.role == Role::Leader);
-                samples.lock().add(leader.into_iter().flat_map(values));
+                samples
+                    .lock()
+                    .add(leader.into_iter().flat_map(samples_from_status));
                 if leader.is_some_and(|status| !status.groups.is_empty()) {
                     // If no node answers, skip this step. The charts then have a gap.
                     let busiest =
-                        ask::<Vec<GroupSummary>>(&cluster, "/progress", Duration::from_secs(1)).await;
+                        fetch_report::<Vec<GroupSummary>>(&cluster, "/progress", Duration::from_secs(1))
+                            .await;
                     for group in busiest.into_iter().flatten().flatten() {
-                        samples.lock().note(&group);
+                        samples.lock().record_progress(&group);
                     }
                 }
             }
@@ -75,11 +78,11 @@ impl Trends {
     }
 
     /// Adds the progress of a group to the current step.
-    pub(crate) fn note(&self, group: &GroupSummary) {
-        self.0.lock().note(group);
+    pub(crate) fn record_progress(&self, group: &GroupSummary) {
+        self.0.lock().record_progress(group);
     }
 
-    pub(crate) fn charts(&self, name: &Name) -> Charts {
+    pub(crate) fn charts(&self, name: &SeriesKey) -> Charts {
         let samples = self.0.lock();
         let known: BTreeMap<_, _> = samples
             .progress
@@ -107,12 +110,12 @@ impl Trends {
         }
     }
 
-    pub(crate) fn of(&self, name: &Name) -> Trend {
+    pub(crate) fn trend_of(&self, name: &SeriesKey) -> Trend {
         self.0.lock().trend(name)
     }
 }
 
-fn values(status: &NodeStatus) -> impl Iterator<Item = (Name, u64)> {
+fn samples_from_status(status: &NodeStatus) -> impl Iterator<Item = (SeriesKey, u64)> {
     let topics = status
         .topics
         .iter()
@@ -123,13 +126,13 @@ fn values(status: &NodeStatus) -> impl Iterator<Item = (Name, u64)> {
         .map(|group| ((group.topic.clone(), group.group.clone()), group.lag));
     topics
         .chain(groups)
-        .chain([(Name::default(), status.record_count)])
+        .chain([(SeriesKey::default(), status.record_count)])
 }
 
 /// Removes the samples that are an hour old at `step`. Keeps only the `most` series that were updated last.
-fn forget<T>(all: &mut BTreeMap<Name, VecDeque<(u64, T)>>, step: u64, most: usize) {
+fn prune_series<T>(all: &mut BTreeMap<SeriesKey, VecDeque<(u64, T)>>, step: u64, most: usize) {
     all.retain(|_, samples| {
-        samples.pop_front_if(|(old, _)| *old + STEPS <= step);
+        samples.pop_front_if(|(old, _)| *old + STEPS_KEPT <= step);
         !samples.is_empty()
     });
     if all.len() > most {
@@ -140,43 +143,43 @@ fn forget<T>(all: &mut BTreeMap<Name, VecDeque<(u64, T)>>, step: u64, most: usiz
 }
 
 impl Samples {
-    fn add(&mut self, values: impl IntoIterator<Item = (Name, u64)>) {
+    fn add(&mut self, values: impl IntoIterator<Item = (SeriesKey, u64)>) {
         self.step += 1;
         for (name, value) in values {
             self.series.entry(name).or_default().push_back((self.step, value));
         }
-        forget(&mut self.series, self.step, MAX_NAMES);
-        forget(&mut self.progress, self.step, CHARTED_GROUPS);
+        prune_series(&mut self.series, self.step, MAX_NAMES);
+        prune_series(&mut self.progress, self.step, MAX_CHARTED_GROUPS);
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "figures for a chart")]
-    fn note(&mut self, group: &GroupSummary) {
+    fn record_progress(&mut self, group: &GroupSummary) {
         let Some(of) = &group.progress else { return };
         let name = (group.topic.clone(), group.group.clone());
-        if self.progress.len() >= 2 * CHARTED_GROUPS {
-            forget(&mut self.progress, self.step, CHARTED_GROUPS);
+        if self.progress.len() >= 2 * MAX_CHARTED_GROUPS {
+            prune_series(&mut self.progress, self.step, MAX_CHARTED_GROUPS);
         }
-        let [waited, ran] = [of.waited_ms, of.ran_ms].map(|ms| ms.map_or(f64::NAN, real));
+        let [waited, ran] = [of.waited_ms, of.ran_ms].map(|ms| ms.map_or(f64::NAN, as_float));
         let figures = [
             of.done_per_s,
             of.failed_per_s,
             waited,
             ran,
-            real(of.oldest_ms.unwrap_or(0)),
+            as_float(of.oldest_ms.unwrap_or(0)),
         ];
         let samples = self.progress.entry(name).or_default();
         samples.pop_back_if(|(step, _)| *step == self.step);
         samples.push_back((self.step, figures.map(|figure| figure as f32)));
     }
 
-    fn trend(&self, name: &Name) -> Trend {
+    fn trend(&self, name: &SeriesKey) -> Trend {
         let samples: BTreeMap<u64, u64> = self.series.get(name).into_iter().flatten().copied().collect();
         let value = |step: u64| {
             let value = *samples.get(&step)?;
             Some(if name.1.is_empty() {
-                real(value.checked_sub(*samples.get(&(step - 1))?)?) * 1_000.0 / real(STEP_MS)
+                as_float(value.checked_sub(*samples.get(&(step - 1))?)?) * 1_000.0 / as_float(STEP_MS)
             } else {
-                real(value)
+                as_float(value)
             })
         };
         let steps = samples.keys().take(1).flat_map(|first| *first..=self.step);
@@ -193,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_rate_needs_two_reports_in_a_row_and_is_kept_for_an_hour() {
-        let (mut samples, name) = (Samples::default(), Name::default());
+        let (mut samples, name) = (Samples::default(), SeriesKey::default());
         for count in [Some(0), Some(50), None, Some(500), Some(505), Some(3)] {
             samples.add(count.map(|count| (name.clone(), count)));
         }
@@ -201,7 +204,7 @@ mod tests {
             samples.trend(&name).values,
             [Some(10.0), None, None, Some(1.0), None]
         );
-        (0..STEPS).for_each(|_| samples.add([]));
+        (0..STEPS_KEPT).for_each(|_| samples.add([]));
         assert!(samples.series.is_empty());
     }
 
@@ -210,10 +213,13 @@ mod tests {
         let mut samples = Samples::default();
         for step in 0..100 {
             let passing = (0..50).map(|at| ((format!("{step}.{at}"), String::new()), 0));
-            samples.add(passing.chain([(Name::default(), step)]));
+            samples.add(passing.chain([(SeriesKey::default(), step)]));
         }
         assert_eq!(
-            (samples.series.len(), samples.trend(&Name::default()).values.len()),
+            (
+                samples.series.len(),
+                samples.trend(&SeriesKey::default()).values.len()
+            ),
             (MAX_NAMES, 99)
         );
     }

@@ -5,7 +5,7 @@ use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, W
 use crate::{messages::Messages, request::ApiError};
 
 /// Returns `messages` for the worker that the parameters `worker`, `worker_version`, `worker_host` and `steps` describe.
-pub(crate) fn named(
+pub(crate) fn messages_for_worker(
     messages: Messages,
     name: Option<String>,
     version: Option<String>,
@@ -25,7 +25,7 @@ pub(crate) fn named(
 }
 
 /// Combines the keys `result`, `result_base64` and `result_type`.
-pub(crate) fn value(
+pub(crate) fn parse_job_result(
     text: Option<String>,
     bytes: Option<Vec<u8>>,
     content_type: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) fn value(
 }
 
 /// Combines the keys `error`, `error_kind` and `join`.
-pub(crate) fn failure(error: Option<String>, kind: Option<&str>, join: Option<&str>) -> JobFailure {
+pub(crate) fn parse_job_failure(error: Option<String>, kind: Option<&str>, join: Option<&str>) -> JobFailure {
     join.into_iter().fold(
         JobFailure::new(error.unwrap_or_default()).kind(kind),
         JobFailure::join,

@@ -41,7 +41,7 @@ use wiber_client::RecordDetails;
 use self::pump::Pump;
 pub(crate) use self::{
     framing::{Received, Violation},
-    pump::on_grid,
+    pump::round_deadline,
     socket::Socket,
 };
 use crate::{
@@ -79,7 +79,7 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
         .summary("follow_events", "Follow records as server-sent events")
         .details("Each record is a message. The header `Last-Event-ID` resumes the stream.")
         .errors(&[410])
-        .with(|operation| operation.answer("text/event-stream", &serde_json::json!({"type": "string"})))
+        .with_description_part(|operation| operation.add_answer("text/event-stream", &serde_json::json!({"type": "string"})))
         .function(None)
         .section(Section::Sockets)
         .for_publish(&format!("GET {RECORDS_PATH}"), records::open)
@@ -119,7 +119,7 @@ pub(crate) struct Sockets {
     ping_interval: Duration,
     tasks: TaskTracker,
     closing: CancellationToken,
-    /// See [`Self::beating`].
+    /// See [`Self::with_heartbeat`].
     heartbeat: Option<Utf8Bytes>,
 }
 
@@ -135,7 +135,7 @@ impl Sockets {
     }
 
     /// Returns a clone whose sockets send `text` with each ping, because a page's scripts cannot see WebSocket pings.
-    fn beating(&self, text: Utf8Bytes) -> Self {
+    fn with_heartbeat(&self, text: Utf8Bytes) -> Self {
         Self {
             heartbeat: Some(text),
             ..self.clone()
@@ -204,7 +204,7 @@ impl Sockets {
             connection,
             ..
         } = upgrade;
-        let place = connection.wait_for(kind)?;
+        let place = connection.acquire_waiting_slot(kind)?;
         // Shutdown waits for this task, so that every socket can send its close frame.
         self.tasks.spawn(async move {
             // The upgrade fails if the connection is lost before the answer is sent.
@@ -292,7 +292,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
 
 impl Describe for Upgrade {
     fn describe(operation: &mut Operation<'_>) {
-        operation.errors(&[400]);
+        operation.add_errors(&[400]);
     }
 }
 

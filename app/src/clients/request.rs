@@ -1,7 +1,7 @@
 //! Sends one request, and shows its reply.
 
 use leptos::prelude::*;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::{
     clients::{NatsMessage, NatsRequest},
     line::RecordDetails,
@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-pub(super) fn request() -> AnyView {
+pub(super) fn request_form() -> AnyView {
     let [to, text, reply] = [(); 3].map(|()| RwSignal::new(String::new()));
     let (is_nats, asking) = (RwSignal::new(false), Operation::default());
     let send = move || {
@@ -41,7 +41,7 @@ pub(super) fn request() -> AnyView {
                 };
                 rest::send::<RecordDetails>(
                     "POST",
-                    &format!("/api/topics/{}/request?timeout_ms=5000", encoded(&subject)),
+                    &format!("/api/topics/{}/request?timeout_ms=5000", percent_encode(&subject)),
                     Some(body),
                 )
                 .await?

@@ -25,7 +25,7 @@ struct Tail {
     state: RwSignal<String>,
 }
 
-pub(super) fn tail() -> AnyView {
+pub(super) fn tail_section() -> AnyView {
     let (tail, pattern, is_nats) = (
         Tail::default(),
         RwSignal::new(String::new()),

@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::{
     console::AppUsers,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 
 use crate::{
@@ -17,22 +17,22 @@ use crate::{
 
 const COLUMNS: Columns = &[("", "cause of refusal"), ("num", "since the gateway started")];
 
-pub(super) fn users(figures: Memo<Option<AppUsers>>) -> AnyView {
+pub(super) fn users_section(figures: Memo<Option<AppUsers>>) -> AnyView {
     let connected = memo(move || {
         let now = figures.get().unwrap_or_default();
         format!(
             "{} connected, with {} and {}.",
-            counted(now.users, "user is", "users are"),
-            counted(now.sockets, "socket", "sockets"),
-            counted(now.subscriptions, "subscription", "subscriptions"),
+            count_with_noun(now.users, "user is", "users are"),
+            count_with_noun(now.sockets, "socket", "sockets"),
+            count_with_noun(now.subscriptions, "subscription", "subscriptions"),
         )
     });
     let rows = memo(move || {
         let refusals = figures.get().unwrap_or_default().refusals.into_iter();
         let rows = refusals.map(|each| {
             let cells = vec![
-                Markup::of(&each.cause.replace('_', " ")),
-                Markup::of(&grouped(each.count)),
+                Markup::from_part(&each.cause.replace('_', " ")),
+                Markup::from_part(&group_digits(each.count)),
             ];
             (each.cause, cells)
         });

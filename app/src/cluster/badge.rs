@@ -13,7 +13,7 @@ use crate::{
 const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
     |_| NodeAction::Kill,
     |node| {
-        if node.runs() {
+        if node.is_up() {
             NodeAction::Restart
         } else {
             NodeAction::Start
@@ -31,7 +31,7 @@ pub fn named_badge(id: String, facts: ClusterSignals, form_name: &str) -> AnyVie
     let (live, id) = (use_live(), StoredValue::new(id));
     let node = memo(move || live.node(&id.get_value()));
     let state = memo(move || node.with(NodeState::of));
-    let role = derived(move || state.get().word());
+    let role = derived(move || state.get().label());
     view! {
         <div class="node-badge" data-node=id.get_value() data-role=role>
             <span class=derived(move || state.get().colour().class())>

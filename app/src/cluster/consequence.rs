@@ -4,7 +4,7 @@ use wiber_api::{
     node_state::ClusterSummary,
     service::NodeAction,
     view::NodeView,
-    words::{count_word, list},
+    words::{count_word, join_with_and},
 };
 use wiber_protocol::status::{Outlook, Verdict};
 
@@ -12,7 +12,7 @@ use wiber_protocol::status::{Outlook, Verdict};
 /// Stop or Start. A button changes its action instead of disappearing, so that it keeps the focus.
 pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
     |node| {
-        if node.runs() {
+        if node.is_up() {
             NodeAction::Stop
         } else {
             NodeAction::Start
@@ -31,11 +31,11 @@ pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
 
 /// Returns false if `action` needs a process and the node has none.
 pub fn is_possible(action: NodeAction, node: &NodeView) -> bool {
-    node.runs() || matches!(action, NodeAction::Start | NodeAction::Restart)
+    node.is_up() || matches!(action, NodeAction::Start | NodeAction::Restart)
 }
 
 /// Returns the label of the button for `action`.
-pub fn word(action: NodeAction) -> &'static str {
+pub fn button_label(action: NodeAction) -> &'static str {
     match action {
         NodeAction::Start => "start",
         NodeAction::Stop => "stop",
@@ -47,7 +47,7 @@ pub fn word(action: NodeAction) -> &'static str {
 }
 
 /// Returns the label of the button while `action` is in progress.
-pub fn doing(action: NodeAction) -> &'static str {
+pub fn progress_label(action: NodeAction) -> &'static str {
     match action {
         NodeAction::Start => "starting",
         NodeAction::Stop => "stopping",
@@ -59,18 +59,18 @@ pub fn doing(action: NodeAction) -> &'static str {
 }
 
 /// Describes in two or three sentences what `action` would do to `node` and to the cluster.
-pub fn consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary) -> String {
+pub fn describe_consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary) -> String {
     let id = &node.id;
     if let (NodeAction::Start | NodeAction::Restart, Some(refusal)) = (action, &node.start_refusal) {
         return refusal.clone();
     }
     let after = || summary.quorum.without(id).verdict();
     let is_replaced = || summary.leader.as_ref() == Some(id) && after().outlook == Outlook::Electing;
-    let leaves = || format!("Leaves {}", describe(&after()));
+    let leaves = || format!("Leaves {}", describe_remaining_voters(&after()));
     match action {
         _ if !is_possible(action, node) => format!("{id} does not run."),
-        NodeAction::Start => after_start(id, summary),
-        NodeAction::Restart if !node.runs() => after_start(id, summary),
+        NodeAction::Start => describe_start_effect(id, summary),
+        NodeAction::Restart if !node.is_up() => describe_start_effect(id, summary),
         NodeAction::Stop => {
             let leadership = if is_replaced() {
                 ", hands leadership over"
@@ -101,7 +101,7 @@ pub fn consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary
 /// Describes what starting every stopped node would do.
 pub fn consequence_of_start_all(summary: &ClusterSummary) -> String {
     if !summary.startable.is_empty() {
-        return format!("Starts {}.", list(&summary.startable));
+        return format!("Starts {}.", join_with_and(&summary.startable));
     }
     match summary.nodes.len() {
         count if count > summary.running.len() => "The stopped nodes cannot be started from here.".to_owned(),
@@ -114,12 +114,12 @@ pub fn consequence_of_start_all(summary: &ClusterSummary) -> String {
 pub fn consequence_of_stop_all(summary: &ClusterSummary) -> String {
     format!(
         "SIGTERM: {} flush and end. No acknowledged message is lost.",
-        list(&summary.running)
+        join_with_and(&summary.running)
     )
 }
 
 /// Counts the voters that are left, and says what they can do.
-fn describe(after: &Verdict) -> String {
+fn describe_remaining_voters(after: &Verdict) -> String {
     let left = after.voters.iter().filter(|voter| voter.is_present()).count();
     let effect = match after.outlook {
         Outlook::NoMajority => ": no quorum",
@@ -131,7 +131,7 @@ fn describe(after: &Verdict) -> String {
     format!("{left} of {}{effect}.", after.voters.len())
 }
 
-fn after_start(id: &str, summary: &ClusterSummary) -> String {
+fn describe_start_effect(id: &str, summary: &ClusterSummary) -> String {
     if summary.lost.iter().all(|lost| lost != id) {
         return format!("Starts {id}, which has no vote in this cluster.");
     }
@@ -155,32 +155,32 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use wiber_api::fixture::{cluster, cut, gone, live};
+    use wiber_api::fixture::{cluster, cut_link, killed_node, live_node};
 
-    fn described(action: NodeAction, nodes: &[NodeView], id: &str) -> String {
+    fn consequence_text(action: NodeAction, nodes: &[NodeView], id: &str) -> String {
         let view = cluster(nodes);
         let node = view.node(id).cloned().unwrap_or_default();
-        consequence(action, &node, &ClusterSummary::of_nodes(&view.nodes))
+        describe_consequence(action, &node, &ClusterSummary::of_nodes(&view.nodes))
     }
 
     #[test]
     fn a_cluster_of_three_survives_one_kill_and_not_two() {
         let nodes = [
-            live("n1", Role::Follower, 7),
-            live("n2", Role::Leader, 7),
-            live("n3", Role::Follower, 7),
+            live_node("n1", Role::Follower, 7),
+            live_node("n2", Role::Leader, 7),
+            live_node("n3", Role::Follower, 7),
         ];
         assert_eq!(
-            described(NodeAction::Kill, &nodes, "n2"),
+            consequence_text(NodeAction::Kill, &nodes, "n2"),
             "SIGKILL: n2 ends at once. Leaves 2 of 3; no further node may fail. The others elect a new leader."
         );
         let nodes = [
-            live("n1", Role::Follower, 7),
-            live("n2", Role::Leader, 7),
-            gone("n3", true),
+            live_node("n1", Role::Follower, 7),
+            live_node("n2", Role::Leader, 7),
+            killed_node("n3", true),
         ];
         assert_eq!(
-            described(NodeAction::Kill, &nodes, "n2"),
+            consequence_text(NodeAction::Kill, &nodes, "n2"),
             "SIGKILL: n2 ends at once. Leaves 1 of 3: no quorum."
         );
     }
@@ -188,51 +188,63 @@ mod tests {
     #[test]
     fn a_follower_that_is_cut_off_is_no_spare() {
         let mut nodes = [
-            live("n1", Role::Leader, 7),
-            live("n2", Role::Follower, 7),
-            live("n3", Role::Follower, 7),
+            live_node("n1", Role::Leader, 7),
+            live_node("n2", Role::Follower, 7),
+            live_node("n3", Role::Follower, 7),
         ];
-        cut(&mut nodes, 0, "n3");
-        assert!(described(NodeAction::Kill, &nodes, "n2").ends_with("Leaves 2 of 3: no quorum."));
-        assert!(described(NodeAction::Kill, &nodes, "n1").ends_with("The others elect a new leader."));
+        cut_link(&mut nodes, 0, "n3");
+        assert!(consequence_text(NodeAction::Kill, &nodes, "n2").ends_with("Leaves 2 of 3: no quorum."));
+        assert!(consequence_text(NodeAction::Kill, &nodes, "n1").ends_with("The others elect a new leader."));
     }
 
     #[test]
     fn a_leader_hands_over_only_if_a_majority_remains() {
         let nodes = [
-            live("n1", Role::Follower, 7),
-            live("n2", Role::Leader, 7),
-            gone("n3", true),
+            live_node("n1", Role::Follower, 7),
+            live_node("n2", Role::Leader, 7),
+            killed_node("n3", true),
         ];
-        assert!(!described(NodeAction::Stop, &nodes, "n2").contains("hands leadership over"));
+        assert!(!consequence_text(NodeAction::Stop, &nodes, "n2").contains("hands leadership over"));
         let nodes = [
-            live("n1", Role::Follower, 7),
-            live("n2", Role::Leader, 7),
-            live("n3", Role::Follower, 7),
+            live_node("n1", Role::Follower, 7),
+            live_node("n2", Role::Leader, 7),
+            live_node("n3", Role::Follower, 7),
         ];
-        assert!(described(NodeAction::Stop, &nodes, "n2").contains("hands leadership over"));
+        assert!(consequence_text(NodeAction::Stop, &nodes, "n2").contains("hands leadership over"));
     }
 
     #[test]
     fn starting_a_node_says_whether_that_makes_a_majority() {
-        let alone = [live("n1", Role::Candidate, 7), gone("n2", true), gone("n3", true)];
+        let alone = [
+            live_node("n1", Role::Candidate, 7),
+            killed_node("n2", true),
+            killed_node("n3", true),
+        ];
         assert_eq!(
-            described(NodeAction::Start, &alone, "n2"),
+            consequence_text(NodeAction::Start, &alone, "n2"),
             "Starts n2. Makes 2 of 3: a majority."
         );
-        let none = [gone("n1", true), gone("n2", true), gone("n3", true)];
+        let none = [
+            killed_node("n1", true),
+            killed_node("n2", true),
+            killed_node("n3", true),
+        ];
         assert_eq!(
-            described(NodeAction::Start, &none, "n2"),
+            consequence_text(NodeAction::Start, &none, "n2"),
             "Starts n2. Makes 1 of 3; a majority needs 2."
         );
     }
 
     #[test]
     fn a_node_that_the_gateway_cannot_start_says_why() {
-        let mut nodes = [live("n1", Role::Leader, 7), gone("n2", true), gone("n3", true)];
+        let mut nodes = [
+            live_node("n1", Role::Leader, 7),
+            killed_node("n2", true),
+            killed_node("n3", true),
+        ];
         nodes[1].start_refusal = Some("n2 runs on another machine.".into());
         assert_eq!(
-            described(NodeAction::Start, &nodes, "n2"),
+            consequence_text(NodeAction::Start, &nodes, "n2"),
             "n2 runs on another machine."
         );
         let summary = ClusterSummary::of_nodes(&nodes);
@@ -241,8 +253,8 @@ mod tests {
 
     #[test]
     fn a_running_node_is_not_offered_a_start() {
-        assert_eq!(BUTTONS[0](&gone("n1", true)), NodeAction::Start);
-        assert_eq!(BUTTONS[0](&live("n1", Role::Follower, 1)), NodeAction::Stop);
-        assert!(!is_possible(NodeAction::Kill, &gone("n1", true)));
+        assert_eq!(BUTTONS[0](&killed_node("n1", true)), NodeAction::Start);
+        assert_eq!(BUTTONS[0](&live_node("n1", Role::Follower, 1)), NodeAction::Stop);
+        assert!(!is_possible(NodeAction::Kill, &killed_node("n1", true)));
     }
 }

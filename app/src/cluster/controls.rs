@@ -6,28 +6,29 @@ use wiber_api::{
     role::UserRole,
     service::{NodeAction, StartReport},
     view::NodeView,
-    words::list,
+    words::join_with_and,
 };
 
 use super::{
     consequence::{
-        BUTTONS, consequence, consequence_of_start_all, consequence_of_stop_all, doing, is_possible, word,
+        BUTTONS, button_label, consequence_of_start_all, consequence_of_stop_all, describe_consequence,
+        is_possible, progress_label,
     },
     facts::ClusterSignals,
     icons::action_icon,
 };
 use crate::{
     api::{
-        ActOnNode, ApiError, StartCluster, StopCluster, error_of_form, node_action, start_cluster,
-        stop_cluster,
+        ActOnNode, ApiError, StartCluster, StopCluster, node_action, start_cluster, stop_cluster,
+        submitted_form_error,
     },
     prefix::prefixed,
     reactive::{Call, call, derived, memo},
-    role::{IsPlayground, may},
+    role::{IsPlayground, has_role},
     ui::ErrorNote,
 };
 
-const FORBIDDEN: &str = "This needs the role operate.";
+const FORBIDDEN_TEXT: &str = "This needs the role operate.";
 
 #[component]
 pub fn NodeControls(id: StoredValue<String>, node: Memo<NodeView>, facts: ClusterSignals) -> impl IntoView {
@@ -44,17 +45,17 @@ pub(super) fn controls(
 ) -> AnyView {
     let asked = StoredValue::new(NodeAction::Start);
     let act = call(move || node_action(id.get_value(), asked.get_value()));
-    let forbidden = !may(UserRole::Operate);
+    let forbidden = !has_role(UserRole::Operate);
     let under_way = move || act.pending().get().then(|| asked.get_value());
     let error = move || act.value().get().and_then(Result::err);
     let button = move |offered: fn(&NodeView) -> NodeAction| {
         let action = memo(move || node.with(offered));
-        let name = derived(move || word(action.get()));
+        let name = derived(move || button_label(action.get()));
         let tip = memo(move || {
             if forbidden {
-                FORBIDDEN.to_owned()
+                FORBIDDEN_TEXT.to_owned()
             } else {
-                consequence(action.get(), &node.read(), &facts.summary.read())
+                describe_consequence(action.get(), &node.read(), &facts.summary.read())
             }
         });
         let is_busy = move || under_way() == Some(action.get());
@@ -79,7 +80,7 @@ pub(super) fn controls(
                 on:click=press
             >
                 {move || action_icon(action.get())}
-                <span>{derived(move || if is_busy() { doing(action.get()) } else { name.get() })}</span>
+                <span>{derived(move || if is_busy() { progress_label(action.get()) } else { name.get() })}</span>
             </button>
         }
         .into_any()
@@ -95,7 +96,7 @@ pub(super) fn controls(
 }
 
 /// Returns an error if some nodes could not be started.
-fn without_failures(report: &StartReport) -> Result<(), ApiError> {
+fn check_start_report(report: &StartReport) -> Result<(), ApiError> {
     if report.errors.is_empty() {
         return Ok(());
     }
@@ -109,9 +110,9 @@ fn without_failures(report: &StartReport) -> Result<(), ApiError> {
 /// The buttons that start every stopped node and stop every running node.
 #[component]
 pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
-    let start = call(|| async { without_failures(&start_cluster().await?) });
+    let start = call(|| async { check_start_report(&start_cluster().await?) });
     let stop = call(stop_cluster);
-    let forbidden = !may(UserRole::Operate);
+    let forbidden = !has_role(UserRole::Operate);
     let summary = facts.summary;
     let nothing_to_start = move || summary.with(|summary| summary.startable.is_empty());
     let nothing_to_stop = move || summary.with(|summary| summary.running.is_empty());
@@ -123,7 +124,7 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
             if summary.startable.is_empty() || summary.running.is_empty() {
                 "Start the cluster".to_owned()
             } else {
-                format!("Start {}", list(&summary.startable))
+                format!("Start {}", join_with_and(&summary.startable))
             }
         })
     });
@@ -131,7 +132,7 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
     let error_of = |call: Call| call.value().get().and_then(Result::err);
     let error = move || error_of(start).or_else(|| error_of(stop));
     let asks = !use_context().is_some_and(|IsPlayground(is)| is);
-    let from_form = error_of_form(&[StartCluster::PATH, StopCluster::PATH, ActOnNode::PATH]);
+    let from_form = submitted_form_error(&[StartCluster::PATH, StopCluster::PATH, ActOnNode::PATH]);
     view! {
         <div class="actions">
             <a class="btn rewind needs-wasm" href=prefixed("/rewind")>"Rewind"</a>
@@ -140,7 +141,7 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
                     class="btn start-all"
                     disabled=forbidden
                     class:primary=urgent
-                    data-tip=move || if forbidden { FORBIDDEN.to_owned() } else { summary.with(consequence_of_start_all) }
+                    data-tip=move || if forbidden { FORBIDDEN_TEXT.to_owned() } else { summary.with(consequence_of_start_all) }
                     aria-disabled=move || (nothing_to_start() || start.pending().get()).then_some("true")
                     aria-busy=move || start.pending().get().to_string()
                     on:click=move |event| {
@@ -163,7 +164,7 @@ pub fn ClusterControls(facts: ClusterSignals) -> impl IntoView {
                         summary
                             .with(|summary| {
                                 if forbidden {
-                                    FORBIDDEN.to_owned()
+                                    FORBIDDEN_TEXT.to_owned()
                                 } else if summary.running.is_empty() {
                                     "Nothing is running.".to_owned()
                                 } else {

@@ -5,13 +5,13 @@ use wiber_api::{sort::sort_by_key, view::ClusterEvent};
 
 use crate::{
     live::use_live,
-    past::{election_link, event_link, is_past},
+    past::{election_link, event_link, is_in_recording},
     reactive::{derived, memo},
     ui::glossary::{Word, explained},
 };
 
 /// The technical terms in an event's text for which the page offers an explanation.
-const TERMS_OF_ART: [(&str, Word); 2] = [("φ", Word::Phi), ("Lamport", Word::Lamport)];
+const EXPLAINED_TERMS: [(&str, Word); 2] = [("φ", Word::Phi), ("Lamport", Word::Lamport)];
 
 /// A line of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
 
 /// Returns the next step from `drawn` towards `wanted`: the lines of `wanted` that are already drawn, plus the first
 /// line that is not. If the two lists have no line in common, returns all of `wanted`.
-fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
+fn with_one_new_line(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;
         wanted.retain(|line| drawn.contains(line) || std::mem::take(&mut has_room));
@@ -62,11 +62,11 @@ fn one_more(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
 /// Returns a memo that catches up with `wanted` by adding one line per update, all before the next repaint. If Leptos'
 /// `For` got several new lines at once, it would briefly detach the lines below them, which would lose the focus and
 /// the text selection.
-fn line_by_line(wanted: Memo<Vec<Line>>) -> Memo<Vec<Line>> {
+fn add_lines_incrementally(wanted: Memo<Vec<Line>>) -> Memo<Vec<Line>> {
     let again = ArcTrigger::new();
     Memo::new(move |drawn: Option<&Vec<Line>>| {
         again.track();
-        let next = one_more(drawn.map_or(&[], Vec::as_slice), wanted.get());
+        let next = with_one_new_line(drawn.map_or(&[], Vec::as_slice), wanted.get());
         if next.len() < wanted.with(Vec::len) {
             let again = again.clone();
             spawn_local(async move { again.notify() });
@@ -102,7 +102,11 @@ pub fn EventList() -> impl IntoView {
     let live = use_live();
     let lines = memo(move || lines(live.cluster_events().into()));
     // In a recording, add all new lines at once, because a jump in time can bring a hundred lines.
-    let drawn_lines = if is_past() { lines } else { line_by_line(lines) };
+    let drawn_lines = if is_in_recording() {
+        lines
+    } else {
+        add_lines_incrementally(lines)
+    };
     let draw = |line: Line| match line {
         Line::Term(term) => heading(term),
         Line::Event(event) => event_row(&event),
@@ -146,8 +150,9 @@ fn event_row(event: &ClusterEvent) -> AnyView {
     let live = use_live();
     let (at_ms, alarm) = (event.at_ms, event.alarm);
     let mut names = untrack(|| live.node_ids());
-    names.extend(TERMS_OF_ART.map(|(name, _)| name.to_owned()));
-    let draw = |(piece, is_name): (&str, bool)| match TERMS_OF_ART.iter().find(|(name, _)| *name == piece) {
+    names.extend(EXPLAINED_TERMS.map(|(name, _)| name.to_owned()));
+    let draw = |(piece, is_name): (&str, bool)| match EXPLAINED_TERMS.iter().find(|(name, _)| *name == piece)
+    {
         Some((_, word)) => explained(*word, piece),
         None if is_name => view! { <b>{piece.to_owned()}</b> }.into_any(),
         None => piece.to_owned().into_any(),
@@ -176,7 +181,7 @@ mod tests {
 
     /// Returns the event list as text. Each item of `events` is an event's sort key and its term, in the order of
     /// arrival.
-    fn listed(events: &[(i64, u64)]) -> String {
+    fn event_list_text(events: &[(i64, u64)]) -> String {
         let events = events.iter().zip(1..).map(|(&(order, term), seq)| ClusterEvent {
             seq,
             at_ms: 0,
@@ -196,15 +201,15 @@ mod tests {
     #[test]
     fn events_are_grouped_by_term_newest_first_whatever_their_arrival() {
         assert_eq!(
-            listed(&[(3, 7), (4, 8), (1, 6), (2, 7)]),
+            event_list_text(&[(3, 7), (4, 8), (1, 6), (2, 7)]),
             "term 8: 4 term 7: 3 2 term 6: 1"
         );
-        assert_eq!(listed(&[]), "");
+        assert_eq!(event_list_text(&[]), "");
     }
 
     #[test]
     fn a_later_event_of_an_older_term_starts_no_new_group() {
-        assert_eq!(listed(&[(1, 7), (2, 6), (3, 7)]), "term 7: 3 2 1");
+        assert_eq!(event_list_text(&[(1, 7), (2, 6), (3, 7)]), "term 7: 3 2 1");
     }
 
     #[test]

@@ -5,8 +5,8 @@ use wiber_api::{node_state::ClusterSummary, view::newest_members};
 use wiber_protocol::status::MemberList;
 
 use super::{
-    figure::axis::{Axis, STEP, signed},
-    headline::{gateway_lost, headline},
+    figure::axis::{Axis, STEP_ENTRIES, signed},
+    headline::{gateway_lost_headline, headline},
     trouble::{slow_disks, wrong_clocks},
 };
 use crate::{
@@ -39,19 +39,19 @@ const MIN_ANIMATED_INTERVAL_MS: i64 = 1_000;
 /// Returns true if the bars should jump instead of sliding. They jump if their previous move, at `since_ms`, was too
 /// recent, or if the last log index has changed by more than one step.
 fn is_too_fast(last_before: i64, since_ms: i64, last: i64, now_ms: i64) -> bool {
-    now_ms - since_ms < MIN_ANIMATED_INTERVAL_MS || (last - last_before).abs() > STEP
+    now_ms - since_ms < MIN_ANIMATED_INTERVAL_MS || (last - last_before).abs() > STEP_ENTRIES
 }
 
 impl ClusterSignals {
-    pub fn of(live: Live) -> Self {
+    pub fn from_live(live: Live) -> Self {
         // Copy the nodes once, and compute all values below from that copy.
         let nodes = memo(move || live.nodes());
         let summary = memo(move || ClusterSummary::of_nodes(&nodes.read()));
-        let axis = memo(move || Axis::of(&nodes.read()));
+        let axis = memo(move || Axis::from_nodes(&nodes.read()));
         // The last log index, when it last changed, and whether the bars jumped then.
         let moved = Memo::new(move |before: Option<&(i64, i64, bool)>| {
             let last = axis.with(|axis| axis.as_ref().map_or(0, |axis| signed(axis.last)));
-            let now_ms = live.heard_at_untracked();
+            let now_ms = live.last_frame_at_untracked();
             match before {
                 Some(same) if same.0 == last => *same,
                 Some((last_before, since_ms, _)) => {
@@ -69,7 +69,7 @@ impl ClusterSignals {
             moves_too_fast: memo(move || moved.with(|moved| moved.2)),
             headline: memo(move || {
                 if live.connection() == Connection::Lost {
-                    summary.with(gateway_lost)
+                    summary.with(gateway_lost_headline)
                 } else {
                     headline(&nodes.read(), live.records_per_s())
                 }

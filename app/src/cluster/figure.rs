@@ -8,20 +8,20 @@ mod terms;
 
 use std::fmt::Write;
 
-use axis::{Axis, STEP, formed};
+use axis::{Axis, STEP_ENTRIES, status_if_formed};
 use bars::{BAR_HEIGHT, EntryState};
 use leptos::prelude::*;
 use marks::{Mark, POSITIONS, Side};
 use wiber_api::{
     log_match::{self, Entries},
     view::NodeView,
-    words::{bytes, compact, counted, grouped, head_and_tail},
+    words::{bytes, compact, count_with_noun, group_digits, split_last_digits},
 };
 use wiber_protocol::status::{NodeStatus, Role};
 
 use crate::{
-    markup::{Markup, shown},
-    past::use_past,
+    markup::{Markup, inner_html_signal},
+    past::use_recording,
     reactive::{derived, memo},
     ui::{
         glossary::{Word, explained_text},
@@ -38,7 +38,10 @@ pub fn FigureAxis(axis: Memo<Option<Axis>>) -> impl IntoView {
             .unwrap_or_default()
     };
     let commit = memo(move || axis.get().and_then(|axis| axis.commit));
-    let commit_x = memo(move || axis.get().and_then(|axis| axis.x(axis.commit.as_ref()?.index())));
+    let commit_x = memo(move || {
+        axis.get()
+            .and_then(|axis| axis.window_x_percent(axis.commit.as_ref()?.index()))
+    });
     view! {
         <div class="log axis" aria-hidden="true">
             <div class="whole">
@@ -50,7 +53,7 @@ pub fn FigureAxis(axis: Memo<Option<Axis>>) -> impl IntoView {
                     {derived(move || axis.get().map(|axis| compact(axis.start)))}
                 </span>
                 <span class="axis-tick last" style:--x="100%">
-                    {derived(move || axis.get().map(|axis| compact(u64::try_from(axis.hi()).unwrap_or(0))))}
+                    {derived(move || axis.get().map(|axis| compact(u64::try_from(axis.last_window_index()).unwrap_or(0))))}
                 </span>
             </div>
             <div class="window">
@@ -67,10 +70,10 @@ pub fn FigureAxis(axis: Memo<Option<Axis>>) -> impl IntoView {
                         .into_iter()
                         .enumerate()
                         .map(|(place, index)| {
-                            let x = axis.get_untracked().and_then(|axis| axis.x(index)).unwrap_or(0.0);
+                            let x = axis.get_untracked().and_then(|axis| axis.window_x_percent(index)).unwrap_or(0.0);
                             view! {
                                 <span class="axis-tick" class:first=place == 0 class:minor=place % 2 == 1 style:--x=percent(x)>
-                                    {tick_text(index, place == 0)}
+                                    {tick_label(index, place == 0)}
                                 </span>
                             }
                         })
@@ -83,9 +86,9 @@ pub fn FigureAxis(axis: Memo<Option<Axis>>) -> impl IntoView {
 }
 
 /// Returns the label of a tick: the whole log index if `whole` is true, otherwise only its last three digits.
-fn tick_text(index: u64, whole: bool) -> String {
+fn tick_label(index: u64, whole: bool) -> String {
     if whole || index < 1_000 {
-        grouped(index)
+        group_digits(index)
     } else {
         format!("{:03}", index % 1_000)
     }
@@ -97,10 +100,10 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
     // For a node without a log, nothing is drawn.
     let drawn = memo(move || {
         let axis = axis.get()?;
-        node.with(|node| formed(node).cloned())
+        node.with(|node| status_if_formed(node).cloned())
             .map(|status| (axis, status))
     });
-    let replaced = replaced(node);
+    let replaced = discarded_entries(node);
     let ribbon = memo(move || match &*drawn.read() {
         Some((axis, status)) => terms::ribbon(axis, status, replaced.get()),
         None => Markup::default(),
@@ -109,11 +112,14 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
     let off_scale = memo(move || {
         let drawn = drawn.read();
         let (axis, status) = drawn.as_ref()?;
-        axis.x(status.last_log_index)
+        axis.window_x_percent(status.last_log_index)
             .is_none()
             .then(|| off_scale_text(axis, status))
     });
-    let commit_x = memo(move || axis.get().and_then(|axis| axis.x(axis.commit.as_ref()?.index())));
+    let commit_x = memo(move || {
+        axis.get()
+            .and_then(|axis| axis.window_x_percent(axis.commit.as_ref()?.index()))
+    });
     view! {
         <div class="log" role="img" aria-label=move || label.get()>
             <Whole node drawn />
@@ -124,7 +130,7 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
                     style:--x=move || percent(commit_x.get().unwrap_or(0.0))
                 ></i>
                 <Bars drawn />
-                <div class="term-ribbon" inner_html=shown(move || ribbon.get())></div>
+                <div class="term-ribbon" inner_html=inner_html_signal(move || ribbon.get())></div>
                 <UpperMarks drawn replaced />
                 <PositionMarks drawn />
                 <p class="off-scale" hidden=move || off_scale.get().is_none()>
@@ -136,16 +142,16 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
     .into_any()
 }
 
-type Drawn = Memo<Option<(Axis, NodeStatus)>>;
+type AxisAndStatus = Memo<Option<(Axis, NodeStatus)>>;
 
 /// Returns the log entries that the node most recently discarded, if that happened while this figure was shown.
-fn replaced(node: Memo<NodeView>) -> Memo<Option<Entries>> {
+fn discarded_entries(node: Memo<NodeView>) -> Memo<Option<Entries>> {
     let seen = StoredValue::new((NodeStatus::default(), None));
     memo(move || {
         let status = node.read().status.clone()?;
         let (before, entries) = &mut *seen.write_value();
-        *entries =
-            log_match::discarded(before, &status).or(entries.filter(|_| before.raft_id == status.raft_id));
+        *entries = log_match::discarded_entries(before, &status)
+            .or(entries.filter(|_| before.raft_id == status.raft_id));
         // Forget the discarded entries if time has gone backwards. That happens when the user rewinds a recording,
         // possibly to a moment before the entries were discarded.
         if status.clock.lamport < before.clock.lamport {
@@ -157,8 +163,8 @@ fn replaced(node: Memo<NodeView>) -> Memo<Option<Entries>> {
 }
 
 /// Returns a part of the figure, which is empty while the node has no log.
-fn part<T: Default + PartialEq + Send + Sync + 'static>(
-    drawn: Drawn,
+fn figure_part<T: Default + PartialEq + Send + Sync + 'static>(
+    drawn: AxisAndStatus,
     of: fn(&Axis, &NodeStatus) -> T,
 ) -> Memo<T> {
     memo(move || match &*drawn.read() {
@@ -169,11 +175,14 @@ fn part<T: Default + PartialEq + Send + Sync + 'static>(
 
 /// The strip that shows the whole log, from the first retained entry to the last entry.
 #[component]
-fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
+fn Whole(node: Memo<NodeView>, drawn: AxisAndStatus) -> impl IntoView {
     let strip = memo(move || {
         drawn.read().as_ref().map(|(axis, status)| {
-            let from = axis.x_whole(status.first_log_index);
-            (from, (axis.x_whole(status.last_log_index) - from).max(0.0))
+            let from = axis.strip_x_percent(status.first_log_index);
+            (
+                from,
+                (axis.strip_x_percent(status.last_log_index) - from).max(0.0),
+            )
         })
     });
     let start = memo(move || drawn.read().as_ref().map(|(_, status)| status.first_log_index));
@@ -182,7 +191,7 @@ fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
             .filter(|storage| storage.segments > 0)
             .map(|storage| {
                 (
-                    counted(storage.segments, "segment", "segments"),
+                    count_with_noun(storage.segments, "segment", "segments"),
                     bytes(storage.bytes),
                 )
             })
@@ -197,7 +206,7 @@ fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
             ></i>
             <div class="whole-words" class:absent=move || start.get().is_none()>
                 <span>"log start"</span>
-                <span class="m">{derived(move || start.get().map(grouped))}</span>
+                <span class="m">{derived(move || start.get().map(group_digits))}</span>
                 <span class="q">{derived(move || size.get().map(|(segments, _)| segments))}</span>
                 <span class="q">{derived(move || size.get().map(|(_, bytes)| bytes))}</span>
             </div>
@@ -207,12 +216,17 @@ fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
 
 /// The bars of the log entries, one SVG path for each [`EntryState`]. When the window moves by a step, the bars slide.
 #[component]
-fn Bars(drawn: Drawn) -> impl IntoView {
-    let paths = part(drawn, bars::paths);
+fn Bars(drawn: AxisAndStatus) -> impl IntoView {
+    let paths = figure_part(drawn, bars::paths);
     // A new origin changes the coordinates of all bars. Create the bars again then, so that CSS does not animate the
     // change.
     let origin = memo(move || drawn.read().as_ref().map(|(axis, _)| bars::origin(axis)));
-    let shift = memo(move || drawn.read().as_ref().map_or(0, |(axis, _)| bars::shift(axis)));
+    let shift = memo(move || {
+        drawn
+            .read()
+            .as_ref()
+            .map_or(0, |(axis, _)| bars::window_start_x(axis))
+    });
     let view_box = memo(move || {
         let window = drawn
             .read()
@@ -242,8 +256,8 @@ fn Bars(drawn: Drawn) -> impl IntoView {
 }
 
 #[component]
-fn PositionMarks(drawn: Drawn) -> impl IntoView {
-    let marks = part(drawn, marks::position_marks);
+fn PositionMarks(drawn: AxisAndStatus) -> impl IntoView {
+    let marks = figure_part(drawn, marks::position_marks);
     (0..POSITIONS.len())
         .map(|slot| {
             let mark = memo(move || marks.with(|marks| marks[slot].clone()));
@@ -254,7 +268,7 @@ fn PositionMarks(drawn: Drawn) -> impl IntoView {
 
 /// The labels above the bars.
 #[component]
-fn UpperMarks(drawn: Drawn, replaced: Memo<Option<Entries>>) -> impl IntoView {
+fn UpperMarks(drawn: AxisAndStatus, replaced: Memo<Option<Entries>>) -> impl IntoView {
     let marks = memo(move || match &*drawn.read() {
         Some((axis, status)) => marks::upper_marks(axis, status, replaced.get()),
         None => Vec::new(),
@@ -299,39 +313,39 @@ fn MarkView(mark: Memo<Option<Mark>>, above: bool) -> impl IntoView {
                 <span class="long">{text(|mark| mark.long.clone())}</span>
                 <span class="short">{text(|mark| mark.short.clone())}</span>
                 " "
-                <span class="head-digits">{text(|mark| head_and_tail(mark.index).0)}</span>
-                <b>{text(|mark| head_and_tail(mark.index).1)}</b>
+                <span class="head-digits">{text(|mark| split_last_digits(mark.index).0)}</span>
+                <b>{text(|mark| split_last_digits(mark.index).1)}</b>
             </span>
         </span>
     }
 }
 
 fn off_scale_text(axis: &Axis, status: &NodeStatus) -> String {
-    let behind = axis.reference.behind(status);
+    let behind = axis.reference.entries_behind(status);
     format!(
         "{} behind, not on this scale",
-        counted(behind, "entry", "entries")
+        count_with_noun(behind, "entry", "entries")
     )
 }
 
 /// Describes the log figure as text, for screen readers.
 fn description(node: &NodeView, axis: Option<&Axis>) -> String {
-    let Some(status) = formed(node) else {
+    let Some(status) = status_if_formed(node) else {
         return format!("{} has no log yet", node.id);
     };
     let mut text = format!(
         "{}: log start {}, applied {}, commit {}, flushed {}, last {}",
         node.id,
-        grouped(status.first_log_index),
-        grouped(status.applied_index),
-        grouped(status.commit_index),
-        grouped(status.flushed_index),
-        grouped(status.last_log_index)
+        group_digits(status.first_log_index),
+        group_digits(status.applied_index),
+        group_digits(status.commit_index),
+        group_digits(status.flushed_index),
+        group_digits(status.last_log_index)
     );
     for peer in &status.peers {
         if let Some(index) = peer.match_index {
             // Writing to a string cannot fail.
-            let _ = write!(text, ", match of {} {}", peer.id, grouped(index));
+            let _ = write!(text, ", match of {} {}", peer.id, group_digits(index));
         }
     }
     if let Some(run) = log_match::terms(status).last() {
@@ -339,18 +353,18 @@ fn description(node: &NodeView, axis: Option<&Axis>) -> String {
             text,
             ", term {} from entry {}",
             run.term,
-            grouped(run.first_index)
+            group_digits(run.first_index)
         );
     }
-    if let Some(entries) = axis.and_then(|axis| axis.reference.doomed(status)) {
-        let _ = write!(text, ", doomed from entry {}", grouped(entries.first_index));
+    if let Some(entries) = axis.and_then(|axis| axis.reference.entries_to_be_replaced(status)) {
+        let _ = write!(text, ", doomed from entry {}", group_digits(entries.first_index));
     }
     text
 }
 
 /// The text beside the figure's title that explains how to read the figure.
-pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
-    let how = if use_past().is_some_and(|past| !past.is_intact) {
+pub fn legend(axis: Memo<Option<Axis>>) -> AnyView {
+    let how = if use_recording().is_some_and(|past| !past.is_intact) {
         "Each bar is an entry, above its term. The positions are each node’s own claims, which may be false here.".into_any()
     } else {
         explained_text(
@@ -369,10 +383,14 @@ pub fn how_to_read(axis: Memo<Option<Axis>>) -> AnyView {
         )
     };
     let scale = memo(move || {
-        axis.get()
-            .map(|axis| format!("full height: {} records", grouped(axis.full_bar_records.into())))
+        axis.get().map(|axis| {
+            format!(
+                "full height: {} records",
+                group_digits(axis.full_bar_records.into())
+            )
+        })
     });
     view! { <p>{how}</p><p class="end">{scale}</p> }.into_any()
 }
 
-const _: () = assert!(axis::WINDOW % STEP == 0);
+const _: () = assert!(axis::WINDOW % STEP_ENTRIES == 0);

@@ -5,11 +5,11 @@ mod no_quorum;
 #[cfg(test)]
 mod tests;
 
-use no_quorum::{either, no_quorum};
+use no_quorum::{join_with_or, no_quorum_headline};
 use wiber_api::{
-    node_state::{ClusterSummary, Colour, NodeState, in_state},
+    node_state::{ClusterSummary, Colour, NodeState, node_names_in_state},
     view::NodeView,
-    words::{count_word, count_word_capital, list, per_second},
+    words::{count_word, count_word_capital, join_with_and, per_second},
 };
 use wiber_protocol::status::{Formation, Outlook, Trouble};
 
@@ -28,21 +28,21 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
     let mut headline = if summary.nodes.is_empty() {
         unknown()
     } else if summary.running.is_empty() {
-        nothing_runs(nodes, &summary)
+        all_stopped_headline(nodes, &summary)
     } else if summary.live.is_empty() {
         no_status(nodes)
     } else if summary.leader.is_none()
-        && let Some(missing) = waits_for(nodes)
+        && let Some(missing) = awaited_nodes(nodes)
     {
-        forming(&missing, &summary)
+        forming_headline(&missing, &summary)
     } else {
-        judged(nodes, &summary, records_per_s)
+        verdict_headline(nodes, &summary, records_per_s)
     };
-    for (state, one, many) in NOTES {
-        let names = in_state(nodes, state);
+    for (state, one, many) in STATE_PHRASES {
+        let names = node_names_in_state(nodes, state);
         if !names.is_empty() {
             let clause = if names.len() == 1 { one } else { many };
-            headline.explanation += &[" ", &list(&names), " ", clause, "."].concat();
+            headline.explanation += &[" ", &join_with_and(&names), " ", clause, "."].concat();
         }
     }
     for voter in &summary.verdict.voters {
@@ -58,7 +58,7 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
 }
 
 /// The states that the explanation mentions, with the words for one and for several nodes.
-const NOTES: [(NodeState, &str, &str); 6] = [
+const STATE_PHRASES: [(NodeState, &str, &str); 6] = [
     (
         NodeState::Repairing,
         "has a damaged log and waits for a copy",
@@ -99,7 +99,7 @@ fn alive_clause(summary: &ClusterSummary) -> Vec<Piece> {
     ))]
 }
 
-fn nothing_runs(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
+fn all_stopped_headline(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
     let ended = nodes.iter().any(|node| NodeState::of(node) == NodeState::Failed);
     let known = nodes.iter().any(|node| node.status.is_some());
     let all = match summary.nodes.len() {
@@ -124,10 +124,10 @@ fn nothing_runs(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
 }
 
 /// Returns the headline that states the cluster's verdict.
-fn judged(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
+fn verdict_headline(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
     let (alarm, what, explanation) = match (summary.verdict.outlook, summary.verdict.leader.as_deref()) {
-        (Outlook::Stores, Some(leader)) => return led(leader, nodes, summary, records_per_s),
-        (Outlook::NoMajority, _) => return no_quorum(nodes, summary),
+        (Outlook::Stores, Some(leader)) => return leader_headline(leader, nodes, summary, records_per_s),
+        (Outlook::NoMajority, _) => return no_quorum_headline(nodes, summary),
         (Outlook::DiskFull, _) => (
             "Disks are full.",
             "No majority has space".to_owned(),
@@ -148,7 +148,7 @@ fn judged(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> H
             format!("Others follow {leader}"),
             "This page cannot tell whether messages are stored.",
         ),
-        _ => return electing(nodes, summary),
+        _ => return election_headline(nodes, summary),
     };
     Headline::new(
         vec![
@@ -159,12 +159,19 @@ fn judged(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> H
     )
 }
 
-fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
+fn leader_headline(
+    leader: &str,
+    nodes: &[NodeView],
+    summary: &ClusterSummary,
+    records_per_s: f64,
+) -> Headline {
     let needed = &summary.verdict.needed;
     let explanation = match summary.verdict.may_fail {
         0 if nodes.len() == 1 => "This is the only node: if it fails, the cluster stops.".to_owned(),
         0 if summary.voters == 1 => format!("Only {leader} has a vote: if it fails, the cluster stops."),
-        0 if needed.len() < summary.alive.len() => format!("Publishing stops if {} fails.", either(needed)),
+        0 if needed.len() < summary.alive.len() => {
+            format!("Publishing stops if {} fails.", join_with_or(needed))
+        }
         0 => "No further node may fail: without a majority, nothing can be committed.".to_owned(),
         1 => "Any one node may fail without losing a write.".to_owned(),
         spare => format!("Any {} nodes may fail without losing a write.", count_word(spare)),
@@ -191,7 +198,7 @@ fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s
 
 /// Returns the names of the nodes that a new cluster still waits for. The list is empty once all have arrived. Returns
 /// `None` if no new cluster is being formed.
-fn waits_for(nodes: &[NodeView]) -> Option<Vec<String>> {
+fn awaited_nodes(nodes: &[NodeView]) -> Option<Vec<String>> {
     let mut missing: Option<Vec<String>> = None;
     for status in nodes.iter().filter_map(NodeView::live_status) {
         if let Formation::Waiting { missing: theirs } = &status.formation {
@@ -203,11 +210,14 @@ fn waits_for(nodes: &[NodeView]) -> Option<Vec<String>> {
     missing
 }
 
-fn forming(missing: &[String], summary: &ClusterSummary) -> Headline {
+fn forming_headline(missing: &[String], summary: &ClusterSummary) -> Headline {
     let first = if missing.is_empty() {
         vec![plain("Forming a cluster")]
     } else {
-        vec![plain(format!("Waiting for {} to form a cluster", list(missing)))]
+        vec![plain(format!(
+            "Waiting for {} to form a cluster",
+            join_with_and(missing)
+        ))]
     };
     Headline::new(
         vec![first, alive_clause(summary)],
@@ -216,8 +226,8 @@ fn forming(missing: &[String], summary: &ClusterSummary) -> Headline {
     )
 }
 
-fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
-    let candidates = in_state(nodes, NodeState::Candidate);
+fn election_headline(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
+    let candidates = node_names_in_state(nodes, NodeState::Candidate);
     let clause = if let Some(leader) = &summary.leader {
         vec![
             coloured("The leader changes.", Colour::Candidate),
@@ -233,7 +243,7 @@ fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
         vec![
             coloured("No leader.", Colour::Candidate),
             plain(" "),
-            coloured(list(&candidates), Colour::Candidate),
+            coloured(join_with_and(&candidates), Colour::Candidate),
             plain(format!(" {verb} for votes in term {}", summary.term)),
         ]
     };
@@ -248,7 +258,7 @@ fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
 }
 
 /// Returns the headline while the page has no connection to the gateway. `last` is the last known state.
-pub fn gateway_lost(last: &ClusterSummary) -> Headline {
+pub fn gateway_lost_headline(last: &ClusterSummary) -> Headline {
     let known = match &last.leader {
         Some(leader) => format!("{leader} led term {} when last seen", last.term),
         None => "no node led when last seen".to_owned(),

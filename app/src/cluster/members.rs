@@ -10,15 +10,15 @@ use wiber_protocol::status::{MemberStatus, Outlook};
 
 use super::facts::ClusterSignals;
 use crate::{
-    api::{AddMember, RemoveMember, add_member, error_of_form, remove_member},
+    api::{AddMember, RemoveMember, add_member, remove_member, submitted_form_error},
     prefix::prefixed,
     reactive::{call, derived, each_name, memo},
-    role::may,
+    role::has_role,
     ui::ErrorNote,
 };
 
 /// Describes what removing the member `id` would do.
-fn after_removal(id: &str, summary: &ClusterSummary) -> String {
+fn describe_removal_effect(id: &str, summary: &ClusterSummary) -> String {
     let after = summary.quorum.after_removal(id).verdict();
     let voters = after.voters.len();
     let alive = after.voters.iter().filter(|voter| voter.is_present()).count();
@@ -63,7 +63,7 @@ pub fn Members(facts: ClusterSignals) -> impl IntoView {
             names
         })
     });
-    let from_form = error_of_form(&[AddMember::PATH, RemoveMember::PATH]);
+    let from_form = submitted_form_error(&[AddMember::PATH, RemoveMember::PATH]);
     let is_refused = from_form.is_some();
     view! {
         <details class="members small" hidden=move || names.with(Vec::is_empty) open=is_refused>
@@ -98,7 +98,7 @@ fn MemberLine(id: String, facts: ClusterSignals) -> impl IntoView {
     let consequence = memo(move || {
         facts
             .summary
-            .with(|summary| after_removal(&name.get_value(), summary))
+            .with(|summary| describe_removal_effect(&name.get_value(), summary))
     });
     let remove = call(move || remove_member(name.get_value()));
     let submit = move |event: leptos::ev::SubmitEvent| {
@@ -121,7 +121,7 @@ fn MemberLine(id: String, facts: ClusterSignals) -> impl IntoView {
                 <form method="post" action=prefixed(RemoveMember::url()) aria-label=format!("Remove {id}") on:submit=submit>
                     <input type="hidden" name="id" value=id.clone() />
                     <p>{consequence}</p>
-                    <button class="btn" disabled=!may(UserRole::Operate) aria-busy=move || remove.pending().get().to_string()>
+                    <button class="btn" disabled=!has_role(UserRole::Operate) aria-busy=move || remove.pending().get().to_string()>
                         {format!("Remove {id}")}
                     </button>
                 </form>
@@ -189,7 +189,7 @@ fn AddForm(names: Memo<Vec<String>>, facts: ClusterSignals) -> impl IntoView {
                     {each_name(names, |id| view! { <option value=id.clone()>{id.clone()}</option> }.into_any())}
                 </select>
             </label>
-            <button class="btn" disabled=!may(UserRole::Operate) aria-busy=move || busy().to_string()>
+            <button class="btn" disabled=!has_role(UserRole::Operate) aria-busy=move || busy().to_string()>
                 {derived(move || if busy() { "Adding" } else { "Add" })}
             </button>
             <button type="button" class="word" hidden=move || !busy() on:click=cancel>
@@ -208,26 +208,26 @@ mod tests {
 
     use super::*;
     use wiber_api::{
-        fixture::{gone, live, with_members},
+        fixture::{killed_node, live_node, with_members},
         view::NodeView,
     };
 
-    fn three() -> [NodeView; 3] {
-        ["n1", "n2", "n3"].map(|id| live(id, Role::Follower, 7))
+    fn three_nodes() -> [NodeView; 3] {
+        ["n1", "n2", "n3"].map(|id| live_node(id, Role::Follower, 7))
     }
 
     #[test]
     fn a_removal_says_how_many_of_the_others_may_fail() {
-        let said = |nodes: &[NodeView], id| after_removal(id, &ClusterSummary::of_nodes(nodes));
-        let nodes = three();
+        let said = |nodes: &[NodeView], id| describe_removal_effect(id, &ClusterSummary::of_nodes(nodes));
+        let nodes = three_nodes();
         assert!(said(&nodes, "n1").starts_with("Two voters remain, and none of them may fail."));
-        let mut nodes = [&three()[..], &[live("n4", Role::Follower, 7)]].concat();
+        let mut nodes = [&three_nodes()[..], &[live_node("n4", Role::Follower, 7)]].concat();
         with_members(&mut nodes, &["n1", "n2", "n3", "n4"], 4);
         assert_eq!(
             said(&nodes, "n1"),
             "Three voters remain, and one of them may fail. The process of n1 keeps running until you stop it."
         );
-        nodes[3] = gone("n4", true);
+        nodes[3] = killed_node("n4", true);
         with_members(&mut nodes, &["n1", "n2", "n3", "n4"], 4);
         assert_eq!(
             said(&nodes, "n4"),
@@ -237,17 +237,17 @@ mod tests {
 
     #[test]
     fn a_removal_that_the_cluster_would_refuse_is_announced_as_such() {
-        let mut nodes = three();
-        nodes[2] = gone("n3", true);
-        let said = |id| after_removal(id, &ClusterSummary::of_nodes(&nodes));
+        let mut nodes = three_nodes();
+        nodes[2] = killed_node("n3", true);
+        let said = |id| describe_removal_effect(id, &ClusterSummary::of_nodes(&nodes));
         assert_eq!(
             said("n2"),
             "n2 cannot be removed now: without it, 1 of 2 voters would run, and 2 are needed."
         );
         assert_eq!(said("n3"), "Two voters remain, and none of them may fail.");
-        let mut alone = [live("n1", Role::Leader, 7)];
+        let mut alone = [live_node("n1", Role::Leader, 7)];
         with_members(&mut alone, &["n1"], 1);
-        let said = after_removal("n1", &ClusterSummary::of_nodes(&alone));
+        let said = describe_removal_effect("n1", &ClusterSummary::of_nodes(&alone));
         assert!(said.starts_with("n1 is the only voter"), "{said}");
     }
 }

@@ -6,15 +6,15 @@ use wiber_api::{view::NodeView, words::bytes};
 use super::{
     controls::ClusterControls,
     facts::ClusterSignals,
-    figure::{FigureAxis, how_to_read},
+    figure::{FigureAxis, legend},
     members::Members,
-    row::{NodeRow, coarse},
+    row::{NodeRow, coarse_duration_text},
     scales::{ClockAxis, LatencyAxis},
 };
 use crate::{
     live::use_live,
     pages,
-    past::{link_now, only_now, use_past},
+    past::{href_unless_recording, unless_in_recording, use_recording},
     prefix::prefixed,
     reactive::{each_name, memo},
     ui::headline::{Clauses, Headline, separator},
@@ -28,7 +28,7 @@ pub fn TheLog(facts: ClusterSignals) -> impl IntoView {
         <section class="the-log" aria-labelledby="the-log">
             <div class="title">
                 <h2 id="the-log">"The Raft log"</h2>
-                {how_to_read(facts.axis)}
+                {legend(facts.axis)}
             </div>
             <div class="set figure" class:hurried=move || facts.moves_too_fast.get()>
                 <div class="row axis-row">
@@ -43,7 +43,7 @@ pub fn TheLog(facts: ClusterSignals) -> impl IntoView {
             </div>
             <Warnings facts />
             {disk_and_ports()}
-            {only_now(&|| view! { <Members facts /> }.into_any())}
+            {unless_in_recording(&|| view! { <Members facts /> }.into_any())}
         </section>
     }
     .into_any()
@@ -54,7 +54,7 @@ pub fn TheLog(facts: ClusterSignals) -> impl IntoView {
 pub fn Lede(facts: ClusterSignals) -> impl IntoView {
     let headline = facts.headline;
     let commit_rate = memo(move || headline.with(|headline| headline.commit_rate.clone()));
-    let past = use_past();
+    let past = use_recording();
     let explanation = memo(move || match (past, headline.read().explanation.clone()) {
         (Some(past), _) if !past.is_intact => {
             "These nodes break a rule, so Wiber’s guarantees do not hold.".to_owned()
@@ -70,23 +70,23 @@ pub fn Lede(facts: ClusterSignals) -> impl IntoView {
                 <span class="pulse" class:absent=move || commit_rate.get().is_none()>
                     {separator()}
                     <span class="nw">{commit_rate}</span>
-                    {only_now(&|| crate::ui::trend::spark(String::new()))}
+                    {unless_in_recording(&|| crate::ui::trend::spark(String::new()))}
                 </span>
             </h1>
-            {only_now(&|| view! { <ClusterControls facts /> }.into_any())}
+            {unless_in_recording(&|| view! { <ClusterControls facts /> }.into_any())}
             <p class="gloss">
-                {each_name(facts.slow_disks, |id| trouble(pages::node(&id), format!("{id}’s disk is slow.")))}
-                {each_name(facts.outvoted, |id| trouble(prefixed("/time"), format!("{id}’s clock is wrong.")))}
+                {each_name(facts.slow_disks, |id| alarm_link(pages::node(&id), format!("{id}’s disk is slow.")))}
+                {each_name(facts.outvoted, |id| alarm_link(prefixed("/time"), format!("{id}’s clock is wrong.")))}
                 {explanation}
             </p>
-            {only_now(&invitation)}
+            {unless_in_recording(&tour_invitation)}
             <p class="vh" role="status">{spoken}</p>
         </div>
     }
     .into_any()
 }
 
-fn invitation() -> AnyView {
+fn tour_invitation() -> AnyView {
     view! {
         <p class="tour-invite"><i>"Wiber is a fault-tolerant messaging system. "</i><a class="needs-wasm" href=prefixed("/?tour=1")>"Take the tour"</a></p>
     }
@@ -94,7 +94,7 @@ fn invitation() -> AnyView {
 }
 
 /// The page shows no forecast for a disk that takes longer than this to fill up.
-const FORECAST_S: u64 = 86_400;
+const MAX_DISK_FORECAST_S: u64 = 86_400;
 
 /// One line with the disk that fills first, and the addresses for NATS clients.
 fn disk_and_ports() -> AnyView {
@@ -105,18 +105,20 @@ fn disk_and_ports() -> AnyView {
         let disks = statuses.clone().filter_map(|status| {
             let disk = status.storage.disk?;
             Some((
-                disk.full_in_s.unwrap_or(FORECAST_S).min(FORECAST_S),
+                disk.full_in_s
+                    .unwrap_or(MAX_DISK_FORECAST_S)
+                    .min(MAX_DISK_FORECAST_S),
                 disk.free_bytes,
                 &status.id,
             ))
         });
         let disk = disks.min().map(|(seconds, free, id)| match seconds {
             0 => format!("{id}’s disk is full."),
-            FORECAST_S => format!("Each disk has {} free or more.", bytes(free)),
+            MAX_DISK_FORECAST_S => format!("Each disk has {} free or more.", bytes(free)),
             _ => format!(
                 "{id}’s disk has {} free, and is full in {}.",
                 bytes(free),
-                coarse(seconds * 1_000)
+                coarse_duration_text(seconds * 1_000)
             ),
         });
         let ports: Vec<&str> = statuses.filter_map(|status| status.nats.as_deref()).collect();
@@ -126,8 +128,8 @@ fn disk_and_ports() -> AnyView {
     view! { <p class="disk-and-ports small" title=move || text.get()>{text}</p> }.into_any()
 }
 
-fn trouble(href: String, text: String) -> AnyView {
-    view! { <a class="alarm" href=link_now(href)>{text}</a> }.into_any()
+fn alarm_link(href: String, text: String) -> AnyView {
+    view! { <a class="alarm" href=href_unless_recording(href)>{text}</a> }.into_any()
 }
 
 /// Lists the warnings. First it says why any running node takes no part in the cluster. Then it shows the live members'

@@ -5,7 +5,7 @@ use wiber_api::{
     injected,
     node_state::NodeState,
     view::{NodeView, ProcessState},
-    words::{address, counted, duration, list},
+    words::{address, count_with_noun, duration, join_with_and},
 };
 use wiber_protocol::status::{FaultKind, Formation, Standing};
 
@@ -14,7 +14,7 @@ use super::{
     facts::ClusterSignals,
     figure::{
         LogFigure,
-        axis::{Axis, formed},
+        axis::{Axis, status_if_formed},
     },
     icons::state_icon,
     scales::{ClockCell, LatencyCell},
@@ -22,12 +22,12 @@ use super::{
 use crate::{
     live::use_live,
     pages,
-    past::{link_now, only_now, use_past},
+    past::{href_unless_recording, unless_in_recording, use_recording},
     prefix::prefixed,
     reactive::{derived, each_name, memo},
     ui::{
         glossary::{Word, explained},
-        stale::held,
+        stale::pausable_memo,
     },
 };
 
@@ -40,36 +40,36 @@ pub fn NodeRow(#[prop(into)] id: String, facts: ClusterSignals) -> impl IntoView
     let details = memo(move || node.with(|node| facts.axis.with(|axis| details(node, axis.as_ref()))));
     let names =
         memo(move || details.with(|details| details.iter().map(|(name, _)| (*name).to_owned()).collect()));
-    let age = held(live, move || {
+    let age = pausable_memo(live, move || {
         let heard_at_ms = node.with(|node| node.status_at_ms.filter(|_| !node.live && node.status.is_some()));
         heard_at_ms.map_or_else(String::new, |at_ms| {
             format!(
                 "as of {} ago",
-                coarse(u64::try_from(live.now_ms() - at_ms).unwrap_or(0))
+                coarse_duration_text(u64::try_from(live.now_ms() - at_ms).unwrap_or(0))
             )
         })
     });
     let no_log = memo(move || {
-        node.with(|node| formed(node).is_none())
-            .then(|| node.with(no_log_words))
+        node.with(|node| status_if_formed(node).is_none())
+            .then(|| node.with(no_log_text))
     });
     view! {
         <article
             class="row node"
             class:ghost=move || node.with(|node| !node.live)
             data-node=id.get_value()
-            data-role=move || state.get().word()
-            aria-label=move || format!("{}, {}", id.get_value(), state.get().word())
+            data-role=move || state.get().label()
+            aria-label=move || format!("{}, {}", id.get_value(), state.get().label())
         >
             <div class="who">
                 <h3>
-                    <a class=move || format!("name {}", state.get().colour().class()) href=link_now(pages::node(&id.get_value()))>
+                    <a class=move || format!("name {}", state.get().colour().class()) href=href_unless_recording(pages::node(&id.get_value()))>
                         {id.get_value()}
                     </a>
                     " "
                     <span class=move || format!("role {}", state.get().colour().class())>
                         {move || state_icon(state.get())}
-                        {derived(move || state.get().word())}
+                        {derived(move || state.get().label())}
                     </span>
                 </h3>
                 <dl>{each_name(names, move |name| detail(name, details))}</dl>
@@ -83,11 +83,11 @@ pub fn NodeRow(#[prop(into)] id: String, facts: ClusterSignals) -> impl IntoView
             <ClockCell node outvoted=facts.outvoted />
             <LatencyCell node slow_disks=facts.slow_disks />
             <p class="last-known small">
-                <span class=derived(move || state.get().colour().class())>{memo(move || node.with(exit))}</span>
+                <span class=derived(move || state.get().colour().class())>{memo(move || node.with(exit_reason))}</span>
                 <i>{age}</i>
             </p>
-            {only_now(&|| view! { <NodeControls id node facts /> }.into_any())}
-            {use_past().and_then(|past| past.row_note).map(|note| note.run(id.get_value()))}
+            {unless_in_recording(&|| view! { <NodeControls id node facts /> }.into_any())}
+            {use_recording().and_then(|past| past.row_note).map(|note| note.run(id.get_value()))}
             {fault_note(node)}
         </article>
     }
@@ -100,11 +100,11 @@ fn fault_note(node: Memo<NodeView>) -> AnyView {
     let text = memo(move || {
         let mut faults = node.with(injected::faults_of);
         faults.retain(|fault| fault.kind != FaultKind::Freeze);
-        list(&faults.iter().map(injected::describe).collect::<Vec<_>>())
+        join_with_and(&faults.iter().map(injected::describe).collect::<Vec<_>>())
     });
     let href = prefixed(&format!("/faults?node={}", node.read_untracked().id));
     view! {
-        <a class="fault-note alarm small" href=link_now(href) hidden=move || text.read().is_empty()>"Injected: "{text}</a>
+        <a class="fault-note alarm small" href=href_unless_recording(href) hidden=move || text.read().is_empty()>"Injected: "{text}</a>
     }
     .into_any()
 }
@@ -124,9 +124,9 @@ fn detail(name: String, details: Memo<Vec<Detail>>) -> AnyView {
 }
 
 /// Formats a duration. From one minute on it has no seconds, so that an idle page rarely changes.
-pub(crate) fn coarse(ms: u64) -> String {
+pub(crate) fn coarse_duration_text(ms: u64) -> String {
     match ms / 60_000 {
-        minutes @ 1..60 => counted(minutes, "min", "min"),
+        minutes @ 1..60 => count_with_noun(minutes, "min", "min"),
         _ => duration(ms),
     }
 }
@@ -146,7 +146,7 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
             let missing = if missing.is_empty() {
                 "the other nodes".to_owned()
             } else {
-                list(missing)
+                join_with_and(missing)
             };
             details.push(("waits", format!("for {missing}")));
         }
@@ -163,19 +163,19 @@ fn details(node: &NodeView, axis: Option<&Axis>) -> Vec<Detail> {
             });
         }
     }
-    if let (Some(axis), Some(log), true) = (axis, formed(node), node.takes_part())
+    if let (Some(axis), Some(log), true) = (axis, status_if_formed(node), node.takes_part())
         && NodeState::of(node) != NodeState::Leader
     {
-        let behind = axis.reference.behind(log);
-        details.push(("behind", counted(behind, "entry", "entries")));
+        let behind = axis.reference.entries_behind(log);
+        details.push(("behind", count_with_noun(behind, "entry", "entries")));
     }
     if node.live {
-        details.push(("up", coarse(status.uptime_ms)));
+        details.push(("up", coarse_duration_text(status.uptime_ms)));
     }
     details
 }
 
-fn exit(node: &NodeView) -> Option<String> {
+fn exit_reason(node: &NodeView) -> Option<String> {
     match &node.process {
         ProcessState::Exited { how, .. } => Some(how.clone()),
         ProcessState::Stopped | ProcessState::Starting { .. } | ProcessState::Running { .. } => None,
@@ -183,7 +183,7 @@ fn exit(node: &NodeView) -> Option<String> {
 }
 
 /// Returns the text that is shown instead of the log's state if the node has no log yet.
-fn no_log_words(node: &NodeView) -> String {
+fn no_log_text(node: &NodeView) -> String {
     match NodeState::of(node) {
         NodeState::Waiting => "Empty log: no cluster has formed yet.".to_owned(),
         NodeState::Joining => "Empty log: the node is waiting to join the cluster.".to_owned(),
@@ -204,13 +204,13 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use wiber_api::fixture::{at_positions, blank, gone, live};
+    use wiber_api::fixture::{at_positions, killed_node, live_node, unstarted_node};
 
     #[test]
     fn a_follower_shows_its_lag_and_a_leader_does_not() {
-        let leader = at_positions(live("n2", Role::Leader, 7), [100; 4]);
-        let follower = at_positions(live("n1", Role::Follower, 7), [89; 4]);
-        let axis = Axis::of(&[leader.clone(), follower.clone()]);
+        let leader = at_positions(live_node("n2", Role::Leader, 7), [100; 4]);
+        let follower = at_positions(live_node("n1", Role::Follower, 7), [89; 4]);
+        let axis = Axis::from_nodes(&[leader.clone(), follower.clone()]);
         assert!(details(&follower, axis.as_ref()).contains(&("behind", "11\u{a0}entries".into())));
         assert!(
             details(&leader, axis.as_ref())
@@ -221,19 +221,25 @@ mod tests {
 
     #[test]
     fn a_dead_node_shows_its_exit_and_no_uptime() {
-        let shown = details(&gone("n3", false), None);
-        assert_eq!(exit(&gone("n3", false)).as_deref(), Some("killed (SIGKILL)"));
+        let shown = details(&killed_node("n3", false), None);
+        assert_eq!(
+            exit_reason(&killed_node("n3", false)).as_deref(),
+            Some("killed (SIGKILL)")
+        );
         assert!(shown.iter().all(|(name, _)| *name != "up" && *name != "behind"));
     }
 
     #[test]
     fn a_node_without_a_status_shows_its_address() {
-        assert_eq!(details(&blank("n1"), None), [("at", "127.0.0.1:7001".to_owned())]);
+        assert_eq!(
+            details(&unstarted_node("n1"), None),
+            [("at", "127.0.0.1:7001".to_owned())]
+        );
     }
 
     #[test]
     fn a_waiting_node_shows_the_missing_nodes_and_no_term() {
-        let mut node = live("n1", Role::Learner, 0);
+        let mut node = live_node("n1", Role::Learner, 0);
         if let Some(status) = &mut node.status {
             status.formation = Formation::Waiting {
                 missing: vec!["n3".into()],

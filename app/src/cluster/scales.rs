@@ -3,12 +3,12 @@
 use leptos::prelude::*;
 use wiber_api::{
     view::NodeView,
-    words::{apart, grouped, millis, offset_and_bound, signed, within},
+    words::{clock_difference, error_bound, group_digits, millis, offset_and_bound, signed},
 };
 use wiber_protocol::status::{ClockState, ClockStatus, Role};
 
 use crate::{
-    past::link_now,
+    past::href_unless_recording,
     prefix::prefixed,
     reactive::{derived, memo},
     ui::{
@@ -44,12 +44,12 @@ pub fn clock_x(offset_ms: f64) -> f64 {
 
 /// Formats the offset of a clock from cluster time, with its error bound. Returns `None` if the offset was never
 /// measured.
-pub fn clock_words(clock: &ClockStatus) -> Option<String> {
+pub fn clock_offset_text(clock: &ClockStatus) -> Option<String> {
     Some(match (clock.offset_ms?, clock.error_bound_ms) {
         // An offset of a second or more is written in seconds, because the cell is narrow.
         (offset_ms, Some(bound_ms)) if offset_ms.abs() >= 1_000.0 => {
             let sign = if offset_ms < 0.0 { '−' } else { '+' };
-            format!("{sign}{} {}", apart(offset_ms), within(bound_ms))
+            format!("{sign}{} {}", clock_difference(offset_ms), error_bound(bound_ms))
         }
         (offset_ms, Some(bound_ms)) => offset_and_bound(offset_ms, bound_ms),
         (offset_ms, None) => format!("{}\u{a0}ms, unbounded", signed(offset_ms, 3)),
@@ -110,8 +110,8 @@ pub fn LatencyAxis() -> impl IntoView {
 }
 
 /// Returns a note that explains why the node's Lamport time jumped at its restart, or `None` if it did not jump.
-pub fn lamport_jump(clock: &wiber_protocol::status::ClockStatus) -> Option<String> {
-    let start = grouped(clock.lamport_start.filter(|start| *start > 0)?);
+pub fn lamport_jump_note(clock: &wiber_protocol::status::ClockStatus) -> Option<String> {
+    let start = group_digits(clock.lamport_start.filter(|start| *start > 0)?);
     Some(format!(
         "The Lamport time jumped to {start} at this node’s restart, so that no number is used twice. The other nodes then jump, too."
     ))
@@ -136,7 +136,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
                 .map_or("offline", |clock| clock_agreement(clock, is_outvoted))
         })
     });
-    let jump = derived(move || clock.read().as_ref().and_then(lamport_jump));
+    let jump = derived(move || clock.read().as_ref().and_then(lamport_jump_note));
     let word = derived(move || match agreement.get() {
         "outvoted" => "! wrong clock, outvoted",
         other => other,
@@ -144,7 +144,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
     view! {
         <div class="cell clock" data-clock-state=agreement>
             <span class="lab">"Lamport"</span>
-            <span class="num lamport" title=jump hidden=move || clock.read().is_none()>{derived(move || clock.read().as_ref().map(|clock| grouped(clock.lamport)))}</span>
+            <span class="num lamport" title=jump hidden=move || clock.read().is_none()>{derived(move || clock.read().as_ref().map(|clock| group_digits(clock.lamport)))}</span>
             <span class="track" hidden=move || interval.get().is_none() aria-hidden="true">
                 <i class="track-zero"></i>
                 <i
@@ -154,9 +154,9 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
                 ></i>
                 <i class="track-dot" style:left=move || percent(interval.get().map_or(0.0, |interval| interval.0))></i>
             </span>
-            <a class="clock-words" href=link_now(prefixed("/time"))>
+            <a class="clock-words" href=href_unless_recording(prefixed("/time"))>
                 <span class="num">
-                    {derived(move || clock.with(|clock| clock.as_ref().and_then(clock_words)).unwrap_or_default())}
+                    {derived(move || clock.with(|clock| clock.as_ref().and_then(clock_offset_text)).unwrap_or_default())}
                 </span>
                 <span class="clock-verdict small">{word}</span>
             </a>
@@ -266,7 +266,7 @@ fn LatencyLine(line: Memo<Option<Latency>>) -> impl IntoView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::{gone, live};
+    use wiber_api::fixture::{killed_node, live_node};
 
     #[test]
     fn latencies_beyond_the_scale_are_drawn_at_its_ends() {
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn a_clock_has_an_offset_only_once_measured() {
         let clock = ClockStatus::default();
-        assert_eq!(clock_words(&clock), None);
+        assert_eq!(clock_offset_text(&clock), None);
         assert_eq!(clock_agreement(&clock, false), "not synchronised");
         let clock = ClockStatus {
             offset_ms: Some(-0.04),
@@ -286,13 +286,16 @@ mod tests {
             state: ClockState::Synchronised,
             ..clock
         };
-        assert_eq!(clock_words(&clock).as_deref(), Some("−0.04 ±\u{a0}0.28\u{a0}ms"));
+        assert_eq!(
+            clock_offset_text(&clock).as_deref(),
+            Some("−0.04 ±\u{a0}0.28\u{a0}ms")
+        );
         let far = ClockStatus {
             offset_ms: Some(-5_000.002),
             ..clock.clone()
         };
         assert_eq!(
-            clock_words(&far).as_deref(),
+            clock_offset_text(&far).as_deref(),
             Some("−5.000\u{a0}s ±\u{a0}280\u{a0}µs")
         );
         assert_eq!(clock_agreement(&clock, false), "agrees");
@@ -313,7 +316,7 @@ mod tests {
 
     #[test]
     fn a_lost_connection_shows_no_round_trip_even_if_one_was_measured() {
-        let mut node = live("n1", Role::Leader, 7);
+        let mut node = live_node("n1", Role::Leader, 7);
         if let Some(status) = &mut node.status {
             status.peers[0].rtt_ms = Some(0.3);
             status.peers[0].connected = false;
@@ -332,6 +335,6 @@ mod tests {
         }
         assert_eq!(latencies(&node)[2].from_ms, None, "a follower's requests are old");
         assert!(!latencies(&node)[1].alarm);
-        assert!(latencies(&gone("n1", true)).is_empty());
+        assert!(latencies(&killed_node("n1", true)).is_empty());
     }
 }

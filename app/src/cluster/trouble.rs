@@ -34,11 +34,11 @@ pub fn wrong_clocks(nodes: &[NodeView]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::one_outvoted;
+    use wiber_api::fixture::one_wrong_clock;
 
     #[test]
     fn only_a_running_node_has_a_wrong_clock() {
-        let mut nodes = one_outvoted();
+        let mut nodes = one_wrong_clock();
         assert_eq!(wrong_clocks(&nodes), ["n3"]);
         nodes[2].live = false;
         assert!(wrong_clocks(&nodes).is_empty());

@@ -6,15 +6,15 @@ use serde::de::IgnoredAny;
 use wiber_api::{
     attention::Attention,
     role::UserRole,
-    words::{counted, grouped, roughly},
+    words::{count_with_noun, group_digits, rough_duration},
 };
 
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         addresses::addresses,
         controls::{button, is_empty, text},
@@ -25,9 +25,9 @@ use crate::{
 
 const SHOWN_ITEMS: usize = 3;
 /// The page shows how old the attention report is only once the report is at least this old.
-const TOLD_AGE_MS: u64 = 10_000;
+const MIN_SHOWN_AGE_MS: u64 = 10_000;
 
-fn items(attention: &Attention) -> Markup {
+fn attention_links(attention: &Attention) -> Markup {
     let mut links = attention
         .items
         .iter()
@@ -35,49 +35,49 @@ fn items(attention: &Attention) -> Markup {
     let first: Markup = links.by_ref().take(SHOWN_ITEMS).collect();
     let age = attention
         .age_ms
-        .filter(|ms| *ms >= TOLD_AGE_MS && attention.count > 1);
+        .filter(|ms| *ms >= MIN_SHOWN_AGE_MS && attention.count > 1);
     let age = age
-        .map(|ms| format!(" (topics and groups as of {} ago)", roughly(ms)))
+        .map(|ms| format!(" (topics and groups as of {} ago)", rough_duration(ms)))
         .unwrap_or_default();
     match (attention.items.len(), links.len()) {
         (0, _) => Markup::default(),
         (_, 0) => markup!("<b>Needs attention{age}:</b> {first}"; first, age),
         _ => {
-            let more = grouped(attention.count.saturating_sub(SHOWN_ITEMS as u64));
+            let more = group_digits(attention.count.saturating_sub(SHOWN_ITEMS as u64));
             markup!("<b>Needs attention{age}:</b> {first}<details><summary>{more} more</summary>{}</details>", links.collect::<Markup>(); first, more, age)
         }
     }
 }
 
 /// Returns the text of the link to the queues, and their state. Both are empty without queues.
-fn queues(attention: &Attention) -> (String, Markup) {
+fn queues_summary(attention: &Attention) -> (String, Markup) {
     let Some(all) = attention.queues.filter(|all| all.count > 0) else {
         return Default::default();
     };
     let age = attention
         .age_ms
-        .filter(|ms| *ms >= TOLD_AGE_MS)
-        .map(|ms| format!(", as of {} ago", roughly(ms)));
+        .filter(|ms| *ms >= MIN_SHOWN_AGE_MS)
+        .map(|ms| format!(", as of {} ago", rough_duration(ms)));
     let mut state = markup!(": ");
     if all.trouble_count > 0 {
         state.push(&markup!(
             "<b class=alarm>{} attention</b>; ",
-            counted(all.trouble_count, "needs", "need")
+            count_with_noun(all.trouble_count, "needs", "need")
         ));
     }
     if all.paused_count > 0 {
-        state.push(&markup!("{} paused; ", grouped(all.paused_count)));
+        state.push(&markup!("{} paused; ", group_digits(all.paused_count)));
     }
     state.push(&markup!(
         "{} running, {} waiting{}.",
-        counted(all.jobs.running, "job", "jobs"),
-        grouped(all.jobs.waiting),
+        count_with_noun(all.jobs.running, "job", "jobs"),
+        group_digits(all.jobs.waiting),
         age.unwrap_or_default()
     ));
-    (counted(all.count, "queue", "queues"), state)
+    (count_with_noun(all.count, "queue", "queues"), state)
 }
 
-fn riddle(attention: &Attention) -> String {
+fn sample_puzzle_text(attention: &Attention) -> String {
     match attention.is_sample_solved {
         None => "",
         Some(false) => "The sample asks: why is order 4711 not shipped?",
@@ -86,14 +86,14 @@ fn riddle(attention: &Attention) -> String {
     .to_owned()
 }
 
-pub(super) fn attention() -> AnyView {
+pub(super) fn attention_section() -> AnyView {
     let (report, changing) = (
         rest::load::<Attention>(Refresh::Seconds(3), || "/api/attention".to_owned()),
         Operation::default(),
     );
     let (known, may_operate) = (
         memo(move || report.value.get().unwrap_or_default()),
-        may(UserRole::Operate),
+        has_role(UserRole::Operate),
     );
     let control = move |class, method: &'static str, label: fn(&Attention) -> String| {
         button(
@@ -108,10 +108,10 @@ pub(super) fn attention() -> AnyView {
             },
         )
     };
-    let count = text(move || queues(&known.read()).0);
+    let count = text(move || queues_summary(&known.read()).0);
     let controls = vec![
         changing.note(),
-        span("riddle", memo(move || riddle(&known.read()))),
+        span("riddle", memo(move || sample_puzzle_text(&known.read()))),
         control("btn primary", "POST", |known| {
             text_if(known.is_empty, "Start sample traffic")
         }),
@@ -133,10 +133,10 @@ pub(super) fn attention() -> AnyView {
         <div class="to-do">
             <p class="to-queues" hidden=is_empty(count)>
                 <a href=prefixed("/queues")>{count}</a>
-                <span inner_html=shown(move || queues(&known.read()).1)></span>
+                <span inner_html=inner_html_signal(move || queues_summary(&known.read()).1)></span>
             </p>
             {controls}
-            <div class="alarm" inner_html=shown(move || items(&known.read()))></div>
+            <div class="alarm" inner_html=inner_html_signal(move || attention_links(&known.read()))></div>
             <div hidden=move || !known.with(|known| known.is_empty || known.items.is_empty())>{addresses()}</div>
         </div>
     }

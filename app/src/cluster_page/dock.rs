@@ -29,7 +29,7 @@ mod observer {
 
     /// A dock counts as near the viewport if it is within this margin. The first dock is farther than this below the
     /// first screen, so it does not load until the user scrolls.
-    const NEAR: &str = "24px";
+    const NEAR_VIEWPORT_MARGIN: &str = "24px";
 
     /// Observes an element's intersection with the viewport until this value is dropped.
     pub(super) struct Observer {
@@ -54,7 +54,7 @@ mod observer {
                 is_near.try_set(near);
             });
             let options = IntersectionObserverInit::new();
-            options.set_root_margin(NEAR);
+            options.set_root_margin(NEAR_VIEWPORT_MARGIN);
             let inner =
                 IntersectionObserver::new_with_options(callback.as_ref().unchecked_ref(), &options).ok()?;
             inner.observe(&target);

@@ -4,16 +4,16 @@
 use gloo_timers::future::TimeoutFuture;
 use leptos::{logging::warn, prelude::*, task::spawn_local};
 use serde::{Deserialize, de::IgnoredAny};
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 
 use super::{Context, state::Transcript};
 use crate::{reactive::memo, rest};
 
 /// The delay between a change of the cluster's log and the check for deleted messages, in milliseconds.
-const LOOK_AFTER_MS: u32 = 2_000;
+const CHECK_DELAY_MS: u32 = 2_000;
 
 #[derive(Deserialize)]
-struct Kept {
+struct RecordsPage {
     records: Vec<Offset>,
     before: u64,
 }
@@ -24,12 +24,12 @@ struct Offset {
 }
 
 #[derive(Deserialize)]
-struct Listing {
-    topics: Vec<Listed>,
+struct TopicList {
+    topics: Vec<ListedTopic>,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListedTopic {
     topic: String,
     log_start_offset: u64,
     high_watermark: u64,
@@ -37,7 +37,7 @@ struct Listed {
 }
 
 /// Checks the topic's start offset whenever the cluster's log has grown.
-pub(super) fn watch(context: Context) {
+pub(super) fn watch_for_deletions(context: Context) {
     let live = context.live;
     let committed = memo(move || live.commit_index());
     let gaps = StoredValue::new(0);
@@ -51,28 +51,28 @@ pub(super) fn watch(context: Context) {
         }
         is_waiting.set_value(true);
         spawn_local(async move {
-            TimeoutFuture::new(LOOK_AFTER_MS).await;
+            TimeoutFuture::new(CHECK_DELAY_MS).await;
             is_waiting.try_set_value(false);
-            look(context, gaps).await;
+            drop_deleted_messages(context, gaps).await;
         });
     });
 }
 
 /// Drops the messages before the topic's start. If the request fails, the next change of the log triggers another check.
-async fn look(context: Context, gaps: StoredValue<u64>) -> Option<()> {
+async fn drop_deleted_messages(context: Context, gaps: StoredValue<u64>) -> Option<()> {
     let (first, end) = (context.transcript)
         .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;
     let convo = context.convo.try_get_value()?;
-    let listing = rest::get::<Listing>(&rest::listing_of(&convo)).await;
+    let listing = rest::get::<TopicList>(&rest::topic_listing_path(&convo)).await;
     let listing = listing
         .inspect_err(|error| warn!("cannot check for deleted messages: {}", error.detail))
         .ok()?;
     let start = if let Some(listed) = listing.topics.iter().find(|listed| listed.topic == convo) {
         let deleted = listed.high_watermark.saturating_sub(listed.records);
         if deleted >= listed.log_start_offset && Some(deleted) != gaps.try_get_value() {
-            let kept = rest::get::<Kept>(&format!(
+            let kept = rest::get::<RecordsPage>(&format!(
                 "/api/topics/{}/search?from={first}&order=oldest&limit=1000",
-                encoded(&convo)
+                percent_encode(&convo)
             ))
             .await;
             let kept = kept
@@ -89,7 +89,7 @@ async fn look(context: Context, gaps: StoredValue<u64>) -> Option<()> {
     } else {
         // Confirm that the topic is gone with a route that asks a majority, because the topic list may come from a node
         // that lags.
-        let answer = rest::get::<IgnoredAny>(&format!("/api/topics/{}", encoded(&convo))).await;
+        let answer = rest::get::<IgnoredAny>(&format!("/api/topics/{}", percent_encode(&convo))).await;
         (answer.err()?.status == Some(404)).then_some(end)?
     };
     let drop_deleted = |shown: &mut Transcript| shown.drop_before(start);

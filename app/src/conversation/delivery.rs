@@ -33,7 +33,7 @@ pub struct Receipt {
 
 /// A message that the user has sent, but that the page has not received from the topic yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outgoing {
+pub struct OutgoingMessage {
     pub message_id: String,
     pub sender: String,
     pub text: String,
@@ -46,7 +46,7 @@ pub struct Outgoing {
 
 /// A message that the page has received from the topic. `own` is set if this page sent the message.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stored {
+pub struct StoredMessage {
     pub view: MessageView,
     pub own: Option<OwnDelivery>,
 }
@@ -64,7 +64,7 @@ pub struct OwnDelivery {
 
 /// An unconfirmed message, as saved in the browser's session storage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unconfirmed {
+pub struct UnconfirmedMessage {
     pub message_id: String,
     pub sender: String,
     pub text: String,
@@ -81,7 +81,7 @@ impl Delivery {
 
 /// Parses the cluster's answer to a publish request. A successful answer has the form
 /// `OK published|duplicate <id> [<offset> <logical_time>]`. Returns `None` if the answer does not start with `OK`.
-pub(super) fn read_status(status: &str) -> Option<Receipt> {
+pub(super) fn parse_receipt(status: &str) -> Option<Receipt> {
     let mut words = status.split_ascii_whitespace();
     if words.next()? != "OK" {
         return None;

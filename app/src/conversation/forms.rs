@@ -10,7 +10,7 @@ use crate::{api::Publish, prefix::prefixed};
 use leptos_router::hooks::{use_location, use_navigate};
 
 /// The form that sends a message.
-pub(super) fn write_box(context: Context) -> AnyView {
+pub(super) fn message_form(context: Context) -> AnyView {
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
         #[cfg(feature = "hydrate")]
@@ -73,7 +73,7 @@ pub(super) fn write_box(context: Context) -> AnyView {
 
 /// The form that opens another conversation, with or without wasm. It is a plain `<form>` because the router's `Form`
 /// component would add kilobytes to the wasm file.
-pub(super) fn other_conversation(context: Context) -> AnyView {
+pub(super) fn open_conversation_form(context: Context) -> AnyView {
     let convo = context.convo.get_value();
     let other = NodeRef::<html::Input>::new();
     #[cfg(feature = "hydrate")]
@@ -85,11 +85,11 @@ pub(super) fn other_conversation(context: Context) -> AnyView {
             let address = format!(
                 "{}?convo={}&as={}",
                 here.get_untracked(),
-                wiber_api::words::encoded(&other.value()),
-                wiber_api::words::encoded(&context.sender.read_untracked())
+                wiber_api::words::percent_encode(&other.value()),
+                wiber_api::words::percent_encode(&context.sender.read_untracked())
             );
             // `address` already contains the gateway's path prefix, so the router must not add the prefix again.
-            navigate(&address, crate::pages::in_place());
+            navigate(&address, crate::pages::no_scroll_options());
         }
     };
     view! {

@@ -3,17 +3,17 @@
 
 use leptos::prelude::*;
 
-use super::{Context, delivery::Unconfirmed, state::Transcript};
+use super::{Context, delivery::UnconfirmedMessage, state::Transcript};
 
 /// The prefix of the key in the session storage. The rest of the key is the conversation's id and, in the messenger, the
 /// person's name.
-const KEY: &str = "wiber outbox ";
+const STORAGE_KEY_PREFIX: &str = "wiber outbox ";
 
 /// Restores the unconfirmed messages from the session storage, and saves them there whenever they change. Returns true
 /// if there are messages to send.
 pub(super) fn persist_outbox(context: Context) -> bool {
-    let key = key(context);
-    let kept = kept(&key);
+    let key = storage_key(context);
+    let kept = load_unconfirmed(&key);
     persist_draft(context.draft, format!("draft of {key}"));
     warn_before_closing();
     if !kept.is_empty() {
@@ -28,7 +28,7 @@ fn persist_draft(draft: RwSignal<String>, key: String) {
     if let Some(text) = storage().and_then(|storage| storage.get_item(&key).ok()?) {
         draft.set(text);
     }
-    Effect::new(move |_| put(&key, &draft.read()));
+    Effect::new(move |_| set_storage_item(&key, &draft.read()));
 }
 
 /// Makes the browser ask for confirmation before leaving the page while any outbox has a message. Closing the tab deletes
@@ -38,30 +38,34 @@ fn warn_before_closing() {
     LISTENING.call_once(|| {
         window_event_listener_untyped("beforeunload", |event| {
             let mut keys = (0..).map_while(|at| storage()?.key(at).ok()?);
-            if keys.any(|key| key.starts_with(KEY)) {
+            if keys.any(|key| key.starts_with(STORAGE_KEY_PREFIX)) {
                 event.prevent_default();
             }
         });
     });
 }
 
-pub(super) fn key(context: Context) -> String {
+pub(super) fn storage_key(context: Context) -> String {
     let seat = context.seat.map(|seat| format!(" {}", seat.person.get_value()));
-    format!("{KEY}{}{}", context.convo.get_value(), seat.unwrap_or_default())
+    format!(
+        "{STORAGE_KEY_PREFIX}{}{}",
+        context.convo.get_value(),
+        seat.unwrap_or_default()
+    )
 }
 
-pub(super) fn kept(key: &str) -> Vec<Unconfirmed> {
+pub(super) fn load_unconfirmed(key: &str) -> Vec<UnconfirmedMessage> {
     let text = storage().and_then(|storage| storage.get_item(key).ok()?);
     text.and_then(|text| serde_json::from_str(&text).ok())
         .unwrap_or_default()
 }
 
-pub(super) fn save(key: &str, unconfirmed: &[Unconfirmed]) {
+pub(super) fn save(key: &str, unconfirmed: &[UnconfirmedMessage]) {
     let text = serde_json::to_string(unconfirmed).expect("JSON can represent texts and numbers");
-    put(key, if unconfirmed.is_empty() { "" } else { &text });
+    set_storage_item(key, if unconfirmed.is_empty() { "" } else { &text });
 }
 
-fn put(key: &str, text: &str) {
+fn set_storage_item(key: &str, text: &str) {
     let Some(storage) = storage() else { return };
     let saved = if text.is_empty() {
         storage.remove_item(key)

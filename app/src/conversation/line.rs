@@ -2,21 +2,21 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     service::MessageView,
-    words::{NBSP, counted, grouped, millis},
+    words::{NBSP, count_with_noun, group_digits, millis},
 };
 use wiber_protocol::conversation::split_sender;
 
 use super::{
     Context,
-    delivery::{Delivery, Outgoing, OwnDelivery, Receipt, Stored},
+    delivery::{Delivery, OutgoingMessage, OwnDelivery, Receipt, StoredMessage},
     state::Line,
 };
 use crate::{
     pages,
     reactive::derived,
-    ui::{clock::Clock, parts::relation},
+    ui::{clock::Clock, parts::link_rel},
 };
 
 /// A conversation shows this much of a message, and a link to the whole message.
@@ -37,7 +37,7 @@ pub enum SendProgress {
 }
 
 impl SendProgress {
-    fn filled(self) -> u8 {
+    fn filled_squares(self) -> u8 {
         match self {
             Self::Written | Self::Refused => 0,
             Self::Sent => 1,
@@ -71,7 +71,7 @@ pub struct StatusText {
     pub alarm: bool,
 }
 
-pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
+pub fn outgoing_status(outgoing: &OutgoingMessage) -> StatusText {
     let (step, words, why) = match &outgoing.delivery {
         Delivery::Waiting => (
             SendProgress::Written,
@@ -91,11 +91,11 @@ pub fn outgoing_status(outgoing: &Outgoing) -> StatusText {
                 Some(attempt_failure(why)),
             )
         }
-        Delivery::Acknowledged(receipt) => (SendProgress::Stored, stored_words(receipt), None),
+        Delivery::Acknowledged(receipt) => (SendProgress::Stored, acknowledged_text(receipt), None),
         Delivery::Refused { why } => (SendProgress::Refused, "refused".to_owned(), Some(why.clone())),
     };
     let place = match &outgoing.delivery {
-        Delivery::Acknowledged(receipt) => place(receipt.offset, receipt.logical_time),
+        Delivery::Acknowledged(receipt) => position_text(receipt.offset, receipt.logical_time),
         _ => String::new(),
     };
     StatusText {
@@ -117,16 +117,22 @@ fn attempt_failure(error: &str) -> String {
 /// Returns the part of `text` that a conversation shows, with an ellipsis; `None` if it shows all of it.
 fn excerpt(text: &str) -> Option<String> {
     let (end, _) = text.char_indices().nth(SHOWN_CHARS)?;
-    Some(format!("{}… ", isolated(&text[..end])))
+    Some(format!("{}… ", isolate_bidi(&text[..end])))
 }
 
 /// Shows the text of a record. An empty, binary or long record gets a link to the topic's page.
 fn body(record: &MessageView, text: &str) -> AnyView {
     let (shown, link) = match (record.binary_bytes, excerpt(text)) {
-        (Some(bytes), _) => (None, format!("binary, {}", counted(bytes, "byte", "bytes"))),
+        (Some(bytes), _) => (
+            None,
+            format!("binary, {}", count_with_noun(bytes, "byte", "bytes")),
+        ),
         (None, Some(start)) => (
             Some(start),
-            format!("show all {} characters", grouped(text.chars().count() as u64)),
+            format!(
+                "show all {} characters",
+                group_digits(text.chars().count() as u64)
+            ),
         ),
         (None, None) if text.is_empty() => (None, "no text".to_owned()),
         (None, None) => return text.to_owned().into_any(),
@@ -134,13 +140,13 @@ fn body(record: &MessageView, text: &str) -> AnyView {
     view! { {shown}<a href=pages::record(&record.topic, record.offset)>{link}</a> }.into_any()
 }
 
-pub fn stored_status(stored: &Stored) -> StatusText {
+pub fn stored_status(stored: &StoredMessage) -> StatusText {
     let words = match &stored.own {
         None => String::new(),
         Some(OwnDelivery {
             receipt: Some(receipt),
             ..
-        }) => stored_words(receipt),
+        }) => acknowledged_text(receipt),
         Some(OwnDelivery { sent, .. }) if *sent > 1 => format!("stored once, sent {sent} times"),
         Some(_) => "stored".to_owned(),
     };
@@ -148,20 +154,20 @@ pub fn stored_status(stored: &Stored) -> StatusText {
         step: stored.own.is_some().then_some(SendProgress::Delivered),
         words,
         why: String::new(),
-        place: place(Some(stored.view.offset), Some(stored.view.logical_time)),
+        place: position_text(Some(stored.view.offset), Some(stored.view.logical_time)),
         alarm: false,
     }
 }
 
 /// Returns the text for an acknowledged message. "Stored" means stored on the disks of a majority of nodes.
-fn stored_words(receipt: &Receipt) -> String {
+fn acknowledged_text(receipt: &Receipt) -> String {
     if receipt.duplicate {
         return "duplicate: stored once, by an earlier attempt".to_owned();
     }
-    format!("stored after {}", took(receipt.took_us))
+    format!("stored after {}", duration_text(receipt.took_us))
 }
 
-fn took(us: u64) -> String {
+fn duration_text(us: u64) -> String {
     if us >= 1_000_000 {
         return wiber_api::words::age(us / 1_000);
     }
@@ -170,11 +176,11 @@ fn took(us: u64) -> String {
     format!("{}{NBSP}ms", millis(ms))
 }
 
-fn place(offset: Option<u64>, logical_time: Option<u64>) -> String {
+fn position_text(offset: Option<u64>, logical_time: Option<u64>) -> String {
     let parts = [("offset", offset), ("Lamport", logical_time)];
     let texts: Vec<String> = parts
         .into_iter()
-        .filter_map(|(name, number)| Some(format!("{name}{NBSP}{}", grouped(number?))))
+        .filter_map(|(name, number)| Some(format!("{name}{NBSP}{}", group_digits(number?))))
         .collect();
     texts.join(", ")
 }
@@ -191,13 +197,13 @@ pub fn key(line: &Line) -> String {
     }
 }
 
-pub(super) fn view_of(line: Line, context: Context) -> AnyView {
+pub(super) fn line_view(line: Line, context: Context) -> AnyView {
     match line {
         Line::Deleted { from, to } => {
             let range = if from == to {
-                grouped(from)
+                group_digits(from)
             } else {
-                format!("{} to {}", grouped(from), grouped(to))
+                format!("{} to {}", group_digits(from), group_digits(to))
             };
             view! { <li class="hole">{format!("Offset {range}: deleted.")}</li> }.into_any()
         }
@@ -206,7 +212,7 @@ pub(super) fn view_of(line: Line, context: Context) -> AnyView {
     }
 }
 
-fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView {
+fn stored_view(stored: &StoredMessage, Context { live, seat, .. }: Context) -> AnyView {
     let convo = &stored.view.topic;
     let status = stored_status(stored);
     let view = &stored.view;
@@ -217,9 +223,9 @@ fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView 
     // In the messenger, a message's alignment (left or right) shows which of the two people wrote it.
     let is_plain = own_seat.is_some() || seat.is_some_and(|seat| is_from(seat.other));
     let (offset, href) = (view.offset, pages::message(convo, view.offset));
-    let rel = relation(&href);
+    let rel = link_rel(&href);
     let (place, words) = match seat {
-        Some(_) => (place(None, Some(view.logical_time)), String::new()),
+        Some(_) => (position_text(None, Some(view.logical_time)), String::new()),
         None => (status.place, status.words),
     };
     let receipt = own_seat.map(|seat| {
@@ -234,10 +240,10 @@ fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView 
     });
     let moment = move || {
         Clock {
-            now_ms: live.heard_at_untracked(),
+            now_ms: live.last_frame_at_untracked(),
             offset_min: live.utc_offset_min(),
         }
-        .moment(at_ms)
+        .format_time(at_ms)
     };
     view! {
         <li
@@ -251,7 +257,7 @@ fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView 
             <span class="from" class:vh=is_plain>{sender.unwrap_or_default().to_owned()}</span>
             <span class="text">{body(view, message)}</span>
             <span class="state">
-                {status.step.filter(|_| seat.is_none()).map(squares)}
+                {status.step.filter(|_| seat.is_none()).map(progress_squares)}
                 <a class="place" title="Follow this message through the cluster. The Lamport time orders events, and is no position in the log. It jumps when a node restarts." href=href rel=rel>{place}</a>
                 <span class="how">
                     <time class="m" title=move || live.time_of_day(at_ms)>
@@ -268,7 +274,7 @@ fn stored_view(stored: &Stored, Context { live, seat, .. }: Context) -> AnyView 
 }
 
 fn outgoing_view(
-    outgoing: Outgoing,
+    outgoing: OutgoingMessage,
     Context {
         transcript,
         draft,
@@ -297,7 +303,7 @@ fn outgoing_view(
             <span class="from" class:vh=seat.is_some()>{outgoing.sender}</span>
             <span class="text">{excerpt(&outgoing.text).unwrap_or(outgoing.text)}</span>
             <span class="state" class:alarm=status.alarm>
-                {status.step.map(squares)}
+                {status.step.map(progress_squares)}
                 {(!status.place.is_empty()).then(|| view! { <span class="place">{status.place}</span> })}
                 <span class="how">{pending}{status.words}</span>
                 {(!status.why.is_empty())
@@ -317,8 +323,8 @@ fn outgoing_view(
 }
 
 /// Draws the delivery progress as three squares. The text beside them gives the same information.
-fn squares(step: SendProgress) -> impl IntoView {
-    let filled = step.filled();
+fn progress_squares(step: SendProgress) -> impl IntoView {
+    let filled = step.filled_squares();
     let path = |from: u8, to: u8| {
         let squares = (from..to).map(|place| format!("M{} 1h6v8h-6z", 1 + place * 9));
         squares.collect::<Vec<_>>().concat()
@@ -344,7 +350,7 @@ mod tests {
     use super::*;
     use crate::conversation::state::Transcript;
 
-    fn outgoing(delivery: Delivery) -> StatusText {
+    fn status_for_delivery(delivery: Delivery) -> StatusText {
         let mut transcript = Transcript::default();
         transcript.queue("m1".into(), "alice", "hello").unwrap();
         let Some(Line::Outgoing(mut outgoing)) = transcript.lines().pop() else {
@@ -358,15 +364,15 @@ mod tests {
     fn an_unconfirmed_message_is_never_called_not_published() {
         let why = "Not published: no leader is known.".into();
         assert_eq!(
-            outgoing(Delivery::Unknown { sent: 2, why }).why,
+            status_for_delivery(Delivery::Unknown { sent: 2, why }).why,
             "Last attempt: no leader is known."
         );
     }
 
     #[test]
     fn every_delivery_state_has_a_description_and_a_step() {
-        assert_eq!(outgoing(Delivery::Sending).words, "sending");
-        let unknown = outgoing(Delivery::Unknown {
+        assert_eq!(status_for_delivery(Delivery::Sending).words, "sending");
+        let unknown = status_for_delivery(Delivery::Unknown {
             sent: 3,
             why: "No answer.".into(),
         });
@@ -379,15 +385,15 @@ mod tests {
             duplicate: false,
             took_us: 2_310,
         };
-        let stored = outgoing(Delivery::Acknowledged(receipt.clone()));
+        let stored = status_for_delivery(Delivery::Acknowledged(receipt.clone()));
         assert_eq!(stored.words, "stored after 2.3\u{a0}ms");
         assert_eq!(stored.place, "offset\u{a0}1,204, Lamport\u{a0}98");
-        let again = outgoing(Delivery::Acknowledged(Receipt {
+        let again = status_for_delivery(Delivery::Acknowledged(Receipt {
             duplicate: true,
             ..receipt
         }));
         assert_eq!(again.words, "duplicate: stored once, by an earlier attempt");
-        let refused = outgoing(Delivery::Refused { why: "no".into() });
+        let refused = status_for_delivery(Delivery::Refused { why: "no".into() });
         assert_eq!(
             (refused.step, refused.why.as_str()),
             (Some(SendProgress::Refused), "no")

@@ -9,19 +9,19 @@ use gloo_net::websocket::futures::WebSocket;
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
 use serde::{Deserialize, de::Error as _};
-use wiber_api::{service::MessageView, words::encoded};
+use wiber_api::{service::MessageView, words::percent_encode};
 
 use super::{
     Context,
-    delivery::Outgoing,
+    delivery::OutgoingMessage,
     keep::{self, persist_outbox},
-    state::{Arrival, Connected, QueueError, Transcript},
+    state::{Arrival, QueueError, SocketContinuity, Transcript},
     unavailable_reason,
 };
 use crate::{
     api,
     reactive::spawn_until_cleanup,
-    reconnect::{Backoff, Link, open, texts},
+    reconnect::{Backoff, Link, open, text_frames},
 };
 
 /// Timeout for a publish request, in milliseconds. The gateway's own timeout is shorter, so the gateway normally
@@ -94,7 +94,7 @@ pub(super) fn keep_current(context: Context) {
 
 async fn stay_connected(context: Context, origin: Origin) {
     let mut backoff = Backoff::default();
-    let path = encoded(&context.convo.get_value());
+    let path = percent_encode(&context.convo.get_value());
     context.link.set(Link::Opening);
     loop {
         match ensure_history(context).await {
@@ -170,7 +170,7 @@ async fn read_frames(socket: WebSocket, context: Context, origin: Origin, backof
             _ => 300,
         }
     }
-    let mut batches = texts(socket).ready_chunks(MAX_BATCH);
+    let mut batches = text_frames(socket).ready_chunks(MAX_BATCH);
     while let Some(batch) = batches.next().await {
         let pause_ms = pause_ms(batch.len());
         for text in batch {
@@ -197,8 +197,8 @@ fn handle_frame(frame: TopicFrame, context: Context, origin: Origin) -> serde_js
             let next_offset = frame.next_offset.ok_or_else(|| missing("next_offset"))?;
             context.stalled.set(None);
             context.link.set(Link::Live);
-            match transcript.try_update(|transcript| transcript.connected(next_offset)) {
-                Some(Connected::HistoryReplaced) => NextStep::ReloadHistory,
+            match transcript.try_update(|transcript| transcript.check_continuity(next_offset)) {
+                Some(SocketContinuity::HistoryReplaced) => NextStep::ReloadHistory,
                 _ => NextStep::Continue,
             }
         }
@@ -253,7 +253,7 @@ fn send_all(context: Context) {
     if was_sending != Some(false) {
         return;
     }
-    let (key, convo) = (keep::key(context), context.convo.get_value());
+    let (key, convo) = (keep::storage_key(context), context.convo.get_value());
     spawn_local(async move {
         let mut backoff = Backoff::default();
         while let Some(next) = context
@@ -273,24 +273,24 @@ fn send_all(context: Context) {
             }
         }
         if context.is_sending.try_set_value(false).is_some() {
-            send_kept(&key, &convo).await;
+            send_saved_outbox(&key, &convo).await;
         }
     });
 }
 
 /// Keeps sending the saved outbox of a conversation that the user has left. A refused message stays in the outbox, so that
 /// the user sees the message and the reason on returning.
-async fn send_kept(key: &str, convo: &str) {
+async fn send_saved_outbox(key: &str, convo: &str) {
     let mut stored = String::new();
     let mut backoff = Backoff::default();
-    while let Some(next) = keep::kept(key)
+    while let Some(next) = keep::load_unconfirmed(key)
         .into_iter()
         .next()
         .filter(|next| next.message_id != stored)
     {
-        match attempt(convo, &next.message_id, next.sender, next.text, true).await {
+        match try_publish(convo, &next.message_id, next.sender, next.text, true).await {
             Ok(_) => {
-                let mut left = keep::kept(key);
+                let mut left = keep::load_unconfirmed(key);
                 left.retain(|message| message.message_id != next.message_id);
                 keep::save(key, &left);
                 stored = next.message_id;
@@ -301,20 +301,20 @@ async fn send_kept(key: &str, convo: &str) {
     }
 }
 
-async fn send(message: Outgoing, convo: &str, context: Context) {
+async fn send(message: OutgoingMessage, convo: &str, context: Context) {
     let id = message.message_id;
     // Move the read marker only outside the messenger. The messenger already marks every message that it shows as read.
-    let answer = attempt(convo, &id, message.sender, message.text, context.seat.is_none()).await;
+    let answer = try_publish(convo, &id, message.sender, message.text, context.seat.is_none()).await;
     context.transcript.try_update(|transcript| match answer {
-        Ok(status) => transcript.acknowledged(&id, &status, now_us()),
-        Err(error) if error.is_refusal() => transcript.refused(&id, &error.detail),
-        Err(error) => transcript.unknown(&id, &error.detail),
+        Ok(status) => transcript.handle_publish_answer(&id, &status, now_us()),
+        Err(error) if error.is_refusal() => transcript.mark_refused(&id, &error.detail),
+        Err(error) => transcript.mark_unconfirmed(&id, &error.detail),
     });
 }
 
 /// Makes one attempt to publish a message, and returns the node's answer. If `marks` is true, a stored message is also
 /// marked as read for its sender.
-async fn attempt(
+async fn try_publish(
     convo: &str,
     id: &str,
     sender: String,
@@ -336,7 +336,7 @@ async fn attempt(
         ));
     };
     let status = answer?.status;
-    let offset = super::delivery::read_status(&status).and_then(|receipt| receipt.offset);
+    let offset = super::delivery::parse_receipt(&status).and_then(|receipt| receipt.offset);
     if let Some(offset) = offset.filter(|_| marks && super::side_of(&convo, &sender).is_some()) {
         spawn_local(async move {
             if let Err(error) = super::mark_read(&convo, &sender, offset).await {

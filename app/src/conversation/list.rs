@@ -1,7 +1,7 @@
 //! The scrolling list of a conversation's messages. It follows the newest one, and loads earlier ones at its top.
 
 use leptos::{html, prelude::*, task::spawn_local};
-use wiber_api::{service::HistoryPage, words::encoded};
+use wiber_api::{service::HistoryPage, words::percent_encode};
 
 use super::{
     Context, line,
@@ -11,16 +11,16 @@ use crate::{
     rest,
     ui::{
         controls::{button, note, text},
-        stale::held,
+        stale::pausable_memo,
     },
 };
 
 /// Maximum distance from an end, in pixels, at which the list counts as scrolled to that end.
-const END_REACH_PX: i32 = 48;
+const END_TOLERANCE_PX: i32 = 48;
 
 pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView {
     let transcript = context.transcript;
-    let lines = held(context.live, move || transcript.with(Transcript::lines));
+    let lines = pausable_memo(context.live, move || transcript.with(Transcript::lines));
     let (list, is_at_end) = (NodeRef::<html::Div>::new(), RwSignal::new(true));
     follow_newest(context, list, lines, is_at_end);
     let earlier = EarlierMessages {
@@ -36,11 +36,11 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
         last_top.set_value(top);
         // Clear `is_at_end` only if the user has scrolled up. The distance to the end is not enough to decide that,
         // because the distance also grows when new lines are added.
-        let is_near = list.scroll_height() - top - list.client_height() <= END_REACH_PX;
+        let is_near = list.scroll_height() - top - list.client_height() <= END_TOLERANCE_PX;
         if (is_near || has_risen) && is_near != is_at_end.get_untracked() {
             is_at_end.set(is_near);
         }
-        if has_risen && top <= END_REACH_PX {
+        if has_risen && top <= END_TOLERANCE_PX {
             earlier.load();
         }
     };
@@ -57,7 +57,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
     let more = text(move || {
         transcript
             .read()
-            .earlier_than()
+            .earlier_messages_bound()
             .map_or("", |_| "earlier messages")
             .to_owned()
     });
@@ -73,7 +73,7 @@ pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView 
             {button("word earlier", more, move || earlier.load())}
             {note("alarm small", earlier.error.into())}
             <ol>
-                <For each=move || lines.get() key=line::key let:each>{line::view_of(each, context)}</For>
+                <For each=move || lines.get() key=line::key let:each>{line::line_view(each, context)}</For>
             </ol>
         </div>
         {button("word unseen", unseen, move || is_at_end.set(true))}
@@ -111,7 +111,7 @@ fn follow_newest(
             // Wait for the next animation frame, because only then are the new lines on the page.
             request_animation_frame(move || {
                 list.set_scroll_top(list.scroll_height());
-                if let Some(seat) = seat.filter(|_| ends_in_sight(&list)) {
+                if let Some(seat) = seat.filter(|_| is_last_message_visible(&list)) {
                     seat.seen.try_set(newest);
                 }
             });
@@ -122,7 +122,7 @@ fn follow_newest(
 
 /// Returns whether a part of the list's last message is within the window.
 #[cfg(feature = "hydrate")]
-fn ends_in_sight(list: &web_sys::Element) -> bool {
+fn is_last_message_visible(list: &web_sys::Element) -> bool {
     let newest = list
         .last_element_child()
         .and_then(|lines| lines.last_element_child());
@@ -135,7 +135,7 @@ fn ends_in_sight(list: &web_sys::Element) -> bool {
 }
 
 #[cfg(not(feature = "hydrate"))]
-fn ends_in_sight(_: &leptos::web_sys::Element) -> bool {
+fn is_last_message_visible(_: &leptos::web_sys::Element) -> bool {
     false
 }
 
@@ -150,14 +150,17 @@ struct EarlierMessages {
 
 impl EarlierMessages {
     fn load(self) {
-        let before = self.context.transcript.with_untracked(Transcript::earlier_than);
+        let before = self
+            .context
+            .transcript
+            .with_untracked(Transcript::earlier_messages_bound);
         let (Some(before), Some(list), false) =
             (before, self.list.get_untracked(), self.is_loading.get_value())
         else {
             return;
         };
         self.is_loading.set_value(true);
-        let topic = encoded(&self.context.convo.read_value());
+        let topic = percent_encode(&self.context.convo.read_value());
         spawn_local(async move {
             let page = rest::get::<HistoryPage>(&format!(
                 "/api/conversations/messages?topic={topic}&before={before}&limit=100"

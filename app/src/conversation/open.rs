@@ -22,13 +22,13 @@ impl OpenConversation {
 
     /// Returns the offset of the newest stored message that this page sent, and whether any message of this page is
     /// still unconfirmed.
-    pub fn own_messages(self) -> Option<(Option<u64>, bool)> {
+    pub fn sent_messages_state(self) -> Option<(Option<u64>, bool)> {
         let transcript = self.0.get()?.transcript;
         transcript.try_with(|transcript| (transcript.newest_own_offset(), transcript.has_unsent()))
     }
 
     /// Puts `text` into the message box, unless the user has written something there.
-    pub fn suggest(self, text: &str) {
+    pub fn prefill_draft(self, text: &str) {
         if let Some(context) = self.0.get_untracked() {
             context.draft.update(|draft| {
                 if draft.trim().is_empty() {

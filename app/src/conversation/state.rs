@@ -10,16 +10,18 @@ use std::{
     collections::{HashMap, VecDeque},
 };
 
-use wiber_api::{service::MessageView, words::grouped};
+use wiber_api::{service::MessageView, words::group_digits};
 use wiber_protocol::record::MAX_BODY_BYTES;
 
-use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, Unconfirmed, read_status};
+use super::delivery::{
+    Delivery, OutgoingMessage, OwnDelivery, StoredMessage, UnconfirmedMessage, parse_receipt,
+};
 
 /// Maximum number of stored messages that the page keeps. Messages that the user loaded by scrolling back do not count.
 /// Beyond the limit, the oldest message is dropped.
 pub const MESSAGES_KEPT: usize = 500;
 /// Maximum number of messages in the outbox. While the outbox is full, new messages are rejected.
-pub const OUTBOX_KEPT: usize = 100;
+pub const MAX_OUTBOX_MESSAGES: usize = 100;
 
 /// The result of adding a message from the WebSocket or the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub enum Arrival {
 
 /// Whether a new WebSocket continues where the messages on the page end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Connected {
+pub enum SocketContinuity {
     /// The WebSocket continues with the expected message.
     Contiguous,
     /// The expected message was deleted, so the WebSocket continues with a later one.
@@ -53,8 +55,8 @@ pub enum Line {
         from: u64,
         to: u64,
     },
-    Stored(Stored),
-    Outgoing(Outgoing),
+    Stored(StoredMessage),
+    Outgoing(OutgoingMessage),
 }
 
 /// The reason why a message was not added to the outbox.
@@ -62,9 +64,9 @@ pub enum Line {
 pub enum QueueError {
     #[error("The message is empty.")]
     Empty,
-    #[error("Not published: the message has {} bytes, and the limit is {}.", grouped(*.0 as u64), grouped(MAX_BODY_BYTES as u64))]
+    #[error("Not published: the message has {} bytes, and the limit is {}.", group_digits(*.0 as u64), group_digits(MAX_BODY_BYTES as u64))]
     TooLarge(usize),
-    #[error("{OUTBOX_KEPT} messages are still being sent. Wait until some of them are stored.")]
+    #[error("{MAX_OUTBOX_MESSAGES} messages are still being sent. Wait until some of them are stored.")]
     OutboxFull,
     #[error("A message with this id already exists.")]
     DuplicateId,
@@ -74,10 +76,10 @@ pub enum QueueError {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transcript {
     /// The stored messages, ordered by offset. Where offsets are missing, the messages were deleted.
-    stored: VecDeque<Stored>,
+    stored: VecDeque<StoredMessage>,
     /// The offset of the next message that the page expects; `None` until the history was read.
     next_offset: Option<u64>,
-    outbox: VecDeque<Outgoing>,
+    outbox: VecDeque<OutgoingMessage>,
     /// The offset of each message in `stored`, by message id.
     by_id: HashMap<String, u64>,
     /// The number of messages that the user has loaded by scrolling back.
@@ -116,13 +118,13 @@ impl Transcript {
 
     /// Compares the first message of a new WebSocket with the message that the page expects. `next_offset` is the
     /// offset of that first message.
-    pub fn connected(&mut self, next_offset: u64) -> Connected {
+    pub fn check_continuity(&mut self, next_offset: u64) -> SocketContinuity {
         let expected = self.expected_offset();
         self.next_offset = Some(expected.max(next_offset));
         match next_offset.cmp(&expected) {
-            Ordering::Equal => Connected::Contiguous,
-            Ordering::Greater => Connected::AfterDeletion,
-            Ordering::Less => Connected::HistoryReplaced,
+            Ordering::Equal => SocketContinuity::Contiguous,
+            Ordering::Greater => SocketContinuity::AfterDeletion,
+            Ordering::Less => SocketContinuity::HistoryReplaced,
         }
     }
 
@@ -149,7 +151,7 @@ impl Transcript {
         }
         let own = self.take_outgoing(&message.message_id);
         self.by_id.insert(message.message_id.clone(), offset);
-        self.stored.push_back(Stored { view: message, own });
+        self.stored.push_back(StoredMessage { view: message, own });
         self.next_offset = Some(expected + 1);
         if self.stored.len() > MESSAGES_KEPT + self.earlier
             && let Some(oldest) = self.stored.pop_front()
@@ -165,7 +167,7 @@ impl Transcript {
     }
 
     /// Returns the offset of the oldest loaded message if the topic may have older messages. Otherwise returns `None`.
-    pub fn earlier_than(&self) -> Option<u64> {
+    pub fn earlier_messages_bound(&self) -> Option<u64> {
         self.first_offset().filter(|first| *first > self.start.max(1))
     }
 
@@ -179,7 +181,7 @@ impl Transcript {
         if self.first_offset() == Some(before) {
             for view in messages.into_iter().rev() {
                 self.by_id.insert(view.message_id.clone(), view.offset);
-                self.stored.push_front(Stored { view, own: None });
+                self.stored.push_front(StoredMessage { view, own: None });
             }
         }
     }
@@ -218,13 +220,13 @@ impl Transcript {
         if text.trim().is_empty() {
             return Err(QueueError::Empty);
         }
-        if self.outbox.len() >= OUTBOX_KEPT {
+        if self.outbox.len() >= MAX_OUTBOX_MESSAGES {
             return Err(QueueError::OutboxFull);
         }
         if self.is_known(&message_id) {
             return Err(QueueError::DuplicateId);
         }
-        self.outbox.push_back(Outgoing {
+        self.outbox.push_back(OutgoingMessage {
             message_id,
             sender: sender.to_owned(),
             text: text.to_owned(),
@@ -237,7 +239,7 @@ impl Transcript {
 
     /// Returns the oldest unconfirmed message, which the caller has to send now. Only one message is sent at a time, so
     /// that the cluster stores them in order. `now_us` is a monotonic time in microseconds.
-    pub fn send_next(&mut self, now_us: u64) -> Option<Outgoing> {
+    pub fn send_next(&mut self, now_us: u64) -> Option<OutgoingMessage> {
         let next = self
             .outbox
             .iter_mut()
@@ -254,9 +256,9 @@ impl Transcript {
 
     /// Handles the cluster's answer to a publish request, for example `OK published <id> <offset> <lamport>`. If the
     /// answer does not start with `OK`, the message stays unconfirmed.
-    pub fn acknowledged(&mut self, message_id: &str, status: &str, now_us: u64) {
-        let Some(mut receipt) = read_status(status) else {
-            self.unknown(message_id, status);
+    pub fn handle_publish_answer(&mut self, message_id: &str, status: &str, now_us: u64) {
+        let Some(mut receipt) = parse_receipt(status) else {
+            self.mark_unconfirmed(message_id, status);
             return;
         };
         if let Some(outgoing) = self.outgoing_mut(message_id) {
@@ -274,7 +276,7 @@ impl Transcript {
 
     /// Records that an attempt to send the message failed or got no answer. The message stays unconfirmed, because the
     /// cluster may have stored it.
-    pub fn unknown(&mut self, message_id: &str, why: &str) {
+    pub fn mark_unconfirmed(&mut self, message_id: &str, why: &str) {
         if let Some(outgoing) = self.outgoing_mut(message_id)
             && !outgoing.delivery.is_final()
         {
@@ -286,7 +288,7 @@ impl Transcript {
     }
 
     /// Marks the message as refused: the cluster rejected it for a reason that a retry would not change.
-    pub fn refused(&mut self, message_id: &str, why: &str) {
+    pub fn mark_refused(&mut self, message_id: &str, why: &str) {
         if let Some(outgoing) = self.outgoing_mut(message_id)
             && !outgoing.delivery.is_final()
         {
@@ -303,11 +305,11 @@ impl Transcript {
     }
 
     /// Returns the unconfirmed messages, which the caller saves in case the page is closed.
-    pub fn unconfirmed(&self) -> Vec<Unconfirmed> {
+    pub fn unconfirmed(&self) -> Vec<UnconfirmedMessage> {
         self.outbox
             .iter()
             .filter(|outgoing| !outgoing.delivery.is_final())
-            .map(|outgoing| Unconfirmed {
+            .map(|outgoing| UnconfirmedMessage {
                 message_id: outgoing.message_id.clone(),
                 sender: outgoing.sender.clone(),
                 text: outgoing.text.clone(),
@@ -317,7 +319,7 @@ impl Transcript {
     }
 
     /// Adds saved unconfirmed messages to the outbox, except those that the transcript already contains.
-    pub fn restore(&mut self, unconfirmed: Vec<Unconfirmed>) {
+    pub fn restore(&mut self, unconfirmed: Vec<UnconfirmedMessage>) {
         for kept in unconfirmed {
             let sent = kept.sent;
             if self.queue(kept.message_id, &kept.sender, &kept.text).is_ok()
@@ -402,13 +404,13 @@ impl Transcript {
         })
     }
 
-    fn outgoing_mut(&mut self, message_id: &str) -> Option<&mut Outgoing> {
+    fn outgoing_mut(&mut self, message_id: &str) -> Option<&mut OutgoingMessage> {
         self.outbox
             .iter_mut()
             .find(|outgoing| outgoing.message_id == message_id)
     }
 
-    fn stored_mut(&mut self, message_id: &str) -> Option<&mut Stored> {
+    fn stored_mut(&mut self, message_id: &str) -> Option<&mut StoredMessage> {
         let offset = self.by_id.get(message_id)?;
         let place = self
             .stored

@@ -43,7 +43,7 @@ fn delivery(transcript: &Transcript, id: &str) -> Option<Delivery> {
 fn the_socket_continues_after_the_history() {
     let mut transcript = Transcript::from_history(vec![message(7, "a"), message(8, "b")]);
     assert_eq!(transcript.expected_offset(), 9);
-    assert_eq!(transcript.connected(9), Connected::Contiguous);
+    assert_eq!(transcript.check_continuity(9), SocketContinuity::Contiguous);
     assert_eq!(transcript.receive(message(8, "b")), Arrival::Duplicate);
     assert_eq!(transcript.receive(message(9, "c")), Arrival::Next);
     assert_eq!(offsets(&transcript), [7, 8, 9]);
@@ -66,7 +66,7 @@ fn a_message_after_a_gap_is_not_added() {
 #[test]
 fn deleted_messages_are_shown_as_a_deleted_range() {
     let mut transcript = Transcript::from_history(vec![message(1, "a")]);
-    assert_eq!(transcript.connected(5), Connected::AfterDeletion);
+    assert_eq!(transcript.check_continuity(5), SocketContinuity::AfterDeletion);
     assert_eq!(transcript.receive(message(5, "e")), Arrival::Next);
     assert!(matches!(transcript.lines()[1], Line::Deleted { from: 2, to: 4 }));
 }
@@ -75,7 +75,7 @@ fn deleted_messages_are_shown_as_a_deleted_range() {
 fn a_topic_that_ends_before_the_known_messages_was_replaced() {
     let mut transcript = Transcript::from_history(vec![message(1, "a"), message(2, "b")]);
     transcript.queue("own".into(), "alice", "hello").unwrap();
-    assert_eq!(transcript.connected(1), Connected::HistoryReplaced);
+    assert_eq!(transcript.check_continuity(1), SocketContinuity::HistoryReplaced);
     assert_eq!(transcript.expected_offset(), 3);
     transcript.clear_stored();
     assert!(!transcript.is_loaded());
@@ -102,7 +102,7 @@ fn a_different_message_at_a_known_offset_means_that_the_history_was_replaced() {
 fn an_empty_topic_starts_at_offset_1() {
     let mut transcript = Transcript::from_history(Vec::new());
     assert_eq!(transcript.expected_offset(), 1);
-    assert_eq!(transcript.connected(1), Connected::Contiguous);
+    assert_eq!(transcript.check_continuity(1), SocketContinuity::Contiguous);
     assert_eq!(transcript.receive(message(1, "a")), Arrival::Next);
 }
 
@@ -114,7 +114,7 @@ fn a_message_is_sent_then_acknowledged_then_stored() {
     let sent = transcript.send_next(100).unwrap();
     assert_eq!((sent.sender.as_str(), sent.text.as_str()), ("alice", "  hello "));
     assert_eq!(delivery(&transcript, "m1"), Some(Delivery::Sending));
-    transcript.acknowledged("m1", "OK published m1 1 42", 103);
+    transcript.handle_publish_answer("m1", "OK published m1 1 42", 103);
     let receipt = Receipt {
         offset: Some(1),
         logical_time: Some(42),
@@ -148,7 +148,7 @@ fn a_message_that_arrives_before_its_acknowledgement_is_shown_once() {
     transcript.send_next(0).unwrap();
     transcript.receive(message(1, "m1"));
     assert!(!transcript.is_unconfirmed("m1"));
-    transcript.acknowledged("m1", "OK published m1 1 42", 5);
+    transcript.handle_publish_answer("m1", "OK published m1 1 42", 5);
     assert_eq!(transcript.lines().len(), 1);
     let Line::Stored(stored) = &transcript.lines()[0] else {
         panic!("the message is not among the stored ones")
@@ -162,7 +162,7 @@ fn a_message_without_an_answer_is_sent_again_with_the_same_id() {
     let mut transcript = Transcript::default();
     transcript.queue("m1".into(), "alice", "hello").unwrap();
     transcript.send_next(0).unwrap();
-    transcript.unknown("m1", "no answer");
+    transcript.mark_unconfirmed("m1", "no answer");
     assert_eq!(
         delivery(&transcript, "m1"),
         Some(Delivery::Unknown {
@@ -179,7 +179,7 @@ fn a_message_without_an_answer_is_sent_again_with_the_same_id() {
             why: "no answer".into()
         })
     );
-    transcript.acknowledged("m1", "OK duplicate m1 1 42", 510);
+    transcript.handle_publish_answer("m1", "OK duplicate m1 1 42", 510);
     let Some(Delivery::Acknowledged(receipt)) = delivery(&transcript, "m1") else {
         panic!("the message is not acknowledged")
     };
@@ -192,7 +192,7 @@ fn an_answer_other_than_ok_does_not_acknowledge() {
     let mut transcript = Transcript::default();
     transcript.queue("m1".into(), "alice", "hello").unwrap();
     transcript.send_next(0).unwrap();
-    transcript.acknowledged("m1", "ERR timeout_waiting_commit", 5);
+    transcript.handle_publish_answer("m1", "ERR timeout_waiting_commit", 5);
     assert!(matches!(
         delivery(&transcript, "m1"),
         Some(Delivery::Unknown { .. })
@@ -206,7 +206,7 @@ fn unconfirmed_messages_are_restored_with_their_ids() {
         transcript.queue(id.into(), "alice", text).unwrap();
     }
     transcript.send_next(0).unwrap();
-    transcript.acknowledged("m1", "OK published m1 1 42", 5);
+    transcript.handle_publish_answer("m1", "OK published m1 1 42", 5);
     transcript.send_next(6).unwrap();
     let kept = transcript.unconfirmed();
     assert_eq!(kept.iter().map(|kept| kept.sent).collect::<Vec<_>>(), [1, 0, 0]);
@@ -229,10 +229,10 @@ fn messages_are_sent_one_at_a_time() {
     transcript.queue("m1".into(), "alice", "one").unwrap();
     transcript.queue("m2".into(), "alice", "two").unwrap();
     assert_eq!(transcript.send_next(0).unwrap().message_id, "m1");
-    transcript.unknown("m1", "lost");
+    transcript.mark_unconfirmed("m1", "lost");
     assert_eq!(transcript.send_next(0).unwrap().message_id, "m1");
     assert_eq!(delivery(&transcript, "m2"), Some(Delivery::Waiting));
-    transcript.refused("m1", "the id was used for other content");
+    transcript.mark_refused("m1", "the id was used for other content");
     assert_eq!(transcript.send_next(0).unwrap().message_id, "m2");
     assert_eq!(transcript.dismiss("m1").as_deref(), Some("one"));
     assert_eq!(transcript.dismiss("m2"), None);
@@ -249,7 +249,7 @@ fn empty_messages_and_duplicate_ids_are_rejected() {
         transcript.queue("a".into(), "alice", "again"),
         Err(QueueError::DuplicateId)
     );
-    for number in 0..OUTBOX_KEPT {
+    for number in 0..MAX_OUTBOX_MESSAGES {
         transcript.queue(format!("m{number}"), "alice", "hello").unwrap();
     }
     assert_eq!(
@@ -321,7 +321,7 @@ proptest! {
                     }
                 }
                 RandomEvent::Connect => {
-                    prop_assert_eq!(transcript.connected(transcript.expected_offset()), Connected::Contiguous);
+                    prop_assert_eq!(transcript.check_continuity(transcript.expected_offset()), SocketContinuity::Contiguous);
                 }
                 RandomEvent::Write => {
                     if transcript.queue(format!("own{written}"), "alice", "hello").is_ok() {
@@ -335,7 +335,7 @@ proptest! {
                 }
                 RandomEvent::Lose => {
                     if let Some(id) = in_flight.take() {
-                        transcript.unknown(&id, "lost");
+                        transcript.mark_unconfirmed(&id, "lost");
                     }
                 }
                 RandomEvent::Store { answered } => {
@@ -344,9 +344,9 @@ proptest! {
                         let word = if known.is_some() { "duplicate" } else { "published" };
                         let place = known.unwrap_or_else(|| { topic.push(id.clone()); topic.len() - 1 });
                         if answered {
-                            transcript.acknowledged(&id, &format!("OK {word} {id} {} {now}", place + 1), now);
+                            transcript.handle_publish_answer(&id, &format!("OK {word} {id} {} {now}", place + 1), now);
                         } else {
-                            transcript.unknown(&id, "no answer");
+                            transcript.mark_unconfirmed(&id, "no answer");
                         }
                     }
                 }
@@ -369,7 +369,7 @@ proptest! {
             }
             // Every acknowledged message is in the topic at the acknowledged offset.
             for line in transcript.lines() {
-                if let Line::Outgoing(Outgoing { message_id, delivery: Delivery::Acknowledged(receipt), .. }) = line {
+                if let Line::Outgoing(OutgoingMessage { message_id, delivery: Delivery::Acknowledged(receipt), .. }) = line {
                     let offset = receipt.offset.unwrap();
                     prop_assert_eq!(&topic[usize::try_from(offset).unwrap() - 1], &message_id);
                 }

@@ -2,10 +2,10 @@
 
 use wiber_api::{
     election::ElectionStory,
-    words::{lasting, real},
+    words::{as_float, duration_from_us},
 };
 
-use super::stage::{arrow_colour, cross, look};
+use super::stage::{arrow_colour, cross, role_class_and_label};
 use crate::{
     markup::{Markup, markup},
     message::ink::{SvgBuilder, TimeScale},
@@ -14,7 +14,7 @@ use crate::{
 const FAN_HEIGHT: f64 = 50.0;
 
 fn lane_y(place: usize) -> f64 {
-    48.0 + 30.0 * real(place)
+    48.0 + 30.0 * as_float(place)
 }
 
 /// Draws the figure with the step at `current` selected. While the replay plays, `dwell_ms` is how long that step is
@@ -23,7 +23,7 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     let Some(now) = story.steps.get(current) else {
         return Markup::default();
     };
-    let width = 100.0 / real(story.steps.len());
+    let width = 100.0 / as_float(story.steps.len());
     let top = lane_y(now.nodes.len()) - 12.0;
     let axis_y = top + FAN_HEIGHT;
     let mut ink = SvgBuilder::default();
@@ -31,11 +31,11 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     ink.arrow_heads(&["leader", "candidate"]);
     ink.push(
         &markup!(r#"<rect class="chosen" x="{:.2}%" width="{width:.2}%" height="{top}"/>"#,
-        width * real(current); width, top),
+        width * as_float(current); width, top),
     );
     for (place, node) in now.nodes.iter().enumerate() {
         ink.text(
-            &format!("margin {}", look(node.role).0),
+            &format!("margin {}", role_class_and_label(node.role).0),
             (0.0, lane_y(place) + 4.0),
             &node.id,
         );
@@ -45,7 +45,7 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
             r#"<g class="{}">"#,
             if column > current { "ahead" } else { "" }
         ));
-        lanes(&mut ink, story, column, width);
+        draw_lanes(&mut ink, story, column, width);
         ink.push(&markup!("</g>"));
     }
     let scale = TimeScale {
@@ -55,12 +55,12 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     };
     ink.push(&markup!(r#"<svg class="rays" y="{top}" height="{FAN_HEIGHT}" viewBox="0 0 100 2" preserveAspectRatio="none">"#; top, FAN_HEIGHT));
     for (column, step) in story.steps.iter().enumerate() {
-        let (from, to) = (width * (real(column) + 0.5), scale.x(step.at_us));
+        let (from, to) = (width * (as_float(column) + 0.5), scale.x(step.at_us));
         let class = if column == current { "strong" } else { "" };
         ink.push(&markup!(r#"<path class="{class}" d="M{from:.2} 0C{from:.2} 1 {to:.2} 1 {to:.2} 2"/>"#; class, from, to));
     }
     ink.push(&markup!("</svg>"));
-    real_time(&mut ink, story, scale, axis_y);
+    draw_real_time_axis(&mut ink, story, scale, axis_y);
     let from = scale.x(now.at_us);
     let to = story
         .steps
@@ -75,13 +75,17 @@ pub(super) fn draw(story: &ElectionStory, current: usize, dwell_ms: Option<u64>)
     ink.0
 }
 
-fn lanes(ink: &mut SvgBuilder, story: &ElectionStory, column: usize, width: f64) {
+fn draw_lanes(ink: &mut SvgBuilder, story: &ElectionStory, column: usize, width: f64) {
     let step = &story.steps[column];
-    let x = |share: f64| width * (real(column) + share);
+    let x = |share: f64| width * (as_float(column) + share);
     let y = |id: &str| lane_y(step.nodes.iter().position(|node| node.id == id).unwrap_or(0));
     for (place, node) in step.nodes.iter().enumerate() {
         let y = lane_y(place);
-        ink.line(&format!("life {}", look(node.role).0), (x(0.0), y), (x(1.0), y));
+        ink.line(
+            &format!("life {}", role_class_and_label(node.role).0),
+            (x(0.0), y),
+            (x(1.0), y),
+        );
         let before = column
             .checked_sub(1)
             .and_then(|before| story.steps[before].nodes.get(place));
@@ -107,7 +111,7 @@ fn lanes(ink: &mut SvgBuilder, story: &ElectionStory, column: usize, width: f64)
     }
 }
 
-fn real_time(ink: &mut SvgBuilder, story: &ElectionStory, scale: TimeScale, y: f64) {
+fn draw_real_time_axis(ink: &mut SvgBuilder, story: &ElectionStory, scale: TimeScale, y: f64) {
     ink.axis(scale, y);
     ink.text("margin aside wide", (0.0, y + 4.0), "real time");
     ink.line(
@@ -119,14 +123,18 @@ fn real_time(ink: &mut SvgBuilder, story: &ElectionStory, scale: TimeScale, y: f
         ink.text(
             "begins aside",
             (scale.left, y + 37.0),
-            &format!("{} of silence", lasting(story.silence_us)),
+            &format!("{} of silence", duration_from_us(story.silence_us)),
         );
     }
-    let talk = format!("{} of talk", lasting(story.took_us - story.silence_us));
+    let talk = format!("{} of talk", duration_from_us(story.took_us - story.silence_us));
     ink.text("ends aside candidate", (scale.right, y + 37.0), &talk);
     if let Some(last) = story.steps.last().filter(|last| last.at_us > story.took_us) {
         ink.line("rule", (93.0, y), (100.0, y));
         ink.text("qq", (89.5, y + 4.0), "//");
-        ink.text("ends figures wide", (100.0, y + 18.0), &lasting(last.at_us));
+        ink.text(
+            "ends figures wide",
+            (100.0, y + 18.0),
+            &duration_from_us(last.at_us),
+        );
     }
 }

@@ -84,7 +84,7 @@ impl Player {
         }
     }
 
-    fn count(self) -> usize {
+    fn step_count(self) -> usize {
         self.story.read().steps.len()
     }
 
@@ -93,19 +93,19 @@ impl Player {
     /// Reads the story before `current`. An effect that reads `current` first would miss a change of the story if
     /// `current` keeps its value.
     fn position(self) -> (usize, usize) {
-        let count = self.count();
+        let count = self.step_count();
         (self.current.get(), count)
     }
 
     fn href(self, index: usize) -> String {
-        let step = (index + 1).min(self.count());
+        let step = (index + 1).min(self.step_count());
         format!("{}&step={step}", self.link.get())
     }
 
     fn toggle(self) {
         let index = self.current.get();
         if !self.is_playing.get() {
-            self.show(if index + 1 < self.count() { index } else { 0 });
+            self.show(if index + 1 < self.step_count() { index } else { 0 });
         }
         self.is_playing.set(!self.is_playing.get());
     }
@@ -139,7 +139,7 @@ impl Player {
 
     /// Renders a link to each step.
     pub(super) fn step_links(self) -> AnyView {
-        let numbers = memo(move || (1..=self.count()).map(|number| number.to_string()).collect());
+        let numbers = memo(move || (1..=self.step_count()).map(|number| number.to_string()).collect());
         each_name(numbers, move |number| {
             let index = number.parse().unwrap_or(1_usize) - 1;
             let label = derived(move || {

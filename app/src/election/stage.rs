@@ -4,7 +4,7 @@ use std::f64::consts::TAU;
 
 use wiber_api::{
     election::{ElectionRole as Role, ElectionStep},
-    words::{grouped, real},
+    words::{as_float, group_digits},
 };
 
 use crate::{
@@ -19,7 +19,7 @@ pub(super) fn cross() -> Markup {
 }
 
 /// Returns the CSS class and the words for a role.
-pub(super) fn look(role: Role) -> (&'static str, &'static str) {
+pub(super) fn role_class_and_label(role: Role) -> (&'static str, &'static str) {
     match role {
         Role::Leader => ("leader", "leader"),
         Role::Follower => ("follower", "follower"),
@@ -46,7 +46,7 @@ pub(super) fn draw(step: &ElectionStep) -> Markup {
     let radius = if count > 5 { 34.0 } else { 42.0 };
     let centre = |id: &str| {
         let place = step.nodes.iter().position(|node| node.id == id).unwrap_or(0);
-        let (sin, cos) = (TAU * real(place) / real(count)).sin_cos();
+        let (sin, cos) = (TAU * as_float(place) / as_float(count)).sin_cos();
         (178.0 * sin, MIDDLE_Y - 140.0 * cos)
     };
     let height = step
@@ -69,7 +69,7 @@ pub(super) fn draw(step: &ElectionStep) -> Markup {
         }
     }
     for node in &step.nodes {
-        let ((x, y), (colour, role)) = (centre(&node.id), look(node.role));
+        let ((x, y), (colour, role)) = (centre(&node.id), role_class_and_label(node.role));
         ink.shape(
             &format!("hollow life {colour}"),
             point(x, y),
@@ -89,7 +89,7 @@ pub(super) fn draw(step: &ElectionStep) -> Markup {
             ink.text(
                 "q",
                 point(x, y + log_y),
-                &format!("log ends at {}", grouped(index)),
+                &format!("log ends at {}", group_digits(index)),
             );
         }
     }
@@ -100,12 +100,12 @@ pub(super) fn draw(step: &ElectionStep) -> Markup {
             &format!("“{}”", step.speech),
         );
     }
-    tally(&mut ink, step);
+    draw_vote_count(&mut ink, step);
     ink.push(&markup!("</svg>"));
     ink.0
 }
 
-fn tally(ink: &mut SvgBuilder, step: &ElectionStep) {
+fn draw_vote_count(ink: &mut SvgBuilder, step: &ElectionStep) {
     let Some(candidate) = &step.candidate else { return };
     let count = step.nodes.len();
     let votes = step
@@ -114,7 +114,10 @@ fn tally(ink: &mut SvgBuilder, step: &ElectionStep) {
         .filter(|node| node.voted_for == step.candidate)
         .count();
     for place in 0..count {
-        let at = point(24.0 * (real(place) - real(count - 1) / 2.0), MIDDLE_Y - 32.0);
+        let at = point(
+            24.0 * (as_float(place) - as_float(count - 1) / 2.0),
+            MIDDLE_Y - 32.0,
+        );
         ink.shape(
             if place < votes { "candidate" } else { "hollow qq" },
             at,

@@ -41,7 +41,7 @@ fn arrow(model: &Model, selection: &Selection, from: usize, to: usize) -> Markup
     let count = model.nodes.len();
     let (sender, receiver) = (&model.nodes[from], &model.nodes[to]);
     let [cut, delay, loss] = [FaultKind::Cut, FaultKind::Delay, FaultKind::Loss]
-        .map(|kind| model.amount(kind, sender, Some(receiver)));
+        .map(|kind| model.fault_amount(kind, sender, Some(receiver)));
     let (start, end) = (centre(from, count), centre(to, count));
     let (dx, dy) = (end.0 - start.0, end.1 - start.1);
     let length = dx.hypot(dy);

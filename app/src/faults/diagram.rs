@@ -13,12 +13,12 @@ use wiber_protocol::status::FaultKind;
 use super::{
     arrows::{self, HEIGHT, WIDTH},
     model::Model,
-    studio::{Studio, address},
+    studio::{Studio, selection_href},
 };
 use crate::{
     cluster::icons::state_icon,
-    markup::shown,
-    pages::in_place,
+    markup::inner_html_signal,
+    pages::no_scroll_options,
     reactive::{derived, each_name, memo},
     ui::percent,
 };
@@ -36,12 +36,12 @@ pub(super) fn diagram(studio: Studio) -> AnyView {
             .split(' ')
             .filter_map(|place| ids.get(place.parse::<usize>().ok()?));
         if let (Some(from), Some(to)) = (ends.next(), ends.next()) {
-            navigate(&address(from, to), in_place());
+            navigate(&selection_href(from, to), no_scroll_options());
         }
     };
     view! {
         <div class="fault-diagram" role="group" aria-label="Nodes">
-            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=shown(move || svg.get())></div>
+            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=inner_html_signal(move || svg.get())></div>
             {each_name(ids, move |id| node(studio, ids, id))}
         </div>
     }
@@ -49,11 +49,11 @@ pub(super) fn diagram(studio: Studio) -> AnyView {
 }
 
 fn node(studio: Studio, ids: Memo<Vec<String>>, id: String) -> AnyView {
-    let href = address(&id, &id);
+    let href = selection_href(&id, &id);
     let name = StoredValue::new(id.clone());
     let shown = move || studio.live.node(&name.get_value());
     let state = memo(move || NodeState::of(&shown()));
-    let note = memo(move || note(&shown(), &studio.model.read()));
+    let note = memo(move || node_caption(&shown(), &studio.model.read()));
     let centre = move || {
         let ids = ids.get();
         arrows::centre(
@@ -72,7 +72,7 @@ fn node(studio: Studio, ids: Memo<Vec<String>>, id: String) -> AnyView {
         >
             <span>{id}</span>
             <small>
-                <b>{move || state_icon(state.get())}{derived(move || state.get().word().to_owned())}</b>
+                <b>{move || state_icon(state.get())}{derived(move || state.get().label().to_owned())}</b>
                 <i>{note}</i>
             </small>
         </a>
@@ -81,8 +81,9 @@ fn node(studio: Studio, ids: Memo<Vec<String>>, id: String) -> AnyView {
 }
 
 /// Returns the lines below a node's role: its own faults, or else its term.
-fn note(node: &NodeView, model: &Model) -> String {
-    let [disk, clock] = [FaultKind::Disk, FaultKind::Clock].map(|kind| model.amount(kind, &node.id, None));
+fn node_caption(node: &NodeView, model: &Model) -> String {
+    let [disk, clock] =
+        [FaultKind::Disk, FaultKind::Clock].map(|kind| model.fault_amount(kind, &node.id, None));
     let mut lines = Vec::new();
     if disk != 0 {
         lines.push(format!("disk +{disk}{NBSP}ms"));

@@ -2,7 +2,7 @@
 
 use wiber_api::{
     injected::describe,
-    words::{NBSP, list},
+    words::{NBSP, join_with_and},
 };
 use wiber_protocol::status::{Fault, FaultKind};
 
@@ -10,10 +10,10 @@ use super::model::{Model, PublishForecast};
 
 /// From this clock error on, the forecast says that the other nodes will outvote the clock. The value is far beyond
 /// their tolerance.
-const CLEARLY_FALSE_MS: i32 = 2_000;
+const OUTVOTED_CLOCK_ERROR_MS: i32 = 2_000;
 
 /// Returns why `fault` cannot be set now.
-pub(super) fn obstacle(model: &Model, fault: &Fault) -> Option<String> {
+pub(super) fn unavailable_reason(model: &Model, fault: &Fault) -> Option<String> {
     let why = if fault.kind == FaultKind::Freeze && fault.amount == 0 {
         return None;
     } else if !model.running.contains(&fault.node) {
@@ -29,12 +29,12 @@ pub(super) fn obstacle(model: &Model, fault: &Fault) -> Option<String> {
 }
 
 /// Describes the direct effect of `fault`, and then its effect on publishing.
-pub(super) fn of_fault(model: &Model, fault: &Fault) -> String {
-    let after = model.with(fault);
+pub(super) fn describe_fault_effect(model: &Model, fault: &Fault) -> String {
+    let after = model.with_fault(fault);
     let (node, to) = (&fault.node, fault.to.as_deref().unwrap_or_default());
     let direct = match fault.kind {
         _ if fault.amount == 0 => format!("After healing, {}.", describe(fault)),
-        FaultKind::Clock => return of_clock(&after, fault),
+        FaultKind::Clock => return describe_clock_effect(&after, fault),
         FaultKind::Cut if model.leads(node) => format!("{to} no longer hears the leader."),
         FaultKind::Cut if model.leads(to) => format!("The leader gets no answers from {node}."),
         FaultKind::Cut => format!("{node} and {to} cannot elect each other."),
@@ -43,23 +43,23 @@ pub(super) fn of_fault(model: &Model, fault: &Fault) -> String {
         FaultKind::Disk => format!("{node} confirms entries later."),
         FaultKind::Freeze => format!("{node} stands still, with its connections open."),
     };
-    match after.outlook() {
+    match after.publish_forecast() {
         same @ PublishForecast::Continues { .. }
-            if same == model.outlook() && fault.amount != 0 && fault.kind != FaultKind::Loss =>
+            if same == model.publish_forecast() && fault.amount != 0 && fault.kind != FaultKind::Loss =>
         {
             format!("{direct} Publishing goes on as it is: the fastest majority is enough.")
         }
-        _ => format!("{direct} {}", of_publishing(&after)),
+        _ => format!("{direct} {}", describe_publish_effect(&after)),
     }
 }
 
-fn of_clock(after: &Model, fault: &Fault) -> String {
+fn describe_clock_effect(after: &Model, fault: &Fault) -> String {
     let node = &fault.node;
-    let mut right = after.reached_by(node);
-    right.retain(|voter| after.amount(FaultKind::Clock, voter, None) == 0);
+    let mut right = after.reachable_voters(node);
+    right.retain(|voter| after.fault_amount(FaultKind::Clock, voter, None) == 0);
     let verdict = if right.len() < after.majority() {
         format!("{node} reaches no majority of right clocks to outvote it.")
-    } else if fault.amount.abs() < CLEARLY_FALSE_MS {
+    } else if fault.amount.abs() < OUTVOTED_CLOCK_ERROR_MS {
         "The others measure the error, and may tolerate it.".to_owned()
     } else {
         format!("The others outvote {node}’s clock within seconds.")
@@ -68,8 +68,8 @@ fn of_clock(after: &Model, fault: &Fault) -> String {
 }
 
 /// Describes what the model's faults do to publishing.
-pub(super) fn of_publishing(model: &Model) -> String {
-    match model.outlook() {
+pub(super) fn describe_publish_effect(model: &Model) -> String {
+    match model.publish_forecast() {
         PublishForecast::Stops => "No node reaches a majority, so publishes wait or time out.".to_owned(),
         PublishForecast::DiskFull => "No majority has disk space, so publishes are refused.".to_owned(),
         PublishForecast::Unstable => {
@@ -83,7 +83,7 @@ pub(super) fn of_publishing(model: &Model) -> String {
             };
             let who = match candidates[..] {
                 [only] => format!("Only {only} reaches a majority, and can lead if its log is complete"),
-                _ => format!("{} can elect a leader {when}", list(&candidates)),
+                _ => format!("{} can elect a leader {when}", join_with_and(&candidates)),
             };
             format!("{who}. Publishes stall until clients try that leader.")
         }
@@ -94,7 +94,7 @@ pub(super) fn of_publishing(model: &Model) -> String {
         } => {
             let mut parts = vec!["Publishing goes on".to_owned()];
             if through.len() < model.voters.len() {
-                parts.push(format!(" through {}", list(&through)));
+                parts.push(format!(" through {}", join_with_and(&through)));
             }
             if added_ms > 0 {
                 parts.push(format!(", at least {added_ms}{NBSP}ms slower"));

@@ -28,7 +28,7 @@ use crate::{
 /// Maximum number of faults below the headline. The diagram shows all of them.
 const LISTED_FAULTS: usize = 4;
 
-fn headline(model: &Model, term: u64) -> Headline {
+fn faults_headline(model: &Model, term: u64) -> Headline {
     let broken = match model.faults.len() {
         0 => "No fault is injected".to_owned(),
         1 => "One thing is broken".to_owned(),
@@ -36,7 +36,7 @@ fn headline(model: &Model, term: u64) -> Headline {
     };
     let leadership = match &model.leader {
         _ if model.running.is_empty() => vec![plain("no node runs")],
-        _ if model.outlook() == PublishForecast::Stops => vec![coloured("no quorum", Colour::Alarm)],
+        _ if model.publish_forecast() == PublishForecast::Stops => vec![coloured("no quorum", Colour::Alarm)],
         Some(leader) => vec![
             coloured(leader, Colour::Leader),
             plain(format!(" leads term {term}")),
@@ -47,7 +47,7 @@ fn headline(model: &Model, term: u64) -> Headline {
 }
 
 /// Returns the clause about the invariants, or `None` before the first check.
-fn verdict(report: &InvariantsReport) -> Option<Vec<Piece>> {
+fn invariants_clause(report: &InvariantsReport) -> Option<Vec<Piece>> {
     if report.lights.iter().any(|light| light.violation.is_some()) {
         return Some(vec![coloured("an invariant is violated", Colour::Alarm)]);
     }
@@ -61,22 +61,22 @@ fn verdict(report: &InvariantsReport) -> Option<Vec<Piece>> {
 fn explanation(model: &Model) -> String {
     match model.faults.len() {
         0 => "Whatever you break here, no acknowledged message may be lost.".to_owned(),
-        1..=LISTED_FAULTS => forecast::of_publishing(model),
+        1..=LISTED_FAULTS => forecast::describe_publish_effect(model),
         count => format!(
             "And {} more. {}",
             count - LISTED_FAULTS,
-            forecast::of_publishing(model)
+            forecast::describe_publish_effect(model)
         ),
     }
 }
 
-pub(super) fn lede(studio: Studio, invariants: Loaded<InvariantsReport>) -> AnyView {
+pub(super) fn headline_section(studio: Studio, invariants: Loaded<InvariantsReport>) -> AnyView {
     let Studio { live, model, .. } = studio;
     let headline = memo(move || {
-        let mut headline = headline(&model.read(), ClusterSummary::of_nodes(&live.nodes()).term);
+        let mut headline = faults_headline(&model.read(), ClusterSummary::of_nodes(&live.nodes()).term);
         headline
             .clauses
-            .extend(invariants.value.read().as_ref().and_then(verdict));
+            .extend(invariants.value.read().as_ref().and_then(invariants_clause));
         headline
     });
     let listed = memo(move || {
@@ -117,7 +117,7 @@ fn listed_fault(studio: Studio, text: String) -> AnyView {
     let heal = move || {
         if let Some(fault) = &fault {
             focus(".fault-studio .actions button");
-            studio.set(&fault.healed());
+            studio.set_fault(&fault.healed());
         }
     };
     let heal = button(

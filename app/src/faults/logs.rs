@@ -15,7 +15,7 @@ use crate::{
 
 pub(super) fn logs() -> AnyView {
     let live = use_live();
-    let facts = ClusterSignals::of(live);
+    let facts = ClusterSignals::from_live(live);
     let row = move |id: String| {
         let (badge, name) = (node_badge(id.clone(), facts), id.clone());
         let node = memo(move || live.node(&id));

@@ -9,7 +9,7 @@ use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
 
 /// From this round-trip packet loss on, in percent, a leader regularly gets no answer for the whole duration of its
 /// lease.
-const HEAVY_LOSS: i32 = 15;
+const HEAVY_LOSS_PERCENT: i32 = 15;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Model {
@@ -49,7 +49,7 @@ pub(super) enum PublishForecast<'a> {
 }
 
 impl Model {
-    pub(super) fn of(nodes: &[NodeView]) -> Self {
+    pub(super) fn from_nodes(nodes: &[NodeView]) -> Self {
         let summary = ClusterSummary::of_nodes(nodes);
         let names = |keep: &dyn Fn(&NodeView) -> bool| {
             nodes
@@ -71,7 +71,7 @@ impl Model {
             nodes: names(&|_| true),
             voters: names(&|node| summary.alive.contains(&node.id) || summary.lost.contains(&node.id)),
             running: names(&|node| node.takes_part() || node.frozen),
-            allowing: names(&injected::is_allowed),
+            allowing: names(&injected::accepts_faults),
             leader: summary.leader,
             quorum: summary.quorum,
             heartbeat_ms: heartbeat_ms.unwrap_or(i32::MAX),
@@ -80,13 +80,13 @@ impl Model {
     }
 
     /// Returns the model after `fault` is injected or healed.
-    pub(super) fn with(&self, fault: &Fault) -> Self {
+    pub(super) fn with_fault(&self, fault: &Fault) -> Self {
         let mut after = self.clone();
         fault.clone().apply_to(&mut after.faults);
         after
     }
 
-    pub(super) fn amount(&self, kind: FaultKind, node: &str, to: Option<&str>) -> i32 {
+    pub(super) fn fault_amount(&self, kind: FaultKind, node: &str, to: Option<&str>) -> i32 {
         let found = self
             .faults
             .iter()
@@ -110,24 +110,24 @@ impl Model {
     }
 
     pub(super) fn is_up(&self, node: &str) -> bool {
-        self.running.iter().any(|id| id == node) && self.amount(FaultKind::Freeze, node, None) == 0
+        self.running.iter().any(|id| id == node) && self.fault_amount(FaultKind::Freeze, node, None) == 0
     }
 
-    fn passes(&self, from: &str, to: &str) -> bool {
-        self.is_up(from) && self.is_up(to) && self.amount(FaultKind::Cut, from, Some(to)) == 0
+    fn can_send(&self, from: &str, to: &str) -> bool {
+        self.is_up(from) && self.is_up(to) && self.fault_amount(FaultKind::Cut, from, Some(to)) == 0
     }
 
     /// Returns the voters that answer `node`, including itself.
-    pub(super) fn reached_by(&self, node: &str) -> Vec<&str> {
+    pub(super) fn reachable_voters(&self, node: &str) -> Vec<&str> {
         let voters = self.voters.iter().map(String::as_str);
         voters
-            .filter(|voter| self.passes(node, voter) && self.passes(voter, node))
+            .filter(|voter| self.can_send(node, voter) && self.can_send(voter, node))
             .collect()
     }
 
-    pub(super) fn outlook(&self) -> PublishForecast<'_> {
+    pub(super) fn publish_forecast(&self) -> PublishForecast<'_> {
         let leader = self.leader.as_deref().unwrap_or_default();
-        let faulty = (self.quorum).supposing(&|node| self.is_up(node), &|from, to| self.passes(from, to));
+        let faulty = (self.quorum).supposing(&|node| self.is_up(node), &|from, to| self.can_send(from, to));
         let verdict = faulty.verdict();
         let voters_among = |names: &[String]| -> Vec<&str> {
             let voters = self.voters.iter().filter(|voter| names.contains(voter));
@@ -139,12 +139,14 @@ impl Model {
             status::Outlook::NoMajority | status::Outlook::Unknown => return PublishForecast::Stops,
             status::Outlook::Electing | status::Outlook::LeaderCutOff => {
                 let candidates = voters_among(&verdict.candidates);
-                let is_late = candidates.iter().any(|candidate| self.passes(leader, candidate));
+                let is_late = candidates
+                    .iter()
+                    .any(|candidate| self.can_send(leader, candidate));
                 return PublishForecast::Election { candidates, is_late };
             }
         };
         let both_ways = |kind, voter: &str| {
-            self.amount(kind, leader, Some(voter)) + self.amount(kind, voter, Some(leader))
+            self.fault_amount(kind, leader, Some(voter)) + self.fault_amount(kind, voter, Some(leader))
         };
         let of_best_majority = |cost: &dyn Fn(&str) -> i32| {
             let mut costs: Vec<i32> = through.iter().map(|voter| cost(voter)).collect();
@@ -153,14 +155,14 @@ impl Model {
         };
         let is_late = |voter: &str| {
             both_ways(FaultKind::Delay, voter) >= self.heartbeat_ms
-                || both_ways(FaultKind::Loss, voter) >= HEAVY_LOSS
+                || both_ways(FaultKind::Loss, voter) >= HEAVY_LOSS_PERCENT
         };
         if of_best_majority(&|voter| is_late(voter).into()) > 0 {
             return PublishForecast::Unstable;
         }
         PublishForecast::Continues {
             added_ms: of_best_majority(&|voter| {
-                both_ways(FaultKind::Delay, voter) + self.amount(FaultKind::Disk, voter, None)
+                both_ways(FaultKind::Delay, voter) + self.fault_amount(FaultKind::Disk, voter, None)
             }),
             is_lossy: of_best_majority(&|voter| both_ways(FaultKind::Loss, voter)) > 0,
             through,

@@ -6,7 +6,7 @@ use wiber_protocol::status::{Fault, FaultKind};
 use super::{
     forecast,
     scenarios::SLOW_DISK_MS,
-    studio::{Selection, Studio, address},
+    studio::{Selection, Studio, selection_href},
 };
 use crate::reactive::{derived, each_name, memo};
 
@@ -103,7 +103,7 @@ fn choice(studio: Studio, id: String) -> AnyView {
         let Selection { node, to } = studio.selection.get();
         (to.unwrap_or(node) == id.get_value()).to_string()
     });
-    let href = derived(move || address(&studio.selection.read().node, &id.get_value()));
+    let href = derived(move || selection_href(&studio.selection.read().node, &id.get_value()));
     view! { <a href=href data-noscroll="" aria-current=is_current>{label}</a> }.into_any()
 }
 
@@ -111,7 +111,12 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
     let kind = words.kind;
     let target = StoredValue::new(Fault::new(kind, &selection.node, selection.to.as_deref(), 0));
     let active = memo(move || {
-        target.with_value(|fault| studio.model.read().amount(kind, &fault.node, fault.to.as_deref()))
+        target.with_value(|fault| {
+            studio
+                .model
+                .read()
+                .fault_amount(kind, &fault.node, fault.to.as_deref())
+        })
     });
     let typed = RwSignal::new(None::<String>);
     let text = derived(move || {
@@ -139,19 +144,19 @@ fn form(studio: Studio, words: &'static Form, selection: &Selection) -> AnyView 
             amount: if amount == active.get() { 0 } else { amount },
             ..target.get_value()
         };
-        forecast::obstacle(&studio.model.read(), &fault).map_or(Ok(fault), Err)
+        forecast::unavailable_reason(&studio.model.read(), &fault).map_or(Ok(fault), Err)
     });
     let heals = move || request.get().is_ok_and(|fault| fault.amount == 0);
     let submit = move |event: SubmitEvent| {
         event.prevent_default();
         if let Ok(fault) = request.get_untracked() {
-            studio.set(&fault);
+            studio.set_fault(&fault);
         }
     };
     // The forecast must be a memo. If an effect computed it, the effect would miss any change of the model that leaves
     // `request` unchanged.
     let outlook = memo(move || match request.get() {
-        Ok(fault) => forecast::of_fault(&studio.model.read(), &fault),
+        Ok(fault) => forecast::describe_fault_effect(&studio.model.read(), &fault),
         Err(obstacle) => obstacle,
     });
     let forecast_id = format!("forecast-{}", kind as u8);

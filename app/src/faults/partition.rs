@@ -1,7 +1,7 @@
 //! One button for each way to partition the cluster into two sides, with a forecast for the hovered or focused button.
 
 use leptos::prelude::*;
-use wiber_api::words::list;
+use wiber_api::words::join_with_and;
 
 use super::{forecast, model::Model, sides, studio::Studio};
 use crate::reactive::{derived, memo};
@@ -23,32 +23,32 @@ pub(super) fn partition(studio: Studio) -> AnyView {
         <div class="fault-partition needs-wasm" role="group" aria-label="Partition" hidden=memo(move || members.read().len() < 2)>
             <b>"Partition"</b>
             <div>{buttons}</div>
-            <p id="partition-forecast">{memo(move || outlook(&studio.model.read(), &pointed.read()))}</p>
+            <p id="partition-forecast">{memo(move || partition_forecast(&studio.model.read(), &pointed.read()))}</p>
         </div>
     }
     .into_any()
 }
 
-fn against_others(model: &Model, side: &[String]) -> String {
+fn partition_text(model: &Model, side: &[String]) -> String {
     let others: Vec<String> = model
         .members()
         .filter(|node| !side.contains(node))
         .cloned()
         .collect();
-    format!("{} from {}", list(side), list(&others))
+    format!("{} from {}", join_with_and(side), join_with_and(&others))
 }
 
-fn outlook(model: &Model, side: &[String]) -> String {
+fn partition_forecast(model: &Model, side: &[String]) -> String {
     if side.is_empty() {
         return HINT.to_owned();
     }
-    let sides = against_others(model, side);
+    let sides = partition_text(model, side);
     if sides::is_cut_off(model, side) {
         return format!("The partition separates {sides}. Press again to heal it, and watch the logs.");
     }
     format!(
         "Separates {sides}. {}",
-        forecast::of_publishing(&sides::after(model, side))
+        forecast::describe_publish_effect(&sides::model_after_cut(model, side))
     )
 }
 

@@ -4,12 +4,12 @@ use leptos::prelude::*;
 use wiber_api::{
     faults::{PUBLISH_INTERVAL_MS, PUBLISHES_AFTER_HEALING, Playback, Scenario, TOPIC},
     sort::sort_by_key,
-    words::{NBSP, apart},
+    words::{NBSP, clock_difference},
 };
 
 use super::{button, studio::Studio};
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::{derived, memo},
 };
 
@@ -28,7 +28,8 @@ pub(super) fn playback(studio: Studio) -> AnyView {
         |playback| playback.scenario.watch.clone().unwrap_or_default(),
         format!("A scenario publishes two messages a second to the topic {TOPIC}, and times each."),
     );
-    let bars = memo(move || bars(studio.playback.read().as_ref().unwrap_or(&Playback::default())));
+    let bars =
+        memo(move || publish_duration_bars(studio.playback.read().as_ref().unwrap_or(&Playback::default())));
     let time = move || {
         studio.play(&Scenario {
             title: "Timed publishes".to_owned(),
@@ -45,7 +46,7 @@ pub(super) fn playback(studio: Studio) -> AnyView {
                 <p aria-live="polite">{watch}</p>
                 <p>{text(summary, String::new())}</p>
             </div>
-            <div aria-hidden="true" inner_html=shown(move || bars.get())></div>
+            <div aria-hidden="true" inner_html=inner_html_signal(move || bars.get())></div>
         </div>
     }
     .into_any()
@@ -77,8 +78,8 @@ fn summary(playback: &Playback) -> String {
     let spread = times.last().map(|slowest| {
         format!(
             ": median {}, slowest {}",
-            apart(times[times.len() / 2]),
-            apart(*slowest)
+            clock_difference(times[times.len() / 2]),
+            clock_difference(*slowest)
         )
     });
     let error = playback
@@ -98,7 +99,7 @@ fn summary(playback: &Playback) -> String {
 
 /// Draws the publishes on a logarithmic scale, shaded while the faults are in effect.
 #[allow(clippy::cast_precision_loss, reason = "a scenario has few publishes")]
-fn bars(playback: &Playback) -> Markup {
+fn publish_duration_bars(playback: &Playback) -> Markup {
     let planned = (playback.scenario.seconds * 1_000 / PUBLISH_INTERVAL_MS) as f64;
     let step = 236.0 / (planned + PUBLISHES_AFTER_HEALING as f64).max(playback.publishes.len() as f64);
     let top = |ms: f64| (62.0 - 13.0 * ms.log10()).clamp(0.0, 68.0);

@@ -5,19 +5,19 @@ use wiber_api::faults::Scenario;
 /// Maximum number of saved scenarios. Saving a further one is refused.
 pub(super) const MAX_SAVED: usize = 20;
 #[cfg(feature = "hydrate")]
-const KEY: &str = "wiber-scenarios";
+const STORAGE_KEY: &str = "wiber-scenarios";
 
 /// Returns the saved scenarios, or `None` if there are none that can be read.
 #[cfg(feature = "hydrate")]
 pub(super) fn load() -> Option<Vec<Scenario>> {
-    serde_json::from_str(&storage()?.get_item(KEY).ok()??).ok()
+    serde_json::from_str(&storage()?.get_item(STORAGE_KEY).ok()??).ok()
 }
 
 /// Replaces the saved scenarios. Returns `None` if the browser refuses.
 #[cfg(feature = "hydrate")]
 pub(super) fn store(scenarios: &[Scenario]) -> Option<()> {
     storage()?
-        .set_item(KEY, &serde_json::to_string(scenarios).ok()?)
+        .set_item(STORAGE_KEY, &serde_json::to_string(scenarios).ok()?)
         .ok()
 }
 

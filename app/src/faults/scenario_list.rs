@@ -54,7 +54,7 @@ pub(super) fn scenarios(studio: Studio) -> AnyView {
     let saved = memo(move || {
         let saved = own.scenarios.get().into_iter();
         saved
-            .map(|saved| scenarios::with_forecast(&studio.model.read(), &saved.title, saved.faults))
+            .map(|saved| scenarios::scenario_with_forecast(&studio.model.read(), &saved.title, saved.faults))
             .collect()
     });
     let body = view! {

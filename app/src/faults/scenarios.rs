@@ -3,7 +3,7 @@
 use wiber_api::{
     faults::Scenario,
     injected::describe,
-    words::{NBSP, counted, list},
+    words::{NBSP, count_with_noun, join_with_and},
 };
 use wiber_protocol::status::{
     Fault,
@@ -13,7 +13,7 @@ use wiber_protocol::status::{
 use super::{forecast, model::Model};
 
 /// The duration of a built-in scenario.
-pub(super) const SECONDS: u64 = 12;
+pub(super) const SCENARIO_SECONDS: u64 = 12;
 /// The flush delay of a slow disk. It is long enough to see, and short enough that a node does not warn about its disk.
 pub(super) const SLOW_DISK_MS: i32 = 120;
 
@@ -24,11 +24,11 @@ pub(super) struct DescribedScenario {
     pub(super) breaks: String,
 }
 
-fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> DescribedScenario {
+fn described_scenario(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> DescribedScenario {
     let scenario = Scenario {
         title: title.to_owned(),
         watch: Some(watch.to_owned()),
-        seconds: SECONDS,
+        seconds: SCENARIO_SECONDS,
         faults,
     };
     DescribedScenario { scenario, breaks }
@@ -36,21 +36,21 @@ fn offer(title: &str, faults: Vec<Fault>, breaks: String, watch: &str) -> Descri
 
 /// Builds a scenario from arbitrary faults. The forecast for the faults becomes the scenario's "what to watch for"
 /// text.
-pub(super) fn with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> DescribedScenario {
+pub(super) fn scenario_with_forecast(model: &Model, title: &str, faults: Vec<Fault>) -> DescribedScenario {
     let breaks = match &faults[..] {
         [first, rest @ ..] if rest.len() > 2 => format!(
             "{} and {}",
             describe(first),
-            counted(rest.len() as u64, "more fault", "more faults")
+            count_with_noun(rest.len() as u64, "more fault", "more faults")
         ),
-        all => list(&all.iter().map(describe).collect::<Vec<_>>()),
+        all => join_with_and(&all.iter().map(describe).collect::<Vec<_>>()),
     };
     let after = Model {
         faults,
         ..model.clone()
     };
-    let watch = forecast::of_publishing(&after);
-    offer(title, after.faults, breaks, &watch)
+    let watch = forecast::describe_publish_effect(&after);
+    described_scenario(title, after.faults, breaks, &watch)
 }
 
 pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
@@ -65,12 +65,13 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     };
     voters.retain(|voter| *voter != leader);
     if voters.len() >= model.majority() {
-        return with_spare_node(leader, &voters, voters.len() + 2 - model.majority());
+        return scenarios_with_spare_node(leader, &voters, voters.len() + 2 - model.majority());
     }
     // The cluster needs every running node for a majority, so a fault on one node already affects it. Each scenario
     // therefore injects only one fault.
-    let of_one =
-        |title, kind, node, amount| with_forecast(model, title, vec![Fault::new(kind, node, None, amount)]);
+    let of_one = |title, kind, node, amount| {
+        scenario_with_forecast(model, title, vec![Fault::new(kind, node, None, amount)])
+    };
     vec![
         of_one("Freeze the leader", Freeze, leader, 1),
         of_one(
@@ -83,7 +84,7 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
 }
 
 /// Returns the scenarios for a cluster that tolerates a failure. Losing `too_many` followers costs the cluster its majority.
-fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<DescribedScenario> {
+fn scenarios_with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<DescribedScenario> {
     let (one, many) = (followers[0], &followers[..too_many]);
     let each = |kind, nodes: &[&str], amount| {
         nodes
@@ -99,13 +100,13 @@ fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<Des
             .collect()
     };
     vec![
-        offer(
+        described_scenario(
             "Freeze the leader",
             each(Freeze, &[leader], 1),
             format!("{leader} stands still"),
             &format!("The others elect a new leader. {leader} wakes up, sees the later term, and follows."),
         ),
-        offer(
+        described_scenario(
             "Cut off the leader",
             around_leader(Cut, 1),
             format!("nothing passes to or from {leader}"),
@@ -113,46 +114,46 @@ fn with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<Des
                 "{leader} still believes that it leads, but commits nothing. The others elect a leader."
             ),
         ),
-        offer(
+        described_scenario(
             "Half a conversation",
             vec![Fault::new(Cut, leader, Some(one), 1)],
             format!("{one} does not hear {leader}"),
             &format!("{one} falls behind, but gets no votes: the term stays, and publishing goes on."),
         ),
-        offer(
+        described_scenario(
             "One slow disk",
             each(Disk, &[one], SLOW_DISK_MS),
             format!("{one} flushes {SLOW_DISK_MS}{NBSP}ms slower"),
             "Publishing stays fast, because a majority of the disks is enough.",
         ),
-        offer(
+        described_scenario(
             "Too many slow disks",
             each(Disk, many, SLOW_DISK_MS),
-            format!("{} flush {SLOW_DISK_MS}{NBSP}ms slower", list(many)),
+            format!("{} flush {SLOW_DISK_MS}{NBSP}ms slower", join_with_and(many)),
             "Now every publish waits for a slow disk. None is refused.",
         ),
-        offer(
+        described_scenario(
             "A distant leader",
             around_leader(Delay, 25),
             format!("25{NBSP}ms to and from {leader}"),
             "Every publish takes one round trip longer: 50\u{a0}ms.",
         ),
-        offer(
+        described_scenario(
             "A bad line",
             around_leader(Loss, 20),
             format!("the links of {leader} lose 20{NBSP}%"),
             "Some publishes are late, and the leader may change. None is lost.",
         ),
-        offer(
+        described_scenario(
             "A false clock",
             each(Clock, &[one], 5_000),
             format!("{one} is 5{NBSP}s ahead"),
             &format!("The others outvote {one}’s clock within seconds. Publishing goes on."),
         ),
-        offer(
+        described_scenario(
             "No majority",
             each(Freeze, many, 1),
-            format!("{} stand still", list(many)),
+            format!("{} stand still", join_with_and(many)),
             "No publish is acknowledged until they wake up. Then all of them are.",
         ),
     ]

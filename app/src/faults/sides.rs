@@ -32,12 +32,12 @@ pub(super) fn smaller_sides(nodes: &[String]) -> Vec<Vec<String>> {
 
 /// Returns the changes that cut every link between `side` and the other nodes, and heal all other cuts. An empty side
 /// heals all cuts. Nodes that are down or frozen are skipped, because they accept no changes.
-pub(super) fn changes(model: &Model, side: &[String]) -> Vec<Fault> {
+pub(super) fn partition_faults(model: &Model, side: &[String]) -> Vec<Fault> {
     let mut changes = Vec::new();
     for from in model.nodes.iter().filter(|node| model.is_up(node)) {
         for to in model.members() {
             let amount = i32::from(side.contains(from) != side.contains(to));
-            if amount != model.amount(FaultKind::Cut, from, Some(to)) {
+            if amount != model.fault_amount(FaultKind::Cut, from, Some(to)) {
                 changes.push(Fault::new(FaultKind::Cut, from, Some(to), amount));
             }
         }
@@ -47,12 +47,12 @@ pub(super) fn changes(model: &Model, side: &[String]) -> Vec<Fault> {
 
 /// Returns whether `side` is cut off from the other nodes, and no other link is cut.
 pub(super) fn is_cut_off(model: &Model, side: &[String]) -> bool {
-    changes(model, side).is_empty() && !changes(model, &[]).is_empty()
+    partition_faults(model, side).is_empty() && !partition_faults(model, &[]).is_empty()
 }
 
 /// Returns the model after `side` is cut off.
-pub(super) fn after(model: &Model, side: &[String]) -> Model {
-    changes(model, side)
+pub(super) fn model_after_cut(model: &Model, side: &[String]) -> Model {
+    partition_faults(model, side)
         .iter()
-        .fold(model.clone(), |model, fault| model.with(fault))
+        .fold(model.clone(), |model, fault| model.with_fault(fault))
 }

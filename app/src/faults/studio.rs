@@ -9,18 +9,18 @@ use serde::de::IgnoredAny;
 use wiber_api::{
     faults::{FaultsReport, HealReport, Playback, Scenario},
     role::UserRole,
-    words::encoded,
+    words::percent_encode,
 };
 use wiber_protocol::status::Fault;
 
-use super::{forecast, model::Model, scenarios::SECONDS, sides};
+use super::{forecast, model::Model, scenarios::SCENARIO_SECONDS, sides};
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Body, Loaded, Refresh},
-    role::may,
+    role::has_role,
 };
 
 /// A node, or its link to another node.
@@ -31,12 +31,12 @@ pub(super) struct Selection {
 }
 
 /// Returns the address that selects the link from `node` to `to`, or the node itself if both are the same.
-pub(super) fn address(node: &str, to: &str) -> String {
-    let path = prefixed(&format!("/faults?node={}", encoded(node)));
+pub(super) fn selection_href(node: &str, to: &str) -> String {
+    let path = prefixed(&format!("/faults?node={}", percent_encode(node)));
     if node == to {
         path
     } else {
-        format!("{path}&to={}", encoded(to))
+        format!("{path}&to={}", percent_encode(to))
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Studio {
 impl Studio {
     pub(super) fn new() -> Self {
         let live = use_live();
-        let model = memo(move || Model::of(&live.nodes()));
+        let model = memo(move || Model::from_nodes(&live.nodes()));
         let report = rest::load::<FaultsReport>(Refresh::Never, || "/api/faults".to_owned());
         let playback = memo(move || report.value.get()?.playback);
         let is_playing = memo(move || playback.read().as_ref().is_some_and(|playback| !playback.is_over));
@@ -71,7 +71,7 @@ impl Studio {
                 report.reload();
             }
         });
-        let may_operate = may(UserRole::Operate);
+        let may_operate = has_role(UserRole::Operate);
         let lock = memo(move || {
             if !may_operate {
                 Some("Injecting and healing faults needs the role operate.")
@@ -98,7 +98,7 @@ impl Studio {
         self.lock.get().is_some()
     }
 
-    pub(super) fn set(self, fault: &Fault) {
+    pub(super) fn set_fault(self, fault: &Fault) {
         self.request(Box::pin(post("/api/faults", Body::json(fault))));
     }
 
@@ -131,11 +131,13 @@ impl Studio {
         if heals_first {
             model.faults.clear();
         }
-        let changes = sides::changes(&model, side);
+        let changes = sides::partition_faults(&model, side);
         let publishes = (!side.is_empty()).then(|| Scenario {
             title: "Publishes after the partition".to_owned(),
-            watch: Some(forecast::of_publishing(&sides::after(&model, side))),
-            seconds: SECONDS,
+            watch: Some(forecast::describe_publish_effect(&sides::model_after_cut(
+                &model, side,
+            ))),
+            seconds: SCENARIO_SECONDS,
             faults: Vec::new(),
         });
         self.request(Box::pin(async move {

@@ -1,4 +1,4 @@
-use wiber_api::fixture::{live, with_members};
+use wiber_api::fixture::{live_node, with_members};
 use wiber_protocol::status::{
     Fault,
     FaultKind::{self, Cut, Delay, Disk, Freeze},
@@ -15,7 +15,7 @@ use super::{
 fn cluster(size: usize) -> Model {
     let nodes: Vec<_> = (1..=size).map(|number| format!("n{number}")).collect();
     let role = |id: &str| if id == "n1" { Role::Leader } else { Role::Follower };
-    let mut views: Vec<_> = nodes.iter().map(|id| live(id, role(id), 1)).collect();
+    let mut views: Vec<_> = nodes.iter().map(|id| live_node(id, role(id), 1)).collect();
     with_members(
         &mut views,
         &nodes.iter().map(String::as_str).collect::<Vec<_>>(),
@@ -24,30 +24,30 @@ fn cluster(size: usize) -> Model {
     Model {
         allowing: nodes,
         heartbeat_ms: 100,
-        ..Model::of(&views)
+        ..Model::from_nodes(&views)
     }
 }
 
-fn link(kind: FaultKind, from: &str, to: &str, amount: i32) -> Fault {
+fn link_fault(kind: FaultKind, from: &str, to: &str, amount: i32) -> Fault {
     Fault::new(kind, from, Some(to), amount)
 }
 
 #[test]
 fn the_forecast_depends_on_what_is_broken_already() {
-    let (intact, broken) = (cluster(3), cluster(3).with(&link(Cut, "n1", "n3", 1)));
+    let (intact, broken) = (cluster(3), cluster(3).with_fault(&link_fault(Cut, "n1", "n3", 1)));
     for (fault, if_intact, if_broken) in [
         (
-            link(Cut, "n1", "n2", 1),
+            link_fault(Cut, "n1", "n2", 1),
             "through n1 and n3",
             "n2 and n3 can elect a leader in about",
         ),
         (
-            link(Cut, "n2", "n1", 1),
+            link_fault(Cut, "n2", "n1", 1),
             "through n1 and n3",
             "after some seconds",
         ),
-        (link(Delay, "n2", "n1", 50), "as it is", "at least 50"),
-        (link(Delay, "n2", "n1", 100), "as it is", "time out"),
+        (link_fault(Delay, "n2", "n1", 50), "as it is", "at least 50"),
+        (link_fault(Delay, "n2", "n1", 100), "as it is", "time out"),
         (Fault::new(Disk, "n2", None, 120), "as it is", "at least 120"),
         (
             Fault::new(Freeze, "n2", None, 1),
@@ -56,7 +56,7 @@ fn the_forecast_depends_on_what_is_broken_already() {
         ),
     ] {
         for (model, expected) in [(&intact, if_intact), (&broken, if_broken)] {
-            let said = forecast::of_fault(model, &fault);
+            let said = forecast::describe_fault_effect(model, &fault);
             assert!(said.contains(expected), "{fault:?}: {said}");
         }
     }
@@ -71,9 +71,9 @@ fn scenarios_do_what_their_titles_say_at_every_size() {
                 faults: offer.scenario.faults,
                 ..cluster(size)
             };
-            let outlook = model.outlook();
+            let outlook = model.publish_forecast();
             let is_true = match offer.scenario.title.as_str() {
-                _ if size < 3 => offer.scenario.watch == Some(forecast::of_publishing(&model)),
+                _ if size < 3 => offer.scenario.watch == Some(forecast::describe_publish_effect(&model)),
                 "Freeze the leader" | "Cut off the leader" => {
                     matches!(outlook, PublishForecast::Election { .. })
                 }
@@ -112,13 +112,13 @@ fn every_partition_is_offered_once_and_replaces_the_one_before() {
         let all = sides::smaller_sides(&model.nodes);
         assert_eq!(all.len(), (1 << (size - 1)) - 1);
         for side in &all {
-            model = sides::after(&model, side);
+            model = sides::model_after_cut(&model, side);
             assert_eq!(model.faults.len(), 2 * side.len() * (size - side.len()));
             assert_eq!(
                 all.iter().filter(|side| sides::is_cut_off(&model, side)).count(),
                 1
             );
         }
-        assert_eq!(sides::after(&model, &[]).faults, []);
+        assert_eq!(sides::model_after_cut(&model, &[]).faults, []);
     }
 }

@@ -12,13 +12,13 @@ use crate::{
 
 pub(super) struct Goal {
     pub name: &'static str,
-    pub place: Place,
+    pub place: GoalLocation,
     /// Tells the user what to do at the goal's place, and what to watch for.
     pub how: &'static str,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Place {
+pub(super) enum GoalLocation {
     Scene(Scene),
     /// The path and the name of another page.
     Page(&'static str, &'static str),
@@ -27,52 +27,52 @@ pub(super) enum Place {
 pub(super) static GOALS: [Goal; 10] = [
     Goal {
         name: "Failure detection",
-        place: Place::Scene(Scene::Detection),
+        place: GoalLocation::Scene(Scene::Detection),
         how: "Freeze the leader, and see the others suspect it.",
     },
     Goal {
         name: "Election",
-        place: Place::Page("/timeline/election", "Timeline"),
+        place: GoalLocation::Page("/timeline/election", "Timeline"),
         how: "Replay the newest election, vote by vote. Kill the leader to get another.",
     },
     Goal {
         name: "Replication",
-        place: Place::Page("/?tour=2", "the tour"),
+        place: GoalLocation::Page("/?tour=2", "the tour"),
         how: "Send a message, and see it enter every log.",
     },
     Goal {
         name: "Failover",
-        place: Place::Page("/?tour=3", "the tour"),
+        place: GoalLocation::Page("/?tour=3", "the tour"),
         how: "Kill the leader, and see another node take over.",
     },
     Goal {
         name: "Recovery",
-        place: Place::Scene(Scene::Recovery),
+        place: GoalLocation::Scene(Scene::Recovery),
         how: "Restart a node, and see what it finds on its disk and what it fetches.",
     },
     Goal {
         name: "Dedup",
-        place: Place::Scene(Scene::Dedup),
+        place: GoalLocation::Scene(Scene::Dedup),
         how: "Send a message again through a failover, and count its copies.",
     },
     Goal {
         name: "Fast reads",
-        place: Place::Scene(Scene::Reads),
+        place: GoalLocation::Scene(Scene::Reads),
         how: "Time a local and a strong read, also on a node that is cut off.",
     },
     Goal {
         name: "Clock sync",
-        place: Place::Page("/time", "Time"),
+        place: GoalLocation::Page("/time", "Time"),
         how: "See each clock’s offset. With faults on, set one wrong and see it outvoted.",
     },
     Goal {
         name: "Lamport times",
-        place: Place::Page("/timeline", "Timeline"),
+        place: GoalLocation::Page("/timeline", "Timeline"),
         how: "Follow any arrow: it arrives at a higher time than it left.",
     },
     Goal {
         name: "Bounded reordering",
-        place: Place::Scene(Scene::Reordering),
+        place: GoalLocation::Scene(Scene::Reordering),
         how: "Let messages overtake each other, and move the window that sorts them.",
     },
 ];
@@ -80,27 +80,27 @@ pub(super) static GOALS: [Goal; 10] = [
 impl Goal {
     pub(super) fn href(&self) -> String {
         match self.place {
-            Place::Scene(scene) => address(scene),
-            Place::Page(path, _) => prefixed(path),
+            GoalLocation::Scene(scene) => scene_href(scene),
+            GoalLocation::Page(path, _) => prefixed(path),
         }
     }
 }
 
-pub(super) fn address(scene: Scene) -> String {
+pub(super) fn scene_href(scene: Scene) -> String {
     prefixed(&format!("/goals?scene={}", scene.name()))
 }
 
 pub(super) fn goal_of(scene: Scene) -> &'static Goal {
     GOALS
         .iter()
-        .find(|goal| goal.place == Place::Scene(scene))
+        .find(|goal| goal.place == GoalLocation::Scene(scene))
         .expect("every scene shows a goal")
 }
 
 /// The links to all goals. The link to the scene `open` is highlighted.
 pub(crate) fn links(open: Option<Scene>) -> AnyView {
     let links = GOALS.iter().map(|goal| {
-        let is_open = open.map(Place::Scene) == Some(goal.place);
+        let is_open = open.map(GoalLocation::Scene) == Some(goal.place);
         markup!(
             r#"<a href="{}" title="{}" aria-current="{}">{}</a>"#,
             goal.href(),

@@ -2,7 +2,7 @@
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneRun, SeenMessage, WINDOWS_MS},
-    words::{head_and_tail, list},
+    words::{join_with_and, split_last_digits},
 };
 use wiber_protocol::status::EntryMark;
 
@@ -13,7 +13,7 @@ use crate::{
 
 /// The x positions of the three columns (the order at origin, arrival and delivery), in percent of the width. `ROW_PX`
 /// is the distance between two messages.
-const COLUMNS: [usize; 3] = [11, 50, 87];
+const COLUMN_X_PERCENT: [usize; 3] = [11, 50, 87];
 const ROW_PX: usize = 54;
 
 pub(super) fn steps(run: Option<&SceneRun>) -> Markup {
@@ -47,7 +47,7 @@ pub(super) fn findings(findings: &SceneFindings, window: usize) -> Markup {
         html.push(&markup!(r#"<div class="goal-log">{}{}</div>"#, found, fetched));
     }
     if let Some(delivered) = findings.received.get(window) {
-        html.push(&orders(
+        html.push(&order_figure(
             [&findings.sent, &findings.received[0], delivered],
             window,
         ));
@@ -83,7 +83,7 @@ fn entries(kind: &str, entries: &[EntryMark]) -> Markup {
             r#"<li title="entry {} of term {}">{}</li>"#,
             entry.index,
             entry.term,
-            head_and_tail(entry.index).1
+            split_last_digits(entry.index).1
         )
     });
     markup!(
@@ -97,11 +97,11 @@ fn ids(messages: &[SeenMessage]) -> Vec<&str> {
 }
 
 /// Draws the orders of origin, arrival and delivery side by side. Lines cross where a message overtakes another.
-fn orders(orders: [&[SeenMessage]; 3], window: usize) -> Markup {
+fn order_figure(orders: [&[SeenMessage]; 3], window: usize) -> Markup {
     let y_of = |place: usize| (place + 1) * ROW_PX - 6;
     let (mut lines, mut marks, mut spoken) = (Markup::default(), Markup::default(), Vec::new());
     for (column, title) in ["Origin", "Arrival", "Delivery"].into_iter().enumerate() {
-        let x = COLUMNS[column];
+        let x = COLUMN_X_PERCENT[column];
         spoken.push(format!("{title}: {}.", ids(orders[column]).join(" ")));
         marks.push(&markup!(r#"<text class="order" x="{x}%" y="18">{title}</text>"#; x, title));
         for (place, message) in orders[column].iter().enumerate() {
@@ -116,14 +116,14 @@ fn orders(orders: [&[SeenMessage]; 3], window: usize) -> Markup {
             {
                 lines.push(&markup!(
                     r#"<line class="{class}" x1="{}%" y1="{}" x2="{x}%" y2="{y}"/>"#,
-                    COLUMNS[column - 1], y_of(from); class, x, y
+                    COLUMN_X_PERCENT[column - 1], y_of(from); class, x, y
                 ));
             }
         }
     }
     markup!(
         r#"<p class="goal-outcome">{}</p><svg class="goal-orders" role="img" aria-label="{}" width="100%" height="{}">{}{}</svg><p class="goal-caption">Filled messages took the delayed link. Each window had a real subscriber.</p>"#,
-        outcome(orders[0], orders[2], window),
+        delivery_order_text(orders[0], orders[2], window),
         spoken.join(" "),
         y_of(orders[0].len()) - 16,
         lines,
@@ -131,7 +131,7 @@ fn orders(orders: [&[SeenMessage]; 3], window: usize) -> Markup {
     )
 }
 
-fn outcome(sent: &[SeenMessage], delivered: &[SeenMessage], window: usize) -> String {
+fn delivery_order_text(sent: &[SeenMessage], delivered: &[SeenMessage], window: usize) -> String {
     let with = match WINDOWS_MS[window] {
         0 => "Without a window".to_owned(),
         ms => format!("With a window of {ms} ms"),
@@ -144,7 +144,7 @@ fn outcome(sent: &[SeenMessage], delivered: &[SeenMessage], window: usize) -> St
     if !late.is_empty() {
         format!(
             "{with}, {} came too late. Move the slider to compare.",
-            list(&late)
+            join_with_and(&late)
         )
     } else if ids(sent) == ids(delivered) {
         format!("{with}, all came in the order of their origin.")

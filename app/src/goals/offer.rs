@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use wiber_api::{
     faults::FaultsReport,
-    goals::{Cast, Scene, SceneRequest, SceneRuns},
+    goals::{Scene, SceneNodes, SceneRequest, SceneRuns},
     injected,
     node_state::ClusterSummary,
     role::UserRole,
@@ -17,7 +17,7 @@ use crate::{
     live::use_live,
     reactive::{derived, memo},
     rest::{self, Body, Loaded, Refresh},
-    role::{IsPlayground, may},
+    role::{IsPlayground, has_role},
     ui::{ErrorNote, parts::Operation, stale::Cause},
 };
 
@@ -30,8 +30,13 @@ enum OfferedAction {
 }
 
 /// Returns the action that the button offers now, and a sentence that describes the action.
-fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool) -> (OfferedAction, String) {
-    let cast = match Cast::of(scene, nodes, chosen) {
+fn offered_action(
+    scene: Scene,
+    nodes: &[NodeView],
+    chosen: Option<&str>,
+    can_allow: bool,
+) -> (OfferedAction, String) {
+    let cast = match SceneNodes::choose(scene, nodes, chosen) {
         Ok(cast) => cast,
         Err(why) => {
             let cluster = ClusterSummary::of_nodes(nodes);
@@ -47,7 +52,7 @@ fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool)
         }
     };
     let mut voters = nodes.iter().filter(|node| cast.voters.contains(&node.id));
-    if !scene.needs_faults() || voters.all(injected::is_allowed) {
+    if !scene.needs_faults() || voters.all(injected::accepts_faults) {
         (OfferedAction::Play, consequence(scene, &cast))
     } else if can_allow {
         (
@@ -63,7 +68,7 @@ fn next(scene: Scene, nodes: &[NodeView], chosen: Option<&str>, can_allow: bool)
     }
 }
 
-async fn accept(
+async fn run_offered_action(
     offer: OfferedAction,
     request: SceneRequest,
     runs: Loaded<SceneRuns>,
@@ -89,10 +94,10 @@ async fn accept(
 }
 
 pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<SceneRuns>) -> AnyView {
-    let (live, may_operate, operation) = (use_live(), may(UserRole::Operate), Operation::default());
+    let (live, may_operate, operation) = (use_live(), has_role(UserRole::Operate), Operation::default());
     let faults = rest::load::<FaultsReport>(Refresh::Never, || "/api/faults".to_owned());
     let state = memo(move || {
-        let why = match Cause::of(live) {
+        let why = match Cause::from_live(live) {
             _ if !may_operate => "Playing a scene needs the role operate.",
             Some(Cause::Lost) => "The gateway does not answer.",
             Some(Cause::Paused) => "The page is paused. Resume it to go on.",
@@ -100,7 +105,7 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
                 "A scene is playing. The gateway undoes its changes, even if you leave."
             }
             None => {
-                return next(
+                return offered_action(
                     scene,
                     &live.nodes(),
                     chosen.read().as_deref(),
@@ -115,7 +120,7 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
     let is_playground = use_context().is_some_and(|IsPlayground(is)| is);
     let asks = move || matches!(offer(), OfferedAction::AllowFaults | OfferedAction::Play) && !is_playground;
     let act = move || {
-        operation.start(accept(
+        operation.start(run_offered_action(
             offer(),
             SceneRequest {
                 scene,
@@ -165,7 +170,7 @@ pub(super) fn button(scene: Scene, chosen: Memo<Option<String>>, runs: Loaded<Sc
 
 #[cfg(test)]
 mod tests {
-    use wiber_api::fixture::{blank, live};
+    use wiber_api::fixture::{live_node, unstarted_node};
     use wiber_protocol::status::Role;
 
     use super::*;
@@ -173,19 +178,25 @@ mod tests {
     #[test]
     fn the_button_first_offers_what_the_scene_lacks() {
         assert_eq!(
-            next(Scene::Reads, &["n1", "n2", "n3"].map(blank), None, true).0,
+            offered_action(Scene::Reads, &["n1", "n2", "n3"].map(unstarted_node), None, true).0,
             OfferedAction::Start
         );
         let nodes = [
-            live("n1", Role::Leader, 8),
-            live("n2", Role::Follower, 8),
-            live("n3", Role::Follower, 8),
+            live_node("n1", Role::Leader, 8),
+            live_node("n2", Role::Follower, 8),
+            live_node("n3", Role::Follower, 8),
         ];
         assert_eq!(
-            next(Scene::Reads, &nodes, None, true).0,
+            offered_action(Scene::Reads, &nodes, None, true).0,
             OfferedAction::AllowFaults
         );
-        assert_eq!(next(Scene::Reads, &nodes, None, false).0, OfferedAction::Nothing);
-        assert_eq!(next(Scene::Dedup, &nodes, None, false).0, OfferedAction::Play);
+        assert_eq!(
+            offered_action(Scene::Reads, &nodes, None, false).0,
+            OfferedAction::Nothing
+        );
+        assert_eq!(
+            offered_action(Scene::Dedup, &nodes, None, false).0,
+            OfferedAction::Play
+        );
     }
 }

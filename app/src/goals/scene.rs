@@ -6,8 +6,8 @@ use leptos_router::{
     hooks::{use_navigate, use_query_map},
 };
 use wiber_api::{
-    goals::{Cast, Scene, SceneRun, SceneRuns, WINDOWS_MS},
-    words::encoded,
+    goals::{Scene, SceneNodes, SceneRun, SceneRuns, WINDOWS_MS},
+    words::percent_encode,
 };
 
 use super::{catalog, figures, offer, texts};
@@ -20,17 +20,17 @@ use crate::{
     rest::{self, Refresh},
     ui::{
         glossary::explained_text,
-        parts::{block, paragraph, section, span, when},
+        parts::{block, paragraph, section, span, time_or_age_text},
     },
 };
 
 /// The slider's initial position in [`WINDOWS_MS`]. That window is longer than the scene's short delay, and shorter
 /// than its long delay.
-const FIRST_WINDOW: usize = 4;
+const DEFAULT_WINDOW_INDEX: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {
     let (live, goal, (lesson, words)) = (use_live(), catalog::goal_of(scene), texts::lesson(scene));
-    let (facts, chosen) = (ClusterSignals::of(live), chosen_node(scene));
+    let (facts, chosen) = (ClusterSignals::from_live(live), chosen_node(scene));
     let runs = rest::load::<SceneRuns>(Refresh::Seconds(1), || "/api/goals".to_owned());
     let run = memo(move || runs.read(|all| all.runs.iter().find(|run| run.scene == scene).cloned()));
     let steps = block(
@@ -63,7 +63,7 @@ pub(super) fn scene(scene: Scene) -> AnyView {
 fn chosen_node(scene: Scene) -> Memo<Option<String>> {
     let (live, query) = (use_live(), use_query_map());
     Memo::new(move |before: Option<&Option<String>>| {
-        let default = || Some(Cast::of(scene, &live.nodes(), None).ok()?.target);
+        let default = || Some(SceneNodes::choose(scene, &live.nodes(), None).ok()?.target);
         let node = query
             .read()
             .get("node")
@@ -77,7 +77,7 @@ fn node_choice(scene: Scene, chosen: Memo<Option<String>>) -> AnyView {
     let live = use_live();
     let link = move |id: String| {
         let (href, name) = (
-            format!("{}&node={}", catalog::address(scene), encoded(&id)),
+            format!("{}&node={}", catalog::scene_href(scene), percent_encode(&id)),
             id.clone(),
         );
         let is_chosen = derived(move || (chosen.read().as_ref() == Some(&id)).then_some("true"));
@@ -101,7 +101,7 @@ fn result(scene: Scene, run: Memo<Option<SceneRun>>) -> AnyView {
         let began = run
             .read()
             .as_ref()
-            .map(|run| when(live, run.began_ms, live.now_ms()));
+            .map(|run| time_or_age_text(live, run.began_ms, live.now_ms()));
         began
             .map(|began| format!("From the newest run, {began}."))
             .unwrap_or_default()
@@ -139,7 +139,7 @@ fn window_slider() -> (Memo<usize>, AnyView) {
         WINDOWS_MS
             .iter()
             .position(|ms| Some(*ms) == wanted)
-            .unwrap_or(FIRST_WINDOW)
+            .unwrap_or(DEFAULT_WINDOW_INDEX)
     });
     let moved = move |event| {
         if let Some(ms) = event_target_value(&event)
@@ -149,10 +149,10 @@ fn window_slider() -> (Memo<usize>, AnyView) {
         {
             let options = NavigateOptions {
                 replace: true,
-                ..pages::in_place()
+                ..pages::no_scroll_options()
             };
             navigate(
-                &format!("{}&window={ms}", catalog::address(Scene::Reordering)),
+                &format!("{}&window={ms}", catalog::scene_href(Scene::Reordering)),
                 options,
             );
         }

@@ -1,6 +1,6 @@
 //! What each scene teaches, and what it does to the cluster.
 
-use wiber_api::goals::{Cast, Scene};
+use wiber_api::goals::{Scene, SceneNodes};
 
 use crate::ui::glossary::Word;
 
@@ -35,7 +35,7 @@ pub(super) fn lesson(scene: Scene) -> (&'static str, &'static [Word]) {
     }
 }
 
-pub(super) fn consequence(scene: Scene, Cast { leader, target, .. }: &Cast) -> String {
+pub(super) fn consequence(scene: Scene, SceneNodes { leader, target, .. }: &SceneNodes) -> String {
     let action = match scene {
         Scene::Detection => format!("freezes {target} and resumes it"),
         Scene::Recovery | Scene::Dedup => format!("kills {target} and starts it again"),
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn every_bracket_of_a_lesson_has_its_term() {
-        for (text, words) in Scene::NAMED.map(|(_, scene)| lesson(scene)) {
+        for (text, words) in Scene::ALL_WITH_NAMES.map(|(_, scene)| lesson(scene)) {
             assert_eq!(text.matches('[').count(), words.len(), "{text}");
         }
     }

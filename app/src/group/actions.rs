@@ -4,9 +4,9 @@ use leptos::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use wiber_api::{
-    attention::jobs,
+    attention::format_job_count,
     board::Handled,
-    words::{encoded, grouped},
+    words::{group_digits, percent_encode},
 };
 use wiber_protocol::{
     job::{JobPage, Steered},
@@ -37,7 +37,7 @@ pub(super) struct Filter {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Chosen {
+pub(super) enum JobSelection {
     /// The offset of a job, or of its dead letter.
     One(u64),
     Matching(Filter),
@@ -56,21 +56,21 @@ pub(super) enum Chosen {
 pub(super) struct Request {
     /// `run`, `cancel`, `redrive` or `drop`. A queue says `retry` for `redrive`.
     pub verb: &'static str,
-    pub chosen: Chosen,
+    pub chosen: JobSelection,
     /// The jobs in words, such as "job 7".
     pub name: String,
 }
 
 /// Names all `count` jobs of a state.
-pub(super) fn all_of(count: u64, state: &str) -> String {
+pub(super) fn all_jobs_phrase(count: u64, state: &str) -> String {
     match count {
         1 => format!("the {state} job"),
-        _ => format!("all {} {state}", grouped(count)),
+        _ => format!("all {} {state}", group_digits(count)),
     }
 }
 
 /// Returns the actions that are offered for jobs in `state`.
-pub(super) fn verbs(state: JobState, is_queue: bool) -> &'static [&'static str] {
+pub(super) fn action_verbs(state: JobState, is_queue: bool) -> &'static [&'static str] {
     match state {
         JobState::Waiting | JobState::Running => &["cancel"],
         JobState::Retrying => &["run", "cancel"],
@@ -86,7 +86,7 @@ pub(super) fn label(verb: &str) -> &str {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Counted {
+struct ActionCounts {
     #[serde(alias = "run", alias = "cancelled", alias = "redriven", alias = "dropped")]
     count: u64,
     more: bool,
@@ -97,14 +97,14 @@ struct Counted {
 /// Sends the action in `request`. Skips jobs that were published after `until_ms` or became dead after it, because the
 /// user has not seen those jobs.
 pub(super) async fn send(group_path: String, request: Request, until_ms: i64) -> Result<String, ApiError> {
-    let (verb, mut all) = (request.verb, Counted::default());
+    let (verb, mut all) = (request.verb, ActionCounts::default());
     let told = move |count| match (verb, count) {
         (_, 0) => "Nothing changed: no such job is left.".to_owned(),
-        ("run", _) => format!("Made {} due now.", jobs(count)),
-        ("redrive", _) => format!("Redrove {}.", jobs(count)),
-        ("retry", _) => format!("Retried {}.", jobs(count)),
-        ("drop", _) => format!("Dropped {}.", jobs(count)),
-        _ => format!("Cancelled {}.", jobs(count)),
+        ("run", _) => format!("Made {} due now.", format_job_count(count)),
+        ("redrive", _) => format!("Redrove {}.", format_job_count(count)),
+        ("retry", _) => format!("Retried {}.", format_job_count(count)),
+        ("drop", _) => format!("Dropped {}.", format_job_count(count)),
+        _ => format!("Cancelled {}.", format_job_count(count)),
     };
     let after = |count, error: ApiError| ApiError::new(text_if(count > 0, told(count) + " ") + &error.detail);
     let steering = if matches!(verb, "cancel" | "drop") {
@@ -114,11 +114,11 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
     };
     let verb = if verb == "retry" { "redrive" } else { verb };
     match request.chosen {
-        Chosen::Job(path, id, serial) => {
+        JobSelection::Job(path, id, serial) => {
             let body = Body::json(&json!({ "id": id, "serial": serial }));
             all = rest::send("POST", &format!("{path}/{steering}"), Some(body)).await?;
         }
-        Chosen::Jobs { path, filter, .. } => {
+        JobSelection::Jobs { path, filter, .. } => {
             let mut position = Some(String::new());
             while let Some(next) = position {
                 let path = format!("{path}/{steering}?{filter}&until_ms={until_ms}{next}");
@@ -127,17 +127,17 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
                     .map_err(|error| after(all.count, error))?;
                 all.count += step.count;
                 all.skipped += step.skipped;
-                position = step.next.map(|next| format!("&next={}", encoded(&next)));
+                position = step.next.map(|next| format!("&next={}", percent_encode(&next)));
             }
         }
-        Chosen::One(offset) => {
+        JobSelection::One(offset) => {
             let body = Body::json(&json!({ "offsets": [offset] }));
             all = rest::send("POST", &format!("{group_path}/{verb}"), Some(body)).await?;
         }
         // To redrive all dead jobs, use the group's `all` request, which handles two special cases. It skips dead
         // letters that belong to an earlier topic with the same name. It also unparks keys whose dead letters were
         // deleted.
-        Chosen::Matching(filter)
+        JobSelection::Matching(filter)
             if verb == "redrive"
                 && filter
                     == (Filter {
@@ -152,7 +152,7 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             )
             .await?;
         }
-        Chosen::Matching(filter) => {
+        JobSelection::Matching(filter) => {
             let (mut body, mut next) = (json!(filter), Some(0));
             body["action"] = if verb == "drop" { "cancel" } else { verb }.into();
             body["until_ms"] = until_ms.into();
@@ -167,27 +167,27 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
             }
         }
     }
-    Ok(outcome(&all, told(all.count)))
+    Ok(with_skipped_note(&all, told(all.count)))
 }
 
 /// Appends a note about the skipped jobs to the message `told`.
-fn outcome(all: &Counted, told: String) -> String {
+fn with_skipped_note(all: &ActionCounts, told: String) -> String {
     let left_out = text_if(
         all.outdated > 0,
         format!(
             " Left out {} of a deleted topic of this name.",
-            jobs(all.outdated)
+            format_job_count(all.outdated)
         ),
     ) + &text_if(
         all.skipped > 0,
         format!(
             " Left out {} whose unique name another job has.",
-            jobs(all.skipped)
+            format_job_count(all.skipped)
         ),
     );
     match all {
-        Counted { count: 0, .. } if !left_out.is_empty() => left_out.trim_start().to_owned(),
-        Counted {
+        ActionCounts { count: 0, .. } if !left_out.is_empty() => left_out.trim_start().to_owned(),
+        ActionCounts {
             count: 0, more: true, ..
         } => "Too many jobs are open: try again later.".to_owned(),
         _ => {
@@ -201,31 +201,31 @@ fn outcome(all: &Counted, told: String) -> String {
 }
 
 /// Counts the matching jobs, and returns the count as text. A long search stops early.
-async fn count(group_path: String, chosen: Chosen, until_ms: i64) -> Result<String, ApiError> {
-    const REQUESTS: usize = 10;
+async fn count(group_path: String, chosen: JobSelection, until_ms: i64) -> Result<String, ApiError> {
+    const MAX_COUNT_REQUESTS: usize = 10;
     let filter = match chosen {
-        Chosen::One(_) | Chosen::Job(..) => return Ok(jobs(1)),
-        Chosen::Jobs { path, filter, .. } => {
+        JobSelection::One(_) | JobSelection::Job(..) => return Ok(format_job_count(1)),
+        JobSelection::Jobs { path, filter, .. } => {
             let page: JobPage = rest::get(&format!(
                 "{path}?{filter}&until_ms={until_ms}&limit={MAX_LISTED_JOBS}"
             ))
             .await?;
-            return Ok(text_if(page.next.is_some(), "at least ") + &jobs(page.jobs.len() as u64));
+            return Ok(text_if(page.next.is_some(), "at least ") + &format_job_count(page.jobs.len() as u64));
         }
-        Chosen::Matching(filter) => filter,
+        JobSelection::Matching(filter) => filter,
     };
     let (mut body, mut count) = (json!(filter), 0);
     (body["action"], body["until_ms"]) = ("count".into(), until_ms.into());
-    for _ in 0..REQUESTS {
+    for _ in 0..MAX_COUNT_REQUESTS {
         let step: Handled =
             rest::send("POST", &format!("{group_path}/matching"), Some(Body::json(&body))).await?;
         count += step.count;
         let Some(after) = step.next_after else {
-            return Ok(jobs(count));
+            return Ok(format_job_count(count));
         };
         body["after"] = after.into();
     }
-    Ok(format!("at least {}", jobs(count)))
+    Ok(format!("at least {}", format_job_count(count)))
 }
 
 /// The state of the job actions on a group's page. Only one action runs at a time.
@@ -266,9 +266,11 @@ impl Actions {
     /// Adds the number of affected jobs to the confirmation question, if the request's `name` only describes a filter.
     fn add_count(self, request: &Request, until_ms: i64) {
         let is_counted = match &request.chosen {
-            Chosen::One(_) | Chosen::Job(..) => true,
-            Chosen::Jobs { is_counted, .. } => *is_counted,
-            Chosen::Matching(filter) => !request.name.starts_with(&format!("all {}", filter.state.word())),
+            JobSelection::One(_) | JobSelection::Job(..) => true,
+            JobSelection::Jobs { is_counted, .. } => *is_counted,
+            JobSelection::Matching(filter) => {
+                !request.name.starts_with(&format!("all {}", filter.state.word()))
+            }
         };
         if is_counted {
             return;
@@ -290,7 +292,7 @@ impl Actions {
     }
 
     /// Cancels a pending confirmation question.
-    pub(super) fn withdraw(self) {
+    pub(super) fn cancel_confirmation(self) {
         self.asked.set(None);
     }
 

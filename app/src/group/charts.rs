@@ -5,7 +5,7 @@ use wiber_api::{board::Charts, words::per_second};
 
 use super::Group;
 use crate::{
-    markup::{Markup, shown},
+    markup::{Markup, inner_html_signal},
     reactive::memo,
     rest::{self, Refresh},
     ui::{
@@ -24,7 +24,7 @@ fn line<'a>(class: &'a str, name: &'a str, values: &'a [Option<f64>], words: fn(
     }
 }
 
-fn all(of: &Charts) -> Markup {
+fn draw_all_charts(of: &Charts) -> Markup {
     let draw = |lines: &[Line<'_>], unit| chart(lines, unit, of.step_ms, &Markup::default());
     let rate = |value| per_second(value).replace(".0/", "/");
     let rates = [
@@ -42,8 +42,9 @@ fn all(of: &Charts) -> Markup {
 
 pub(super) fn charts(group: Group) -> AnyView {
     let loaded = rest::load::<Charts>(Refresh::Seconds(5), move || group.api_path() + "/charts");
-    let html = memo(move || loaded.read(all));
-    let content = view! { <div class="set board-charts" inner_html=shown(move || html.get())></div> };
+    let html = memo(move || loaded.read(draw_all_charts));
+    let content =
+        view! { <div class="set board-charts" inner_html=inner_html_signal(move || html.get())></div> };
     section(
         "",
         "Progress",

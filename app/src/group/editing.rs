@@ -5,19 +5,19 @@ use serde::Deserialize;
 use serde_json::json;
 use wiber_api::{
     role::UserRole,
-    words::{encoded, grouped},
+    words::{group_digits, percent_encode},
 };
 use wiber_protocol::line::RecordDetails;
 
 use super::{
     Group,
-    actions::{Actions, Chosen, Request, send},
+    actions::{Actions, JobSelection, Request, send},
 };
 use crate::{
     api::ApiError,
     reactive::memo,
     rest::{self, Body, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         controls::{button, focus, text},
         parts::{paragraph, text_if},
@@ -38,7 +38,7 @@ struct Published {
 
 /// Renders the form. `edited` holds the offsets of the job and of its dead letter.
 pub(super) fn editor(group: Group, edited: RwSignal<Option<(u64, u64)>>, actions: Actions) -> AnyView {
-    let topic_path = group.text(|_, group| format!("/api/topics/{}", encoded(&group.dead_topic)));
+    let topic_path = group.text_memo(|_, group| format!("/api/topics/{}", percent_encode(&group.dead_topic)));
     let page = rest::load::<Page>(Refresh::Never, move || {
         let path = edited
             .get()
@@ -53,7 +53,7 @@ pub(super) fn editor(group: Group, edited: RwSignal<Option<(u64, u64)>>, actions
                 .map(|of| (of.text.clone(), of.data.is_none()))
         })
     });
-    let (typed, may_drop) = (RwSignal::new(None::<String>), may(UserRole::Operate));
+    let (typed, may_drop) = (RwSignal::new(None::<String>), has_role(UserRole::Operate));
     Effect::new(move |_| {
         typed.set(None);
         if stored.read().is_some() {
@@ -73,12 +73,12 @@ pub(super) fn editor(group: Group, edited: RwSignal<Option<(u64, u64)>>, actions
                 } else {
                     "Published"
                 },
-                grouped(offset)
+                group_digits(offset)
             );
             if may_drop {
                 let request = Request {
                     verb: "drop",
-                    chosen: Chosen::One(letter),
+                    chosen: JobSelection::One(letter),
                     name: String::new(),
                 };
                 let dropped = send(group_path, request, 0).await;
@@ -113,7 +113,7 @@ pub(super) fn editor(group: Group, edited: RwSignal<Option<(u64, u64)>>, actions
     view! {
         <div class="board-editor" hidden=move || edited.read().is_none()>
             <label hidden=is_fixed>
-                <i>{move || format!("The body of job {}", grouped(edited.get().unwrap_or_default().0))}</i>
+                <i>{move || format!("The body of job {}", group_digits(edited.get().unwrap_or_default().0))}</i>
                 <textarea
                     rows="5"
                     spellcheck="false"

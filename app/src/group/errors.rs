@@ -3,23 +3,23 @@
 use leptos::prelude::*;
 use wiber_api::{
     attention,
-    bidi::isolated,
+    bidi::isolate_bidi,
     board::{ErrorKind, Errors},
     role::UserRole,
-    words::grouped,
+    words::group_digits,
 };
 use wiber_protocol::jobs::JobState;
 
 use super::{
     Group,
-    actions::{Actions, Chosen, Filter, Request, label, verbs},
+    actions::{Actions, Filter, JobSelection, Request, action_verbs, label},
     jobs::href,
 };
 use crate::{
     markup::{Markup, markup},
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         controls::{button, text},
         parts::{paragraph, section, text_if},
@@ -29,16 +29,19 @@ use crate::{
 
 const COLUMNS: Columns = &[("error-kind", "error"), ("error-jobs", "jobs")];
 /// The number of error kinds that are listed until the user asks for more.
-const FIRST_KINDS: usize = 4;
+const INITIAL_ERROR_KINDS: usize = 4;
 
 pub(super) fn load(group: Group) -> Loaded<Errors> {
-    let may_read = may(UserRole::Publish);
+    let may_read = has_role(UserRole::Publish);
     rest::load(Refresh::Seconds(2), move || {
-        text_if(may_read && failed(group) > 0, group.api_path() + "/errors")
+        text_if(
+            may_read && failed_job_count(group) > 0,
+            group.api_path() + "/errors",
+        )
     })
 }
 
-fn failed(group: Group) -> u64 {
+fn failed_job_count(group: Group) -> u64 {
     group.read(|_, group| {
         group.counts.map_or(0, |counts| {
             counts.retrying.saturating_sub(group.summary.progress().sleeping) + counts.dead
@@ -66,8 +69,8 @@ fn filter(of: &ErrorKind, state: JobState) -> Filter {
 
 /// Returns the verb and the label of each button for the jobs in `state`. One row can have buttons for two states, so
 /// "cancel dead" is used to keep the labels distinct.
-fn offers(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, &'static str)> {
-    verbs(state, group.is_queue())
+fn button_actions(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, &'static str)> {
+    action_verbs(state, group.is_queue())
         .iter()
         .map(move |&verb| match verb {
             "drop" if group.has_records() => ("cancel", "cancel dead"),
@@ -77,8 +80,8 @@ fn offers(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, 
 
 fn row(group: Group, of: &ErrorKind, may_operate: bool) -> Row {
     let lines = states(of).map(|(state, count, after)| {
-        let words = format!("{} {}", grouped(count), state.word());
-        let offered = offers(group, state).filter(|_| may_operate);
+        let words = format!("{} {}", group_digits(count), state.word());
+        let offered = button_actions(group, state).filter(|_| may_operate);
         let buttons: Markup = offered.map(|(_, label)| action(label, &format!("all with “{}”", of.text))).collect();
         markup!("<div class=acts>{} {buttons}</div>", anchor(&href(group, &filter(of, state), after), &words); buttons)
     });
@@ -86,13 +89,19 @@ fn row(group: Group, of: &ErrorKind, may_operate: bool) -> Row {
 }
 
 pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> AnyView {
-    let (may_operate, shows_all) = (may(UserRole::Operate), RwSignal::new(false));
+    let (may_operate, shows_all) = (has_role(UserRole::Operate), RwSignal::new(false));
     Effect::watch(
         move || actions.ended.track(),
         move |(), _, _| loaded.reload(),
         false,
     );
-    let shown = move || if shows_all.get() { usize::MAX } else { FIRST_KINDS };
+    let shown = move || {
+        if shows_all.get() {
+            usize::MAX
+        } else {
+            INITIAL_ERROR_KINDS
+        }
+    };
     let rows: Memo<Vec<Row>> = memo(move || {
         loaded.read(|errors| {
             errors
@@ -107,11 +116,15 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
         let request = loaded.read(|errors| {
             let of = errors.kinds.iter().find(|of| of.kind == kind)?;
             states(of).find_map(|(state, count, _)| {
-                let (verb, _) = offers(group, state).find(|(_, label)| *label == pressed)?;
-                let name = format!("{} with “{}”", attention::jobs(count), isolated(&of.text));
+                let (verb, _) = button_actions(group, state).find(|(_, label)| *label == pressed)?;
+                let name = format!(
+                    "{} with “{}”",
+                    attention::format_job_count(count),
+                    isolate_bidi(&of.text)
+                );
                 Some(Request {
                     verb,
-                    chosen: Chosen::Matching(filter(of, state)),
+                    chosen: JobSelection::Matching(filter(of, state)),
                     name,
                 })
             })
@@ -131,20 +144,23 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
             if errors.is_complete {
                 text_if(
                     errors.counted > listed,
-                    format!("{} with other errors.", attention::jobs(errors.counted - listed)),
+                    format!(
+                        "{} with other errors.",
+                        attention::format_job_count(errors.counted - listed)
+                    ),
                 )
             } else {
                 format!(
                     "Counted {} of {} so far.",
-                    grouped(errors.counted),
-                    attention::jobs(failed(group))
+                    group_digits(errors.counted),
+                    attention::format_job_count(failed_job_count(group))
                 )
             }
         })
     });
     let more = text(move || {
         text_if(
-            loaded.read(|errors| errors.kinds.len() > FIRST_KINDS),
+            loaded.read(|errors| errors.kinds.len() > INITIAL_ERROR_KINDS),
             if shows_all.get() {
                 "list fewer"
             } else {

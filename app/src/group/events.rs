@@ -1,7 +1,7 @@
 //! The list "Where messages went": the history of a group, in sentences.
 
 use leptos::prelude::*;
-use wiber_api::{attention::jobs, words::list};
+use wiber_api::{attention::format_job_count, words::join_with_and};
 use wiber_protocol::{
     group_report::{GroupEvent, GroupEventKind as Kind, GroupReport, OffsetRange},
     jobs::QUEUE_GROUP,
@@ -10,22 +10,22 @@ use wiber_protocol::{
 use super::{
     Group,
     members::unknown_reason,
-    phrases::{messages, offsets},
+    phrases::{format_offsets, message_count_text},
 };
 use crate::{
     live::use_live,
     reactive::{each_name, memo},
-    ui::parts::{paragraph, section, span, text_if, when},
+    ui::parts::{paragraph, section, span, text_if, time_or_age_text},
 };
 
-fn sentence(event: &GroupEvent) -> String {
+fn describe_event(event: &GroupEvent) -> String {
     let address = event.address.as_ref().map(|address| format!(" ({address})"));
     let who = format!(
         "Member {}{}",
         event.member.unwrap_or_default(),
         address.unwrap_or_default()
     );
-    let what = offsets(&event.offsets, event.count);
+    let what = format_offsets(&event.offsets, event.count);
     match (event.kind, event.from) {
         (Kind::Joined, _) => format!("{who} joined."),
         (Kind::Left, _) if event.count == 0 => format!("{who} left. It held no message."),
@@ -45,9 +45,9 @@ fn sentence(event: &GroupEvent) -> String {
 }
 
 /// Describes where the messages of a departed member went. `left` is the event of its departure.
-pub(super) fn loss(group: &GroupReport, left: &GroupEvent) -> String {
+pub(super) fn describe_departure(group: &GroupReport, left: &GroupEvent) -> String {
     if group.summary.group == QUEUE_GROUP {
-        return format!("A worker left while it held {}.", jobs(left.count));
+        return format!("A worker left while it held {}.", format_job_count(left.count));
     }
     let was_held = |range: &OffsetRange| {
         left.offsets
@@ -80,14 +80,14 @@ pub(super) fn loss(group: &GroupReport, left: &GroupEvent) -> String {
         (true, false) => String::new(),
         (false, true) => format!(
             "; some went to {}, and the rest waits for a free member",
-            list(&places)
+            join_with_and(&places)
         ),
-        (false, false) => format!(", which went to {}", list(&places)),
+        (false, false) => format!(", which went to {}", join_with_and(&places)),
     };
     format!(
         "Member {} left while it held {}{fate}.",
         left.member.unwrap_or_default(),
-        messages(left.count)
+        message_count_text(left.count)
     )
 }
 
@@ -105,7 +105,7 @@ pub(super) fn events(group: Group) -> AnyView {
     let lines = each_name(numbers, move |number| {
         line(group, number.parse().unwrap_or_default())
     });
-    let empty = group.text(|topic, group| {
+    let empty = group.text_memo(|topic, group| {
         let reason = unknown_reason(topic, group).unwrap_or("Nothing is recorded yet.");
         text_if(group.events.is_empty(), reason)
     });
@@ -126,7 +126,7 @@ fn line(group: Group, number: u64) -> AnyView {
             .read(|_, group| group.events.iter().find(|event| event.number == number).cloned())
             .unwrap_or_default()
     };
-    let time = memo(move || when(live, event().at_ms, group.all.read(|topic| topic.at_ms)));
+    let time = memo(move || time_or_age_text(live, event().at_ms, group.all.read(|topic| topic.at_ms)));
     let is_loss = move || {
         matches!(
             event(),
@@ -137,6 +137,6 @@ fn line(group: Group, number: u64) -> AnyView {
             }
         )
     };
-    view! { <li class:alarm=is_loss>{span("num qq", time)}{span("", memo(move || sentence(&event())))}</li> }
+    view! { <li class:alarm=is_loss>{span("num qq", time)}{span("", memo(move || describe_event(&event())))}</li> }
         .into_any()
 }

@@ -1,9 +1,9 @@
 //! What happens in a group and why: a clause for the headline, and the sentences below it.
 
 use wiber_api::{
-    attention::{backlog, clause, jobs},
-    bidi::isolated,
-    words::{counted, grouped, list, roughly},
+    attention::{describe_backlog, describe_harm, format_job_count},
+    bidi::isolate_bidi,
+    words::{count_with_noun, group_digits, join_with_and, rough_duration},
 };
 use wiber_protocol::{
     group_report::{GroupEventKind, GroupReport, TopicGroups},
@@ -16,7 +16,7 @@ use wiber_protocol::{
 use super::{Groups, events, nats};
 use crate::ui::{
     parts::text_if,
-    values::{label, shown},
+    values::{format_setting, label},
 };
 
 /// Details that supplement a group's report, loaded by the page's other requests. Each field is empty until it is
@@ -40,7 +40,7 @@ impl Causes {
 }
 
 /// Returns a clause about the group that is worst off, if any group needs attention.
-pub fn trouble(groups: Groups) -> Option<String> {
+pub fn worst_group_clause(groups: Groups) -> Option<String> {
     groups.read(|topic| {
         let worst = topic
             .groups
@@ -53,9 +53,9 @@ pub fn trouble(groups: Groups) -> Option<String> {
             if worst.group == QUEUE_GROUP {
                 "the queue".to_owned()
             } else {
-                isolated(&worst.group)
+                isolate_bidi(&worst.group)
             },
-            clause(&worst.group, *progress.harms.first()?, &progress, None)
+            describe_harm(&worst.group, *progress.harms.first()?, &progress, None)
         ))
     })
 }
@@ -80,14 +80,16 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
     let Some(worst) = of.harms.first() else {
         let state = match (counts.waiting, counts.running, counts.retrying) {
             _ if group.summary.paused => "paused".to_owned(),
-            (0, 0, 0) if of.counts.retrying > 0 => counted(of.counts.retrying, "job sleeps", "jobs sleep"),
+            (0, 0, 0) if of.counts.retrying > 0 => {
+                count_with_noun(of.counts.retrying, "job sleeps", "jobs sleep")
+            }
             (0, 0, 0) if counts.dead + counts.lost > 0 => "no job is open".to_owned(),
             (0, 0, 0) => "up to date".to_owned(),
             (waiting, _, retrying @ 1..) if waiting == 0 || of.done_per_s == 0.0 => {
-                counted(retrying, "job waits", "jobs wait") + " for another attempt" + &because
+                count_with_noun(retrying, "job waits", "jobs wait") + " for another attempt" + &because
             }
-            (0, running, _) => counted(running, "job runs", "jobs run"),
-            _ => backlog(&group.summary.group, &of),
+            (0, running, _) => count_with_noun(running, "job runs", "jobs run"),
+            _ => describe_backlog(&group.summary.group, &of),
         };
         return [String::new(), state];
     };
@@ -96,17 +98,17 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
         Harm::Failing | Harm::Parked | Harm::Unreliable | Harm::Poison | Harm::Dead
     );
     [
-        clause(&group.summary.group, *worst, &of, causes.id(*worst)) + &text_if(has_error, because),
+        describe_harm(&group.summary.group, *worst, &of, causes.id(*worst)) + &text_if(has_error, because),
         text_if(group.summary.paused, ", paused"),
     ]
 }
 
 /// Names the settings among `values` whose names are `wanted`.
-pub(super) fn named(values: &Values, wanted: impl Fn(&str) -> bool) -> String {
+pub(super) fn describe_settings(values: &Values, wanted: impl Fn(&str) -> bool) -> String {
     let chosen = values.0.iter().filter(|(setting, _)| wanted(setting.name));
-    list(
+    join_with_and(
         &chosen
-            .map(|(setting, value)| format!("{} {}", label(setting), shown(setting, value)))
+            .map(|(setting, value)| format!("{} {}", label(setting), format_setting(setting, value)))
             .collect::<Vec<_>>(),
     )
 }
@@ -140,7 +142,7 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
 }
 
 /// Says what the waiting jobs wait for, and for how long.
-fn pace(group: &GroupReport, of: &Progress) -> String {
+fn describe_wait(group: &GroupReport, of: &Progress) -> String {
     if of.awake().waiting == 0 {
         return String::new();
     }
@@ -154,7 +156,7 @@ fn pace(group: &GroupReport, of: &Progress) -> String {
     let limit = group
         .config
         .as_ref()
-        .map(|config| named(&config.settings().chosen(), |name| name == limit));
+        .map(|config| describe_settings(&config.settings().chosen(), |name| name == limit));
     let capacity: u64 = group.members.iter().map(|member| member.max_in_flight).sum();
     let cause = match limit.filter(|limit| !limit.is_empty()) {
         Some(limit) => format!("The setting {limit} holds the jobs back. "),
@@ -169,7 +171,7 @@ fn pace(group: &GroupReport, of: &Progress) -> String {
     let left = of
         .left_ms
         .filter(|ms| !is_rate_limited && *ms >= 5_000 && of.stalled_ms < 30_000);
-    let left = left.map(|ms| format!("At the recent pace, the backlog takes {}.", roughly(ms)));
+    let left = left.map(|ms| format!("At the recent pace, the backlog takes {}.", rough_duration(ms)));
     cause + &left.unwrap_or_default()
 }
 
@@ -186,7 +188,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
     let others = |harms: Vec<Harm>, lead| {
         let each = harms
             .into_iter()
-            .map(|harm| clause(&group.summary.group, harm, &summary.progress(), causes.id(harm)));
+            .map(|harm| describe_harm(&group.summary.group, harm, &summary.progress(), causes.id(harm)));
         let text = each.collect::<Vec<_>>().join("; ");
         text_if(!text.is_empty(), format!("{lead}: {text}."))
     };
@@ -205,39 +207,42 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         _ if group.members.is_empty() && topic.is_detailed => "Its workers pull.".to_owned(),
         (None, members) => format!(
             "{} connected.",
-            counted(members.unwrap_or(0), "worker is", "workers are")
+            count_with_noun(members.unwrap_or(0), "worker is", "workers are")
         ),
     };
     let sentences = [
-        next.map(|ms| format!("Next attempt in {}.", roughly(ms)))
+        next.map(|ms| format!("Next attempt in {}.", rough_duration(ms)))
             .unwrap_or_default(),
         advice(group, &of, causes),
         others(of.harms.iter().skip(1).copied().collect(), "Also"),
         if summary.paused {
-            format!("It starts none of its {} until it is resumed.", jobs(summary.lag))
+            format!(
+                "It starts none of its {} until it is resumed.",
+                format_job_count(summary.lag)
+            )
         } else {
-            pace(group, &of)
+            describe_wait(group, &of)
         },
         text_if(
             of.behind_sleepers > 0,
-            counted(of.behind_sleepers, "job waits", "jobs wait") + " for the key of a sleeping job.",
+            count_with_noun(of.behind_sleepers, "job waits", "jobs wait") + " for the key of a sleeping job.",
         ),
         workers,
         text_if(
             topic.delayed > 0,
             format!(
                 "{} delayed.",
-                counted(topic.delayed, "more job is", "more jobs are")
+                count_with_noun(topic.delayed, "more job is", "more jobs are")
             ),
         ),
         left.filter(|left| topic.at_ms - left.at_ms < 600_000)
-            .map(|left| events::loss(group, left))
+            .map(|left| events::describe_departure(group, left))
             .unwrap_or_default(),
         text_if(
-            group.config.is_none() && group.nats.is_none() && summary.outstanding >= OLD_WINDOW,
+            group.config.is_none() && group.nats.is_none() && summary.outstanding >= LEGACY_DELIVERY_WINDOW,
             format!(
                 "No further message is delivered until offset {} is done.",
-                grouped(summary.next_offset)
+                group_digits(summary.next_offset)
             ),
         ),
         others(of.dismissed.clone(), "Dismissed"),
@@ -251,4 +256,4 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
 
 /// The delivery window before log format 3: the nodes deliver no message that is more than this many messages ahead,
 /// counting from the oldest unacknowledged message.
-const OLD_WINDOW: u64 = 1_024;
+const LEGACY_DELIVERY_WINDOW: u64 = 1_024;

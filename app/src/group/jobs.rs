@@ -6,9 +6,9 @@ use leptos::prelude::*;
 use leptos_router::hooks::{use_location, use_navigate};
 use wiber_api::{
     attention,
-    bidi::isolated,
+    bidi::isolate_bidi,
     role::UserRole,
-    words::{encoded, grouped},
+    words::{group_digits, percent_encode},
 };
 use wiber_protocol::{
     group_report::GroupReport,
@@ -19,7 +19,7 @@ use wiber_protocol::{
 use self::rows::{columns_of, row};
 use super::{
     Group,
-    actions::{Actions, Chosen, Filter, Request, all_of, label, verbs},
+    actions::{Actions, Filter, JobSelection, Request, action_verbs, all_jobs_phrase, label},
     editing::editor,
     tabs::{bar, tab},
 };
@@ -27,7 +27,7 @@ use crate::{
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         controls::{self, button, named_field, text},
         parts::{paragraph, parameter, text_if},
@@ -47,7 +47,7 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     ];
     let given = pairs.into_iter().filter(|(_, value)| !value.is_empty());
     let query: String = given
-        .flat_map(|(name, value)| ["&", name, "=", &encoded(value)].map(str::to_owned))
+        .flat_map(|(name, value)| ["&", name, "=", &percent_encode(value)].map(str::to_owned))
         .collect();
     let page = pages::group(&group.all.topic.get(), &group.name.get());
     format!(
@@ -59,7 +59,7 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
 
 /// Returns the job state that says most about the group. The state related to the group's worst problem is preferred,
 /// for example `Running` if a job hangs.
-pub(super) fn telling_state(group: &GroupReport) -> JobState {
+pub(super) fn most_relevant_state(group: &GroupReport) -> JobState {
     let first = match group.summary.progress().harms.first() {
         Some(Harm::Lost) => JobState::Lost,
         Some(Harm::Hung) => JobState::Running,
@@ -111,15 +111,15 @@ pub(super) fn tabs(group: Group, filter: Memo<Filter>) -> AnyView {
 }
 
 /// The filter's field, and the buttons for all jobs that match.
-fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Actions) -> AnyView {
+fn filter_toolbar(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Actions) -> AnyView {
     let (typed, navigate, may_operate) = (
         RwSignal::new(filter.get_untracked().find),
         use_navigate(),
-        may(UserRole::Operate),
+        has_role(UserRole::Operate),
     );
     Effect::new(move |_| {
         typed.set(filter.get().find);
-        actions.withdraw();
+        actions.cancel_confirmation();
     });
     let plain = move || Filter {
         state: filter.read().state,
@@ -132,12 +132,15 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
         if is_filtered() {
             let parts = [
                 text_if(!kind.is_empty(), " with this kind of error"),
-                text_if(!lane.is_empty(), format!(" of the lane {}", isolated(&lane))),
-                text_if(!find.is_empty(), format!(" that contain “{}”", isolated(&find))),
+                text_if(!lane.is_empty(), format!(" of the lane {}", isolate_bidi(&lane))),
+                text_if(
+                    !find.is_empty(),
+                    format!(" that contain “{}”", isolate_bidi(&find)),
+                ),
             ];
             format!("all {} jobs{}", state.word(), parts.concat())
         } else {
-            all_of(group.read(|_, group| count_of(group, state)), state.word())
+            all_jobs_phrase(group.read(|_, group| count_of(group, state)), state.word())
         }
     };
     // The buttons must not appear to act on a filter that is typed but not applied yet.
@@ -150,7 +153,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
     };
     let buttons = [0, 1].map(|at| {
         let verb = move || {
-            verbs(filter.read().state, group.is_queue())
+            action_verbs(filter.read().state, group.is_queue())
                 .get(at)
                 .copied()
                 .filter(|_| may_operate && is_applied() && has_jobs())
@@ -166,7 +169,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
                 if let Some(verb) = verb() {
                     actions.request(Request {
                         verb,
-                        chosen: Chosen::Matching(filter.get()),
+                        chosen: JobSelection::Matching(filter.get()),
                         name: name(),
                     });
                 }
@@ -177,7 +180,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
         let Filter { kind, lane, .. } = filter.get();
         text_if(!is_applied(), "Enter searches. ")
             + &text_if(!kind.is_empty(), "One kind of error. ")
-            + &text_if(!lane.is_empty(), format!("Lane {}.", isolated(&lane)))
+            + &text_if(!lane.is_empty(), format!("Lane {}.", isolate_bidi(&lane)))
     });
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
@@ -190,11 +193,11 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
                 },
                 0,
             ),
-            pages::in_place(),
+            pages::no_scroll_options(),
         );
     };
     view! {
-        <form class="sheet-form small" role="search" on:submit=submit hidden=!may(UserRole::Publish)>
+        <form class="sheet-form small" role="search" on:submit=submit hidden=!has_role(UserRole::Publish)>
             <input type="hidden" name="state" value=move || filter.read().state.word() />
             {named_field(Some("find"), "find", "key, id, body or error", typed)}
             {crate::ui::parts::span("q", chips)}
@@ -205,7 +208,7 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
     .into_any()
 }
 
-fn nothing(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> String {
+fn empty_list_text(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> String {
     let (word, count) = (filter.state.word(), count_of(group, filter.state));
     match list {
         _ if group.counts.is_none() => "These nodes list no jobs before log format 3.".to_owned(),
@@ -215,7 +218,7 @@ fn nothing(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> Stri
         _ if filter.state > JobState::Dead && filter.find.is_empty() => {
             format!(
                 "The cluster remembers no more of the {} that are {word}.",
-                attention::jobs(count)
+                attention::format_job_count(count)
             )
         }
         _ => "No further job matches.".to_owned(),
@@ -226,7 +229,7 @@ fn nothing(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> Stri
 pub(super) fn filter(group: Group) -> Memo<Filter> {
     let (search, usual) = (
         use_location().search,
-        untrack(|| group.read(|_, group| telling_state(group))),
+        untrack(|| group.read(|_, group| most_relevant_state(group))),
     );
     memo(move || {
         let [state, kind, find, lane] =
@@ -245,7 +248,7 @@ pub(super) fn filter(group: Group) -> Memo<Filter> {
 
 pub(super) fn list(group: Group, filter: Memo<Filter>, actions: Actions) -> AnyView {
     let (search, edited) = (use_location().search, RwSignal::new(None));
-    let rights = [UserRole::Publish, UserRole::Operate].map(may);
+    let rights = [UserRole::Publish, UserRole::Operate].map(has_role);
     let after = memo(move || parameter(&search.read(), "after").parse().unwrap_or(0_u64));
     let list = rest::load::<JobList>(Refresh::Seconds(1), move || {
         let query = href(group, &filter.read(), 0)
@@ -277,19 +280,19 @@ pub(super) fn list(group: Group, filter: Memo<Filter>, actions: Actions) -> AnyV
     });
     let nothing = memo(move || match list.error.get() {
         Some(error) => error.detail,
-        None => group.read(|_, group| nothing(group, &filter.read(), list.value.read().as_ref())),
+        None => group.read(|_, group| empty_list_text(group, &filter.read(), list.value.read().as_ref())),
     });
     let act = Callback::new(move |(pressed, key): (String, String)| {
         let offsets: Vec<u64> = key.split(' ').filter_map(|offset| offset.parse().ok()).collect();
         let [offset, chosen] = offsets[..] else { return };
-        match verbs(filter.read().state, group.is_queue())
+        match action_verbs(filter.read().state, group.is_queue())
             .iter()
             .find(|verb| label(verb) == pressed)
         {
             Some(verb) => actions.request(Request {
                 verb,
-                chosen: Chosen::One(chosen),
-                name: format!("job {}", grouped(offset)),
+                chosen: JobSelection::One(chosen),
+                name: format!("job {}", group_digits(offset)),
             }),
             None => edited.set(Some((offset, chosen))),
         }
@@ -315,7 +318,7 @@ pub(super) fn list(group: Group, filter: Memo<Filter>, actions: Actions) -> AnyV
     ];
     view! {
         <section class="board-jobs" aria-label="Jobs">
-            {tools(group, filter, list, actions)}
+            {filter_toolbar(group, filter, list, actions)}
             {actions.view()}
             {editor(group, edited, actions)}
             {move || sheet(columns_of(state.get()), rows, nothing, Some(act))}

@@ -5,10 +5,10 @@ use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use wiber_api::{
-    attention::obstacle,
+    attention::describe_lane_wait,
     role::UserRole,
     sort::sort_by_key,
-    words::{counted, encoded, grouped, lasting, real, roughly},
+    words::{as_float, count_with_noun, duration_from_us, group_digits, percent_encode, rough_duration},
 };
 use wiber_protocol::{
     jobs::JobState,
@@ -18,15 +18,15 @@ use wiber_protocol::{
 use super::{
     Group,
     actions::{Actions, Filter},
-    headline::named,
+    headline::describe_settings,
     jobs::href,
-    scale::share,
+    scale::percent_of,
 };
 use crate::{
     markup::{Markup, markup},
     reactive::memo,
     rest::{self, Body, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         parts::{count_or_none, paragraph, section, span, text_if},
         sheet::{Columns, Row, action, anchor, sheet},
@@ -44,7 +44,7 @@ const COLUMNS: Columns = &[
 ];
 const MAX_ROWS: usize = 12;
 /// The figure spans at most this time.
-const LONGEST_MS: i64 = 60_000;
+const MAX_SPAN_MS: i64 = 60_000;
 /// Attempts that overlap are drawn in up to this many lines of their lane.
 const MAX_LINES: usize = 4;
 
@@ -53,7 +53,7 @@ const MAX_LINES: usize = 4;
 struct TimeRange(i64, i64);
 
 impl TimeRange {
-    fn of(runs: &[LaneRun], now_ms: i64) -> Self {
+    fn from_runs(runs: &[LaneRun], now_ms: i64) -> Self {
         let end = runs
             .iter()
             .map(|run| run.end_ms.unwrap_or(now_ms.max(run.start_ms)))
@@ -62,30 +62,30 @@ impl TimeRange {
         Self(
             runs.first()
                 .map_or(end, |run| run.start_ms)
-                .clamp(end - LONGEST_MS, end - 1),
+                .clamp(end - MAX_SPAN_MS, end - 1),
             end,
         )
     }
 
     /// Returns the part of an attempt within the window, if there is one.
-    fn part(self, run: &LaneRun) -> Option<(i64, i64)> {
+    fn visible_part(self, run: &LaneRun) -> Option<(i64, i64)> {
         let end = run.end_ms.unwrap_or(self.1);
         (end >= self.0).then(|| (run.start_ms.max(self.0), end.max(run.start_ms)))
     }
 
     /// Returns the time that workers have spent on these attempts. Each counts at least a millisecond.
     fn busy_ms<'a>(self, runs: impl Iterator<Item = &'a LaneRun>) -> u64 {
-        runs.filter_map(|run| self.part(run))
+        runs.filter_map(|run| self.visible_part(run))
             .map(|(start, end)| (end - start).max(1).cast_unsigned())
             .sum()
     }
 
     fn draw<'a>(self, runs: impl Iterator<Item = &'a LaneRun>) -> Markup {
         let (mut ends, percent) = ([i64::MIN; MAX_LINES], |ms| {
-            100.0 * real(ms) / real(self.1 - self.0)
+            100.0 * as_float(ms) / as_float(self.1 - self.0)
         });
         let placed = runs.filter_map(|run| {
-            let (start, end) = self.part(run)?;
+            let (start, end) = self.visible_part(run)?;
             let earliest = (0..MAX_LINES).min_by_key(|line| ends[*line])?;
             let line = ends.iter().position(|busy| *busy <= start).unwrap_or(earliest);
             ends[line] = end;
@@ -102,19 +102,22 @@ impl TimeRange {
     }
 }
 
-fn why(group: &str, lane: &ListedLane, now_ms: i64) -> Markup {
+fn wait_reason(group: &str, lane: &ListedLane, now_ms: i64) -> Markup {
     let until = lane
         .until_ms
         .filter(|ms| ms - now_ms >= 1_000)
-        .map(|ms| format!(", {} more", roughly((ms - now_ms).cast_unsigned())));
-    let cause = lane.why.map(|why| obstacle(group, why)).unwrap_or_default();
+        .map(|ms| format!(", {} more", rough_duration((ms - now_ms).cast_unsigned())));
+    let cause = lane
+        .why
+        .map(|why| describe_lane_wait(group, why))
+        .unwrap_or_default();
     let class = text_if(lane.why == Some(LaneWait::NoWorker), "alarm");
     markup!(r#"<span class="{class}">{}{}</span>"#, cause.replace('\'', "’"), until.unwrap_or_default(); class)
 }
 
 /// Returns the lanes with the largest shares and backlogs. They are sorted by name, so that the rows keep their places.
 fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Row> {
-    let window = TimeRange::of(&list.runs, now_ms);
+    let window = TimeRange::from_runs(&list.runs, now_ms);
     let runs_of = |name: &str| {
         list.runs
             .iter()
@@ -123,7 +126,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
             .into_iter()
     };
     let mut lanes = list.lanes.clone();
-    for run in list.runs.iter().filter(|run| window.part(run).is_some()) {
+    for run in list.runs.iter().filter(|run| window.visible_part(run).is_some()) {
         if lanes.iter().all(|lane| lane.lane != run.lane) {
             lanes.push_mut(ListedLane::default()).lane.clone_from(&run.lane);
         }
@@ -144,7 +147,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
     sort_by_key(&mut lanes, |(_, lane)| lane.lane.clone());
     let all_ms = window.busy_ms(list.runs.iter());
     let row = |(busy_ms, lane): (u64, &ListedLane)| {
-        let (name, share) = (&lane.lane, share(busy_ms, all_ms));
+        let (name, share) = (&lane.lane, percent_of(busy_ms, all_ms));
         let jobs = href(
             group,
             &Filter {
@@ -157,7 +160,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
         // If the lane is on a later page of the list, its counts are not loaded and are shown as "?".
         let is_unknown = list.next_after.as_ref().is_some_and(|last| name > last);
         let count = |count| {
-            Markup::of(&if is_unknown {
+            Markup::from_part(&if is_unknown {
                 "?".to_owned()
             } else {
                 count_or_none(count)
@@ -167,13 +170,13 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
             markup!(
                 "{} <em>{}</em>",
                 anchor(&jobs, name),
-                named(&lane.settings.chosen(), |name| name != "paused")
+                describe_settings(&lane.settings.chosen(), |name| name != "paused")
             ),
             window.draw(runs_of(name)),
             markup!(r#"<span><b>{share:.0} %</b><i style="width:{share:.0}%"></i></span>"#; share),
             count(lane.running),
             count(lane.waiting + lane.retrying),
-            why(&group.name.read(), lane, now_ms),
+            wait_reason(&group.name.read(), lane, now_ms),
             may_operate
                 .then(|| action(if lane.settings.paused { "resume" } else { "pause" }, name))
                 .into_iter()
@@ -185,7 +188,7 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
 }
 
 pub(super) fn lanes(group: Group, actions: Actions) -> AnyView {
-    let (may_read, may_operate) = (may(UserRole::Publish), may(UserRole::Operate));
+    let (may_read, may_operate) = (has_role(UserRole::Publish), has_role(UserRole::Operate));
     let is_shown = memo(move || may_read && group.read(|_, group| group.has_lanes));
     let list = rest::load::<LaneList>(Refresh::Seconds(1), move || {
         text_if(is_shown.get(), group.api_path() + "/lanes")
@@ -194,16 +197,16 @@ pub(super) fn lanes(group: Group, actions: Actions) -> AnyView {
     let rows: Memo<Vec<Row>> = memo(move || list.read(|list| rows(group, list, now_ms(), may_operate)));
     let hint = memo(move || {
         list.read(|list| {
-            let TimeRange(start, end) = TimeRange::of(&list.runs, now_ms());
+            let TimeRange(start, end) = TimeRange::from_runs(&list.runs, now_ms());
             let ago = text_if(
                 now_ms() - end >= 3_000,
-                format!(", until {} ago", roughly((now_ms() - end).unsigned_abs())),
+                format!(", until {} ago", rough_duration((now_ms() - end).unsigned_abs())),
             );
             text_if(
                 !list.runs.is_empty(),
                 format!(
                     "Each bar is an attempt, red if it failed. The figure spans {}{ago}.",
-                    lasting((end - start) * 1_000)
+                    duration_from_us((end - start) * 1_000)
                 ),
             )
         })
@@ -214,13 +217,13 @@ pub(super) fn lanes(group: Group, actions: Actions) -> AnyView {
             all > shown,
             format!(
                 "The busiest {} of {}.",
-                grouped(shown),
-                counted(all, "lane", "lanes")
+                group_digits(shown),
+                count_with_noun(all, "lane", "lanes")
             ),
         )
     });
     let act = Callback::new(move |(verb, lane): (String, String)| {
-        let path = format!("{}/lanes/{}", group.api_path(), encoded(&lane));
+        let path = format!("{}/lanes/{}", group.api_path(), percent_encode(&lane));
         actions.run(async move {
             rest::send::<IgnoredAny>(
                 "PUT",

@@ -2,8 +2,8 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    bidi::isolated,
-    words::{counted, encoded, grouped},
+    bidi::isolate_bidi,
+    words::{count_with_noun, group_digits, percent_encode},
 };
 use wiber_protocol::{
     group_report::GroupReport,
@@ -13,15 +13,15 @@ use wiber_protocol::{
 use super::{Group, Groups};
 use crate::{
     live::{Live, use_live},
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    ui::{parts::when, sheet::anchor},
+    ui::{parts::time_or_age_text, sheet::anchor},
 };
 
 #[derive(Clone, Copy)]
-pub(super) struct Story {
+pub(super) struct MessageHistory {
     life: Loaded<Life>,
     live: Live,
     published_ms: i64,
@@ -31,16 +31,16 @@ pub(super) struct Story {
 /// clocks.
 const CLOCK_SLACK_MS: i64 = 1_000;
 
-fn record(topic: &str, offset: u64) -> Markup {
+fn record_link(topic: &str, offset: u64) -> Markup {
     anchor(
         &pages::record(topic, offset),
-        &format!("offset {} of {topic}", grouped(offset)),
+        &format!("offset {} of {topic}", group_digits(offset)),
     )
 }
 
-fn told(step: &LifeStep, group: &GroupReport) -> Markup {
+fn describe_step(step: &LifeStep, group: &GroupReport) -> Markup {
     let (attempt, text) = (step.attempt, step.text.as_deref().unwrap_or_default());
-    let (topic, text) = (text, isolated(text));
+    let (topic, text) = (text, isolate_bidi(text));
     let failed = |words: &str| markup!("<span class=alarm>{words}</span>{}<bdi>{text}</bdi>", if text.is_empty() { "" } else { ": " }; words, text);
     match step.kind {
         Kind::Delivered if group.nats.is_some() => {
@@ -51,7 +51,7 @@ fn told(step: &LifeStep, group: &GroupReport) -> Markup {
             markup!("delivery {attempt}, to member {} <span class=qq>{text}</span>", step.number; attempt, text)
         }
         Kind::Acknowledged => markup!("<span class=committed>acknowledged</span>"),
-        Kind::Produced => markup!("produced {}", record(topic, step.number)),
+        Kind::Produced => markup!("produced {}", record_link(topic, step.number)),
         Kind::Nacked => failed("returned"),
         Kind::Rejected => failed("rejected"),
         Kind::TimedOut => failed("not acknowledged in time"),
@@ -84,33 +84,36 @@ fn steps(life: &GroupLife, group: &GroupReport, published_ms: i64, time: &dyn Fn
         markup!(
             r#"<p><span class="num qq">{}</span> {}</p>"#,
             time(step.at_ms),
-            told(step, group)
+            describe_step(step, group)
         )
     });
-    let waits = life
-        .waits_for
-        .map(|offset| markup!("<p>It waits for {}.</p>", record(&group.summary.topic, offset)));
+    let waits = life.waits_for.map(|offset| {
+        markup!(
+            "<p>It waits for {}.</p>",
+            record_link(&group.summary.topic, offset)
+        )
+    });
     let holds = (life.holds_up > 0).then(|| {
         markup!(
             "<p>It holds up {} of its key.</p>",
-            counted(life.holds_up, "later message", "later messages")
+            count_with_noun(life.holds_up, "later message", "later messages")
         )
     });
     end.into_iter().chain(lines).chain(waits).chain(holds).collect()
 }
 
-fn block(content: Memo<Markup>) -> AnyView {
-    view! { <div class="life" inner_html=shown(move || content.get())></div> }.into_any()
+fn history_block(content: Memo<Markup>) -> AnyView {
+    view! { <div class="life" inner_html=inner_html_signal(move || content.get())></div> }.into_any()
 }
 
-impl Story {
+impl MessageHistory {
     pub(super) fn load(groups: Groups, offset: u64, published_ms: i64) -> Self {
         let path = move || {
             crate::ui::parts::text_if(
                 groups.read(|topic| topic.is_detailed),
                 format!(
                     "/api/topics/{}/life?offset={offset}",
-                    encoded(&groups.topic.get())
+                    percent_encode(&groups.topic.get())
                 ),
             )
         };
@@ -134,7 +137,7 @@ impl Story {
     }
 
     pub(super) fn origin(self) -> AnyView {
-        block(memo(move || {
+        history_block(memo(move || {
             match (
                 self.life.error.get(),
                 self.life.value.get().and_then(|life| life.origin),
@@ -142,16 +145,16 @@ impl Story {
                 (Some(error), _) => markup!("<p class=alarm>The history is not known. {}</p>", error.detail),
                 (None, Some(job)) => markup!(
                     "<p>{} produced it from {}.</p>",
-                    isolated(&job.group),
-                    record(&job.topic, job.offset)
+                    isolate_bidi(&job.group),
+                    record_link(&job.topic, job.offset)
                 ),
                 (None, None) => Markup::default(),
             }
         }))
     }
 
-    pub(super) fn of(self, group: Group) -> AnyView {
-        block(group.drawn(move |topic, group| {
+    pub(super) fn group_history(self, group: Group) -> AnyView {
+        history_block(group.markup_memo(move |topic, group| {
             let life = self.life.value.read();
             let own = life
                 .iter()
@@ -159,7 +162,7 @@ impl Story {
                 .filter(|life| life.group == group.summary.group);
             own.map(|life| {
                 steps(life, group, self.published_ms, &|ms| {
-                    when(self.live, ms, topic.at_ms)
+                    time_or_age_text(self.live, ms, topic.at_ms)
                 })
             })
             .collect()
@@ -168,8 +171,8 @@ impl Story {
 }
 
 /// Shows the history that the groups still have of a deleted message, such as a finished job of a work queue.
-pub fn past(groups: Groups, offset: u64) -> AnyView {
-    let story = Story::load(groups, offset, 0);
+pub fn deleted_message_history(groups: Groups, offset: u64) -> AnyView {
+    let story = MessageHistory::load(groups, offset, 0);
     let told = memo(move || {
         groups.read(|topic| {
             let life = story.life.value.read();
@@ -183,11 +186,13 @@ pub fn past(groups: Groups, offset: u64) -> AnyView {
                         .groups
                         .iter()
                         .find(|group| group.summary.group == life.group)?;
-                    let steps = steps(life, group, 0, &|ms| when(story.live, ms, topic.at_ms));
+                    let steps = steps(life, group, 0, &|ms| {
+                        time_or_age_text(story.live, ms, topic.at_ms)
+                    });
                     Some(markup!("<p><b>{}</b></p>{steps}", life.group; steps))
                 })
                 .collect()
         })
     });
-    view! { <div class="small">{story.origin()}{block(told)}</div> }.into_any()
+    view! { <div class="small">{story.origin()}{history_block(told)}</div> }.into_any()
 }

@@ -4,10 +4,10 @@ use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
-    attention::harms,
-    bidi::isolated,
+    attention::describe_harms,
+    bidi::isolate_bidi,
     role::UserRole,
-    words::{counted, encoded, group_name, grouped, per_second},
+    words::{count_with_noun, group_digits, group_name, per_second, percent_encode},
 };
 use wiber_protocol::{
     group_report::{GroupList, ListedGroup},
@@ -20,7 +20,7 @@ use crate::{
     pages,
     reactive::memo,
     rest::{self, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         controls::named_field,
         parts::{NONE, Operation, count_or_none, paragraph, parameter, span, stale_note, text_if},
@@ -44,8 +44,8 @@ const COLUMNS: Columns = &[
 fn api_path(group: &ListedGroup) -> String {
     format!(
         "/api/groups/{}/{}",
-        encoded(&group.summary.topic),
-        encoded(&group.summary.group)
+        percent_encode(&group.summary.topic),
+        percent_encode(&group.summary.group)
     )
 }
 
@@ -53,7 +53,7 @@ fn row(group: &ListedGroup, may_operate: bool) -> Row {
     let (line, progress) = (&group.summary, group.summary.progress());
     let (counts, name) = (progress.counts, group_name(&line.topic, &line.group));
     let title = if line.group == QUEUE_GROUP {
-        format!("queue {}", isolated(&line.topic))
+        format!("queue {}", isolate_bidi(&line.topic))
     } else {
         line.group.clone()
     };
@@ -64,11 +64,11 @@ fn row(group: &ListedGroup, may_operate: bool) -> Row {
             text_if(line.paused, " paused"),
             text_if(
                 progress.sleeping > 0,
-                format!(" {} sleeping", grouped(progress.sleeping))
+                format!(" {} sleeping", group_digits(progress.sleeping))
             )
         ),
         anchor(&pages::topic(&line.topic), &line.topic),
-        Markup::of(&harms(&line.group, &progress)),
+        Markup::from_part(&describe_harms(&line.group, &progress)),
     ];
     let figures = [
         counts.waiting,
@@ -84,10 +84,12 @@ fn row(group: &ListedGroup, may_operate: bool) -> Row {
         } else {
             per_second(progress.done_per_s)
         },
-        line.members.map_or(NONE.to_owned(), grouped),
+        line.members.map_or(NONE.to_owned(), group_digits),
     ]);
     let dismissal = (may_operate && line.is_in_trouble()).then(|| action("dismiss", &name));
-    let cells = names.into_iter().chain(figures.map(|text| Markup::of(&text)));
+    let cells = names
+        .into_iter()
+        .chain(figures.map(|text| Markup::from_part(&text)));
     (
         api_path(group),
         cells.chain([dismissal.unwrap_or_default()]).collect(),
@@ -99,22 +101,27 @@ pub fn GroupListPage() -> impl IntoView {
     let search = use_location().search;
     let filter = memo(move || parameter(&search.read(), "filter"));
     let list = rest::load::<GroupList>(Refresh::Seconds(2), move || {
-        format!("/api/overview/groups?filter={}", encoded(filter.read().trim()))
+        format!(
+            "/api/overview/groups?filter={}",
+            percent_encode(filter.read().trim())
+        )
     });
     let text = move |read: fn(&GroupList) -> String| memo(move || list.read(read));
     let count = memo(move || {
-        list.value
-            .read()
-            .as_ref()
-            .map_or("Groups".to_owned(), |list| counted(list.count, "group", "groups"))
+        list.value.read().as_ref().map_or("Groups".to_owned(), |list| {
+            count_with_noun(list.count, "group", "groups")
+        })
     });
     let trouble = text(|list| {
         text_if(
             list.trouble_count > 0,
-            format!(" · {} attention", counted(list.trouble_count, "needs", "need")),
+            format!(
+                " · {} attention",
+                count_with_noun(list.trouble_count, "needs", "need")
+            ),
         )
     });
-    let (may_operate, dismissing) = (may(UserRole::Operate), Operation::default());
+    let (may_operate, dismissing) = (has_role(UserRole::Operate), Operation::default());
     let rows =
         memo(move || list.read(|list| list.groups.iter().map(|group| row(group, may_operate)).collect()));
     let act = Callback::new(move |(_, path): (String, String)| {
@@ -146,7 +153,7 @@ pub fn GroupListPage() -> impl IntoView {
             format!(
                 "{} of {}. Use the filter to find others.",
                 list.groups.len(),
-                grouped(list.matching)
+                group_digits(list.matching)
             ),
         )
     });

@@ -1,21 +1,21 @@
 //! The figure "What its members hold": each member's messages, by the time since their delivery.
 
 use leptos::prelude::*;
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::{count_with_noun, group_digits};
 use wiber_protocol::group_report::{GroupReport, PendingRecords, TopicGroups};
 
-use super::{Group, phrases::offsets, scale::share};
+use super::{Group, phrases::format_offsets, scale::percent_of};
 use crate::{
     live::use_live,
     markup::{Markup, markup},
     reactive::{each_name, memo},
-    ui::parts::{cell, drawing, paragraph, section, setting_ms, span, text_if, when},
+    ui::parts::{cell, drawing, paragraph, section, setting_ms, span, text_if, time_or_age_text},
 };
 
 /// Maximum number of rows. Members that joined later are only counted.
 const MAX_ROWS: usize = 100;
 /// The figure divides the acknowledgement timeout into this many steps.
-const STEPS: u64 = 40;
+const TIMEOUT_STEPS: u64 = 40;
 
 /// If the report cannot list members and events, returns the reason.
 pub(super) fn unknown_reason(topic: &TopicGroups, group: &GroupReport) -> Option<&'static str> {
@@ -27,7 +27,7 @@ pub(super) fn unknown_reason(topic: &TopicGroups, group: &GroupReport) -> Option
     }
 }
 
-fn held(group: &GroupReport, member: u64) -> Vec<&PendingRecords> {
+fn pending_of_member(group: &GroupReport, member: u64) -> Vec<&PendingRecords> {
     group
         .pending
         .iter()
@@ -39,8 +39,8 @@ pub(super) fn count(runs: &[&PendingRecords]) -> u64 {
     runs.iter().map(|run| run.offsets.count()).sum()
 }
 
-pub(super) fn named(runs: &[&PendingRecords]) -> String {
-    offsets(
+pub(super) fn offsets_phrase(runs: &[&PendingRecords]) -> String {
+    format_offsets(
         &runs.iter().map(|run| run.offsets.clone()).collect::<Vec<_>>(),
         count(runs),
     )
@@ -50,9 +50,10 @@ pub(super) fn named(runs: &[&PendingRecords]) -> String {
 /// acknowledgement timeout.
 pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> Markup {
     let step_of = |run: &PendingRecords| {
-        (timeout_ms.saturating_sub(run.remaining_ms) * STEPS / timeout_ms.max(1)).min(STEPS - 1)
+        (timeout_ms.saturating_sub(run.remaining_ms) * TIMEOUT_STEPS / timeout_ms.max(1))
+            .min(TIMEOUT_STEPS - 1)
     };
-    let columns = (0..STEPS).filter_map(|step| {
+    let columns = (0..TIMEOUT_STEPS).filter_map(|step| {
         let messages: u64 = runs
             .iter()
             .filter(|run| step_of(run) == step)
@@ -61,15 +62,15 @@ pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> Markup {
         (messages > 0).then(|| {
             markup!(
                 r#"<i style="left:{:.1}%;height:{:.0}%"></i>"#,
-                share(step, STEPS),
-                share(messages, count(runs))
+                percent_of(step, TIMEOUT_STEPS),
+                percent_of(messages, count(runs))
             )
         })
     });
     columns.collect()
 }
 
-fn note(topic: &TopicGroups, group: &GroupReport) -> String {
+fn members_note(topic: &TopicGroups, group: &GroupReport) -> String {
     if let Some(reason) = unknown_reason(topic, group) {
         return reason.to_owned();
     }
@@ -78,7 +79,7 @@ fn note(topic: &TopicGroups, group: &GroupReport) -> String {
         text_if(group.members.is_empty(), "No member is connected. "),
         text_if(
             left_out > 0,
-            format!("Not shown: {}. ", counted(left_out, "member", "members")),
+            format!("Not shown: {}. ", count_with_noun(left_out, "member", "members")),
         ),
     ]
     .concat()
@@ -98,7 +99,8 @@ pub(super) fn members(group: Group) -> AnyView {
     let rows = each_name(numbers, move |number| {
         row(group, number.parse().unwrap_or_default())
     });
-    let timeout = group.text(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
+    let timeout =
+        group.text_memo(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
     let content = view! {
         <div class="set">
             <table class="group-table" hidden=move || numbers.read().is_empty()>
@@ -112,7 +114,7 @@ pub(super) fn members(group: Group) -> AnyView {
                 </thead>
                 <tbody>{rows}</tbody>
             </table>
-            {paragraph("no-rows", group.text(note))}
+            {paragraph("no-rows", group.text_memo(members_note))}
         </div>
     };
     let hint = "A member is a connected consumer. Messages move right until it acknowledges.";
@@ -134,31 +136,33 @@ fn row(group: Group, number: u64) -> AnyView {
             .cloned()
             .unwrap_or_default()
     };
-    let origin = group.text(move |topic, group| {
+    let origin = group.text_memo(move |topic, group| {
         let member = member(group);
         format!(
             "{} since\u{a0}{}",
             member.address.unwrap_or_default(),
-            when(live, member.joined_ms, topic.at_ms)
+            time_or_age_text(live, member.joined_ms, topic.at_ms)
         )
     });
-    let holds = group.text(move |_, group| {
-        let runs = held(group, number);
+    let holds = group.text_memo(move |_, group| {
+        let runs = pending_of_member(group, number);
         match runs.iter().map(|run| run.delivery).max() {
             None => "holds nothing".to_owned(),
-            Some(1) => named(&runs),
-            Some(most) => format!("{}; delivered up to {most} times", named(&runs)),
+            Some(1) => offsets_phrase(&runs),
+            Some(most) => format!("{}; delivered up to {most} times", offsets_phrase(&runs)),
         }
     });
-    let columns = group.drawn(move |_, group| columns(&held(group, number), group.summary.ack_timeout_ms));
-    let in_flight = group.text(move |_, group| {
+    let columns = group.markup_memo(move |_, group| {
+        columns(&pending_of_member(group, number), group.summary.ack_timeout_ms)
+    });
+    let in_flight = group.text_memo(move |_, group| {
         format!(
             "{} of {}",
-            count(&held(group, number)),
+            count(&pending_of_member(group, number)),
             member(group).max_in_flight
         )
     });
-    let received = group.text(move |_, group| grouped(member(group).received));
+    let received = group.text_memo(move |_, group| group_digits(member(group).received));
     view! {
         <tr>
             <th scope="row"><div class="row-name">{format!("member {number}")}</div>{paragraph("small qq", origin)}</th>

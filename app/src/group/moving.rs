@@ -2,7 +2,7 @@
 
 use leptos::{ev::SubmitEvent, prelude::*};
 use serde::Serialize;
-use wiber_api::{role::UserRole, words::grouped};
+use wiber_api::{role::UserRole, words::group_digits};
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups},
     jobs::{QUEUE_GROUP, REPLAY_WARNING},
@@ -14,7 +14,7 @@ use crate::{
     markup::Markup,
     reactive::memo,
     rest::{self, Body},
-    role::may,
+    role::has_role,
     ui::{
         calendar::Zone,
         parts::{Operation, drawing, section, span, text_if},
@@ -34,7 +34,7 @@ struct Moved {
 }
 
 /// The warning that moving a consumer forward can delete messages.
-const DELETES: &str =
+const DELETION_WARNING: &str =
     " A stream with retention by interest deletes skipped messages that no other consumer needs.";
 
 fn consequence_of_time(live: Live, ms: i64) -> String {
@@ -50,8 +50,8 @@ fn typed_time(live: Live, typed: &str) -> Option<i64> {
 }
 
 /// Returns the offset that the user has typed, if the group can continue there.
-pub(super) fn target(topic: &TopicGroups, typed: &str) -> Option<u64> {
-    let Scale { start, end } = Scale::of(topic);
+pub(super) fn typed_offset(topic: &TopicGroups, typed: &str) -> Option<u64> {
+    let Scale { start, end } = Scale::for_topic(topic);
     match typed.trim() {
         "start" => Some(start),
         "end" => Some(end),
@@ -64,17 +64,17 @@ pub(super) fn target(topic: &TopicGroups, typed: &str) -> Option<u64> {
 }
 
 pub(super) fn consequence(topic: &TopicGroups, group: &GroupReport, typed: &str) -> String {
-    let Scale { start, end } = Scale::of(topic);
-    let Some(target) = target(topic, typed) else {
+    let Scale { start, end } = Scale::for_topic(topic);
+    let Some(target) = typed_offset(topic, typed) else {
         return format!(
             "Enter an offset from {} to {}, or a time such as 11:58 or 10m ago, or click the line.",
-            grouped(start),
-            grouped(end)
+            group_digits(start),
+            group_digits(end)
         );
     };
     let range = |first: u64, end: u64| match end.saturating_sub(first) {
-        0 | 1 => format!("Offset {}", grouped(first)),
-        _ => format!("Offsets {}–{}", grouped(first), grouped(end - 1)),
+        0 | 1 => format!("Offset {}", group_digits(first)),
+        _ => format!("Offsets {}–{}", group_digits(first), group_digits(end - 1)),
     };
     let (next, undelivered) = (group.summary.next_offset.max(start), group.undelivered_from);
     [
@@ -98,8 +98,8 @@ pub(super) fn consequence(topic: &TopicGroups, group: &GroupReport, typed: &str)
 }
 
 fn preview(topic: &TopicGroups, group: &GroupReport, typed: &str) -> Markup {
-    let scale = Scale::of(topic);
-    target(topic, typed).map_or_else(Markup::default, |target| {
+    let scale = Scale::for_topic(topic);
+    typed_offset(topic, typed).map_or_else(Markup::default, |target| {
         let skipped = scale.bar("is-skipped", group.summary.next_offset, target, "skipped");
         let again = scale.bar(
             "is-waiting",
@@ -115,14 +115,14 @@ pub(super) fn position(group: Group) -> AnyView {
     let live = use_live();
     let (typed, moving) = (RwSignal::new(String::new()), Operation::default());
     let (mut rows, mut form) = (vec![readers::row(group)], None);
-    if may(UserRole::Operate) {
+    if has_role(UserRole::Operate) {
         let submit = move |event: SubmitEvent| {
             event.prevent_default();
-            let since =
-                typed_time(live, &typed.get()).map(|ms| Seek::Since(wiber_api::words::real(ms) / 1_000.0));
+            let since = typed_time(live, &typed.get())
+                .map(|ms| Seek::Since(wiber_api::words::as_float(ms) / 1_000.0));
             if let Some(seek) = group
                 .all
-                .read(|topic| target(topic, &typed.get()))
+                .read(|topic| typed_offset(topic, &typed.get()))
                 .map(Seek::NextOffset)
                 .or(since)
             {
@@ -131,19 +131,19 @@ pub(super) fn position(group: Group) -> AnyView {
                     let Moved { offset } = rest::send("POST", &path, Some(Body::json(&seek))).await?;
                     group.all.report.reload();
                     typed.try_set(String::new());
-                    Ok(format!("Moved to offset {}.", grouped(offset)))
+                    Ok(format!("Moved to offset {}.", group_digits(offset)))
                 });
             }
         };
         let consequence = span(
             "q",
-            group.text(move |topic, group| {
+            group.text_memo(move |topic, group| {
                 let effect = typed_time(live, &typed.get()).map_or_else(
                     || consequence(topic, group, &typed.get()),
                     |ms| consequence_of_time(live, ms),
                 );
                 effect
-                    + &text_if(group.nats.is_some(), DELETES)
+                    + &text_if(group.nats.is_some(), DELETION_WARNING)
                     + &text_if(
                         group.summary.group == QUEUE_GROUP,
                         format!(" Note that {REPLAY_WARNING}."),
@@ -167,13 +167,16 @@ pub(super) fn position(group: Group) -> AnyView {
 fn controls(group: Group, typed: RwSignal<String>) -> AnyView {
     let live = use_live();
     let is_disabled = memo(move || {
-        (group.all.read(|topic| target(topic, &typed.get())).is_none()
+        (group
+            .all
+            .read(|topic| typed_offset(topic, &typed.get()))
+            .is_none()
             && typed_time(live, &typed.get()).is_none())
         .to_string()
     });
     let preview = drawing(
         "lag-track",
-        group.drawn(move |topic, group| preview(topic, group, &typed.get())),
+        group.markup_memo(move |topic, group| preview(topic, group, &typed.get())),
     );
     let choice = |word: &'static str| {
         view! { <button class="word" on:click=move |_| typed.set(word.to_owned())>"the "{word}</button> }
@@ -184,7 +187,7 @@ fn controls(group: Group, typed: RwSignal<String>) -> AnyView {
     }
     .into_any();
     let button = view! { <button class="btn" form="move" aria-describedby="move" aria-disabled=is_disabled>"Move"</button> }.into_any();
-    let pick = move |event| typed.set(grouped(readers::clicked_offset(group.all, &event)));
+    let pick = move |event| typed.set(group_digits(readers::clicked_offset(group.all, &event)));
     view! {
         <tr class="aside-row needs-wasm">
             <th scope="row"><label>"move to"{field}</label></th>

@@ -1,7 +1,7 @@
 //! What the pages say about NATS streams and their consumers. The nodes list a consumer as a group without members.
 
 use leptos::prelude::*;
-use wiber_api::words::{counted, grouped, list};
+use wiber_api::words::{count_with_noun, group_digits, join_with_and};
 use wiber_protocol::{
     group_report::{GroupReport, NatsConsumer},
     pattern::Pattern,
@@ -9,8 +9,8 @@ use wiber_protocol::{
 
 use super::{
     Group, Groups,
-    members::{columns, count, named},
-    phrases::messages,
+    members::{columns, count, offsets_phrase},
+    phrases::message_count_text,
     settings::settings_section,
     track::{listed_count, pending_count},
 };
@@ -26,7 +26,7 @@ fn subjects(all: &[String]) -> String {
     format!(
         "{} {}",
         if all.len() == 1 { "subject" } else { "subjects" },
-        list(&parts)
+        join_with_and(&parts)
     )
 }
 
@@ -39,7 +39,7 @@ pub fn stream_note(groups: Groups) -> String {
 }
 
 /// Returns whether the group is a consumer whose filters exclude a message with this key.
-pub(super) fn leaves_out(group: &GroupReport, key: Option<&str>) -> bool {
+pub(super) fn is_filtered_out(group: &GroupReport, key: Option<&str>) -> bool {
     if let Some(keys) = group
         .config
         .as_ref()
@@ -54,7 +54,7 @@ pub(super) fn leaves_out(group: &GroupReport, key: Option<&str>) -> bool {
 }
 
 /// Returns the number of pending messages that the report does not list.
-fn unlisted(group: &GroupReport) -> u64 {
+fn unlisted_pending_count(group: &GroupReport) -> u64 {
     pending_count(group).saturating_sub(listed_count(group))
 }
 
@@ -64,7 +64,7 @@ pub(super) fn may_be_unlisted(group: &GroupReport, offset: u64) -> bool {
         .pending
         .last()
         .is_some_and(|last| offset > last.offsets.last)
-        && unlisted(group) > 0
+        && unlisted_pending_count(group) > 0
 }
 
 pub(super) fn explanation(consumer: &NatsConsumer) -> String {
@@ -92,30 +92,37 @@ fn pending_text(group: &GroupReport) -> String {
             group.pending.is_empty(),
             "No message waits for an acknowledgement.",
         ),
-        text_if(count(&held) > 0, format!("In flight: {}. ", named(&held))),
+        text_if(
+            count(&held) > 0,
+            format!("In flight: {}. ", offsets_phrase(&held)),
+        ),
         text_if(
             count(&failed) > 0,
-            format!("To be delivered again: {}. ", named(&failed)),
+            format!("To be delivered again: {}. ", offsets_phrase(&failed)),
         ),
         text_if(
             most > 1,
-            format!("Delivered up to {} times. ", grouped(most.into())),
+            format!("Delivered up to {} times. ", group_digits(most.into())),
         ),
         text_if(
             most > 0 && most == group.summary.max_deliveries,
             "A message whose last attempt has timed out is given up. ",
         ),
         text_if(
-            unlisted(group) > 0,
-            format!("Not shown: {}.", messages(unlisted(group))),
+            unlisted_pending_count(group) > 0,
+            format!(
+                "Not shown: {}.",
+                message_count_text(unlisted_pending_count(group))
+            ),
         ),
     ]
     .concat()
 }
 
 pub(super) fn pending(group: Group) -> AnyView {
-    let timeout = group.text(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
-    let columns = group.drawn(|_, group| {
+    let timeout =
+        group.text_memo(|_, group| format!("timeout, {}", setting_ms(group.summary.ack_timeout_ms)));
+    let columns = group.markup_memo(|_, group| {
         let held: Vec<_> = group.pending.iter().filter(|run| !run.has_failed).collect();
         columns(&held, group.summary.ack_timeout_ms)
     });
@@ -123,7 +130,7 @@ pub(super) fn pending(group: Group) -> AnyView {
         <div class="set padded">
             <div class="hold-axis small q">"delivered "{span("alarm", timeout)}</div>
             {drawing("hold-track", columns)}
-            {paragraph("small q", group.text(|_, group| pending_text(group)))}
+            {paragraph("small q", group.text_memo(|_, group| pending_text(group)))}
         </div>
     };
     let hint = "Messages move right until a client acknowledges them.";
@@ -136,18 +143,18 @@ pub(super) fn pending(group: Group) -> AnyView {
 }
 
 pub(super) fn settings(group: Group) -> AnyView {
-    let text = group.text(|_, group| {
+    let text = group.text_memo(|_, group| {
         let Some(max_pending) = group.nats.as_ref().and_then(|consumer| consumer.max_pending) else {
             return "Messages need no acknowledgement.".to_owned();
         };
         let attempts = match group.summary.max_deliveries {
             0 => "until it is acknowledged".to_owned(),
-            max => format!("at most {}", counted(max.into(), "time", "times")),
+            max => format!("at most {}", count_with_noun(max.into(), "time", "times")),
         };
         format!(
             "A client must acknowledge within {}. A message is delivered {attempts}. At most {} can wait for an acknowledgement.",
             setting_ms(group.summary.ack_timeout_ms),
-            messages(max_pending)
+            message_count_text(max_pending)
         )
     });
     settings_section("NATS clients change them.", text, None)

@@ -6,12 +6,12 @@ use leptos_router::hooks::use_location;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use wiber_api::{
-    attention::named_job,
-    bidi::isolated,
+    attention::mentioned_job_offset,
+    bidi::isolate_bidi,
     board::Errors,
     job_page::JobOutline,
     role::UserRole,
-    words::{encoded, group_name},
+    words::{group_name, percent_encode},
 };
 use wiber_protocol::{job_op::serial_at, jobs::QUEUE_GROUP, progress::Harm};
 
@@ -21,7 +21,7 @@ use super::{
     charts::charts,
     errors,
     events::events,
-    headline::{self, Causes, named},
+    headline::{self, Causes, describe_settings},
     jobs,
     lanes::lanes,
     members::members,
@@ -37,7 +37,7 @@ use crate::{
     pages,
     reactive::memo,
     rest::{self, Body, Listing, Loaded, Refresh},
-    role::may,
+    role::has_role,
     schedules::schedules,
     ui::{
         controls::{button, text},
@@ -54,7 +54,7 @@ const ERROR_CHARS: usize = 90;
 #[component]
 pub fn GroupPage() -> impl IntoView {
     let path = use_location().pathname;
-    let [topic, name] = [0, 1].map(|at| memo(move || names_in(&path.read())[at].clone()));
+    let [topic, name] = [0, 1].map(|at| memo(move || topic_and_group(&path.read())[at].clone()));
     let group = Group {
         all: Groups::load(topic, Some(name)),
         name,
@@ -72,9 +72,9 @@ pub fn GroupPage() -> impl IntoView {
     });
     let board = move |(_, has_records, as_group)| {
         untrack(|| match (has_records, as_group) {
-            (true, false) => of_queue(group, errors, actions),
+            (true, false) => queue_sections(group, errors, actions),
             (true, true) => group_of_queue(group, deleting),
-            (false, _) => of_group(group, errors, actions, deleting),
+            (false, _) => group_sections(group, errors, actions, deleting),
         })
     };
     Effect::new(move |_| {
@@ -93,7 +93,7 @@ pub fn GroupPage() -> impl IntoView {
 }
 
 /// Returns the topic and the group of a path.
-fn names_in(path: &str) -> [String; 2] {
+fn topic_and_group(path: &str) -> [String; 2] {
     let parts = pages::segments(path);
     match parts.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["queues", queue] => [queue, QUEUE_GROUP],
@@ -104,14 +104,14 @@ fn names_in(path: &str) -> [String; 2] {
 }
 
 /// Loads the id of the job that has the problem `harm`. The id is empty for a user with the role `look`.
-fn named_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
+fn load_harmed_job_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
     let offset = memo(move || {
         let of = group.read(|_, group| group.summary.progress().into_owned());
         let is_shown = of.harms.contains(&harm) || of.dismissed.contains(&harm);
-        named_job(harm, &of).filter(|_| is_shown && group.has_records())
+        mentioned_job_offset(harm, &of).filter(|_| is_shown && group.has_records())
     });
     let outline = rest::load::<JobOutline>(Refresh::Never, move || {
-        let queue = encoded(&group.all.topic.get());
+        let queue = percent_encode(&group.all.topic.get());
         let path = |offset| format!("/api/queues/{queue}/job?serial={}", serial_at(offset));
         offset.get().map(path).unwrap_or_default()
     });
@@ -127,13 +127,13 @@ fn named_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> {
 }
 
 fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
-    let may_operate = may(UserRole::Operate);
-    let ids = [Harm::Hung, Harm::Poison].map(|harm| named_id(group, harm));
+    let may_operate = has_role(UserRole::Operate);
+    let ids = [Harm::Hung, Harm::Poison].map(|harm| load_harmed_job_id(group, harm));
     let worst = memo(move || group.read(|_, group| group.summary.progress().harms.first().copied()));
     let listing = rest::load::<Listing>(Refresh::Seconds(5), move || {
         text_if(
             worst.get() == Some(Harm::Lost),
-            rest::listing_of(&group.all.topic.get()),
+            rest::topic_listing_path(&group.all.topic.get()),
         )
     });
     memo(move || {
@@ -155,14 +155,14 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
             let is_doubtful =
                 worst.get() == Some(Harm::Poison) && errors.kinds.len() > 1 && (has_others || counts_dead);
             (count(&most) > 0 && !is_doubtful)
-                .then(|| isolated(&text) + &text_if(has_others, ", among other errors"))
+                .then(|| isolate_bidi(&text) + &text_if(has_others, ", among other errors"))
         });
         let limits = listing.read(|listing| {
             let topic = listing
                 .topics
                 .iter()
                 .find(|of| of.topic == group.all.topic.get())?;
-            Some(named(&topic.policy.as_ref()?.chosen(), |name| {
+            Some(describe_settings(&topic.policy.as_ref()?.chosen(), |name| {
                 name.starts_with("max_")
             }))
         });
@@ -185,7 +185,7 @@ pub(super) async fn dismiss(path: String, harms: Vec<Harm>) -> Result<String, Ap
 
 /// The buttons beside the headline.
 fn controls(group: Group) -> AnyView {
-    let (may_operate, changing) = (may(UserRole::Operate), Operation::default());
+    let (may_operate, changing) = (has_role(UserRole::Operate), Operation::default());
     let is_paused = move || group.read(|_, group| group.summary.paused);
     let harms = move || {
         let of = group.read(|_, group| group.summary.progress().into_owned());
@@ -275,7 +275,7 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
     let title = vec![
         span(
             "",
-            memo(move || isolated(&if group.is_queue() { topic } else { group.name }.read())),
+            memo(move || isolate_bidi(&if group.is_queue() { topic } else { group.name }.read())),
         ),
         span("qq", memo(move || text_if(!group.is_queue(), " on "))),
         link(
@@ -299,7 +299,7 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Er
 }
 
 /// Renders the page's sections for a queue, if the cluster keeps the details of its jobs.
-fn of_queue(group: Group, errors: Loaded<Errors>, actions: Actions) -> AnyView {
+fn queue_sections(group: Group, errors: Loaded<Errors>, actions: Actions) -> AnyView {
     let (topic, [states, list]) = (group.all.topic, queue::jobs(group, actions));
     let figures = load_figures(topic.get());
     let below = vec![
@@ -350,7 +350,7 @@ fn group_of_queue(group: Group, deleting: Operation) -> AnyView {
     .into_any()
 }
 
-fn of_group(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
+fn group_sections(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
     let (left, rules) = if group.is_nats() {
         (vec![nats::pending(group)], nats::settings(group))
     } else {

@@ -2,21 +2,21 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    attention::jobs,
+    attention::format_job_count,
     role::UserRole,
-    words::{encoded, grouped},
+    words::{group_digits, percent_encode},
 };
 use wiber_protocol::{jobs::JobState, line::RecordDetails};
 
 use super::{
     Group,
-    actions::{Actions, Chosen, Request, send, verbs},
+    actions::{Actions, JobSelection, Request, action_verbs, send},
 };
 use crate::{
     markup::Markup,
     pages,
     reactive::memo,
-    role::may,
+    role::has_role,
     ui::{
         controls::button,
         parts::{Operation, link, section, text_if},
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-const PARKED: Columns = &[
+const PARKED_COLUMNS: Columns = &[
     ("m", "key"),
     ("", "parked by"),
     ("", "behind it"),
@@ -34,7 +34,7 @@ const PARKED: Columns = &[
 fn redrive(dead_offset: u64) -> Request {
     Request {
         verb: "redrive",
-        chosen: Chosen::One(dead_offset),
+        chosen: JobSelection::One(dead_offset),
         name: String::new(),
     }
 }
@@ -59,13 +59,13 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     }
 
     let (path, offset, settling) = (
-        format!("/api/groups/{}/{}", encoded(topic), encoded(group)),
+        format!("/api/groups/{}/{}", percent_encode(topic), percent_encode(group)),
         record.offset,
         Operation::default(),
     );
     let redrive = button(
         "btn",
-        text_if(may(UserRole::Operate), format!("Redrive to {group}")),
+        text_if(has_role(UserRole::Operate), format!("Redrive to {group}")),
         move || settling.start(send(path.clone(), redrive(offset), 0)),
     );
     let original = pages::record(topic, record.headers.get("dead-offset")?.parse().ok()?);
@@ -84,32 +84,32 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
 }
 
 pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
-    let may_operate = may(UserRole::Operate);
+    let may_operate = has_role(UserRole::Operate);
     let rows: Memo<Vec<Row>> = memo(move || {
         let (job_href, verb) = (
             |offset| group.job_href(offset),
-            verbs(JobState::Dead, group.is_queue())[0],
+            action_verbs(JobState::Dead, group.is_queue())[0],
         );
         let has_ids = group.has_records();
         group.read(|_, group| {
             let rows = group.parked.iter().map(|parked| {
-                let (topic, key) = (&group.summary.topic, encoded(&parked.key));
+                let (topic, key) = (&group.summary.topic, percent_encode(&parked.key));
                 let later = if has_ids {
                     format!("{}?state=waiting&key={key}", pages::queue(topic))
                 } else {
                     format!("{}?key={key}&from={}", pages::topic(topic), parked.offset)
                 };
                 let cells = vec![
-                    Markup::of(&parked.key),
+                    Markup::from_part(&parked.key),
                     anchor(
                         &job_href(parked.offset),
                         &if has_ids {
                             "a dead job".to_owned()
                         } else {
-                            format!("job {}", grouped(parked.offset))
+                            format!("job {}", group_digits(parked.offset))
                         },
                     ),
-                    anchor(&later, &jobs(parked.waiting)),
+                    anchor(&later, &format_job_count(parked.waiting)),
                     if may_operate {
                         action(verb, &parked.key)
                     } else {
@@ -124,7 +124,7 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
     let act = Callback::new(move |(_, key): (String, String)| {
         if let Some(offset) = key.split(' ').find_map(|offset| offset.parse().ok()) {
             actions.request(Request {
-                verb: verbs(JobState::Dead, group.is_queue())[0],
+                verb: action_verbs(JobState::Dead, group.is_queue())[0],
                 ..redrive(offset)
             });
         }
@@ -134,7 +134,7 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
         "",
         "Parked keys",
         hint.into_any(),
-        vec![sheet(PARKED, rows, memo(String::new), Some(act))],
+        vec![sheet(PARKED_COLUMNS, rows, memo(String::new), Some(act))],
     );
     view! { <div hidden=move || rows.read().is_empty()>{section}</div> }.into_any()
 }

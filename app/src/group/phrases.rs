@@ -1,6 +1,6 @@
 //! The phrases for messages and offsets that the parts of a group's page share.
 
-use wiber_api::words::{counted, grouped, list};
+use wiber_api::words::{count_with_noun, group_digits, join_with_and};
 use wiber_protocol::group_report::OffsetRange;
 
 use crate::ui::parts::text_if;
@@ -9,7 +9,7 @@ use crate::ui::parts::text_if;
 const MAX_NAMED_RANGES: usize = 4;
 
 /// Names `count` offsets, which begin with `ranges`: `offsets 1–4, 7 and 12 more`.
-pub(super) fn offsets(ranges: &[OffsetRange], count: u64) -> String {
+pub(super) fn format_offsets(ranges: &[OffsetRange], count: u64) -> String {
     let (mut parts, mut rest) = (Vec::new(), count);
     for joined in ranges
         .chunk_by(|a, b| a.last + 1 == b.first)
@@ -17,16 +17,16 @@ pub(super) fn offsets(ranges: &[OffsetRange], count: u64) -> String {
     {
         let (first, last) = (joined[0].first, joined[joined.len() - 1].last);
         rest = rest.saturating_sub(last + 1 - first);
-        parts.push(grouped(first) + &text_if(last > first, format!("–{}", grouped(last))));
+        parts.push(group_digits(first) + &text_if(last > first, format!("–{}", group_digits(last))));
     }
-    parts.extend((rest > 0).then(|| format!("{} more", grouped(rest))));
+    parts.extend((rest > 0).then(|| format!("{} more", group_digits(rest))));
     format!(
         "{} {}",
         if count == 1 { "offset" } else { "offsets" },
-        list(&parts)
+        join_with_and(&parts)
     )
 }
 
-pub fn messages(count: u64) -> String {
-    counted(count, "message", "messages")
+pub fn message_count_text(count: u64) -> String {
+    count_with_noun(count, "message", "messages")
 }

@@ -7,7 +7,7 @@ mod tools;
 
 use leptos::prelude::*;
 use leptos_router::hooks::use_location;
-use wiber_api::words::{encoded, roughly};
+use wiber_api::words::{percent_encode, rough_duration};
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups},
     job::JobStatus,
@@ -24,7 +24,7 @@ use super::{
     tabs::{bar, tab},
 };
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
@@ -51,7 +51,7 @@ impl Board {
     }
 
     /// Returns whether loading the list may scan so many jobs that the page should not reload it every few seconds.
-    fn is_costly(self) -> bool {
+    fn is_expensive_to_load(self) -> bool {
         const MAX_REREAD_JOBS: u64 = 5_000;
         // Cancelled and lost jobs have no index of their own. Finding even a few of them means scanning all done jobs.
         let is_rare = matches!(
@@ -74,12 +74,15 @@ impl Board {
 /// Returns the API path of the queue, followed by `rest`. Returns an empty string while the router leaves the page.
 fn api_path(group: Group, rest: &str) -> String {
     let name = group.all.topic.get();
-    text_if(!name.is_empty(), format!("/api/queues/{}{rest}", encoded(&name)))
+    text_if(
+        !name.is_empty(),
+        format!("/api/queues/{}{rest}", percent_encode(&name)),
+    )
 }
 
 /// Returns the job counts from a group's report. The report is available even without a majority of nodes. Its count of
 /// sleeping jobs is a few seconds old.
-fn reported(topic: &TopicGroups, group: &GroupReport) -> QueueCounts {
+fn counts_from_report(topic: &TopicGroups, group: &GroupReport) -> QueueCounts {
     let mut queue = Queue::default();
     (queue.counts, queue.scheduled) = (group.counts.unwrap_or_default(), topic.delayed);
     queue.sleeping = group.summary.progress().sleeping.min(queue.counts.retrying);
@@ -107,7 +110,7 @@ fn difference(of: &Difference) -> Markup {
 }
 
 /// Returns a link to the job that the headline names.
-fn named_job(group: &GroupReport) -> Option<Markup> {
+fn headline_job_link(group: &GroupReport) -> Option<Markup> {
     let of = group.summary.progress();
     let (offset, words) = match of.harms.first()? {
         Harm::Hung => (of.longest_job?, "Open the job that has run longest"),
@@ -121,16 +124,16 @@ fn named_job(group: &GroupReport) -> Option<Markup> {
 }
 
 fn notes(group: Group, queue: Loaded<Queue>) -> AnyView {
-    let html = group.drawn(move |_, group| {
+    let html = group.markup_memo(move |_, group| {
         let of_queue = queue.read(|queue| {
             let early = queue.kept_ms.map(|ms| {
-                markup!("<p>Ended jobs stay for only {}, because the cluster is at a limit or short of disk space.</p>", roughly(ms))
+                markup!("<p>Ended jobs stay for only {}, because the cluster is at a limit or short of disk space.</p>", rough_duration(ms))
             });
             queue.differs.iter().map(difference).chain(early).collect::<Markup>()
         });
-        named_job(group).into_iter().chain([of_queue]).collect()
+        headline_job_link(group).into_iter().chain([of_queue]).collect()
     });
-    view! { <div class="queue-notes" inner_html=shown(move || html.get())></div> }.into_any()
+    view! { <div class="queue-notes" inner_html=inner_html_signal(move || html.get())></div> }.into_any()
 }
 
 /// Returns the counts with the notes above them, and the list.
@@ -143,12 +146,19 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
     );
     let counts = memo(move || {
         let current = queue.value.get().filter(|_| queue.error.read().is_none());
-        current.map_or_else(|| group.read(reported), |queue| QueueRow::new(queue, None).counts)
+        current.map_or_else(
+            || group.read(counts_from_report),
+            |queue| QueueRow::new(queue, None).counts,
+        )
     });
     // By default, a healthy queue lists its newest jobs in all states.
     let usual = untrack(|| {
-        let telling =
-            group.read(|_, group| group.summary.is_in_trouble().then(|| jobs::telling_state(group)));
+        let telling = group.read(|_, group| {
+            group
+                .summary
+                .is_in_trouble()
+                .then(|| jobs::most_relevant_state(group))
+        });
         telling
             .map(JobStatus::from)
             .filter(|state| counts.read().of(*state) > 0)

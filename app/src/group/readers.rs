@@ -4,7 +4,7 @@ use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use leptos_router::hooks::use_navigate;
 use wiber_api::{
     sort::sort_by_key,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// The number of groups that the figure shows until the user asks for all. Groups with problems come first.
-const FIRST_ROWS: usize = 6;
+const INITIAL_ROWS: usize = 6;
 
 /// Shows all groups of a topic. `shown` has the first and the last offset of the list of messages.
-pub fn readers(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
+pub fn group_positions_figure(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     let shows_all = RwSignal::new(false);
     let count = memo(move || groups.read(|topic| topic.groups.len()));
     let names = memo(move || groups.read(|topic| worst_first(topic, shows_all.get())));
@@ -37,7 +37,7 @@ pub fn readers(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
             format!("show all {} groups", count.get())
         }
     });
-    let has_few = move || count.get() <= FIRST_ROWS;
+    let has_few = move || count.get() <= INITIAL_ROWS;
     let figure = view! {
         <div hidden=move || count.get() == 0>
             {table(groups, rows)}
@@ -59,7 +59,7 @@ pub fn readers(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
             left_out > 0,
             format!(
                 "Not shown: {} with less lag.",
-                counted(left_out, "group", "groups")
+                count_with_noun(left_out, "group", "groups")
             ),
         )
     });
@@ -73,10 +73,10 @@ pub fn readers(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
 
 fn worst_first(topic: &TopicGroups, shows_all: bool) -> Vec<String> {
     let mut groups: Vec<_> = topic.groups.iter().collect();
-    if groups.len() > FIRST_ROWS {
+    if groups.len() > INITIAL_ROWS {
         sort_by_key(&mut groups, |group| !group.summary.progress().rank().0);
     }
-    let count = if shows_all { groups.len() } else { FIRST_ROWS };
+    let count = if shows_all { groups.len() } else { INITIAL_ROWS };
     groups
         .iter()
         .take(count)
@@ -118,11 +118,11 @@ pub(super) fn row(group: Group) -> AnyView {
         cell(
             class,
             label,
-            group.text(move |topic, group| read(topic, group).unwrap_or_else(|| "unknown".to_owned())),
+            group.text_memo(move |topic, group| read(topic, group).unwrap_or_else(|| "unknown".to_owned())),
         )
     };
     let figures = vec![
-        figure("num", "lag", |_, group| Some(grouped(group.summary.lag))),
+        figure("num", "lag", |_, group| Some(group_digits(group.summary.lag))),
         figure("num", "oldest", |topic, group| match group.summary.lag {
             0 => Some(NONE.to_owned()),
             _ => track::age_of(topic, group.summary.next_offset.max(topic.log_start_offset)),
@@ -139,7 +139,7 @@ pub(super) fn row(group: Group) -> AnyView {
         }),
         figure("num", "members", |_, group| match group.nats {
             Some(_) => Some(NONE.to_owned()),
-            None => group.summary.members.map(grouped),
+            None => group.summary.members.map(group_digits),
         }),
         figure("num", "redelivered", |_, group| {
             Some(count_or_none(group.summary.redelivered))
@@ -150,15 +150,15 @@ pub(super) fn row(group: Group) -> AnyView {
             ))
         }),
     ];
-    let trouble = group.text(|_, group| {
+    let trouble = group.text_memo(|_, group| {
         let worst = group.summary.progress().harms.first().copied();
         worst.map_or(String::new(), |harm| harm.word().replace('_', " "))
     });
-    let paused = group.text(|_, group| text_if(group.summary.paused, " paused"));
+    let paused = group.text_memo(|_, group| text_if(group.summary.paused, " paused"));
     view! {
         <tr>
             <th scope="row">{link("row-name", group.href(), group.name)}" "{span("small alarm nw", trouble)}{span("small q", paused)}</th>
-            <td class="scale-column">{drawing("lag-track", group.drawn(track::progress))}</td>
+            <td class="scale-column">{drawing("lag-track", group.markup_memo(track::progress))}</td>
             {figures}
         </tr>
     }
@@ -168,7 +168,7 @@ pub(super) fn row(group: Group) -> AnyView {
 /// Shows the range of the page's message list as an extra row among the groups.
 fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     let bar = memo(move || {
-        let scale = groups.read(Scale::of);
+        let scale = groups.read(Scale::for_topic);
         // The live message list can contain messages that are newer than the report, and so lie beyond the scale's end.
         // Shift the list's bar left by the number of these messages.
         let bar = shown.get().map(|(first, last)| {
@@ -181,7 +181,7 @@ fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     let open = move |event| {
         navigate(
             &format!("{}?offset={}", href.get(), clicked_offset(groups, &event)),
-            pages::in_place(),
+            pages::no_scroll_options(),
         );
     };
     view! {
@@ -198,6 +198,6 @@ fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
 pub(super) fn clicked_offset(groups: Groups, event: &MouseEvent) -> u64 {
     let width = event_target::<Element>(event).client_width().max(1);
     groups
-        .read(Scale::of)
+        .read(Scale::for_topic)
         .offset_at(100.0 * f64::from(event.offset_x()) / f64::from(width))
 }

@@ -17,7 +17,7 @@ pub(crate) fn position(distance: u64, span: u64) -> f64 {
 }
 
 /// Returns `part` as a percentage of `whole`, at most 100.
-pub(super) fn share(part: u64, whole: u64) -> f64 {
+pub(super) fn percent_of(part: u64, whole: u64) -> f64 {
     100.0 * part.min(whole) as f64 / whole.max(1) as f64
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Scale {
 }
 
 impl Scale {
-    pub(super) fn of(topic: &TopicGroups) -> Self {
+    pub(super) fn for_topic(topic: &TopicGroups) -> Self {
         let end = topic.high_watermark + 1;
         Self {
             start: topic.log_start_offset.min(end),

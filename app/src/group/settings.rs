@@ -3,22 +3,22 @@
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
-use wiber_api::{bidi::isolated, role::UserRole, words::counted};
+use wiber_api::{bidi::isolate_bidi, role::UserRole, words::count_with_noun};
 use wiber_protocol::{
     group_report::GroupReport,
     settings::{Field, Share},
     work::{GroupConfig, OnExhausted, Order},
 };
 
-use super::{Group, phrases::messages};
+use super::{Group, phrases::message_count_text};
 use crate::{
     api::ApiError,
     reactive::memo,
     rest::{self, Body},
-    role::may,
+    role::has_role,
     ui::controls::field,
     ui::parts::{Operation, paragraph, section, setting_ms, text_if},
-    ui::values::{exact_span, further, label, parse_setting, shown},
+    ui::values::{exact_span, format_setting, label, other_settings, parse_setting},
 };
 
 fn backoff(config: &GroupConfig) -> String {
@@ -41,7 +41,7 @@ fn backoff(config: &GroupConfig) -> String {
     )
 }
 
-fn rules(config: &GroupConfig) -> String {
+fn describe_rules(config: &GroupConfig) -> String {
     [
         backoff(config),
         text_if(
@@ -55,9 +55,9 @@ fn rules(config: &GroupConfig) -> String {
         config
             .keys
             .as_ref()
-            .map(|keys| format!(" It reads only the keys “{}”.", isolated(keys)))
+            .map(|keys| format!(" It reads only the keys “{}”.", isolate_bidi(keys)))
             .unwrap_or_default(),
-        further(
+        other_settings(
             &config.settings().chosen(),
             &["jitter", "backoff_crashes_from", "paused"],
         )
@@ -68,27 +68,27 @@ fn rules(config: &GroupConfig) -> String {
 }
 
 pub(super) fn settings(group: Group) -> AnyView {
-    let text = group.text(|_, group| {
+    let text = group.text_memo(|_, group| {
         format!(
             "A worker must answer within {}. A job gets at most {}.{}",
             setting_ms(group.summary.ack_timeout_ms),
-            counted(group.summary.max_deliveries.into(), "attempt", "attempts"),
-            group.config.as_ref().map(rules).unwrap_or_default()
+            count_with_noun(group.summary.max_deliveries.into(), "attempt", "attempts"),
+            group.config.as_ref().map(describe_rules).unwrap_or_default()
         )
     });
     settings_section(
         "They hold for all workers.",
         text,
-        may(UserRole::Operate).then(|| form(group)),
+        has_role(UserRole::Operate).then(|| form(group)),
     )
 }
 
 /// Returns the settings that the form offers, with their values as text.
-fn texts(group: &GroupReport) -> Vec<(&'static Field, String)> {
+fn field_values(group: &GroupReport) -> Vec<(&'static Field, String)> {
     let all = group.config.iter().flat_map(|config| config.settings().all().0);
     let text = |setting: &Field, value: &Value| match (setting.name, value) {
         ("keys", Value::Null) => ">".to_owned(),
-        _ => shown(setting, value),
+        _ => format_setting(setting, value),
     };
     all.filter(|(setting, _)| setting.name != "paused")
         .map(|(setting, value)| (setting, text(setting, &value)))
@@ -98,7 +98,7 @@ fn texts(group: &GroupReport) -> Vec<(&'static Field, String)> {
 /// The settings form. It sends only the fields that the user has changed, so that it does not undo another user's changes.
 fn form(group: Group) -> AnyView {
     let (first, saving) = (
-        untrack(|| group.read(|_, group| texts(group))),
+        untrack(|| group.read(|_, group| field_values(group))),
         Operation::default(),
     );
     // Each setting with its field, and the text that the field began with.
@@ -111,7 +111,12 @@ fn form(group: Group) -> AnyView {
         .map(|(of, typed, _)| view! { <div title=of.help>{field(label(of), "the default", *typed)}</div> });
     let (inputs, fields) = (inputs.collect_view(), StoredValue::new(fields));
     let stored = memo(move || {
-        group.read(|_, group| texts(group).into_iter().map(|(_, text)| text).collect::<Vec<_>>())
+        group.read(|_, group| {
+            field_values(group)
+                .into_iter()
+                .map(|(_, text)| text)
+                .collect::<Vec<_>>()
+        })
     });
     Effect::new(move |_| {
         for ((_, typed, before), text) in fields.get_value().into_iter().zip(stored.get()) {
@@ -162,11 +167,11 @@ pub(super) fn settings_section(hint: &'static str, text: Memo<String>, form: Opt
 }
 
 pub(super) fn deletion(group: Group, deleting: Operation) -> AnyView {
-    if !may(UserRole::Operate) {
+    if !has_role(UserRole::Operate) {
         return view! { <p class="small q">"Moving or deleting a group needs the role operate."</p> }
             .into_any();
     }
-    let consequence = group.text(|_, group| {
+    let consequence = group.text_memo(|_, group| {
         let kept = if group.nats.is_some() {
             "A stream with retention by interest deletes the messages that only this consumer needs."
         } else {
@@ -175,10 +180,16 @@ pub(super) fn deletion(group: Group, deleting: Operation) -> AnyView {
         let (lag, members) = (group.summary.lag, group.summary.members.unwrap_or(0));
         format!(
             "The group forgets its position{}.{} {kept}",
-            text_if(lag > 0, format!(", with {} not acknowledged", messages(lag))),
+            text_if(
+                lag > 0,
+                format!(", with {} not acknowledged", message_count_text(lag))
+            ),
             text_if(
                 members > 0,
-                format!(" {} will stop receiving.", counted(members, "member", "members"))
+                format!(
+                    " {} will stop receiving.",
+                    count_with_noun(members, "member", "members")
+                )
             )
         )
     });

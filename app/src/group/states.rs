@@ -1,7 +1,7 @@
 //! The state of one message in each group, as squares and in words.
 
 use leptos::prelude::*;
-use wiber_api::{bidi::isolated, words::counted};
+use wiber_api::{bidi::isolate_bidi, words::count_with_noun};
 use wiber_protocol::{
     group_report::{GroupReport, TopicGroups},
     life::LifeStepKind as Step,
@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use super::{Groups, nats};
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::{each_name, memo},
     ui::parts::{link, span, text_if},
 };
@@ -60,13 +60,18 @@ impl State {
         Self::Unknown,
     ];
 
-    pub(super) fn of(topic: &TopicGroups, group: &GroupReport, offset: u64, key: Option<&str>) -> Self {
+    pub(super) fn of_message(
+        topic: &TopicGroups,
+        group: &GroupReport,
+        offset: u64,
+        key: Option<&str>,
+    ) -> Self {
         let is_cancelled = group.cancelled.iter().any(|range| range.contains(offset));
         match group.pending.iter().find(|run| run.offsets.contains(offset)) {
-            _ if is_cancelled && !nats::leaves_out(group, key) => Self::Cancelled,
+            _ if is_cancelled && !nats::is_filtered_out(group, key) => Self::Cancelled,
             Some(run) if run.has_failed => Self::Waiting,
             Some(_) => Self::InFlight,
-            None if nats::leaves_out(group, key) => Self::Filtered,
+            None if nats::is_filtered_out(group, key) => Self::Filtered,
             // The message is newer than the report, so the report cannot tell its state.
             None if offset > topic.high_watermark => Self::Unknown,
             None if group.cancelled_through.is_some_and(|last| offset > last) => Self::Unknown,
@@ -93,7 +98,7 @@ impl State {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Self::Done => "done",
             Self::Cancelled => "cancelled",
@@ -127,17 +132,22 @@ pub(super) fn summary(topic: &TopicGroups, offset: u64, key: Option<&str>) -> Ve
     let states: Vec<_> = topic
         .groups
         .iter()
-        .map(|group| State::of(topic, group, offset, key))
+        .map(|group| State::of_message(topic, group, offset, key))
         .collect();
     if states.len() <= MAX_SQUARES {
         return states
             .into_iter()
-            .zip(topic.groups.iter().map(|group| isolated(&group.summary.group)))
+            .zip(
+                topic
+                    .groups
+                    .iter()
+                    .map(|group| isolate_bidi(&group.summary.group)),
+            )
             .collect();
     }
     let occurring = State::ALL.into_iter().filter_map(|state| {
         let count = states.iter().filter(|other| **other == state).count();
-        (count > 0).then(|| (state, counted(count as u64, "group", "groups")))
+        (count > 0).then(|| (state, count_with_noun(count as u64, "group", "groups")))
     });
     occurring.collect()
 }
@@ -152,7 +162,7 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
     };
     let label = memo(move || {
         all()
-            .map(|(state, who)| format!("{who}: {}", state.words()))
+            .map(|(state, who)| format!("{who}: {}", state.label()))
             .collect::<Vec<_>>()
             .join(", ")
     });
@@ -161,7 +171,7 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
         untrack(all).map(|(state, _)| state.square()).collect()
     };
     view! {
-        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=shown(html)></span>
+        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=inner_html_signal(html)></span>
     }
     .into_any()
 }
@@ -169,9 +179,9 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
 /// Lists the state of a message in each group.
 pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String>) -> AnyView {
     let key = StoredValue::new(key);
-    let life = super::life::Story::load(groups, offset, published_ms);
+    let life = super::life::MessageHistory::load(groups, offset, published_ms);
     let state = move |topic: &TopicGroups, group: &GroupReport| {
-        let reported = State::of(topic, group, offset, key.read_value().as_deref());
+        let reported = State::of_message(topic, group, offset, key.read_value().as_deref());
         let step = life.last_step(&group.summary.group);
         match (reported, step.filter(|_| may_be_unlisted_letter(group, offset))) {
             (State::Unknown, Some(Step::DeadLettered)) => State::Dead,
@@ -182,9 +192,9 @@ pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String
     };
     let lines = each_name(memo(move || groups.names()), move |name| {
         let group = groups.group(name);
-        let square = group.drawn(move |topic, group| state(topic, group).square());
-        let words = group.text(move |topic, group| {
-            let words = state(topic, group).words();
+        let square = group.markup_memo(move |topic, group| state(topic, group).square());
+        let words = group.text_memo(move |topic, group| {
+            let words = state(topic, group).label();
             let run = group.pending.iter().find(|run| run.offsets.contains(offset));
             match run.and_then(|run| Some((run.member?, run.delivery))) {
                 Some((member, delivery)) => format!("{words} at member {member}, delivery {delivery}"),
@@ -193,9 +203,9 @@ pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String
         });
         view! {
             <div>
-                <span class="group-squares" inner_html=shown(move || square.get())></span>
+                <span class="group-squares" inner_html=inner_html_signal(move || square.get())></span>
                 {link("", group.href(), group.name)}" "{span("q", words)}
-                {life.of(group)}
+                {life.group_history(group)}
             </div>
         }
         .into_any()

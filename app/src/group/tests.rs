@@ -117,7 +117,7 @@ fn a_move_tells_what_is_skipped_and_what_is_repeated() {
     assert!(told("end").starts_with("Offsets 4–10 will be skipped"));
     assert!(told("5").contains("Offset 4 will be skipped") && told("5").contains("5–6 will be delivered"));
     assert_eq!(
-        ["", "0", "12", "x"].map(|typed| moving::target(&topic, typed)),
+        ["", "0", "12", "x"].map(|typed| moving::typed_offset(&topic, typed)),
         [None; 4]
     );
 }
@@ -125,5 +125,8 @@ fn a_move_tells_what_is_skipped_and_what_is_repeated() {
 #[test]
 fn adjacent_offsets_are_joined_and_the_rest_is_counted() {
     let ranges = [1, 2, 4, 6, 8, 10].map(OffsetRange::single);
-    assert_eq!(phrases::offsets(&ranges, 9), "offsets 1–2, 4, 6, 8 and 4 more");
+    assert_eq!(
+        phrases::format_offsets(&ranges, 9),
+        "offsets 1–2, 4, 6, 8 and 4 more"
+    );
 }

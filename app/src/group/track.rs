@@ -1,6 +1,6 @@
 //! Draws the axis, and the progress of a group, as HTML.
 
-use wiber_api::words::{compact, duration, grouped};
+use wiber_api::words::{compact, duration, group_digits};
 use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
 use super::scale::Scale;
@@ -17,7 +17,7 @@ pub(super) fn age_of(topic: &TopicGroups, offset: u64) -> Option<String> {
 }
 
 pub(super) fn axis(topic: &TopicGroups) -> Markup {
-    let scale = Scale::of(topic);
+    let scale = Scale::for_topic(topic);
     let tick = |distance: u64| {
         let offset = scale.end - distance;
         let age = if distance == 0 {
@@ -58,14 +58,14 @@ pub(super) fn pending_count(group: &GroupReport) -> u64 {
 }
 
 pub(super) fn progress(topic: &TopicGroups, group: &GroupReport) -> Markup {
-    let (scale, next) = (Scale::of(topic), group.summary.next_offset);
+    let (scale, next) = (Scale::for_topic(topic), group.summary.next_offset);
     let mut marks = vec![scale.bar("is-done", scale.start, next, "done")];
     let mut label = "not delivered yet".to_owned();
     if topic.is_detailed {
         marks.push(scale.bar("is-done", next, group.undelivered_from, ""));
         label = format!(
             "{} {label}",
-            grouped(group.summary.lag.saturating_sub(pending_count(group)))
+            group_digits(group.summary.lag.saturating_sub(pending_count(group)))
         );
     }
     marks.push(scale.bar("is-undelivered", group.undelivered_from, scale.end, &label));

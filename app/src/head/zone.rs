@@ -6,7 +6,7 @@ use crate::{live::use_live, reactive::derived, ui::calendar::Zone};
 
 #[cfg(feature = "hydrate")]
 fn apply(live: crate::live::Live, is_utc: RwSignal<bool>) {
-    const KEY: &str = "zone";
+    const STORAGE_KEY: &str = "zone";
     Effect::new(move |before: Option<()>| {
         // Without storage, the choice lasts until the page is left.
         let storage = window().local_storage().ok().flatten();
@@ -14,7 +14,7 @@ fn apply(live: crate::live::Live, is_utc: RwSignal<bool>) {
             is_utc.set(
                 storage
                     .as_ref()
-                    .and_then(|storage| storage.get_item(KEY).ok()?)
+                    .and_then(|storage| storage.get_item(STORAGE_KEY).ok()?)
                     .as_deref()
                     == Some("UTC"),
             );
@@ -25,7 +25,8 @@ fn apply(live: crate::live::Live, is_utc: RwSignal<bool>) {
         } else {
             -js_sys::Date::new_0().get_timezone_offset() as i32
         });
-        let _ = storage.map(|storage| storage.set_item(KEY, if is_utc.get() { "UTC" } else { "local" }));
+        let _ =
+            storage.map(|storage| storage.set_item(STORAGE_KEY, if is_utc.get() { "UTC" } else { "local" }));
     });
 }
 

@@ -3,18 +3,18 @@
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use wiber_api::{bidi::isolated, role::UserRole};
+use wiber_api::{bidi::isolate_bidi, role::UserRole};
 use wiber_protocol::job::{JobRecord, JobStatus, Steered, StepKind, StepState};
 
 use super::{copying::Draft, state::Job};
 use crate::{
     api::ApiError,
     reactive::{each_name, memo},
-    role::may,
+    role::has_role,
     ui::{
         body::is_json,
         controls::{button, field, focus, text},
-        parts::{Operation, follower, paragraph, text_if},
+        parts::{Operation, link_navigator, paragraph, text_if},
     },
 };
 
@@ -27,14 +27,14 @@ enum Form {
 
 impl Form {
     /// The class of the button that opens the form.
-    fn opener(self) -> &'static str {
+    fn opener_class(self) -> &'static str {
         ["opens-signal", "opens-copy", "opens-cancel"][self as usize]
     }
 }
 
 /// Returns the message that reports the result of a retry or a cancellation. If the job's state has changed since the
 /// page showed it, the action may have done nothing. That case is returned as an error.
-pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError> {
+pub(super) fn action_result_text(action: &str, answer: &Steered) -> Result<String, ApiError> {
     let state = answer.state.map_or("gone", JobStatus::word);
     match (answer.count, answer.skipped) {
         (0, 0) => Err(ApiError::new(format!(
@@ -51,7 +51,7 @@ pub(super) fn steered(action: &str, answer: &Steered) -> Result<String, ApiError
 /// When a job last started, and whether it can never start again.
 type LastStart = (Option<i64>, bool);
 
-fn stage(job: &JobRecord) -> LastStart {
+fn last_start(job: &JobRecord) -> LastStart {
     (
         job.attempts.last().map(|last| last.started_ms),
         job.state > JobStatus::Dead,
@@ -74,7 +74,7 @@ impl Actions {
         Effect::new(move |_| {
             let has_moved = noted_at
                 .get()
-                .is_some_and(|then: LastStart| then != stage(&job.record.read()));
+                .is_some_and(|then: LastStart| then != last_start(&job.record.read()));
             if has_moved && matches!(operation.result.get(), Some(Ok(_))) {
                 operation.result.set(None);
             }
@@ -91,7 +91,7 @@ impl Actions {
     /// disappears when the job starts or ends.
     fn run(self, expires: bool, request: impl Future<Output = Result<String, ApiError>> + 'static) {
         self.noted_at
-            .set(expires.then(|| stage(&self.job.record.read_untracked())));
+            .set(expires.then(|| last_start(&self.job.record.read_untracked())));
         self.operation.start(async move {
             let result = request.await;
             self.job.outline.reload();
@@ -103,15 +103,15 @@ impl Actions {
         });
     }
 
-    fn steer(self, action: &'static str) {
+    fn send_action(self, action: &'static str) {
         let address = self.job.address.get_untracked();
         self.run(action == "retry", async move {
-            steered(action, &address.post(action, json!({})).await?)
+            action_result_text(action, &address.post(action, json!({})).await?)
         });
     }
 
     pub(super) fn buttons(self) -> AnyView {
-        let (job, may_operate) = (self.job, may(UserRole::Operate));
+        let (job, may_operate) = (self.job, has_role(UserRole::Operate));
         let state = move || Some(job.record.read().state).filter(|_| job.is_stored.get() && job.may_read);
         let is_open = move || state().is_some_and(|state| state <= JobStatus::Dead);
         let retry = move || match state().filter(|_| may_operate) {
@@ -121,7 +121,7 @@ impl Actions {
             _ => "",
         };
         let opener = |form: Form, label: Signal<String>| {
-            button(&format!("btn {}", form.opener()), label, move || {
+            button(&format!("btn {}", form.opener_class()), label, move || {
                 self.operation.result.set(None);
                 if self.open.get() != Some(form) {
                     self.open.set(Some(form));
@@ -132,7 +132,7 @@ impl Actions {
         let has_data = move || state().is_some() && job.texts.read(|texts| texts.data.is_some());
         let buttons = vec![
             button("btn primary", text(move || retry().to_owned()), move || {
-                self.steer("retry");
+                self.send_action("retry");
             }),
             opener(Form::Signal, text(move || text_if(is_open(), "Signal…"))),
             opener(
@@ -153,7 +153,7 @@ impl Actions {
             self.open
                 .get()
                 .iter()
-                .map(|form| form.opener().to_owned())
+                .map(|form| form.opener_class().to_owned())
                 .collect()
         });
         let form = each_name(keys, move |_| {
@@ -169,7 +169,7 @@ impl Actions {
     fn form(self, label: &'static str, fields: Vec<AnyView>, submit: Box<dyn Fn()>) -> AnyView {
         let close = move || {
             if let Some(form) = self.open.get() {
-                focus(&format!(".{}", form.opener()));
+                focus(&format!(".{}", form.opener_class()));
             }
             self.open.set(None);
             self.operation.result.set(None);
@@ -207,7 +207,7 @@ impl Actions {
         self.form(
             "Cancel the job",
             vec![paragraph("", question)],
-            Box::new(move || self.steer("cancel")),
+            Box::new(move || self.send_action("cancel")),
         )
     }
 
@@ -242,8 +242,8 @@ impl Actions {
                 Ok(match other {
                     Some(wait) => format!(
                         "“{}” is kept. The job still waits for “{}”.",
-                        isolated(&name),
-                        isolated(&wait.name)
+                        isolate_bidi(&name),
+                        isolate_bidi(&wait.name)
                     ),
                     None => "The job has the signal.".to_owned(),
                 })
@@ -258,7 +258,7 @@ impl Actions {
     }
 
     fn copy_form(self) -> AnyView {
-        let (draft, follow) = (Draft::new(self.job), follower());
+        let (draft, follow) = (Draft::new(self.job), link_navigator());
         let send = move || {
             let (sending, follow) = (draft.send(), follow.clone());
             self.run(false, async move {

@@ -1,7 +1,7 @@
 //! The attempts of a job, newest first, each with its worker, its duration and its whole error.
 
 use leptos::prelude::*;
-use wiber_api::{board::cause_line, words::grouped};
+use wiber_api::{board::cause_line, words::group_digits};
 use wiber_protocol::job::{Attempt, AttemptOutcome, JobRecord};
 
 use super::{headline::worker, state::Job};
@@ -9,15 +9,15 @@ use crate::{
     markup::{Markup, markup},
     reactive::{each_name, memo},
     ui::{
-        body::visible,
-        clock::length,
+        body::reveal_control_chars,
+        clock::format_duration,
         parts::{block, paragraph, section, span, text_if},
         sheet::bdi,
     },
 };
 
 /// A job's details include at most this many attempts.
-const KEPT: usize = 11;
+const MAX_KEPT_ATTEMPTS: usize = 11;
 
 /// Returns the class and the words for how an attempt has ended.
 pub(super) fn outcome(attempt: &Attempt) -> (&'static str, &'static str) {
@@ -37,7 +37,7 @@ pub(super) fn outcome(attempt: &Attempt) -> (&'static str, &'static str) {
 
 /// Returns a key, a name and the attempt itself for each attempt. The key stays the same when older attempts are dropped.
 /// Attempt numbers cannot serve as keys, because they repeat after a sleep or a manual retry.
-pub(super) fn named(job: &JobRecord) -> impl DoubleEndedIterator<Item = (String, String, &Attempt)> {
+pub(super) fn keyed_attempts(job: &JobRecord) -> impl DoubleEndedIterator<Item = (String, String, &Attempt)> {
     job.attempts.iter().enumerate().map(|(at, attempt)| {
         let earlier = &job.attempts[..at];
         let twins = earlier
@@ -55,7 +55,7 @@ pub(super) fn named(job: &JobRecord) -> impl DoubleEndedIterator<Item = (String,
         };
         (
             format!("{}-{twins}", attempt.started_ms),
-            format!("attempt {}{again}", grouped(attempt.attempt)),
+            format!("attempt {}{again}", group_digits(attempt.attempt)),
             attempt,
         )
     })
@@ -71,14 +71,14 @@ fn traceback(error: &str, kind: Option<&str>, is_open: bool) -> Markup {
         "<details {}><summary>{}</summary><pre>{}</pre></details>",
         text_if(is_open, "open"),
         bdi(summary),
-        visible(error)
+        reveal_control_chars(error)
     )
 }
 
 fn item(job: Job, key: String, is_open: bool) -> AnyView {
     let own = memo(move || {
         let record = job.record.read();
-        let found = named(&record).find(|(other, ..)| *other == key);
+        let found = keyed_attempts(&record).find(|(other, ..)| *other == key);
         found
             .map(|(_, name, attempt)| (name, attempt.clone()))
             .unwrap_or_default()
@@ -91,7 +91,11 @@ fn item(job: Job, key: String, is_open: bool) -> AnyView {
     let time = memo(move || {
         let (attempt, clock) = (&own.read().1, job.clock.get());
         let ran_ms = attempt.ended_ms.unwrap_or(clock.now_ms) - attempt.started_ms;
-        format!("{} · {}", length(ran_ms), clock.moment(attempt.started_ms))
+        format!(
+            "{} · {}",
+            format_duration(ran_ms),
+            clock.format_time(attempt.started_ms)
+        )
     });
     let error = memo(move || {
         let attempt = &own.read().1;
@@ -111,8 +115,12 @@ fn item(job: Job, key: String, is_open: bool) -> AnyView {
 }
 
 pub(super) fn attempts(job: Job) -> AnyView {
-    let keys: Memo<Vec<String>> =
-        memo(move || named(&job.record.read()).rev().map(|(key, ..)| key).collect());
+    let keys: Memo<Vec<String>> = memo(move || {
+        keyed_attempts(&job.record.read())
+            .rev()
+            .map(|(key, ..)| key)
+            .collect()
+    });
     // A traceback that arrives later stays collapsed, so that it does not push away the traceback that the user is reading.
     let newest = keys.get().into_iter().next();
     let items = each_name(keys, move |key| {
@@ -121,7 +129,7 @@ pub(super) fn attempts(job: Job) -> AnyView {
     });
     let hint = memo(move || match keys.read().len() {
         0 | 1 => String::new(),
-        KEPT.. => "The last ten, and the first.".to_owned(),
+        MAX_KEPT_ATTEMPTS.. => "The last ten, and the first.".to_owned(),
         _ => "Newest first.".to_owned(),
     });
     let rest = vec![

@@ -2,12 +2,12 @@
 //! call of the parent) at a time.
 
 use leptos::prelude::*;
-use wiber_api::{bidi::isolated, job_page::ListedChildren, words::grouped};
+use wiber_api::{bidi::isolate_bidi, job_page::ListedChildren, words::group_digits};
 use wiber_protocol::job::{ChildCounts, JobRecord};
 
 use super::state::Job;
 use crate::{
-    job_table::{Listed, table},
+    job_table::{JobRow, table},
     live::use_live,
     markup::markup,
     reactive::{each_name, memo},
@@ -35,13 +35,13 @@ fn joins(job: &JobRecord) -> impl DoubleEndedIterator<Item = usize> {
 
 /// Which children are listed. An empty `state` stands for all.
 #[derive(Clone, Copy, Default, PartialEq)]
-struct Choice {
+struct ChildFilter {
     step: usize,
     state: &'static str,
     from: u64,
 }
 
-impl Choice {
+impl ChildFilter {
     fn path(self, job: Job) -> String {
         let Self { step, state, from } = self;
         let state = text_if(!state.is_empty(), format!("&state={state}"));
@@ -54,7 +54,7 @@ impl Choice {
 
 /// Adds the children's keys and data. A node has to read them from its log, so the page requests them only when the set of
 /// listed children changes.
-fn with_data(job: Job, choice: RwSignal<Choice>, list: Loaded<ListedChildren>) -> Memo<Vec<Listed>> {
+fn with_data(job: Job, choice: RwSignal<ChildFilter>, list: Loaded<ListedChildren>) -> Memo<Vec<JobRow>> {
     let whole = rest::load::<ListedChildren>(Refresh::Never, move || {
         text_if(job.may_read, choice.get().path(job) + "&data=true")
     });
@@ -75,7 +75,7 @@ fn with_data(job: Job, choice: RwSignal<Choice>, list: Loaded<ListedChildren>) -
             {
                 (child.job.key, child.job.text) = (same.job.key.clone(), same.job.text.clone());
             }
-            Listed::new(child.queue, child.job)
+            JobRow::new(child.queue, child.job)
         });
         rows.collect()
     })
@@ -86,28 +86,28 @@ pub(super) fn children(job: Job) -> AnyView {
     (move || has_joins.get().then(|| untrack(|| listing(job)))).into_any()
 }
 
-fn chooser(job: Job, choice: RwSignal<Choice>) -> AnyView {
+fn chooser(job: Job, choice: RwSignal<ChildFilter>) -> AnyView {
     let keys = memo(move || joins(&job.record.read()).map(|at| at.to_string()).collect());
     let options = each_name(keys, move |key| {
         let step = key.parse().unwrap_or(0_usize);
-        let name = isolated(&job.record.read_untracked().steps[step].name);
+        let name = isolate_bidi(&job.record.read_untracked().steps[step].name);
         view! { <option value=key selected=choice.get_untracked().step == step>{name}</option> }.into_any()
     });
     let choose = move |event| {
-        choice.set(Choice {
+        choice.set(ChildFilter {
             step: event_target_value(&event).parse().unwrap_or(0),
-            ..Choice::default()
+            ..ChildFilter::default()
         });
     };
     view! { <label>"started by "<select on:change=choose>{options}</select></label> }.into_any()
 }
 
-fn tabs(counts: Memo<ChildCounts>, choice: RwSignal<Choice>) -> AnyView {
+fn tabs(counts: Memo<ChildCounts>, choice: RwSignal<ChildFilter>) -> AnyView {
     let tab = move |state: &'static str, class: &'static str, count: Memo<u64>| {
         let is_chosen = move || (choice.read().state == state).to_string();
         view! {
             <button type="button" aria-pressed=is_chosen on:click=move |_| choice.update(|of| (of.state, of.from) = (state, 0))>
-                <b class=move || if count.get() == 0 { "qq" } else { class }>{text(move || grouped(count.get()))}</b>
+                <b class=move || if count.get() == 0 { "qq" } else { class }>{text(move || group_digits(count.get()))}</b>
                 " "{if state.is_empty() { "in all" } else { state }}
             </button>
         }
@@ -131,9 +131,9 @@ fn tabs(counts: Memo<ChildCounts>, choice: RwSignal<Choice>) -> AnyView {
 
 fn listing(job: Job) -> AnyView {
     let (live, step) = (use_live(), joins(&job.record.read()).next_back().unwrap_or(0));
-    let choice = RwSignal::new(Choice {
+    let choice = RwSignal::new(ChildFilter {
         step,
-        ..Choice::default()
+        ..ChildFilter::default()
     });
     let counts = memo(move || {
         job.record
@@ -166,7 +166,7 @@ fn listing(job: Job) -> AnyView {
     let next = move || list.read(|list| list.next);
     let place = memo(move || {
         let ends = list.read(|list| {
-            Some([list.children.first()?, list.children.last()?].map(|of| grouped(of.position + 1)))
+            Some([list.children.first()?, list.children.last()?].map(|of| group_digits(of.position + 1)))
         });
         let ends = ends.filter(|_| next().is_some() || choice.get().from > 0);
         ends.map(|[first, last]| format!("From child {first} to child {last}."))

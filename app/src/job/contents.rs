@@ -12,7 +12,7 @@ use crate::{
     reactive::memo,
     rest::{self, Refresh},
     ui::{
-        body::{hex_dump, indented, visible},
+        body::{hex_dump, indented, reveal_control_chars},
         parts::{block, section, text_if},
         sheet::bdi,
     },
@@ -21,7 +21,7 @@ use crate::{
 /// Returns the content as indented JSON, as text or as a hex dump, and a line with its size.
 pub(super) fn formatted(content: &Content, name: &str, download: &str) -> Markup {
     if content.size_bytes == 0 {
-        return none(&format!("The {name} is empty."));
+        return placeholder(&format!("The {name} is empty."));
     }
     let is_cut = content.shown_bytes() < content.size_bytes;
     let is_json = |text| {
@@ -31,7 +31,7 @@ pub(super) fn formatted(content: &Content, name: &str, download: &str) -> Markup
     };
     let (kind, body) = match &content.text {
         Some(text) if is_json(text) => ("JSON", indented(text)),
-        Some(text) => ("text", visible(text)),
+        Some(text) => ("text", reveal_control_chars(text)),
         None => ("binary", hex_dump(&content.binary)),
     };
     let cut = text_if(is_cut, format!("the first {} of ", bytes(content.shown_bytes())));
@@ -42,27 +42,29 @@ pub(super) fn formatted(content: &Content, name: &str, download: &str) -> Markup
     )
 }
 
-fn none(sentence: &str) -> Markup {
+fn placeholder(sentence: &str) -> Markup {
     markup!("<p class=job-none>{sentence}</p>"; sentence)
 }
 
-fn download(job: Job, part: &str) -> String {
+fn download_href(job: Job, part: &str) -> String {
     prefixed(&job.address.read().path("/download")) + part
 }
 
-fn unread(job: Job) -> Markup {
+fn not_loaded_placeholder(job: Job) -> Markup {
     match job.texts.error.get() {
-        _ if !job.may_read => none("The role look sees no data, results or errors."),
-        Some(error) => none(&error.detail),
-        None => none("Asking the cluster."),
+        _ if !job.may_read => placeholder("The role look sees no data, results or errors."),
+        Some(error) => placeholder(&error.detail),
+        None => placeholder("Asking the cluster."),
     }
 }
 
 fn data(job: Job) -> Markup {
     let texts = job.texts.value.read();
-    let Some(texts) = &*texts else { return unread(job) };
+    let Some(texts) = &*texts else {
+        return not_loaded_placeholder(job);
+    };
     let Some(data) = &texts.data else {
-        return none(
+        return placeholder(
             "The data and the key have been deleted. The rest of the job’s record stays a while longer.",
         );
     };
@@ -72,19 +74,19 @@ fn data(job: Job) -> Markup {
         .iter()
         .map(|(name, value)| markup!("<p class=job-header><i>{}</i> {}</p>", bdi(name), bdi(value)));
     headers
-        .chain([formatted(data, "data", &download(job, ""))])
+        .chain([formatted(data, "data", &download_href(job, ""))])
         .collect()
 }
 
 fn result(job: Job) -> Markup {
     let texts = job.texts.value.read();
     let Some(texts) = texts.as_ref().filter(|texts| texts.job.state == JobStatus::Done) else {
-        return unread(job);
+        return not_loaded_placeholder(job);
     };
     match (&texts.result, &texts.job.result_missing) {
-        (Some(result), _) => formatted(result, "result", &download(job, "&result=true")),
+        (Some(result), _) => formatted(result, "result", &download_href(job, "&result=true")),
         (None, Some(cause)) => markup!("<p class=job-none>There is none: {}.</p>", bdi(cause)),
-        (None, None) => none("The handler has returned nothing."),
+        (None, None) => placeholder("The handler has returned nothing."),
     }
 }
 
@@ -107,9 +109,9 @@ pub(super) fn step_value(job: Job, step: usize) -> AnyView {
         format!("{}&step={step}", job.address.read().path("/value"))
     });
     let html = memo(move || match (&*value.value.read(), value.error.get()) {
-        (Some(content), _) => formatted(content, "value", &download(job, &format!("&step={step}"))),
-        (None, Some(error)) => none(&error.detail),
-        (None, None) => none("Asking the cluster."),
+        (Some(content), _) => formatted(content, "value", &download_href(job, &format!("&step={step}"))),
+        (None, Some(error)) => placeholder(&error.detail),
+        (None, None) => placeholder("Asking the cluster."),
     });
     block("job-content", html)
 }

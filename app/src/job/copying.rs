@@ -5,14 +5,14 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use wiber_api::{bidi::isolated, role::UserRole};
+use wiber_api::{bidi::isolate_bidi, role::UserRole};
 use wiber_protocol::job::{Enqueued, JobStatus};
 
 use super::state::{Address, Job};
 use crate::{
     api::ApiError,
     reactive::memo,
-    role::may,
+    role::has_role,
     ui::{
         body::is_json,
         controls::checkbox,
@@ -22,7 +22,7 @@ use crate::{
 
 /// Returns the data of the copy. A text area converts all line endings to line feeds, so this restores the original line
 /// endings.
-pub(super) fn edited(old: &str, typed: &str, content_type: Option<&str>) -> Result<String, ApiError> {
+pub(super) fn edited_data(old: &str, typed: &str, content_type: Option<&str>) -> Result<String, ApiError> {
     let needs_json = content_type.map_or_else(
         || old.trim_start().starts_with(['{', '[']) && is_json(old),
         |kind| kind.contains("json"),
@@ -80,7 +80,7 @@ impl Draft {
             let typed = move |event| self.typed.set(Some(event_target_value(&event)));
             view! { <label class="job-editor"><i>"The data of the new job"</i><textarea rows="6" spellcheck="false" prop:value=old on:input=typed></textarea></label> }.into_any()
         });
-        let may_cancel = may(UserRole::Operate) && record.state <= JobStatus::Dead;
+        let may_cancel = has_role(UserRole::Operate) && record.state <= JobStatus::Dead;
         let cancel = may_cancel.then(|| checkbox("cancel this job afterwards", self.cancels));
         area.into_iter()
             .chain(cancel)
@@ -93,7 +93,7 @@ impl Draft {
         let (address, cancels, seed) = (self.job.address.get(), self.cancels.get(), self.seed.get_value());
         let content_type = self.job.texts.read(|texts| texts.job.content_type.clone());
         let texts = self.old.get_value().zip(self.typed.get());
-        let text = texts.map(|(old, typed)| edited(&old, &typed, content_type.as_deref()));
+        let text = texts.map(|(old, typed)| edited_data(&old, &typed, content_type.as_deref()));
         async move {
             let text = text.transpose()?;
             // Derive the id from a hash, so that pressing the button again after a lost answer sends the same id and
@@ -105,7 +105,7 @@ impl Draft {
                 // The copy was refused as a duplicate of another job. Change the seed, so that the next try uses a new
                 // id.
                 self.seed.try_set_value(seed + 1);
-                let other = isolated(&copy.id);
+                let other = isolate_bidi(&copy.id);
                 return Err(ApiError::new(format!(
                     "Not enqueued: the job {other} has the same unique name. Cancel it, or wait for its end."
                 )));

@@ -14,13 +14,13 @@ use crate::{
     },
 };
 
-const FACTS: usize = 10;
+const FACT_COUNT: usize = 10;
 
-fn values(job: Job) -> [(&'static str, Option<Markup>); FACTS] {
+fn values(job: Job) -> [(&'static str, Option<Markup>); FACT_COUNT] {
     let (record, address, clock) = (job.record.read(), job.address.read(), job.clock.get());
     let code = |text: &String| markup!("<code>{}</code>", bdi(text));
     let sought = |text: &String| markup!("<code>{}</code>", anchor(&pages::search(text), text));
-    let moment = |ms| Markup::of(&clock.moment(ms));
+    let moment = |ms| Markup::from_part(&clock.format_time(ms));
     let parent = record.parent.as_ref().map(|of| {
         let name = if of.id.is_empty() { "a job" } else { &of.id };
         markup!(
@@ -63,7 +63,7 @@ fn values(job: Job) -> [(&'static str, Option<Markup>); FACTS] {
 
 pub(super) fn facts(job: Job) -> AnyView {
     let all = memo(move || values(job));
-    let facts = (0..FACTS).map(|at| {
+    let facts = (0..FACT_COUNT).map(|at| {
         let fact = memo(move || {
             let (name, value) = &all.read()[at];
             value

@@ -1,9 +1,9 @@
 //! Says in one sentence what has become of a job or what it waits for, and explains that below.
 
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     board::cause_line,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 use wiber_protocol::{
     job::{Attempt, AttemptOutcome, JobRecord, JobStatus, StepState},
@@ -16,7 +16,7 @@ use crate::{
     markup::{Markup, markup},
     pages,
     ui::{
-        clock::{Clock, length},
+        clock::{Clock, format_duration},
         parts::text_if,
         sheet::{anchor, bdi},
     },
@@ -36,7 +36,7 @@ pub(super) struct HeadlineParts {
     pub ticking: String,
 }
 
-fn told(verb: &str, rest: impl Into<String>, gloss: Markup) -> HeadlineParts {
+fn headline_parts(verb: &str, rest: impl Into<String>, gloss: Markup) -> HeadlineParts {
     HeadlineParts {
         verb: verb.to_owned(),
         rest: rest.into(),
@@ -46,7 +46,7 @@ fn told(verb: &str, rest: impl Into<String>, gloss: Markup) -> HeadlineParts {
 }
 
 impl HeadlineParts {
-    fn and(self, ticking: Option<String>) -> Self {
+    fn with_ticking(self, ticking: Option<String>) -> Self {
         Self {
             ticking: ticking.unwrap_or_default(),
             ..self
@@ -55,28 +55,32 @@ impl HeadlineParts {
 }
 
 /// Returns the headline for when the newest answer contains no job.
-pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool) -> HeadlineParts {
+pub(super) fn missing_job_headline(
+    has_answer: bool,
+    error: Option<&ApiError>,
+    was_seen: bool,
+) -> HeadlineParts {
     let kept =
         markup!("An ended job stays for its queue’s <code>keep_done</code>, or as long as its result.");
     match error.map(|error| error.status) {
-        Some(Some(403)) => told(
+        Some(Some(403)) => headline_parts(
             "cannot be shown",
             "",
             markup!("The role look cannot ask for an id, but can open a job from its queue."),
         ),
-        Some(Some(400..403 | 404..500)) => told("cannot be shown", "", Markup::default()),
-        Some(_) => told(
+        Some(Some(400..403 | 404..500)) => headline_parts("cannot be shown", "", Markup::default()),
+        Some(_) => headline_parts(
             "cannot be read",
             " at the moment",
             markup!("The page keeps trying."),
         ),
-        None if !has_answer => told("is being looked up", "", markup!("Asking the cluster.")),
-        None if was_seen => told(
+        None if !has_answer => headline_parts("is being looked up", "", markup!("Asking the cluster.")),
+        None if was_seen => headline_parts(
             "has gone",
             " from the cluster",
             markup!("{kept} Below is what this page saw last."; kept),
         ),
-        None => told(
+        None => headline_parts(
             "is not stored",
             "",
             markup!("It has gone, or was never enqueued here. {kept}"; kept),
@@ -84,7 +88,12 @@ pub(super) fn absent(has_answer: bool, error: Option<&ApiError>, was_seen: bool)
     }
 }
 
-pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlineParts {
+pub(super) fn job_headline(
+    queue_name: &str,
+    job: &JobRecord,
+    queue: Option<&Queue>,
+    clock: Clock,
+) -> HeadlineParts {
     let (last, ended) = (
         job.attempts.last(),
         job.ended_ms.map(|ms| format!("It ended {}.", clock.ago(ms))),
@@ -97,49 +106,49 @@ pub(super) fn tell(queue_name: &str, job: &JobRecord, queue: Option<&Queue>, clo
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
-            .map(|most| format!(" of {}", grouped(most)))
+            .map(|most| format!(" of {}", group_digits(most)))
             .unwrap_or_default();
         last.iter()
             .map(
-                |last| markup!("Attempt {}{of} {verb} on {}.", grouped(last.attempt), worker(last); of, verb),
+                |last| markup!("Attempt {}{of} {verb} on {}.", group_digits(last.attempt), worker(last); of, verb),
             )
             .collect()
     };
     let mut all = match job.state {
-        JobStatus::Delayed => delayed(job, queue, clock),
+        JobStatus::Delayed => delayed_headline(job, queue, clock),
         JobStatus::Running => {
-            let place = last.map(|last| format!(" on {}", isolated(host(last))));
-            told("runs", place.unwrap_or_default(), ran("runs"))
-                .and(last.map(|last| format!("It started {}.", clock.ago(last.started_ms))))
+            let place = last.map(|last| format!(" on {}", isolate_bidi(host(last))));
+            headline_parts("runs", place.unwrap_or_default(), ran("runs"))
+                .with_ticking(last.map(|last| format!("It started {}.", clock.ago(last.started_ms))))
         }
-        JobStatus::Retrying => retrying(job, &ran("ran"), clock),
-        JobStatus::Sleeping => sleeping(job, clock),
+        JobStatus::Retrying => retrying_headline(job, &ran("ran"), clock),
+        JobStatus::Sleeping => sleeping_headline(job, clock),
         JobStatus::Dead => {
             let kept = text_if(
                 job.steps.iter().any(|step| step.state == StepState::Done),
                 ", and keeps its finished steps",
             );
-            told(
+            headline_parts(
                 "is dead",
-                because(job),
+                last_attempt_cause(job),
                 markup!("{} The job runs again only if somebody retries it{kept}.", ran("ran"); kept),
             )
-            .and(ended)
+            .with_ticking(ended)
         }
         JobStatus::Done => {
             let took = job
                 .enqueued_ms
                 .zip(job.ended_ms)
-                .map(|(from, to)| format!(" after {}", length(to - from)));
-            told("is done", took.unwrap_or_default(), ran("succeeded")).and(ended)
+                .map(|(from, to)| format!(" after {}", format_duration(to - from)));
+            headline_parts("is done", took.unwrap_or_default(), ran("succeeded")).with_ticking(ended)
         }
-        JobStatus::Cancelled => cancelled(queue_name, job).and(ended),
+        JobStatus::Cancelled => cancelled_headline(queue_name, job).with_ticking(ended),
         JobStatus::Lost => {
             let gloss =
                 markup!("A limit of its topic, its time to live or the cluster’s retention has deleted it.");
-            told("was lost", " before its end", gloss).and(ended)
+            headline_parts("was lost", " before its end", gloss).with_ticking(ended)
         }
-        _ => waiting(job, queue).and(
+        _ => waiting_headline(job, queue).with_ticking(
             job.enqueued_ms
                 .map(|ms| format!("It was enqueued {}.", clock.ago(ms))),
         ),
@@ -174,7 +183,7 @@ pub(super) fn worker(attempt: &Attempt) -> Markup {
 }
 
 /// Returns why the last attempt ended, with a leading colon. Never falls back to the error of an earlier attempt.
-fn because(job: &JobRecord) -> String {
+fn last_attempt_cause(job: &JobRecord) -> String {
     let last = job.attempts.last();
     let (error, kind) = last.map_or((&job.error, &job.error_kind), |last| {
         (&last.error, &last.error_kind)
@@ -194,44 +203,44 @@ fn because(job: &JobRecord) -> String {
         !start.is_empty(),
         format!(
             ": {}{}",
-            isolated(&start),
+            isolate_bidi(&start),
             text_if(start.len() < cause.len(), "…")
         ),
     )
 }
 
 /// Returns the node's explanation of what blocks the job itself, such as "cannot start, because its queue is paused".
-fn hindrance(job: &JobRecord) -> Option<&str> {
+fn blocking_reason(job: &JobRecord) -> Option<&str> {
     job.held_up.as_deref()?.strip_prefix("the job ")
 }
 
 /// Turns the node's explanation of why the job is blocked into a headline.
-fn hindered(job: &JobRecord, gloss: Markup) -> HeadlineParts {
-    let words = hindrance(job).unwrap_or("waits until a worker takes it");
+fn blocked_headline(job: &JobRecord, gloss: Markup) -> HeadlineParts {
+    let words = blocking_reason(job).unwrap_or("waits until a worker takes it");
     let verb = ["cannot start", "waits"]
         .into_iter()
         .find(|verb| words.starts_with(verb))
         .unwrap_or(words);
-    told(verb, &words[verb.len()..], gloss)
+    headline_parts(verb, &words[verb.len()..], gloss)
 }
 
-fn waiting(job: &JobRecord, queue: Option<&Queue>) -> HeadlineParts {
+fn waiting_headline(job: &JobRecord, queue: Option<&Queue>) -> HeadlineParts {
     let load = queue.map(|queue| {
         let (running, waiting) = (
-            counted(queue.counts.running, "running job", "running jobs"),
-            counted(queue.counts.waiting, "waiting job", "waiting jobs"),
+            count_with_noun(queue.counts.running, "running job", "running jobs"),
+            count_with_noun(queue.counts.waiting, "waiting job", "waiting jobs"),
         );
-        markup!("Its queue has {}, {running} and {waiting}.", counted(queue.workers, "worker", "workers"); running, waiting)
+        markup!("Its queue has {}, {running} and {waiting}.", count_with_noun(queue.workers, "worker", "workers"); running, waiting)
     });
     let key = job
         .key
         .as_ref()
-        .filter(|_| hindrance(job).is_some_and(|words| words.contains("its key")));
+        .filter(|_| blocking_reason(job).is_some_and(|words| words.contains("its key")));
     let key = key.map(|key| markup!("See {}.", anchor(&pages::search(key), "the jobs with this key")));
-    hindered(job, key.or(load).unwrap_or_default())
+    blocked_headline(job, key.or(load).unwrap_or_default())
 }
 
-fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlineParts {
+fn delayed_headline(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlineParts {
     let Some(due_ms) = job.due_ms else {
         let other = match &job.unique {
             Some(name) => markup!(
@@ -240,7 +249,7 @@ fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlinePart
             ),
             None => markup!("The other job"),
         };
-        return told(
+        return headline_parts(
             "waits",
             " for the job that has its unique name",
             markup!("{other} has started, and must end first."; other),
@@ -251,36 +260,38 @@ fn delayed(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> HeadlinePart
         Some(queue) if queue.workers == 0 => "Its queue has no worker at the moment.",
         _ => "It was enqueued with a delay.",
     };
-    told(
+    headline_parts(
         "is delayed",
-        format!(" until {}", clock.moment(due_ms)),
-        Markup::of(&gloss),
+        format!(" until {}", clock.format_time(due_ms)),
+        Markup::from_part(&gloss),
     )
-    .and(Some(format!("It is due {}.", clock.until(due_ms))))
+    .with_ticking(Some(format!("It is due {}.", clock.until(due_ms))))
 }
 
-fn retrying(job: &JobRecord, ran: &Markup, clock: Clock) -> HeadlineParts {
+fn retrying_headline(job: &JobRecord, ran: &Markup, clock: Clock) -> HeadlineParts {
     let is_deferred = job.attempts.last().and_then(|last| last.outcome) == Some(AttemptOutcome::Deferred);
     let next = job
         .due_ms
         .map(|ms| format!("Its next attempt is due {}.", clock.until(ms)));
-    match hindrance(job) {
-        Some("waits for its next attempt") if is_deferred => told(
+    match blocking_reason(job) {
+        Some("waits for its next attempt") if is_deferred => headline_parts(
             "was put off",
             " by its worker",
             markup!("{ran} It does not count."; ran),
         ),
-        Some("waits for its next attempt") => told("waits to retry", because(job), ran.clone()),
-        _ if is_deferred => hindered(job, markup!("{ran} That worker put the job off."; ran)),
-        _ => hindered(
+        Some("waits for its next attempt") => {
+            headline_parts("waits to retry", last_attempt_cause(job), ran.clone())
+        }
+        _ if is_deferred => blocked_headline(job, markup!("{ran} That worker put the job off."; ran)),
+        _ => blocked_headline(
             job,
-            markup!("{ran} It failed{}.", because(job).trim_end_matches('.'); ran),
+            markup!("{ran} It failed{}.", last_attempt_cause(job).trim_end_matches('.'); ran),
         ),
     }
-    .and(next)
+    .with_ticking(next)
 }
 
-fn sleeping(job: &JobRecord, clock: Clock) -> HeadlineParts {
+fn sleeping_headline(job: &JobRecord, clock: Clock) -> HeadlineParts {
     let step = job.sleeps_in.clone().unwrap_or_default();
     let asleep = format!(
         "It fell asleep {}, and holds no worker.",
@@ -299,33 +310,37 @@ fn sleeping(job: &JobRecord, clock: Clock) -> HeadlineParts {
         let (verb, name) = if job.id.is_empty() {
             ("waits for a signal", String::new())
         } else {
-            ("waits for the signal", format!(" “{}”", isolated(&step.name)))
+            ("waits for the signal", format!(" “{}”", isolate_bidi(&step.name)))
         };
-        return told(verb, name, Markup::default()).and(Some(format!("{asleep} The wait {end}.")));
+        return headline_parts(verb, name, Markup::default())
+            .with_ticking(Some(format!("{asleep} The wait {end}.")));
     };
     let dead = text_if(
         children.dead > 0,
-        format!("{} dead. ", counted(children.dead, "child is", "children are")),
+        format!(
+            "{} dead. ",
+            count_with_noun(children.dead, "child is", "children are")
+        ),
     );
     let held: Markup = job
         .held_up
         .iter()
-        .map(|words| markup!("It is held up: {}.", linked(words)))
+        .map(|words| markup!("It is held up: {}.", with_child_links(words)))
         .collect();
     let rest = match children.total {
         1 => " for its child".to_owned(),
-        total if total == children.open => format!(" for its {} children", grouped(total)),
+        total if total == children.open => format!(" for its {} children", group_digits(total)),
         total => format!(
             " for {} of its {} children",
-            grouped(children.open),
-            grouped(total)
+            group_digits(children.open),
+            group_digits(total)
         ),
     };
-    told("waits", rest, markup!("{dead}{held}"; dead, held)).and(Some(asleep))
+    headline_parts("waits", rest, markup!("{dead}{held}"; dead, held)).with_ticking(Some(asleep))
 }
 
 /// If the node's explanation `words` is about a child job, adds links to the child and its queue.
-fn linked(words: &str) -> Markup {
+fn with_child_links(words: &str) -> Markup {
     let parts: Vec<_> = words.splitn(6, ' ').collect();
     let ["the", "child", id, "in", queue, cause] = parts[..] else {
         return bdi(words);
@@ -334,22 +349,22 @@ fn linked(words: &str) -> Markup {
     markup!("{child} in {} {cause}", anchor(&pages::queue(queue), queue); child, cause)
 }
 
-fn cancelled(queue: &str, job: &JobRecord) -> HeadlineParts {
+fn cancelled_headline(queue: &str, job: &JobRecord) -> HeadlineParts {
     if let Some(id) = &job.successor {
         let gloss = markup!(
             "Its successor {} has taken its unique name.",
             anchor(&pages::job(queue, id, None), id)
         );
-        return told("was replaced", " by a newer job", gloss);
+        return headline_parts("was replaced", " by a newer job", gloss);
     }
     let rest = match job.attempts.last().map(|last| (last.outcome, last.attempt)) {
         None => " before it started".to_owned(),
         Some((None | Some(AttemptOutcome::Stopped), _)) => " while it ran".to_owned(),
         Some((Some(AttemptOutcome::Slept), _)) => " after it fell asleep".to_owned(),
-        Some((_, count)) => format!(" after {}", counted(count, "attempt", "attempts")),
+        Some((_, count)) => format!(" after {}", count_with_noun(count, "attempt", "attempts")),
     };
     let parent = text_if(job.parent.is_some(), ", or its parent has ended");
-    told(
+    headline_parts(
         "was cancelled",
         rest,
         markup!("A person or a program has cancelled or deleted it{parent}."; parent),

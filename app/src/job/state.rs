@@ -7,7 +7,7 @@ use serde_json::Value;
 use wiber_api::{
     job_page::{JobOutline, JobTexts},
     role::UserRole,
-    words::encoded,
+    words::percent_encode,
 };
 use wiber_protocol::{
     job::{AttemptOutcome, JobRecord},
@@ -20,7 +20,7 @@ use crate::{
     pages,
     reactive::memo,
     rest::{self, Body, Loaded, Refresh},
-    role::may,
+    role::has_role,
     ui::{clock::Clock, parts::text_if},
 };
 
@@ -39,14 +39,14 @@ impl Address {
 
     /// Returns the path and the query of a route such as `/texts`.
     pub(super) fn path(&self, route: &str) -> String {
-        let id = (!self.id.is_empty()).then(|| format!("id={}", encoded(&self.id)));
+        let id = (!self.id.is_empty()).then(|| format!("id={}", percent_encode(&self.id)));
         let query: Vec<_> = id
             .into_iter()
             .chain(self.serial.map(|serial| format!("serial={serial}")))
             .collect();
         format!(
             "/api/queues/{}/job{route}?{}",
-            encoded(&self.queue),
+            percent_encode(&self.queue),
             query.join("&")
         )
     }
@@ -58,7 +58,7 @@ impl Address {
         mut body: Value,
     ) -> Result<T, ApiError> {
         (body["id"], body["serial"]) = (self.id.as_str().into(), self.serial.into());
-        let path = format!("/api/queues/{}/job/{action}", encoded(&self.queue));
+        let path = format!("/api/queues/{}/job/{action}", percent_encode(&self.queue));
         rest::send("POST", &path, Some(Body::json(&body))).await
     }
 }
@@ -82,7 +82,7 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn load(mut asked: Address) -> Self {
-        let (live, may_read) = (use_live(), may(UserRole::Publish));
+        let (live, may_read) = (use_live(), has_role(UserRole::Publish));
         // The role `look` may not look up a job by its id. Drop the id and use only the serial, so that a colleague's
         // link still works for such a user.
         if !may_read && asked.serial.is_some() {
@@ -90,7 +90,7 @@ impl Job {
         }
         let (polled, queue_path) = (
             RwSignal::new(asked.path("")),
-            format!("/api/queues/{}", encoded(&asked.queue)),
+            format!("/api/queues/{}", percent_encode(&asked.queue)),
         );
         let outline = rest::load::<JobOutline>(Refresh::Seconds(1), move || polled.get());
         let seen = Memo::new(move |old: Option<&Option<JobRecord>>| {
@@ -112,7 +112,7 @@ impl Job {
         let texts = rest::load::<JobTexts>(Refresh::Never, move || {
             text_if(may_read && is_known.get(), address.read().path("/texts"))
         });
-        let news = memo(move || seen.read().as_ref().map(news));
+        let news = memo(move || seen.read().as_ref().map(texts_version));
         Effect::watch(
             move || news.get(),
             move |_, before, _| {
@@ -124,7 +124,10 @@ impl Job {
         );
         let clock = Memo::new(move |old: Option<&Clock>| {
             seen.track();
-            let (now, is_current) = (Clock::of(live), is_stored.get() && outline.error.read().is_none());
+            let (now, is_current) = (
+                Clock::from_live(live),
+                is_stored.get() && outline.error.read().is_none(),
+            );
             old.filter(|_| !is_current).map_or(now, |old| Clock {
                 now_ms: old.now_ms,
                 ..now
@@ -135,7 +138,7 @@ impl Job {
             outline,
             texts,
             queue: rest::load(Refresh::Seconds(3), move || text_if(is_known.get(), &queue_path)),
-            record: memo(move || joined(seen.get().unwrap_or_default(), texts.value.read().as_ref())),
+            record: memo(move || merge_texts(seen.get().unwrap_or_default(), texts.value.read().as_ref())),
             is_known,
             is_stored,
             clock,
@@ -145,7 +148,7 @@ impl Job {
 }
 
 /// Returns a value that changes when the job may have a new error or a result.
-fn news(job: &JobRecord) -> (bool, Option<i64>) {
+fn texts_version(job: &JobRecord) -> (bool, Option<i64>) {
     let told = job
         .attempts
         .iter()
@@ -155,7 +158,7 @@ fn news(job: &JobRecord) -> (bool, Option<i64>) {
 
 /// Merges `texts` into the outline `job`. The texts can be older than the outline, so each error is matched to its
 /// attempt.
-pub(super) fn joined(mut job: JobRecord, texts: Option<&JobTexts>) -> JobRecord {
+pub(super) fn merge_texts(mut job: JobRecord, texts: Option<&JobTexts>) -> JobRecord {
     let Some(mut whole) = texts.map(|texts| texts.job.clone()) else {
         return job;
     };

@@ -3,11 +3,11 @@ use wiber_api::job_page::{Content, JobTexts};
 use wiber_protocol::job::{JobRecord, Steered};
 
 use super::{
-    actions::steered,
+    actions::action_result_text,
     contents::formatted,
-    copying::edited,
-    headline::tell,
-    state::joined,
+    copying::edited_data,
+    headline::job_headline,
+    state::merge_texts,
     waterfall::{rows::layout, scale::Scale},
 };
 use crate::ui::clock::Clock;
@@ -41,7 +41,7 @@ fn the_headline_says_what_became_of_the_job_or_what_it_waits_for() {
     join["children"] =
         json!({"total": 100_000, "open": 7, "done": 99_993, "dead": 0, "cancelled": 0, "lost": 0});
     let check = |state, fields: Value, expected: &str| {
-        let told = tell("q", &job(state, &fields), None, Clock::default());
+        let told = job_headline("q", &job(state, &fields), None, Clock::default());
         assert_eq!((told.verb + &told.rest).replace('\u{a0}', " "), expected);
     };
     check(
@@ -111,9 +111,9 @@ fn an_older_error_is_not_given_to_a_newer_attempt() {
         "dead",
         &json!({"attempts": [attempt(0, "failed", None), attempt(50, "failed", None)]}),
     );
-    let record = joined(outline, Some(&texts));
+    let record = merge_texts(outline, Some(&texts));
     assert_eq!(record.attempts[0].error.as_deref(), Some("old"));
-    assert_eq!(tell("q", &record, None, Clock::default()).rest, "");
+    assert_eq!(job_headline("q", &record, None, Clock::default()).rest, "");
 }
 
 #[test]
@@ -161,10 +161,12 @@ proptest::proptest! {
 #[test]
 fn edited_data_keeps_its_numbers_and_line_ends_and_must_stay_json() {
     let json = r#"{"n":12345678901234567890123,"x":1e999,"p":1.10}"#;
-    assert_eq!(edited("{}", json, None).unwrap(), json);
-    assert_eq!(edited("a\r\nb", "a\nc", None).unwrap(), "a\r\nc");
-    assert!(edited("{}", "{", None).is_err() && edited("7", "x", Some("application/json")).is_err());
-    assert!(edited("7", "x", None).is_ok());
+    assert_eq!(edited_data("{}", json, None).unwrap(), json);
+    assert_eq!(edited_data("a\r\nb", "a\nc", None).unwrap(), "a\r\nc");
+    assert!(
+        edited_data("{}", "{", None).is_err() && edited_data("7", "x", Some("application/json")).is_err()
+    );
+    assert!(edited_data("7", "x", None).is_ok());
 }
 
 #[test]
@@ -174,7 +176,7 @@ fn huge_and_binary_data_is_cut_and_cannot_be_edited() {
         (huge.as_bytes(), "JSON, the first 131 kB of 1.0 MB"),
         (&[0xff; 600][..], "binary, the first 512 B of 600 B"),
     ] {
-        let content = Content::of(bytes);
+        let content = Content::from_bytes(bytes);
         assert!(
             formatted(&content, "data", "")
                 .replace('\u{a0}', " ")
@@ -187,10 +189,10 @@ fn huge_and_binary_data_is_cut_and_cannot_be_edited() {
 #[test]
 fn an_action_that_changed_nothing_is_no_success() {
     let mut answer = Steered::default();
-    assert!(steered("cancel", &answer).is_err());
+    assert!(action_result_text("cancel", &answer).is_err());
     answer.skipped = 1;
     assert!(
-        steered("retry", &answer)
+        action_result_text("retry", &answer)
             .unwrap_err()
             .detail
             .contains("unique name")

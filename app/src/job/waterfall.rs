@@ -6,7 +6,7 @@ pub(super) mod scale;
 use std::{collections::HashMap, ops::Range};
 
 use leptos::prelude::*;
-use wiber_api::{bidi::isolated, words::roughly};
+use wiber_api::{bidi::isolate_bidi, words::rough_duration};
 use wiber_protocol::job::JobStatus;
 
 use self::{
@@ -15,10 +15,10 @@ use self::{
 };
 use super::{contents::step_value, state::Job};
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::{each_name, memo},
     ui::{
-        clock::length,
+        clock::format_duration,
         controls::focus,
         parts::{block, drawing, section, span, text_if},
         sheet::bdi,
@@ -60,7 +60,7 @@ fn update(lines: &mut HashMap<String, Line>, (rows, scale): &(Vec<Row>, Scale)) 
 fn row_view(job: Job, Line { row, bar }: Line, skipped: RwSignal<Range<usize>>) -> AnyView {
     let row = RwSignal::from(row);
     let (is_shown, kind) = (RwSignal::new(false), row.read_untracked().kind);
-    let title = memo(move || row.with(|row| (isolated(&row.name), row.value.filter(|_| job.may_read))));
+    let title = memo(move || row.with(|row| (isolate_bidi(&row.name), row.value.filter(|_| job.may_read))));
     let press = move |_| {
         if kind == Kind::Skipped {
             focus(".fall ol");
@@ -79,21 +79,21 @@ fn row_view(job: Job, Line { row, bar }: Line, skipped: RwSignal<Range<usize>>) 
     view! {
         <li class=class>
             <div class="fall-name">{label}" "<span class="fall-remark">{move || row.read().remark.clone()}</span></div>
-            <span class="num">{move || row.with(|row| length(row.times.end - row.times.start))}</span>
-            <div class="fall-track" aria-hidden="true" inner_html=shown(move || bar.get())></div>
+            <span class="num">{move || row.with(|row| format_duration(row.times.end - row.times.start))}</span>
+            <div class="fall-track" aria-hidden="true" inner_html=inner_html_signal(move || bar.get())></div>
             {move || title.get().1.filter(|_| is_shown.get()).map(|step| untrack(|| step_value(job, step)))}
         </li>
     }
     .into_any()
 }
 
-fn folds(scale: &Scale) -> Markup {
+fn fold_bands(scale: &Scale) -> Markup {
     let bands = scale.folds.iter().map(|fold| {
         let ms = fold.end - fold.start;
         let label = if ms < 10_000 {
-            length(ms)
+            format_duration(ms)
         } else {
-            roughly(ms.cast_unsigned())
+            rough_duration(ms.cast_unsigned())
         };
         markup!(r#"<i style="{}"><span>{}</span></i>"#, scale.style(fold), label)
     });
@@ -141,7 +141,7 @@ pub(super) fn waterfall(job: Job) -> AnyView {
         let (Range { start, end }, clock) = (scale.read().whole.clone(), job.clock.get());
         let goes_on = !job.record.read().state.has_ended();
         let total = if goes_on { "so far" } else { "in all" };
-        markup!("<div class=fall-name>{total}</div><span class=num>{}</span><p><span>{}</span> <span>{}</span></p>", length(end - start), clock.moment(start), clock.moment(end); total)
+        markup!("<div class=fall-name>{total}</div><span class=num>{}</span><p><span>{}</span> <span>{}</span></p>", format_duration(end - start), clock.format_time(start), clock.format_time(end); total)
     });
     let hint = memo(move || {
         text_if(
@@ -155,7 +155,7 @@ pub(super) fn waterfall(job: Job) -> AnyView {
     let figure = view! {
         <div class="set fall">
             {block("fall-progress", memo(move || progress(job)))}
-            <div class="fall-rows">{drawing("fall-folds", memo(move || folds(&scale.read())))}<ol tabindex="-1">{rows}</ol></div>
+            <div class="fall-rows">{drawing("fall-folds", memo(move || fold_bands(&scale.read())))}<ol tabindex="-1">{rows}</ol></div>
             {block("fall-axis", axis)}
         </div>
     };

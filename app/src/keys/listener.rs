@@ -10,22 +10,22 @@ use super::{KeyAction, Keys, PUBLISH_BOX, show};
 use crate::live::{Connection, use_live};
 
 /// The key in the browser's local storage. Its value is `on` or `off`.
-const STORED: &str = "shortcuts";
+const STORAGE_KEY: &str = "shortcuts";
 
 /// Reads the stored choice into `enabled`, and stores each later change.
-fn remember(enabled: RwSignal<bool>) {
+fn persist_enabled(enabled: RwSignal<bool>) {
     let Ok(Some(storage)) = window().local_storage() else {
         return;
     };
-    enabled.set(storage.get_item(STORED).ok().flatten().as_deref() != Some("off"));
+    enabled.set(storage.get_item(STORAGE_KEY).ok().flatten().as_deref() != Some("off"));
     Effect::new(move |_| {
         // If the storage is full, the choice lasts until the page is closed.
-        let _ = storage.set_item(STORED, if enabled.get() { "on" } else { "off" });
+        let _ = storage.set_item(STORAGE_KEY, if enabled.get() { "on" } else { "off" });
     });
 }
 
 pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
-    remember(enabled);
+    persist_enabled(enabled);
     let live = use_live();
     let navigate = use_navigate();
     // Turn off the router's path resolution. It would turn `/` into the prefix without a final slash, whereas the link
@@ -101,11 +101,11 @@ async fn focus_publish_when_rendered() {
 }
 
 fn move_in_events(by: i32) {
-    const EVENTS: &str = ".happened a.when";
-    let mut links = (0..u32::MAX).map_while(|place| Some((place, find(EVENTS, place)?)));
+    const EVENT_SELECTOR: &str = ".happened a.when";
+    let mut links = (0..u32::MAX).map_while(|place| Some((place, find(EVENT_SELECTOR, place)?)));
     let focused = links.find(|(_, link)| link.matches(":focus") == Ok(true));
     focus(
-        EVENTS,
+        EVENT_SELECTOR,
         focused.map_or(0, |(place, _)| place.saturating_add_signed(by)),
     );
 }

@@ -72,15 +72,15 @@ async fn read_frames(live: Live, mut socket: WebSocket, backoff: &mut Backoff) {
 fn apply(live: Live, decoder: &mut Decoder, message: &[u8]) -> Result<(), String> {
     let json = decoder.decode(message).ok_or("it cannot be decompressed")?;
     let frame: PageFrame = serde_json::from_str(&json).map_err(|error| error.to_string())?;
-    match live.view.with_value(|view| frame.completed(view)) {
-        LiveFrame::Snapshot { view } => live.take_snapshot(view),
+    match live.view.with_value(|view| frame.into_full_frame(view)) {
+        LiveFrame::Snapshot { view } => live.apply_snapshot(view),
         LiveFrame::Change { seq, at_ms, change } => {
-            live.take_change(seq, at_ms, change)
+            live.apply_change(seq, at_ms, change)
                 .map_err(|_| "an earlier frame is missing")?;
         }
     }
     live.clock_offset_ms
-        .set_value(Some(live.heard_at_untracked() - browser_ms()));
+        .set_value(Some(live.last_frame_at_untracked() - browser_ms()));
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    fixture::{at_positions, cluster, live as live_node},
+    fixture::{at_positions, cluster, live_node},
     view::{Change, ClusterEvent, NodeView},
 };
 use wiber_protocol::status::Role;
@@ -22,7 +22,7 @@ fn leader_and_follower() -> (Owner, Live) {
     (owner, live)
 }
 
-fn moved(node: NodeView) -> Change {
+fn node_change(node: NodeView) -> Change {
     Change {
         nodes: vec![node],
         ..Change::default()
@@ -37,7 +37,7 @@ fn commit(live: Live, id: &str) -> u64 {
 fn a_change_is_painted_at_once() {
     let (_owner, live) = leader_and_follower();
     let further = at_positions(live_node("n2", Role::Follower, 1), [6; 4]);
-    assert_eq!(live.take_change(2, 1_041_010, moved(further)), Ok(()));
+    assert_eq!(live.apply_change(2, 1_041_010, node_change(further)), Ok(()));
     assert_eq!(commit(live, "n2"), 6);
 }
 
@@ -45,7 +45,7 @@ fn a_change_is_painted_at_once() {
 fn a_change_after_a_gap_is_rejected() {
     let (_owner, live) = leader_and_follower();
     let further = at_positions(live_node("n2", Role::Follower, 1), [6; 4]);
-    assert!(live.take_change(3, 1_041_010, moved(further)).is_err());
+    assert!(live.apply_change(3, 1_041_010, node_change(further)).is_err());
     live.paint();
     assert_eq!(commit(live, "n2"), 5);
 }
@@ -68,7 +68,7 @@ fn a_pause_stops_repainting_and_resuming_paints_the_newest_state() {
         cluster_events: vec![event],
         ..Change::default()
     };
-    assert_eq!(live.take_change(2, 1_041_010, change), Ok(()));
+    assert_eq!(live.apply_change(2, 1_041_010, change), Ok(()));
     assert!(live.cluster_events().is_empty());
     assert_eq!(commit(live, "n2"), 5);
     live.set_paused(false);
@@ -88,11 +88,11 @@ fn a_change_of_one_node_repaints_only_its_row() {
         row
     });
     let further = at_positions(live_node("n2", Role::Follower, 1), [6; 4]);
-    assert_eq!(live.take_change(2, 1_041_010, moved(further)), Ok(()));
+    assert_eq!(live.apply_change(2, 1_041_010, node_change(further)), Ok(()));
     live.paint();
     assert_eq!(repaints.get_untracked(), 0);
     let further = at_positions(live_node("n1", Role::Leader, 1), [6; 4]);
-    assert_eq!(live.take_change(3, 1_041_020, moved(further)), Ok(()));
+    assert_eq!(live.apply_change(3, 1_041_020, node_change(further)), Ok(()));
     live.paint();
     assert_eq!(repaints.get_untracked(), 1);
 }
@@ -105,8 +105,8 @@ fn a_snapshot_starts_a_new_trace_epoch_and_may_have_other_nodes() {
         live_node("n7", Role::Learner, 1),
     ]);
     view.seq = 90;
-    live.take_snapshot(view);
+    live.apply_snapshot(view);
     assert_eq!(live.node_ids(), ["n1", "n7"]);
     assert_eq!(live.trace_mark(), TraceMark { epoch: 1, arrived: 0 });
-    assert_eq!(live.take_change(91, 1_041_010, Change::default()), Ok(()));
+    assert_eq!(live.apply_change(91, 1_041_010, Change::default()), Ok(()));
 }

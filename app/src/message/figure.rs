@@ -2,7 +2,7 @@
 
 use wiber_api::{
     message::{MessageSpan, MessageStep as Step, MessageWay},
-    words::{lasting, ms, real},
+    words::{as_float, duration_from_us, us_as_millis},
 };
 
 use super::ink::{Point, SvgBuilder, TimeScale};
@@ -11,7 +11,7 @@ use crate::markup::{Markup, markup};
 /// The y position of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
 /// A step is left off the axis if it ends too late: after more than this many times the publisher's waiting time.
-const MAX_STRETCH: i64 = 4;
+const MAX_AXIS_TO_WAIT_RATIO: i64 = 4;
 /// The least distance between two numbers on the same side of a lane, in percent.
 const NUMBER_GAP: f64 = 2.0;
 /// The width of a letter on a wide page, in percent.
@@ -44,8 +44,8 @@ pub(super) fn draw(way: &MessageWay) -> Markup {
         ink: SvgBuilder::default(),
         numbers: Vec::new(),
     };
-    figure.diagram();
-    figure.waterfall();
+    figure.draw_diagram();
+    figure.draw_waterfall();
     figure.ink.0
 }
 
@@ -61,7 +61,7 @@ fn axis_end_us(way: &MessageWay) -> i64 {
         .flat_map(|span| [span.end_us, span.hop.as_ref().map(|hop| hop.arrived_us)]);
     let near = ends
         .flatten()
-        .filter(|us| wait_us.is_none_or(|wait_us| *us <= wait_us * MAX_STRETCH));
+        .filter(|us| wait_us.is_none_or(|wait_us| *us <= wait_us * MAX_AXIS_TO_WAIT_RATIO));
     near.max().unwrap_or(0)
 }
 
@@ -85,10 +85,10 @@ impl Figure<'_> {
     }
 
     fn lane_y(&self, place: usize) -> f64 {
-        CLIENTS_Y + self.lane_gap * real(place)
+        CLIENTS_Y + self.lane_gap * as_float(place)
     }
 
-    fn diagram(&mut self) {
+    fn draw_diagram(&mut self) {
         let way = self.way;
         let axis_y = self.lane_y(way.lanes.len()) + 40.0;
         self.ink.push(&markup!(
@@ -121,18 +121,18 @@ impl Figure<'_> {
             self.ink.text("after committed", (x, 24.0), "safe");
         }
         for span in &way.spans {
-            self.hop(span);
-            self.client(span);
+            self.draw_hop(span);
+            self.draw_client_arrow(span);
         }
         for (number, spans) in steps(way) {
             for span in spans {
-                self.mark(number, span);
+                self.draw_step_mark(number, span);
             }
         }
         self.ink.push(&markup!("</svg></div>"));
     }
 
-    fn hop(&mut self, span: &MessageSpan) -> Option<()> {
+    fn draw_hop(&mut self, span: &MessageSpan) -> Option<()> {
         let hop = span.hop.as_ref().filter(|hop| hop.sent_us <= self.scale.end_us)?;
         let (from, to) = (
             self.point(&hop.from, hop.sent_us)?,
@@ -156,7 +156,7 @@ impl Figure<'_> {
     }
 
     /// Draws the arrow between a node and a client. The arrow is vertical, because clients record no times.
-    fn client(&mut self, span: &MessageSpan) -> Option<()> {
+    fn draw_client_arrow(&mut self, span: &MessageSpan) -> Option<()> {
         let node = self.point(&span.node, span.end_us?)?;
         let client = (node.0, CLIENTS_Y);
         let (from, to, word, above) = match span.step {
@@ -171,7 +171,7 @@ impl Figure<'_> {
         Some(())
     }
 
-    fn mark(&mut self, number: u32, span: &MessageSpan) -> Option<()> {
+    fn draw_step_mark(&mut self, number: u32, span: &MessageSpan) -> Option<()> {
         let (x, y) = self.point(&span.node, span.end_us?)?;
         let colour = colour(span);
         if let (Step::Flushed, Some(start_us)) = (span.step, span.start_us) {
@@ -210,7 +210,7 @@ impl Figure<'_> {
         Some(())
     }
 
-    fn waterfall(&mut self) {
+    fn draw_waterfall(&mut self) {
         let safe = self
             .way
             .safe_us
@@ -226,11 +226,11 @@ impl Figure<'_> {
                     .push(&markup!(r#"<tr class="{}" data-step="{name}">"#, colour(span); name));
                 let class = if place == 0 { "" } else { "vh" };
                 self.ink.push(&markup!(r#"<th scope="row"><span class="{class}"><b>{number}</b> {name}</span></th>"#; class, number, name));
-                self.bar(span);
+                self.draw_bar(span);
                 for us in [span.end_us, span.took_us(), span.usual_us] {
                     self.ink.push(&markup!(
                         r#"<td class="num">{}</td>"#,
-                        us.map(ms).unwrap_or_default()
+                        us.map(us_as_millis).unwrap_or_default()
                     ));
                 }
                 self.ink.push(&markup!("</tr>"));
@@ -240,7 +240,7 @@ impl Figure<'_> {
         self.ink.push(&markup!("</table>"));
     }
 
-    fn bar(&mut self, span: &MessageSpan) {
+    fn draw_bar(&mut self, span: &MessageSpan) {
         let mut text = span.text.clone();
         let Some(end_us) = span.end_us else {
             return self
@@ -251,10 +251,10 @@ impl Figure<'_> {
         let from = span.start_us.map_or(to, |us| self.scale.x(us).min(to));
         let mut beyond = "";
         if end_us > self.scale.end_us {
-            text = format!("{text}, after {}", lasting(end_us));
+            text = format!("{text}, after {}", duration_from_us(end_us));
             beyond = " beyond";
         }
-        let needed = real(text.len()) * LETTER_WIDTH;
+        let needed = as_float(text.len()) * LETTER_WIDTH;
         let class = if to + needed < 100.0 {
             ""
         } else if needed < from {

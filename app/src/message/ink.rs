@@ -1,7 +1,7 @@
 //! Writes the figures of a message and of an election as markup. Horizontal positions are percentages, so that a figure
 //! fits any width and its text keeps its size.
 
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 
 use crate::markup::{Markup, markup};
 
@@ -68,7 +68,7 @@ impl SvgBuilder {
             let text = if at_us == 0 {
                 unit.to_owned()
             } else {
-                (real(at_us) / unit_us).to_string()
+                (as_float(at_us) / unit_us).to_string()
             };
             self.line("rule", (x, y - 3.0), (x, y + 4.0));
             self.text("figures", (x, y + 18.0), &text);
@@ -90,6 +90,6 @@ impl TimeScale {
         if at_us > self.end_us {
             return 97.0;
         }
-        self.left + (self.right - self.left) * real(at_us.max(0)) / real(self.end_us.max(1))
+        self.left + (self.right - self.left) * as_float(at_us.max(0)) / as_float(self.end_us.max(1))
     }
 }

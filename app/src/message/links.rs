@@ -6,7 +6,7 @@ use leptos_router::{
     hooks::{use_location, use_navigate},
 };
 
-use crate::{pages::in_place, past::event_link, prefix::prefixed, reactive::derived};
+use crate::{pages::no_scroll_options, past::event_link, prefix::prefixed, reactive::derived};
 
 /// The address and the text of a link.
 pub(crate) type Link = Option<(String, String)>;
@@ -20,7 +20,7 @@ pub(crate) fn link(class: &'static str, target: Signal<Link>) -> AnyView {
 }
 
 /// Returns the link to the timeline at the time `at_us`, or to the live timeline.
-pub(crate) fn timeline(at_us: Option<i64>) -> (String, String) {
+pub(crate) fn timeline_link(at_us: Option<i64>) -> (String, String) {
     let href = at_us.map_or_else(|| prefixed("/timeline"), |us| event_link(us / 1_000));
     (href, "On the timeline".to_owned())
 }
@@ -33,7 +33,7 @@ pub(crate) fn use_replace_query() -> Callback<String> {
         if path.get_untracked() == own {
             let options = NavigateOptions {
                 replace: true,
-                ..in_place()
+                ..no_scroll_options()
             };
             untrack(|| navigate(&format!("{own}?{query}"), options));
         }

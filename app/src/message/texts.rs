@@ -2,7 +2,7 @@
 
 use wiber_api::{
     message::{FollowedMessage, MessageSpan, MessageStep as Step, MessageWay},
-    words::{grouped, lasting, ms},
+    words::{duration_from_us, group_digits, us_as_millis},
 };
 
 /// Returns the headline in three parts. The middle one is green.
@@ -11,12 +11,16 @@ pub(super) fn headline(message: &FollowedMessage, way: &MessageWay) -> [String; 
         Some(excerpt) => format!("“{excerpt}”"),
         None => format!(
             "Message {} of {}",
-            grouped(message.place.offset),
+            group_digits(message.place.offset),
             message.place.topic
         ),
     };
     let Some(safe_us) = way.safe_us else {
-        let how = if is_drawn(way) { "only partly" } else { "not" };
+        let how = if has_recorded_steps(way) {
+            "only partly"
+        } else {
+            "not"
+        };
         return [
             format!("{name} is "),
             "safe".into(),
@@ -25,23 +29,23 @@ pub(super) fn headline(message: &FollowedMessage, way: &MessageWay) -> [String; 
     };
     let after = |step: Step| {
         let end_us = way.spans.iter().find(|span| span.step == step)?.end_us?;
-        Some(format!(" and {} after {}", step.name(), lasting(end_us)))
+        Some(format!(" and {} after {}", step.name(), duration_from_us(end_us)))
     };
     let rest = after(Step::Delivered).or_else(|| after(Step::Acknowledged));
     [
         format!("{name} was "),
-        format!("safe after {}", lasting(safe_us)),
+        format!("safe after {}", duration_from_us(safe_us)),
         rest.unwrap_or_default(),
     ]
 }
 
 /// Returns whether any step after the first one was recorded.
-pub(super) fn is_drawn(way: &MessageWay) -> bool {
+pub(super) fn has_recorded_steps(way: &MessageWay) -> bool {
     way.spans.iter().skip(1).any(|span| span.end_us.is_some())
 }
 
 /// Splits the time until the commit: `disk 0.76 + network 0.65 + in the nodes 0.07 = 1.48 ms`.
-pub(super) fn sum(way: &MessageWay) -> Option<String> {
+pub(super) fn latency_sum_text(way: &MessageWay) -> Option<String> {
     let safe_us = way.safe_us.filter(|_| way.missing.is_empty())?;
     let before = || {
         way.spans
@@ -56,7 +60,7 @@ pub(super) fn sum(way: &MessageWay) -> Option<String> {
         .filter_map(|span| span.hop.as_ref())
         .map(|hop| hop.arrived_us - hop.sent_us)
         .sum();
-    let [disk, network, rest, all] = [disk, network, safe_us - disk - network, safe_us].map(ms);
+    let [disk, network, rest, all] = [disk, network, safe_us - disk - network, safe_us].map(us_as_millis);
     Some(format!(
         "disk {disk} + network {network} + in the nodes {rest} = {all} ms"
     ))

@@ -2,7 +2,7 @@
 //! the list. The second person's parameters end in `2`.
 
 use leptos::prelude::*;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::{conversation::topic_of, line::LineError};
 
 use crate::prefix::prefixed;
@@ -38,14 +38,14 @@ impl Address {
         let pairs: Vec<_> = self
             .0
             .iter()
-            .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)))
+            .map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)))
             .collect();
         prefixed(&format!("/messages?{}", pairs.join("&")))
     }
 
     /// Returns the link that toggles the second messenger. If that messenger is open, the link closes it. Otherwise the
     /// link opens it for the first person's conversation partner.
-    pub(super) fn with_other_seating(&self) -> String {
+    pub(super) fn second_messenger_toggle_href(&self) -> String {
         let mut other = self.clone();
         other.0.retain(|(name, _)| !name.ends_with('2'));
         if self.get("as2").is_none() {
@@ -57,13 +57,13 @@ impl Address {
 
 /// One person's parameters in the page's URL.
 #[derive(Clone, Copy)]
-pub(super) struct Side {
+pub(super) struct PersonParams {
     pub address: Memo<Address>,
     /// Which of the two messengers this is: 0 or 1.
     pub number: usize,
 }
 
-impl Side {
+impl PersonParams {
     pub(super) fn key(self, name: &str) -> String {
         [name, ["", "2"][self.number]].concat()
     }
@@ -81,7 +81,7 @@ impl Side {
     }
 
     /// Returns the address with these parameters set or removed.
-    pub(super) fn with(self, changes: &[(&str, Option<&str>)]) -> Address {
+    pub(super) fn with_params(self, changes: &[(&str, Option<&str>)]) -> Address {
         let mut address = self.address.get();
         for (name, value) in changes {
             address.set(&self.key(name), *value);

@@ -14,7 +14,7 @@ pub(super) struct Feed {
 
 /// Follows `/api/conversations?<query>`.
 pub(super) fn feed(query: &str) -> Feed {
-    let rendered = rest::as_rendered(&format!("/api/conversations?{query}")).transpose();
+    let rendered = rest::get_server_rendered(&format!("/api/conversations?{query}")).transpose();
     let feed = Feed {
         trouble: RwSignal::new(
             rendered
@@ -53,7 +53,10 @@ async fn follow(feed: Feed, path: String) {
     }
     let mut backoff = crate::reconnect::Backoff::default();
     loop {
-        if let Some(mut socket) = crate::reconnect::open(&path).await.map(crate::reconnect::texts) {
+        if let Some(mut socket) = crate::reconnect::open(&path)
+            .await
+            .map(crate::reconnect::text_frames)
+        {
             while let Some(text) = socket.next().await {
                 backoff.reset();
                 feed.trouble.set(match serde_json::from_str(&text) {

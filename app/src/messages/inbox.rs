@@ -1,29 +1,29 @@
 //! A person's conversations, newest first, with their last lines and unread counts.
 
 use leptos::prelude::*;
-use wiber_api::words::{encoded, grouped};
+use wiber_api::words::{group_digits, percent_encode};
 use wiber_protocol::conversation::{Conversation, check_person};
 
 use super::{
-    address::Side,
+    address::PersonParams,
     feed::{Feed, feed},
     name_form::{focus_soon, name_form},
-    thread::refusal,
+    thread::error_view,
 };
 use crate::{
     live::use_live,
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::{derived, each_name, memo},
     ui::{
         clock::Clock,
         controls::{note, text},
-        parts::{link, relation, text_if},
+        parts::{link, link_rel, text_if},
     },
 };
 
-pub(super) fn inbox(side: Side, person: String) -> AnyView {
+pub(super) fn inbox(side: PersonParams, person: String) -> AnyView {
     let leave = memo(move || {
-        side.with(&[("as", Some("")), ("with", None), ("topic", None), ("after", None)])
+        side.with_params(&[("as", Some("")), ("with", None), ("topic", None), ("after", None)])
             .href()
     });
     let name = person.clone();
@@ -31,7 +31,7 @@ pub(super) fn inbox(side: Side, person: String) -> AnyView {
         memo(move || vec![side.get("after")]),
         move |after| match check_person(&person) {
             Ok(()) => page(side, &person, &after),
-            Err(error) => refusal(error),
+            Err(error) => error_view(error),
         },
     );
     view! {
@@ -47,12 +47,12 @@ pub(super) fn inbox(side: Side, person: String) -> AnyView {
     .into_any()
 }
 
-fn page(side: Side, person: &str, after: &str) -> AnyView {
+fn page(side: PersonParams, person: &str, after: &str) -> AnyView {
     let is_later = !after.is_empty();
     let feed = feed(&format!(
         "person={}{}",
-        encoded(person),
-        text_if(is_later, format!("&after={}", encoded(after)))
+        percent_encode(person),
+        text_if(is_later, format!("&after={}", percent_encode(after)))
     ));
     let topics = memo(move || {
         let page = feed.page.read();
@@ -71,7 +71,7 @@ fn page(side: Side, person: &str, after: &str) -> AnyView {
     let turn = move |label: &'static str, after: Option<String>| {
         link(
             "word",
-            memo(move || side.with(&[("after", after.as_deref())]).href()),
+            memo(move || side.with_params(&[("after", after.as_deref())]).href()),
             memo(move || label.to_owned()),
         )
     };
@@ -87,7 +87,7 @@ fn page(side: Side, person: &str, after: &str) -> AnyView {
     .into_any()
 }
 
-fn row(side: Side, feed: Feed, topic: String) -> AnyView {
+fn row(side: PersonParams, feed: Feed, topic: String) -> AnyView {
     let live = use_live();
     let listed = memo(move || {
         let page = feed.page.read();
@@ -100,19 +100,19 @@ fn row(side: Side, feed: Feed, topic: String) -> AnyView {
     let href = memo(move || {
         let listed = listed.read();
         let is_by_name = listed.sorted_topic.is_none() && listed.with.trim() == listed.with;
-        side.with(&[
+        side.with_params(&[
             ("with", is_by_name.then_some(&listed.with)),
             ("topic", (!is_by_name).then_some(&listed.topic)),
         ])
         .href()
     });
     let current = derived(move || (side.topic() == Some(Ok(listed.read().topic.clone()))).then_some("true"));
-    let content = memo(move || summary(&listed.read(), &side.get("as"), Clock::of(live)));
+    let content = memo(move || summary(&listed.read(), &side.get("as"), Clock::from_live(live)));
     view! {
         <li>
             <a
                 href=href
-                rel=derived(move || relation(&href.read()))
+                rel=derived(move || link_rel(&href.read()))
                 aria-current=current
                 data-noscroll
                 on:click=move |event| {
@@ -121,7 +121,7 @@ fn row(side: Side, feed: Feed, topic: String) -> AnyView {
                         focus_soon(side, "textarea");
                     }
                 }
-                inner_html=shown(move || content.get())
+                inner_html=inner_html_signal(move || content.get())
             ></a>
         </li>
     }
@@ -131,7 +131,7 @@ fn row(side: Side, feed: Feed, topic: String) -> AnyView {
 fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
     let mut row = markup!("<bdi class=name>{}</bdi> ", conversation.with);
     if let Some(last) = &conversation.last {
-        let moment = clock.moment(last.at_ms);
+        let moment = clock.format_time(last.at_ms);
         let short = moment
             .split_once(',')
             .or_else(|| moment.rsplit_once(':'))
@@ -144,7 +144,7 @@ fn summary(conversation: &Conversation, person: &str, clock: Clock) -> Markup {
     if conversation.unread > 0 {
         row.push(&markup!(
             "<b class=unread>{}<span class=vh> unread</span></b>",
-            grouped(conversation.unread)
+            group_digits(conversation.unread)
         ));
     }
     if conversation.sorted_topic.is_some() || conversation.with.trim() != conversation.with {

@@ -2,28 +2,28 @@
 
 use leptos::prelude::*;
 
-use super::address::Side;
+use super::address::PersonParams;
 use crate::{
     markup::markup,
     prefix::prefixed,
     reactive::memo,
-    ui::parts::{block, follower, relation},
+    ui::parts::{block, link_navigator, link_rel},
 };
 
 pub(super) fn name_form(
-    side: Side,
+    side: PersonParams,
     parameter: &'static str,
     label: &'static str,
     action: &'static str,
 ) -> AnyView {
-    let (name, follow) = (RwSignal::new(String::new()), follower());
+    let (name, follow) = (RwSignal::new(String::new()), link_navigator());
     let submit = move |event: leptos::ev::SubmitEvent| {
         event.prevent_default();
-        let href = side.with(&[(parameter, Some(name.read().trim()))]).href();
+        let href = side.with_params(&[(parameter, Some(name.read().trim()))]).href();
         name.set(String::new());
         // If the link needs a `rel` attribute, following it reloads the page and loses the focus. In that case, add a
         // URL fragment that focuses the message box after the reload.
-        let fragment = relation(&href).map(|_| format!("#say-{}", side.number));
+        let fragment = link_rel(&href).map(|_| format!("#say-{}", side.number));
         follow(&(href + &fragment.unwrap_or_default()));
         focus_soon(
             side,
@@ -35,7 +35,7 @@ pub(super) fn name_form(
         );
     };
     let others = memo(move || {
-        let pairs = side.with(&[(parameter, None)]).0;
+        let pairs = side.with_params(&[(parameter, None)]).0;
         pairs
             .iter()
             .map(
@@ -65,18 +65,18 @@ pub(super) fn name_form(
 }
 
 /// Focuses an element of a seat once the navigation has rendered it, unless the user has moved on. Gives up after 300 frames.
-pub(super) fn focus_soon(side: Side, selector: &str) {
-    fn attempt(selector: String, from: Option<leptos::web_sys::Element>, frames: u32) {
+pub(super) fn focus_soon(side: PersonParams, selector: &str) {
+    fn try_focus(selector: String, from: Option<leptos::web_sys::Element>, frames: u32) {
         request_animation_frame(move || {
             let active = document().active_element();
             if frames == 0 || (active != from && active != document().body().map(Into::into)) {
                 return;
             }
             crate::ui::controls::focus(&selector);
-            attempt(selector, from, frames - 1);
+            try_focus(selector, from, frames - 1);
         });
     }
-    attempt(
+    try_focus(
         format!("#{} {selector}", side.key("seat")),
         document().active_element(),
         300,

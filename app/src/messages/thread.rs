@@ -1,13 +1,13 @@
 //! The open conversation in one person's messenger. It marks the messages on the screen as read.
 
 use leptos::{prelude::*, task::spawn_local};
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::{
     conversation::{people_of, side_of, sorted_topic},
     line::LineError,
 };
 
-use super::{address::Side, feed::feed};
+use super::{address::PersonParams, feed::feed};
 use crate::{
     conversation::{MessengerContext, OneConversation, mark_read},
     reactive::{each_name, memo},
@@ -15,12 +15,12 @@ use crate::{
     ui::{controls::note, parts::link},
 };
 
-pub(super) fn thread(side: Side, person: String) -> AnyView {
+pub(super) fn thread(side: PersonParams, person: String) -> AnyView {
     let content = each_name(
         memo(move || vec![format!("{:?}", side.topic())]),
         move |_| match untrack(|| side.topic()) {
-            Some(Ok(topic)) => open(side, person.clone(), topic),
-            Some(Err(error)) => refusal(error),
+            Some(Ok(topic)) => open_thread(side, person.clone(), topic),
+            Some(Err(error)) => error_view(error),
             None => note(
                 "nothing",
                 "Choose a conversation, or begin one by a person’s name."
@@ -29,11 +29,11 @@ pub(super) fn thread(side: Side, person: String) -> AnyView {
             ),
         },
     );
-    let back = memo(move || side.with(&[("with", None), ("topic", None)]).href());
+    let back = memo(move || side.with_params(&[("with", None), ("topic", None)]).href());
     view! { <div class="thread">{link("word back", back, memo(move || format!("{}’s conversations", side.get("as"))))}{content}</div> }.into_any()
 }
 
-pub(super) fn refusal(error: LineError) -> AnyView {
+pub(super) fn error_view(error: LineError) -> AnyView {
     note(
         "nothing alarm",
         format!(
@@ -44,12 +44,17 @@ pub(super) fn refusal(error: LineError) -> AnyView {
     )
 }
 
-fn open(side: Side, person: String, topic: String) -> AnyView {
+fn open_thread(side: PersonParams, person: String, topic: String) -> AnyView {
     let (Some(people), Some(own)) = (people_of(&topic), side_of(&topic, &person)) else {
-        return refusal(LineError::Usage("this is not one of your conversations"));
+        return error_view(LineError::Usage("this is not one of your conversations"));
     };
     let other = StoredValue::new(people[1 - own].to_string());
-    let page = feed(&format!("person={}&topic={}", encoded(&person), encoded(&topic))).page;
+    let page = feed(&format!(
+        "person={}&topic={}",
+        percent_encode(&person),
+        percent_encode(&topic)
+    ))
+    .page;
     let listed = memo(move || {
         page.read()
             .as_ref()
@@ -63,7 +68,7 @@ fn open(side: Side, person: String, topic: String) -> AnyView {
         other,
         read_by_other: memo(move || listed.read().read_by_other),
         seen: RwSignal::new(0),
-        sorted_href: memo(move || side.with(&[("topic", sorted.as_deref())]).href()),
+        sorted_href: memo(move || side.with_params(&[("topic", sorted.as_deref())]).href()),
     };
     let convo = memo(move || topic.clone());
     let failure = mark_seen(seat, convo, memo(move || listed.read().read));

@@ -3,11 +3,11 @@
 use wiber_api::{
     slowdown::Slowdown,
     sort::sort_by_key,
-    words::{compact, real},
+    words::{as_float, compact},
 };
 use wiber_protocol::job::{Bucket, Durations, FIGURE_SERIES, Figures, NameFigures, VersionMark};
 
-use super::texts::{mean, minute};
+use super::texts::{mean_duration_text, minute};
 use crate::{
     markup::{Markup, markup},
     ui::{
@@ -34,7 +34,7 @@ impl Span {
     }
 
     /// Returns the shortest span that shows every attempt.
-    pub(super) fn fitting(figures: &Figures) -> Self {
+    pub(super) fn shortest_fitting(figures: &Figures) -> Self {
         let shows_all = |span: &Self| {
             let mut names = figures.queues.iter().flat_map(|queue| &queue.names);
             names.all(|name| span.total(name) == Self::DAY.total(name))
@@ -75,22 +75,28 @@ impl Span {
     /// passed.
     fn rate(self, bucket: &Bucket, count: u64, per_ms: f64, now_ms: i64) -> Option<f64> {
         let passed_ms = self.step_ms().min(now_ms - bucket.at_ms);
-        (passed_ms * 2 >= self.step_ms()).then(|| real(count) * per_ms / real(passed_ms))
+        (passed_ms * 2 >= self.step_ms()).then(|| as_float(count) * per_ms / as_float(passed_ms))
     }
 
     /// Returns the place of a time on an axis that begins at `start_ms`, in percent.
-    fn place(self, start_ms: i64, at_ms: i64) -> f64 {
-        100.0 * real(at_ms - start_ms) / real(self.step_ms()) / real(FIGURE_SERIES[self.0].1)
+    fn x_percent(self, start_ms: i64, at_ms: i64) -> f64 {
+        100.0 * as_float(at_ms - start_ms) / as_float(self.step_ms()) / as_float(FIGURE_SERIES[self.0].1)
     }
 
     /// Draws marks for round times of day and for the deploys. If two labels would overlap, keeps the label of the
     /// deploy at `blamed_ms`, or else the newer label.
-    fn landmarks(self, start_ms: i64, marks: &[VersionMark], blamed_ms: Option<i64>, clock: Clock) -> Markup {
+    fn time_and_deploy_marks(
+        self,
+        start_ms: i64,
+        marks: &[VersionMark],
+        blamed_ms: Option<i64>,
+        clock: Clock,
+    ) -> Markup {
         let mut all = Markup::default();
         let tick_ms = [180_000, 900_000, 21_600_000][self.0];
         let first_ms = start_ms - (start_ms + i64::from(clock.offset_min) * 60_000).rem_euclid(tick_ms);
         for at_ms in (1..5).map(|tick| first_ms + tick * tick_ms) {
-            let left = self.place(start_ms, at_ms);
+            let left = self.x_percent(start_ms, at_ms);
             if left < 80.0 {
                 all.push(&markup!(r#"<span class="chart-tick" style="left:{left:.1}%">{}</span>"#, minute(clock, at_ms); left));
             }
@@ -102,7 +108,7 @@ impl Span {
         sort_by_key(&mut deploys, |mark| (Some(mark.at_ms) != blamed_ms, -mark.at_ms));
         let mut labelled = Vec::<f64>::new();
         for mark in deploys {
-            let left = self.place(start_ms, mark.at_ms).min(100.0);
+            let left = self.x_percent(start_ms, mark.at_ms).min(100.0);
             let has_room = labelled.iter().all(|other| (other - left).abs() >= LABEL_WIDTH);
             labelled.extend(has_room.then_some(left));
             let label = bdi(&text_if(has_room, &mark.version));
@@ -121,9 +127,10 @@ impl Span {
         clock: Clock,
     ) -> Markup {
         let (buckets, total) = (self.buckets(name, clock.now_ms), self.total(name));
-        let landmarks = self.landmarks(buckets[0].at_ms, marks, slowdown.map(|of| of.since_ms), clock);
+        let landmarks =
+            self.time_and_deploy_marks(buckets[0].at_ms, marks, slowdown.map(|of| of.since_ms), clock);
         let draw = |lines: &[Line<'_>], unit, slowdown: Option<&Slowdown>| {
-            let left = slowdown.map(|of| self.place(buckets[0].at_ms, of.since_ms).max(0.0));
+            let left = slowdown.map(|of| self.x_percent(buckets[0].at_ms, of.since_ms).max(0.0));
             let shade =
                 left.map(|left| markup!(r#"<span class="chart-slow" style="left:{left:.1}%"></span>"#; left));
             let overlay = markup!(r#"<div class="chart-overlay">{}{landmarks}</div>"#, shade.unwrap_or_default(); landmarks);
@@ -132,7 +139,7 @@ impl Span {
         let most = buckets.iter().map(|of| of.done.max(of.failed)).fold(0, u64::max);
         let mut units = [("s", 1e3), ("min", 6e4)].into_iter();
         let (unit, per_ms) = units
-            .find(|unit| real(most) * unit.1 >= real(self.step_ms()))
+            .find(|unit| as_float(most) * unit.1 >= as_float(self.step_ms()))
             .unwrap_or(("h", 3.6e6));
         let rate = |of, count| self.rate(of, count, per_ms, clock.now_ms);
         let done: Vec<_> = buckets.iter().map(|of| rate(of, of.done)).collect();
@@ -153,10 +160,13 @@ impl Span {
             },
         ];
         let times = |title, part: fn(&Bucket) -> Durations, slowdown| {
-            let values: Vec<_> = buckets.iter().map(|of| part(of).mean_ms().map(real)).collect();
+            let values: Vec<_> = buckets
+                .iter()
+                .map(|of| part(of).mean_ms().map(as_float))
+                .collect();
             let newest = buckets.iter().rev().find_map(|of| part(of).mean_ms());
-            let [newest, longest] =
-                [newest, newest.and(Some(part(&total).max_ms))].map(|ms| ms.map_or(NONE.to_owned(), mean));
+            let [newest, longest] = [newest, newest.and(Some(part(&total).max_ms))]
+                .map(|ms| ms.map_or(NONE.to_owned(), mean_duration_text));
             let lines = [
                 Line {
                     class: "",

@@ -2,9 +2,9 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     slowdown::{RunningTime, Slowdowns},
-    words::{encoded, list},
+    words::{join_with_and, percent_encode},
 };
 
 use super::texts;
@@ -20,15 +20,18 @@ use crate::{
 };
 
 /// The number of findings that are shown until the user asks for more. It is small, so that the queues stay in view.
-const FIRST_FINDINGS: usize = 3;
+const INITIAL_FINDINGS: usize = 3;
 
-fn subject(of: &RunningTime) -> String {
-    let name = of.name.as_deref().unwrap_or(texts::nameless(of.others));
-    format!("{} in {}", isolated(name), isolated(&of.queue))
+fn job_and_queue_text(of: &RunningTime) -> String {
+    let name = of.name.as_deref().unwrap_or(texts::unnamed_job_label(of.others));
+    format!("{} in {}", isolate_bidi(name), isolate_bidi(&of.queue))
 }
 
 fn charts_path(of: &RunningTime) -> String {
-    let name = of.name.as_ref().map(|name| format!("?name={}", encoded(name)));
+    let name = of
+        .name
+        .as_ref()
+        .map(|name| format!("?name={}", percent_encode(name)));
     format!("{}{}#names", pages::queue(&of.queue), name.unwrap_or_default())
 }
 
@@ -42,20 +45,24 @@ fn finding(loaded: Loaded<Slowdowns>, wanted: String) -> AnyView {
         let found = loaded.read(|all| all.slower.iter().find(|of| key(of) == wanted).cloned());
         found.unwrap_or_default()
     });
-    let words = memo(move || texts::finding(&of.read(), texts::clock(live, loaded.read(|all| all.at_ms))));
+    let words =
+        memo(move || texts::slowdown_text(&of.read(), texts::clock(live, loaded.read(|all| all.at_ms))));
     let name = link(
         "alarm",
         memo(move || charts_path(&of.read())),
-        memo(move || subject(&of.read())),
+        memo(move || job_and_queue_text(&of.read())),
     );
     view! { <p class="slow-finding">{name}" "{span("", words)}</p> }.into_any()
 }
 
-fn the_rest(all: &Slowdowns) -> String {
-    let longest = all
-        .longest
-        .iter()
-        .map(|of| format!("{} ({})", subject(of), texts::mean(of.mean_ms)));
+fn longest_jobs_text(all: &Slowdowns) -> String {
+    let longest = all.longest.iter().map(|of| {
+        format!(
+            "{} ({})",
+            job_and_queue_text(of),
+            texts::mean_duration_text(of.mean_ms)
+        )
+    });
     let start = match all.slower_count {
         0 => {
             "No job has become clearly slower in the last day. Of those that have ended, these take longest:"
@@ -64,7 +71,7 @@ fn the_rest(all: &Slowdowns) -> String {
     };
     text_if(
         !all.longest.is_empty(),
-        format!("{start} {}.", list(&longest.collect::<Vec<_>>())),
+        format!("{start} {}.", join_with_and(&longest.collect::<Vec<_>>())),
     )
 }
 
@@ -76,13 +83,13 @@ pub fn Slowest() -> impl IntoView {
         let most = if shows_all.get() {
             usize::MAX
         } else {
-            FIRST_FINDINGS
+            INITIAL_FINDINGS
         };
         loaded.read(|all| all.slower.iter().take(most).map(key).collect())
     });
     let more = memo(
         move || match loaded.read(|all| (all.slower.len(), all.slower_count)) {
-            (..=FIRST_FINDINGS, _) => String::new(),
+            (..=INITIAL_FINDINGS, _) => String::new(),
             _ if shows_all.get() => "show fewer".to_owned(),
             (listed, count) if count > listed as u64 => format!("show the worst {listed} of {count}"),
             (listed, _) => format!("show all {listed}"),
@@ -102,7 +109,7 @@ pub fn Slowest() -> impl IntoView {
         paragraph("names-note", caveat),
         each_name(keys, move |key| finding(loaded, key)),
         button("word", more, move || shows_all.update(|all| *all = !*all)),
-        paragraph("small q", memo(move || loaded.read(the_rest))),
+        paragraph("small q", memo(move || loaded.read(longest_jobs_text))),
     ];
     section(
         "slowest",

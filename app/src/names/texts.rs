@@ -1,9 +1,9 @@
 //! The sentences about slow jobs and deploys.
 
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     slowdown::RunningTime,
-    words::{list, real, time_of_day},
+    words::{as_float, join_with_and, time_of_day},
 };
 use wiber_protocol::job::VersionMark;
 
@@ -31,12 +31,12 @@ pub(super) fn minute(clock: Clock, at_ms: i64) -> String {
 }
 
 /// Formats a time within the last day.
-fn moment(clock: Clock, at_ms: i64) -> String {
+fn recent_time_text(clock: Clock, at_ms: i64) -> String {
     let [day, today] = [at_ms, clock.now_ms].map(|ms| Zone(clock.offset_min).date(ms));
     minute(clock, at_ms) + &text_if(day != today, " yesterday")
 }
 
-pub(super) fn nameless(others: bool) -> &'static str {
+pub(super) fn unnamed_job_label(others: bool) -> &'static str {
     if others {
         "any other job"
     } else {
@@ -45,36 +45,39 @@ pub(super) fn nameless(others: bool) -> &'static str {
 }
 
 /// Returns the text that follows a job's name if the job has slowed down, and an empty string otherwise.
-pub(super) fn finding(of: &RunningTime, clock: Clock) -> String {
+pub(super) fn slowdown_text(of: &RunningTime, clock: Clock) -> String {
     let Some(slowdown) = &of.slowdown else {
         return String::new();
     };
     let cause = slowdown.version.as_ref().map_or("about".to_owned(), |version| {
-        format!("version {} at", isolated(version))
+        format!("version {} at", isolate_bidi(version))
     });
     let factor = format!("{:.*}", usize::from(of.factor() < 3.0), of.factor());
     format!(
         "takes {} since {cause} {}, {} times as long as before ({}).",
-        mean(of.mean_ms),
-        moment(clock, slowdown.since_ms),
+        mean_duration_text(of.mean_ms),
+        recent_time_text(clock, slowdown.since_ms),
         factor.trim_end_matches(".0"),
-        mean(slowdown.before_ms),
+        mean_duration_text(slowdown.before_ms),
     )
 }
 
-pub(super) fn mean(ms: u64) -> String {
-    time(real(ms))
+pub(super) fn mean_duration_text(ms: u64) -> String {
+    time(as_float(ms))
 }
 
 pub(super) fn deploys(marks: &[VersionMark], clock: Clock) -> String {
     let deploy = |mark: &VersionMark| {
-        let (from, to) = (isolated(mark.previous.as_ref()?), isolated(&mark.version));
-        Some(format!("from {from} to {to} at {}", moment(clock, mark.at_ms)))
+        let (from, to) = (isolate_bidi(mark.previous.as_ref()?), isolate_bidi(&mark.version));
+        Some(format!(
+            "from {from} to {to} at {}",
+            recent_time_text(clock, mark.at_ms)
+        ))
     };
     let deploys: Vec<_> = marks.iter().filter_map(deploy).collect();
     text_if(
         !deploys.is_empty(),
-        format!("The workers’ version changed {}.", list(&deploys)),
+        format!("The workers’ version changed {}.", join_with_and(&deploys)),
     )
 }
 
@@ -109,7 +112,7 @@ mod tests {
                 slowdown,
                 ..RunningTime::default()
             };
-            finding(
+            slowdown_text(
                 &of,
                 Clock {
                     now_ms: 80_000_000,

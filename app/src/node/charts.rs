@@ -6,10 +6,10 @@ use wiber_api::{
     activity::{ActivityReport, NodeActivity, SECONDS_KEPT},
     node_state::{Colour, NodeState},
     view::NodeView,
-    words::grouped,
+    words::group_digits,
 };
 
-use super::in_ms;
+use super::format_us_as_ms;
 use crate::markup::{Markup, markup};
 
 /// A sparkline continues across up to this many seconds without a value, because an idle node does not report every
@@ -33,7 +33,7 @@ pub(super) struct Panel {
 }
 
 impl Panel {
-    pub(super) fn of(node: &NodeView, selected: &str) -> Self {
+    pub(super) fn from_node(node: &NodeView, selected: &str) -> Self {
         Self {
             id: node.id.clone(),
             state: NodeState::of(node),
@@ -48,7 +48,7 @@ impl Panel {
 struct Scale(RangeInclusive<u32>);
 
 impl Scale {
-    fn of(values_us: impl Iterator<Item = u32>) -> Self {
+    fn covering(values_us: impl Iterator<Item = u32>) -> Self {
         let powers = values_us.map(|us| us.clamp(10, 9_999_999).ilog10());
         let (low, high) = powers.fold((2, 5), |(low, high), power| {
             (power.min(low), (power + 1).max(high))
@@ -63,9 +63,13 @@ impl Scale {
     }
 }
 
-pub(super) fn multiples(measure: Measure, panels: &[Panel], report: Option<&ActivityReport>) -> Markup {
+pub(super) fn draw_node_panels(
+    measure: Measure,
+    panels: &[Panel],
+    report: Option<&ActivityReport>,
+) -> Markup {
     let nodes = report.iter().flat_map(|report| &report.nodes);
-    let scale = Scale::of(
+    let scale = Scale::covering(
         nodes
             .flat_map(|node| node.flush_us.iter().chain(&node.publish_us))
             .flatten()
@@ -92,9 +96,9 @@ fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &
     };
     let slow = panel.slow_flush_us.filter(|_| measure == Measure::Flush);
     let now = match (slow, current) {
-        _ if !panel.is_live => markup!("<i>{}</i>", panel.state.word()),
-        (Some(us), _) => markup!("<b>slow, <span class=\"num\">{}</span></b>", in_ms(us)),
-        (None, Some(us)) => markup!("<span class=\"num\">{}</span>", in_ms(us)),
+        _ if !panel.is_live => markup!("<i>{}</i>", panel.state.label()),
+        (Some(us), _) => markup!("<b>slow, <span class=\"num\">{}</span></b>", format_us_as_ms(us)),
+        (None, Some(us)) => markup!("<span class=\"num\">{}</span>", format_us_as_ms(us)),
         (None, None) => markup!("<i>{idle}</i>"; idle),
     };
     // Writing to a string cannot fail.
@@ -108,14 +112,14 @@ fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &
         let y = scale.y(us);
         grid.push(&markup!(r#"<line x2="100%" y1="{y:.1}%" y2="{y:.1}%"/><text x="-4" y="{y:.1}%">{label}</text>"#; y, label));
     }
-    for (second, us) in measured(series) {
+    for (second, us) in measured_points(series) {
         let _ = write!(dots, "M{second} {:.1}h.01", scale.y(us));
     }
     let values = series.iter().flatten();
     let range = values.clone().min().zip(values.max());
     let range = range.map_or_else(
         || "Nothing measured".to_owned(),
-        |(low, high)| format!("From {} to {}", in_ms(*low), in_ms(*high)),
+        |(low, high)| format!("From {} to {}", format_us_as_ms(*low), format_us_as_ms(*high)),
     );
     let colour = if slow.is_some() {
         Colour::Alarm
@@ -129,7 +133,7 @@ fn figure(measure: Measure, panel: &Panel, node: Option<&NodeActivity>, scale: &
          <path d=\"{dots}\"/></svg></svg><p aria-hidden=\"true\"><span>−{minutes} min</span><span>latest</span></p></figure>"; colour, selected, id, now, range, grid, SECONDS_KEPT, dots, minutes)
 }
 
-fn measured(series: &[Option<u32>]) -> impl Iterator<Item = (usize, u32)> {
+fn measured_points(series: &[Option<u32>]) -> impl Iterator<Item = (usize, u32)> {
     series
         .iter()
         .enumerate()
@@ -144,7 +148,7 @@ pub(super) fn rates(node: Option<&NodeActivity>) -> Markup {
         markup!("<li>{verb} <svg viewBox=\"0 0 {SECONDS_KEPT} 100\" preserveAspectRatio=\"none\" aria-hidden=\"true\">\
              <path d=\"{}\"/></svg> <b class=\"num\">{}</b> {unit}</li>",
             sparkline(series),
-            newest.map_or_else(|| "?".to_owned(), |value| grouped((*value).into())); verb, SECONDS_KEPT, unit)
+            newest.map_or_else(|| "?".to_owned(), |value| group_digits((*value).into())); verb, SECONDS_KEPT, unit)
     };
     [
         item("takes", |node| &node.publishes_per_s, "messages/s"),
@@ -159,7 +163,7 @@ pub(super) fn rates(node: Option<&NodeActivity>) -> Markup {
 fn sparkline(series: &[Option<u32>]) -> String {
     let top = u64::from(series.iter().flatten().copied().fold(1, u32::max));
     let (mut path, mut reach) = (String::new(), None);
-    for (second, value) in measured(series) {
+    for (second, value) in measured_points(series) {
         let command = if reach >= Some(second) { 'L' } else { 'M' };
         reach = Some(second + BRIDGED_SECONDS + 1);
         let _ = write!(path, "{command}{second} {}", 100 - u64::from(value) * 100 / top);
@@ -173,8 +177,8 @@ mod tests {
 
     #[test]
     fn the_scale_grows_to_hold_every_value() {
-        assert_eq!(Scale::of([900].into_iter()).0, 2..=5);
-        let scale = Scale::of([0, 400_000].into_iter());
+        assert_eq!(Scale::covering([900].into_iter()).0, 2..=5);
+        let scale = Scale::covering([0, 400_000].into_iter());
         assert_eq!(scale.0, 1..=6);
         assert!(scale.y(0) > 99.9 && scale.y(1_000_000) < 0.1);
     }

@@ -2,7 +2,7 @@
 
 use wiber_api::{
     log_match::Entries,
-    words::{bytes, counted, grouped, head_and_tail},
+    words::{bytes, count_with_noun, group_digits, split_last_digits},
 };
 use wiber_protocol::{
     log_page::{EntrySummary, LogPage, PAGE_ENTRIES, SegmentSummary, around},
@@ -42,21 +42,24 @@ pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
 }
 
 /// Says where the log begins and ends, or why it lacks the entry `index`.
-pub(super) fn extent(log: &LogPage, index: Option<u64>) -> String {
-    let (first, last) = (grouped(log.first_index), grouped(log.last_index));
+pub(super) fn log_extent_text(log: &LogPage, index: Option<u64>) -> String {
+    let (first, last) = (group_digits(log.first_index), group_digits(log.last_index));
     match index {
         _ if log.entries.is_empty() => "No entry is known.".to_owned(),
         Some(index) if index < log.first_index => format!(
             "Entry {} was deleted: this log begins at {first}.",
-            grouped(index)
+            group_digits(index)
         ),
         Some(index) if index > log.last_index => {
-            format!("There is no entry {}: this log ends at {last}.", grouped(index))
+            format!(
+                "There is no entry {}: this log ends at {last}.",
+                group_digits(index)
+            )
         }
         _ => format!(
             "Entries {first} to {last}: flushed up to {}, committed up to {}.",
-            grouped(log.flushed_index),
-            grouped(log.commit_index)
+            group_digits(log.flushed_index),
+            group_digits(log.commit_index)
         ),
     }
 }
@@ -77,7 +80,7 @@ pub(super) fn entry_row(
         (false, false) => ("follower", "", "in memory"),
     };
     let kind = if entry.kind == "records" {
-        counted(entry.records, "record", "records")
+        count_with_noun(entry.records, "record", "records")
     } else {
         entry.kind.clone()
     };
@@ -123,7 +126,7 @@ fn link(id: &str, index: u64, is_current: bool) -> Markup {
 }
 
 pub(super) fn position(index: u64) -> Markup {
-    let (head, tail) = head_and_tail(index);
+    let (head, tail) = split_last_digits(index);
     markup!("<span class=\"num\"><span class=\"qq\">{head}</span><b>{tail}</b></span>"; head, tail)
 }
 
@@ -140,11 +143,11 @@ mod tests {
             ..LogPage::default()
         };
         assert_eq!(
-            extent(&log, Some(9)),
+            log_extent_text(&log, Some(9)),
             "Entry 9 was deleted: this log begins at 10."
         );
         assert_eq!(
-            extent(&log, Some(21)),
+            log_extent_text(&log, Some(21)),
             "There is no entry 21: this log ends at 20."
         );
     }

@@ -2,12 +2,12 @@
 
 use leptos::{ev::SubmitEvent, html, prelude::*};
 use leptos_router::hooks::{use_navigate, use_query_map};
-use wiber_api::words::{bytes, counted, duration, encoded};
+use wiber_api::words::{bytes, count_with_noun, duration, percent_encode};
 use wiber_protocol::log_page::{LogPage, PAGE_ENTRIES};
 
 use super::{
     Page,
-    entries::{entry_row, extent, from_status, segment_row},
+    entries::{entry_row, from_status, log_extent_text, segment_row},
     remark, section, table,
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     rest::{Refresh, load},
     ui::{
         glossary::{Word, explained},
-        stale::held,
+        stale::pausable_memo,
     },
 };
 
@@ -39,7 +39,7 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
             .map(|index| format!("?index={index}"))
             .unwrap_or_default();
         if node.read().live {
-            format!("/api/nodes/{}/log{query}", encoded(&id.get()))
+            format!("/api/nodes/{}/log{query}", percent_encode(&id.get()))
         } else {
             String::new()
         }
@@ -50,7 +50,7 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
             .or_else(|| Some(from_status(node.read().status.as_ref()?, index.get())))
             .unwrap_or_default()
     });
-    let source = held(live, move || {
+    let source = pausable_memo(live, move || {
         match (
             node.with(|node| node.status_at_ms.filter(|_| !node.live)),
             loaded.error.get(),
@@ -69,7 +69,12 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
     let doomed = memo(move || {
         let node = node.read();
         let status = node.status.as_ref().filter(|_| node.standing.takes_part())?;
-        page.facts.axis.read().as_ref()?.reference.doomed(status)
+        page.facts
+            .axis
+            .read()
+            .as_ref()?
+            .reference
+            .entries_to_be_replaced(status)
     });
     let rows = memo(move || {
         log.with(|log| {
@@ -90,12 +95,12 @@ pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView 
     let content = vec![
         remark(source),
         table("log-entries", &columns, rows),
-        remark(memo(move || extent(&log.read(), index.get()))),
+        remark(memo(move || log_extent_text(&log.read(), index.get()))),
     ];
     view! {
         <div class="halves">
             <section aria-label="Its log">
-                <div class="title"><h2>"Its log"</h2>{index_form(id, index)}{steps(id, log)}</div>
+                <div class="title"><h2>"Its log"</h2>{index_form(id, index)}{paging_links(id, log)}</div>
                 <div class="set">{content}</div>
             </section>
             <div>{vec![above, segments(page, log), below]}</div>
@@ -112,7 +117,7 @@ fn index_form(id: Memo<String>, index: Memo<Option<u64>>) -> AnyView {
         let index = input
             .get_untracked()
             .and_then(|input| parse_index(&input.value()));
-        navigate(&address(&id.get_untracked(), index), pages::in_place());
+        navigate(&address(&id.get_untracked(), index), pages::no_scroll_options());
     };
     view! {
         <form class="small" on:submit=submit>
@@ -131,8 +136,8 @@ pub(super) fn address(id: &str, index: Option<u64>) -> String {
     index.map_or_else(|| pages::node(id), |index| pages::log_entry(id, index))
 }
 
-fn steps(id: Memo<String>, log: Memo<LogPage>) -> AnyView {
-    const HALF: u64 = PAGE_ENTRIES.div_ceil(2);
+fn paging_links(id: Memo<String>, log: Memo<LogPage>) -> AnyView {
+    const HALF_PAGE_ENTRIES: u64 = PAGE_ENTRIES.div_ceil(2);
     let step = |text: &'static str, target: fn(&LogPage) -> Option<u64>| {
         view! { <a class="word" data-noscroll="" href=derived(move || address(&id.get(), log.with(target)))>{text}</a> }
     };
@@ -143,12 +148,12 @@ fn steps(id: Memo<String>, log: Memo<LogPage>) -> AnyView {
                 log.entries
                     .first()?
                     .index
-                    .saturating_sub(HALF)
+                    .saturating_sub(HALF_PAGE_ENTRIES)
                     .max(log.first_index),
             )
         }),
         step("later", |log| {
-            Some((log.entries.last()?.index + HALF).min(log.last_index))
+            Some((log.entries.last()?.index + HALF_PAGE_ENTRIES).min(log.last_index))
         }),
         step("newest", |_| None),
     ];
@@ -167,7 +172,7 @@ fn segments(page: Page, log: Memo<LogPage>) -> AnyView {
         Some(status) if log.read().segments.len() as u64 >= status.storage.segments.max(1) => String::new(),
         Some(status) => format!(
             "{} with {} in all.",
-            counted(status.storage.segments, "segment", "segments"),
+            count_with_noun(status.storage.segments, "segment", "segments"),
             bytes(status.storage.bytes)
         ),
         None => "No segment is known.".to_owned(),

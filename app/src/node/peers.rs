@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::{
     view::{NodeView, round_trip_ms},
-    words::{NBSP, address, age, count_word, grouped, list, millis},
+    words::{NBSP, address, age, count_word, group_digits, join_with_and, millis},
 };
 use wiber_protocol::status::{MemberList, NodeStatus, PeerStatus};
 
@@ -65,7 +65,7 @@ fn row(status: &NodeStatus, peer: &PeerStatus, is_deposed: bool) -> Markup {
         // Show no lag if this node is a deposed leader, because its peers now follow the new leader's log.
         peer.match_index
             .filter(|_| !is_deposed)
-            .map(|index| grouped(status.last_log_index.saturating_sub(index))),
+            .map(|index| group_digits(status.last_log_index.saturating_sub(index))),
         round_trip_ms.map(|ms| format!("{}{NBSP}ms", millis(ms))),
         peer.suspicion.map(|phi| {
             if phi < 99.0 {
@@ -75,7 +75,7 @@ fn row(status: &NodeStatus, peer: &PeerStatus, is_deposed: bool) -> Markup {
             }
         }),
     ];
-    let texts = cells.map(|text| text.map(|text| Markup::of(&text)));
+    let texts = cells.map(|text| text.map(|text| Markup::from_part(&text)));
     let cells = [peer.match_index.map(position)].into_iter().chain(texts);
     let cells: Markup = cells
         .map(|cell| markup!("<td class=\"num\">{}</td>", cell.unwrap_or_else(|| markup!("–"))))
@@ -87,7 +87,7 @@ fn row(status: &NodeStatus, peer: &PeerStatus, is_deposed: bool) -> Markup {
 
 pub(super) fn membership(page: Page) -> AnyView {
     let Page { node, facts, .. } = page;
-    let sentences = memo(move || standing(&node.read(), &facts.members.read()));
+    let sentences = memo(move || membership_text(&node.read(), &facts.members.read()));
     let identity = memo(move || {
         node.with(|node| {
             let raft_id = node
@@ -104,7 +104,7 @@ pub(super) fn membership(page: Page) -> AnyView {
     )
 }
 
-fn standing(node: &NodeView, members: &MemberList) -> String {
+fn membership_text(node: &NodeView, members: &MemberList) -> String {
     let voters: Vec<&str> = members.voters().map(|voter| voter.id.as_str()).collect();
     let raft_id = node.status.as_ref().map(|status| status.raft_id);
     let own = members
@@ -122,7 +122,7 @@ fn standing(node: &NodeView, members: &MemberList) -> String {
         count => format!(
             "{} is {place}. {} vote, and {} of them are a majority.",
             node.id,
-            list(&voters),
+            join_with_and(&voters),
             count_word(count / 2 + 1)
         ),
     }

@@ -3,14 +3,14 @@
 use wiber_api::{
     activity::ActivityReport,
     injected,
-    log_match::Reference,
+    log_match::ReferenceLog,
     node_state::{ClusterSummary, Colour, NodeState},
     view::{NodeView, ProcessState, newest_members},
-    words::{counted, duration, grouped, list, millis},
+    words::{count_with_noun, duration, group_digits, join_with_and, millis},
 };
 use wiber_protocol::status::{self, NodeStatus, Outlook, Role};
 
-use super::in_ms;
+use super::format_us_as_ms;
 use crate::{
     cluster::trouble::statuses,
     ui::headline::{Headline, coloured, plain},
@@ -32,7 +32,10 @@ pub(super) fn headline(
 ) -> Headline {
     let summary = ClusterSummary::of_nodes(nodes);
     let Some(node) = nodes.iter().find(|node| node.id == id) else {
-        let explanation = format!("The gateway knows {}, but no “{id}”.", list(&summary.nodes));
+        let explanation = format!(
+            "The gateway knows {}, but no “{id}”.",
+            join_with_and(&summary.nodes)
+        );
         return Headline::new(vec![vec![plain("There is no such node")]], explanation);
     };
     let state = NodeState::of(node);
@@ -48,30 +51,30 @@ pub(super) fn headline(
         _ => {
             let verb = if state == NodeState::Failed { "has" } else { "is" };
             return Headline::new(
-                vec![vec![name, plain(format!(" {verb} {}", state.word()))]],
-                absence(node, nodes),
+                vec![vec![name, plain(format!(" {verb} {}", state.label()))]],
+                absence_explanation(node, nodes),
             );
         }
     };
-    let trouble = integrity(status)
-        .or_else(|| contact(status, &summary))
-        .or_else(|| disk(node, nodes, activity, &summary))
-        .or_else(|| network(status, nodes))
-        .or_else(|| lag(status, nodes))
-        .or_else(|| other(status, outvoted, &summary));
+    let trouble = integrity_trouble(status)
+        .or_else(|| contact_trouble(status, &summary))
+        .or_else(|| disk_trouble(node, nodes, activity, &summary))
+        .or_else(|| network_trouble(status, nodes))
+        .or_else(|| lag_trouble(status, nodes))
+        .or_else(|| other_trouble(status, outvoted, &summary));
     let (verdict, mut explanation) = if let Some((clause, explanation)) = trouble {
         (coloured(clause, Colour::Alarm), explanation)
     } else {
         let flush = activity.and_then(|report| report.node(id)?.current_flush_us);
         let disk = flush.map_or_else(
             || "No flush was measured lately, so the speed of its disk is not known.".to_owned(),
-            |us| format!("A flush to its disk takes {}.", in_ms(us)),
+            |us| format!("A flush to its disk takes {}.", format_us_as_ms(us)),
         );
         (
             plain("no trouble found"),
             format!(
                 "Its log is committed up to entry {}. {disk}",
-                grouped(status.commit_index)
+                group_digits(status.commit_index)
             ),
         )
     };
@@ -79,13 +82,13 @@ pub(super) fn headline(
         explanation = format!("{explanation} {sentence}");
     }
     if status.storage.repairs > 0 {
-        let places = counted(status.storage.repairs, "damaged place", "damaged places");
+        let places = count_with_noun(status.storage.repairs, "damaged place", "damaged places");
         explanation =
             format!("{explanation} Since its start, it has repaired {places} in its log: check its disk.");
     }
     let faults: Vec<String> = injected::faults_of(node).iter().map(injected::describe).collect();
     if !faults.is_empty() {
-        explanation = format!("{explanation} Injected: {}.", list(&faults));
+        explanation = format!("{explanation} Injected: {}.", join_with_and(&faults));
     }
     Headline::new(
         vec![
@@ -97,9 +100,9 @@ pub(super) fn headline(
 }
 
 /// Explains a node that does not take part in the cluster.
-fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
+fn absence_explanation(node: &NodeView, nodes: &[NodeView]) -> String {
     let mut sentences: Vec<String> = node.denial.iter().cloned().collect();
-    sentences.extend(node.repair.iter().map(|damage| reports(damage)));
+    sentences.extend(node.repair.iter().map(|damage| quote_report(damage)));
     if let ProcessState::Exited { how, .. } = &node.process {
         sentences.push(format!("Its process ended: {how}."));
     }
@@ -117,7 +120,7 @@ fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
             "In its last report it was a {} in term {}, with a log up to entry {}.",
             status.role.as_str(),
             status.term,
-            grouped(status.last_log_index)
+            group_digits(status.last_log_index)
         ),
     });
     let own = node.status.as_ref().filter(|_| node.standing.takes_part());
@@ -127,29 +130,33 @@ fn absence(node: &NodeView, nodes: &[NodeView]) -> String {
 }
 
 fn divergence(status: &NodeStatus, nodes: &[NodeView]) -> Option<String> {
-    let reference = Reference::of(nodes)?;
+    let reference = ReferenceLog::from_nodes(nodes)?;
     Some(format!(
         "It lacks {} of the leader, which will replace {} at the end of its log.",
-        counted(reference.behind(status), "entry", "entries"),
-        counted(reference.doomed(status)?.count, "doomed entry", "doomed entries")
+        count_with_noun(reference.entries_behind(status), "entry", "entries"),
+        count_with_noun(
+            reference.entries_to_be_replaced(status)?.count,
+            "doomed entry",
+            "doomed entries"
+        )
     ))
 }
 
-fn reports(text: &str) -> String {
+fn quote_report(text: &str) -> String {
     format!("It reports: {}.", text.trim_end_matches('.'))
 }
 
-fn integrity(status: &NodeStatus) -> Option<Trouble> {
+fn integrity_trouble(status: &NodeStatus) -> Option<Trouble> {
     let storage = &status.storage;
     let damage = storage.damage.as_ref().map(|text| ("its log is damaged", text));
     let (clause, text) = damage.or(storage
         .lost_tail
         .as_ref()
         .map(|text| ("the end of its log is in doubt", text)))?;
-    Some((clause.into(), reports(text)))
+    Some((clause.into(), quote_report(text)))
 }
 
-fn contact(status: &NodeStatus, summary: &ClusterSummary) -> Option<Trouble> {
+fn contact_trouble(status: &NodeStatus, summary: &ClusterSummary) -> Option<Trouble> {
     let (alive, voters, majority) = (summary.alive.len(), summary.voters, summary.majority());
     if !summary.has_quorum() {
         let why = if alive < majority {
@@ -173,7 +180,7 @@ fn contact(status: &NodeStatus, summary: &ClusterSummary) -> Option<Trouble> {
         .then(|| ("it hears no leader".into(), why))
 }
 
-fn disk(
+fn disk_trouble(
     node: &NodeView,
     nodes: &[NodeView],
     activity: Option<&ActivityReport>,
@@ -189,7 +196,7 @@ fn disk(
         let why = "Publishes are refused until a majority has disk space. Reads continue.";
         return Some(("the disks of others are full".into(), why.into()));
     }
-    let own = in_ms(node.slow_flush_us?);
+    let own = format_us_as_ms(node.slow_flush_us?);
     let fast = nodes
         .iter()
         .filter(|other| other.slow_flush_us.is_none() && summary.alive.contains(&other.id));
@@ -199,12 +206,12 @@ fn disk(
         .filter_map(|id| Some((activity?.node(id)?.current_flush_us?, id)))
         .min();
     let against = fastest
-        .map(|(us, id)| format!(", against {} on {id}", in_ms(us)))
+        .map(|(us, id)| format!(", against {} on {id}", format_us_as_ms(us)))
         .unwrap_or_default();
     let effect = if fast.len() >= summary.majority() {
         format!(
             "The faster disks of {} are a majority, which is enough for a commit.",
-            list(&fast)
+            join_with_and(&fast)
         )
     } else {
         "Every majority includes a slow disk, so publishers wait for it.".to_owned()
@@ -217,7 +224,7 @@ fn disk(
 
 /// Detects a slow network. Uses the round trips of the clock probes, because followers send each other no other
 /// messages.
-fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
+fn network_trouble(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let fastest = |from: &NodeStatus| {
         let peers = from.clock.peers.iter().filter(|peer| peer.id != status.id);
         peers.filter_map(|peer| peer.delay_ms).reduce(f64::min)
@@ -236,7 +243,7 @@ fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
 
 /// Detects that the node lags behind the leader. Takes both log positions from the leader's report, so that they are
 /// from the same moment.
-fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
+fn lag_trouble(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let leader = statuses(nodes).find(|other| other.role == Role::Leader && other.term == status.term)?;
     let own = leader.peers.iter().find(|peer| peer.raft_id == status.raft_id)?;
     if let Some(ms) = own.last_ack_ms.filter(|ms| leader.is_silence(*ms)) {
@@ -248,7 +255,7 @@ fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let behind = leader.commit_index.saturating_sub(own.match_index?);
     let why = format!(
         "It lacks {} that {} has committed.",
-        counted(behind, "entry", "entries"),
+        count_with_noun(behind, "entry", "entries"),
         leader.id
     );
     leader
@@ -256,7 +263,7 @@ fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
         .then(|| ("it is behind".into(), why))
 }
 
-fn other(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> Option<Trouble> {
+fn other_trouble(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> Option<Trouble> {
     if outvoted.contains(&status.id) {
         let why = "The other clocks outvote it, so it does not affect cluster time. The Time page has the measurements.";
         return Some(("its clock is wrong".into(), why.into()));
@@ -268,7 +275,7 @@ fn other(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> 
     let silent: Vec<&str> = silent.map(|peer| peer.id.as_str()).collect();
     if status.role == Role::Leader && !silent.is_empty() {
         let why = "It commits as long as a majority answers, and sends the missing entries later.";
-        return Some((format!("it cannot reach {}", list(&silent)), why.into()));
+        return Some((format!("it cannot reach {}", join_with_and(&silent)), why.into()));
     }
     let mut voters = summary.verdict.voters.iter();
     if voters.any(|voter| voter.id == status.id && voter.trouble == Some(status::Trouble::Apart)) {
@@ -276,7 +283,10 @@ fn other(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> 
         return Some(("it does not reach all other voters".into(), why.into()));
     }
     if !status.warnings.is_empty() {
-        return Some(("it has a warning".into(), reports(&status.warnings.join("; "))));
+        return Some((
+            "it has a warning".into(),
+            quote_report(&status.warnings.join("; ")),
+        ));
     }
     let why = "Its log is intact again.";
     (status.storage.repairs > 0).then(|| ("its disk has damaged data".into(), why.into()))
@@ -285,13 +295,13 @@ fn other(status: &NodeStatus, outvoted: &[String], summary: &ClusterSummary) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::{gone, live, with_members};
+    use wiber_api::fixture::{killed_node, live_node, with_members};
 
-    fn of_n2(change: impl FnOnce(&mut [NodeView])) -> String {
+    fn headline_of_n2(change: impl FnOnce(&mut [NodeView])) -> String {
         let mut nodes = [
-            live("n1", Role::Leader, 7),
-            live("n2", Role::Follower, 7),
-            live("n3", Role::Follower, 7),
+            live_node("n1", Role::Leader, 7),
+            live_node("n2", Role::Follower, 7),
+            live_node("n3", Role::Follower, 7),
         ];
         nodes[1].status.as_mut().unwrap().leader = Some("n1".into());
         change(&mut nodes);
@@ -302,34 +312,42 @@ mod tests {
 
     #[test]
     fn a_slow_disk_delays_publishers_only_if_every_majority_needs_it() {
-        let text = of_n2(|nodes| nodes[1].slow_flush_us = Some(31_000));
+        let text = headline_of_n2(|nodes| nodes[1].slow_flush_us = Some(31_000));
         assert!(
             text.contains("its disk is slow") && text.contains("n1 and n3 are a majority"),
             "{text}"
         );
-        let text = of_n2(|nodes| (nodes[1].slow_flush_us, nodes[2]) = (Some(31_000), gone("n3", true)));
+        let text = headline_of_n2(|nodes| {
+            (nodes[1].slow_flush_us, nodes[2]) = (Some(31_000), killed_node("n3", true))
+        });
         assert!(text.ends_with("publishers wait for it."), "{text}");
     }
 
     #[test]
     fn damage_is_named_until_it_is_repaired_and_the_disk_stays_suspect() {
         let with = |change: fn(&mut status::StorageStatus)| {
-            of_n2(|nodes| change(&mut nodes[1].status.as_mut().unwrap().storage))
+            headline_of_n2(|nodes| change(&mut nodes[1].status.as_mut().unwrap().storage))
         };
         let text = with(|storage| storage.damage = Some("1.seg".into()));
         assert!(text.ends_with("its log is damaged: It reports: 1.seg."), "{text}");
         assert!(with(|storage| storage.lost_tail = Some("n1".into())).contains("is in doubt"));
         assert!(with(|storage| storage.repairs = 2).contains("repaired 2"));
-        let text = of_n2(|nodes| (nodes[1].live, nodes[1].repair) = (false, Some("1.seg".into())));
+        let text = headline_of_n2(|nodes| (nodes[1].live, nodes[1].repair) = (false, Some("1.seg".into())));
         assert!(text.starts_with("n2 is repairing: It reports: 1.seg."), "{text}");
     }
 
     #[test]
     fn the_headline_names_the_role_and_the_trouble() {
-        assert!(of_n2(|_| {}).starts_with("n2 follows n1 in term 7 · no trouble found"));
-        assert!(of_n2(|nodes| nodes[1] = gone("n2", false)).starts_with("n2 has failed: Its process ended"));
-        assert!(of_n2(|nodes| nodes[1].status.as_mut().unwrap().leader = None).contains("hears no leader"));
-        let behind = of_n2(|nodes| {
+        assert!(headline_of_n2(|_| {}).starts_with("n2 follows n1 in term 7 · no trouble found"));
+        assert!(
+            headline_of_n2(|nodes| nodes[1] = killed_node("n2", false))
+                .starts_with("n2 has failed: Its process ended")
+        );
+        assert!(
+            headline_of_n2(|nodes| nodes[1].status.as_mut().unwrap().leader = None)
+                .contains("hears no leader")
+        );
+        let behind = headline_of_n2(|nodes| {
             let leader = nodes[0].status.as_mut().unwrap();
             (leader.commit_index, leader.peers[0].match_index) = (5_000, Some(9));
         });

@@ -16,11 +16,11 @@ use leptos_router::hooks::use_location;
 use wasm_bindgen::{JsCast, closure::Closure};
 use wiber_api::recording::Recording;
 
-use self::tape::Tape;
+use self::tape::OpenRecording;
 use super::source::Source;
 use crate::{
     reactive::{each_name, memo, spawn_until_cleanup},
-    ui::parts::follower,
+    ui::parts::link_navigator,
 };
 
 /// Returns whether a recording is open, and its view. `problem` gets the reason if a recording cannot be shown.
@@ -61,7 +61,7 @@ pub(super) fn start(
     let screen = each_name(memo(move || keys.get()), move |_| {
         let view = opened.get_value().map(|(own, recording)| {
             let is_wanted = memo(move || source.get() == own);
-            untrack(|| screen::screen(Tape::new(own, recording, is_wanted, refuse), picker))
+            untrack(|| screen::screen(OpenRecording::new(own, recording, is_wanted, refuse), picker))
         });
         view.into_any()
     });
@@ -70,7 +70,7 @@ pub(super) fn start(
 
 /// Returns the last usable file that the user has chosen. A refused file leaves the page as it is.
 fn chosen_file(picker: NodeRef<Input>, problem: RwSignal<String>) -> RwSignal<Option<Arc<Recording>>> {
-    let (file, path, follow) = (RwSignal::new(None), use_location().pathname, follower());
+    let (file, path, follow) = (RwSignal::new(None), use_location().pathname, link_navigator());
     let take = Callback::new({
         let follow = StoredValue::new_local(follow);
         move |result| match result {

@@ -3,9 +3,9 @@
 use leptos::prelude::*;
 
 use super::source::{LESSONS, Source};
-use crate::markup::{Markup, markup, shown};
+use crate::markup::{Markup, inner_html_signal, markup};
 
-fn run(source: Source, class: &str, label: &str, title: &str) -> Markup {
+fn run_link(source: Source, class: &str, label: &str, title: &str) -> Markup {
     markup!(r#"<a class="btn {class}" href="{}" aria-label="{label}: {title}">{label}</a>"#, source.href(); class, label, title)
 }
 
@@ -18,11 +18,11 @@ fn rows() -> Markup {
         let runs = if lesson.has_broken_run {
             markup!(
                 "{}{}",
-                run(Source::Intact(lesson), "kept", "Rule kept", lesson.title),
-                run(Source::Broken(lesson), "broken", "Rule broken", lesson.title)
+                run_link(Source::Intact(lesson), "kept", "Rule kept", lesson.title),
+                run_link(Source::Broken(lesson), "broken", "Rule broken", lesson.title)
             )
         } else {
-            run(Source::Intact(lesson), "", "Watch", lesson.title)
+            run_link(Source::Intact(lesson), "", "Watch", lesson.title)
         };
         row(lesson.title, lesson.question, &runs)
     });
@@ -30,7 +30,7 @@ fn rows() -> Markup {
     let failover = row(
         title,
         "Three processes on one machine, and the leader is killed. Who takes over, and how fast?",
-        &run(Source::Failover, "", "Watch", title),
+        &run_link(Source::Failover, "", "Watch", title),
     );
     lessons.chain([failover]).collect()
 }
@@ -45,7 +45,7 @@ pub(super) fn catalog(open: AnyView) -> AnyView {
                 "A lesson is a short run of Wiber’s own nodes in its simulator. Watch it with the rule kept, then broken, and see which message is harmed."
             </p>
         </div>
-        <ol class="set lesson-list" inner_html=shown(rows)></ol>
+        <ol class="set lesson-list" inner_html=inner_html_signal(rows)></ol>
     }
     .into_any()
 }

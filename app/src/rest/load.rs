@@ -4,7 +4,7 @@ use leptos::prelude::*;
 use serde::de::DeserializeOwned;
 
 use super::{Answer, parse, rendered, request};
-use crate::{api::ApiError, live::use_live, past::is_past, reactive::memo};
+use crate::{api::ApiError, live::use_live, past::is_in_recording, reactive::memo};
 
 const RETRY_SECONDS: u32 = 3;
 
@@ -37,7 +37,7 @@ impl<T: Send + Sync> Copy for Loaded<T> {}
 
 impl<T: Send + Sync> Loaded<T> {
     /// Wraps an answer that comes from a recording.
-    pub fn given(value: RwSignal<Option<T>>) -> Self {
+    pub fn from_recording(value: RwSignal<Option<T>>) -> Self {
         Self {
             value,
             error: RwSignal::new(None),
@@ -105,7 +105,7 @@ fn keep_loaded(
     path: Memo<String>,
     take: OnAnswer,
 ) -> (RwSignal<u32>, StoredValue<Requests>) {
-    if is_past() {
+    if is_in_recording() {
         return Default::default();
     }
     let first_path = path.get_untracked();

@@ -1,6 +1,6 @@
 //! The last runs of a schedule. Each outcome has its own shape, so that it needs no colour.
 
-use wiber_api::words::roughly;
+use wiber_api::words::rough_duration;
 use wiber_protocol::{
     job::JobStatus,
     schedule::{RunOutcome, ScheduleDetails, ScheduleRun},
@@ -10,7 +10,7 @@ use crate::{
     markup::{Markup, markup},
     pages,
     ui::{
-        parts::relation,
+        parts::link_rel,
         sheet::{anchor, bdi},
     },
 };
@@ -32,14 +32,14 @@ fn outcome(run: &ScheduleRun) -> (&'static str, &'static str, &'static str) {
     }
 }
 
-fn job(of: &ScheduleDetails, run: &ScheduleRun) -> Option<String> {
+fn job_href(of: &ScheduleDetails, run: &ScheduleRun) -> Option<String> {
     let id = run.job_id.as_deref().unwrap_or_default();
     run.state.map(|_| pages::job(&of.topic, id, run.serial))
 }
 
 /// Returns the newest run. Before log format 5 a schedule has no list of runs, so the run is then built from its
 /// `last_*` fields.
-fn newest(of: &ScheduleDetails) -> Option<ScheduleRun> {
+fn newest_run(of: &ScheduleDetails) -> Option<ScheduleRun> {
     of.runs.first().cloned().or_else(|| {
         let mut run = ScheduleRun::new(of.last_run_ms?, of.last_outcome?);
         run.error.clone_from(&of.last_error);
@@ -55,8 +55,8 @@ pub(super) fn marks(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Marku
             r#"<svg class="{class}" viewBox="-6 -6 24 24" role="img"><title>{word}, {}</title><path d="{path}"/></svg>"#,
             date(run.at_ms); class, word, path
         );
-        match job(of, run) {
-            Some(href) => markup!(r#"<a href="{href}" rel="{}">{mark}</a>"#, relation(&href).unwrap_or_default(); href, mark),
+        match job_href(of, run) {
+            Some(href) => markup!(r#"<a href="{href}" rel="{}">{mark}</a>"#, link_rel(&href).unwrap_or_default(); href, mark),
             None => mark,
         }
     });
@@ -64,14 +64,14 @@ pub(super) fn marks(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Marku
 }
 
 /// Describes the newest run in words.
-pub(super) fn last(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Markup {
-    let Some(run) = newest(of) else {
+pub(super) fn last_run_text(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Markup {
+    let Some(run) = newest_run(of) else {
         return markup!("<em>never</em>");
     };
     let (word, class, _) = outcome(&run);
     let message = of.last_offset.filter(|_| run.outcome == RunOutcome::Stored);
-    let href = job(of, &run).or(message.map(|offset| pages::record(&of.topic, offset)));
-    let word = href.map_or_else(|| Markup::of(&word), |href| anchor(&href, word));
+    let href = job_href(of, &run).or(message.map(|offset| pages::record(&of.topic, offset)));
+    let word = href.map_or_else(|| Markup::from_part(&word), |href| anchor(&href, word));
     let why = match (run.outcome, &run.error) {
         (RunOutcome::Skipped, _) => markup!("<p>The run before had not ended.</p>"),
         (_, Some(error)) => markup!("<p class=alarm>{}</p>", bdi(error)),
@@ -80,10 +80,14 @@ pub(super) fn last(of: &ScheduleDetails, date: &dyn Fn(i64) -> String) -> Markup
     markup!(r#"<b class="{class}">{word}</b> <em class=nw>{}</em>{why}"#, date(run.at_ms); class, word, why)
 }
 
-pub(super) fn next(of: &ScheduleDetails, now_ms: i64, date: &dyn Fn(i64) -> String) -> Markup {
+pub(super) fn next_run_text(of: &ScheduleDetails, now_ms: i64, date: &dyn Fn(i64) -> String) -> Markup {
     match u64::try_from(of.next_run_ms - now_ms) {
         _ if of.paused => markup!("<b>paused</b>"),
-        Ok(ms) => markup!("in {} <em class=nw>{}</em>", roughly(ms), date(of.next_run_ms)),
+        Ok(ms) => markup!(
+            "in {} <em class=nw>{}</em>",
+            rough_duration(ms),
+            date(of.next_run_ms)
+        ),
         Err(_) => markup!("due"),
     }
 }

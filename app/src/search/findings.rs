@@ -1,13 +1,13 @@
 //! Merges the steps of a search, and describes what the search has found and how far it has got.
 
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     search::{FoundJob, JobSearch},
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 
 use crate::{
-    job_table::Listed,
+    job_table::JobRow,
     markup::{Markup, markup},
     pages,
     ui::{
@@ -17,14 +17,14 @@ use crate::{
     },
 };
 
-const LISTED_INSIDE: usize = 50;
+const MAX_LISTED_INNER_MATCHES: usize = 50;
 /// A match inside a generated id counts as a real match if it is at least this many bytes long. A shorter one is
 /// probably a coincidence.
-const TELLING_ID_BYTES: usize = 8;
+const MIN_ID_MATCH_BYTES: usize = 8;
 
 /// Merges `step` into `all`. The result has the statistics of `step` and the jobs of both. A job that has moved during the
 /// search is listed once.
-pub(super) fn add(mut all: JobSearch, step: JobSearch) -> JobSearch {
+pub(super) fn merge_step(mut all: JobSearch, step: JobSearch) -> JobSearch {
     let new = step
         .exact
         .into_iter()
@@ -68,46 +68,46 @@ fn is_generated(id: &str) -> bool {
 ///
 /// Checking the reported match is enough for ids, because the node reports a match in the id only if no other field
 /// matches equally well.
-fn is_inside(found: &FoundJob) -> bool {
+fn is_inner_match(found: &FoundJob) -> bool {
     found.matched.as_ref().is_some_and(|hit| {
         let is_digit = |letter: char| letter.is_ascii_digit();
         (hit.text.starts_with(is_digit) && hit.before.ends_with(is_digit))
             || (hit.text.ends_with(is_digit) && hit.after.starts_with(is_digit))
-            || (hit.field == "id" && hit.text.len() < TELLING_ID_BYTES && is_generated(&found.job.id))
+            || (hit.field == "id" && hit.text.len() < MIN_ID_MATCH_BYTES && is_generated(&found.job.id))
     })
 }
 
 /// Counts the plain matches, and those inside longer numbers or generated ids.
 fn count_matches(found: &JobSearch) -> (usize, usize) {
-    let inside = jobs(found).filter(|job| is_inside(job)).count();
+    let inside = jobs(found).filter(|job| is_inner_match(job)).count();
     (jobs(found).count() - inside, inside)
 }
 
 /// Returns a weighted count of the matches. Matches inside longer numbers count little, so that the search continues past
 /// them.
-pub(super) fn weight(found: &JobSearch) -> usize {
+pub(super) fn weighted_match_count(found: &JobSearch) -> usize {
     let (plain, inside) = count_matches(found);
     plain + inside / 40
 }
 
 /// Introduces the table of the matches inside longer numbers or generated ids.
-pub(super) fn inside_note(found: &JobSearch) -> String {
+pub(super) fn inner_matches_note(found: &JobSearch) -> String {
     let (_, inside) = count_matches(found);
     let cut = text_if(
-        inside > LISTED_INSIDE,
-        format!(" These are the newest {LISTED_INSIDE}."),
+        inside > MAX_LISTED_INNER_MATCHES,
+        format!(" These are the newest {MAX_LISTED_INNER_MATCHES}."),
     );
     text_if(
         inside > 0,
         format!(
             "{} it only there, probably by chance.{cut}",
-            counted(inside as u64, "job has", "jobs have")
+            count_with_noun(inside as u64, "job has", "jobs have")
         ),
     )
 }
 
 pub(super) fn headline(sought: &str, found: Option<&JobSearch>) -> String {
-    let quoted = format!("“{}”", isolated(sought));
+    let quoted = format!("“{}”", isolate_bidi(sought));
     match found {
         _ if sought.is_empty() => "The newest jobs of all queues".to_owned(),
         None => format!("Searching for {quoted}"),
@@ -118,15 +118,15 @@ pub(super) fn headline(sought: &str, found: Option<&JobSearch>) -> String {
                 (0, 0) => format!("No job matches {quoted}{so_far}"),
                 (count, _) => format!(
                     "{} {quoted}{so_far}",
-                    counted(count as u64, "job matches", "jobs match")
+                    count_with_noun(count as u64, "job matches", "jobs match")
                 ),
             }
         }
     }
 }
 
-pub(super) fn reach(found: &JobSearch, clock: Clock) -> String {
-    let queues = counted(
+pub(super) fn search_coverage_text(found: &JobSearch, clock: Clock) -> String {
+    let queues = count_with_noun(
         found.queues.saturating_sub(found.unsearched_count),
         "queue",
         "queues",
@@ -134,22 +134,22 @@ pub(super) fn reach(found: &JobSearch, clock: Clock) -> String {
     if found.next.is_none() {
         return format!(
             "Looked at every stored job of {queues}, {} in all, newest first.",
-            grouped(found.looked)
+            group_digits(found.looked)
         );
     }
     let back = found
         .back_to_ms
-        .map(|ms| format!(", back to {}", clock.moment(ms)));
-    let stored = counted(found.stored.max(found.looked), "job", "jobs");
+        .map(|ms| format!(", back to {}", clock.format_time(ms)));
+    let stored = count_with_noun(found.stored.max(found.looked), "job", "jobs");
     format!(
         "Looked at the newest {} of {stored} in {queues}{}.",
-        grouped(found.looked),
+        group_digits(found.looked),
         back.unwrap_or_default()
     )
 }
 
 /// Says why the table of plain matches may be empty.
-pub(super) fn absence(sought: &str, found: Option<&JobSearch>, may_read: bool) -> String {
+pub(super) fn no_match_explanation(sought: &str, found: Option<&JobSearch>, may_read: bool) -> String {
     let rule = text_if(
         may_read && !sought.is_empty(),
         "The text is matched exactly, with its spaces and quotes. ",
@@ -194,11 +194,11 @@ pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
 }
 
 /// Names the queues that could not be searched.
-pub(super) fn gaps(found: &JobSearch) -> Markup {
+pub(super) fn unsearched_queues_note(found: &JobSearch) -> Markup {
     let count = (found.unsearched_count > 0).then(|| {
         markup!(
             "<p class=alarm>{} could not be searched.</p>",
-            counted(found.unsearched_count, "queue", "queues")
+            count_with_noun(found.unsearched_count, "queue", "queues")
         )
     });
     let causes = found
@@ -218,22 +218,28 @@ pub(super) fn gaps(found: &JobSearch) -> Markup {
 }
 
 /// Returns the plain matches, or those `inside` longer numbers or generated ids.
-pub(super) fn rows(found: &JobSearch, inside: bool) -> Vec<Listed> {
-    let chosen = jobs(found).enumerate().filter(|(_, of)| is_inside(of) == inside);
+pub(super) fn rows(found: &JobSearch, inside: bool) -> Vec<JobRow> {
+    let chosen = jobs(found)
+        .enumerate()
+        .filter(|(_, of)| is_inner_match(of) == inside);
     let rows = chosen.map(|(at, of)| {
-        let mut row = Listed::new(&of.queue, of.job.clone());
+        let mut row = JobRow::new(&of.queue, of.job.clone());
         if at < found.exact.len() {
             row.remark = markup!("<div class=job-match><em>is known by this id</em></div>");
         } else if let Some(hit) = &of.matched {
-            let [before, text, after] = [&hit.before, &hit.text, &hit.after].map(|part| isolated(part));
+            let [before, text, after] = [&hit.before, &hit.text, &hit.after].map(|part| isolate_bidi(part));
             row.remark = markup!("<div class=job-match><em>found in its {}</em> <bdi>{before}<mark>{text}</mark>{after}</bdi></div>", hit.field; before, text, after);
             row.job.text.take_if(|_| hit.field == "data");
             row.job.result.take_if(|_| hit.field == "result");
         }
         row
     });
-    rows.take(if inside { LISTED_INSIDE } else { usize::MAX })
-        .collect()
+    rows.take(if inside {
+        MAX_LISTED_INNER_MATCHES
+    } else {
+        usize::MAX
+    })
+    .collect()
 }
 
 #[cfg(test)]
@@ -255,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_job_that_two_steps_find_is_listed_once() {
-        let all = add(step(&[9, 8], Some("a")), step(&[8, 7], None));
+        let all = merge_step(step(&[9, 8], Some("a")), step(&[8, 7], None));
         assert_eq!(all, step(&[9, 8, 7], None));
     }
 
@@ -266,7 +272,7 @@ mod tests {
             let hit = job.matched.insert(wiber_protocol::job::JobMatch::default());
             (hit.before, hit.text, hit.after) = (before.into(), "4711".into(), after.into());
         }
-        assert_eq!((weight(&found), rows(&found, true).len()), (1, 2));
+        assert_eq!((weighted_match_count(&found), rows(&found, true).len()), (1, 2));
         assert_eq!(rows(&found, false)[0].job.serial, Some(1));
     }
 

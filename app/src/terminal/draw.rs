@@ -14,7 +14,7 @@ use crate::markup::{Markup, append_to, markup};
 /// The number of lines in a block. The browser skips the layout of blocks that are scrolled out of view.
 const BLOCK_LINES: usize = 100;
 /// Maximum distance from the end, in pixels, at which the terminal counts as scrolled to the end.
-const END_REACH_PX: i32 = 6;
+const END_TOLERANCE_PX: i32 = 6;
 /// The time for which the copy button shows "copied", in milliseconds.
 const COPIED_MS: u32 = 1_500;
 
@@ -30,7 +30,7 @@ pub(super) fn keep_drawn(screen: Screen) {
         screen.lines.track();
         // Track these signals, because each one changes where the last line is on the screen.
         let _ = (settings.wraps.get(), settings.full.get(), screen.notice.get());
-        if (screen.follows() || screen.must_draw.get_value()) && !is_scheduled.get_value() {
+        if (screen.is_following() || screen.must_draw.get_value()) && !is_scheduled.get_value() {
             is_scheduled.set_value(true);
             request_animation_frame(move || {
                 if !is_scheduled.is_disposed() {
@@ -42,7 +42,7 @@ pub(super) fn keep_drawn(screen: Screen) {
     });
     Effect::new(move |_| {
         let listener = window_event_listener(ev::resize, move |_| {
-            if untrack(|| screen.follows()) {
+            if untrack(|| screen.is_following()) {
                 scroll_to_end(screen);
             }
         });
@@ -51,7 +51,7 @@ pub(super) fn keep_drawn(screen: Screen) {
 }
 
 fn draw(screen: Screen) {
-    let is_wanted = untrack(|| screen.follows()) || screen.must_draw.get_value();
+    let is_wanted = untrack(|| screen.is_following()) || screen.must_draw.get_value();
     let Some(blocks) = screen.blocks.get_untracked().filter(|_| is_wanted) else {
         return;
     };
@@ -107,13 +107,13 @@ fn scroll_to_end(screen: Screen) {
 }
 
 /// Pauses the terminal when the user scrolls back, and ends the pause when the user scrolls to the end.
-pub(super) fn scrolled(screen: Screen) {
+pub(super) fn on_scroll(screen: Screen) {
     let Some(view) = screen.view.try_get_untracked().flatten() else {
         return;
     };
     let (top, before) = (view.scroll_top(), screen.scroll_top.get_value());
     screen.scroll_top.set_value(top);
-    let is_at_end = view.scroll_height() - top - view.client_height() <= END_REACH_PX;
+    let is_at_end = view.scroll_height() - top - view.client_height() <= END_TOLERANCE_PX;
     if is_at_end && top > before {
         screen.paused.set(false);
     } else if !is_at_end && top < before {

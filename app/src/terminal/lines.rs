@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::sgr::{folded, html, plain};
+use super::sgr::{case_folded, html, plain};
 use crate::markup::Markup;
 
 /// Maximum number of lines that are drawn in one animation frame. The others wait for the next one.
@@ -53,7 +53,10 @@ impl Lines {
         self.anchor
             .drain(..self.anchor.len().saturating_sub(ANCHOR_LINES));
         for line in lines {
-            let is_match = matches(&shifted(&line, self.page_zone - self.log_zone), &self.search);
+            let is_match = matches(
+                &shift_timestamp(&line, self.page_zone - self.log_zone),
+                &self.search,
+            );
             self.kept.push_back((line, is_match));
         }
         self.drop_oldest(self.kept.len().saturating_sub(self.length));
@@ -81,9 +84,12 @@ impl Lines {
     /// Shows only the lines that contain `text`.
     pub fn search(&mut self, text: &str) {
         self.remove_from_page(self.drawn);
-        self.search = folded(text);
+        self.search = case_folded(text);
         for (line, is_match) in &mut self.kept {
-            *is_match = matches(&shifted(line, self.page_zone - self.log_zone), &self.search);
+            *is_match = matches(
+                &shift_timestamp(line, self.page_zone - self.log_zone),
+                &self.search,
+            );
         }
     }
 
@@ -100,7 +106,7 @@ impl Lines {
     pub fn text(&self) -> String {
         let lines = self.kept.iter().filter(|(_, is_match)| *is_match);
         lines
-            .map(|(line, _)| plain(&shifted(line, self.page_zone - self.log_zone)) + "\n")
+            .map(|(line, _)| plain(&shift_timestamp(line, self.page_zone - self.log_zone)) + "\n")
             .collect()
     }
 
@@ -110,8 +116,12 @@ impl Lines {
         while append.len() < FRAME_LINES
             && let Some((line, is_match)) = self.kept.get(self.drawn)
         {
-            append
-                .extend(is_match.then(|| html(&shifted(line, self.page_zone - self.log_zone), &self.search)));
+            append.extend(is_match.then(|| {
+                html(
+                    &shift_timestamp(line, self.page_zone - self.log_zone),
+                    &self.search,
+                )
+            }));
             self.drawn += 1;
         }
         Frame {
@@ -132,7 +142,7 @@ impl Lines {
 }
 
 /// Shifts the timestamp at the start of a line by `by_min` minutes.
-fn shifted(line: &str, by_min: i32) -> std::borrow::Cow<'_, str> {
+fn shift_timestamp(line: &str, by_min: i32) -> std::borrow::Cow<'_, str> {
     let shift = || {
         let (style, rest) = line.split_at(line.len() - line.trim_start_matches("\x1b[2m").len());
         let (hour, minute) = rest.get(..6)?.strip_suffix(':')?.split_once(':')?;
@@ -152,7 +162,7 @@ fn shifted(line: &str, by_min: i32) -> std::borrow::Cow<'_, str> {
 }
 
 fn matches(line: &str, search: &str) -> bool {
-    search.is_empty() || folded(&plain(line)).contains(search)
+    search.is_empty() || case_folded(&plain(line)).contains(search)
 }
 
 #[cfg(test)]

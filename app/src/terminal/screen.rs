@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wiber_api::{
     view::ProcessState,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 
 use super::{
@@ -19,7 +19,7 @@ use crate::{
 };
 
 #[cfg(feature = "hydrate")]
-use super::draw::{copy, scrolled};
+use super::draw::{copy, on_scroll};
 
 pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> AnyView {
     let screen = Screen {
@@ -52,8 +52,11 @@ pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> A
         },
     );
     let newer = derived(move || match counts.get().waiting {
-        waiting @ 1.. if !screen.follows() => {
-            format!("{} below", counted(waiting as u64, "new line", "new lines"))
+        waiting @ 1.. if !screen.is_following() => {
+            format!(
+                "{} below",
+                count_with_noun(waiting as u64, "new line", "new lines")
+            )
         }
         _ => String::new(),
     });
@@ -62,7 +65,7 @@ pub(super) fn terminal(id: &str, settings: Settings, facts: ClusterSignals) -> A
             {named_badge(id.to_owned(), facts, "Kill or restart")}
             {header(screen, counts)}
             // Without `aria-live="off"`, a screen reader would announce every new line.
-            <div class="screen" class:follows=memo(move || screen.follows()) role="log" aria-live="off" aria-label=format!("Console of {id}") tabindex="0" node_ref=screen.view on:scroll=move |_| scrolled(screen)>
+            <div class="screen" class:follows=memo(move || screen.is_following()) role="log" aria-live="off" aria-label=format!("Console of {id}") tabindex="0" node_ref=screen.view on:scroll=move |_| on_scroll(screen)>
                 <div class="lines" node_ref=screen.blocks></div>
                 <p class="nothing" hidden=memo(move || notice.read().is_empty())>{notice}</p>
             </div>
@@ -76,10 +79,14 @@ fn header(screen: Screen, counts: Memo<Counts>) -> AnyView {
     let node = memo(move || screen.live.node(&screen.id.get_value()));
     let about = memo(move || {
         if screen.settings.search.read().is_empty() {
-            return process_words(&node.read().process);
+            return process_state_text(&node.read().process);
         }
         let Counts { kept, matching, .. } = counts.get();
-        format!("{} of {}", grouped(matching as u64), grouped(kept as u64))
+        format!(
+            "{} of {}",
+            group_digits(matching as u64),
+            group_digits(kept as u64)
+        )
     });
     let either = |is: fn(Screen) -> bool, yes: &'static str, no: &'static str| {
         derived(move || if is(screen) { yes } else { no }.to_owned())
@@ -87,7 +94,7 @@ fn header(screen: Screen, counts: Memo<Counts>) -> AnyView {
     let buttons = vec![
         screen.button(
             "word follow",
-            either(Screen::follows, "following", "paused"),
+            either(Screen::is_following, "following", "paused"),
             Screen::toggle_pause,
         ),
         screen.button(
@@ -107,14 +114,14 @@ fn header(screen: Screen, counts: Memo<Counts>) -> AnyView {
     view! {
         <header>
             <span class="process">{about}</span>
-            <span class="link" role="status">{memo(move || screen.link.get().words())}</span>
+            <span class="link" role="status">{memo(move || screen.link.get().label())}</span>
             <div class="end needs-wasm">{buttons}</div>
         </header>
     }
     .into_any()
 }
 
-fn process_words(process: &ProcessState) -> String {
+fn process_state_text(process: &ProcessState) -> String {
     match process {
         ProcessState::Stopped => "not running".to_owned(),
         ProcessState::Starting { pid } => format!("pid {pid}, starting"),
@@ -124,7 +131,7 @@ fn process_words(process: &ProcessState) -> String {
 }
 
 #[cfg(not(feature = "hydrate"))]
-fn scrolled(_: Screen) {}
+fn on_scroll(_: Screen) {}
 
 #[cfg(not(feature = "hydrate"))]
 fn copy(_: Screen) {}
@@ -143,7 +150,7 @@ mod tests {
     #[test]
     fn a_process_is_described_by_its_pid_or_by_how_it_exited() {
         assert_eq!(
-            process_words(&ProcessState::Running {
+            process_state_text(&ProcessState::Running {
                 pid: 41_207,
                 by_gateway: true
             }),
@@ -154,6 +161,6 @@ mod tests {
             at_ms: 0,
             expected: true,
         };
-        assert_eq!(process_words(&exited), "killed (SIGKILL)");
+        assert_eq!(process_state_text(&exited), "killed (SIGKILL)");
     }
 }

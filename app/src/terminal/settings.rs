@@ -5,10 +5,10 @@ use leptos_router::{
     NavigateOptions,
     hooks::{use_location, use_navigate},
 };
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 
 use crate::{
-    pages::in_place,
+    pages::no_scroll_options,
     reactive::{derived, memo},
     ui::parts::parameter,
 };
@@ -41,7 +41,7 @@ impl Settings {
             // Add a history entry only for `full`, so that the browser's back button leaves the full screen.
             let options = NavigateOptions {
                 replace: name != "full",
-                ..in_place()
+                ..no_scroll_options()
             };
             navigate(
                 format!("{}?{query}", path.get_untracked()).trim_end_matches('?'),
@@ -79,7 +79,7 @@ impl Settings {
         };
         let lengths = LENGTHS.map(|length| {
             choice(
-                grouped(length as u64),
+                group_digits(length as u64),
                 derived(move || self.length.get() == length),
                 "lines",
                 length.to_string().into(),

@@ -101,16 +101,16 @@ pub fn parse(line: &str) -> Vec<Span> {
             '\u{1b}' => match chars.peek().copied() {
                 Some('[') => {
                     chars.next();
-                    control_sequence(&mut chars, &mut builder.style);
+                    parse_control_sequence(&mut chars, &mut builder.style);
                 }
                 Some(']' | 'P' | 'X' | '^' | '_') => {
                     chars.next();
-                    control_string(&mut chars);
+                    skip_control_string(&mut chars);
                 }
-                _ => escape_sequence(&mut chars),
+                _ => skip_escape_sequence(&mut chars),
             },
-            '\u{9b}' => control_sequence(&mut chars, &mut builder.style),
-            '\u{90}' | '\u{98}' | '\u{9d}'..='\u{9f}' => control_string(&mut chars),
+            '\u{9b}' => parse_control_sequence(&mut chars, &mut builder.style),
+            '\u{90}' | '\u{98}' | '\u{9d}'..='\u{9f}' => skip_control_string(&mut chars),
             _ if is_dropped(char) => {}
             _ => {
                 if !builder.put(char) {
@@ -158,7 +158,7 @@ fn is_dropped(char: char) -> bool {
 
 /// Parses a control sequence after its introducer `CSI`. An invalid character ends the sequence. The caller
 /// then parses that character like any other.
-fn control_sequence(chars: &mut Chars<'_>, style: &mut Style) {
+fn parse_control_sequence(chars: &mut Chars<'_>, style: &mut Style) {
     let mut parameters = String::new();
     let mut private = false;
     while let Some(char) = chars.peek().copied() {
@@ -180,7 +180,7 @@ fn control_sequence(chars: &mut Chars<'_>, style: &mut Style) {
 
 /// Skips a control string after its introducer (`OSC`, `DCS`, `SOS`, `PM` or `APC`). The string ends at a bell
 /// character, at a string terminator or at the end of the line.
-fn control_string(chars: &mut Chars<'_>) {
+fn skip_control_string(chars: &mut Chars<'_>) {
     while let Some(char) = chars.next() {
         match char {
             '\u{7}' | '\u{9c}' => return,
@@ -194,7 +194,7 @@ fn control_string(chars: &mut Chars<'_>) {
 }
 
 /// Skips an escape sequence after its `ESC`: intermediate bytes and one final byte.
-fn escape_sequence(chars: &mut Chars<'_>) {
+fn skip_escape_sequence(chars: &mut Chars<'_>) {
     while let Some(char) = chars.peek().copied() {
         match char {
             ' '..='/' => chars.next(),
@@ -259,11 +259,11 @@ fn extended_colour(numbers: &mut impl Iterator<Item = u16>) -> Option<Colour> {
 }
 
 /// Converts a console line to an HTML `div` that contains `span`s. Markup in the line is escaped. Each occurrence of
-/// `search`, which must be [`folded`], is marked.
+/// `search`, which must be [`case_folded`], is marked.
 pub fn html(line: &str, search: &str) -> Markup {
     let mut marked = Vec::new();
     if !search.is_empty() {
-        let text = folded(&plain(line));
+        let text = case_folded(&plain(line));
         marked.resize(text.len(), false);
         for (start, _) in text.match_indices(search) {
             marked[start..start + search.len()].fill(true);
@@ -273,7 +273,7 @@ pub fn html(line: &str, search: &str) -> Markup {
     for Span { style, text } in parse(line) {
         let marks = marked.get(at..at + text.len());
         at += text.len();
-        let text = marks.map_or_else(|| Markup::of(&text), |marks| with_marks(&text, marks));
+        let text = marks.map_or_else(|| Markup::from_part(&text), |marks| with_marks(&text, marks));
         let classes = style.classes();
         if classes.is_empty() {
             html.push(&text);
@@ -293,7 +293,7 @@ fn with_marks(mut text: &str, marks: &[bool]) -> Markup {
         html.push(&if run[0] {
             markup!("<mark>{}</mark>", part)
         } else {
-            Markup::of(&part)
+            Markup::from_part(&part)
         });
         text = &text[run.len()..];
     }
@@ -302,7 +302,7 @@ fn with_marks(mut text: &str, marks: &[bool]) -> Markup {
 
 /// Converts `text` to ASCII lower case, the form in which a search compares texts. The result has the same byte
 /// positions as `text`.
-pub fn folded(text: &str) -> String {
+pub fn case_folded(text: &str) -> String {
     text.to_ascii_lowercase()
 }
 

@@ -30,7 +30,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    pub(super) fn follows(self) -> bool {
+    pub(super) fn is_following(self) -> bool {
         !self.paused.get() && !self.live.paused()
     }
 
@@ -41,7 +41,7 @@ impl Screen {
     }
 
     pub(super) fn toggle_pause(self) {
-        self.paused.set(self.follows());
+        self.paused.set(self.is_following());
         if self.live.paused_untracked() {
             self.live.set_paused(false);
         }

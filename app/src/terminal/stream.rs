@@ -5,7 +5,7 @@ use gloo_net::websocket::futures::WebSocket;
 use gloo_timers::future::TimeoutFuture;
 use leptos::prelude::*;
 use serde::Deserialize;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 
 use super::state::Screen;
 use crate::{
@@ -41,7 +41,7 @@ pub(super) fn keep_connected(screen: Screen) {
 async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) {
     let path = format!(
         "/ws/node/{}/logs?heartbeat=true&batch=true&tail={length}",
-        encoded(&screen.id.get_value())
+        percent_encode(&screen.id.get_value())
     );
     let mut backoff = Backoff::default();
     screen.link.set(Link::Opening);
@@ -50,7 +50,7 @@ async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) 
         // gives the reason.
         if let Some(mut socket) = socket_url(&path)
             .and_then(|url| WebSocket::open(&url).ok())
-            .map(crate::reconnect::texts)
+            .map(crate::reconnect::text_frames)
         {
             let mut is_first = true;
             while let Some(text) = socket.next().await {

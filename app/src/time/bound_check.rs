@@ -5,13 +5,13 @@
 
 use std::{collections::VecDeque, fmt::Write};
 
-use wiber_api::{view::NodeView, words::grouped};
+use wiber_api::{view::NodeView, words::group_digits};
 use wiber_protocol::status::ClockPeer;
 
 /// Maximum number of estimates that the page keeps for each pair of nodes. Beyond that, the oldest estimate is dropped.
-pub const SAMPLES: usize = 60;
+pub const MAX_SAMPLES: usize = 60;
 /// The largest error that fits into the diagram, as a multiple of the error bound. Larger errors are drawn at the edge.
-pub const STRIP_REACH: f64 = 1.6;
+pub const MAX_DRAWN_ERROR: f64 = 1.6;
 /// The dots are spread over this many rows, so that dots with equal errors do not hide each other.
 const LANES: u64 = 5;
 
@@ -32,7 +32,7 @@ impl Sample {
 
     /// Returns the error of the newest estimate of the peer's clock offset, or `None` if the actual offset is not
     /// known.
-    pub fn of(peer: &ClockPeer) -> Option<Self> {
+    pub fn from_peer(peer: &ClockPeer) -> Option<Self> {
         let (estimate_ms, bound_ms, truth_ms) = (peer.offset_ms?, peer.error_bound_ms?, peer.truth_ms?);
         let error_ms = estimate_ms - truth_ms;
         let error = if bound_ms > 0.0 {
@@ -60,7 +60,7 @@ pub struct Pair {
     pub checked: u64,
     /// The number of compared estimates whose error bound was correct.
     pub inside: u64,
-    /// The newest estimates that this page has received, oldest first, at most [`SAMPLES`].
+    /// The newest estimates that this page has received, oldest first, at most [`MAX_SAMPLES`].
     pub samples: VecDeque<Sample>,
 }
 
@@ -78,7 +78,7 @@ pub struct BoundChecks {
 
 impl BoundChecks {
     /// Adds the newest estimates of `nodes` to the previous result `before`, unless they are already in it.
-    pub fn of(nodes: &[NodeView], before: Option<&Self>) -> Self {
+    pub fn from_nodes(nodes: &[NodeView], before: Option<&Self>) -> Self {
         let mut pairs = Vec::new();
         for node in nodes {
             for peer in node.status.iter().flat_map(|status| &status.clock.peers) {
@@ -87,8 +87,8 @@ impl BoundChecks {
                 }
                 let seen = before.and_then(|before| before.pair(&node.id, &peer.id));
                 let mut samples = seen.map(|pair| pair.samples.clone()).unwrap_or_default();
-                if let Some(sample) = Sample::of(peer).filter(|_| node.live) {
-                    take(&mut samples, sample);
+                if let Some(sample) = Sample::from_peer(peer).filter(|_| node.live) {
+                    add_sample(&mut samples, sample);
                 }
                 pairs.push(Pair {
                     by: node.id.clone(),
@@ -114,18 +114,18 @@ impl BoundChecks {
             (0, _) => "The actual offset is known only between nodes on the same machine.".to_owned(),
             (_, 0) => format!(
                 "Yes: in all {} estimates the actual offset was within the bound.",
-                grouped(checked)
+                group_digits(checked)
             ),
             (_, outside) => format!(
                 "No: in {} of {} estimates the actual offset was outside the bound.",
-                grouped(outside),
-                grouped(checked)
+                group_digits(outside),
+                group_digits(checked)
             ),
         }
     }
 }
 
-fn take(samples: &mut VecDeque<Sample>, sample: Sample) {
+fn add_sample(samples: &mut VecDeque<Sample>, sample: Sample) {
     match samples.back() {
         Some(last) if last.answer == sample.answer => return,
         // The count of answered probes has gone down, which means that the node has restarted its measurements. Drop
@@ -133,7 +133,7 @@ fn take(samples: &mut VecDeque<Sample>, sample: Sample) {
         Some(last) if last.answer > sample.answer => samples.clear(),
         _ => {}
     }
-    if samples.len() == SAMPLES {
+    if samples.len() == MAX_SAMPLES {
         samples.pop_front();
     }
     samples.push_back(sample);
@@ -141,7 +141,7 @@ fn take(samples: &mut VecDeque<Sample>, sample: Sample) {
 
 /// Returns where a [`Sample::error`] is drawn, in percent of the diagram's width.
 pub fn strip_x(error: f64) -> f64 {
-    50.0 + 50.0 * (error / STRIP_REACH).clamp(-1.0, 1.0)
+    50.0 + 50.0 * (error / MAX_DRAWN_ERROR).clamp(-1.0, 1.0)
 }
 
 /// Returns an SVG path with a dot for each estimate whose error bound was correct. If `inside` is false, returns the
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use wiber_api::fixture::{clocks_agree, unsynchronised};
 
-    fn answered(nodes: &mut [NodeView], answered: u64) {
+    fn set_answered_probes(nodes: &mut [NodeView], answered: u64) {
         for node in nodes {
             for peer in node.status.iter_mut().flat_map(|status| &mut status.clock.peers) {
                 peer.answered = answered;
@@ -170,7 +170,7 @@ mod tests {
         }
     }
 
-    fn seen(checks: &BoundChecks) -> Vec<u64> {
+    fn sample_answer_numbers(checks: &BoundChecks) -> Vec<u64> {
         let pair = checks.pair("n1", "n2").expect("its actual offset is known");
         pair.samples.iter().map(|sample| sample.answer).collect()
     }
@@ -178,28 +178,38 @@ mod tests {
     #[test]
     fn an_estimate_is_added_once_and_the_oldest_are_dropped() {
         let mut nodes = clocks_agree();
-        let mut checks = BoundChecks::of(&nodes, None);
-        assert_eq!(BoundChecks::of(&nodes, Some(&checks)), checks, "nothing new");
+        let mut checks = BoundChecks::from_nodes(&nodes, None);
+        assert_eq!(
+            BoundChecks::from_nodes(&nodes, Some(&checks)),
+            checks,
+            "nothing new"
+        );
         for count in 600..700 {
-            answered(&mut nodes, count);
-            checks = BoundChecks::of(&nodes, Some(&checks));
+            set_answered_probes(&mut nodes, count);
+            checks = BoundChecks::from_nodes(&nodes, Some(&checks));
         }
-        let kept = seen(&checks);
-        assert_eq!((kept.len(), kept[0], kept[SAMPLES - 1]), (SAMPLES, 640, 699));
+        let kept = sample_answer_numbers(&checks);
+        assert_eq!(
+            (kept.len(), kept[0], kept[MAX_SAMPLES - 1]),
+            (MAX_SAMPLES, 640, 699)
+        );
     }
 
     #[test]
     fn a_restart_of_the_measurements_drops_the_old_samples() {
         let mut nodes = clocks_agree();
-        let before = BoundChecks::of(&nodes, None);
-        answered(&mut nodes, 3);
-        assert_eq!(seen(&BoundChecks::of(&nodes, Some(&before))), [3]);
+        let before = BoundChecks::from_nodes(&nodes, None);
+        set_answered_probes(&mut nodes, 3);
+        assert_eq!(
+            sample_answer_numbers(&BoundChecks::from_nodes(&nodes, Some(&before))),
+            [3]
+        );
     }
 
     #[test]
     fn the_summary_counts_every_estimate() {
         let mut nodes = clocks_agree();
-        let summary = |nodes: &[NodeView]| BoundChecks::of(nodes, None).summary();
+        let summary = |nodes: &[NodeView]| BoundChecks::from_nodes(nodes, None).summary();
         assert_eq!(
             summary(&nodes),
             "Yes: in all 3,588 estimates the actual offset was within the bound."
@@ -219,7 +229,7 @@ mod tests {
             truth_ms: Some(5.0),
             ..ClockPeer::default()
         };
-        let sample = |peer: &ClockPeer| Sample::of(peer).expect("the actual offset is known");
+        let sample = |peer: &ClockPeer| Sample::from_peer(peer).expect("the actual offset is known");
         assert!((sample(&peer(5.1, 0.2)).error - 0.5).abs() < 1e-9);
         assert!(sample(&peer(5.2, 0.201)).is_inside());
         assert!(!sample(&peer(4.7, 0.2)).is_inside());
@@ -227,7 +237,7 @@ mod tests {
             sample(&peer(5.0, 0.0)).is_inside(),
             "an exact estimate with a bound of zero"
         );
-        assert_eq!(Sample::of(&ClockPeer::default()), None);
+        assert_eq!(Sample::from_peer(&ClockPeer::default()), None);
     }
 
     #[test]

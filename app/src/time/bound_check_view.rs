@@ -3,9 +3,9 @@
 //! shaded part is the error bound.
 
 use leptos::prelude::*;
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 
-use super::bound_check::{BoundChecks, Pair, STRIP_REACH, dots, strip_x};
+use super::bound_check::{BoundChecks, MAX_DRAWN_ERROR, Pair, dots, strip_x};
 use crate::{
     live::use_live,
     reactive::{derived, each_name, memo},
@@ -15,7 +15,8 @@ use crate::{
 #[component]
 pub fn BoundCheckFigure() -> impl IntoView {
     let live = use_live();
-    let checks = Memo::new(move |before: Option<&BoundChecks>| BoundChecks::of(&live.nodes(), before));
+    let checks =
+        Memo::new(move |before: Option<&BoundChecks>| BoundChecks::from_nodes(&live.nodes(), before));
     let names = memo(move || checks.with(|checks| checks.pairs.iter().map(Pair::name).collect::<Vec<_>>()));
     let unknown = derived(move || names.with(Vec::is_empty));
     view! {
@@ -52,7 +53,11 @@ pub fn BoundCheckFigure() -> impl IntoView {
 /// Returns a text such as `12 of 13 inside`: 13 estimates of the pair were checked, and the error bound of 12 was
 /// correct.
 fn count(pair: &Pair) -> String {
-    format!("{} of {} inside", grouped(pair.inside), grouped(pair.checked))
+    format!(
+        "{} of {} inside",
+        group_digits(pair.inside),
+        group_digits(pair.checked)
+    )
 }
 
 #[component]
@@ -74,7 +79,7 @@ fn Strip(name: String, checks: Memo<BoundChecks>) -> impl IntoView {
         <div class="strip-row" data-pair=label.clone()>
             <span class="strip-name">{label.clone()}</span>
             <div class="strip-box" aria-hidden="true">
-                <i class="strip-bound" style:left=percent(strip_x(-1.0)) style:width=percent(100.0 / STRIP_REACH)></i>
+                <i class="strip-bound" style:left=percent(strip_x(-1.0)) style:width=percent(100.0 / MAX_DRAWN_ERROR)></i>
                 <i class="claim-zero"></i>
                 <svg viewBox="0 0 100 100" preserveAspectRatio="none">
                     <path class="dots" d=part(|pair| dots(&pair.samples, true)) />

@@ -3,7 +3,7 @@
 
 use wiber_api::{
     node_state::Colour,
-    words::{NBSP, age, grouped, millis, offset_and_bound, offset_parts, signed},
+    words::{NBSP, age, group_digits, millis, offset_and_bound, offset_parts, signed},
 };
 use wiber_protocol::status::{ClockPeer, ProbeState};
 
@@ -29,12 +29,12 @@ pub struct Cell {
 
 impl Default for Cell {
     fn default() -> Self {
-        Self::of(&ClockPeer::default(), false)
+        Self::from_peer(&ClockPeer::default(), false)
     }
 }
 
 impl Cell {
-    pub fn of(peer: &ClockPeer, is_outvoted: bool) -> Self {
+    pub fn from_peer(peer: &ClockPeer, is_outvoted: bool) -> Self {
         let written = |text: Option<String>| text.unwrap_or_default();
         Self {
             state: peer.state,
@@ -50,7 +50,7 @@ impl Cell {
             // The actual offset has no error bound, because it is known exactly.
             truth: written(peer.truth_ms.map(|ms| format!("actual {}", signed(ms, 3)))),
             delay: written(peer.delay_ms.map(|ms| format!("rtt {}", millis(ms)))),
-            drift: written(drift_words(peer.drift_ppm, peer.drift_bound_ppm)),
+            drift: written(drift_text(peer.drift_ppm, peer.drift_bound_ppm)),
             age: written(peer.age_ms.map(|ms| format!("{} ago", age(ms)))),
             phi: written(phi(peer.suspicion)),
             title: title(peer),
@@ -59,7 +59,7 @@ impl Cell {
 }
 
 /// Formats a clock drift with its error bound: `+0.1 ± 0.3 ppm`. Returns `None` if the drift is not known.
-pub fn drift_words(drift_ppm: Option<f64>, bound_ppm: Option<f64>) -> Option<String> {
+pub fn drift_text(drift_ppm: Option<f64>, bound_ppm: Option<f64>) -> Option<String> {
     let drift = signed(drift_ppm?, 1);
     Some(match bound_ppm {
         Some(bound) => format!("{drift} ±{NBSP}{bound:.1}{NBSP}ppm"),
@@ -75,15 +75,18 @@ fn title(peer: &ClockPeer) -> String {
     let mut title = format!(
         "{measured}, {}. {} probes sent, {} answered, {} answers rejected",
         state_word(peer.state),
-        grouped(peer.sent),
-        grouped(peer.answered),
-        grouped(peer.refused)
+        group_digits(peer.sent),
+        group_digits(peer.answered),
+        group_digits(peer.refused)
     );
     if peer.interval_ms > 0 {
         title = format!("{title}; one probe every {}", age(peer.interval_ms));
     }
     if peer.restarts > 0 {
-        title = format!("{title}; measurements restarted {} times", grouped(peer.restarts));
+        title = format!(
+            "{title}; measurements restarted {} times",
+            group_digits(peer.restarts)
+        );
     }
     title
 }
@@ -119,7 +122,7 @@ pub fn phi(suspicion: Option<f64>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::{one_outvoted, unsynchronised};
+    use wiber_api::fixture::{one_wrong_clock, unsynchronised};
 
     fn plain(text: &str) -> String {
         text.replace(NBSP, " ")
@@ -127,9 +130,9 @@ mod tests {
 
     #[test]
     fn a_measurement_is_shown_with_the_actual_offset_and_its_details() {
-        let nodes = one_outvoted();
+        let nodes = one_wrong_clock();
         let status = nodes[0].status.as_ref().expect("it is live");
-        let cell = Cell::of(&status.clock.peers[1], true);
+        let cell = Cell::from_peer(&status.clock.peers[1], true);
         let (offset, bound) = cell.offset.clone();
         assert_eq!((offset.as_str(), plain(&bound)), ("+4,999.994", "± 0.011".into()));
         assert_eq!(cell.truth, "actual +5,000.000");
@@ -144,7 +147,7 @@ mod tests {
     fn unknown_values_are_empty() {
         let nodes = unsynchronised();
         let status = nodes[0].status.as_ref().expect("it is live");
-        let cell = Cell::of(&status.clock.peers[0], false);
+        let cell = Cell::from_peer(&status.clock.peers[0], false);
         assert_eq!(cell.offset.0, "–");
         assert!(cell.truth.is_empty() && cell.phi.is_empty());
         assert!(cell.delay.is_empty() && cell.drift.is_empty() && cell.age.is_empty());

@@ -54,7 +54,7 @@ pub struct OffsetEstimate {
 }
 
 impl OffsetEstimate {
-    fn of(offset_ms: Option<f64>, bound_ms: Option<f64>) -> Option<Self> {
+    fn from_parts(offset_ms: Option<f64>, bound_ms: Option<f64>) -> Option<Self> {
         Some(Self {
             offset_ms: offset_ms?,
             bound_ms: bound_ms?,
@@ -62,17 +62,17 @@ impl OffsetEstimate {
     }
 
     /// Returns the lowest value that the actual offset can have.
-    pub fn from_ms(self) -> f64 {
+    pub fn lowest_ms(self) -> f64 {
         self.offset_ms - self.bound_ms
     }
 
     /// Returns the highest value that the actual offset can have.
-    pub fn to_ms(self) -> f64 {
+    pub fn highest_ms(self) -> f64 {
         self.offset_ms + self.bound_ms
     }
 
     /// Returns the largest absolute value that the actual offset can have.
-    pub fn reach_ms(self) -> f64 {
+    pub fn max_abs_ms(self) -> f64 {
         self.offset_ms.abs() + self.bound_ms
     }
 }
@@ -109,7 +109,7 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    pub fn of(nodes: &[NodeView]) -> Self {
+    pub fn from_nodes(nodes: &[NodeView]) -> Self {
         let members = nodes.iter().filter(|node| node.standing != Standing::NotMember);
         let nodes: Vec<&NodeView> = members.collect();
         let Some((reference, clock)) = reference_node(&nodes) else {
@@ -235,13 +235,13 @@ fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
     // offsets are not relative to the same clock and cannot be compared.
     let own_estimate = live
         .filter(|own| own.state == ClockState::Synchronised && base_ms.is_some())
-        .and_then(|own| OffsetEstimate::of(own.offset_ms, own.error_bound_ms));
+        .and_then(|own| OffsetEstimate::from_parts(own.offset_ms, own.error_bound_ms));
     let reference_estimate = if is_reference && base_ms.is_none() {
-        OffsetEstimate::of(Some(0.0), Some(0.0))
+        OffsetEstimate::from_parts(Some(0.0), Some(0.0))
     } else {
         measured.and_then(|peer| {
             let offset_ms = peer.offset_ms? + base_ms.unwrap_or(0.0);
-            OffsetEstimate::of(Some(offset_ms), peer.error_bound_ms)
+            OffsetEstimate::from_parts(Some(offset_ms), peer.error_bound_ms)
         })
     };
     let agreement = match live {
@@ -275,7 +275,7 @@ fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
 /// Returns the word that the page shows for a node's clock, or for the node itself if it is offline.
 pub fn state_word(node: &NodeView, agreement: Agreement) -> &'static str {
     match agreement {
-        Agreement::Offline => NodeState::of(node).word(),
+        Agreement::Offline => NodeState::of(node).label(),
         other => other.word(),
     }
 }
@@ -283,11 +283,13 @@ pub fn state_word(node: &NodeView, agreement: Agreement) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::{blank, clocks_agree, gone, live, one_outvoted, unsynchronised};
+    use wiber_api::fixture::{
+        clocks_agree, killed_node, live_node, one_wrong_clock, unstarted_node, unsynchronised,
+    };
 
     #[test]
     fn synchronised_nodes_report_their_own_offsets() {
-        let clocks = Clocks::of(&clocks_agree());
+        let clocks = Clocks::from_nodes(&clocks_agree());
         assert_eq!(clocks.origin, OffsetOrigin::ClusterTime);
         assert_eq!(clocks.reference.as_deref(), Some("n2"), "the leader");
         assert_eq!(clocks.names(Agreement::Agrees), ["n1", "n2", "n3"]);
@@ -298,7 +300,7 @@ mod tests {
 
     #[test]
     fn an_outvoted_clock_has_a_reason_and_a_actual_offset() {
-        let clocks = Clocks::of(&one_outvoted());
+        let clocks = Clocks::from_nodes(&one_wrong_clock());
         assert_eq!(clocks.names(Agreement::Outvoted), ["n3"]);
         let n3 = clocks.clock("n3").expect("it is configured");
         assert!(n3.reason.as_deref().is_some_and(|reason| !reason.is_empty()));
@@ -307,14 +309,14 @@ mod tests {
             n3.actual_offset_ms.expect("injected"),
         );
         assert!(
-            estimate.from_ms() <= truth_ms && truth_ms <= estimate.to_ms(),
+            estimate.lowest_ms() <= truth_ms && truth_ms <= estimate.highest_ms(),
             "{estimate:?} {truth_ms}"
         );
     }
 
     #[test]
     fn an_outvoted_leader_is_not_the_reference_node() {
-        let mut nodes = one_outvoted();
+        let mut nodes = one_wrong_clock();
         nodes.rotate_left(2);
         for (node, role) in nodes
             .iter_mut()
@@ -324,14 +326,14 @@ mod tests {
                 status.role = role;
             }
         }
-        let clocks = Clocks::of(&nodes);
+        let clocks = Clocks::from_nodes(&nodes);
         assert_eq!(clocks.reference.as_deref(), Some("n1"));
         assert_eq!(clocks.names(Agreement::Outvoted), ["n3"]);
     }
 
     #[test]
     fn without_cluster_time_offsets_are_relative_to_one_node() {
-        let clocks = Clocks::of(&unsynchronised());
+        let clocks = Clocks::from_nodes(&unsynchronised());
         assert_eq!(clocks.origin, OffsetOrigin::ClockOf("n1".into()));
         assert_eq!(clocks.reachable, 1);
         let own = clocks.clock("n1").and_then(|clock| clock.estimate);
@@ -346,28 +348,28 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_live_is_offline_even_if_its_clock_was_outvoted() {
-        let mut nodes = one_outvoted();
+        let mut nodes = one_wrong_clock();
         nodes[2].live = false;
-        let clocks = Clocks::of(&nodes);
+        let clocks = Clocks::from_nodes(&nodes);
         assert_eq!(clocks.names(Agreement::Offline), ["n3"]);
         assert!(clocks.outvoted.is_empty());
     }
 
     #[test]
     fn the_clock_of_a_running_node_that_is_no_member_does_not_count() {
-        let mut nodes = one_outvoted();
+        let mut nodes = one_wrong_clock();
         nodes[2].standing = Standing::NotMember;
-        let clocks = Clocks::of(&nodes);
+        let clocks = Clocks::from_nodes(&nodes);
         assert_eq!(clocks.names(Agreement::Agrees), ["n1", "n2"]);
         assert_eq!((clocks.clocks.len(), clocks.outvoted.len()), (2, 0));
     }
 
     #[test]
     fn a_clock_that_was_never_measured_has_no_estimate() {
-        let clocks = Clocks::of(&[blank("n1"), gone("n2", false)]);
+        let clocks = Clocks::from_nodes(&[unstarted_node("n1"), killed_node("n2", false)]);
         assert_eq!((clocks.origin, clocks.reference), (OffsetOrigin::Unknown, None));
         assert!(clocks.clocks.iter().all(|clock| clock.estimate.is_none()));
-        let older = Clocks::of(&[live("n1", Role::Leader, 1)]);
+        let older = Clocks::from_nodes(&[live_node("n1", Role::Leader, 1)]);
         assert_eq!(older.reachable, 1);
         assert_eq!(older.names(Agreement::Unsynchronised), ["n1"]);
     }

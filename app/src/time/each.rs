@@ -5,11 +5,11 @@ use leptos::prelude::*;
 use wiber_api::{
     injected::clock_fault as injected,
     view::NodeView,
-    words::{NBSP, ahead_or_behind, counted, grouped, within},
+    words::{NBSP, ahead_or_behind, count_with_noun, error_bound, group_digits},
 };
 use wiber_protocol::status::InjectedFault;
 
-use super::{TimeFacts, cells::drift_words};
+use super::{TimeFacts, cells::drift_text};
 use crate::{
     live::{Live, use_live},
     reactive::{derived, each_name, memo},
@@ -49,21 +49,21 @@ fn row(node: &NodeView, time_of_day: impl Fn(i64) -> String) -> Row {
         live: node.live,
         machine: precise(status.at_us),
         cluster: match (clock.cluster_us, clock.error_bound_ms) {
-            (Some(us), Some(bound_ms)) => format!("{} {}", precise(us), within(bound_ms)),
+            (Some(us), Some(bound_ms)) => format!("{} {}", precise(us), error_bound(bound_ms)),
             (Some(us), None) => format!("{}, unbounded", precise(us)),
             (None, _) => "unknown".to_owned(),
         },
-        lamport: grouped(clock.lamport)
+        lamport: group_digits(clock.lamport)
             + if clock.lamport_start > Some(0) {
                 ", after jumps at restarts"
             } else {
                 ""
             },
-        drift: drift_words(clock.drift_ppm, None).unwrap_or_else(|| "unknown".to_owned()),
+        drift: drift_text(clock.drift_ppm, None).unwrap_or_else(|| "unknown".to_owned()),
         steps: format!(
             "{}, cluster time {}",
-            counted(clock.clock_steps, "step", "steps"),
-            grouped(clock.cluster_steps)
+            count_with_noun(clock.clock_steps, "step", "steps"),
+            group_digits(clock.cluster_steps)
         ),
         injected: fault.map_or_else(|| "nothing".to_owned(), |fault| describe_fault(&fault)),
         violations: clock.lamport_violations,
@@ -73,7 +73,7 @@ fn row(node: &NodeView, time_of_day: impl Fn(i64) -> String) -> Row {
 /// Describes an injected clock fault: `5.000 s ahead, drifting +30.0 ppm`.
 pub fn describe_fault(fault: &InjectedFault) -> String {
     let shift = ahead_or_behind(fault.offset_ms);
-    match drift_words(Some(fault.drift_ppm).filter(|ppm| *ppm != 0.0), None) {
+    match drift_text(Some(fault.drift_ppm).filter(|ppm| *ppm != 0.0), None) {
         Some(drift) => format!("{shift}, drifting {drift}"),
         None => shift,
     }
@@ -140,7 +140,7 @@ fn lamport_order(violations: u64) -> String {
             if count == 1 {
                 "one receive was".to_owned()
             } else {
-                format!("{} receives were", grouped(count))
+                format!("{} receives were", group_digits(count))
             }
         ),
     }
@@ -182,19 +182,22 @@ fn EachRow(#[prop(into)] id: String, facts: TimeFacts) -> impl IntoView {
 mod tests {
     use super::*;
     use wiber_api::{
-        fixture::{blank, one_outvoted},
+        fixture::{one_wrong_clock, unstarted_node},
         words::time_of_day,
     };
 
     #[test]
     fn a_row_shows_each_clock_separately() {
-        let row_texts = row(&one_outvoted()[2], |at_ms| time_of_day(at_ms, 0));
+        let row_texts = row(&one_wrong_clock()[2], |at_ms| time_of_day(at_ms, 0));
         assert_eq!(row_texts.machine, "01:10:00.250\u{a0}000");
         assert!(row_texts.cluster.ends_with("± 14\u{a0}µs") || row_texts.cluster.contains("14\u{a0}µs"));
         assert_eq!(row_texts.lamport, "94,564,218");
         assert_eq!(row_texts.drift, "+0.2\u{a0}ppm");
         assert_eq!(row_texts.injected, "5.000\u{a0}s ahead");
-        assert_eq!(row(&blank("n1"), |_| String::new()).machine, "no status yet");
+        assert_eq!(
+            row(&unstarted_node("n1"), |_| String::new()).machine,
+            "no status yet"
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use wiber_api::{injected::clock_fault as injected, view::NodeView};
 
 use super::{TimeFacts, each::describe_fault};
 use crate::{
-    api::{InjectClockFault, clock_fault, error_of_form},
+    api::{InjectClockFault, clock_fault, submitted_form_error},
     live::use_live,
     prefix::prefixed,
     reactive::{call, derived, each_name, memo},
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Returns true if the node accepts clock faults.
-pub fn are_allowed(node: &NodeView) -> bool {
+pub fn accepts_clock_faults(node: &NodeView) -> bool {
     node.live_status()
         .is_some_and(|status| status.clock.faults_allowed)
 }
@@ -24,7 +24,7 @@ pub fn are_allowed(node: &NodeView) -> bool {
 pub fn ClockFaults(facts: TimeFacts) -> impl IntoView {
     let allowing = facts.allowing;
     let is_none = derived(move || allowing.with(Vec::is_empty));
-    let from_form = error_of_form(&[InjectClockFault::PATH]);
+    let from_form = submitted_form_error(&[InjectClockFault::PATH]);
     view! {
         <section class="faults-section" id="false-clock" aria-labelledby="faults">
             <div class="title">
@@ -172,12 +172,12 @@ mod tests {
     #[test]
     fn only_a_live_node_that_allows_faults_accepts_one() {
         let mut node = clocks_agree().remove(0);
-        assert!(!are_allowed(&node));
+        assert!(!accepts_clock_faults(&node));
         if let Some(status) = &mut node.status {
             status.clock.faults_allowed = true;
         }
-        assert!(are_allowed(&node));
+        assert!(accepts_clock_faults(&node));
         node.live = false;
-        assert!(!are_allowed(&node));
+        assert!(!accepts_clock_faults(&node));
     }
 }

@@ -7,7 +7,7 @@ use leptos::prelude::*;
 use wiber_api::{
     node_state::NodeState,
     view::NodeView,
-    words::{NBSP, age, apart, offset_and_bound, signed},
+    words::{NBSP, age, clock_difference, offset_and_bound, signed},
 };
 
 use super::{
@@ -63,7 +63,7 @@ pub fn row(node: &NodeView, clocks: &Clocks, scale: Scale, now_ms: i64) -> Row {
         reason: None,
     };
     let clock = clocks.clock(&node.id).unwrap_or(&unknown);
-    let is_far = |ms: f64| !scale.holds(ms);
+    let is_far = |ms: f64| !scale.can_show(ms);
     let near = clock.estimate.filter(|estimate| !is_far(estimate.offset_ms));
     let far = clock.estimate.filter(|estimate| is_far(estimate.offset_ms));
     Row {
@@ -73,8 +73,8 @@ pub fn row(node: &NodeView, clocks: &Clocks, scale: Scale, now_ms: i64) -> Row {
         bar: near.map(|estimate| {
             (
                 scale.x(estimate.offset_ms),
-                scale.x(estimate.from_ms()),
-                scale.x(estimate.to_ms()),
+                scale.x(estimate.lowest_ms()),
+                scale.x(estimate.highest_ms()),
             )
         }),
         edge: far.map(|estimate| {
@@ -84,7 +84,7 @@ pub fn row(node: &NodeView, clocks: &Clocks, scale: Scale, now_ms: i64) -> Row {
                 Edge::Right
             };
             let sign = if estimate.offset_ms < 0.0 { '−' } else { '+' };
-            (side, format!("{sign}{}", apart(estimate.offset_ms)))
+            (side, format!("{sign}{}", clock_difference(estimate.offset_ms)))
         }),
         truth_x: clock
             .actual_offset_ms
@@ -98,11 +98,11 @@ pub fn row(node: &NodeView, clocks: &Clocks, scale: Scale, now_ms: i64) -> Row {
         truth: clock.actual_offset_ms.map_or_else(String::new, |truth_ms| {
             format!("actual {}{NBSP}ms", signed(truth_ms, 3))
         }),
-        note: note(node, clock, clocks, now_ms),
+        note: clock_note(node, clock, clocks, now_ms),
     }
 }
 
-fn note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> String {
+fn clock_note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> String {
     if clock.agreement == Agreement::Offline && node.live {
         return "its clock does not count".to_owned();
     }
@@ -137,16 +137,16 @@ pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String
             .filter(|clock| clock.agreement != Agreement::Offline);
         let intervals: Vec<(f64, f64)> = live
             .filter_map(|clock| clock.estimate)
-            .map(|estimate| (estimate.from_ms() - widen_ms, estimate.to_ms() + widen_ms))
+            .map(|estimate| (estimate.lowest_ms() - widen_ms, estimate.highest_ms() + widen_ms))
             .collect();
         let (lo_ms, hi_ms) = scale.ends_ms();
         let steps = steps::steps(&intervals, lo_ms, hi_ms);
         let best = highest(&steps).filter(|best| best.count >= clocks.majority())?;
-        let (count, wide) = (best.count, apart(best.to_ms - best.from_ms));
+        let (count, wide) = (best.count, clock_difference(best.to_ms - best.from_ms));
         let words = if widen_ms > 0.0 {
             format!(
                 "{count} of {all} bars overlap here if widened by {} ({wide} wide)",
-                apart(widen_ms)
+                clock_difference(widen_ms)
             )
         } else {
             format!("{count} of {all} bars overlap here ({wide} wide)")
@@ -172,7 +172,7 @@ pub fn ClockFigure(facts: TimeFacts) -> impl IntoView {
         <section class="claims-section" aria-labelledby="claims">
             <div class="title">
                 <h2 id="claims">"Offset of each clock"</h2>
-                <p>{derived(move || picture.with(|picture| how_to_read(&picture.clocks)))}</p>
+                <p>{derived(move || picture.with(|picture| legend_text(&picture.clocks)))}</p>
             </div>
             <div class="set claims">
                 {each_name(ids, move |id| view! { <ClaimRow id facts /> }.into_any())}
@@ -224,7 +224,7 @@ pub fn ClockFigure(facts: TimeFacts) -> impl IntoView {
     .into_any()
 }
 
-fn how_to_read(clocks: &Clocks) -> String {
+fn legend_text(clocks: &Clocks) -> String {
     match &clocks.origin {
         OffsetOrigin::Unknown => "No clock has been measured yet.".to_owned(),
         OffsetOrigin::ClusterTime => "Zero is cluster time. Clocks to the right are ahead.".to_owned(),
@@ -306,22 +306,22 @@ fn edge_class(row: &Row) -> &'static str {
 mod tests {
     use super::*;
     use crate::time::extents;
-    use wiber_api::fixture::{clocks_agree, one_outvoted, unsynchronised};
+    use wiber_api::fixture::{clocks_agree, one_wrong_clock, unsynchronised};
 
-    fn drawn(nodes: &[NodeView], place: usize) -> Row {
-        let clocks = Clocks::of(nodes);
-        let scale = Scale::of(&extents(&clocks), None);
+    fn row_of_node(nodes: &[NodeView], place: usize) -> Row {
+        let clocks = Clocks::from_nodes(nodes);
+        let scale = Scale::fitting_extents(&extents(&clocks), None);
         row(&nodes[place], &clocks, scale, 1_041_000)
     }
 
     #[test]
     fn an_outvoted_clock_is_shown_at_the_edge_with_its_offset_and_the_actual_offset() {
-        let row = drawn(&one_outvoted(), 2);
+        let row = row_of_node(&one_wrong_clock(), 2);
         assert_eq!((row.word, row.bar), ("outvoted", None));
         assert_eq!(row.edge, Some((Edge::Right, "+5.000\u{a0}s".into())));
         assert!(row.truth.starts_with("actual +5,000.00"), "{}", row.truth);
         assert!(row.note.contains("ahead of the two clocks"));
-        let agreeing = drawn(&one_outvoted(), 0);
+        let agreeing = row_of_node(&one_wrong_clock(), 0);
         let (_, from, to) = agreeing.bar.expect("it is on the scale");
         assert!(to - from > 10.0, "the interval is still visible: {from} to {to}");
     }
@@ -335,7 +335,7 @@ mod tests {
             at_ms: 0,
             expected: false,
         };
-        let row = drawn(&nodes, 2);
+        let row = row_of_node(&nodes, 2);
         assert_eq!(
             (row.word, row.note.as_str()),
             ("failed", "last status 41\u{a0}s ago")
@@ -344,15 +344,15 @@ mod tests {
 
     #[test]
     fn the_reference_clock_shows_no_offset_without_cluster_time() {
-        let row = drawn(&unsynchronised(), 0);
+        let row = row_of_node(&unsynchronised(), 0);
         assert_eq!((row.number.as_str(), row.word), ("reference", "not synchronised"));
         assert_eq!(row.note, "Too few clocks answer");
     }
 
     #[test]
     fn the_step_line_needs_overlapping_bars_of_a_majority() {
-        let clocks = Clocks::of(&clocks_agree());
-        let scale = Scale::of(&extents(&clocks), None);
+        let clocks = Clocks::from_nodes(&clocks_agree());
+        let scale = Scale::fitting_extents(&extents(&clocks), None);
         let (_, words) = step_line(&clocks, scale).expect("three bars overlap");
         assert!(words.starts_with("3 of 3 bars overlap here ("), "{words}");
         let mut apart = clocks;
@@ -361,7 +361,7 @@ mod tests {
                 estimate.offset_ms = [-1.0, 0.0, 1.0][place];
             }
         }
-        let scale = Scale::of(&extents(&apart), None);
+        let scale = Scale::fitting_extents(&extents(&apart), None);
         let (_, words) = step_line(&apart, scale).expect("they overlap if widened by a millisecond");
         assert!(
             words.starts_with("3 of 3 bars overlap here if widened by 1"),

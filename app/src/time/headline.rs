@@ -5,7 +5,7 @@ use wiber_api::{
     injected::clock_fault as injected,
     node_state::{ClusterSummary, Colour},
     view::NodeView,
-    words::{NBSP, ahead_of_or_behind, count_word, count_word_capital, list, within},
+    words::{NBSP, ahead_of_or_behind, count_word, count_word_capital, error_bound, join_with_and},
 };
 
 use super::clocks::{Agreement, Clocks, OffsetOrigin};
@@ -16,17 +16,17 @@ pub fn headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     if summary.nodes.is_empty() {
         unknown()
     } else if summary.running.is_empty() {
-        nothing_runs(&summary)
+        all_stopped_headline(&summary)
     } else if summary.live.is_empty() {
         no_status(nodes)
     } else if clocks.origin != OffsetOrigin::ClusterTime && has_just_started(nodes) {
-        measuring(clocks)
+        measuring_headline(clocks)
     } else if clocks.origin != OffsetOrigin::ClusterTime {
-        unsynchronised(clocks)
+        unsynchronised_headline(clocks)
     } else if clocks.outvoted.is_empty() {
-        agreed(nodes, clocks)
+        agreed_headline(nodes, clocks)
     } else {
-        outvoted(nodes, clocks)
+        outvoted_headline(nodes, clocks)
     }
 }
 
@@ -48,7 +48,7 @@ pub fn largest_bound_ms(nodes: &[NodeView]) -> Option<f64> {
         .reduce(f64::max)
 }
 
-fn nothing_runs(summary: &ClusterSummary) -> Headline {
+fn all_stopped_headline(summary: &ClusterSummary) -> Headline {
     let clause = match summary.nodes.len() {
         1 => "One clock, and its node does not run".to_owned(),
         count => format!(
@@ -62,12 +62,12 @@ fn nothing_runs(summary: &ClusterSummary) -> Headline {
     )
 }
 
-fn known_to(nodes: &[NodeView]) -> Vec<Piece> {
-    let bound = largest_bound_ms(nodes).map_or_else(|| "±".to_owned() + "?", within);
+fn error_bound_clause(nodes: &[NodeView]) -> Vec<Piece> {
+    let bound = largest_bound_ms(nodes).map_or_else(|| "±".to_owned() + "?", error_bound);
     vec![plain(format!("Cluster time is known to {bound}"))]
 }
 
-fn agreed(nodes: &[NodeView], clocks: &Clocks) -> Headline {
+fn agreed_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     let (agreeing, all) = (clocks.names(Agreement::Agrees).len(), clocks.clocks.len());
     let verb = if agreeing == 1 && all == 1 {
         "clock agrees"
@@ -75,7 +75,7 @@ fn agreed(nodes: &[NodeView], clocks: &Clocks) -> Headline {
         "clocks agree"
     };
     let mut clauses = vec![
-        known_to(nodes),
+        error_bound_clause(nodes),
         vec![plain(format!("{agreeing} of {all} {verb}"))],
     ];
     let waiting = clocks.names(Agreement::Unsynchronised);
@@ -107,7 +107,7 @@ fn agreed(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     Headline::new(clauses, explanation)
 }
 
-fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
+fn outvoted_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     let names: Vec<&str> = clocks.outvoted.iter().map(|one| one.id.as_str()).collect();
     let agreeing = clocks.names(Agreement::Agrees).len();
     let clause = if let [one] = &clocks.outvoted[..] {
@@ -128,7 +128,7 @@ fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     } else {
         vec![
             coloured(
-                format!("The clocks of {} are outvoted", list(&names)),
+                format!("The clocks of {} are outvoted", join_with_and(&names)),
                 Colour::Alarm,
             ),
             plain(format!(" by the {} that agree", count_word(agreeing))),
@@ -144,7 +144,7 @@ fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
         "Check the time service there."
     };
     Headline::new(
-        vec![clause, known_to(nodes)],
+        vec![clause, error_bound_clause(nodes)],
         format!(
             "{} the wrong time. {advice} Messages keep their order, and their corrected time follows the clocks that agree.",
             with_verb(&names, "has", "have")
@@ -152,7 +152,7 @@ fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     )
 }
 
-fn measuring(clocks: &Clocks) -> Headline {
+fn measuring_headline(clocks: &Clocks) -> Headline {
     let reference = clocks.reference.as_deref().unwrap_or_default();
     Headline::new(
         vec![vec![plain(format!(
@@ -164,7 +164,7 @@ fn measuring(clocks: &Clocks) -> Headline {
     )
 }
 
-fn unsynchronised(clocks: &Clocks) -> Headline {
+fn unsynchronised_headline(clocks: &Clocks) -> Headline {
     let (reachable, all) = (clocks.reachable, clocks.clocks.len());
     let reference = clocks.reference.as_deref().unwrap_or_default();
     let rest = if reachable >= clocks.majority() && reachable > 1 {
@@ -189,7 +189,7 @@ fn unsynchronised(clocks: &Clocks) -> Headline {
 fn with_verb(names: &[&str], one: &str, many: &str) -> String {
     format!(
         "{}{NBSP}{}",
-        list(names),
+        join_with_and(names),
         if names.len() == 1 { one } else { many }
     )
 }
@@ -211,24 +211,24 @@ fn with_full_stop(sentence: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::{blank, clocks_agree, gone, one_outvoted, unsynchronised};
+    use wiber_api::fixture::{clocks_agree, killed_node, one_wrong_clock, unstarted_node, unsynchronised};
 
-    fn texts(nodes: &[NodeView]) -> (String, String) {
-        let headline = headline(nodes, &Clocks::of(nodes));
+    fn headline_and_explanation(nodes: &[NodeView]) -> (String, String) {
+        let headline = headline(nodes, &Clocks::from_nodes(nodes));
         (headline.plain_text().replace(NBSP, " "), headline.explanation)
     }
 
     #[test]
     fn clocks_that_agree_are_shown_with_the_largest_bound() {
         assert_eq!(
-            texts(&clocks_agree()).0,
+            headline_and_explanation(&clocks_agree()).0,
             "Cluster time is known to ± 14 µs · 3 of 3 clocks agree"
         );
     }
 
     #[test]
     fn an_outvoted_clock_is_named_with_its_offset_and_its_reason() {
-        let (clause, explanation) = texts(&one_outvoted());
+        let (clause, explanation) = headline_and_explanation(&one_wrong_clock());
         assert_eq!(
             clause,
             "n3’s clock is outvoted: 5.000 s ahead of the two that agree · Cluster time is known to ± 14 µs"
@@ -245,12 +245,15 @@ mod tests {
         if let Some(status) = &mut nodes[0].status {
             status.uptime_ms = 900;
         }
-        assert_eq!(texts(&nodes).0, "Measuring: n1 reaches 1 of 3 clocks so far");
+        assert_eq!(
+            headline_and_explanation(&nodes).0,
+            "Measuring: n1 reaches 1 of 3 clocks so far"
+        );
     }
 
     #[test]
     fn a_node_on_its_own_says_how_many_clocks_it_reaches() {
-        let (clause, explanation) = texts(&unsynchronised());
+        let (clause, explanation) = headline_and_explanation(&unsynchronised());
         assert_eq!(clause, "Unsynchronised: n1 reaches 1 of 3 clocks");
         assert!(explanation.starts_with("Too few clocks answer."), "{explanation}");
     }
@@ -259,7 +262,7 @@ mod tests {
     fn an_offline_clock_is_named_with_its_consequence() {
         let mut nodes = clocks_agree();
         nodes[2].live = false;
-        let (clause, explanation) = texts(&nodes);
+        let (clause, explanation) = headline_and_explanation(&nodes);
         assert_eq!(clause, "Cluster time is known to ± 13 µs · 2 of 3 clocks agree");
         assert!(
             explanation.starts_with("n3\u{a0}is offline.") && explanation.ends_with("no majority remains."),
@@ -269,16 +272,25 @@ mod tests {
 
     #[test]
     fn without_a_live_node_the_headline_names_no_offset() {
-        assert_eq!(texts(&[]).0, "No nodes are known");
+        assert_eq!(headline_and_explanation(&[]).0, "No nodes are known");
         assert_eq!(
-            texts(&[blank("n1"), blank("n2"), gone("n3", true)]).0,
+            headline_and_explanation(&[
+                unstarted_node("n1"),
+                unstarted_node("n2"),
+                killed_node("n3", true)
+            ])
+            .0,
             "Three clocks, and none of their nodes runs"
         );
-        let mut unresponsive = gone("n1", true);
+        let mut unresponsive = killed_node("n1", true);
         unresponsive.process = wiber_api::view::ProcessState::Running {
             pid: 41_000,
             by_gateway: true,
         };
-        assert!(texts(&[unresponsive]).0.starts_with("Not responding:"));
+        assert!(
+            headline_and_explanation(&[unresponsive])
+                .0
+                .starts_with("Not responding:")
+        );
     }
 }

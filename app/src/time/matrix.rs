@@ -101,7 +101,8 @@ fn MatrixCell(by: String, of: String, node: Memo<NodeView>, facts: TimeFacts) ->
         node.with(|node| {
             let mut peers = node.status.iter().flat_map(|status| &status.clock.peers);
             let peer = peers.find(|peer| peer.id == of);
-            peer.map(|peer| Cell::of(peer, is_outvoted)).unwrap_or_default()
+            peer.map(|peer| Cell::from_peer(peer, is_outvoted))
+                .unwrap_or_default()
         })
     });
     let part = move |read: fn(&Cell) -> String| derived(move || cell.with(read));
@@ -136,12 +137,15 @@ fn MatrixCell(by: String, of: String, node: Memo<NodeView>, facts: TimeFacts) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use wiber_api::fixture::{blank, clocks_agree, gone};
+    use wiber_api::fixture::{clocks_agree, killed_node, unstarted_node};
 
     #[test]
     fn a_row_shows_its_age() {
         assert_eq!(age_of_row(&clocks_agree()[0], || 0), "live");
-        assert_eq!(age_of_row(&gone("n3", true), || 1_041_900), "as of 41\u{a0}s ago");
-        assert_eq!(age_of_row(&blank("n3"), || 0), "no data");
+        assert_eq!(
+            age_of_row(&killed_node("n3", true), || 1_041_900),
+            "as of 41\u{a0}s ago"
+        );
+        assert_eq!(age_of_row(&unstarted_node("n3"), || 0), "no data");
     }
 }

@@ -9,9 +9,9 @@ const MAX_WIDENING: f64 = 4.0;
 /// The outermost tick never stands for a smaller offset than this, in milliseconds.
 const MIN_REACH_MS: f64 = 0.001;
 /// The largest offset that must fit is multiplied by this factor, so that the bars end before the outermost tick.
-const MARGIN: f64 = 1.15;
+const MARGIN_FACTOR: f64 = 1.15;
 /// The scale becomes narrower only when less than this fraction of it is needed, so that it does not change too often.
-const MIN_USED: f64 = 0.3;
+const MIN_USED_FRACTION: f64 = 0.3;
 pub const TICKS: usize = 5;
 /// The distance from the middle of the figure to the outermost tick, in percent of the width.
 const HALF_WIDTH: f64 = 42.0;
@@ -42,10 +42,12 @@ impl Default for Scale {
 
 impl Scale {
     /// Returns `before`, the previous scale, if it still fits the clocks. Otherwise returns a new scale.
-    pub fn of(extents: &[Extent], before: Option<Self>) -> Self {
+    pub fn fitting_extents(extents: &[Extent], before: Option<Self>) -> Self {
         let needed = needed_ms(extents);
         match before {
-            Some(before) if needed <= before.reach_ms && needed > before.reach_ms * MIN_USED => before,
+            Some(before) if needed <= before.reach_ms && needed > before.reach_ms * MIN_USED_FRACTION => {
+                before
+            }
             _ => Self {
                 reach_ms: round_up(needed),
             },
@@ -59,7 +61,7 @@ impl Scale {
     }
 
     /// Returns true if the scale reaches far enough to show the clock offset.
-    pub fn holds(self, ms: f64) -> bool {
+    pub fn can_show(self, ms: f64) -> bool {
         ms.abs() <= self.reach_ms * 50.0 / HALF_WIDTH
     }
 
@@ -113,7 +115,7 @@ fn needed_ms(extents: &[Extent]) -> f64 {
         .unwrap_or(0.0)
         .max(MIN_REACH_MS);
     let near = largest(false).filter(|reach| *reach <= core * MAX_WIDENING);
-    near.fold(core, f64::max) * MARGIN
+    near.fold(core, f64::max) * MARGIN_FACTOR
 }
 
 /// Rounds up to 1, 2 or 5 times a power of ten.
@@ -133,14 +135,14 @@ fn round_up(ms: f64) -> f64 {
 mod tests {
     use super::*;
 
-    fn agrees(reach_ms: f64) -> Extent {
+    fn agreeing_extent(reach_ms: f64) -> Extent {
         Extent {
             reach_ms,
             agrees: true,
         }
     }
 
-    fn other(reach_ms: f64) -> Extent {
+    fn disagreeing_extent(reach_ms: f64) -> Extent {
         Extent {
             reach_ms,
             agrees: false,
@@ -149,39 +151,62 @@ mod tests {
 
     #[test]
     fn microseconds_stay_readable_beside_five_seconds() {
-        let scale = Scale::of(&[agrees(0.026), agrees(0.019), other(5_000.1)], None);
+        let scale = Scale::fitting_extents(
+            &[
+                agreeing_extent(0.026),
+                agreeing_extent(0.019),
+                disagreeing_extent(5_000.1),
+            ],
+            None,
+        );
         assert!((scale.reach_ms - 0.05).abs() < 1e-9);
-        assert!(!scale.holds(5_000.0));
+        assert!(!scale.can_show(5_000.0));
         assert!((scale.x(5_000.0) - 100.0).abs() < 1e-9);
         assert!((scale.x(-5_000.0)).abs() < 1e-9);
-        assert!(scale.holds(0.026) && scale.x(0.026) < 92.0);
+        assert!(scale.can_show(0.026) && scale.x(0.026) < 92.0);
     }
 
     #[test]
     fn a_clock_that_is_slightly_off_is_still_on_the_scale() {
-        let scale = Scale::of(&[agrees(0.4), other(1.5)], None);
-        assert!(scale.holds(1.5));
+        let scale = Scale::fitting_extents(&[agreeing_extent(0.4), disagreeing_extent(1.5)], None);
+        assert!(scale.can_show(1.5));
         assert!((scale.x(0.0) - 50.0).abs() < 1e-9);
     }
 
     #[test]
     fn without_agreement_the_nearest_clock_sets_the_scale() {
-        let scale = Scale::of(&[other(0.0), other(250.1), other(5_000.0)], None);
-        assert!(scale.holds(250.1) && !scale.holds(5_000.0));
+        let scale = Scale::fitting_extents(
+            &[
+                disagreeing_extent(0.0),
+                disagreeing_extent(250.1),
+                disagreeing_extent(5_000.0),
+            ],
+            None,
+        );
+        assert!(scale.can_show(250.1) && !scale.can_show(5_000.0));
     }
 
     #[test]
     fn a_scale_that_still_fits_is_kept() {
-        let before = Scale::of(&[agrees(0.04)], None);
-        assert_eq!(Scale::of(&[agrees(0.02)], Some(before)), before);
-        assert_ne!(Scale::of(&[agrees(0.01)], Some(before)), before);
-        assert_ne!(Scale::of(&[agrees(0.06)], Some(before)), before);
+        let before = Scale::fitting_extents(&[agreeing_extent(0.04)], None);
+        assert_eq!(
+            Scale::fitting_extents(&[agreeing_extent(0.02)], Some(before)),
+            before
+        );
+        assert_ne!(
+            Scale::fitting_extents(&[agreeing_extent(0.01)], Some(before)),
+            before
+        );
+        assert_ne!(
+            Scale::fitting_extents(&[agreeing_extent(0.06)], Some(before)),
+            before
+        );
     }
 
     #[test]
     fn tick_labels_are_round_numbers_in_a_fitting_unit() {
         let labels = |ms| {
-            let ticks = Scale::of(&[agrees(ms)], None).ticks();
+            let ticks = Scale::fitting_extents(&[agreeing_extent(ms)], None).ticks();
             ticks.map(|(_, text)| text.replace(NBSP, " "))
         };
         assert_eq!(labels(0.026), ["−50 µs", "−25 µs", "0 µs", "+25 µs", "+50 µs"]);

@@ -1,6 +1,6 @@
 //! The user's choices for the timeline, and their form in the URL. Invalid parameters get their defaults. Pure.
 
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 
 use super::{
     filter::{Filter, Layer},
@@ -99,7 +99,11 @@ impl Address {
         for (parameter, default) in self.parameters().into_iter().zip(Self::default().parameters()) {
             if parameter != default {
                 path.push(if path.contains('?') { '&' } else { '?' });
-                path.extend([parameter.0, "=", &encoded(&parameter.1).replace("%2C", ",")]);
+                path.extend([
+                    parameter.0,
+                    "=",
+                    &percent_encode(&parameter.1).replace("%2C", ","),
+                ]);
             }
         }
         path

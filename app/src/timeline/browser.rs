@@ -15,7 +15,7 @@ use web_sys::{Element, IntersectionObserver, IntersectionObserverEntry, ResizeOb
 pub(super) use self::download::download;
 use super::{
     address::Moment,
-    pace::{RateLimit, news},
+    pace::{RateLimit, redraw_key},
     state::State,
 };
 use crate::reactive::memo;
@@ -26,7 +26,7 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
     let is_running = memo(move || state.is_live.get() && is_on_screen.get() && !state.live().hidden());
     Effect::new(move |_| {
         if let (Some(frame), Some(canvas)) = (frame.get(), canvas.get()) {
-            observe(state, &frame, is_on_screen);
+            observe_size_and_visibility(state, &frame, is_on_screen);
             scroll_to_moment(state, &frame);
             input::listen(state, &frame);
             canvas::keep_painted(state, canvas);
@@ -34,7 +34,7 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
     });
     Effect::new(move |_| {
         if is_running.get() {
-            state.live().want_trace();
+            state.live().subscribe_to_trace();
         }
     });
     if state.is_recorded {
@@ -43,7 +43,7 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
         redraw_on_change(state, is_running);
         pause_with_page(state);
     }
-    url::keep_settled(state);
+    url::throttle_address_updates(state);
 }
 
 /// Redraws the timeline of a recording at once for each frame. A new frame clears the selection, and the diagram shows
@@ -80,7 +80,7 @@ fn redraw_on_change(state: State, is_running: Memo<bool>) {
     let newest = move || {
         state
             .live()
-            .with_trace(|trace| news(trace, &state.address.read_untracked().filter))
+            .with_trace(|trace| redraw_key(trace, &state.address.read_untracked().filter))
     };
     let drawn = StoredValue::new((0, None));
     Effect::new(move |_| {
@@ -141,7 +141,7 @@ fn scroll_to_moment(state: State, frame: &Element) {
 }
 
 /// Follows the width of the diagram, and whether it is on the screen.
-fn observe(state: State, frame: &Element, is_on_screen: RwSignal<bool>) {
+fn observe_size_and_visibility(state: State, frame: &Element, is_on_screen: RwSignal<bool>) {
     let measured = frame.clone();
     let resized = ResizeObserver::new(&callback(move |_: js_sys::Array| {
         let width = i64::from(measured.client_width());
@@ -186,7 +186,7 @@ fn callback<E: JsCast + 'static>(listener: impl Fn(E) + 'static) -> js_sys::Func
     boxed(Box::new(move |event| listener(event.unchecked_into())))
 }
 
-fn on<E: JsCast + 'static>(element: &Element, name: &str, listener: impl Fn(E) + 'static) {
+fn add_listener<E: JsCast + 'static>(element: &Element, name: &str, listener: impl Fn(E) + 'static) {
     // The call fails only if the listener is not a function.
     let _ = element.add_event_listener_with_callback(name, &callback(listener));
 }

@@ -67,7 +67,7 @@ fn bar(groups: Vec<AnyView>) -> AnyView {
 }
 
 /// The rows of controls above the diagram.
-pub fn bars(state: State) -> AnyView {
+pub fn control_bars(state: State) -> AnyView {
     let axes = Axis::ALL.map(|axis| {
         let is_on = derived(move || state.address.read().axis == axis);
         choice(
@@ -91,7 +91,13 @@ pub fn bars(state: State) -> AnyView {
         return bar(vec![pause(state), axes, layers]);
     }
     vec![
-        bar(vec![pause(state), moves(state), steps(state), zoom(state), axes]),
+        bar(vec![
+            pause(state),
+            earlier_later_links(state),
+            event_step_buttons(state),
+            zoom(state),
+            axes,
+        ]),
         bar(vec![layers, nodes(state), topic(state), exports(state)]),
     ]
     .into_any()
@@ -113,7 +119,7 @@ fn pause(state: State) -> AnyView {
 }
 
 /// Renders the links "earlier" and "later". Each link moves the event at one edge of the diagram to the middle.
-fn moves(state: State) -> AnyView {
+fn earlier_later_links(state: State) -> AnyView {
     let links = [("‹ earlier", true), ("later ›", false)].map(|(label, is_back)| {
         let change = move |address: &mut Address| {
             let figure = state.figure.read();
@@ -133,7 +139,7 @@ fn moves(state: State) -> AnyView {
     group("move", links.into())
 }
 
-fn steps(state: State) -> AnyView {
+fn event_step_buttons(state: State) -> AnyView {
     let buttons = [("previous", -1), ("next", 1)]
         .map(|(label, events)| action(label.into(), Box::new(move || state.step(events))));
     group("event", buttons.into())

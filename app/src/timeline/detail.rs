@@ -1,7 +1,7 @@
 //! The texts about single events: a line about the event at the pointer, and all details of the selected event.
 
 use leptos::prelude::*;
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
 use super::{
@@ -9,12 +9,12 @@ use super::{
     hit::{Target, arrow_of},
     scale::Axis,
     state::State,
-    tell::{kind_name, leg_name, sentence, span, with_node_names},
+    tell::{format_time_difference, kind_name, leg_name, sentence, with_node_names},
     trace::EventId,
 };
 use crate::{
     pages,
-    past::{election_link, link_now},
+    past::{election_link, href_unless_recording},
     reactive::{derived, memo},
     ui::glossary::{Word, explained},
 };
@@ -23,7 +23,7 @@ const HINT: &str = "Point at an event to read it; select it to see its causes an
 
 /// The line below the diagram that describes the event or arrow at the pointer.
 pub fn readout(state: State) -> AnyView {
-    let told = memo(move || pointed(state));
+    let told = memo(move || pointer_target_text(state));
     view! {
         <p class="readout needs-wasm" class:hint=move || told.read().is_none()>
             {derived(move || told.get().unwrap_or_else(|| HINT.to_owned()))}
@@ -32,11 +32,11 @@ pub fn readout(state: State) -> AnyView {
     .into_any()
 }
 
-fn pointed(state: State) -> Option<String> {
+fn pointer_target_text(state: State) -> Option<String> {
     let target = state.pointed.get()?;
     let (figure, axis) = (state.figure.read(), state.address.read().axis);
-    let event = &figure.spot(target.event())?.event;
-    let (what, lamport) = (told(state, event), grouped(event.lamport));
+    let event = &figure.event_position(target.event())?.event;
+    let (what, lamport) = (describe_event(state, event), group_digits(event.lamport));
     let time = |event: &TraceEvent| {
         if axis == Axis::Raw {
             event.ts_us
@@ -47,10 +47,10 @@ fn pointed(state: State) -> Option<String> {
     let Target::Arrow(send) = &target else {
         return Some(format!(
             "{what} · Lamport {lamport} · {}",
-            precise(state, time(event))
+            precise_time_text(state, time(event))
         ));
     };
-    let receive = &figure.spot(&arrow_of(&figure, send)?.receive)?.event;
+    let receive = &figure.event_position(&arrow_of(&figure, send)?.receive)?.event;
     let clock = if axis == Axis::Raw {
         "between two raw clocks"
     } else {
@@ -58,17 +58,17 @@ fn pointed(state: State) -> Option<String> {
     };
     Some(format!(
         "{what} · Lamport {lamport} → {} · {} {clock}",
-        grouped(receive.lamport),
-        span(time(receive) - time(event))
+        group_digits(receive.lamport),
+        format_time_difference(time(receive) - time(event))
     ))
 }
 
-fn told(state: State, event: &TraceEvent) -> String {
+fn describe_event(state: State, event: &TraceEvent) -> String {
     with_node_names(&sentence(event), &state.names())
 }
 
 /// Formats `us` (microseconds since the Unix epoch) as a time of day with microseconds.
-fn precise(state: State, us: i64) -> String {
+fn precise_time_text(state: State, us: i64) -> String {
     format!(
         "{} {:03}",
         state.live().time_of_day(us.div_euclid(1_000)),
@@ -77,13 +77,13 @@ fn precise(state: State, us: i64) -> String {
 }
 
 /// The details of the selected event.
-pub fn selected(state: State) -> AnyView {
+pub fn selected_event_details(state: State) -> AnyView {
     let event = memo(move || state.figure.read().selected.clone());
     let title = derived(move || {
         event
             .read()
             .as_ref()
-            .map(|event| told(state, event))
+            .map(|event| describe_event(state, event))
             .unwrap_or_default()
     });
     let close = move || {
@@ -118,7 +118,10 @@ fn links(event: &TraceEvent) -> Vec<AnyView> {
         .zip(event.offset);
     let links = [
         message.and_then(|(topic, offset)| {
-            Some(("Follow this message", link_now(pages::message(topic, offset))?))
+            Some((
+                "Follow this message",
+                href_unless_recording(pages::message(topic, offset))?,
+            ))
         }),
         election_link(event.term)
             .filter(|_| is_election && event.term > 0)
@@ -126,7 +129,7 @@ fn links(event: &TraceEvent) -> Vec<AnyView> {
         event.log_index.and_then(|index| {
             Some((
                 "See the log entry",
-                link_now(pages::log_entry(&event.node, index))?,
+                href_unless_recording(pages::log_entry(&event.node, index))?,
             ))
         }),
     ];
@@ -138,7 +141,7 @@ fn links(event: &TraceEvent) -> Vec<AnyView> {
 }
 
 fn facts(state: State, event: &TraceEvent) -> Vec<AnyView> {
-    let (figure, id) = (state.figure.read(), EventId::of(event));
+    let (figure, id) = (state.figure.read(), EventId::from_event(event));
     let arrow = figure
         .arrows
         .iter()
@@ -149,7 +152,7 @@ fn facts(state: State, event: &TraceEvent) -> Vec<AnyView> {
         } else {
             (&arrow.from, arrow.send_lamport)
         };
-        format!("{node} at Lamport {}", grouped(lamport))
+        format!("{node} at Lamport {}", group_digits(lamport))
     });
     let rpc = event
         .rpc
@@ -165,17 +168,17 @@ fn facts(state: State, event: &TraceEvent) -> Vec<AnyView> {
         (
             Some(Word::Term),
             "term",
-            (event.term > 0).then(|| grouped(event.term)),
+            (event.term > 0).then(|| group_digits(event.term)),
         ),
-        (Some(Word::Entry), "entry", event.log_index.map(grouped)),
-        (Some(Word::Offset), "offset", event.offset.map(grouped)),
-        (Some(Word::Lamport), "Lamport", Some(grouped(event.lamport))),
+        (Some(Word::Entry), "entry", event.log_index.map(group_digits)),
+        (Some(Word::Offset), "offset", event.offset.map(group_digits)),
+        (Some(Word::Lamport), "Lamport", Some(group_digits(event.lamport))),
         (
             Some(Word::ClusterTime),
             "cluster time",
-            Some(precise(state, event.corrected_us)),
+            Some(precise_time_text(state, event.corrected_us)),
         ),
-        (None, "raw clock", Some(precise(state, event.ts_us))),
+        (None, "raw clock", Some(precise_time_text(state, event.ts_us))),
         (None, "RPC", rpc),
         (None, "other end", other_end),
         (None, "of the drawn events", counts),

@@ -9,7 +9,7 @@ mod messages;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use wiber_api::{sort::sort_by_key, words::real};
+use wiber_api::{sort::sort_by_key, words::as_float};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::Role,
@@ -19,7 +19,7 @@ use super::{
     address::{Address, Moment},
     figure::{EventPosition, Figure, LaneLine, Marks},
     labels::{LabelLayout, Rect},
-    lanes::{Lane, LaneState, names, stretches},
+    lanes::{Lane, LaneState, lane_sections, names},
     marks::Mark,
     numbering::Numbering,
     routine,
@@ -50,7 +50,7 @@ struct Heights {
 }
 
 impl Heights {
-    fn of(compact: bool) -> Self {
+    fn for_layout(compact: bool) -> Self {
         if compact {
             Self {
                 clients_y: 52,
@@ -94,7 +94,11 @@ struct Drawing<'a> {
 
 /// Returns the events that have a lane and pass the filter. When a node replays its log, only the last apply event of
 /// the replay is kept.
-pub fn visible<'a>(known: &[&'a TraceEvent], lanes: &[Lane], address: &Address) -> Vec<&'a TraceEvent> {
+pub fn visible_events<'a>(
+    known: &[&'a TraceEvent],
+    lanes: &[Lane],
+    address: &Address,
+) -> Vec<&'a TraceEvent> {
     let mut events = address.filter.apply(known);
     events.retain(|event| lanes.iter().any(|lane| lane.name == event.node));
     let replays = routine::replays(known);
@@ -104,7 +108,7 @@ pub fn visible<'a>(known: &[&'a TraceEvent], lanes: &[Lane], address: &Address) 
 
 /// Draws the events around the moment of `address`, or else the newest events. `known` must be ordered by cluster time.
 pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size) -> Figure {
-    let visible = visible(known, lanes, address);
+    let visible = visible_events(known, lanes, address);
     let selected = window::selected(known, &visible, address);
     let is_narrow = size.width < NARROW_PX;
     let scale = Scale {
@@ -116,10 +120,10 @@ pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size
         .at
         .map(Moment::us)
         .or(selected.map(|event| event.corrected_us));
-    let range = window::fit(&visible, middle_us, scale, last_x - LEFT_PX);
+    let range = window::fitting_range(&visible, middle_us, scale, last_x - LEFT_PX);
     let is_at_end = range.end == visible.len();
     let drawn = &visible[range];
-    let trace = Trace::read(drawn.iter().copied());
+    let trace = Trace::from_events(drawn.iter().copied());
     let mut order: Vec<usize> = (0..trace.events.len()).collect();
     sort_by_key(&mut order, |place| {
         window::axis_key(scale.axis, trace.events[*place])
@@ -133,14 +137,14 @@ pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size
     let time = |event: Option<&&TraceEvent>| event.map_or(i64::MAX, |event| event.corrected_us);
     let drawing = Drawing {
         known,
-        relations: selected.and_then(|event| cone::relations(known, &trace, &EventId::of(event))),
+        relations: selected.and_then(|event| cone::relations(known, &trace, &EventId::from_event(event))),
         trace,
         lanes: lanes
             .iter()
             .filter(|lane| !address.filter.hidden_nodes.contains(&lane.name))
             .collect(),
         address,
-        heights: Heights::of(size.compact || is_narrow || lanes.len() > 4),
+        heights: Heights::for_layout(size.compact || is_narrow || lanes.len() > 4),
         width: size.width,
         xs,
         places,
@@ -154,8 +158,8 @@ impl Drawing<'_> {
     fn figure(&self, names: &[(String, String)], selected: Option<&TraceEvent>) -> Figure {
         let arrows = self.arrows();
         let last_y = self.heights.lane_y(self.lanes.len().saturating_sub(1));
-        let spots = self.spots();
-        let mut layout = LabelLayout::new(real(self.width));
+        let spots = self.event_positions();
+        let mut layout = LabelLayout::new(as_float(self.width));
         for y in (0..self.lanes.len())
             .map(|lane| self.heights.lane_y(lane))
             .chain([self.heights.clients_y])
@@ -168,8 +172,8 @@ impl Drawing<'_> {
         for arrow in &arrows {
             layout.add_line(arrow.line);
         }
-        let numbering = Numbering::of(self.trace.events.iter().map(|event| event.lamport));
-        let mut labels = writing::bases(&mut layout, &spots, &numbering, real(last_y + 38));
+        let numbering = Numbering::from_times(self.trace.events.iter().map(|event| event.lamport));
+        let mut labels = writing::base_labels(&mut layout, &spots, &numbering, as_float(last_y + 38));
         labels.extend(writing::notes(
             &mut layout,
             &spots,
@@ -177,7 +181,7 @@ impl Drawing<'_> {
             &routine::notes(self.known),
         ));
         if self.address.zoom >= 100 {
-            labels.extend(writing::arrow_words(&mut layout, &arrows, &numbering));
+            labels.extend(writing::arrow_labels(&mut layout, &arrows, &numbering));
         }
         Figure {
             width: self.width,
@@ -187,9 +191,9 @@ impl Drawing<'_> {
             cone: self.cone((0, self.width), last_y),
             counts: self.counts(),
             bands: self.bands(),
-            writes: self.writes(),
-            hops: self.hops(),
-            stubs: self.stubs(),
+            writes: self.disk_writes_path(),
+            hops: self.client_arrows(),
+            stubs: self.half_arrows(),
             marks: self.marks(),
             ticks: writing::ticks(&self.places, self.address.axis, self.width, &numbering),
             numbering,
@@ -197,12 +201,12 @@ impl Drawing<'_> {
             spots,
             arrows,
             selected: selected.cloned(),
-            missing: window::missing(window::between(self.known, self.period_us)),
+            missing: window::count_missing_events(window::between(self.known, self.period_us)),
             restarted: self
                 .places
                 .folds
                 .iter()
-                .filter_map(|fold| self.restarted(fold))
+                .filter_map(|fold| self.restarted_node(fold))
                 .collect(),
         }
     }
@@ -214,7 +218,7 @@ impl Drawing<'_> {
     /// Returns where the trace's event number `place` (from 0) is drawn, or `None` if it is not drawn.
     fn point(&self, place: usize) -> Option<(f64, f64)> {
         let lane = self.lane_of(&self.trace.events[place].node)?;
-        Some((real(self.xs[place]), real(self.heights.lane_y(lane))))
+        Some((as_float(self.xs[place]), as_float(self.heights.lane_y(lane))))
     }
 
     fn relation(&self, place: usize) -> Option<Relation> {
@@ -236,7 +240,7 @@ impl Drawing<'_> {
             .iter()
             .enumerate()
             .map(|(index, lane)| {
-                let stretches = stretches(lane, self.known, &x_of, (0, self.width));
+                let stretches = lane_sections(lane, self.known, &x_of, (0, self.width));
                 let state = match stretches.last() {
                     // Use the lane's current state, because no event records when the node stopped taking part in the
                     // cluster.
@@ -260,7 +264,7 @@ impl Drawing<'_> {
             let Some((x, y)) = self.point(place) else {
                 continue;
             };
-            let mark = Mark::of(event.kind, event.detail.as_deref().and_then(role_in));
+            let mark = Mark::for_event(event.kind, event.detail.as_deref().and_then(role_in));
             paths
                 .entry((mark, self.is_faint(place)))
                 .or_default()
@@ -274,7 +278,7 @@ impl Drawing<'_> {
 
     /// Returns the SVG path of the bars that show disk writes. A bar begins at an append and ends at the next flush. If
     /// this flush does not include all appended entries, the next bar begins there.
-    fn writes(&self) -> String {
+    fn disk_writes_path(&self) -> String {
         let mut path = String::new();
         for (index, lane) in self.lanes.iter().enumerate() {
             let below = if lane.role == Some(Role::Leader) { 9 } else { 8 };
@@ -296,7 +300,7 @@ impl Drawing<'_> {
         path
     }
 
-    fn spots(&self) -> Vec<EventPosition> {
+    fn event_positions(&self) -> Vec<EventPosition> {
         let spot = |place: usize| {
             let (event, (x, y)) = (self.trace.events[place], self.point(place)?);
             Some(EventPosition {

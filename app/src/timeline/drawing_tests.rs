@@ -42,7 +42,7 @@ fn crowded_election() -> Sample {
 fn a_publish_has_the_expected_arrows_and_marks() {
     let mut sample = Sample::default();
     sample.publish("n1", "n2", 9);
-    let figure = drawn(&sample.events(), &Address::default());
+    let figure = draw_figure(&sample.events(), &Address::default());
     let arrows: Vec<(&str, &str, &str, &str)> = figure
         .arrows
         .iter()
@@ -84,12 +84,12 @@ fn a_publish_has_the_expected_arrows_and_marks() {
 fn heartbeats_are_hidden_by_default() {
     let mut sample = Sample::default();
     sample.publish("n1", "n2", 1);
-    let without = drawn(&sample.events(), &Address::default()).arrows.len();
+    let without = draw_figure(&sample.events(), &Address::default()).arrows.len();
     sample.heartbeats("n2", 5);
-    let quiet = drawn(&sample.events(), &Address::default());
+    let quiet = draw_figure(&sample.events(), &Address::default());
     assert_eq!(quiet.arrows.len(), without);
     assert_eq!(quiet.bands[0].reason, "heartbeats");
-    let all = drawn(
+    let all = draw_figure(
         &sample.events(),
         &Address {
             filter: Filter::default(),
@@ -106,7 +106,7 @@ fn only_the_newest_arrows_are_drawn() {
     for _ in 0..200 {
         sample.rpc("n1", "n2", RpcKind::Append);
     }
-    let figure = drawn(&sample.events(), &Address::default());
+    let figure = draw_figure(&sample.events(), &Address::default());
     assert_eq!(figure.arrows.len(), 36);
     assert_eq!(figure.arrows.last().unwrap().rpc_id, format!("{:016x}", 200));
 }
@@ -115,24 +115,28 @@ fn only_the_newest_arrows_are_drawn() {
 fn a_send_without_a_receive_is_first_in_flight_and_then_lost() {
     let mut sample = Sample::default();
     sample.mark("n3", EventKind::Append);
-    sample.lost("n1", "n3", RpcKind::Vote);
+    sample.lost_request("n1", "n3", RpcKind::Vote);
     sample.mark("n2", EventKind::Append);
-    let end = |sample: &Sample| drawn(&sample.events(), &Address::default()).stubs[0].end;
+    let end = |sample: &Sample| draw_figure(&sample.events(), &Address::default()).stubs[0].end;
     assert_eq!(end(&sample), HalfArrowEnd::InFlight);
     sample.wait_us(IN_FLIGHT_US);
     sample.mark("n2", EventKind::Append);
     assert_eq!(end(&sample), HalfArrowEnd::Lost);
-    assert!(drawn(&sample.events(), &Address::default()).arrows.is_empty());
+    assert!(
+        draw_figure(&sample.events(), &Address::default())
+            .arrows
+            .is_empty()
+    );
 }
 
 #[test]
 fn a_send_older_than_all_events_of_its_receiver_is_not_lost() {
     let mut sample = Sample::default();
-    sample.lost("n1", "n3", RpcKind::Vote);
+    sample.lost_request("n1", "n3", RpcKind::Vote);
     sample.wait_us(2 * IN_FLIGHT_US);
     sample.mark("n3", EventKind::Append);
     assert_eq!(
-        drawn(&sample.events(), &Address::default()).stubs[0].end,
+        draw_figure(&sample.events(), &Address::default()).stubs[0].end,
         HalfArrowEnd::InFlight
     );
 }
@@ -146,7 +150,7 @@ fn a_false_clock_leaves_the_events_of_all_nodes_in_the_diagram() {
         for event in events.iter_mut().filter(|event| event.node == "n3") {
             event.ts_us += skew_us;
         }
-        let figure = drawn(
+        let figure = draw_figure(
             &events,
             &Address {
                 axis: Axis::Raw,
@@ -182,14 +186,14 @@ fn a_lamport_jump_names_the_restarted_node() {
         event.lamport += 1 << 24;
     }
     assert_eq!(
-        drawn(&events, &Address::default()).bands[0].reason,
+        draw_figure(&events, &Address::default()).bands[0].reason,
         "events not shown"
     );
     for event in &mut events[2..4] {
         event.epoch += 60_000_000;
     }
     assert_eq!(
-        drawn(&events, &Address::default()).bands[0].reason,
+        draw_figure(&events, &Address::default()).bands[0].reason,
         "n3 restarted"
     );
 }
@@ -202,7 +206,7 @@ fn a_link_to_a_moment_shows_and_selects_its_event() {
     let ms = sample.events().last().unwrap().corrected_us / 1_000;
     (50..100).for_each(|index| sample.publish("n1", "n2", index));
     let at = |ms| {
-        drawn(
+        draw_figure(
             &sample.events(),
             &Address {
                 at: Some(Moment::Linked { ms }),
@@ -210,8 +214,8 @@ fn a_link_to_a_moment_shows_and_selects_its_event() {
             },
         )
     };
-    assert!(id.is(&at(ms).selected.unwrap()));
-    assert!((300.0..900.0).contains(&at(ms).spot(&id).unwrap().x));
+    assert!(id.identifies(&at(ms).selected.unwrap()));
+    assert!((300.0..900.0).contains(&at(ms).event_position(&id).unwrap().x));
     assert_eq!(at(ms - 60_000).selected, None);
 }
 
@@ -224,7 +228,7 @@ fn a_wrong_clock_reverses_arrows_only_on_the_raw_axis() {
         event.ts_us += 5_000;
     }
     let backwards = |axis| {
-        let figure = drawn(
+        let figure = draw_figure(
             &events,
             &Address {
                 axis,
@@ -248,7 +252,7 @@ fn events_concurrent_with_the_selected_one_are_faint() {
     sample.publish("n1", "n2", 1);
     let selected = sample.mark("n2", EventKind::Commit);
     sample.publish("n3", "n2", 2);
-    let figure = drawn(
+    let figure = draw_figure(
         &sample.events(),
         &Address {
             selected: Some(selected),
@@ -275,7 +279,7 @@ fn events_concurrent_with_the_selected_one_are_faint() {
 #[test]
 fn the_labels_of_a_crowded_election_do_not_overlap() {
     for axis in Axis::ALL {
-        let figure = drawn(
+        let figure = draw_figure(
             &crowded_election().events(),
             &Address {
                 axis,
@@ -292,11 +296,11 @@ fn the_labels_of_a_crowded_election_do_not_overlap() {
             figure.labels.iter().any(|label| label.word == "leads term 7"),
             "{axis:?}"
         );
-        no_label_touches_another(&figure);
+        assert_labels_disjoint(&figure);
     }
 }
 
-fn no_label_touches_another(figure: &Figure) {
+fn assert_labels_disjoint(figure: &Figure) {
     for (place, label) in figure.labels.iter().enumerate() {
         let rect = label.rect();
         for other in &figure.labels[..place] {
@@ -314,7 +318,7 @@ fn no_label_touches_another(figure: &Figure) {
 
 #[test]
 fn an_empty_trace_draws_only_the_lanes() {
-    let figure = drawn(&[], &Address::default());
+    let figure = draw_figure(&[], &Address::default());
     assert!(figure.arrows.is_empty() && figure.spots.is_empty());
     assert_eq!(figure.lanes.len(), 3);
 }
@@ -323,14 +327,18 @@ fn an_empty_trace_draws_only_the_lanes() {
 fn an_event_of_an_unknown_node_is_not_drawn() {
     let mut sample = Sample::default();
     sample.rpc("n1", "n9", RpcKind::Append);
-    assert!(drawn(&sample.events(), &Address::default()).arrows.is_empty());
+    assert!(
+        draw_figure(&sample.events(), &Address::default())
+            .arrows
+            .is_empty()
+    );
 }
 
 proptest! {
     #[test]
-    fn every_arrow_matches_a_send_and_a_receive(steps in script(), axis in prop::sample::select(Axis::ALL.to_vec())) {
+    fn every_arrow_matches_a_send_and_a_receive(steps in random_events(), axis in prop::sample::select(Axis::ALL.to_vec())) {
         let events = play(&steps).events();
-        let figure = drawn(&events, &Address { axis, ..Address::default() });
+        let figure = draw_figure(&events, &Address { axis, ..Address::default() });
         for arrow in &figure.arrows {
             let ends: Vec<&TraceEvent> = events.iter()
                 .filter(|event| event.rpc.as_ref().is_some_and(|rpc| {
@@ -344,15 +352,15 @@ proptest! {
             prop_assert_eq!((send.lamport, receive.lamport), (arrow.send_lamport, arrow.receive_lamport));
         }
         prop_assert!(figure.spots.iter().all(|spot| (0.0..1_260.0).contains(&spot.x)));
-        no_label_touches_another(&figure);
+        assert_labels_disjoint(&figure);
     }
 
     #[test]
-    fn a_pause_keeps_the_picture(steps in script()) {
+    fn a_pause_keeps_the_picture(steps in random_events()) {
         let events = play(&steps).events();
-        let live = drawn(&events, &Address::default());
+        let live = draw_figure(&events, &Address::default());
         let at = live.middle_us().map(|us| Moment::Exact { us });
-        prop_assert_eq!(drawn(&events, &Address { at, ..Address::default() }).spots, live.spots);
+        prop_assert_eq!(draw_figure(&events, &Address { at, ..Address::default() }).spots, live.spots);
     }
 }
 
@@ -372,10 +380,13 @@ impl crate::timeline::figure::Label {
 fn reads_do_not_push_a_message_out_of_the_diagram() {
     let mut sample = Sample::default();
     sample.publish("n1", "n2", 9);
-    let before = drawn(&sample.events(), &Address::default());
+    let before = draw_figure(&sample.events(), &Address::default());
     for _ in 0..50 {
         sample.wait_us(8_000_000);
         sample.rpc("n1", "n2", RpcKind::ReadIndex);
     }
-    assert_eq!(drawn(&sample.events(), &Address::default()).arrows, before.arrows);
+    assert_eq!(
+        draw_figure(&sample.events(), &Address::default()).arrows,
+        before.arrows
+    );
 }

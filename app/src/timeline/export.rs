@@ -12,7 +12,7 @@ use super::{
 };
 
 /// The width of the lanes' names in the image, in pixels.
-const NAMES_PX: i64 = 104;
+const LANE_NAMES_WIDTH_PX: i64 = 104;
 /// The header of a `ShiViz` log. The first line is the regular expression that parses an event. The second line is the
 /// separator between executions, and is empty.
 const SHIVIZ_HEAD: &str = "(?<host>\\S*) (?<clock>{.*})\\n(?<event>.*)\n\n";
@@ -27,9 +27,16 @@ pub enum Format {
 
 /// Returns an image that needs no other file. `style_of` returns the CSS declarations for a `class` attribute.
 pub fn svg(figure: &Figure, axis: Axis, style_of: &dyn Fn(&str) -> String) -> String {
-    let (width, height, x) = (figure.width + NAMES_PX, figure.height, 12 - NAMES_PX);
+    let (width, height, x) = (
+        figure.width + LANE_NAMES_WIDTH_PX,
+        figure.height,
+        12 - LANE_NAMES_WIDTH_PX,
+    );
     let mut items = vec![
-        path("paper", format!("M-{NAMES_PX} 0h{width}v{height}h-{width}z")),
+        path(
+            "paper",
+            format!("M-{LANE_NAMES_WIDTH_PX} 0h{width}v{height}h-{width}z"),
+        ),
         text("lane-name", x, figure.clients_y + 4, "clients"),
         text("label", x, height - AXIS_PX + 4, axis.name()),
     ];
@@ -52,7 +59,7 @@ pub fn svg(figure: &Figure, axis: Axis, style_of: &dyn Fn(&str) -> String) -> St
     }
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
-         viewBox=\"-{NAMES_PX} 0 {width} {height}\"><title>Wiber timeline</title>{body}</svg>\n"
+         viewBox=\"-{LANE_NAMES_WIDTH_PX} 0 {width} {height}\"><title>Wiber timeline</title>{body}</svg>\n"
     )
 }
 
@@ -107,10 +114,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn vector_clocks_agree_with_the_causal_cone(steps in script(), index in any::<prop::sample::Index>()) {
+        fn vector_clocks_agree_with_the_causal_cone(steps in random_events(), index in any::<prop::sample::Index>()) {
             let events = play(&steps).events();
             prop_assume!(!events.is_empty());
-            let trace = Trace::read(&events);
+            let trace = Trace::from_events(&events);
             let chosen = index.index(events.len());
             let log = shiviz(&trace, &[]);
             let (_, clock) = log.lines().nth(2 + 2 * chosen).unwrap().split_once(' ').unwrap();

@@ -53,7 +53,7 @@ pub enum HalfArrowEnd {
 /// The arrows from and to clients, as SVG paths. The time at the client is unknown, so the client's end of an arrow is
 /// drawn close to the node's event.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Hops {
+pub struct ClientArrows {
     pub lines: String,
     pub ends: String,
 }
@@ -131,7 +131,7 @@ pub struct Figure {
     pub counts: Option<Counts>,
     pub bands: Vec<Band>,
     pub writes: String,
-    pub hops: Option<Hops>,
+    pub hops: Option<ClientArrows>,
     pub arrows: Vec<DrawnArrow>,
     pub stubs: Vec<HalfArrow>,
     pub marks: Vec<Marks>,
@@ -149,8 +149,8 @@ pub struct Figure {
 }
 
 impl Figure {
-    pub fn spot(&self, id: &EventId) -> Option<&EventPosition> {
-        self.spots.iter().find(|spot| id.is(&spot.event))
+    pub fn event_position(&self, id: &EventId) -> Option<&EventPosition> {
+        self.spots.iter().find(|spot| id.identifies(&spot.event))
     }
 
     /// Returns the cluster time of the middle event. A diagram around this time shows the same events.

@@ -1,12 +1,12 @@
 //! Decides which events the diagram shows, by their kind, their node and their topic. Pure.
 
-use wiber_api::{sort::sort_by_key, view::is_beat};
+use wiber_api::{sort::sort_by_key, view::is_heartbeat_or_probe};
 use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
 use super::routine;
 
 /// Maximum number of hidden nodes in a URL. Further names are ignored.
-const HIDDEN_NODES: usize = 32;
+const MAX_HIDDEN_NODES: usize = 32;
 
 /// A kind of event that the user can hide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Layer {
     }
 
     /// Returns the kind of the event, or `None` if the user cannot hide events of this kind.
-    fn of(event: &TraceEvent) -> Option<Self> {
+    fn of_event(event: &TraceEvent) -> Option<Self> {
         match event.kind {
             EventKind::Publish | EventKind::Deliver => Some(Self::Client),
             EventKind::Append => Some(Self::Append),
@@ -60,7 +60,7 @@ impl Layer {
                 RpcKind::Append | RpcKind::Snapshot => Some(Self::Append),
                 RpcKind::Forward => Some(Self::Client),
                 RpcKind::ReadIndex => Some(Self::Read),
-                _ => is_beat(event).then_some(Self::Heartbeat),
+                _ => is_heartbeat_or_probe(event).then_some(Self::Heartbeat),
             },
             EventKind::Role | EventKind::Fault => None,
         }
@@ -84,7 +84,7 @@ impl Filter {
             hidden_layers: Layer::ALL.into_iter().filter(is_hidden).collect(),
             hidden_nodes: without
                 .split_terminator(',')
-                .take(HIDDEN_NODES)
+                .take(MAX_HIDDEN_NODES)
                 .map(str::to_owned)
                 .collect(),
             topic: topic.to_owned(),
@@ -106,7 +106,7 @@ impl Filter {
     /// Returns whether the event's kind and nodes are shown. A message is hidden if its sender or its receiver is hidden.
     pub fn allows(&self, event: &TraceEvent) -> bool {
         let peer = event.peer.as_ref().filter(|_| event.rpc.is_some());
-        Layer::of(event).is_none_or(|layer| !self.hidden_layers.contains(&layer))
+        Layer::of_event(event).is_none_or(|layer| !self.hidden_layers.contains(&layer))
             && !self
                 .hidden_nodes
                 .iter()
@@ -117,9 +117,9 @@ impl Filter {
     pub fn apply<'a>(&self, events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
         let hides_markers = self.hidden_layers.contains(&Layer::Read);
         let mut shown = match self.topic.as_str() {
-            "" if hides_markers => routine::without_own_records(events),
+            "" if hides_markers => routine::without_read_markers(events),
             "" => events.to_vec(),
-            topic => of_topic(events, topic),
+            topic => events_of_topic(events, topic),
         };
         shown.retain(|event| self.allows(event));
         shown
@@ -138,7 +138,7 @@ fn has_any(sorted: &[u64], [first, last]: [u64; 2]) -> bool {
 ///
 /// An answer to a publisher has the Lamport times of its records, but no log index. The index is taken from another
 /// event that covers the same Lamport times.
-fn of_topic<'a>(events: &[&'a TraceEvent], topic: &str) -> Vec<&'a TraceEvent> {
+fn events_of_topic<'a>(events: &[&'a TraceEvent], topic: &str) -> Vec<&'a TraceEvent> {
     let all = || events.iter().copied();
     let is_named = |event: &TraceEvent| event.topic.as_deref() == Some(topic);
     let named = all().filter(|event| is_named(event));
@@ -201,7 +201,7 @@ mod tests {
         events[4].log_index = Some(7);
         let events: Vec<_> = events.iter().collect();
         assert_eq!(
-            of_topic(&events, "a"),
+            events_of_topic(&events, "a"),
             [0, 2, 4, 5, 6, 7].map(|place| events[place])
         );
     }

@@ -12,7 +12,7 @@ use super::{address::Address, filter::Filter};
 pub const HISTORY_MS: i64 = 600_000;
 /// Maximum number of events that the page loads for one moment. Half of this number is enough to fill the diagram at
 /// every zoom level.
-const LOADED_EVENTS: usize = 1_100;
+const MAX_LOADED_EVENTS: usize = 1_100;
 
 /// The part of the answer of `GET /api/trace` that the timeline uses.
 #[derive(Clone, Debug, Deserialize)]
@@ -29,11 +29,11 @@ pub fn request(address: &Address) -> String {
             if value.is_empty() {
                 value
             } else {
-                format!("&{name}={}", wiber_api::words::encoded(&value))
+                format!("&{name}={}", wiber_api::words::percent_encode(&value))
             }
         });
         format!(
-            "/api/trace?around_us={}&limit={LOADED_EVENTS}{}",
+            "/api/trace?around_us={}&limit={MAX_LOADED_EVENTS}{}",
             at.us(),
             filter.concat()
         )
@@ -42,7 +42,7 @@ pub fn request(address: &Address) -> String {
 
 /// Returns at most `limit` of `events`, which must be ordered by time. Half of the limit goes to the events nearest to
 /// `at_us` on either side. The other half goes to the nearest events that pass `filter`.
-pub fn around<'a>(
+pub fn events_around<'a>(
     events: &[&'a TraceEvent],
     at_us: i64,
     filter: &Filter,
@@ -58,7 +58,7 @@ pub fn around<'a>(
 
 /// The part of the answer of `GET /api/trace/election` that the timeline uses.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Recorded {
+pub struct RecordedElections {
     elections: Vec<ElectionResult>,
 }
 
@@ -66,7 +66,7 @@ pub struct Recorded {
 /// the last minute, so the result also includes the elections in `known` (seen earlier by the page) and in `recorded`.
 pub fn elections(
     known: &[(u64, i64)],
-    recorded: Option<&Recorded>,
+    recorded: Option<&RecordedElections>,
     events: &VecDeque<ClusterEvent>,
     from_ms: i64,
 ) -> Vec<(u64, i64)> {
@@ -97,7 +97,7 @@ mod tests {
             winner: winner.map(str::to_owned),
             at_us,
         };
-        let recorded = Recorded {
+        let recorded = RecordedElections {
             elections: vec![
                 result(4, None, 9_000),
                 result(3, Some("n2"), 6_000),
@@ -116,7 +116,7 @@ mod tests {
         let after = sample.role("n1", "follows n2");
         let events = sample.events();
         let events: Vec<_> = events.iter().collect();
-        let found = around(&events, EPOCH_US + 5_000_000, &Address::default().filter, 20);
-        assert!(found.len() == 12 && before.is(found[0]) && after.is(found[11]));
+        let found = events_around(&events, EPOCH_US + 5_000_000, &Address::default().filter, 20);
+        assert!(found.len() == 12 && before.identifies(found[0]) && after.identifies(found[11]));
     }
 }

@@ -33,7 +33,7 @@ impl Target {
 
 /// Returns the event that is nearest to the point (`x`, `y`). If no event is close enough, returns the nearest arrow.
 /// Returns `None` if no arrow is close enough either.
-pub fn at(figure: &Figure, x: f64, y: f64) -> Option<Target> {
+pub fn target_at_point(figure: &Figure, x: f64, y: f64) -> Option<Target> {
     let nearest_spot = figure
         .spots
         .iter()
@@ -41,7 +41,7 @@ pub fn at(figure: &Figure, x: f64, y: f64) -> Option<Target> {
         .filter(|(distance, _)| *distance <= EVENT_REACH_PX)
         .min_by(|a, b| a.0.total_cmp(&b.0));
     if let Some((_, spot)) = nearest_spot {
-        return Some(Target::Event(EventId::of(&spot.event)));
+        return Some(Target::Event(EventId::from_event(&spot.event)));
     }
     figure
         .arrows
@@ -61,8 +61,12 @@ fn distance_to(line: &Line, x: f64, y: f64) -> f64 {
 }
 
 /// Returns the event nearest to `from` on the next lane with events: below if `side` is `Greater`, above if `Less`.
-pub fn across<'a>(figure: &'a Figure, from: &EventId, side: Ordering) -> Option<&'a EventPosition> {
-    let here = figure.spot(from)?;
+pub fn nearest_on_next_lane<'a>(
+    figure: &'a Figure,
+    from: &EventId,
+    side: Ordering,
+) -> Option<&'a EventPosition> {
+    let here = figure.event_position(from)?;
     let beside = figure
         .spots
         .iter()
@@ -89,7 +93,7 @@ mod tests {
         sample.mark("n1", EventKind::Publish);
         sample.rpc("n1", "n2", RpcKind::Append);
         sample.mark("n3", EventKind::Flush);
-        drawn(&sample.events(), &Address::default())
+        draw_figure(&sample.events(), &Address::default())
     }
 
     #[test]
@@ -97,8 +101,8 @@ mod tests {
         let figure = figure();
         let spot = &figure.spots[0];
         assert_eq!(
-            at(&figure, spot.x + 4.0, spot.y - 3.0),
-            Some(Target::Event(EventId::of(&spot.event)))
+            target_at_point(&figure, spot.x + 4.0, spot.y - 3.0),
+            Some(Target::Event(EventId::from_event(&spot.event)))
         );
         let arrow = &figure.arrows[0];
         let middle = (
@@ -106,17 +110,22 @@ mod tests {
             f64::midpoint(arrow.line.from.1, arrow.line.to.1),
         );
         assert_eq!(
-            at(&figure, middle.0 + 3.0, middle.1),
+            target_at_point(&figure, middle.0 + 3.0, middle.1),
             Some(Target::Arrow(arrow.send.clone()))
         );
-        assert_eq!(at(&figure, -500.0, -500.0), None);
+        assert_eq!(target_at_point(&figure, -500.0, -500.0), None);
     }
 
     #[test]
     fn steps_across_lanes_end_at_the_outer_lanes() {
         let figure = figure();
-        let top = EventId::of(&figure.spots[0].event);
-        assert_eq!(across(&figure, &top, Ordering::Greater).unwrap().lane, 1);
-        assert_eq!(across(&figure, &top, Ordering::Less), None);
+        let top = EventId::from_event(&figure.spots[0].event);
+        assert_eq!(
+            nearest_on_next_lane(&figure, &top, Ordering::Greater)
+                .unwrap()
+                .lane,
+            1
+        );
+        assert_eq!(nearest_on_next_lane(&figure, &top, Ordering::Less), None);
     }
 }

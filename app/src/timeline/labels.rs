@@ -3,7 +3,7 @@
 //! Older labels are placed before newer ones of the same importance, so most labels stay in place when new events
 //! arrive.
 
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 
 /// A rectangle in the diagram, in pixels.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -85,7 +85,7 @@ pub struct LabelLayout {
 /// The width of a column in [`LabelLayout`], in pixels.
 const BUCKET_PX: f64 = 96.0;
 /// Minimum distance between a label and the line of a lane, in pixels.
-const BAND_REACH_PX: f64 = 4.0;
+const LANE_CLEARANCE_PX: f64 = 4.0;
 
 impl LabelLayout {
     /// Creates the layout of an empty diagram that is `width` pixels wide.
@@ -113,7 +113,7 @@ impl LabelLayout {
 
     /// Marks the lane at the vertical position `y` as occupied, over the whole width of the diagram.
     pub fn occupy_lane(&mut self, y: i64) {
-        self.lanes.push(real(y));
+        self.lanes.push(as_float(y));
     }
 
     pub fn add_line(&mut self, line: Line) {
@@ -139,7 +139,7 @@ impl LabelLayout {
             || self
                 .lanes
                 .iter()
-                .any(|y| rect.y < y + BAND_REACH_PX && y - BAND_REACH_PX < rect.y + rect.height)
+                .any(|y| rect.y < y + LANE_CLEARANCE_PX && y - LANE_CLEARANCE_PX < rect.y + rect.height)
         {
             return false;
         }

@@ -82,7 +82,7 @@ pub struct LaneSection {
 
 /// Splits a lane into sections in which the node's state does not change. The sections cover the lane from `left` to
 /// `right`. `known` must contain the events of all nodes in the order of time, even those that are not drawn.
-pub fn stretches(
+pub fn lane_sections(
     lane: &Lane,
     known: &[&TraceEvent],
     x_of: &dyn Fn(&TraceEvent) -> i64,
@@ -161,7 +161,7 @@ mod tests {
 
     fn states(lane: &Lane, events: &[TraceEvent]) -> Vec<LaneState> {
         let drawn: Vec<&TraceEvent> = events.iter().collect();
-        let stretches = stretches(lane, &drawn, &|event| event.corrected_us, (0, i64::MAX));
+        let stretches = lane_sections(lane, &drawn, &|event| event.corrected_us, (0, i64::MAX));
         assert!(
             stretches.windows(2).all(|pair| pair[0].to <= pair[1].from),
             "{stretches:?}"

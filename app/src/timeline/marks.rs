@@ -49,7 +49,7 @@ pub enum Mark {
 }
 
 impl Mark {
-    pub fn of(kind: EventKind, role: Option<Role>) -> Self {
+    pub fn for_event(kind: EventKind, role: Option<Role>) -> Self {
         match kind {
             EventKind::Send | EventKind::Receive => Self::Dot,
             EventKind::Append => Self::Append,

@@ -1,7 +1,7 @@
 //! The sentences around the diagram: what it shows, what it lacks, and how to read it.
 
 use leptos::prelude::*;
-use wiber_api::words::{counted, grouped, list};
+use wiber_api::words::{count_with_noun, group_digits, join_with_and};
 
 use super::{
     address::{Address, Moment},
@@ -10,8 +10,8 @@ use super::{
     scale::Axis,
     state::State,
     svg::inline_mark,
-    tell::span,
-    window::NEAR_US,
+    tell::format_time_difference,
+    window::MAX_LINK_DISTANCE_US,
 };
 use crate::{
     live::Connection,
@@ -20,7 +20,7 @@ use crate::{
 
 /// On the axis of uncorrected clock times, the notes mention a clock if it differs from cluster time by at least this
 /// many microseconds.
-const NAMED_SKEW_US: i64 = 1_000;
+const MIN_MENTIONED_SKEW_US: i64 = 1_000;
 
 pub fn headline(state: State) -> String {
     let live = state.live();
@@ -50,7 +50,7 @@ pub fn notice(state: State) -> String {
     let at_us = address.at.map(Moment::us);
     if let Some((_, oldest_us)) = at_us
         .zip(oldest_us)
-        .filter(|(at_us, oldest_us)| at_us + NEAR_US < *oldest_us)
+        .filter(|(at_us, oldest_us)| at_us + MAX_LINK_DISTANCE_US < *oldest_us)
     {
         let oldest = state.live().time_of_day(oldest_us / 1_000);
         return format!(
@@ -61,7 +61,7 @@ pub fn notice(state: State) -> String {
         let is_far = |at_us: i64| {
             figure
                 .events()
-                .all(|event| (event.corrected_us - at_us).abs() > NEAR_US)
+                .all(|event| (event.corrected_us - at_us).abs() > MAX_LINK_DISTANCE_US)
         };
         if address.selected.is_some() && figure.selected.is_none() {
             "The selected event is not among the events of this moment."
@@ -94,8 +94,8 @@ pub fn caption(state: State) -> String {
     };
     let mut sentences = vec![format!(
         "{} in {}, from {}.",
-        counted(figure.spots.len() as u64, "event", "events"),
-        span(last.corrected_us - first.corrected_us),
+        count_with_noun(figure.spots.len() as u64, "event", "events"),
+        format_time_difference(last.corrected_us - first.corrected_us),
         state.live().time_of_day(first.corrected_us / 1_000)
     )];
     if figure.numbering.is_relative() {
@@ -103,7 +103,7 @@ pub fn caption(state: State) -> String {
             .numbering
             .0
             .iter()
-            .map(|base| grouped(base.value))
+            .map(|base| group_digits(base.value))
             .collect();
         sentences.push(format!(
             "Lamport times count from {}.",
@@ -116,7 +116,7 @@ pub fn caption(state: State) -> String {
     if figure.missing > 0 {
         sentences.push(format!(
             "Sampled: at least {} more left out (heartbeats, and under load other events too).",
-            grouped(figure.missing)
+            group_digits(figure.missing)
         ));
     }
     if state.is_thinned() {
@@ -128,23 +128,23 @@ pub fn caption(state: State) -> String {
 }
 
 /// Explains the jumps of Lamport time and the wrong clocks in the diagram.
-pub fn oddities(figure: &Figure, axis: Axis) -> String {
+pub fn explain_clock_anomalies(figure: &Figure, axis: Axis) -> String {
     let mut sentences = Vec::new();
     if !figure.restarted.is_empty() {
         sentences.push(format!(
             "The Lamport time jumps because {} restarted: a node skips the numbers that it had reserved, so that none is used twice.",
-            list(&figure.restarted)
+            join_with_and(&figure.restarted)
         ));
     }
     for lane in figure.lanes.iter().filter(|_| axis == Axis::Raw) {
         let last = figure.spots.iter().rfind(|spot| spot.event.node == lane.name);
         let skew_us = last.map_or(0, |spot| spot.event.ts_us - spot.event.corrected_us);
-        if skew_us.abs() >= NAMED_SKEW_US {
+        if skew_us.abs() >= MIN_MENTIONED_SKEW_US {
             let side = if skew_us > 0 { "ahead of" } else { "behind" };
             sentences.push(format!(
                 "{}’s clock is {} {side} cluster time.",
                 lane.name,
-                span(skew_us.abs())
+                format_time_difference(skew_us.abs())
             ));
         }
     }

@@ -3,13 +3,13 @@
 //! Each number is a Lamport time minus a *base*. A restart makes the Lamport time jump by millions, so a new base starts
 //! after each jump. The new base is chosen so that the numbers continue to rise from their previous value.
 
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 
 use super::scale::JUMP_TICKS;
 
 /// Each base is a multiple of this value, so that bases rarely change and a shown number ends in the same digits as its
 /// Lamport time.
-const ROUND: u64 = 1_000;
+const BASE_MULTIPLE: u64 = 1_000;
 
 /// The value that is subtracted from the Lamport times, from `first` up to the next jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,14 +24,14 @@ pub struct Numbering(pub Vec<Base>);
 
 impl Numbering {
     /// Chooses the bases for the Lamport times `times`, which must be in rising order.
-    pub fn of(times: impl IntoIterator<Item = u64>) -> Self {
+    pub fn from_times(times: impl IntoIterator<Item = u64>) -> Self {
         let (mut bases, mut previous) = (Vec::<Base>::new(), 0);
         for first in times {
             if bases.is_empty() || first - previous >= JUMP_TICKS.unsigned_abs() {
                 let used = bases.last().map_or(0, |base| previous - base.value + 1);
                 bases.push(Base {
                     first,
-                    value: (first - used) / ROUND * ROUND,
+                    value: (first - used) / BASE_MULTIPLE * BASE_MULTIPLE,
                 });
             }
             previous = first;
@@ -48,8 +48,8 @@ impl Numbering {
     /// relative to a base.
     pub fn text(&self, lamport: u64) -> String {
         match self.0.iter().rfind(|base| base.first <= lamport) {
-            Some(base) if self.is_relative() => format!("+{}", grouped(lamport - base.value)),
-            _ => grouped(lamport),
+            Some(base) if self.is_relative() => format!("+{}", group_digits(lamport - base.value)),
+            _ => group_digits(lamport),
         }
     }
 }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     fn check(times: &[u64], expected: &str) {
-        let numbering = Numbering::of(times.iter().copied());
+        let numbering = Numbering::from_times(times.iter().copied());
         let texts: Vec<String> = times.iter().map(|time| numbering.text(*time)).collect();
         assert_eq!(texts.join(" "), expected);
     }

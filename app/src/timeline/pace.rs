@@ -10,12 +10,12 @@ use wiber_protocol::event::TraceEvent;
 use super::{filter::Filter, trace::EventId};
 
 /// The time between two drawings under steady load, in milliseconds.
-const STEADY_MS: f64 = 500.0;
+const STEADY_REDRAW_INTERVAL_MS: f64 = 500.0;
 /// The number of additional drawings that need not wait after a quiet period.
-const BURST: f64 = 6.0;
+const BURST_REDRAWS: f64 = 6.0;
 /// The diagram is redrawn once more this many microseconds after the last visible event. By then, unanswered messages
 /// count as lost and the band of heartbeats is due, so that drawing shows both.
-const SETTLED_US: i64 = 1_100_000;
+const FINAL_REDRAW_DELAY_US: i64 = 1_100_000;
 
 /// A rate limit by the generic cell rate algorithm.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,18 +27,18 @@ pub struct RateLimit {
 impl RateLimit {
     /// Reserves the next drawing, and returns how many milliseconds it has to wait.
     pub fn reserve(&mut self, now_ms: f64) -> f64 {
-        let wait_ms = (self.due_ms - BURST * STEADY_MS - now_ms).max(0.0);
-        self.due_ms = self.due_ms.max(now_ms) + STEADY_MS;
+        let wait_ms = (self.due_ms - BURST_REDRAWS * STEADY_REDRAW_INTERVAL_MS - now_ms).max(0.0);
+        self.due_ms = self.due_ms.max(now_ms) + STEADY_REDRAW_INTERVAL_MS;
         wait_ms
     }
 }
 
 /// Returns a value that changes whenever new events require a redraw. Hidden events, such as heartbeats, change the
-/// value only once: when they have gone on for `SETTLED_US` after the last visible event.
-pub fn news(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
+/// value only once: when they have gone on for `FINAL_REDRAW_DELAY_US` after the last visible event.
+pub fn redraw_key(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
     let last = arrived.iter().rfind(|event| filter.allows(event))?;
-    let is_settled = arrived.back()?.corrected_us - last.corrected_us > SETTLED_US;
-    Some((EventId::of(last), is_settled))
+    let is_settled = arrived.back()?.corrected_us - last.corrected_us > FINAL_REDRAW_DELAY_US;
+    Some((EventId::from_event(last), is_settled))
 }
 
 #[cfg(test)]

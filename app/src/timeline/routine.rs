@@ -1,14 +1,14 @@
 //! Finds routine work that would push a user's message out of the diagram: a node's replay of its log, and the replication
 //! of read markers. Pure. All events must be ordered by time.
 
-use wiber_api::{sort::sort_by_key, words::grouped};
+use wiber_api::{sort::sort_by_key, words::group_digits};
 use wiber_protocol::{
     conversation::MARKERS_TOPIC,
     event::{EventKind, Leg, RpcKind, TraceEvent},
 };
 
 /// A run of at least this many consecutive apply events is drawn as one event.
-const LONG_RUN: usize = 8;
+const MIN_REPLAY_EVENTS: usize = 8;
 
 /// Apply events of one process, with no append or commit in between.
 pub struct Replay<'a> {
@@ -48,7 +48,7 @@ pub fn replays<'a>(events: &[&'a TraceEvent]) -> Vec<Replay<'a>> {
         }
     }
     all.append(&mut open);
-    all.retain(|run| run.events >= LONG_RUN);
+    all.retain(|run| run.events >= MIN_REPLAY_EVENTS);
     all
 }
 
@@ -58,7 +58,7 @@ fn have_common_records(one: &TraceEvent, other: &TraceEvent) -> bool {
 }
 
 /// Returns the first apply event of each entry that has only read markers, in the order of the log.
-fn own_entries<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
+fn read_marker_entries<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
     let (mut own, mut applied) = (events.to_vec(), None);
     own.retain(|event| {
         let is_next = event.kind == EventKind::Apply
@@ -73,8 +73,8 @@ fn own_entries<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
 }
 
 /// Leaves out the events and RPCs that concern only read markers.
-pub fn without_own_records<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
-    let own = own_entries(events);
+pub fn without_read_markers<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
+    let own = read_marker_entries(events);
     let entries: Vec<u64> = own.iter().filter_map(|event| event.log_index).collect();
     let is_own = |event: &TraceEvent| {
         event.log_index.is_some_and(|last| {
@@ -122,10 +122,10 @@ pub fn notes<'a>(events: &[&'a TraceEvent]) -> Vec<(&'a TraceEvent, String)> {
             + 1;
         notes.push((
             last,
-            format!("replays its log: at least {} entries", grouped(entries)),
+            format!("replays its log: at least {} entries", group_digits(entries)),
         ));
     }
-    for event in own_entries(events) {
+    for event in read_marker_entries(events) {
         notes.push((event, "a read marker".to_owned()));
     }
     notes
@@ -145,6 +145,6 @@ mod tests {
         let mut events = sample.events();
         events[3].detail = Some(MARKERS_TOPIC.to_owned());
         let all: Vec<_> = events.iter().collect();
-        assert_eq!(without_own_records(&all), all[..2]);
+        assert_eq!(without_read_markers(&all), all[..2]);
     }
 }

@@ -61,14 +61,14 @@ impl Sample {
     pub(super) fn message(&mut self, from: &str, to: &str, kind: RpcKind, leg: Leg) -> (EventId, EventId) {
         self.rpcs += 1;
         let id = format!("{:016x}", self.rpcs);
-        self.leg(from, to, RpcMessage { kind, id, leg })
+        self.send_and_receive(from, to, RpcMessage { kind, id, leg })
     }
 
     /// Adds the request and the response of one RPC.
     pub(super) fn rpc(&mut self, from: &str, to: &str, kind: RpcKind) {
         self.rpcs += 1;
         let id = format!("{:016x}", self.rpcs);
-        self.leg(
+        self.send_and_receive(
             from,
             to,
             RpcMessage {
@@ -78,7 +78,7 @@ impl Sample {
             },
         );
         self.wait_us(60);
-        self.leg(
+        self.send_and_receive(
             to,
             from,
             RpcMessage {
@@ -90,7 +90,7 @@ impl Sample {
     }
 
     /// Adds the send of a request that is never received. Returns the id of the event.
-    pub(super) fn lost(&mut self, from: &str, to: &str, kind: RpcKind) -> EventId {
+    pub(super) fn lost_request(&mut self, from: &str, to: &str, kind: RpcKind) -> EventId {
         self.rpcs += 1;
         let rpc = RpcMessage {
             kind,
@@ -145,7 +145,7 @@ impl Sample {
         self.entry(leader, EventKind::Apply, log_index);
     }
 
-    fn leg(&mut self, from: &str, to: &str, rpc: RpcMessage) -> (EventId, EventId) {
+    fn send_and_receive(&mut self, from: &str, to: &str, rpc: RpcMessage) -> (EventId, EventId) {
         let send = self.push(from, EventKind::Send, Some(to), Some(rpc.clone()), 0);
         let carried = self.clocks.get(from).map_or(0, |clock| clock.0);
         self.wait_us(120);
@@ -175,7 +175,7 @@ impl Sample {
             rpc,
             ..TraceEvent::new(node, kind, 2)
         };
-        let id = EventId::of(&event);
+        let id = EventId::from_event(&event);
         self.events.push(event);
         id
     }
@@ -193,7 +193,7 @@ pub(super) enum RandomEvent {
     Wait(i64),
 }
 
-pub(super) fn script() -> impl Strategy<Value = Vec<RandomEvent>> {
+pub(super) fn random_events() -> impl Strategy<Value = Vec<RandomEvent>> {
     let step = prop_oneof![
         (0..3_usize, 0..3_usize).prop_map(|(taker, leader)| RandomEvent::Publish(taker, leader)),
         (0..3_usize).prop_map(RandomEvent::Election),
@@ -215,7 +215,7 @@ pub(super) fn play(steps: &[RandomEvent]) -> Sample {
             RandomEvent::Election(node) => sample.election(NODES[node], &[other(node, 0), other(node, 1)]),
             RandomEvent::Heartbeats(leader, rounds) => sample.heartbeats(NODES[leader], rounds),
             RandomEvent::Rpc(from, to) => sample.rpc(NODES[from], other(from, to), RpcKind::Append),
-            RandomEvent::Lost(node) => _ = sample.lost(NODES[node], other(node, 0), RpcKind::Vote),
+            RandomEvent::Lost(node) => _ = sample.lost_request(NODES[node], other(node, 0), RpcKind::Vote),
             RandomEvent::Mark(node) => _ = sample.entry(NODES[node], EventKind::Append, index),
             RandomEvent::Wait(us) => sample.wait_us(us),
         }
@@ -224,7 +224,7 @@ pub(super) fn play(steps: &[RandomEvent]) -> Sample {
 }
 
 /// Draws `events` for three running nodes, 1,260 pixels wide.
-pub(super) fn drawn(events: &[TraceEvent], address: &Address) -> Figure {
+pub(super) fn draw_figure(events: &[TraceEvent], address: &Address) -> Figure {
     let lanes = NODES.map(|name| Lane {
         name: name.into(),
         alive: true,

@@ -14,7 +14,7 @@ pub const FOLD_PX: i64 = 60;
 /// The width of a band that states its length and its reason.
 pub const WIDE_FOLD_PX: i64 = 84;
 /// The width of a band for a Lamport jump or for the difference between two clocks, at every zoom.
-const JUMP_PX: i64 = 108;
+const JUMP_BAND_PX: i64 = 108;
 /// A gap of more than this many microseconds is drawn as a band.
 const FOLD_AFTER_US: i64 = 50_000;
 const WIDE_FOLD_US: i64 = 1_000_000;
@@ -147,12 +147,12 @@ impl Scale {
         };
         let band = |px: i64| (px * self.zoom.min(100) / 100, Some(Gap::Period { us }));
         match self.axis {
-            Axis::Lamport if span >= JUMP_TICKS => (JUMP_PX, Some(Gap::Jump { ticks: span })),
+            Axis::Lamport if span >= JUMP_TICKS => (JUMP_BAND_PX, Some(Gap::Jump { ticks: span })),
             // Two events with equal or consecutive Lamport times get no band between them, even if they are concurrent
             // and far apart in clock time.
             Axis::Lamport if span <= 1 => (span * STEP_PX * self.zoom / 100, None),
             Axis::Raw if span > FOLD_AFTER_US && passed_us < span / 2 => {
-                (JUMP_PX, Some(Gap::Clocks { us: span - passed_us }))
+                (JUMP_BAND_PX, Some(Gap::Clocks { us: span - passed_us }))
             }
             _ if us >= WIDE_FOLD_US => band(WIDE_FOLD_PX),
             _ if us > FOLD_AFTER_US => band(FOLD_PX),

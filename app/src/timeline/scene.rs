@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 
 use super::{
     figure::{Band, Cone, DrawnArrow, Figure, HalfArrowEnd},
@@ -19,7 +19,7 @@ pub const NUMBER_GAP_PX: i64 = 4;
 /// The distance from the axis to the lower edge of the diagram, in pixels.
 pub const AXIS_PX: i64 = 24;
 /// An area of the causal cone has a caption if it is at least this wide, in pixels.
-const CAPTION_PX: i64 = 120;
+const MIN_CAPTIONED_WIDTH_PX: i64 = 120;
 
 /// A shape and its CSS classes.
 pub struct Item<'a> {
@@ -61,21 +61,21 @@ pub fn text<'a>(class: &str, x: i64, y: i64, word: &'a str) -> Item<'a> {
 pub fn scene(figure: &Figure) -> Vec<Item<'_>> {
     let mut items = Vec::new();
     if let Some(area) = &figure.cone {
-        cone(figure, area, &mut items);
+        push_cone_items(figure, area, &mut items);
     }
     for gap in &figure.bands {
-        band(figure, gap, &mut items);
+        push_band_items(figure, gap, &mut items);
     }
-    lanes(figure, &mut items);
-    messages(figure, &mut items);
+    push_lane_items(figure, &mut items);
+    push_message_items(figure, &mut items);
     for marks in &figure.marks {
         items.push(path(
-            &format!("mark {}{}", marks.mark.class(), faint(marks.faint)),
+            &format!("mark {}{}", marks.mark.class(), faint_class(marks.faint)),
             &marks.path,
         ));
     }
     items.extend(figure.labels.iter().map(|label| Item {
-        class: format!("label {}{}", label.style.class(), faint(label.faint)),
+        class: format!("label {}{}", label.style.class(), faint_class(label.faint)),
         shape: Shape::Text {
             x: rounded(label.x),
             y: rounded(label.y),
@@ -86,23 +86,23 @@ pub fn scene(figure: &Figure) -> Vec<Item<'_>> {
     let selected = figure
         .selected
         .as_ref()
-        .and_then(|event| figure.spot(&EventId::of(event)));
+        .and_then(|event| figure.event_position(&EventId::from_event(event)));
     items.extend(selected.map(|spot| path("selected", circle(spot.x, spot.y, 10.5))));
     items
 }
 
-fn faint(is_faint: bool) -> &'static str {
+fn faint_class(is_faint: bool) -> &'static str {
     if is_faint { " faint" } else { "" }
 }
 
-fn cone<'a>(figure: &Figure, cone: &'a Cone, items: &mut Vec<Item<'a>>) {
+fn push_cone_items<'a>(figure: &Figure, cone: &'a Cone, items: &mut Vec<Item<'a>>) {
     items.extend([path("cone", &cone.past), path("cone", &cone.future)]);
     for (left, right, word) in [
         (0, cone.past_x, "may have caused it"),
         (cone.past_x, cone.future_x, "concurrent"),
         (cone.future_x, figure.width, "may depend on it"),
     ] {
-        if right - left >= CAPTION_PX {
+        if right - left >= MIN_CAPTIONED_WIDTH_PX {
             items.push(text(
                 "aside-word",
                 left.midpoint(right),
@@ -113,7 +113,7 @@ fn cone<'a>(figure: &Figure, cone: &'a Cone, items: &mut Vec<Item<'a>>) {
     }
 }
 
-fn band<'a>(figure: &Figure, band: &'a Band, items: &mut Vec<Item<'a>>) {
+fn push_band_items<'a>(figure: &Figure, band: &'a Band, items: &mut Vec<Item<'a>>) {
     let (top, bottom) = (figure.clients_y - 12, figure.height - AXIS_PX - 24);
     let inset = ((band.right - band.left) / 3).min(10);
     // Vertical lines on whole pixels are the cheapest to paint.
@@ -127,7 +127,7 @@ fn band<'a>(figure: &Figure, band: &'a Band, items: &mut Vec<Item<'a>>) {
     }
 }
 
-fn lanes<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
+fn push_lane_items<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
     let axis_y = figure.height - AXIS_PX;
     for y in [figure.clients_y, axis_y] {
         items.push(path("lane", format!("M0 {y}H{}", figure.width)));
@@ -140,7 +140,7 @@ fn lanes<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
             if stretch.state == LaneState::Down && stretch.from > 0 {
                 items.push(path(
                     "mark gone",
-                    Mark::Fault.path(real(stretch.from + 7), real(lane.y)),
+                    Mark::Fault.path(as_float(stretch.from + 7), as_float(lane.y)),
                 ));
             }
         }
@@ -154,12 +154,12 @@ fn lanes<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
     );
 }
 
-fn messages<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
+fn push_message_items<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
     if let Some(hops) = &figure.hops {
         items.extend([path("hop", &hops.lines), path("mark client", &hops.ends)]);
     }
     for arrow in &figure.arrows {
-        let shade = faint(arrow.relation == Some(Relation::Concurrent));
+        let shade = faint_class(arrow.relation == Some(Relation::Concurrent));
         let backwards = if arrow.backwards { " backwards" } else { "" };
         items.push(Item {
             class: format!("arrow {} {}{shade}{backwards}", arrow.kind, arrow.leg),

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use leptos::prelude::*;
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 
 use super::{
     address::Moment,
     controls::choice,
-    history::{HISTORY_MS, Recorded, elections},
+    history::{HISTORY_MS, RecordedElections, elections},
     state::State,
 };
 use crate::{
-    markup::{markup, shown},
+    markup::{inner_html_signal, markup},
     reactive::{derived, each_name, memo},
     rest::{Refresh, load},
     ui::{
@@ -28,8 +28,8 @@ const STEP_MS: i64 = 500;
 const LINKED_ELECTIONS: usize = 6;
 
 pub fn scrubber(state: State) -> AnyView {
-    let start_ms = memo(move || (state.live().heard_at_ms() / ADVANCE_MS + 1) * ADVANCE_MS - HISTORY_MS);
-    let recorded = load::<Recorded>(Refresh::Never, || "/api/trace/election".to_owned());
+    let start_ms = memo(move || (state.live().last_frame_at_ms() / ADVANCE_MS + 1) * ADVANCE_MS - HISTORY_MS);
+    let recorded = load::<RecordedElections>(Refresh::Never, || "/api/trace/election".to_owned());
     let won = Memo::new(move |known: Option<&Vec<(u64, i64)>>| {
         let (recorded, events) = (recorded.value.read(), state.live().cluster_events());
         elections(
@@ -44,7 +44,8 @@ pub fn scrubber(state: State) -> AnyView {
         // check `won` first. If `won` kept its value, Leptos would then miss the change of `start_ms` and not redraw
         // the marks.
         let start_ms = start_ms.get();
-        let left = |at_ms: i64| percent((real(at_ms - start_ms) * 100.0 / real(HISTORY_MS)).min(100.0));
+        let left =
+            |at_ms: i64| percent((as_float(at_ms - start_ms) * 100.0 / as_float(HISTORY_MS)).min(100.0));
         let marks = won
             .get()
             .into_iter()
@@ -53,7 +54,7 @@ pub fn scrubber(state: State) -> AnyView {
     };
     view! {
         <div class="scrubber">
-            <div class="election-marks" inner_html=shown(marks)></div>
+            <div class="election-marks" inner_html=inner_html_signal(marks)></div>
             {slider(state, start_ms)}
             <span>"10 min ago"</span>
             {links(state, won)}

@@ -10,7 +10,7 @@ use super::{
     svg,
 };
 use crate::{
-    markup::{Markup, shown},
+    markup::{Markup, inner_html_signal},
     reactive::{derived, memo},
 };
 
@@ -34,7 +34,7 @@ fn diagram(state: State) -> AnyView {
     };
     view! {
         <div class="diagram" tabindex="0" role="group" aria-label=LABEL node_ref=frame>
-            <div class="image" inner_html=shown(image)></div>
+            <div class="image" inner_html=inner_html_signal(image)></div>
             <canvas node_ref=canvas hidden=move || !state.is_on_canvas.get()></canvas>
             {overlay(state)}
         </div>
@@ -49,7 +49,7 @@ fn overlay(state: State) -> AnyView {
         Target::Event(id) => state
             .figure
             .read()
-            .spot(&id)
+            .event_position(&id)
             .map(|spot| circle(spot.x, spot.y, 8.5)),
         Target::Arrow(send) => arrow_of(&state.figure.read(), &send).map(|arrow| arrow.path.clone()),
     };

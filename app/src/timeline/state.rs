@@ -9,7 +9,7 @@ use wiber_protocol::event::TraceEvent;
 
 use super::{
     address::{Address, Moment},
-    drawing::{Size, draw, visible},
+    drawing::{Size, draw, visible_events},
     figure::Figure,
     history::{History, request},
     hit::Target,
@@ -19,13 +19,13 @@ use super::{
 };
 use crate::{
     live::{Live, use_live},
-    past::is_past,
+    past::is_in_recording,
     reactive::memo,
     rest::{Loaded, Refresh, load},
 };
 
 /// The width of the diagram that the server renders. It fills a window of 1,440 pixels.
-const RENDERED_PX: i64 = 1_260;
+const SERVER_RENDERED_WIDTH_PX: i64 = 1_260;
 
 #[derive(Clone, Copy)]
 pub struct State {
@@ -67,12 +67,12 @@ impl State {
         let state = Self {
             live: StoredValue::new(live),
             docked,
-            is_recorded: is_past(),
+            is_recorded: is_in_recording(),
             address,
             settled,
             is_moving: StoredValue::new(false),
             is_live: memo(move || address.read().at.is_none()),
-            width: RwSignal::new(RENDERED_PX),
+            width: RwSignal::new(SERVER_RENDERED_WIDTH_PX),
             pointed: RwSignal::new(None),
             history: load(Refresh::Never, move || needed().unwrap_or_default()),
             pause,
@@ -111,7 +111,7 @@ impl State {
         match (address.at, &*self.history.value.read_untracked()) {
             _ if self.is_recorded => self
                 .live()
-                .with_trace(|trace| read(&window::live(trace), &lanes, &address)),
+                .with_trace(|trace| read(&window::ordered_live_events(trace), &lanes, &address)),
             (Some(_), Some(history)) => {
                 let known = window::by_time(history.events.iter().collect());
                 read(&known, &untrack(|| self.past_lanes()), &address)
@@ -129,7 +129,7 @@ impl State {
                 let known = if trace.is_empty() {
                     figure.events().collect()
                 } else {
-                    window::live(trace)
+                    window::ordered_live_events(trace)
                 };
                 read(&known, &lanes, &address)
             }),
@@ -169,20 +169,20 @@ impl State {
 
     pub fn pause(self) {
         if self.is_live.get_untracked() {
-            self.hold();
+            self.pin_to_drawn_events();
             self.change(&|_| ());
         }
     }
 
     /// Pauses the timeline at what it shows now: stores the drawn moment and the selected event in the address.
-    fn hold(self) {
+    fn pin_to_drawn_events(self) {
         let (mut address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
         let (live, was_live) = (self.live(), address.at.is_none());
         let us = address.at.map(Moment::us).or(figure.middle_us());
         address.at = Some(Moment::Exact {
-            us: us.unwrap_or(live.heard_at_untracked() * 1_000),
+            us: us.unwrap_or(live.last_frame_at_untracked() * 1_000),
         });
-        address.selected = figure.selected.as_ref().map(EventId::of);
+        address.selected = figure.selected.as_ref().map(EventId::from_event);
         if was_live && let Some(last) = figure.spots.last() {
             // Save only what the user has seen. Under load, more events have arrived since the last drawing, so leave
             // out those that would be visible.
@@ -212,13 +212,13 @@ impl State {
 
     /// Pauses the timeline, and selects the event `id` or no event.
     pub fn select(self, id: Option<&EventId>) {
-        self.hold();
+        self.pin_to_drawn_events();
         self.change(&|address| address.selected = id.cloned());
     }
 
     /// Moves the diagram to the cluster time `us`, and selects the event `id` or no event.
     pub fn move_to(self, us: i64, id: Option<EventId>) {
-        self.hold();
+        self.pin_to_drawn_events();
         let mut address = self.address.write();
         (address.at, address.selected) = (Some(Moment::Exact { us }), id);
     }
@@ -228,7 +228,7 @@ impl State {
         let Some(middle_us) = self.figure.read_untracked().middle_us() else {
             return;
         };
-        self.hold();
+        self.pin_to_drawn_events();
         if let Some(event) = self.event_from(&|event| event.corrected_us >= middle_us, events) {
             self.move_to(event.corrected_us, self.address.get_untracked().selected);
         }
@@ -236,14 +236,14 @@ impl State {
 
     /// Moves the selection by a number of events. Without a selection, selects the newest drawn event.
     pub fn step(self, events: isize) {
-        self.hold();
+        self.pin_to_drawn_events();
         let (address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
         let next = address
             .selected
-            .and_then(|id| self.event_from(&|event| id.is(event), events));
+            .and_then(|id| self.event_from(&|event| id.identifies(event), events));
         if let Some(event) = next.as_ref().or(figure.events().last()) {
-            let id = EventId::of(event);
-            let unmoved = address.at.filter(|_| figure.spot(&id).is_some());
+            let id = EventId::from_event(event);
+            let unmoved = address.at.filter(|_| figure.event_position(&id).is_some());
             self.move_to(unmoved.map_or(event.corrected_us, Moment::us), Some(id));
         }
     }
@@ -252,7 +252,7 @@ impl State {
     /// last event.
     fn event_from(self, is_start: &dyn Fn(&TraceEvent) -> bool, steps: isize) -> Option<TraceEvent> {
         self.with_events(&|known, lanes, address| {
-            let events = visible(known, lanes, address);
+            let events = visible_events(known, lanes, address);
             let start = events.iter().position(|event| is_start(event))?;
             Some(events[start.saturating_add_signed(steps).min(events.len() - 1)].clone())
         })

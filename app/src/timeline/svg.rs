@@ -71,7 +71,7 @@ mod tests {
         let mut sample = Sample::default();
         sample.role("n1", "<b>&");
         assert!(
-            super::inline(&drawn(&sample.events(), &Address::default()))
+            super::inline(&draw_figure(&sample.events(), &Address::default()))
                 .as_str()
                 .contains(">&lt;b&gt;&amp;<")
         );

@@ -1,7 +1,7 @@
 //! A table of the messages in the diagram, for screen readers and for users who want exact numbers.
 
 use leptos::{html, prelude::*};
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::{count_with_noun, group_digits};
 
 use super::{figure::DrawnArrow, state::State};
 
@@ -21,7 +21,7 @@ pub fn Table(state: State) -> impl IntoView {
     view! {
         <details class="as-table" node_ref=element on:toggle=toggled>
             <summary>
-                {move || format!("{} as a table", counted(count.get() as u64, "arrow", "arrows"))}
+                {move || format!("{} as a table", count_with_noun(count.get() as u64, "arrow", "arrows"))}
             </summary>
             <div class="table-scroll" tabindex="0" role="region" aria-label="Arrows as a table">
                 <table>
@@ -41,8 +41,8 @@ pub fn Table(state: State) -> impl IntoView {
                                 <th scope="row">{arrow.word}</th>
                                 <td>{arrow.from}</td>
                                 <td>{arrow.to}</td>
-                                <td class="m">{grouped(arrow.send_lamport)}</td>
-                                <td class="m">{grouped(arrow.receive_lamport)}</td>
+                                <td class="m">{group_digits(arrow.send_lamport)}</td>
+                                <td class="m">{group_digits(arrow.receive_lamport)}</td>
                                 <td class="m">{format!("{} {} {}", arrow.kind, arrow.leg, arrow.rpc_id)}</td>
                             </tr>
                         </For>

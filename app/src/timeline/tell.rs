@@ -1,6 +1,6 @@
 //! Describes events and messages in words. Pure functions.
 
-use wiber_api::words::{NBSP, age, counted, grouped, millis, real};
+use wiber_api::words::{NBSP, age, as_float, count_with_noun, group_digits, millis};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind, RpcMessage, TraceEvent},
     status::Role,
@@ -92,11 +92,13 @@ pub fn sentence(event: &TraceEvent) -> String {
     let peer = event.peer.as_deref().unwrap_or("a peer");
     let detail = event.detail_text();
     let upto = match event.log_index {
-        Some(index) => format!("entry {}", grouped(index)),
+        Some(index) => format!("entry {}", group_digits(index)),
         None => "an entry".to_owned(),
     };
     let records = match event.records {
-        Some(records) if records > 0 => format!(", {}", counted(u64::from(records), "record", "records")),
+        Some(records) if records > 0 => {
+            format!(", {}", count_with_noun(u64::from(records), "record", "records"))
+        }
         _ => String::new(),
     };
     let told = match event.kind {
@@ -106,7 +108,7 @@ pub fn sentence(event: &TraceEvent) -> String {
                 .as_ref()
                 .map_or("a message", |rpc| arrow_word(rpc, detail));
             let entries = match event.log_index {
-                Some(index) => format!(" up to entry {}", grouped(index)),
+                Some(index) => format!(" up to entry {}", group_digits(index)),
                 None => String::new(),
             };
             if event.kind == EventKind::Send {
@@ -156,10 +158,10 @@ pub fn with_node_names(text: &str, names: &[(String, String)]) -> String {
 }
 
 /// Formats the time between two events. The time can be negative, because the nodes' clocks may disagree.
-pub fn span(us: i64) -> String {
+pub fn format_time_difference(us: i64) -> String {
     let sign = if us < 0 { "−" } else { "" };
     if us.abs() < 1_000_000 {
-        format!("{sign}{}{NBSP}ms", millis(real(us.abs()) / 1_000.0))
+        format!("{sign}{}{NBSP}ms", millis(as_float(us.abs()) / 1_000.0))
     } else {
         format!("{sign}{}", age((us.unsigned_abs() + 50_000) / 100_000 * 100))
     }
@@ -169,7 +171,7 @@ pub fn span(us: i64) -> String {
 mod tests {
     use super::{super::sample::*, *};
 
-    fn told(change: impl FnOnce(&mut TraceEvent), kind: EventKind) -> String {
+    fn sentence_for(change: impl FnOnce(&mut TraceEvent), kind: EventKind) -> String {
         let mut sample = Sample::default();
         sample.mark("n2", kind);
         let mut event = sample.events().remove(0);
@@ -180,25 +182,28 @@ mod tests {
     #[test]
     fn events_are_described_in_sentences() {
         assert_eq!(
-            told(|event| event.log_index = Some(4_815), EventKind::Flush),
+            sentence_for(|event| event.log_index = Some(4_815), EventKind::Flush),
             "n2 has flushed entry 4,815 to disk"
         );
         assert_eq!(
-            told(
+            sentence_for(
                 |event| event.detail = Some("leads term 7".into()),
                 EventKind::Role
             ),
             "n2 leads term 7"
         );
         assert_eq!(
-            told(
+            sentence_for(
                 |event| event.detail = Some("dm:alice:bob a1".into()),
                 EventKind::Publish
             ),
             "n2 receives a record from a client: dm:alice:bob a1"
         );
         let answered = |event: &mut TraceEvent| event.detail = Some("answered dm:alice:bob a1".into());
-        assert_eq!(told(answered, EventKind::Deliver), "n2 answered dm:alice:bob a1");
+        assert_eq!(
+            sentence_for(answered, EventKind::Deliver),
+            "n2 answered dm:alice:bob a1"
+        );
         let sent = |event: &mut TraceEvent| {
             event.peer = Some("n3".into());
             event.log_index = Some(7);
@@ -210,7 +215,7 @@ mod tests {
             });
         };
         assert_eq!(
-            told(sent, EventKind::Send),
+            sentence_for(sent, EventKind::Send),
             "n2 sends “append” to n3 up to entry 7, 2\u{a0}records"
         );
     }

@@ -26,11 +26,11 @@ pub struct EventId {
 }
 
 impl EventId {
-    pub fn is(&self, event: &TraceEvent) -> bool {
+    pub fn identifies(&self, event: &TraceEvent) -> bool {
         event.seq == self.seq && event.epoch == self.epoch && event.node == self.node
     }
 
-    pub fn of(event: &TraceEvent) -> Self {
+    pub fn from_event(event: &TraceEvent) -> Self {
         Self {
             node: event.node.clone(),
             epoch: event.epoch,
@@ -108,7 +108,7 @@ struct SendsAndReceives {
 }
 
 impl<'a> Trace<'a> {
-    pub fn read(events: impl IntoIterator<Item = &'a TraceEvent>) -> Self {
+    pub fn from_events(events: impl IntoIterator<Item = &'a TraceEvent>) -> Self {
         let mut known = HashSet::new();
         let mut events: Vec<&TraceEvent> = events
             .into_iter()
@@ -117,8 +117,8 @@ impl<'a> Trace<'a> {
         sort_by_key(&mut events, |&event| {
             (event.lamport, &event.node, event.epoch, event.seq)
         });
-        let (arrows, unpaired) = pair(&events);
-        let (before, after) = lanes(&events);
+        let (arrows, unpaired) = pair_sends_and_receives(&events);
+        let (before, after) = lane_neighbours(&events);
         let mut counterpart = vec![None; events.len()];
         for arrow in &arrows {
             counterpart[arrow.send] = Some(arrow.receive);
@@ -135,7 +135,7 @@ impl<'a> Trace<'a> {
     }
 
     pub fn find(&self, id: &EventId) -> Option<usize> {
-        self.events.iter().position(|event| id.is(event))
+        self.events.iter().position(|event| id.identifies(event))
     }
 
     /// Returns the causal relation of every event to the event at the index `selected`.
@@ -170,7 +170,7 @@ impl<'a> Trace<'a> {
     }
 }
 
-fn pair(events: &[&TraceEvent]) -> (Vec<Arrow>, Vec<usize>) {
+fn pair_sends_and_receives(events: &[&TraceEvent]) -> (Vec<Arrow>, Vec<usize>) {
     let mut messages: HashMap<(RpcKind, Leg, &str), SendsAndReceives> = HashMap::new();
     let mut unpaired = Vec::new();
     for (place, event) in events.iter().enumerate() {
@@ -193,7 +193,7 @@ fn pair(events: &[&TraceEvent]) -> (Vec<Arrow>, Vec<usize>) {
     let mut arrows = Vec::new();
     for ends in messages.into_values() {
         match (ends.sends.as_slice(), ends.receives.as_slice()) {
-            (&[send], &[receive]) if name_each_other(events[send], events[receive]) => {
+            (&[send], &[receive]) if are_mutual_peers(events[send], events[receive]) => {
                 arrows.push(Arrow { send, receive });
             }
             (sends, receives) => unpaired.extend(sends.iter().chain(receives)),
@@ -204,7 +204,7 @@ fn pair(events: &[&TraceEvent]) -> (Vec<Arrow>, Vec<usize>) {
     (arrows, unpaired)
 }
 
-fn name_each_other(send: &TraceEvent, receive: &TraceEvent) -> bool {
+fn are_mutual_peers(send: &TraceEvent, receive: &TraceEvent) -> bool {
     send.node != receive.node
         && send.peer.as_deref() == Some(receive.node.as_str())
         && receive.peer.as_deref() == Some(send.node.as_str())
@@ -212,7 +212,7 @@ fn name_each_other(send: &TraceEvent, receive: &TraceEvent) -> bool {
 
 type Neighbours = Vec<Option<usize>>;
 
-fn lanes(events: &[&TraceEvent]) -> (Neighbours, Neighbours) {
+fn lane_neighbours(events: &[&TraceEvent]) -> (Neighbours, Neighbours) {
     let mut lanes: HashMap<&str, Vec<usize>> = HashMap::new();
     for (place, event) in events.iter().enumerate() {
         lanes.entry(event.node.as_str()).or_default().push(place);

@@ -10,8 +10,8 @@ fn arrows(trace: &Trace<'_>) -> Vec<(String, String)> {
         .iter()
         .map(|arrow| {
             (
-                EventId::of(trace.events[arrow.send]).to_string(),
-                EventId::of(trace.events[arrow.receive]).to_string(),
+                EventId::from_event(trace.events[arrow.send]).to_string(),
+                EventId::from_event(trace.events[arrow.receive]).to_string(),
             )
         })
         .collect()
@@ -22,7 +22,7 @@ fn an_arrow_pairs_the_send_and_the_receive_of_one_message() {
     let mut sample = Sample::default();
     let (send, receive) = sample.message("n1", "n2", RpcKind::Append, Leg::Request);
     let events = sample.events();
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     assert_eq!(arrows(&trace), [(send.to_string(), receive.to_string())]);
     assert!(trace.unpaired.is_empty());
 }
@@ -32,7 +32,7 @@ fn the_request_and_the_response_of_an_rpc_are_two_arrows() {
     let mut sample = Sample::default();
     sample.rpc("n1", "n2", RpcKind::Append);
     let events = sample.events();
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     assert_eq!(trace.arrows.len(), 2);
     let legs: Vec<Leg> = trace
         .arrows
@@ -47,10 +47,10 @@ fn arrival_order_and_duplicates_do_not_change_the_arrows() {
     let mut sample = Sample::default();
     sample.election("n2", &["n1", "n3"]);
     let events = sample.events();
-    let expected = arrows(&Trace::read(&events));
+    let expected = arrows(&Trace::from_events(&events));
     let mut repeated: Vec<TraceEvent> = events.iter().rev().chain(&events).cloned().collect();
     repeated.rotate_left(5);
-    assert_eq!(arrows(&Trace::read(&repeated)), expected);
+    assert_eq!(arrows(&Trace::from_events(&repeated)), expected);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_receive_that_names_another_sender_is_not_paired() {
     sample.message("n1", "n2", RpcKind::Append, Leg::Request);
     let mut events = sample.events();
     events[1].peer = Some("n3".into());
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     assert!(trace.arrows.is_empty());
     assert_eq!(trace.unpaired.len(), 2);
 }
@@ -72,7 +72,7 @@ fn a_receive_with_two_possible_sends_is_not_paired() {
     let mut twin = events[0].clone();
     twin.seq = 99;
     events.push(twin);
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     assert!(trace.arrows.is_empty());
     assert_eq!(trace.unpaired.len(), 3);
 }
@@ -80,10 +80,10 @@ fn a_receive_with_two_possible_sends_is_not_paired() {
 #[test]
 fn a_lost_message_is_unpaired() {
     let mut sample = Sample::default();
-    sample.lost("n1", "n3", RpcKind::Vote);
+    sample.lost_request("n1", "n3", RpcKind::Vote);
     sample.rpc("n1", "n2", RpcKind::Vote);
     let events = sample.events();
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     assert_eq!(trace.arrows.len(), 2);
     assert_eq!(trace.unpaired.len(), 1);
     assert_eq!(trace.events[trace.unpaired[0]].peer.as_deref(), Some("n3"));
@@ -100,7 +100,7 @@ fn causality_follows_arrows_and_lanes() {
     let effect = sample.mark("n3", EventKind::Flush);
     let beside = sample.mark("n1", EventKind::Apply);
     let events = sample.events();
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     let cone = trace.cone(trace.find(&selected).unwrap());
     let relation = |id: &EventId| cone[trace.find(id).unwrap()];
     assert_eq!(relation(&selected), Relation::Selected);
@@ -114,10 +114,10 @@ fn causality_follows_arrows_and_lanes() {
 #[test]
 fn a_lost_message_causes_nothing_on_its_receiver() {
     let mut sample = Sample::default();
-    let lost = sample.lost("n1", "n2", RpcKind::Append);
+    let lost = sample.lost_request("n1", "n2", RpcKind::Append);
     let later = sample.mark("n2", EventKind::Commit);
     let events = sample.events();
-    let trace = Trace::read(&events);
+    let trace = Trace::from_events(&events);
     let cone = trace.cone(trace.find(&later).unwrap());
     assert_eq!(cone[trace.find(&lost).unwrap()], Relation::Concurrent);
 }
@@ -136,11 +136,11 @@ fn an_event_id_survives_formatting_and_parsing() {
 
 proptest! {
     #[test]
-    fn every_arrow_pairs_one_message_between_two_nodes(steps in script(), drop in prop::collection::vec(any::<bool>(), 400)) {
+    fn every_arrow_pairs_one_message_between_two_nodes(steps in random_events(), drop in prop::collection::vec(any::<bool>(), 400)) {
         let mut events = play(&steps).events();
         let mut drop = drop.into_iter();
         events.retain(|_| drop.next() != Some(true));
-        let trace = Trace::read(&events);
+        let trace = Trace::from_events(&events);
         for arrow in &trace.arrows {
             let (send, receive) = (trace.events[arrow.send], trace.events[arrow.receive]);
             prop_assert_eq!((send.kind, receive.kind), (EventKind::Send, EventKind::Receive));
@@ -154,10 +154,10 @@ proptest! {
     }
 
     #[test]
-    fn past_and_future_are_inverse_relations(steps in script(), first in any::<prop::sample::Index>(), second in any::<prop::sample::Index>()) {
+    fn past_and_future_are_inverse_relations(steps in random_events(), first in any::<prop::sample::Index>(), second in any::<prop::sample::Index>()) {
         let events = play(&steps).events();
         prop_assume!(!events.is_empty());
-        let trace = Trace::read(&events);
+        let trace = Trace::from_events(&events);
         let (first, second) = (first.index(events.len()), second.index(events.len()));
         prop_assume!(first != second);
         let seen = trace.cone(first)[second];

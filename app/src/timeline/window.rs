@@ -7,7 +7,7 @@ use std::{collections::VecDeque, ops::Range};
 
 use wiber_api::{
     sort::sort_by_key,
-    view::{is_beat, is_read},
+    view::{is_heartbeat_or_probe, is_read_index_event},
 };
 use wiber_protocol::event::{EventKind, TraceEvent};
 
@@ -17,11 +17,11 @@ use super::{
 };
 
 /// Maximum number of events in the diagram, at any width and zoom.
-const EVENTS_DRAWN: usize = 512;
+const MAX_DRAWN_EVENTS: usize = 512;
 /// A link to a moment selects an event only if the event is at most this far from that moment, in microseconds.
-pub const NEAR_US: i64 = 3_000_000;
+pub const MAX_LINK_DISTANCE_US: i64 = 3_000_000;
 /// The events of a running node reach the page at most this much later than those of the others, in microseconds.
-const LATE_US: i64 = 300_000;
+const MAX_ARRIVAL_LAG_US: i64 = 300_000;
 /// Up to this many new events are drawn without waiting for the other nodes' events from the same period.
 const EARLY_EVENTS: usize = 40;
 
@@ -36,7 +36,7 @@ pub fn by_time(mut events: Vec<&TraceEvent>) -> Vec<&TraceEvent> {
 
 /// Orders the live events, which are given in the order of their arrival. Nodes send their events in batches, so under
 /// load the newest ones come from a single node. These are left out until the other nodes have caught up.
-pub fn live(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
+pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let mut lasts: Vec<&TraceEvent> = Vec::new();
     for event in arrived.iter().rev() {
         if !lasts.iter().any(|last| last.node == event.node) {
@@ -45,18 +45,21 @@ pub fn live(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     }
     let times = || lasts.iter().map(|event| event.corrected_us);
     let newest_us = times().max().unwrap_or(0);
-    let complete_us = times().filter(|us| newest_us - us < LATE_US).min().unwrap_or(0);
+    let complete_us = times()
+        .filter(|us| newest_us - us < MAX_ARRIVAL_LAG_US)
+        .min()
+        .unwrap_or(0);
     let mut events = by_time(arrived.iter().collect());
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
-        .filter(|event| !is_beat(event) && !is_read(event));
+        .filter(|event| !is_heartbeat_or_probe(event) && !is_read_index_event(event));
     // If too many events are ahead of the slowest node, stop at the time up to which all nodes have reported. Otherwise
     // drop only the events that are dated far after the newest arrival. Those come from a wrong clock that was not
     // corrected yet.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us
     } else {
-        newest_us + LATE_US
+        newest_us + MAX_ARRIVAL_LAG_US
     };
     events.truncate(events.partition_point(|event| event.corrected_us <= end_us));
     events
@@ -74,7 +77,12 @@ pub fn axis_key(axis: Axis, event: &TraceEvent) -> (i64, i64) {
 }
 
 /// Returns the longest range of `events` around `middle_us` that is at most `width` pixels wide.
-pub fn fit(events: &[&TraceEvent], middle_us: Option<i64>, scale: Scale, width: i64) -> Range<usize> {
+pub fn fitting_range(
+    events: &[&TraceEvent],
+    middle_us: Option<i64>,
+    scale: Scale,
+    width: i64,
+) -> Range<usize> {
     // If the moment is at or after the middle of the newest range, return that range. This keeps the picture unchanged
     // when the user pauses. Searching outwards from the moment could give a different range, because the width does not
     // always grow with the number of events.
@@ -95,7 +103,7 @@ fn fit_around(events: &[&TraceEvent], middle: usize, scale: Scale, width: i64) -
         let start = middle.saturating_sub(count / 2).min(events.len() - count);
         start..start + count
     };
-    let (mut fitting, mut most) = (events.len().min(1), events.len().min(EVENTS_DRAWN));
+    let (mut fitting, mut most) = (events.len().min(1), events.len().min(MAX_DRAWN_EVENTS));
     let mut order: Vec<usize> = around(most).collect();
     sort_by_key(&mut order, |place| axis_key(scale.axis, events[*place]));
     while fitting < most {
@@ -119,7 +127,7 @@ pub fn selected<'a>(
     address: &Address,
 ) -> Option<&'a TraceEvent> {
     if let Some(id) = &address.selected {
-        return known.iter().copied().find(|event| id.is(event));
+        return known.iter().copied().find(|event| id.identifies(event));
     }
     let at_us = address.at.filter(|at| matches!(at, Moment::Linked { .. }))?.us();
     // Many events share a millisecond. Prefer the rare kinds of event, because links come from the list *What happened*,
@@ -129,15 +137,18 @@ pub fn selected<'a>(
         let is_rare = matches!(event.kind, EventKind::Role | EventKind::Vote | EventKind::Fault);
         (!(is_rare && (0..1_000).contains(&after_us)), after_us.abs())
     };
-    between(visible, (at_us - NEAR_US, at_us + NEAR_US))
-        .iter()
-        .copied()
-        .min_by_key(rank)
+    between(
+        visible,
+        (at_us - MAX_LINK_DISTANCE_US, at_us + MAX_LINK_DISTANCE_US),
+    )
+    .iter()
+    .copied()
+    .min_by_key(rank)
 }
 
 /// Returns how many events are missing, by counting the gaps in each process's sequence numbers. An RPC that sampling
 /// left out counts as one event.
-pub fn missing(events: &[&TraceEvent]) -> u64 {
+pub fn count_missing_events(events: &[&TraceEvent]) -> u64 {
     let mut runs: Vec<(&TraceEvent, u64, u64)> = Vec::new();
     for &event in events {
         match runs
@@ -161,14 +172,14 @@ mod tests {
         let mut sample = Sample::default();
         sample.mark("n2", EventKind::Append);
         sample.mark("n1", EventKind::Append);
-        assert_eq!(live(&sample.events().into()).len(), 2);
+        assert_eq!(ordered_live_events(&sample.events().into()).len(), 2);
         for _ in 0..100 {
             sample.mark("n1", EventKind::Append);
         }
-        assert_eq!(live(&sample.events().into()).len(), 1);
-        sample.wait_us(LATE_US);
+        assert_eq!(ordered_live_events(&sample.events().into()).len(), 1);
+        sample.wait_us(MAX_ARRIVAL_LAG_US);
         sample.mark("n1", EventKind::Append);
-        assert_eq!(live(&sample.events().into()).len(), 103);
+        assert_eq!(ordered_live_events(&sample.events().into()).len(), 103);
     }
 
     #[test]
@@ -176,9 +187,9 @@ mod tests {
         let mut sample = Sample::default();
         sample.publish("n1", "n2", 1);
         let events = sample.events();
-        assert_eq!(missing(&events.iter().collect::<Vec<_>>()), 0);
+        assert_eq!(count_missing_events(&events.iter().collect::<Vec<_>>()), 0);
         assert_eq!(
-            missing(&events.iter().filter(|event| event.seq != 2).collect::<Vec<_>>()),
+            count_missing_events(&events.iter().filter(|event| event.seq != 2).collect::<Vec<_>>()),
             3
         );
     }

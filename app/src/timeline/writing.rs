@@ -2,7 +2,7 @@
 
 use wiber_api::{
     sort::sort_by_key,
-    words::{grouped, real},
+    words::{as_float, group_digits},
 };
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
@@ -18,9 +18,9 @@ use super::{
 };
 
 /// The average width of a character in the serif italic font at 13 px, in pixels.
-const WORD_PX: f64 = 6.2;
+const WORD_CHAR_PX: f64 = 6.2;
 /// The average width of a character in the monospace font at 11 px, in pixels.
-const NUMBER_PX: f64 = 6.7;
+const NUMBER_CHAR_PX: f64 = 6.7;
 pub(super) const LINE_HEIGHT: f64 = 14.0;
 /// The distance from the top of a label to the baseline of its text, in pixels.
 pub(super) const BASELINE: f64 = 11.0;
@@ -36,12 +36,12 @@ pub(super) fn width(word: &str, number: &str) -> f64 {
     } else {
         4.0
     };
-    word.chars().count() as f64 * WORD_PX + number.chars().count() as f64 * NUMBER_PX + space
+    word.chars().count() as f64 * WORD_CHAR_PX + number.chars().count() as f64 * NUMBER_CHAR_PX + space
 }
 
 /// Places a label. Uses the first of the `wordings` that fits at any of the `places`. Returns the position and the
 /// index of the wording, or `None` if there is no room.
-fn write(
+fn place_label(
     layout: &mut LabelLayout,
     wordings: &[(String, String)],
     places: impl Fn(f64) -> Vec<(f64, f64)>,
@@ -64,7 +64,7 @@ fn write(
 
 /// Labels the arrows with words and Lamport times, as far as there is room. The most important arrows are labelled
 /// first.
-pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &Numbering) -> Vec<Label> {
+pub fn arrow_labels(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &Numbering) -> Vec<Label> {
     let asks = |arrow: &DrawnArrow| matches!(arrow.kind, "vote" | "pre_vote");
     let rank = |arrow: &DrawnArrow| match arrow.kind {
         "vote" | "pre_vote" | "transfer" | "join" => 0,
@@ -99,7 +99,7 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &
                     })
                     .collect()
             };
-            let (x, y, wording) = write(layout, &wordings, places)?;
+            let (x, y, wording) = place_label(layout, &wordings, places)?;
             let (word, number) = wordings[wording].clone();
             let style = if asks(arrow) {
                 LabelStyle::Election
@@ -121,7 +121,7 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &
 
 /// Labels each base (the value subtracted from the shown Lamport times) at the height `top`, near the first event that
 /// uses that base.
-pub fn bases(
+pub fn base_labels(
     layout: &mut LabelLayout,
     spots: &[EventPosition],
     numbering: &Numbering,
@@ -136,13 +136,13 @@ pub fn bases(
             } else {
                 ("after the jump, from", first.x)
             };
-            let wordings = [(word.to_owned(), grouped(base.value))];
+            let wordings = [(word.to_owned(), group_digits(base.value))];
             let places = |width: f64| {
                 let rows = [top, top - LINE_HEIGHT - 4.0].into_iter();
                 rows.flat_map(|y| [0.0, 0.5, 1.0].map(|share| (left - share * width, y)))
                     .collect()
             };
-            let (x, y, _) = write(layout, &wordings, places)?;
+            let (x, y, _) = place_label(layout, &wordings, places)?;
             let [(word, number)] = wordings;
             Some(Label {
                 x,
@@ -193,11 +193,11 @@ pub fn notes(
                 let higher = [(spot.x + 5.0, above - 15.0), (spot.x + 5.0, below + 15.0)];
                 near.into_iter().chain(far).chain(higher).collect()
             };
-            let (x, y, wording) = write(layout, &wordings, places).or_else(|| {
+            let (x, y, wording) = place_label(layout, &wordings, places).or_else(|| {
                 // A fault or a new leader matters more than the arrows behind its note.
                 layout.covers_lines = event.kind == EventKind::Fault
                     || (event.kind == EventKind::Role && role_in(&wordings[1].0) == Some(Role::Leader));
-                let found = write(layout, &wordings, places);
+                let found = place_label(layout, &wordings, places);
                 layout.covers_lines = false;
                 found
             })?;
@@ -251,8 +251,8 @@ pub fn ticks(places: &XPositions<'_>, axis: Axis, right: i64, numbering: &Number
     let mut free_from = 0.0;
     let mut ticks = Vec::new();
     for &(value, x) in &places.columns {
-        if real(x) - half >= free_from && half <= real(right - x) {
-            free_from = real(x) + half + TICK_SPACE_PX;
+        if as_float(x) - half >= free_from && half <= as_float(right - x) {
+            free_from = as_float(x) + half + TICK_SPACE_PX;
             ticks.push(Tick {
                 x,
                 text: tick_text(value, axis, numbering),
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_time_on_the_axis_has_four_decimals() {
-        let numbering = Numbering::of([94_561_025]);
+        let numbering = Numbering::from_times([94_561_025]);
         assert_eq!(
             tick_text(1_729_459_216_204_480, Axis::Corrected, &numbering),
             "16.2044"

@@ -2,11 +2,11 @@
 
 use leptos::prelude::*;
 use serde::{Deserialize, de::IgnoredAny};
-use wiber_api::words::{bytes, encoded};
+use wiber_api::words::{bytes, percent_encode};
 use wiber_protocol::work::DelayedRecord;
 
 use super::{
-    place::{Place, query},
+    place::{TopicPageQuery, query},
     state::Topic,
 };
 use crate::{
@@ -31,7 +31,7 @@ struct Page {
 /// The table of delayed messages. It begins after the message id in the URL's `key` parameter.
 pub(super) fn table(topic: Topic) -> AnyView {
     let page = rest::load::<Page>(Refresh::Seconds(2), move || {
-        topic.api("/delayed") + &query(&[("limit", "100".to_owned()), ("after", topic.listed.get().key)])
+        topic.api_path("/delayed") + &query(&[("limit", "100".to_owned()), ("after", topic.listed.get().key)])
     });
     let row = move |record: &DelayedRecord| {
         let ((day, year), time) = (
@@ -47,14 +47,14 @@ pub(super) fn table(topic: Topic) -> AnyView {
             record.id.clone(),
             texts
                 .iter()
-                .map(|text| Markup::of(text))
+                .map(|text| Markup::from_part(text))
                 .chain([action("cancel", &record.id)])
                 .collect(),
         )
     };
     let cancelling = Operation::default();
     let cancel = Callback::new(move |(_, id): (String, String)| {
-        let path = topic.api(&format!("/delayed/{}", encoded(&id)));
+        let path = topic.api_path(&format!("/delayed/{}", percent_encode(&id)));
         cancelling.start(async move {
             rest::send::<IgnoredAny>("DELETE", &path, None).await?;
             page.reload();
@@ -64,7 +64,7 @@ pub(super) fn table(topic: Topic) -> AnyView {
     let next = text(move || {
         page.read(|page| page.next_after.clone())
             .map(|key| {
-                topic.href(&Place {
+                topic.href(&TopicPageQuery {
                     key,
                     ..topic.listed.get()
                 })

@@ -7,22 +7,22 @@ use leptos::{html::Section, prelude::*, task::spawn_local};
 use serde::Deserialize;
 use wiber_api::{
     preview::{hex_bytes, is_binary},
-    words::{bytes, grouped},
+    words::{bytes, group_digits},
 };
 use wiber_protocol::line::RecordDetails;
 
 use super::{
-    body::{hex_dump, indented, is_json, visible},
+    body::{hex_dump, indented, is_json, reveal_control_chars},
     browser,
     controls::{button, link, note, text},
     facts::facts,
     list::Feed,
-    place::Place,
+    place::TopicPageQuery,
     publish::Composer,
     state::Topic,
 };
 use crate::{
-    markup::shown,
+    markup::inner_html_signal,
     pages,
     reactive::memo,
     rest::{Refresh, load},
@@ -31,8 +31,8 @@ use crate::{
 };
 
 /// Only this many bytes of a body are shown until the user asks for the rest.
-const FIRST_BYTES: usize = 16_000;
-const DELETED: &str = "This message was deleted: purged, expired, replaced, or done in a queue.";
+const INITIAL_BODY_BYTES: usize = 16_000;
+const DELETED_TEXT: &str = "This message was deleted: purged, expired, replaced, or done in a queue.";
 
 #[derive(Deserialize)]
 struct Page {
@@ -46,12 +46,12 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
     let found = load_record(feed, offset);
     let content = move || match found.get() {
         Ok(record) => untrack(|| message(topic, composer, record)),
-        Err(reason) if reason == DELETED => {
+        Err(reason) if reason == DELETED_TEXT => {
             let offset = offset.get();
             untrack(|| {
                 vec![
                     note("topic-nothing", reason.into()),
-                    crate::group::past(topic.groups, offset),
+                    crate::group::deleted_message_history(topic.groups, offset),
                 ]
                 .into_any()
             })
@@ -76,7 +76,7 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
         <section class="topic-detail" aria-label="Selected message" node_ref=section>
             <div class="title">
                 <p>{explained(Word::Offset, "offset")}</p>
-                <h2>{text(move || grouped(offset.get()))}</h2>
+                <h2>{text(move || group_digits(offset.get()))}</h2>
                 <div class="end">
                     {link("previous", text(move || to(feed.window.read().previous(offset.get()))))}
                     {link("next", text(move || to(feed.window.read().first_from(offset.get().saturating_add(1)))))}
@@ -93,7 +93,7 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
 fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>, String>> {
     let topic = feed.topic;
     let page = load::<Page>(Refresh::Never, move || {
-        topic.api(&format!(
+        topic.api_path(&format!(
             "/records?from={}&limit=1&consistency=local",
             offset.get()
         ))
@@ -124,11 +124,11 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
         // offset arrives.
         let offset = offset.get_untracked();
         match (&*page.value.read(), page.error.get()) {
-            (_, Some(error)) if error.status == Some(410) => Err(DELETED.to_owned()),
+            (_, Some(error)) if error.status == Some(410) => Err(DELETED_TEXT.to_owned()),
             (Some(page), _) => match page.records.first() {
                 Some(record) if record.offset == offset => Ok(Arc::new(record.clone())),
                 _ if offset > page.high_watermark => Err("No message has this offset.".to_owned()),
-                _ => Err(DELETED.to_owned()),
+                _ => Err(DELETED_TEXT.to_owned()),
             },
             (None, error) => Err(error.map_or_else(|| "Loading…".to_owned(), |error| error.detail)),
         }
@@ -177,7 +177,7 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
             .unwrap_or(&views[0])
     });
     let tabs: Vec<_> = views.iter().map(|name| tab(topic, name, view)).collect();
-    let (size, limit) = (content.len(), RwSignal::new(FIRST_BYTES));
+    let (size, limit) = (content.len(), RwSignal::new(INITIAL_BODY_BYTES));
     let file_name = format!("{}-{}.{extension}", record.topic, record.offset);
     let file = format!(
         "data:application/octet-stream;base64,{}",
@@ -189,13 +189,16 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
         match view.get() {
             "JSON" => indented(start),
             "hex" => hex_dump(&content[..size.min(limit.get())]),
-            _ => visible(start),
+            _ => reveal_control_chars(start),
         }
     };
     let rest = text(move || {
         text_if(
             size > limit.get(),
-            format!("These are the first {}. Show all", bytes(FIRST_BYTES as u64)),
+            format!(
+                "These are the first {}. Show all",
+                bytes(INITIAL_BODY_BYTES as u64)
+            ),
         )
     });
     view! {
@@ -205,7 +208,7 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
             {copy}
             <a class="word" download=file_name href=file>"download"</a>
         </div>
-        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=shown(html)></div>
+        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=inner_html_signal(html)></div>
         {button("word", rest, move || limit.set(usize::MAX))}
     }
     .into_any()
@@ -213,7 +216,7 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
 
 fn tab(topic: Topic, name: &'static str, shown: Memo<&'static str>) -> AnyView {
     let href = text(move || {
-        topic.href(&Place {
+        topic.href(&TopicPageQuery {
             view: name.to_ascii_lowercase(),
             ..topic.place.get()
         })

@@ -2,15 +2,15 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     preview::header_lines,
-    words::{grouped, time_of_day, within},
+    words::{error_bound, group_digits, time_of_day},
 };
 use wiber_protocol::line::RecordDetails;
 
 use super::{
     controls::{fact, text},
-    place::Place,
+    place::TopicPageQuery,
     state::Topic,
 };
 use crate::{
@@ -24,18 +24,18 @@ use crate::{
 pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {
     let mut facts = Vec::new();
     if let Some(key) = record.key.clone() {
-        let all = topic.href(&Place {
+        let all = topic.href(&TopicPageQuery {
             key: key.clone(),
-            ..Place::default()
+            ..TopicPageQuery::default()
         });
         let ends = record
             .ends_key
             .then_some(" ends with this tombstone")
             .or(wiber_api::preview::deletes_key(record).then_some(" is deleted by this message"));
-        facts.push(fact("key", (code_link(all, isolated(&key)), ends).into_any()));
+        facts.push(fact("key", (code_link(all, isolate_bidi(&key)), ends).into_any()));
     }
     if !record.headers.is_empty() || record.more_headers {
-        facts.push(fact("headers", code(isolated(&header_lines(record)).into())));
+        facts.push(fact("headers", code(isolate_bidi(&header_lines(record)).into())));
     }
     facts.push(fact("published", times(topic, record)));
     if let Some(ttl_ms) = record.ttl_ms {
@@ -52,7 +52,7 @@ pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {
     ));
     let entry = code_link(
         pages::log_entry(&record.node, record.log_index),
-        grouped(record.log_index),
+        group_digits(record.log_index),
     );
     facts.push(fact(
         "stored",
@@ -85,14 +85,15 @@ fn times(topic: Topic, record: &RecordDetails) -> AnyView {
         format!("{day} {year}, {}{other}", zone.name())
     });
     #[expect(clippy::cast_precision_loss, reason = "a bound is far below 2^52 µs")]
-    let bound = record
-        .bound_us
-        .map_or_else(|| "not synchronised".to_owned(), |us| within(us as f64 / 1_000.0));
+    let bound = record.bound_us.map_or_else(
+        || "not synchronised".to_owned(),
+        |us| error_bound(us as f64 / 1_000.0),
+    );
     view! {
         <p>{date}</p>
         <p>{time(record.corrected_us)}" "{explained(Word::ClusterTime, "cluster time")}{format!(", {bound}")}</p>
         <p>{time(record.ts_us)}" by the clock of "{code_link(pages::node(&record.node), record.node.clone())}", which took it"</p>
-        <p>{code(grouped(record.logical_time).into())}" "{explained(Word::Lamport, "Lamport time")}</p>
+        <p>{code(group_digits(record.logical_time).into())}" "{explained(Word::Lamport, "Lamport time")}</p>
     }
     .into_any()
 }

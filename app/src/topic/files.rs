@@ -1,6 +1,6 @@
 //! The files that a user chooses to publish, and their limits.
 
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 use wiber_protocol::record::MAX_BODY_BYTES;
 
 /// More files than this are refused.
@@ -18,8 +18,8 @@ pub(crate) fn check_size(what: &str, bytes: u64) -> Result<(), String> {
     if bytes > max {
         return Err(format!(
             "{what} has {} bytes. The limit is {}.",
-            grouped(bytes),
-            grouped(max)
+            group_digits(bytes),
+            group_digits(max)
         ));
     }
     Ok(())

@@ -5,14 +5,14 @@ use serde::de::IgnoredAny;
 use wiber_api::{
     console::{KeyValue, KeyValues},
     preview::is_binary,
-    words::{bytes, encoded, grouped},
+    words::{bytes, group_digits, percent_encode},
 };
 use wiber_protocol::line::RecordDetails;
 
 use super::{
-    body::visible,
+    body::reveal_control_chars,
     browser::new_producer,
-    place::{Place, Start, query},
+    place::{Start, TopicPageQuery, query},
     state::Topic,
 };
 use crate::{
@@ -23,20 +23,21 @@ use crate::{
     rest::{self, Body, Loaded, Refresh},
     ui::{
         controls::{button, field, focus, link, note, text},
-        parts::{Operation, section, stale_note, text_if, when},
+        parts::{Operation, section, stale_note, text_if, time_or_age_text},
         sheet::{Columns, Row, action, anchor, form, sheet},
     },
 };
 
-const EXISTS: &str = "Not stored: this key exists. Use “edit” in its row.";
-const CHANGED: &str = "Not stored: the key has changed since you opened it. Use “edit” to get the new value.";
-const KEYS: Columns = &[
+const KEY_EXISTS_ERROR: &str = "Not stored: this key exists. Use “edit” in its row.";
+const KEY_CHANGED_ERROR: &str =
+    "Not stored: the key has changed since you opened it. Use “edit” to get the new value.";
+const KEY_COLUMNS: Columns = &[
     ("m", "key"),
     ("m cut", "value"),
     ("m", "changed"),
     ("acts", "actions"),
 ];
-const FILES: Columns = &[
+const FILE_COLUMNS: Columns = &[
     ("m", "file"),
     ("num", "size"),
     ("m", "changed"),
@@ -55,7 +56,7 @@ struct Editor {
     operation: Operation,
 }
 
-fn short(topic: Topic, key: &str) -> String {
+fn strip_bucket_prefix(topic: Topic, key: &str) -> String {
     key.strip_prefix(&topic.bucket_prefix().unwrap_or_default())
         .unwrap_or(key)
         .to_owned()
@@ -63,18 +64,18 @@ fn short(topic: Topic, key: &str) -> String {
 
 fn row(topic: Topic, KeyValue { record, file }: &KeyValue) -> Row {
     let key = record.key.clone().unwrap_or_default();
-    let changed = Markup::of(&when(
+    let changed = Markup::from_part(&time_or_age_text(
         topic.live,
         record.at_us / 1_000,
         untrack(|| topic.live.now_ms()),
     ));
     if let Some(file) = file {
-        let href = prefixed(&topic.api(&format!("/file?offset={}", record.offset)));
+        let href = prefixed(&topic.api_path(&format!("/file?offset={}", record.offset)));
         return (
             key,
             vec![
-                visible(&file.name),
-                Markup::of(&bytes(file.bytes)),
+                reveal_control_chars(&file.name),
+                Markup::from_part(&bytes(file.bytes)),
                 changed,
                 markup!(r#"<a class="word" href="{href}" download aria-label="download {}">download</a>"#, file.name; href),
             ],
@@ -84,14 +85,14 @@ fn row(topic: Topic, KeyValue { record, file }: &KeyValue) -> Row {
         _ if record.deletes_key => markup!("<em>deleted</em>"),
         0 => markup!("<em>empty</em>"),
         size if record.binary => markup!("<em>binary, {}</em>", bytes(size)),
-        _ => visible(&record.text),
+        _ => reveal_control_chars(&record.text),
     };
     let (name, history) = (
-        short(topic, &key),
+        strip_bucket_prefix(topic, &key),
         anchor(
-            &topic.href(&Place {
+            &topic.href(&TopicPageQuery {
                 key: key.clone(),
-                ..Place::default()
+                ..TopicPageQuery::default()
             }),
             "history",
         ),
@@ -99,7 +100,7 @@ fn row(topic: Topic, KeyValue { record, file }: &KeyValue) -> Row {
     (
         key,
         vec![
-            visible(&name),
+            reveal_control_chars(&name),
             value,
             changed,
             Markup::from_iter([action("edit", &name), history]),
@@ -110,8 +111,8 @@ fn row(topic: Topic, KeyValue { record, file }: &KeyValue) -> Row {
 impl Editor {
     fn open(self, key: &str) {
         let (path, name) = (
-            self.topic.api(&format!("/keys/{}", encoded(key))),
-            short(self.topic, key),
+            self.topic.api_path(&format!("/keys/{}", percent_encode(key))),
+            strip_bucket_prefix(self.topic, key),
         );
         self.operation.start(async move {
             let record: RecordDetails = rest::get(&path).await?;
@@ -128,7 +129,7 @@ impl Editor {
     }
 
     /// Returns the opened record, unless another key was typed since.
-    fn edited(self) -> Option<RecordDetails> {
+    fn edited_record(self) -> Option<RecordDetails> {
         self.opened
             .get()
             .filter(|record| record.key == self.topic.full_key(&self.key.get()).ok())
@@ -136,9 +137,9 @@ impl Editor {
 
     fn store(self, deletes: bool) {
         let (edited, is_bucket, path) = (
-            self.edited(),
+            self.edited_record(),
             self.topic.bucket_prefix().is_some(),
-            self.topic.api("/records"),
+            self.topic.api_path("/records"),
         );
         let key = self.topic.full_key(&self.key.get()).and_then(|key| {
             if key.is_empty() {
@@ -180,14 +181,19 @@ impl Editor {
             let stored = rest::send_with_headers::<IgnoredAny>(
                 "POST",
                 &(path + &query),
-                &super::publish::draft::for_http(&headers),
+                &super::publish::draft::to_http_headers(&headers),
                 Some(body),
             )
             .await;
             self.values.reload();
             stored.map_err(|error| match error.status {
                 Some(409) => ApiError {
-                    detail: if expected == 0 { EXISTS } else { CHANGED }.to_owned(),
+                    detail: if expected == 0 {
+                        KEY_EXISTS_ERROR
+                    } else {
+                        KEY_CHANGED_ERROR
+                    }
+                    .to_owned(),
                     ..error
                 },
                 _ => error,
@@ -209,15 +215,15 @@ impl Editor {
         };
         let delete = button(
             "word",
-            text(move || text_if(self.edited().is_some(), "delete this key")),
+            text(move || text_if(self.edited_record().is_some(), "delete this key")),
             move || self.store(true),
         );
         let condition = text(move || {
-            self.edited()
+            self.edited_record()
                 .map(|record| {
                     format!(
                         "Stored only if offset {} is still its newest value.",
-                        grouped(record.offset)
+                        group_digits(record.offset)
                     )
                 })
                 .unwrap_or_default()
@@ -243,7 +249,7 @@ pub(super) fn table(topic: Topic) -> AnyView {
         } else {
             Start::End
         };
-        topic.api("/values") + &query(&[from.parameter(), ("q", place.search)])
+        topic.api_path("/values") + &query(&[from.parameter(), ("q", place.search)])
     });
     let editor = Editor {
         topic,
@@ -269,11 +275,11 @@ pub(super) fn table(topic: Topic) -> AnyView {
         RwSignal::new(topic.place.get_untracked().search),
         topic.name.read_value().starts_with("OBJ_"),
     );
-    let place = move |start, search| Place {
+    let place = move |start, search| TopicPageQuery {
         start,
         search,
         tab: "keys".to_owned(),
-        ..Place::default()
+        ..TopicPageQuery::default()
     };
     let next = text(move || {
         values
@@ -285,11 +291,11 @@ pub(super) fn table(topic: Topic) -> AnyView {
         form(
             "Find",
             vec![field("find", "in names and values", wanted)],
-            Box::new(move || topic.go(&place(Start::End, wanted.get()))),
+            Box::new(move || topic.navigate_to(&place(Start::End, wanted.get()))),
         ),
         stale_note(values.error, memo(move || values.value.read().is_some())),
         sheet(
-            if is_store { FILES } else { KEYS },
+            if is_store { FILE_COLUMNS } else { KEY_COLUMNS },
             rows,
             memo(|| "Nothing here.".to_owned()),
             Some(Callback::new(move |(_, key): (String, String)| editor.open(&key))),

@@ -3,10 +3,10 @@
 use leptos::prelude::*;
 use leptos_meta::Title;
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     node_state::ClusterSummary,
     role::UserRole,
-    words::{bytes, counted, grouped, per_second},
+    words::{bytes, count_with_noun, group_digits, per_second},
 };
 use wiber_protocol::{line::TopicDetails, status::Outlook};
 
@@ -19,7 +19,7 @@ use crate::{
     live::Connection,
     prefix::prefixed,
     reactive::memo,
-    role::may,
+    role::has_role,
     ui::parts::{link, text_if},
     ui::{headline::separator, title_text, trend::spark},
 };
@@ -27,7 +27,7 @@ use crate::{
 pub(super) fn lede(topic: Topic) -> AnyView {
     let name = topic.name.get_value();
     let (family, own) = name.split_at(name.trim_end_matches('.').rfind('.').map_or(0, |dot| dot + 1));
-    let title = format!("{} · Wiber", isolated(&name));
+    let title = format!("{} · Wiber", isolate_bidi(&name));
     let state = text(move || match &*topic.details.read() {
         _ if problem(topic).is_some() => String::new(),
         Some(_) if topic.live.paused() => "paused".to_owned(),
@@ -37,11 +37,11 @@ pub(super) fn lede(topic: Topic) -> AnyView {
     });
     let trouble = text(move || match problem(topic) {
         Some((clause, _)) => clause.to_owned(),
-        None => group::trouble(topic.groups).unwrap_or_default(),
+        None => group::worst_group_clause(topic.groups).unwrap_or_default(),
     });
     let gloss = text(move || match (problem(topic), &*topic.details.read()) {
         (Some((_, explanation)), _) => explanation,
-        (None, Some(details)) => contents(details) + &group::stream_note(topic.groups),
+        (None, Some(details)) => contents_summary(details) + &group::stream_note(topic.groups),
         (None, None) => text_if(
             topic.is_unknown(),
             "It was deleted, or never had a message. The first message creates it.",
@@ -60,13 +60,13 @@ pub(super) fn lede(topic: Topic) -> AnyView {
         href,
         memo(move || text_if(!href.read().is_empty(), "Open the queue")),
     );
-    let settings = may(UserRole::Operate)
+    let settings = has_role(UserRole::Operate)
         .then(|| button("btn", action, move || topic.change.set(Some(Change::Settings))));
     view! {
         <Title text=title_text(move || title.clone()) />
         <div class="lede">
             <h1>
-                <bdi>{(!family.is_empty()).then(|| view! { <span class="qq">{isolated(family)}</span> })}{isolated(own)}</bdi>
+                <bdi>{(!family.is_empty()).then(|| view! { <span class="qq">{isolate_bidi(family)}</span> })}{isolate_bidi(own)}</bdi>
                 {clause("nw", state)}
                 {clause("alarm", trouble)}
                 {spark(topic.name.get_value())}
@@ -123,28 +123,28 @@ fn rate(details: &TopicDetails) -> String {
     }
 }
 
-fn contents(details: &TopicDetails) -> String {
+fn contents_summary(details: &TopicDetails) -> String {
     let stored = match (details.records, details.high_watermark) {
         (_, 0) => "No message yet.".to_owned(),
         (0, end) => format!(
             "No message is stored. The next one gets offset {}.",
-            grouped(end + 1)
+            group_digits(end + 1)
         ),
         (count, end) => format!(
             "It stores {}{}, {} in all, up to offset {}.",
-            counted(count, "message", "messages"),
+            count_with_noun(count, "message", "messages"),
             details
                 .keys
-                .map(|keys| format!(" with {}", counted(keys, "key", "keys")))
+                .map(|keys| format!(" with {}", count_with_noun(keys, "key", "keys")))
                 .unwrap_or_default(),
             bytes(details.bytes),
-            grouped(end)
+            group_digits(end)
         ),
     };
     match details.delayed {
         Some(count) => format!(
             "{stored} {} for later delivery.",
-            counted(count, "message waits", "messages wait")
+            count_with_noun(count, "message waits", "messages wait")
         ),
         None => stored,
     }

@@ -14,7 +14,7 @@ use leptos::{
 };
 use wiber_api::{
     preview::Needle,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 
 use self::{
@@ -27,7 +27,7 @@ use super::{
     place::Start,
 };
 use crate::{
-    markup::shown,
+    markup::inner_html_signal,
     reactive::{derived, memo},
     ui::parts::text_if,
 };
@@ -44,7 +44,7 @@ struct Finder {
     needle: Memo<Needle>,
     /// True if the text only filters the messages that are already loaded, because it has not been sent to the server.
     is_local: Memo<bool>,
-    shared: Memo<columns::Shared>,
+    shared: Memo<columns::SharedRowContent>,
 }
 
 impl Finder {
@@ -55,7 +55,7 @@ impl Finder {
         Self {
             typed,
             shared: memo(move || {
-                columns::Shared::of(
+                columns::SharedRowContent::from_rows(
                     &feed
                         .window
                         .read()
@@ -89,7 +89,7 @@ pub(super) fn messages(feed: Feed, publish: AnyView) -> AnyView {
                 <p class="end needs-wasm" data-tail=state>{state}</p>
             </div>
             {tools::tools(feed, finder)}
-            <p class="topic-shared topic-text small q" inner_html=shown(move || finder.shared.read().note())></p>
+            <p class="topic-shared topic-text small q" inner_html=inner_html_signal(move || finder.shared.read().note())></p>
             {scroller(feed, finder)}
             <div role="alert">{note("alarm small", error)}</div>
             {publish}
@@ -98,7 +98,7 @@ pub(super) fn messages(feed: Feed, publish: AnyView) -> AnyView {
     .into_any()
 }
 
-pub(super) fn forbidden() -> AnyView {
+pub(super) fn forbidden_notice() -> AnyView {
     view! {
         <section aria-labelledby="messages">
             <div class="title"><h2 id="messages">"Messages"</h2></div>
@@ -111,7 +111,7 @@ pub(super) fn forbidden() -> AnyView {
 fn scroller(feed: Feed, finder: Finder) -> AnyView {
     let topic = feed.topic;
     let scrolled = move |_| {
-        let (is_up, approached) = feed.scroller.moved();
+        let (is_up, approached) = feed.scroller.handle_scroll();
         if is_up {
             feed.tail.set(Tail::Paused);
         }
@@ -135,7 +135,7 @@ fn scroller(feed: Feed, finder: Finder) -> AnyView {
             _ => return,
         };
         event.prevent_default();
-        topic.go(&topic.listed.get().selecting(offset));
+        topic.navigate_to(&topic.listed.get().with_selection(offset));
     };
     let nothing = text(move || {
         let window = feed.window.read();
@@ -157,10 +157,10 @@ fn scroller(feed: Feed, finder: Finder) -> AnyView {
             on:keydown=pressed
         >
             <div>
-                {more(feed, Request::Older)}
+                {load_more_link(feed, Request::Older)}
                 {lines(feed, finder)}
                 {note("topic-nothing", nothing)}
-                {more(feed, Request::Newer)}
+                {load_more_link(feed, Request::Newer)}
             </div>
         </div>
     }
@@ -198,19 +198,25 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
     };
     let widths = text(move || {
         let window = feed.window.read();
-        let keys = window
-            .rows
-            .iter()
-            .filter_map(|row| Some(finder.shared.read().own_key(row.key.as_ref()?).chars().count()));
+        let keys = window.rows.iter().filter_map(|row| {
+            Some(
+                finder
+                    .shared
+                    .read()
+                    .key_without_prefix(row.key.as_ref()?)
+                    .chars()
+                    .count(),
+            )
+        });
         let key_chars = keys.max().unwrap_or(0).min(MAX_KEY_CHARS);
         format!(
             "--offset-chars:{};--key-chars:{key_chars}",
-            grouped(window.loaded.end).len()
+            group_digits(window.loaded.end).len()
         )
     });
     view! {
         // Stop following the topic on mouse down, so that a line does not move away before the click is released.
-        <ol style=widths on:mousedown=move |_| feed.hold(Tail::Selecting)>
+        <ol style=widths on:mousedown=move |_| feed.stop_following(Tail::Selecting)>
             <For each=lines key=key children=draw />
         </ol>
     }
@@ -218,25 +224,25 @@ fn lines(feed: Feed, finder: Finder) -> AnyView {
 }
 
 /// The link to the page before or after the window. With wasm, it adds that page to the list.
-fn more(feed: Feed, request: Request) -> AnyView {
+fn load_more_link(feed: Feed, request: Request) -> AnyView {
     let is_older = request == Request::Older;
     let label = text(move || {
         let window = feed.window.read();
         let (word, left) = if is_older {
-            ("older", window.older())
+            ("older", window.older_count())
         } else {
-            ("newer", window.newer())
+            ("newer", window.newer_count())
         };
         if left == 0 || (!is_older && feed.is_following()) {
             String::new()
         } else if feed.running.get() == Some(request) {
             "loading…".to_owned()
-        } else if !feed.opened.read().searches() {
+        } else if !feed.opened.read().searches_bodies() {
             format!("{word} messages")
         } else {
             format!(
                 "search {word} messages: {} left",
-                counted(left, "offset", "offsets")
+                count_with_noun(left, "offset", "offsets")
             )
         }
     });
@@ -247,7 +253,7 @@ fn more(feed: Feed, request: Request) -> AnyView {
         } else {
             Start::From(loaded.end)
         };
-        feed.topic.href(&feed.opened.get().starting(start))
+        feed.topic.href(&feed.opened.get().with_start(start))
     });
     let clicked = move |event: MouseEvent| {
         if !(event.ctrl_key() || event.meta_key() || event.shift_key()) {

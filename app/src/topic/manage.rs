@@ -7,7 +7,7 @@ mod plan;
 use leptos::prelude::*;
 use wiber_api::{
     role::UserRole,
-    words::{counted, grouped, list},
+    words::{count_with_noun, group_digits, join_with_and},
 };
 use wiber_protocol::{
     settings::{Retention, TopicPolicy},
@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     reactive::{derived, memo},
-    role::may,
+    role::has_role,
     ui::parts::text_if,
-    ui::values::{exact_size, exact_span, further},
+    ui::values::{exact_size, exact_span, other_settings},
 };
 
 pub(super) use self::confirm::dialog;
@@ -32,12 +32,12 @@ pub(super) fn overview(topic: Topic) -> AnyView {
     let retention = memo(move || topic.details.get()?.retention);
     let is_missing = derived(move || topic.details.read().is_none());
     let facts = move || {
-        in_words(settings.get(), retention.get().as_deref())
+        describe_settings(settings.get(), retention.get().as_deref())
             .into_iter()
             .map(|(name, value)| fact(name, value.into_any()))
             .collect_view()
     };
-    let may_operate = may(UserRole::Operate);
+    let may_operate = has_role(UserRole::Operate);
     let refusal = text(move || {
         if may_operate {
             text_if(
@@ -89,7 +89,7 @@ fn section(title: &'static str, hidden: Signal<bool>, content: AnyView) -> AnyVi
     .into_any()
 }
 
-fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'static str, String)> {
+fn describe_settings(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'static str, String)> {
     let Some(settings) = settings else {
         return vec![(
             "keep",
@@ -98,7 +98,7 @@ fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'st
     };
     let count = settings
         .max_records
-        .map(|count| counted(count, "message", "messages"));
+        .map(|count| count_with_noun(count, "message", "messages"));
     let limits: Vec<_> = settings
         .max_bytes
         .map(exact_size)
@@ -137,19 +137,19 @@ fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'st
             if limits.is_empty() {
                 "any size, any number".to_owned()
             } else {
-                list(&limits)
+                join_with_and(&limits)
             },
         ),
         (
             "of each key",
             settings.keep_per_key.map_or_else(
                 || "every message".to_owned(),
-                |count| format!("the newest {}", grouped(count)),
+                |count| format!("the newest {}", group_digits(count)),
             ),
         ),
         ("when full", text_if(!limits.is_empty(), when_full)),
     ];
-    facts.extend(further(&settings.chosen(), &["retention", "keep_done_ms"]));
+    facts.extend(other_settings(&settings.chosen(), &["retention", "keep_done_ms"]));
     facts.retain(|(_, value)| !value.is_empty());
     facts
 }

@@ -1,6 +1,6 @@
 //! What the page of a topic shows, as written in the query of its URL.
 
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::line::parse_seconds;
 
 use super::calendar::Zone;
@@ -33,7 +33,7 @@ impl Start {
 
 /// The parameters of a topic page's URL. An empty string means that the parameter is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct TopicPageQuery {
     pub(super) start: Start,
     /// Only the messages of this key are listed.
     pub(super) key: String,
@@ -50,7 +50,7 @@ pub(super) struct Place {
     pub(super) view: String,
 }
 
-impl Place {
+impl TopicPageQuery {
     /// Ignores unknown and invalid parameters.
     pub(super) fn parse(query: &str, now_ms: i64) -> Self {
         let mut place = Self::default();
@@ -58,8 +58,8 @@ impl Place {
             match (name.as_str(), value.parse().ok()) {
                 // Without wasm, the form sends the field *go to* as the parameter `go`. It may hold a relative time
                 // such as `10m ago`. Round `now_ms` down to a whole minute, so that repeated renderings of the page
-                // compute the same `Place`.
-                ("go", _) => return Self::typed(&value, now_ms - now_ms % 60_000, Zone(0)),
+                // compute the same `TopicPageQuery`.
+                ("go", _) => return Self::from_go_to_text(&value, now_ms - now_ms % 60_000, Zone(0)),
                 ("from", Some(offset)) => place.start = Start::From(offset),
                 ("before", Some(offset)) => place.start = Start::Before(offset),
                 ("last", Some(count)) => place.start = Start::Last(count),
@@ -81,7 +81,7 @@ impl Place {
 
     /// Interprets the field *go to*: an offset, `last 20`, a time, or else a key. The prefix `key`, as in `key 7`, forces
     /// the text to be read as a key.
-    pub(super) fn typed(text: &str, now_ms: i64, zone: Zone) -> Self {
+    pub(super) fn from_go_to_text(text: &str, now_ms: i64, zone: Zone) -> Self {
         let (text, mut place) = (text.trim(), Self::default());
         let number = |text: &str| text.trim().replace(',', "").parse::<u64>().ok();
         if let Some(offset) = number(text) {
@@ -112,7 +112,7 @@ impl Place {
         ])
     }
 
-    pub(super) fn selecting(self, offset: Option<u64>) -> Self {
+    pub(super) fn with_selection(self, offset: Option<u64>) -> Self {
         Self {
             offset,
             view: String::new(),
@@ -120,26 +120,26 @@ impl Place {
         }
     }
 
-    pub(super) fn starting(self, start: Start) -> Self {
+    pub(super) fn with_start(self, start: Start) -> Self {
         Self {
             start,
-            ..self.selecting(None)
+            ..self.with_selection(None)
         }
     }
 
     pub(super) fn is_filtered(&self) -> bool {
-        !self.key.is_empty() || self.searches()
+        !self.key.is_empty() || self.searches_bodies()
     }
 
     /// Returns whether the gateway must look into the bodies.
-    pub(super) fn searches(&self) -> bool {
+    pub(super) fn searches_bodies(&self) -> bool {
         !self.search.is_empty() || !self.having.is_empty()
     }
 
     /// Returns whether the list follows new messages. A search does not, because the gateway would have to read every
     /// new message.
-    pub(super) fn follows(&self) -> bool {
-        self.start == Start::End && self.offset.is_none() && !self.searches()
+    pub(super) fn follows_topic(&self) -> bool {
+        self.start == Start::End && self.offset.is_none() && !self.searches_bodies()
     }
 }
 
@@ -151,7 +151,7 @@ pub(super) fn query(parameters: &[(&str, String)]) -> String {
             if query.is_empty() { "?" } else { "&" },
             name,
             "=",
-            &encoded(value),
+            &percent_encode(value),
         ]);
     }
     query
@@ -171,9 +171,9 @@ mod tests {
             ("a+%41&", "?key=a%2B%2541%26"),
             ("", ""),
         ] {
-            let place = Place::typed(text, 5_050, Zone(0));
+            let place = TopicPageQuery::from_go_to_text(text, 5_050, Zone(0));
             assert_eq!(place.query(), query);
-            assert_eq!(Place::parse(query.trim_start_matches('?'), 0), place);
+            assert_eq!(TopicPageQuery::parse(query.trim_start_matches('?'), 0), place);
         }
     }
 }

@@ -9,13 +9,13 @@ use leptos::{
     prelude::*,
     task::spawn_local,
 };
-use wiber_api::words::{bytes, counted, list};
+use wiber_api::words::{bytes, count_with_noun, join_with_and};
 
 use self::composer::Phase;
 use super::{
     browser,
     controls::{button, checkbox, field, is_empty, link, note, text},
-    place::Place,
+    place::TopicPageQuery,
 };
 use crate::{reactive::derived, ui::parts::text_if};
 
@@ -131,7 +131,7 @@ fn contents(composer: Composer) -> AnyView {
             let count = text.lines().filter(|line| !line.is_empty()).count();
             return format!(
                 "{}, without empty lines.",
-                counted(count as u64, "message", "messages")
+                count_with_noun(count as u64, "message", "messages")
             );
         }
         let count = text.lines().count() as u64;
@@ -139,7 +139,7 @@ fn contents(composer: Composer) -> AnyView {
             count > 1,
             format!(
                 "One message of {}, {}.",
-                counted(count, "line", "lines"),
+                count_with_noun(count, "line", "lines"),
                 bytes(text.len() as u64)
             ),
         )
@@ -152,7 +152,7 @@ fn contents(composer: Composer) -> AnyView {
             .collect();
         text_if(
             !names.is_empty(),
-            format!("Each file becomes one message: {}.", list(&names)),
+            format!("Each file becomes one message: {}.", join_with_and(&names)),
         )
     });
     let line = |text: Signal<String>, control: AnyView| view! { <p class="topic-line" hidden=is_empty(text)><span>{text}</span>{control}</p> };
@@ -187,7 +187,9 @@ fn result(composer: Composer, is_interrupted: Signal<bool>) -> AnyView {
         let offset = composer.outbox.read().stored.last().and_then(|last| last.offset);
         text_if(
             composer.phase.get() == Phase::Done,
-            composer.topic.href(&Place::default().selecting(offset)),
+            composer
+                .topic
+                .href(&TopicPageQuery::default().with_selection(offset)),
         )
     });
     let give_up = text(move || text_if(is_interrupted.get(), "give up, and edit it as a new message"));

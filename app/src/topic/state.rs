@@ -5,16 +5,16 @@ use leptos_router::{
     hooks::{use_location, use_navigate},
     location::Url,
 };
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::line::TopicDetails;
 
-use super::{calendar::Zone, place::Place};
+use super::{calendar::Zone, place::TopicPageQuery};
 use crate::{
     group::{Groups, use_groups},
     live::{Live, use_live},
     pages,
     reactive::memo,
-    rest::{Listing, Loaded, Refresh, listing_of, load},
+    rest::{Listing, Loaded, Refresh, load, topic_listing_path},
 };
 
 #[derive(Clone, Copy)]
@@ -25,9 +25,9 @@ pub(super) struct Topic {
     pub(super) listing: Loaded<Listing>,
     /// `None` while loading, and if the topic does not exist.
     pub(super) details: Memo<Option<TopicDetails>>,
-    pub(super) place: Memo<Place>,
-    /// The current `Place` without the selected message.
-    pub(super) listed: Memo<Place>,
+    pub(super) place: Memo<TopicPageQuery>,
+    /// The current `TopicPageQuery` without the selected message.
+    pub(super) listed: Memo<TopicPageQuery>,
     pub(super) selected: Memo<Option<u64>>,
     pub(super) zone: Memo<Zone>,
     /// The change whose dialog is open.
@@ -71,11 +71,11 @@ impl Topic {
     pub(super) fn new(name: String) -> Self {
         let (live, location, navigate) = (use_live(), use_location(), use_navigate());
         let (path, name) = (StoredValue::new(pages::topic(&name)), StoredValue::new(name));
-        let listing = load::<Listing>(Refresh::Seconds(1), move || listing_of(&name.get_value()));
+        let listing = load::<Listing>(Refresh::Seconds(1), move || topic_listing_path(&name.get_value()));
         let is_here = move || name_in(&location.pathname.get()) == Some(name.get_value());
-        let place = Memo::new(move |old: Option<&Place>| match (is_here(), old) {
+        let place = Memo::new(move |old: Option<&TopicPageQuery>| match (is_here(), old) {
             (false, Some(old)) => old.clone(),
-            _ => Place::parse(&location.search.get(), untrack(|| live.now_ms())),
+            _ => TopicPageQuery::parse(&location.search.get(), untrack(|| live.now_ms())),
         });
         let topic = Self {
             name,
@@ -92,14 +92,14 @@ impl Topic {
                     .cloned()
             }),
             place,
-            listed: memo(move || place.get().selecting(None)),
+            listed: memo(move || place.get().with_selection(None)),
             selected: memo(move || place.read().offset),
             zone: memo(move || Zone(live.utc_offset_min())),
             change: RwSignal::new(None),
             changed: RwSignal::default(),
             path,
             navigate: Callback::new(move |url: String| {
-                navigate(&url, pages::in_place());
+                navigate(&url, pages::no_scroll_options());
             }),
         };
         if name.read_value().contains(['%', '\\']) {
@@ -127,24 +127,24 @@ impl Topic {
         self.listing.value.read().is_some() && self.details.read().is_none()
     }
 
-    pub(super) fn href(self, place: &Place) -> String {
+    pub(super) fn href(self, place: &TopicPageQuery) -> String {
         self.path.get_value() + &place.query()
     }
 
     /// Returns the link that keeps the list and changes the selection.
     pub(super) fn href_selecting(self, offset: Option<u64>) -> String {
-        self.href(&self.listed.get().selecting(offset))
+        self.href(&self.listed.get().with_selection(offset))
     }
 
-    pub(super) fn go(self, place: &Place) {
+    pub(super) fn navigate_to(self, place: &TopicPageQuery) {
         if *place != self.place.get_untracked() {
             self.navigate.run(self.href(place));
         }
     }
 
     /// Returns the topic's path in the REST API, followed by `rest`.
-    pub(super) fn api(self, rest: &str) -> String {
-        format!("/api/topics/{}{rest}", encoded(&self.name.get_value()))
+    pub(super) fn api_path(self, rest: &str) -> String {
+        format!("/api/topics/{}{rest}", percent_encode(&self.name.get_value()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 
-use super::{controls::text, delayed, keys, place::Place, state::Topic};
+use super::{controls::text, delayed, keys, place::TopicPageQuery, state::Topic};
 use crate::reactive::{derived, memo};
 
 /// Shows the selected view of the topic. `messages` creates the message list.
@@ -13,7 +13,9 @@ pub(super) fn tabs(topic: Topic, messages: impl Fn() -> AnyView + Send + Sync + 
         let place = topic.place.read();
         match place.tab.as_str() {
             "delayed" => "delayed",
-            tab if tab == "keys" || ((is_store || is_bucket) && *place == Place::default()) => "keys",
+            tab if tab == "keys" || ((is_store || is_bucket) && *place == TopicPageQuery::default()) => {
+                "keys"
+            }
             _ => "messages",
         }
     });
@@ -26,7 +28,7 @@ pub(super) fn tabs(topic: Topic, messages: impl Fn() -> AnyView + Send + Sync + 
             })
     };
     let links = ["messages", "keys", "delayed"].into_iter().map(|tab| {
-        let href = topic.href(&Place { tab: crate::ui::parts::text_if(tab != "messages" || is_store || is_bucket, tab), ..Place::default() });
+        let href = topic.href(&TopicPageQuery { tab: crate::ui::parts::text_if(tab != "messages" || is_store || is_bucket, tab), ..TopicPageQuery::default() });
         let label = if is_store && tab == "keys" { "files" } else { tab };
         view! { <a class="word" href=href hidden=derived(move || !is_offered(tab)) aria-current=text(move || (shown.get() == tab).to_string())>{label}</a> }
     });

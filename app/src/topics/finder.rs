@@ -5,7 +5,7 @@ use std::time::Duration;
 use leptos::{ev::SubmitEvent, prelude::*};
 use leptos_router::{NavigateOptions, hooks::use_navigate};
 use serde::de::IgnoredAny;
-use wiber_api::{role::UserRole, words::encoded};
+use wiber_api::{role::UserRole, words::percent_encode};
 use wiber_protocol::overview::TopicOrder;
 
 use super::{List, href, texts};
@@ -14,7 +14,7 @@ use crate::{
     prefix::prefixed,
     reactive::memo,
     rest::{self, Body},
-    role::may,
+    role::has_role,
     ui::parts::{Operation, link},
 };
 
@@ -25,12 +25,12 @@ pub(super) fn finder(list: List) -> AnyView {
     let orders = TopicOrder::ALL.map(|order| {
         let href = memo(move || href(&list.query.read().filter, order, ""));
         let is_current = memo(move || (list.query.read().sort == order).to_string());
-        view! { <a class="word" href=href aria-current=is_current>{texts::order(order)}</a> }
+        view! { <a class="word" href=href aria-current=is_current>{texts::order_label(order)}</a> }
     });
     let filter = memo(move || list.query.get().filter);
     view! {
         <div class="finder">{field(list, filter)}<nav aria-label="Order of the topics"><i>"sort by"</i>{Vec::from(orders)}</nav></div>
-        {move || Some(filter.get()).filter(|name| texts::is_name(name)).map(|name| by_name(list, name))}
+        {move || Some(filter.get()).filter(|name| texts::is_topic_name(name)).map(|name| open_or_create_offer(list, name))}
     }
     .into_any()
 }
@@ -49,7 +49,7 @@ fn field(list: List, filter: Memo<String>) -> AnyView {
             let query = list.query.get_untracked();
             let options = NavigateOptions {
                 replace: !query.filter.is_empty(),
-                ..pages::in_place()
+                ..pages::no_scroll_options()
             };
             navigate(&href(text.trim(), query.sort, ""), options);
         }
@@ -70,7 +70,7 @@ fn field(list: List, filter: Memo<String>) -> AnyView {
 }
 
 /// Offers to open or create the topic `name`, unless the list shows it.
-fn by_name(list: List, name: String) -> AnyView {
+fn open_or_create_offer(list: List, name: String) -> AnyView {
     let (name, creating) = (memo(move || name.clone()), Operation::default());
     let is_listed = memo(move || {
         let name = name.get();
@@ -89,15 +89,19 @@ fn by_name(list: List, name: String) -> AnyView {
                 content_type: "application/json",
                 bytes: b"{}".into(),
             };
-            rest::send::<IgnoredAny>("PUT", &format!("/api/topics/{}", encoded(&name)), Some(settings))
-                .await?;
+            rest::send::<IgnoredAny>(
+                "PUT",
+                &format!("/api/topics/{}", percent_encode(&name)),
+                Some(settings),
+            )
+            .await?;
             list.overview.reload();
             Ok(format!(
                 "Created {name}. It keeps everything until you change its settings."
             ))
         });
     };
-    let button = may(UserRole::Operate)
+    let button = has_role(UserRole::Operate)
         .then(|| view! {
             <button class="btn needs-wasm" on:click=create>"Create it empty"</button>
             <span class="small needs-wasm">"This uses log format 2, which Wiber’s first release cannot open."</span>

@@ -1,7 +1,7 @@
 //! The headline of the list of topics: totals, the worst trouble, and the cluster's limit.
 
 use leptos::prelude::*;
-use wiber_api::words::{counted, group_name, grouped};
+use wiber_api::words::{count_with_noun, group_digits, group_name};
 
 use super::{List, texts};
 use crate::{
@@ -20,7 +20,7 @@ pub(super) fn lede(list: List) -> AnyView {
         Some(0) => "No topics yet".to_owned(),
         Some(count) => {
             text_if(list.read(|overview| overview.is_partial), "At least ")
-                + &counted(count, "topic", "topics")
+                + &count_with_noun(count, "topic", "topics")
         }
     });
     let rate = memo(move || {
@@ -33,7 +33,10 @@ pub(super) fn lede(list: List) -> AnyView {
     });
     let trouble = memo(move || {
         let count = list.read(|overview| overview.trouble_count);
-        text_if(count > 0, counted(count, "needs attention", "need attention"))
+        text_if(
+            count > 0,
+            count_with_noun(count, "needs attention", "need attention"),
+        )
     });
     let clause = |class, text: Memo<String>| {
         view! { <span hidden=move || text.read().is_empty()>{separator()}{span(class, text)}</span> }
@@ -42,13 +45,13 @@ pub(super) fn lede(list: List) -> AnyView {
     view! {
         <div class="lede">
             <h1>{title}{clause("alarm nw", trouble)}{clause("nw", rate)}</h1>
-            <p class="gloss">{gloss(list)}</p>
+            <p class="gloss">{headline_explanation(list)}</p>
         </div>
     }
     .into_any()
 }
 
-fn gloss(list: List) -> Vec<AnyView> {
+fn headline_explanation(list: List) -> Vec<AnyView> {
     let limit = memo(move || list.read(|overview| Some((overview.all.topics, overview.max_topics?))));
     let is_near_limit = move || limit.get().is_some_and(|(count, max)| count >= max - max / 5);
     let names = memo(move || {
@@ -65,7 +68,7 @@ fn gloss(list: List) -> Vec<AnyView> {
         let is_loading = !list.read(|_| true) && list.overview.error.read().is_none();
         let limit = limit
             .get()
-            .map(|(_, max)| format!("The cluster allows {} topics.", grouped(max)));
+            .map(|(_, max)| format!("The cluster allows {} topics.", group_digits(max)));
         text_if(is_loading, "Loading the list. ") + &list.read(texts::remarks) + &limit.unwrap_or_default()
     });
     vec![

@@ -1,7 +1,7 @@
 //! The table of topics. Its margin shows the name of each family (the topics with a common prefix).
 
 use leptos::prelude::*;
-use wiber_api::words::{bytes, counted, grouped};
+use wiber_api::words::{bytes, count_with_noun, group_digits};
 use wiber_protocol::overview::{TopicFamily, TopicOrder, TopicRow};
 
 use super::{List, href, texts};
@@ -10,17 +10,17 @@ use crate::{
     reactive::{each_name, memo},
     ui::{
         glossary::{Word, explained},
-        parts::{cell, count_or_none, drawing, link, paragraph, relation, span, text_if},
+        parts::{cell, count_or_none, drawing, link, link_rel, paragraph, span, text_if},
     },
 };
 
 /// The key of the section for topics with problems. It cannot collide with a family's prefix, because topic names have
 /// no spaces.
-const TROUBLED: &str = "in trouble";
+const TROUBLED_SECTION_KEY: &str = "in trouble";
 
 fn key_of(family: &TopicFamily) -> String {
     if family.is_troubled {
-        TROUBLED
+        TROUBLED_SECTION_KEY
     } else {
         &family.prefix
     }
@@ -61,7 +61,7 @@ pub(super) fn table(list: List) -> AnyView {
 }
 
 fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
-    let (title, all) = if prefix == TROUBLED {
+    let (title, all) = if prefix == TROUBLED_SECTION_KEY {
         (prefix.clone(), href("^", TopicOrder::default(), ""))
     } else if prefix.is_empty() {
         ("others".to_owned(), href("", TopicOrder::Name, ""))
@@ -89,7 +89,7 @@ fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
             .map(|row| row.details.topic.clone())
             .collect()
     });
-    let rest = move || texts::rest(&family.read());
+    let rest = move || texts::unlisted_totals(&family.read());
     let has_rest = move || rest().topics > 0 && !is_plain.get();
     let figures = vec![
         cell(
@@ -97,12 +97,12 @@ fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
             "messages/s",
             memo(move || texts::rate(rest().records_per_s)),
         ),
-        cell("num", "messages", memo(move || grouped(rest().records))),
+        cell("num", "messages", memo(move || group_digits(rest().records))),
         cell("num", "size", memo(move || bytes(rest().bytes))),
     ];
     let more = view! {
         <tr class="rest" hidden=move || !has_rest()>
-            <th scope="row"><a href=all>{memo(move || format!("{} more", grouped(rest().topics)))}</a></th>
+            <th scope="row"><a href=all>{memo(move || format!("{} more", group_digits(rest().topics)))}</a></th>
             {figures}
             <td colspan="4" data-none=""></td>
         </tr>
@@ -110,7 +110,7 @@ fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
     .into_any();
     let count = span(
         "small qq",
-        memo(move || counted(family.read().totals.topics, "topic", "topics")),
+        memo(move || count_with_noun(family.read().totals.topics, "topic", "topics")),
     );
     view! {
         <tbody>
@@ -124,7 +124,7 @@ fn family(list: List, prefix: String, is_plain: Memo<bool>) -> AnyView {
 
 fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
     let href = pages::topic(&name);
-    let rel = relation(&href);
+    let rel = link_rel(&href);
     let (prefix, own) = name.split_at(family.read_untracked().prefix.len());
     let title =
         view! { <a href=href rel=rel><span class="qq">{prefix.to_owned()}</span>{own.to_owned()}</a> }
@@ -155,12 +155,12 @@ fn row(family: Memo<TopicFamily>, name: String) -> AnyView {
     let full = span("alarm", text(|row| text_if(row.is_full, "full: ")));
     let cells = vec![
         cell("num", "messages/s", text(|row| texts::rate(row.details.records_per_s))),
-        cell("num", "messages", text(|row| grouped(row.details.records))),
+        cell("num", "messages", text(|row| group_digits(row.details.records))),
         cell("num", "size", text(|row| bytes(row.details.bytes))),
         cell("num", "newest offset", text(|row| count_or_none(row.details.high_watermark))),
         lags.into_any(),
         cell("num alarm", "dead letters", text(|row| count_or_none(row.dead_letters))),
-        view! { <td class="kept small q" data-label="keeps">{full}{text(|row| texts::kept_by(&row.details))}</td> }.into_any(),
+        view! { <td class="kept small q" data-label="keeps">{full}{text(|row| texts::topic_retention_text(&row.details))}</td> }.into_any(),
     ];
     view! { <tr><th scope="row">{title}{paragraph("small qq", text(texts::note))}</th>{cells}</tr> }
         .into_any()

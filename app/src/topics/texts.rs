@@ -1,8 +1,8 @@
 //! The words and the small drawings of the list of topics.
 
 use wiber_api::{
-    bidi::isolated,
-    words::{bytes, compact, counted, duration, grouped, per_second},
+    bidi::isolate_bidi,
+    words::{bytes, compact, count_with_noun, duration, group_digits, per_second},
 };
 use wiber_protocol::{
     group_report::nats_consumer,
@@ -23,7 +23,7 @@ use crate::{
 /// The lag at the left end of the scale. Larger lags are drawn there too.
 const LAG_SPAN: u64 = 1_000_000;
 
-pub(super) fn order(order: TopicOrder) -> &'static str {
+pub(super) fn order_label(order: TopicOrder) -> &'static str {
     match order {
         TopicOrder::Attention => "trouble first",
         TopicOrder::Rate => "busiest",
@@ -35,7 +35,7 @@ pub(super) fn order(order: TopicOrder) -> &'static str {
 }
 
 /// Returns whether the filter text is a valid topic name that can appear in a URL.
-pub(super) fn is_name(filter: &str) -> bool {
+pub(super) fn is_topic_name(filter: &str) -> bool {
     check_topic(filter).is_ok()
         && !filter.starts_with('^')
         && !matches!(filter, "." | "..")
@@ -54,7 +54,7 @@ pub(super) fn trouble(row: &TopicRow) -> (String, String) {
             group.group.clone(),
             format!(
                 ": {}. ",
-                wiber_api::attention::harms(&group.group, &group.progress())
+                wiber_api::attention::describe_harms(&group.group, &group.progress())
             ),
         ),
         None => (String::new(), " is full and refuses messages. ".to_owned()),
@@ -85,19 +85,23 @@ pub(super) fn remarks(overview: &Overview) -> String {
 }
 
 /// Says which part of the matching topics the page shows.
-pub(super) fn extent(overview: &Overview) -> String {
+pub(super) fn shown_range_text(overview: &Overview) -> String {
     let shown: u64 = overview
         .families
         .iter()
         .map(|family| family.rows.len() as u64)
         .sum();
-    let all = counted(overview.matching, "topic", "topics");
+    let all = count_with_noun(overview.matching, "topic", "topics");
     let extent = match (shown, overview.skipped) {
         _ if overview.all.topics == 0 => "Enter a name above to open or create the first topic.".to_owned(),
         (0, 0) => "No topic matches.".to_owned(),
         (0, _) => "No further topics.".to_owned(),
         (_, 0) => format!("{shown} of {all}."),
-        (_, skipped) => format!("{}–{} of {all}.", grouped(skipped + 1), grouped(skipped + shown)),
+        (_, skipped) => format!(
+            "{}–{} of {all}.",
+            group_digits(skipped + 1),
+            group_digits(skipped + shown)
+        ),
     };
     extent
         + &text_if(
@@ -107,7 +111,7 @@ pub(super) fn extent(overview: &Overview) -> String {
 }
 
 /// Returns the totals of the family's topics that have no row.
-pub(super) fn rest(family: &TopicFamily) -> TopicTotals {
+pub(super) fn unlisted_totals(family: &TopicFamily) -> TopicTotals {
     let mut rest = family.totals.clone();
     for row in &family.rows {
         rest.topics -= 1;
@@ -124,30 +128,30 @@ pub(super) fn note(row: &TopicRow) -> String {
         .details
         .settings
         .as_ref()
-        .map(|settings| isolated(&settings.description));
-    joined(vec![
+        .map(|settings| isolate_bidi(&settings.description));
+    join_with_commas(vec![
         description.filter(|text| !text.is_empty()),
-        row.details.keys.map(|keys| counted(keys, "key", "keys")),
+        row.details.keys.map(|keys| count_with_noun(keys, "key", "keys")),
         row.details
             .delayed
-            .map(|count| format!("{} delayed", grouped(count))),
+            .map(|count| format!("{} delayed", group_digits(count))),
     ])
 }
 
 /// Describes what a topic keeps.
-pub(super) fn kept(settings: Option<&TopicSettings>) -> String {
+pub(super) fn retention_text(settings: Option<&TopicSettings>) -> String {
     let Some(settings) = settings else {
         return "the cluster’s default".to_owned();
     };
-    let bounds = joined(vec![
+    let bounds = join_with_commas(vec![
         settings.max_age_ms.map(setting_ms),
         settings.max_bytes.map(bytes),
         settings
             .max_records
-            .map(|max| counted(max, "message", "messages")),
+            .map(|max| count_with_noun(max, "message", "messages")),
         settings
             .keep_per_key
-            .map(|max| format!("{} per key", grouped(max))),
+            .map(|max| format!("{} per key", group_digits(max))),
     ]);
     let refuses = settings.discard == Discard::New && settings.max_bytes.or(settings.max_records).is_some();
     [
@@ -159,15 +163,18 @@ pub(super) fn kept(settings: Option<&TopicSettings>) -> String {
     .concat()
 }
 
-pub(super) fn kept_by(topic: &wiber_protocol::line::TopicDetails) -> String {
-    match (kept(topic.settings.as_ref()), topic.retention.as_deref()) {
+pub(super) fn topic_retention_text(topic: &wiber_protocol::line::TopicDetails) -> String {
+    match (
+        retention_text(topic.settings.as_ref()),
+        topic.retention.as_deref(),
+    ) {
         (bounds, Some("done")) => format!("until done, {bounds}").replace(", everything", ""),
         (bounds, None) => bounds,
         (bounds, Some(_)) => format!("until acknowledged, {bounds}").replace(", everything", ""),
     }
 }
 
-fn joined(parts: Vec<Option<String>>) -> String {
+fn join_with_commas(parts: Vec<Option<String>>) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
@@ -187,7 +194,7 @@ pub(super) fn lag_label(row: &TopicRow) -> String {
             if group.group == QUEUE_GROUP {
                 "the queue".to_owned()
             } else {
-                isolated(&group.group)
+                isolate_bidi(&group.group)
             },
             compact(group.lag),
             if group.paused {
@@ -231,11 +238,11 @@ mod tests {
 
     #[test]
     fn only_a_plain_name_can_be_opened() {
-        assert!(is_name("orders.eu") && is_name("a/b?"));
+        assert!(is_topic_name("orders.eu") && is_topic_name("a/b?"));
         assert!(
             !["", "..", "^dm:", "orders.*", "two words"]
                 .into_iter()
-                .any(is_name)
+                .any(is_topic_name)
         );
     }
 
@@ -245,8 +252,11 @@ mod tests {
             deny_delete: true,
             ..TopicSettings::default()
         };
-        assert_eq!(kept(Some(&settings)), "everything, protected");
+        assert_eq!(retention_text(Some(&settings)), "everything, protected");
         (settings.max_age_ms, settings.keep_per_key) = (Some(500), Some(1));
-        assert_eq!(kept(Some(&settings)), "500\u{a0}ms, 1 per key, protected");
+        assert_eq!(
+            retention_text(Some(&settings)),
+            "500\u{a0}ms, 1 per key, protected"
+        );
     }
 }

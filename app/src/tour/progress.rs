@@ -23,7 +23,7 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn follow(scene: Memo<Scene>, conversation: OpenConversation) -> Self {
         let live = use_live();
-        let seen = memo(move || seen(live, conversation));
+        let seen = memo(move || current_observations(live, conversation));
         let results = RwSignal::new([const { None }; Scene::ALL.len()]);
         // A finished scene keeps its `Done` state until another scene is opened. If the user returns to the scene
         // later, it starts over.
@@ -35,7 +35,7 @@ impl Progress {
                 Some((_, victim, _)) => victim.clone(),
                 None => None,
             };
-            let step = match Cause::of(live) {
+            let step = match Cause::from_live(live) {
                 Some(Cause::Lost) => AwaitedEvent::Wait("Waiting for the gateway."),
                 Some(Cause::Paused) => AwaitedEvent::Wait("The page is paused. Resume it to go on."),
                 None => seen.with(|seen| scene.step(seen, victim.as_deref())),
@@ -55,8 +55,8 @@ impl Progress {
     }
 }
 
-fn seen(live: Live, conversation: OpenConversation) -> Observations {
-    let (stored, has_unconfirmed) = conversation.own_messages().unwrap_or_default();
+fn current_observations(live: Live, conversation: OpenConversation) -> Observations {
+    let (stored, has_unconfirmed) = conversation.sent_messages_state().unwrap_or_default();
     Observations {
         cluster: ClusterSummary::of_nodes(&live.nodes()),
         stored,

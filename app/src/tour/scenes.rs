@@ -2,7 +2,7 @@
 //!
 //! A scene can be opened by its URL in any state of the cluster, so each scene first asks for what it needs.
 
-use wiber_api::{node_state::ClusterSummary, words::grouped};
+use wiber_api::{node_state::ClusterSummary, words::group_digits};
 
 use crate::ui::glossary::Word;
 
@@ -119,18 +119,18 @@ impl Scene {
             (Self::Start | Self::Recover, _) if can_start => AwaitedEvent::Start,
             (_, None) if can_start && !cluster.has_quorum() => AwaitedEvent::Start,
             (_, None) => AwaitedEvent::Wait("Waiting for a majority to elect a leader."),
-            (Self::Start, Some(leader)) => AwaitedEvent::Done(elected(leader, seen)),
+            (Self::Start, Some(leader)) => AwaitedEvent::Done(election_result_text(leader, seen)),
             (Self::Publish | Self::Recover, _) if seen.has_unconfirmed => {
                 AwaitedEvent::Wait("Waiting for the acknowledgement.")
             }
             (Self::Publish, _) => seen.stored.map_or(AwaitedEvent::Publish, |offset| {
                 AwaitedEvent::Done(format!(
                     "A majority stored your message at offset {}.",
-                    grouped(offset)
+                    group_digits(offset)
                 ))
             }),
             (Self::KillLeader, Some(leader)) if victim.is_some_and(|victim| victim != leader) => {
-                AwaitedEvent::Done(elected(leader, seen))
+                AwaitedEvent::Done(election_result_text(leader, seen))
             }
             (Self::KillLeader, _) if cluster.verdict.may_fail == 0 && can_start => AwaitedEvent::Start,
             (Self::KillLeader, _) if cluster.verdict.may_fail == 0 => {
@@ -140,9 +140,12 @@ impl Scene {
                 AwaitedEvent::Wait("Waiting for the other nodes.")
             }
             (Self::Recover, Some(leader)) => {
-                let message = seen
-                    .stored
-                    .map(|offset| format!(" Your message is stored once, at offset {}.", grouped(offset)));
+                let message = seen.stored.map(|offset| {
+                    format!(
+                        " Your message is stored once, at offset {}.",
+                        group_digits(offset)
+                    )
+                });
                 AwaitedEvent::Done(format!(
                     "All nodes run, and {leader} won term {term}.{}",
                     message.unwrap_or_default()
@@ -155,13 +158,13 @@ impl Scene {
     }
 }
 
-fn elected(leader: &str, seen: &Observations) -> String {
+fn election_result_text(leader: &str, seen: &Observations) -> String {
     let term = seen.cluster.term;
     format!("{leader} became the leader of term {term}, because a majority voted for it.")
 }
 
 impl AwaitedEvent {
-    pub(super) fn words(&self) -> String {
+    pub(super) fn instruction_text(&self) -> String {
         match self {
             Self::Start => "Start the nodes that do not run.".to_owned(),
             Self::Publish => "Write a message and press Publish.".to_owned(),
@@ -188,7 +191,7 @@ mod tests {
 
     use super::*;
     use wiber_api::{
-        fixture::{blank, cut, gone, live},
+        fixture::{cut_link, killed_node, live_node, unstarted_node},
         view::NodeView,
     };
 
@@ -206,7 +209,7 @@ mod tests {
     fn every_scene_first_starts_a_stopped_cluster() {
         for scene in Scene::ALL {
             assert_eq!(
-                step(scene, &["n1", "n2", "n3"].map(blank), None),
+                step(scene, &["n1", "n2", "n3"].map(unstarted_node), None),
                 AwaitedEvent::Start
             );
         }
@@ -215,17 +218,17 @@ mod tests {
     #[test]
     fn the_leader_is_killed_only_if_the_others_can_elect_a_new_one() {
         let two = [
-            live("n1", Role::Leader, 8),
-            live("n2", Role::Follower, 8),
-            gone("n3", true),
+            live_node("n1", Role::Leader, 8),
+            live_node("n2", Role::Follower, 8),
+            killed_node("n3", true),
         ];
         assert_eq!(step(Scene::KillLeader, &two, None), AwaitedEvent::Start);
         assert!(matches!(
             step(Scene::KillLeader, &two, Some("n3")),
             AwaitedEvent::Done(_)
         ));
-        let mut bridged = [two[0].clone(), two[1].clone(), live("n3", Role::Follower, 8)];
-        cut(&mut bridged, 1, "n3");
+        let mut bridged = [two[0].clone(), two[1].clone(), live_node("n3", Role::Follower, 8)];
+        cut_link(&mut bridged, 1, "n3");
         assert_eq!(step(Scene::KillLeader, &bridged, None).button(), None);
     }
 

@@ -20,7 +20,7 @@ pub(crate) fn is_json(text: &str) -> bool {
 }
 
 /// Makes control characters visible, except line feeds and tabs.
-pub(crate) fn visible(text: &str) -> Markup {
+pub(crate) fn reveal_control_chars(text: &str) -> Markup {
     let mut html = Markup::default();
     let mut start = 0;
     for (at, letter) in
@@ -73,9 +73,9 @@ pub(crate) fn indented(json: &str) -> Markup {
         match token {
             ":" => html.push(&": "),
             _ if tokens.peek() == Some(&":") => {
-                html.push(&markup!("<span class=qq>{}</span>", visible(token)));
+                html.push(&markup!("<span class=qq>{}</span>", reveal_control_chars(token)));
             }
-            _ => html.push(&visible(token)),
+            _ => html.push(&reveal_control_chars(token)),
         }
         previous = token;
     }
@@ -96,7 +96,7 @@ pub(crate) fn fields(preview: &str) -> Option<Vec<Markup>> {
     while let Some(token) = tokens.next() {
         depth += i32::from(matches!(token, "{" | "["));
         let bare = token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-        let bare = visible(
+        let bare = reveal_control_chars(
             bare.filter(|bare| depth == 0 && !bare.is_empty())
                 .unwrap_or(token),
         );
@@ -132,7 +132,7 @@ pub(crate) fn hex_dump(bytes: &[u8]) -> Markup {
             hex_bytes(line)
         );
     }
-    visible(&text)
+    reveal_control_chars(&text)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ impl Zone {
 
     /// Returns the day and the year: `25 Dec` and 2026.
     pub(crate) fn date(self, at_ms: i64) -> (String, i64) {
-        let (year, month, day) = civil(self.day(at_ms));
+        let (year, month, day) = civil_from_days(self.day(at_ms));
         (
             format!("{day} {}", MONTHS[usize::try_from(month - 1).unwrap_or(0)]),
             year,
@@ -81,11 +81,11 @@ fn parse_date(text: &str) -> Option<i64> {
     let years = year - i64::from(month <= 2);
     let days = years * 365 + years / 4 - years / 100 + years / 400 + (153 * ((month + 9) % 12) + 2) / 5 + day
         - 719_469;
-    (days >= 0 && civil(days) == (year, month, day)).then_some(days)
+    (days >= 0 && civil_from_days(days) == (year, month, day)).then_some(days)
 }
 
 /// Converts days since the Unix epoch to year, month and day.
-fn civil(days: i64) -> (i64, i64, i64) {
+fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let (era, of_era) = (
         (days + 719_468).div_euclid(146_097),
         (days + 719_468).rem_euclid(146_097),

@@ -1,10 +1,10 @@
 //! A small chart of values over time, which ends now. Its caption has the facts in words.
 
-use wiber_api::words::{duration, real};
+use wiber_api::words::{as_float, duration};
 
 use crate::{
     markup::{Markup, markup},
-    ui::{clock::length, trend::line},
+    ui::{clock::format_duration, trend::line},
 };
 
 /// The axis of time has at least this many steps.
@@ -27,12 +27,12 @@ pub(crate) enum Unit {
 
 #[expect(clippy::cast_possible_truncation, reason = "a duration, rounded")]
 pub(crate) fn time(ms: f64) -> String {
-    length(ms as i64).replace(".0", "").replace("<1", "0")
+    format_duration(ms as i64).replace(".0", "").replace("<1", "0")
 }
 
 /// Returns the lowest round number that is not below `most`. Long times are rounded in minutes or hours instead of
 /// milliseconds.
-fn top(most: f64, is_time: bool) -> f64 {
+fn round_axis_max(most: f64, is_time: bool) -> f64 {
     let units = [3_600_000.0, 60_000.0].into_iter();
     let unit = units
         .filter(|_| is_time)
@@ -50,7 +50,7 @@ fn top(most: f64, is_time: bool) -> f64 {
 /// Draws `lines` on one scale. `overlay` lies on the plot, and places its elements by percent.
 pub(crate) fn chart(lines: &[Line<'_>], unit: Unit, step_ms: u64, overlay: &Markup) -> Markup {
     let all = lines.iter().flat_map(|line| line.values).flatten();
-    let top = top(all.copied().fold(0.0, f64::max), matches!(unit, Unit::Ms));
+    let top = round_axis_max(all.copied().fold(0.0, f64::max), matches!(unit, Unit::Ms));
     let highest = match unit {
         Unit::Ms => time(top),
         Unit::Per(unit) if top < 1_000.0 => format!("{top:.0}/{unit}"),
@@ -72,7 +72,7 @@ pub(crate) fn chart(lines: &[Line<'_>], unit: Unit, step_ms: u64, overlay: &Mark
         .map(|of| markup!(r#"<path class="{}" d="{}"/>"#, of.class, line(of.values, top)));
     markup!(
         r#"<figure><figcaption>{}</figcaption><div class="chart" aria-hidden="true"><i>{highest}</i><i>0</i><svg viewBox="{} 0 {width} 100" preserveAspectRatio="none">{}</svg><i>−{}</i><i>now</i>{overlay}</div></figure>"#,
-        titles.collect::<Markup>(), real(steps) - real(width), paths.collect::<Markup>(), duration(step_ms * width as u64); highest, width, overlay
+        titles.collect::<Markup>(), as_float(steps) - as_float(width), paths.collect::<Markup>(), duration(step_ms * width as u64); highest, width, overlay
     )
 }
 
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn an_axis_ends_at_a_round_value() {
         let tops = [0.0, 3.0, 480.0, 1_200.0, 55_000.0, 250_000.0, 4_000_000.0]
-            .map(|ms| time(top(ms, true)).replace('\u{a0}', " "));
+            .map(|ms| time(round_axis_max(ms, true)).replace('\u{a0}', " "));
         assert_eq!(tops, ["1 ms", "5 ms", "500 ms", "2 s", "1 min", "5 min", "2 h"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Formats times and durations for the job pages. A job can take a millisecond or a year.
 
 use leptos::prelude::*;
-use wiber_api::words::{NBSP, age, duration, roughly, time_of_day};
+use wiber_api::words::{NBSP, age, duration, rough_duration, time_of_day};
 
 use super::calendar::Zone;
 use crate::live::Live;
@@ -16,7 +16,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// Returns the current clock. Notifies the caller once a second, unless the page is paused, hidden or disconnected from
     /// the gateway.
-    pub(crate) fn of(live: Live) -> Self {
+    pub(crate) fn from_live(live: Live) -> Self {
         live.seconds_shown();
         Self {
             now_ms: untrack(|| live.now_ms()),
@@ -25,7 +25,7 @@ impl Clock {
     }
 
     /// Returns `11:58:12`, with as much of the date as differs from today's.
-    pub(crate) fn moment(self, at_ms: i64) -> String {
+    pub(crate) fn format_time(self, at_ms: i64) -> String {
         let [(day, year), today] = [at_ms, self.now_ms].map(|ms| Zone(self.offset_min).date(ms));
         let time = &time_of_day(at_ms, self.offset_min)[..8];
         if year != today.1 && (at_ms - self.now_ms).abs() > 180 * 86_400_000 {
@@ -38,7 +38,10 @@ impl Clock {
     }
 
     pub(crate) fn ago(self, at_ms: i64) -> String {
-        format!("{} ago", roughly((self.now_ms - at_ms).max(0).cast_unsigned()))
+        format!(
+            "{} ago",
+            rough_duration((self.now_ms - at_ms).max(0).cast_unsigned())
+        )
     }
 
     /// Returns `in 3 min`, or `now` for a time that has come.
@@ -51,7 +54,7 @@ impl Clock {
 }
 
 /// Returns `5 ms`, `1.2 s` or `3 d 4 h`.
-pub(crate) fn length(ms: i64) -> String {
+pub(crate) fn format_duration(ms: i64) -> String {
     match ms {
         ..1 => format!("<1{NBSP}ms"),
         1..1_000 => format!("{ms}{NBSP}ms"),

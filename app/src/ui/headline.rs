@@ -2,9 +2,9 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    node_state::{Colour, NodeState, in_state},
+    node_state::{Colour, NodeState, node_names_in_state},
     view::NodeView,
-    words::list,
+    words::join_with_and,
 };
 
 use crate::reactive::memo;
@@ -72,14 +72,14 @@ pub fn unknown() -> Headline {
 /// Returns the headline for the case that processes run, but the gateway receives no events from any node.
 pub fn no_status(nodes: &[NodeView]) -> Headline {
     let starting = [NodeState::Starting, NodeState::Repairing]
-        .map(|state| in_state(nodes, state))
+        .map(|state| node_names_in_state(nodes, state))
         .concat();
-    let frozen = in_state(nodes, NodeState::Frozen);
+    let frozen = node_names_in_state(nodes, NodeState::Frozen);
     if !frozen.is_empty() {
         return Headline::new(
             vec![vec![
                 coloured("Frozen:", Colour::Alarm),
-                plain(format!(" {}", list(&frozen))),
+                plain(format!(" {}", join_with_and(&frozen))),
             ]],
             "A frozen node does nothing until it is resumed.",
         );
@@ -88,13 +88,16 @@ pub fn no_status(nodes: &[NodeView]) -> Headline {
         return Headline::new(
             vec![vec![
                 coloured("Not responding:", Colour::Alarm),
-                plain(format!(" {}", list(&in_state(nodes, NodeState::Unresponsive)))),
+                plain(format!(
+                    " {}",
+                    join_with_and(&node_names_in_state(nodes, NodeState::Unresponsive))
+                )),
             ]],
             "The processes run, but their events do not reach the gateway. The page shows their last known status.",
         );
     }
     Headline::new(
-        vec![vec![plain(format!("Starting {}", list(&starting)))]],
+        vec![vec![plain(format!("Starting {}", join_with_and(&starting)))]],
         "The nodes are opening their logs and connecting to each other.",
     )
 }

@@ -2,14 +2,14 @@
 
 use leptos::prelude::*;
 use wiber_api::{
-    bidi::isolated,
-    words::{duration, grouped},
+    bidi::isolate_bidi,
+    words::{duration, group_digits},
 };
 
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
-    markup::{Markup, shown},
+    markup::{Markup, inner_html_signal},
     reactive::memo,
 };
 
@@ -22,21 +22,21 @@ pub(crate) fn paragraph(class: &'static str, text: Memo<String>) -> AnyView {
 }
 
 pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) -> AnyView {
-    view! { <a class=class href=href rel=move || relation(&href.read()) hidden=move || text.read().is_empty()>{move || isolated(&text.read())}</a> }.into_any()
+    view! { <a class=class href=href rel=move || link_rel(&href.read()) hidden=move || text.read().is_empty()>{move || isolate_bidi(&text.read())}</a> }.into_any()
 }
 
 /// Returns the `rel` attribute for a link: `external` if the link has an encoded `%` or backslash, and `None`
 /// otherwise. The router would put a wrong URL into the history for such a link, and `external` makes the link bypass
 /// the router.
-pub(crate) fn relation(href: &str) -> Option<&'static str> {
+pub(crate) fn link_rel(href: &str) -> Option<&'static str> {
     (href.contains("%25") || href.contains("%5C")).then_some("external")
 }
 
 /// Returns a function that follows a link of `pages`, as a click would.
-pub(crate) fn follower() -> impl Fn(&str) + Clone {
+pub(crate) fn link_navigator() -> impl Fn(&str) + Clone {
     let navigate = leptos_router::hooks::use_navigate();
     move |href| {
-        if relation(href).is_none() || window().location().assign(href).is_err() {
+        if link_rel(href).is_none() || window().location().assign(href).is_err() {
             let options = leptos_router::NavigateOptions {
                 resolve: false,
                 ..Default::default()
@@ -48,7 +48,7 @@ pub(crate) fn follower() -> impl Fn(&str) + Clone {
 
 /// Markup that is replaced only when it changes, so that a selection or the focus in it stays.
 pub(crate) fn block(class: &'static str, html: Memo<Markup>) -> AnyView {
-    view! { <div class=class inner_html=shown(move || html.get())></div> }.into_any()
+    view! { <div class=class inner_html=inner_html_signal(move || html.get())></div> }.into_any()
 }
 
 /// Returns the value of `name` in a URL's query, or an empty text.
@@ -68,7 +68,8 @@ pub(crate) fn cell(class: &'static str, label: &'static str, text: Memo<String>)
 
 /// A drawing of facts that are also stated in words.
 pub(crate) fn drawing(class: &'static str, html: Memo<Markup>) -> AnyView {
-    view! { <div class=class aria-hidden="true" inner_html=shown(move || html.get())></div> }.into_any()
+    view! { <div class=class aria-hidden="true" inner_html=inner_html_signal(move || html.get())></div> }
+        .into_any()
 }
 
 pub(crate) fn section(
@@ -93,7 +94,7 @@ pub(crate) fn count_or_none(count: u64) -> String {
     if count == 0 {
         NONE.to_owned()
     } else {
-        grouped(count)
+        group_digits(count)
     }
 }
 
@@ -104,14 +105,14 @@ pub(crate) fn text_if(condition: bool, text: impl Into<String>) -> String {
 /// Formats a duration that was configured, and may be less than a second.
 pub(crate) fn setting_ms(ms: u64) -> String {
     if ms < 10_000 && !ms.is_multiple_of(1_000) {
-        format!("{}\u{a0}ms", grouped(ms))
+        format!("{}\u{a0}ms", group_digits(ms))
     } else {
         duration(ms)
     }
 }
 
 /// Formats a time of day to the second, or the age of a time that is not within a day before `now_ms`.
-pub(crate) fn when(live: Live, at_ms: i64, now_ms: i64) -> String {
+pub(crate) fn time_or_age_text(live: Live, at_ms: i64, now_ms: i64) -> String {
     match (now_ms - at_ms) / 86_400_000 {
         ..1 => live.time_of_day(at_ms).chars().take(8).collect(),
         days => format!("{days} d ago"),

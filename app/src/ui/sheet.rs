@@ -1,12 +1,12 @@
 //! A table whose cells are markup. A cell stays on the page while its content is the same, so it keeps the focus.
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
-use wiber_api::bidi::isolated;
+use wiber_api::bidi::isolate_bidi;
 
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::{each_name, memo},
-    ui::parts::{NONE, paragraph, relation, text_if},
+    ui::parts::{NONE, link_rel, paragraph, text_if},
 };
 
 /// A unique key, and the cells.
@@ -17,11 +17,11 @@ pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
 /// Wraps user text in `<bdi>`, so that right-to-left characters cannot reorder the surrounding text.
 pub(crate) fn bdi(text: &str) -> Markup {
-    markup!("<bdi>{}</bdi>", isolated(text))
+    markup!("<bdi>{}</bdi>", isolate_bidi(text))
 }
 
 pub(crate) fn anchor(href: &str, text: &str) -> Markup {
-    markup!(r#"<a href="{href}" rel="{}">{}</a>"#, relation(href).unwrap_or_default(), bdi(text); href)
+    markup!(r#"<a href="{href}" rel="{}">{}</a>"#, link_rel(href).unwrap_or_default(), bdi(text); href)
 }
 
 /// Renders a button. When it is pressed, the table calls its `act` callback with `verb`. `object` completes the
@@ -50,7 +50,7 @@ pub(crate) fn sheet(
                     .map(|row| row.1[at].clone())
                     .unwrap_or_default()
             });
-            view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=shown(move || content.get())></td> }
+            view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=inner_html_signal(move || content.get())></td> }
         });
         let clicked = move |event: MouseEvent| {
             // Ignore the second click of a double click, because another row may be under the pointer by then.

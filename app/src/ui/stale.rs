@@ -2,7 +2,7 @@
 //! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`). The same band names an outage of the cluster.
 
 use leptos::prelude::*;
-use wiber_api::{attention::outage, node_state::ClusterSummary, view::is_unstarted, words::duration};
+use wiber_api::{attention::outage_reason, node_state::ClusterSummary, view::is_unstarted, words::duration};
 
 use crate::{
     live::{Connection, Live, use_live},
@@ -17,7 +17,7 @@ pub enum Cause {
 
 impl Cause {
     /// Returns why the page is out of date, if it is.
-    pub fn of(live: Live) -> Option<Self> {
+    pub fn from_live(live: Live) -> Option<Self> {
         if live.connection() == Connection::Lost {
             Some(Self::Lost)
         } else {
@@ -34,15 +34,15 @@ impl Cause {
 }
 
 /// Like [`memo`], but keeps its value while the page is paused.
-pub fn held<T>(live: Live, read: impl Fn() -> T + Send + Sync + 'static) -> Memo<T>
+pub fn pausable_memo<T>(live: Live, read: impl Fn() -> T + Send + Sync + 'static) -> Memo<T>
 where
     T: Clone + PartialEq + Send + Sync + 'static,
 {
     let read: Box<dyn Fn() -> T + Send + Sync> = Box::new(read);
-    held_boxed(live, read)
+    pausable_memo_boxed(live, read)
 }
 
-fn held_boxed<T>(live: Live, read: Box<dyn Fn() -> T + Send + Sync>) -> Memo<T>
+fn pausable_memo_boxed<T>(live: Live, read: Box<dyn Fn() -> T + Send + Sync>) -> Memo<T>
 where
     T: Clone + PartialEq + Send + Sync + 'static,
 {
@@ -63,13 +63,13 @@ pub fn window_title(live: Live, title: String) -> String {
     if cfg!(feature = "ssr") {
         return title;
     }
-    match Cause::of(live) {
+    match Cause::from_live(live) {
         Some(Cause::Lost) => "Gateway lost · Wiber".to_owned(),
         Some(Cause::Paused) => format!("Paused: {title}"),
         // Put the time of the last update into the title, because a hidden tab receives no updates but its title stays
         // visible.
         None if live.hidden() && live.connection() != Connection::Recorded => {
-            format!("As of {}: {title}", to_the_second(live, live.heard_at_ms()))
+            format!("As of {}: {title}", to_the_second(live, live.last_frame_at_ms()))
         }
         None => title,
     }
@@ -80,26 +80,26 @@ pub fn window_title(live: Live, title: String) -> String {
 pub fn StaleBand() -> impl IntoView {
     let live = use_live();
     let since_ms = Memo::new(move |before: Option<&Option<i64>>| {
-        Cause::of(live)?;
+        Cause::from_live(live)?;
         let kept = before.copied().flatten().filter(|_| live.paused());
-        Some(kept.unwrap_or_else(|| untrack(|| live.heard_at_ms())))
+        Some(kept.unwrap_or_else(|| untrack(|| live.last_frame_at_ms())))
     });
     let outage = memo(move || {
         let nodes = live.nodes();
-        outage(&ClusterSummary::of_nodes(&nodes).verdict)
+        outage_reason(&ClusterSummary::of_nodes(&nodes).verdict)
             .filter(|_| !is_unstarted(&nodes) && live.connection() != Connection::Recorded)
     });
     let cause = derived(move || {
-        Cause::of(live)
+        Cause::from_live(live)
             .map(Cause::name)
             .or(outage.get().map(|_| "outage"))
     });
     let words = memo(move || {
-        if Cause::of(live).is_none() {
+        if Cause::from_live(live).is_none() {
             return Some(format!("T{}.", &outage.get()?[1..]));
         }
         let as_of = to_the_second(live, since_ms.get()?);
-        Some(match Cause::of(live)? {
+        Some(match Cause::from_live(live)? {
             Cause::Lost => format!("Gateway lost, reconnecting. Shown as of {as_of}"),
             Cause::Paused => format!("Paused. Shown as of {as_of}; the cluster goes on."),
         })

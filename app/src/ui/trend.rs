@@ -3,11 +3,11 @@
 use leptos::prelude::*;
 use wiber_api::{
     console::Trend,
-    words::{duration, encoded, per_second, real},
+    words::{as_float, duration, per_second, percent_encode},
 };
 
 use crate::{
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::memo,
     rest::{self, Refresh},
     ui::parts::{drawing, paragraph, section},
@@ -26,7 +26,7 @@ pub(crate) fn line(values: &[Option<f64>], top: f64) -> Markup {
         } else {
             "M"
         };
-        Some(markup!("{pen}{} {:.0}h1", real(at), 99.0 - 98.0 * ((*value)? / top); pen))
+        Some(markup!("{pen}{} {:.0}h1", as_float(at), 99.0 - 98.0 * ((*value)? / top); pen))
     });
     steps.collect()
 }
@@ -65,7 +65,7 @@ fn caption(trend: &Trend) -> String {
 /// Shows the rate of a topic. The empty topic stands for the cluster.
 pub(crate) fn trend(topic: Memo<String>) -> AnyView {
     let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
-        format!("/api/trend?topic={}", encoded(&topic.get()))
+        format!("/api/trend?topic={}", percent_encode(&topic.get()))
     });
     let trend = move || loaded.value.get().unwrap_or_default();
     section(
@@ -82,7 +82,7 @@ pub(crate) fn trend(topic: Memo<String>) -> AnyView {
 /// Shows the rate of a topic as a sparkline for a headline. An empty `topic` means the whole cluster.
 pub(crate) fn spark(topic: String) -> AnyView {
     let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
-        format!("/api/trend?topic={}", encoded(&topic))
+        format!("/api/trend?topic={}", percent_encode(&topic))
     });
     let trend = memo(move || {
         loaded
@@ -92,5 +92,5 @@ pub(crate) fn spark(topic: String) -> AnyView {
             .unwrap_or_default()
     });
     let title = memo(move || caption(&trend.read()));
-    view! { <span class="spark" aria-hidden="true" title=title inner_html=shown(move || chart(&trend.read()))></span> }.into_any()
+    view! { <span class="spark" aria-hidden="true" title=title inner_html=inner_html_signal(move || chart(&trend.read()))></span> }.into_any()
 }

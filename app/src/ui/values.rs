@@ -1,6 +1,6 @@
 //! Settings as text. Parsing a formatted limit gives exactly the same number.
 
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 use wiber_protocol::{
     quantity::{size, time_span},
     settings::{Field, Kind, Unit, Value, Values},
@@ -14,22 +14,25 @@ pub(crate) fn label(setting: &Field) -> &'static str {
     }
 }
 
-pub(crate) fn shown(setting: &Field, value: &Value) -> String {
+pub(crate) fn format_setting(setting: &Field, value: &Value) -> String {
     setting.kind.show(value, |unit, number| match unit {
         Unit::Ms => exact_span(number),
         Unit::Bytes => exact_size(number),
-        Unit::Count => grouped(number),
+        Unit::Count => group_digits(number),
     })
 }
 
 /// Returns the label and the value of each setting that the page does not describe in a sentence. These are the settings
 /// added in log format 4 or later, except the ones listed in `told`.
-pub(crate) fn further(settings: &Values, told: &[&str]) -> impl Iterator<Item = (&'static str, String)> {
+pub(crate) fn other_settings(
+    settings: &Values,
+    told: &[&str],
+) -> impl Iterator<Item = (&'static str, String)> {
     let later = settings
         .0
         .iter()
         .filter(|(setting, _)| setting.since > 0 && !told.contains(&setting.name));
-    later.map(|(setting, value)| (label(setting), shown(setting, value)))
+    later.map(|(setting, value)| (label(setting), format_setting(setting, value)))
 }
 
 pub(crate) fn parse_setting(setting: &Field, text: &str) -> Result<Value, String> {
@@ -56,7 +59,7 @@ pub(crate) fn parse_setting(setting: &Field, text: &str) -> Result<Value, String
 }
 
 pub(crate) fn exact_span(ms: u64) -> String {
-    exact(
+    format_in_exact_unit(
         ms,
         &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")],
         "ms",
@@ -72,10 +75,10 @@ pub(crate) fn exact_size(bytes: u64) -> String {
         (1 << 10, "KiB"),
         (1_000, "kB"),
     ];
-    exact(bytes, &units, "B")
+    format_in_exact_unit(bytes, &units, "B")
 }
 
-fn exact(number: u64, units: &[(u64, &str)], smallest: &str) -> String {
+fn format_in_exact_unit(number: u64, units: &[(u64, &str)], smallest: &str) -> String {
     let (factor, unit) = units
         .iter()
         .copied()
@@ -123,7 +126,7 @@ mod tests {
     fn done_jobs_can_be_kept_for_no_time_but_not_by_a_word_for_no_limit() {
         let mut fields = wiber_protocol::settings::TopicPolicy::FIELDS.iter();
         let setting = fields.find(|field| field.name == "keep_done_ms").unwrap();
-        for text in ["0", "0 s", &shown(setting, &0.into())] {
+        for text in ["0", "0 s", &format_setting(setting, &0.into())] {
             assert_eq!(parse_setting(setting, text), Ok(0.into()), "{text}");
         }
         for text in ["ever", "none", "4000 d"] {

@@ -2,7 +2,7 @@
 
 use wiber_api::{
     sort::sort_by_key,
-    words::{counted, grouped, roughly},
+    words::{count_with_noun, group_digits, rough_duration},
 };
 use wiber_protocol::job::{ListedWorker, RunningJob, WorkerList};
 
@@ -10,7 +10,7 @@ use crate::{
     markup::{Markup, markup},
     pages,
     ui::{
-        clock::length,
+        clock::format_duration,
         parts::{NONE, text_if},
         sheet::{Columns, Row, anchor, bdi},
     },
@@ -28,10 +28,10 @@ pub(super) const COLUMNS: Columns = &[
 ];
 /// Maximum number of jobs shown per worker: in a list, and on the worker's own page. The limit for queues is twice as high.
 /// The rest are only counted.
-const MOST_IN_LIST: usize = 3;
-const MOST_ALONE: usize = 200;
+const MAX_JOBS_IN_LIST: usize = 3;
+const MAX_JOBS_ON_WORKER_PAGE: usize = 200;
 
-pub(super) fn running(worker: &ListedWorker) -> u64 {
+pub(super) fn running_job_count(worker: &ListedWorker) -> u64 {
     worker.queues.iter().map(|of| of.running).sum()
 }
 
@@ -39,16 +39,16 @@ pub(super) fn is_silent(worker: &ListedWorker) -> bool {
     worker.queues.iter().any(|of| of.silent)
 }
 
-fn has(text: &str, find: &str) -> bool {
+fn contains_text(text: &str, find: &str) -> bool {
     text.to_ascii_lowercase().contains(find)
 }
 
-fn job_has(job: &RunningJob, find: &str) -> bool {
+fn job_matches(job: &RunningJob, find: &str) -> bool {
     job.id
         .iter()
         .chain(&job.name)
         .chain([&job.queue])
-        .any(|text| has(text, find))
+        .any(|text| contains_text(text, find))
 }
 
 /// Returns the workers that mention `find`, which is in lower case. Those that do not answer come first.
@@ -59,7 +59,7 @@ pub(super) fn matching<'a>(of: &'a WorkerList, find: &str) -> Vec<&'a ListedWork
             .chain([&worker.name])
             .chain(&worker.host)
             .chain(&worker.version);
-        texts.any(|text| has(text, find)) || worker.jobs.iter().any(|job| job_has(job, find))
+        texts.any(|text| contains_text(text, find)) || worker.jobs.iter().any(|job| job_matches(job, find))
     };
     let mut workers: Vec<_> = of.workers.iter().filter(matches).collect();
     sort_by_key(&mut workers, |worker| !is_silent(worker));
@@ -81,18 +81,24 @@ fn worker_cells(worker: &ListedWorker, most: usize, now_ms: i64) -> [Markup; 6] 
     let further = worker.queues.len().saturating_sub(most);
     let places = capacity
         .filter(|places| *places > 0)
-        .map(|places| format!(" of {}", grouped(places)));
+        .map(|places| format!(" of {}", group_digits(places)));
     [
         markup!("{}{state}", anchor(&pages::worker(&worker.name), &worker.name); state),
-        worker.host.as_deref().map_or(Markup::of(&NONE), bdi),
-        worker.version.as_deref().map_or(Markup::of(&NONE), bdi),
+        worker.host.as_deref().map_or(Markup::from_part(&NONE), bdi),
+        worker.version.as_deref().map_or(Markup::from_part(&NONE), bdi),
         markup!(
             r#"{}<em class="nw">{}</em>"#,
             queues.collect::<Markup>(),
             text_if(further > 0, format!("and {further} more"))
         ),
-        Markup::of(&roughly((now_ms - worker.since_ms).try_into().unwrap_or(0))),
-        markup!("{}{}", grouped(running(worker)), places.unwrap_or_default()),
+        Markup::from_part(&rough_duration(
+            (now_ms - worker.since_ms).try_into().unwrap_or(0),
+        )),
+        markup!(
+            "{}{}",
+            group_digits(running_job_count(worker)),
+            places.unwrap_or_default()
+        ),
     ]
 }
 
@@ -109,9 +115,9 @@ fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
     let attempt = text_if(job.attempt > 1, format!(" attempt {}", job.attempt));
     [
         markup!(r#"{} <code class="q">{}</code><em>{attempt}</em>"#, anchor(&path, &name), bdi(id); attempt),
-        Markup::of(
+        Markup::from_part(
             &job.started_ms
-                .map_or(NONE.to_owned(), |at_ms| length(now_ms - at_ms)),
+                .map_or(NONE.to_owned(), |at_ms| format_duration(now_ms - at_ms)),
         ),
     ]
 }
@@ -119,19 +125,23 @@ fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
 /// Returns a worker's rows. The first row also describes the worker. Jobs that mention `find` come first; apart from that,
 /// older jobs come first.
 pub(super) fn rows(worker: &ListedWorker, find: &str, is_alone: bool, now_ms: i64) -> Vec<Row> {
-    let most = if is_alone { MOST_ALONE } else { MOST_IN_LIST };
+    let most = if is_alone {
+        MAX_JOBS_ON_WORKER_PAGE
+    } else {
+        MAX_JOBS_IN_LIST
+    };
     let mut jobs: Vec<_> = worker.jobs.iter().collect();
-    sort_by_key(&mut jobs, |job| !job_has(job, find));
+    sort_by_key(&mut jobs, |job| !job_matches(job, find));
     let mut lines: Vec<_> = jobs.iter().take(most).map(|job| job_cells(job, now_ms)).collect();
-    let further = running(worker).saturating_sub(lines.len() as u64);
+    let further = running_job_count(worker).saturating_sub(lines.len() as u64);
     let rest = match (lines.len(), further) {
         (0, 0) => Some(markup!("<em>nothing</em>")),
         (_, 0) => None,
-        (0, _) => Some(Markup::of(&counted(further, "job", "jobs"))),
-        _ if is_alone => Some(markup!("<em>and {} more</em>", grouped(further))),
+        (0, _) => Some(Markup::from_part(&count_with_noun(further, "job", "jobs"))),
+        _ if is_alone => Some(markup!("<em>and {} more</em>", group_digits(further))),
         _ => Some(anchor(
             &pages::worker(&worker.name),
-            &format!("and {} more", grouped(further)),
+            &format!("and {} more", group_digits(further)),
         )),
     };
     lines.extend(rest.map(|rest| [rest, Markup::default()]));

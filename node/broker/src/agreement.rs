@@ -31,9 +31,9 @@ const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The summary of a `cluster.yaml` file, and the summary's checksum.
 #[derive(Clone)]
-struct File(Arc<FileSummary>, u32);
+struct ChecksummedSummary(Arc<FileSummary>, u32);
 
-impl File {
+impl ChecksummedSummary {
     fn new(summary: Arc<FileSummary>) -> Self {
         let checksum = summary.checksum();
         Self(summary, checksum)
@@ -44,14 +44,14 @@ impl File {
 struct NewestAnswer {
     at: Instant,
     /// The summary of the member's `cluster.yaml`. `None` if the member's release is too old to report the file.
-    file: Option<File>,
+    file: Option<ChecksummedSummary>,
     /// Whether the member's file had a longer retention than this node's file when the answer arrived.
     kept_more: bool,
 }
 
 /// The summary of this node's `cluster.yaml`, and the summaries that the other members have reported of theirs.
-pub(crate) struct Agreement {
-    own: Mutex<File>,
+pub(crate) struct ConfigAgreement {
+    own: Mutex<ChecksummedSummary>,
     heard: Mutex<BTreeMap<RaftId, NewestAnswer>>,
     /// The `limits.max_message` that is in force. Every publish reads it.
     max_message_bytes: AtomicU64,
@@ -61,23 +61,23 @@ pub(crate) struct Agreement {
     pub(crate) comparison: Mutex<Arc<Comparison>>,
 }
 
-impl Agreement {
+impl ConfigAgreement {
     pub(crate) fn new(own: FileSummary, continues_log: bool) -> Self {
         Self {
             continues_log,
             max_message_bytes: own.policy.max_message_bytes.into(),
-            own: Mutex::new(File::new(own.into())),
+            own: Mutex::new(ChecksummedSummary::new(own.into())),
             heard: Mutex::default(),
             comparison: Mutex::default(),
         }
     }
 
-    pub(crate) fn own(&self) -> Arc<FileSummary> {
+    pub(crate) fn own_summary(&self) -> Arc<FileSummary> {
         self.own.lock().0.clone()
     }
 
-    pub(crate) fn set_own(&self, own: FileSummary) {
-        *self.own.lock() = File::new(own.into());
+    pub(crate) fn set_own_summary(&self, own: FileSummary) {
+        *self.own.lock() = ChecksummedSummary::new(own.into());
     }
 
     pub(crate) fn max_message_bytes(&self) -> usize {
@@ -89,37 +89,41 @@ impl Agreement {
     }
 
     /// Answers a member's request for this node's file. Omits the summary if `known` is its current checksum.
-    pub(crate) fn answer(&self, known: Option<u32>) -> Response {
-        let File(summary, checksum) = self.own.lock().clone();
+    pub(crate) fn answer_config_request(&self, known: Option<u32>) -> Response {
+        let ChecksummedSummary(summary, checksum) = self.own.lock().clone();
         Response::Configuration((known != Some(checksum)).then_some(summary))
     }
 
     /// Returns the latest summary of `cluster.yaml` that `member` has reported, and the summary's checksum.
-    pub(crate) fn last_of(&self, member: RaftId) -> Option<(Arc<FileSummary>, u32)> {
-        let File(summary, checksum) = self.heard.lock().get(&member)?.file.clone()?;
+    pub(crate) fn last_summary_of(&self, member: RaftId) -> Option<(Arc<FileSummary>, u32)> {
+        let ChecksummedSummary(summary, checksum) = self.heard.lock().get(&member)?.file.clone()?;
         Some((summary, checksum))
     }
 
     /// Records a member's answer about its `cluster.yaml`. `file` is `(summary, checksum)`, or `None` if the member's
     /// release is too old to report the file.
-    pub(crate) fn note(&self, member: RaftId, file: Option<(Arc<FileSummary>, u32)>) {
+    pub(crate) fn record_answer(&self, member: RaftId, file: Option<(Arc<FileSummary>, u32)>) {
         let (own, file) = (
-            self.own().policy,
-            file.map(|(summary, checksum)| File(summary, checksum)),
+            self.own_summary().policy,
+            file.map(|(summary, checksum)| ChecksummedSummary(summary, checksum)),
         );
         let heard = NewestAnswer {
             at: Instant::now(),
             kept_more: file
                 .as_ref()
-                .is_some_and(|file| rule::keeping(own, file.0.policy) != own),
+                .is_some_and(|file| rule::longer_retention(own, file.0.policy) != own),
             file,
         };
         self.heard.lock().insert(member, heard);
     }
 
     /// Returns what is known about each member's file, and forgets former members. `own` is this node's Raft id.
-    pub(crate) fn voices(&self, membership: &Membership, own: RaftId) -> BTreeMap<RaftId, MemberConfig> {
-        let (own_file, mut heard) = (self.own(), self.heard.lock());
+    pub(crate) fn member_configs(
+        &self,
+        membership: &Membership,
+        own: RaftId,
+    ) -> BTreeMap<RaftId, MemberConfig> {
+        let (own_file, mut heard) = (self.own_summary(), self.heard.lock());
         heard.retain(|id, _| membership.members.contains_key(id));
         let voice = |id: RaftId| {
             if id == own {

@@ -3,25 +3,25 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
-use wiber_folder::{atomic_file::AtomicFiles, backup::Times};
+use wiber_folder::{atomic_file::AtomicFiles, backup::BackupTimes};
 use wiber_protocol::status::{BackupAges, BackupEvent};
 use wiber_storage::Log;
 
 use crate::platform::runtime;
 
 /// How long the node keeps log entries for a continuous backup after that backup's last report.
-pub(crate) const FOLLOWER_PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const CONTINUOUS_BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum time between two saves of a continuous backup's progress.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
 /// After a continuous backup reports "restorable", reports of "not restorable" are ignored for this long, because they
 /// may come from a second backup process. Each process reports every second.
-const REPORT_LIFE: Duration = Duration::from_secs(3);
+const RESTORABLE_REPORT_TTL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Backups {
     /// The number of backups that are reading the whole log.
     pub(crate) running: watch::Sender<usize>,
-    times: watch::Sender<Times>,
+    times: watch::Sender<BackupTimes>,
     /// The index of the last entry that a continuous backup has copied, and the time of that report.
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// When a continuous backup last said that it can restore something.
@@ -31,7 +31,7 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    pub(crate) fn note(&self, event: BackupEvent) {
+    pub(crate) fn record_event(&self, event: BackupEvent) {
         if let BackupEvent::Follows { index, .. } = event {
             *self.follower.lock() = index.map(|index| (index, Instant::now()));
         }
@@ -41,37 +41,39 @@ impl Backups {
                 if self
                     .restorable_at
                     .lock()
-                    .is_none_or(|at| at.elapsed() > REPORT_LIFE)
+                    .is_none_or(|at| at.elapsed() > RESTORABLE_REPORT_TTL)
                 {
-                    times.continuous_us = times.continuous_us.and(Times::MISSING);
+                    times.continuous_us = times.continuous_us.and(BackupTimes::MISSING);
                 }
             }
             BackupEvent::Follows { time_us, .. } => {
                 *self.restorable_at.lock() = Some(Instant::now());
                 times.continuous_us = time_us;
-                times.file_us.take_if(|us| Some(*us) == Times::MISSING);
+                times.file_us.take_if(|us| Some(*us) == BackupTimes::MISSING);
             }
-            BackupEvent::Ended => *times = Times::default(),
+            BackupEvent::Ended => *times = BackupTimes::default(),
         });
     }
 
     /// Returns `[continuous backup, backup file]`. Each is true if that kind of backup is expected but does not exist.
-    pub(crate) fn missing(&self) -> [bool; 2] {
+    pub(crate) fn missing_kinds(&self) -> [bool; 2] {
         let times = *self.times.borrow();
-        [times.continuous_us, times.file_us].map(|us| us == Times::MISSING)
+        [times.continuous_us, times.file_us].map(|us| us == BackupTimes::MISSING)
     }
 
     /// Marks the kinds of backup that the leader reports as missing. A backup time that this node already knows is
     /// kept.
-    pub(crate) fn note_missing(&self, continuous: bool, file: bool) {
+    pub(crate) fn mark_missing(&self, continuous: bool, file: bool) {
         self.times.send_modify(|times| {
-            times.continuous_us = times.continuous_us.or(Times::MISSING.filter(|_| continuous));
-            times.file_us = times.file_us.or(Times::MISSING.filter(|_| file));
+            times.continuous_us = times
+                .continuous_us
+                .or(BackupTimes::MISSING.filter(|_| continuous));
+            times.file_us = times.file_us.or(BackupTimes::MISSING.filter(|_| file));
         });
     }
 
     pub(crate) fn ages(&self, now_us: i64) -> Option<BackupAges> {
-        let times = Some(*self.times.borrow()).filter(|times| *times != Times::default())?;
+        let times = Some(*self.times.borrow()).filter(|times| *times != BackupTimes::default())?;
         let age_ms = |us: i64| {
             u64::try_from(now_us.saturating_sub(us) / 1_000).map_or(0, |ms| ms.min(BackupAges::MISSING_MS))
         };
@@ -89,20 +91,21 @@ impl Backups {
     /// Returns whether deleting the log up to the index `cut` must wait, because a continuous backup is still copying
     /// that part.
     ///
-    /// Returns false if the deletion has waited for `FOLLOWER_PATIENCE` since `began`. Also returns false if an entry
+    /// Returns false if the deletion has waited for `CONTINUOUS_BACKUP_TIMEOUT` since `began`. Also returns false if an entry
     /// that the backup needs is already deleted, because waiting would no longer help.
-    pub(crate) fn is_followed(&self, log: &Log, cut: u64, began: Instant) -> bool {
+    pub(crate) fn is_log_still_needed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
-        let needs =
-            |(has, at): (u64, Instant)| (deleted..cut).contains(&has) && at.elapsed() < FOLLOWER_PATIENCE;
-        began.elapsed() < FOLLOWER_PATIENCE && self.follower.lock().is_some_and(needs)
+        let needs = |(has, at): (u64, Instant)| {
+            (deleted..cut).contains(&has) && at.elapsed() < CONTINUOUS_BACKUP_TIMEOUT
+        };
+        began.elapsed() < CONTINUOUS_BACKUP_TIMEOUT && self.follower.lock().is_some_and(needs)
     }
 
     /// Persists the times of the last backups: loads them from the file at `path`, and saves them when they change.
     /// This lets a node warn about stopped backups even after a restart. Runs forever.
-    pub(crate) async fn keep(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
+    pub(crate) async fn persist_times(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
         let (reading, from) = (files.clone(), path.clone());
-        let read = runtime::blocking(move || -> io::Result<Times> {
+        let read = runtime::blocking(move || -> io::Result<BackupTimes> {
             Ok(reading
                 .read(&from)?
                 .map(|bytes| serde_json::from_slice(&bytes))
@@ -111,7 +114,7 @@ impl Backups {
         });
         let mut saved = read.await.flatten().unwrap_or_else(|error| {
             tracing::warn!(target: "storage", "ignoring {}, the next backup replaces it: {error}", path.display());
-            Times::default()
+            BackupTimes::default()
         });
         self.times.send_modify(|times| {
             times.continuous_us = times.continuous_us.or(saved.continuous_us);
@@ -120,8 +123,8 @@ impl Backups {
         let (mut changes, mut next) = (self.times.subscribe(), Instant::now());
         // A change is saved at once if it concerns the backup file, or whether the continuous backup is missing. The
         // steady progress of a continuous backup is saved less often.
-        let is_urgent = |times: &Times, saved: &Times| {
-            let is_missing = |of: &Times| of.continuous_us.map(|us| Some(us) == Times::MISSING);
+        let is_urgent = |times: &BackupTimes, saved: &BackupTimes| {
+            let is_missing = |of: &BackupTimes| of.continuous_us.map(|us| Some(us) == BackupTimes::MISSING);
             times.file_us != saved.file_us || is_missing(times) != is_missing(saved)
         };
         loop {

@@ -51,24 +51,24 @@ use crate::{
 };
 
 pub(crate) use self::{
-    groups::{Joined, Requests},
-    submit::{Pending, Route, Write},
+    groups::{GroupRequests, JoinedMember},
+    submit::{PendingWrite, Route, Write},
 };
 pub use self::{
     groups::{Joining, pulling::BegunPull},
     life::NotOpened,
-    peers::Peer,
+    peers::PeerOutcome,
     start::Start,
 };
 
 /// The pause between two checks whether the cluster has a leader.
-const LEADER_PAUSE: Duration = Duration::from_millis(5);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What all ports of a node share. [`Broker::live`] runs it.
 pub struct Broker {
     machine: Machine,
     /// The small files whose contents are remembered, so that the scrubber can restore them after damage.
-    kept_files: Arc<wiber_folder::repair::KeptFiles>,
+    kept_files: Arc<wiber_folder::repair::RepairableFiles>,
     log_dir: PathBuf,
     log_options: LogOptions,
     index_dir: PathBuf,
@@ -119,12 +119,12 @@ impl Broker {
     }
 
     /// Waits until the node has opened its log.
-    pub(crate) async fn loaded(&self) -> Arc<Replica> {
-        self.replica.filled().await
+    pub(crate) async fn await_replica(&self) -> Arc<Replica> {
+        self.replica.await_replica().await
     }
 
     /// Returns the replica, or the reason why this node does not serve clients now.
-    pub(crate) fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
+    pub(crate) fn serving_replica(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
         // While the Lamport clock's write to disk hangs, the clock repeats its last value, so a new record could get a
         // Lamport time that is too low. Refuse at once in that case, without waiting until the node is marked as out of
@@ -133,7 +133,7 @@ impl Broker {
             self.local
                 .lamport
                 .is_late()
-                .then(|| crate::rpc::link::DISK_HANGS.to_owned())
+                .then(|| crate::rpc::link::DISK_HANGS_REFUSAL.to_owned())
         };
         let reason = replica.out_of_service().or_else(late);
         reason.map_or(Ok(replica), |reason| Err(Unavailable::OutOfService(reason)))
@@ -141,19 +141,19 @@ impl Broker {
 
     /// Returns the replica once it has applied everything that was committed before the call. Waits for a leader until
     /// `deadline`, but tries at least once.
-    pub(crate) async fn current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
+    pub(crate) async fn up_to_date_replica(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
         loop {
-            match self.try_current(deadline).await {
-                Err(_) if Instant::now() < deadline => sleep(LEADER_PAUSE).await,
+            match self.try_up_to_date_replica(deadline).await {
+                Err(_) if Instant::now() < deadline => sleep(LEADER_POLL_INTERVAL).await,
                 tried => return tried,
             }
         }
     }
 
-    /// Makes one attempt for [`Self::current`]. The attempt gets at least a quarter of the read index timeout, even if
+    /// Makes one attempt for [`Self::up_to_date_replica`]. The attempt gets at least a quarter of the read index timeout, even if
     /// `deadline` has passed.
-    async fn try_current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
-        let replica = self.serving()?;
+    async fn try_up_to_date_replica(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
+        let replica = self.serving_replica()?;
         if !replica.has_working_leader() {
             return Err(Unavailable::NoLeader);
         }
@@ -176,20 +176,20 @@ impl Broker {
     }
 
     /// Updates the settings that come from this node's `cluster.yaml`.
-    pub fn set_file(&self, file: FileSummary) {
-        self.local.agreement.set_own(file);
+    pub fn set_config_summary(&self, file: FileSummary) {
+        self.local.agreement.set_own_summary(file);
         match self.replica.get() {
             Some(replica) => drop(replica.apply_files()),
             None => self
                 .local
                 .agreement
-                .set_max_message_bytes(self.local.agreement.own().policy.max_message_bytes),
+                .set_max_message_bytes(self.local.agreement.own_summary().policy.max_message_bytes),
         }
-        self.board.touch();
+        self.board.notify_changed();
     }
 
     /// Asks the other nodes for their `cluster.yaml` settings, and returns the settings that differ.
-    pub async fn compare_files(&self) -> Vec<Difference> {
+    pub async fn compare_config_files(&self) -> Vec<Difference> {
         match self.replica.get() {
             Some(replica) => replica.compare_files().await.differences.clone(),
             None => Vec::new(),
@@ -203,7 +203,7 @@ impl Broker {
     /// Sets or removes a warning in the node's status.
     pub fn show_warning(&self, name: &'static str, text: Option<String>) {
         self.board.shown_warnings.lock().insert(name, text);
-        self.board.touch();
+        self.board.notify_changed();
     }
 
     pub fn has_warning(&self, name: &str) -> bool {

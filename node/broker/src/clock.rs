@@ -17,7 +17,7 @@ use std::{
 
 use wiber_time::{Now, US};
 
-pub(crate) use self::running_time::{BEAT, Elapsed, RunningTime, StartTime};
+pub(crate) use self::running_time::{BEAT_INTERVAL, Elapsed, RunningTime, StartTime};
 pub use self::{
     cluster_clock::{ClusterClock, FaultError, Moment},
     false_clock::FalseClock,
@@ -26,9 +26,9 @@ pub use self::{
 
 /// The maximum number of attempts that [`Clock::now`] makes to read the wall clock and the monotonic clock at the same
 /// moment.
-const READINGS: usize = 5;
+const MAX_READ_ATTEMPTS: usize = 5;
 /// [`Clock::now`] tries again if reading both clocks took longer than this.
-const CLOSE_NS: i64 = US;
+const MAX_READ_GAP_NS: i64 = US;
 
 /// The clocks that a node reads: a wall clock and a monotonic clock.
 pub trait Clock: Send + Sync {
@@ -52,13 +52,13 @@ pub trait Clock: Send + Sync {
     }
 
     /// Reads both clocks at almost the same moment. If the thread was interrupted in between, tries again. Returns the
-    /// fastest of up to [`READINGS`] attempts.
+    /// fastest of up to [`MAX_READ_ATTEMPTS`] attempts.
     fn now(&self) -> Now {
         let mut best = Now {
             reading_ns: i64::MAX,
             ..Now::default()
         };
-        for _ in 0..READINGS {
+        for _ in 0..MAX_READ_ATTEMPTS {
             let before_ns = self.monotonic_ns();
             let (wall_ns, injected_ns) = (self.wall_ns(), self.injected_ns());
             let apart_ns = self.monotonic_ns() - before_ns;
@@ -70,7 +70,7 @@ pub trait Clock: Send + Sync {
                     injected_ns,
                 };
             }
-            if best.reading_ns <= CLOSE_NS {
+            if best.reading_ns <= MAX_READ_GAP_NS {
                 break;
             }
         }

@@ -14,17 +14,19 @@ use std::{iter::successors, sync::Arc};
 use chrono::{DateTime, Datelike as _, NaiveDate, Timelike as _};
 use tz::TimeZone;
 
-use self::fields::{DATE, FIELDS, Field, MONTH, MovingDay, Values, WEEKDAY, with_sunday_last};
+use self::fields::{
+    DAY_OF_MONTH_FIELD, FIELDS, Field, MONTH_FIELD, MovingDay, Values, WEEKDAY_FIELD, with_sunday_last,
+};
 pub(crate) use self::{
-    misreadings::misreading,
+    misreadings::likely_mistake_warning,
     zones::{RULES, exact_zone_name, zone},
 };
 
-const DAY: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 /// How far ahead to search for a match, in seconds. The rarest date, a Sunday on 29 February, can be 40 years away.
-const HORIZON: i64 = 41 * 365 * DAY;
+const SEARCH_HORIZON_SECONDS: i64 = 41 * 365 * SECONDS_PER_DAY;
 /// An update of a time zone's rules is assumed to move a planned run by at most this many seconds.
-const LARGEST_SHIFT: i64 = 3 * 3_600;
+const MAX_ZONE_SHIFT_SECONDS: i64 = 3 * 3_600;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
@@ -71,7 +73,7 @@ pub(crate) struct Cron {
 }
 
 /// Returns the six fields of an expression.
-fn words_of(text: &str, dialect: Dialect) -> Result<Vec<&str>, CronError> {
+fn split_fields(text: &str, dialect: Dialect) -> Result<Vec<&str>, CronError> {
     let text = match text {
         "@yearly" | "@annually" => "0 0 0 1 1 *",
         "@monthly" => "0 0 0 1 * *",
@@ -91,8 +93,8 @@ fn words_of(text: &str, dialect: Dialect) -> Result<Vec<&str>, CronError> {
 
 /// Rewrites the expression so that releases from before log format 5 can parse it. Returns `None` if it uses `L`, `W`
 /// or `#`, which they do not support.
-pub(crate) fn for_older_nodes(expression: &str) -> Option<String> {
-    let words = words_of(expression.trim(), Dialect::Debian).unwrap_or_default();
+pub(crate) fn rewrite_for_older_nodes(expression: &str) -> Option<String> {
+    let words = split_fields(expression.trim(), Dialect::Debian).unwrap_or_default();
     let moves = |(at, word): (usize, &&str)| word.split(',').any(|item| MovingDay::parse(item, at).is_some());
     let fields = expression.trim_end();
     let days = fields.split_whitespace().last().unwrap_or_default();
@@ -102,18 +104,18 @@ pub(crate) fn for_older_nodes(expression: &str) -> Option<String> {
 
 impl Cron {
     pub(crate) fn parse(text: &str, zone: Arc<TimeZone>, dialect: Dialect) -> Result<Self, CronError> {
-        let (words, is_debian) = (words_of(text, dialect)?, dialect == Dialect::Debian);
+        let (words, is_debian) = (split_fields(text, dialect)?, dialect == Dialect::Debian);
         let read = |(at, mut field): (usize, Field)| {
             let mut word = words[at].to_owned();
             match (at, dialect) {
-                (WEEKDAY, Dialect::Debian) => word = with_sunday_last(&word),
-                (WEEKDAY, Dialect::Nats) => field.2 = 6,
+                (WEEKDAY_FIELD, Dialect::Debian) => word = with_sunday_last(&word),
+                (WEEKDAY_FIELD, Dialect::Nats) => field.2 = 6,
                 _ => {}
             }
             let moving = |item: &str| MovingDay::parse(item, at).filter(|_| is_debian);
             Values::parse(&word, field, moving).ok_or_else(|| {
                 let (written, text) = (text.split_whitespace().collect::<Vec<_>>(), words[at].to_owned());
-                aws::translated(&written).map_or(CronError::Field { field, text }, CronError::Aws)
+                aws::translate_expression(&written).map_or(CronError::Field { field, text }, CronError::Aws)
             })
         };
         let mut fields: Vec<_> = FIELDS
@@ -121,7 +123,7 @@ impl Cron {
             .enumerate()
             .map(read)
             .collect::<Result<_, _>>()?;
-        fields[WEEKDAY].bits |= fields[WEEKDAY].bits >> 7;
+        fields[WEEKDAY_FIELD].bits |= fields[WEEKDAY_FIELD].bits >> 7;
         let is_open = |field: usize| match dialect {
             Dialect::Debian => words[field].starts_with(['*', '?']),
             Dialect::Nats => words[field]
@@ -130,10 +132,11 @@ impl Cron {
         };
         let takes_either_day = !is_open(3) && !is_open(5);
         let has_day = |month: u32| {
-            fields[MONTH].has(month)
-                && NaiveDate::from_ymd_opt(2000, month, fields[DATE].bits.trailing_zeros()).is_some()
+            fields[MONTH_FIELD].has(month)
+                && NaiveDate::from_ymd_opt(2000, month, fields[DAY_OF_MONTH_FIELD].bits.trailing_zeros())
+                    .is_some()
         };
-        if !takes_either_day && fields[DATE].moving.is_empty() && !(1..=12).any(has_day) {
+        if !takes_either_day && fields[DAY_OF_MONTH_FIELD].moving.is_empty() && !(1..=12).any(has_day) {
             return Err(CronError::Never);
         }
         Ok(Self {
@@ -147,14 +150,14 @@ impl Cron {
     /// Returns the time of the first run after `second`. Both times are in seconds since the Unix epoch.
     pub(crate) fn next(&self, second: i64) -> Option<i64> {
         if !self.is_fixed_time {
-            return self.next_match(second, |at| self.offset(at));
+            return self.next_match(second, |at| self.utc_offset_seconds(at));
         }
-        let mut local = second + self.offset(second)?;
+        let mut local = second + self.utc_offset_seconds(second)?;
         loop {
             local = self.next_match(local, |_| Some(0))?;
             // When daylight saving ends, an hour repeats, and a matching time runs only at its first occurrence. If
             // that occurrence is already past, keep searching.
-            let at = self.first_reaching(local)?;
+            let at = self.local_to_unix_seconds(local)?;
             if at > second {
                 return Some(at);
             }
@@ -164,31 +167,34 @@ impl Cron {
     /// Corrects the time of a run after the time zone's rules have changed. `second` is the time that was planned under
     /// the other rules. Returns the run that is nearest to `second` under this node's rules. Runs at or before `past`
     /// are not considered.
-    pub(crate) fn nearest(&self, second: i64, past: i64) -> Option<i64> {
+    pub(crate) fn nearest_run(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
-        let start = past.max(second - (later - second).min(LARGEST_SHIFT));
+        let start = past.max(second - (later - second).min(MAX_ZONE_SHIFT_SECONDS));
         let earlier = successors(self.next(start), |at| self.next(*at)).take_while(|at| *at < second);
         Some(earlier.last().unwrap_or(later))
     }
 
     /// Returns by how many seconds the zone is ahead of UTC.
-    fn offset(&self, at: i64) -> Option<i64> {
+    fn utc_offset_seconds(&self, at: i64) -> Option<i64> {
         Some(self.zone.find_local_time_type(at).ok()?.ut_offset().into())
     }
 
     /// Converts the local time `local` to Unix seconds. For a repeated time, returns the first occurrence. For a
     /// skipped time, returns the moment of the clock change.
-    fn first_reaching(&self, local: i64) -> Option<i64> {
-        let (before, after) = (self.offset(local - DAY)?, self.offset(local + DAY)?);
+    fn local_to_unix_seconds(&self, local: i64) -> Option<i64> {
+        let (before, after) = (
+            self.utc_offset_seconds(local - SECONDS_PER_DAY)?,
+            self.utc_offset_seconds(local + SECONDS_PER_DAY)?,
+        );
         for offset in [before, after] {
-            if self.offset(local - offset)? == offset {
+            if self.utc_offset_seconds(local - offset)? == offset {
                 return Some(local - offset);
             }
         }
         let (mut early, mut late) = (local - after, local - before);
         while late - early > 1 {
             let middle = early.midpoint(late);
-            if self.offset(middle)? == before {
+            if self.utc_offset_seconds(middle)? == before {
                 early = middle;
             } else {
                 late = middle;
@@ -203,11 +209,11 @@ impl Cron {
         let (mut at, has) = (second + 1, |field: usize, value: u32| {
             self.fields[field].has(value)
         });
-        while at < second + HORIZON {
+        while at < second + SEARCH_HORIZON_SECONDS {
             let time = DateTime::from_timestamp(at + offset(at)?, 0)?;
             let days = [
-                (DATE, time.day()),
-                (WEEKDAY, time.weekday().num_days_from_sunday()),
+                (DAY_OF_MONTH_FIELD, time.day()),
+                (WEEKDAY_FIELD, time.weekday().num_days_from_sunday()),
             ]
             .map(|(field, value)| self.fields[field].has_day(value, time.date_naive()));
             let is_day =

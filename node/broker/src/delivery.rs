@@ -28,8 +28,8 @@ pub(crate) mod watch;
 
 pub use self::{
     jobs::{Job, OnSend},
-    members::{Feed, MemberOutput, Membership, MembershipEnd},
-    pulls::Pulled,
+    members::{DeliveryFeed, MemberOutput, Membership, MembershipEnd},
+    pulls::PulledJobs,
     receipts::{ReceiptText, Receipts},
     waits::WaitError,
 };

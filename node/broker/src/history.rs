@@ -29,7 +29,7 @@ use crate::{
     platform::runtime,
     raft::{LogStore, PeerCheck},
     rpc::{
-        link::{Connected, Link, LinkError, Presence},
+        link::{Connected, Link, LinkError, PeerProcessState},
         names::Names,
     },
 };
@@ -42,12 +42,12 @@ pub(crate) struct Comparison {
     pub(crate) connection: u64,
     /// The last entry that the member had committed.
     pub(crate) committed: Option<LogId>,
-    pub(crate) agreement: Agreement,
+    pub(crate) agreement: LogAgreement,
 }
 
 /// Whether two committed logs are the same, as far as both nodes have committed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Agreement {
+pub(crate) enum LogAgreement {
     /// The logs are the same up to the entry `up_to`. `None` if they have no common entry that could be compared.
     Same { up_to: Option<u64> },
     /// The logs differ. `from` is the first entry that is known to differ.
@@ -63,18 +63,18 @@ pub(crate) struct Histories {
     /// The newest entry that a leader has reported as committed, and the id of the leader that reported it.
     pub(crate) reported: Mutex<Option<(LogId, RaftId)>>,
     /// The outcome of the current conflict between committed logs. `None` if there is no conflict.
-    pub(crate) conclusion: RwLock<Option<Conclusion>>,
+    pub(crate) conclusion: RwLock<Option<ConflictOutcome>>,
 }
 
 /// The outcome of a conflict between the members' committed logs: whether this node stays in service, and a message for
 /// the operator.
-pub(crate) struct Conclusion {
+pub(crate) struct ConflictOutcome {
     pub(crate) standing: MajorityVerdict,
     /// The message for the operator. It says how the logs differ, which data only this node has, and what to do.
     pub(crate) text: String,
 }
 
-impl Conclusion {
+impl ConflictOutcome {
     pub(crate) fn is_outvoted(&self) -> bool {
         matches!(self.standing, MajorityVerdict::Outvoted(_))
     }
@@ -95,7 +95,8 @@ impl Histories {
     /// Returns a warning about members with a different log, if this node stays in service without them.
     pub(crate) fn warning(&self) -> Option<String> {
         let conclusion = self.conclusion.read();
-        let goes_on = |conclusion: &&Conclusion| matches!(conclusion.standing, MajorityVerdict::Supported(_));
+        let goes_on =
+            |conclusion: &&ConflictOutcome| matches!(conclusion.standing, MajorityVerdict::Supported(_));
         conclusion
             .as_ref()
             .filter(goes_on)
@@ -104,28 +105,28 @@ impl Histories {
 
     /// Returns whether this node may send messages to the peer. `None` if the logs were not compared on the link's
     /// current connection yet.
-    fn decided(&self, link: &Link, peer: RaftId) -> Option<Result<(), LinkError>> {
+    fn send_permission(&self, link: &Link, peer: RaftId) -> Option<Result<(), LinkError>> {
         let Some(connected) = link.connected() else {
             return self.refusal(peer).map(|reason| Err(link.refused(reason)));
         };
         let found = self.compared.borrow().get(&peer).copied();
         let found = found.filter(|found| found.connection == connected.number)?;
-        let reason = self.objection(&found, peer);
+        let reason = self.reason_not_to_lead(&found, peer);
         Some(reason.map_or(Ok(()), |reason| Err(link.refused(reason))))
     }
 
     /// Returns the reason why this node must not act as the leader of `peer`, if any: the logs are in conflict, or
     /// `peer` has committed an entry that this node lacks.
-    fn objection(&self, found: &Comparison, peer: RaftId) -> Option<String> {
+    fn reason_not_to_lead(&self, found: &Comparison, peer: RaftId) -> Option<String> {
         if let Some(reason) = self.refusal(peer) {
             return Some(reason);
         }
         let ahead = found.committed.filter(|committed| !self.log.has(*committed))?;
-        Some(self.lacks(ahead, peer))
+        Some(self.missing_entry_text(ahead, peer))
     }
 
-    pub(crate) fn lacks(&self, entry: LogId, member: RaftId) -> String {
-        let (name, index) = (self.names.of(member), entry.index);
+    pub(crate) fn missing_entry_text(&self, entry: LogId, member: RaftId) -> String {
+        let (name, index) = (self.names.name_of(member), entry.index);
         format!("{name} has committed log entry {index}, which this node lacks")
     }
 
@@ -133,27 +134,27 @@ impl Histories {
     /// conflict between logs.
     pub(crate) fn may_lead(&self) -> bool {
         let conclusion = self.conclusion.read();
-        !conclusion.as_ref().is_some_and(Conclusion::is_outvoted) && self.missing().is_none()
+        !conclusion.as_ref().is_some_and(ConflictOutcome::is_outvoted) && self.missing().is_none()
     }
 
     /// Returns whether to deny the vote to a candidate whose log ends at `last`. The vote is denied if the candidate
     /// lacks an entry known to be committed. It is also denied if this node has lost acknowledged entries and the
     /// candidate may lack them too.
-    pub(crate) fn outranks(&self, last: Option<LogId>) -> bool {
-        self.known_committed().map(|(entry, _)| entry) > last || self.log.bound().is_above(last)
+    pub(crate) fn should_deny_vote(&self, last: Option<LogId>) -> bool {
+        self.known_committed().map(|(entry, _)| entry) > last || self.log.lost_entries_bound().is_above(last)
     }
 
     /// Records a conflict: an append from `peer` contradicts this node's committed entry at the index `from`. Returns
     /// false if a conflict with `peer` was already known.
-    pub(crate) fn note_conflict(&self, peer: RaftId, from: u64) -> bool {
-        let agreement = Agreement::Differs { from };
+    pub(crate) fn record_conflict(&self, peer: RaftId, from: u64) -> bool {
+        let agreement = LogAgreement::Differs { from };
         self.compared.send_if_modified(|compared| {
             let found = compared.entry(peer).or_insert(Comparison {
                 connection: 0,
                 committed: None,
-                agreement: Agreement::Same { up_to: None },
+                agreement: LogAgreement::Same { up_to: None },
             });
-            let is_new = !matches!(found.agreement, Agreement::Differs { .. });
+            let is_new = !matches!(found.agreement, LogAgreement::Differs { .. });
             if is_new {
                 found.agreement = agreement;
             }
@@ -162,7 +163,7 @@ impl Histories {
     }
 
     /// Stores the last committed entry that `leader` has reported.
-    pub(crate) fn note_committed(&self, committed: Option<LogId>, leader: RaftId) {
+    pub(crate) fn record_leader_commit(&self, committed: Option<LogId>, leader: RaftId) {
         let mut reported = self.reported.lock();
         *reported = committed.map(|entry| (entry, leader)).max(*reported);
     }
@@ -171,7 +172,7 @@ impl Histories {
     /// other nodes can still compare their logs with this node's.
     pub(crate) async fn prepare_deletion(&self, last: u64) -> io::Result<()> {
         let (log, deleted) = (self.log.log().clone(), self.deleted.clone());
-        runtime::blocking(move || deleted.keep(&log, last)).await?
+        runtime::blocking(move || deleted.save_marks(&log, last)).await?
     }
 
     /// Returns `(log id, member)`: the newest entry that any member is known to have committed, and that member's id.
@@ -183,7 +184,7 @@ impl Histories {
         let compared = self.compared.borrow();
         let same = compared
             .iter()
-            .filter(|(_, found)| matches!(found.agreement, Agreement::Same { .. }));
+            .filter(|(_, found)| matches!(found.agreement, LogAgreement::Same { .. }));
         let newest = same.filter_map(|(id, found)| Some((found.committed?, *id))).max();
         newest.max(*self.reported.lock())
     }
@@ -193,20 +194,20 @@ impl PeerCheck for Histories {
     /// Waits until the logs are compared on the current connection. Returns an error if they differ, or if the peer has
     /// committed an entry that this node lacks.
     async fn admit(&self, link: &Link, peer: RaftId) -> Result<(), LinkError> {
-        if let Some(decided) = self.decided(link, peer) {
+        if let Some(decided) = self.send_permission(link, peer) {
             return decided;
         }
         let mut presence = link.presence();
         let mut compared = self.compared.subscribe();
         loop {
             // Mark both channels as seen before the check, so that no later change is missed.
-            let is_refused = *presence.borrow_and_update() == Presence::Refused;
+            let is_refused = *presence.borrow_and_update() == PeerProcessState::Refused;
             compared.mark_unchanged();
-            if let Some(decided) = self.decided(link, peer) {
+            if let Some(decided) = self.send_permission(link, peer) {
                 return decided;
             }
             if is_refused {
-                return Err(LinkError::NotConnected(self.names.of(peer)));
+                return Err(LinkError::NotConnected(self.names.name_of(peer)));
             }
             tokio::select! {
                 biased;
@@ -229,10 +230,10 @@ impl PeerCheck for Histories {
             return Some(conclusion.text.clone());
         }
         match self.compared.borrow().get(&peer)?.agreement {
-            Agreement::Differs { from } => Some(format!(
+            LogAgreement::Differs { from } => Some(format!(
                 "the committed logs of the two nodes differ from entry {from} on"
             )),
-            Agreement::Same { .. } => None,
+            LogAgreement::Same { .. } => None,
         }
     }
 
@@ -240,16 +241,16 @@ impl PeerCheck for Histories {
     /// because it would overwrite the entry on other nodes. This check matters only after data loss; normally, Raft's
     /// election rules keep such a node from being elected.
     fn missing(&self) -> Option<String> {
-        if self.log.tail_in_doubt().is_some() {
+        if self.log.first_possibly_lost_index().is_some() {
             return Some("this node may have lost the last entries of its log".to_owned());
         }
         let (entry, member) = self.known_committed()?;
-        (!self.log.has(entry)).then(|| self.lacks(entry, member))
+        (!self.log.has(entry)).then(|| self.missing_entry_text(entry, member))
     }
 }
 
 /// Returns whether the connected peer can compare histories. A node of the first release cannot, and closes the
 /// connection if it is asked.
 pub(crate) fn can_compare(connected: &Connected) -> bool {
-    connected.frames() >= 2 && !mutant::is_broken(Mutant::HistoriesNotCompared)
+    connected.max_frame_version() >= 2 && !mutant::is_broken(Mutant::HistoriesNotCompared)
 }

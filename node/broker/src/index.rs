@@ -33,17 +33,17 @@ use tokio::sync::{Notify, watch};
 use wiber_protocol::{codec::DecodeError, ids::LogId};
 use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
-pub(crate) use cut_file::{is_lost_cut, lost_cut, read_cut_part, replace_closed_cut};
-pub(crate) use locators::{Draft, Locator, Row, TopicHash};
-pub(crate) use open::{Opened, open, saved_end};
+pub(crate) use cut_file::{check_snapshot_lost, is_lost_snapshot, read_cut_part, replace_closed_snapshot};
+pub(crate) use locators::{Locator, LocatorDraft, Row, TopicHash};
+pub(crate) use open::{OpenedIndex, open, saved_end};
 pub(crate) use writer::IndexWriter;
 
 use wiber_folder::{
-    atomic_file::{Temporary, at, replace, sync_dir},
-    data_dir::CUT,
+    atomic_file::{TemporaryFileMode, error_with_path, replace, sync_dir},
+    data_dir::CUT_SNAPSHOT_FILE,
 };
 use wiber_state::{
-    Packer, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot, StateLimits,
+    Packer, RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot, StateLimits,
     SumPurpose, Tables, WindowLimits,
 };
 
@@ -80,7 +80,7 @@ pub(crate) struct Index {
     /// The size of the newest checkpoint that was encoded.
     checkpoint_bytes: AtomicU64,
     /// The metadata of the snapshot on disk. `None` if there is no snapshot.
-    known_cut: Mutex<Option<cut_file::KnownCut>>,
+    known_cut: Mutex<Option<cut_file::SnapshotInfo>>,
     /// The largest snapshot whose spare copy stays in memory. A larger spare copy is written to a file.
     max_spare_bytes: usize,
     /// Whether a reader has found both the snapshot and its spare copy damaged.
@@ -117,12 +117,12 @@ impl Index {
             return Ok(());
         }
         // Reserve space for retention's next snapshot first, because this segment may fill the disk.
-        self.reserve_if_possible(&mut written, self.note_size(segment))?;
+        self.reserve_if_possible(&mut written, self.record_checkpoint_size(segment))?;
         self.write(segment, &mut written.packer)
     }
 
     /// Notes the size of a segment's checkpoint, and returns the size that a snapshot at the segment's end would have.
-    fn note_size(&self, segment: &SealedSegment) -> u64 {
+    fn record_checkpoint_size(&self, segment: &SealedSegment) -> u64 {
         let snapshot_bytes = segment.snapshot_bytes();
         self.checkpoint_bytes
             .store(snapshot_bytes - segment.bytes_after_checkpoint, Relaxed);
@@ -135,13 +135,13 @@ impl Index {
             &*self.disk,
             &path,
             &file::encode(segment, self.stamp, packer),
-            Temporary::Anew,
+            TemporaryFileMode::Anew,
         )
     }
 
     /// Replaces all segments up to the log entry `at` with one snapshot. `at` must be the last entry of a segment.
     /// `unsaved` supplies the sealed segments that are not on disk yet.
-    pub(crate) fn cut(
+    pub(crate) fn cut_at(
         &self,
         at: LogId,
         cut_entry: Option<u64>,
@@ -150,8 +150,8 @@ impl Index {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
             let (saved, ids) = self.state_before(at.index + 1, unsaved, SumPurpose::Snapshot)?;
-            let snapshot = saved.into_cut(ids, cut_entry).map_err(invalid)?;
-            self.write_cut(&mut written, snapshot.encode().map_err(invalid)?)?;
+            let snapshot = saved.into_cut(ids, cut_entry).map_err(invalid_data_error)?;
+            self.write_cut(&mut written, snapshot.encode().map_err(invalid_data_error)?)?;
         }
         self.delete_segments(at.index)?;
         self.finish_cut(&mut written)
@@ -212,7 +212,7 @@ impl Index {
         end: u64,
         unsaved: &[Arc<SealedSegment>],
         purpose: SumPurpose,
-    ) -> io::Result<(SavedState, Vec<Remembered>)> {
+    ) -> io::Result<(SavedState, Vec<RememberedId>)> {
         let Snapshot {
             checkpoint,
             ids,
@@ -222,7 +222,7 @@ impl Index {
             checkpoint.applied.map_or(0, |cut| cut.index + 1),
             checkpoint.clock_ms,
         );
-        let mut saved = SavedState::new(checkpoint, deltas, purpose).map_err(invalid)?;
+        let mut saved = SavedState::new(checkpoint, deltas, purpose).map_err(invalid_data_error)?;
         let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
         let mut firsts = Vec::new();
         while next < end {
@@ -233,7 +233,7 @@ impl Index {
                 ),
                 None => self.read_or_rebuild(next, |header, file| header.changes(file, &saved))?,
             };
-            saved.add(changes).map_err(invalid)?;
+            saved.add(changes).map_err(invalid_data_error)?;
             firsts.push(next);
             (next, clock_ms) = (meta.last.index + 1, meta.clock_ms);
         }
@@ -252,7 +252,7 @@ impl Index {
         ))
     }
 
-    fn ids_of(&self, segment: u64) -> io::Result<Vec<Remembered>> {
+    fn ids_of(&self, segment: u64) -> io::Result<Vec<RememberedId>> {
         self.read_or_rebuild(segment, |header, file| header.ids(file))
     }
 
@@ -262,13 +262,16 @@ impl Index {
         read: impl Fn(&file::Header, &dyn DiskFile) -> Result<T, Damage>,
     ) -> io::Result<T> {
         let path = self.dir.join(segment_file_name(first));
-        let file = self.disk.open(&path).map_err(|e| at(&path, "cannot open", &e))?;
+        let file = self
+            .disk
+            .open(&path)
+            .map_err(|e| error_with_path(&path, "cannot open", &e))?;
         file::read_header(&*file, self.stamp)
             .and_then(|header| match header.meta.first_index {
                 found if found != first => Err(Damage::Misnamed(found)),
                 _ => read(&header, &*file),
             })
-            .map_err(|damage| damaged(&path, &damage))
+            .map_err(|damage| damage_error(&path, &damage))
     }
 
     /// Reads from a segment's file. If the file is missing or damaged, rebuilds it first. The caller must hold the lock
@@ -290,7 +293,7 @@ impl Index {
     /// Returns the first log index of each segment that has a file, in ascending order.
     fn saved_segments(&self) -> io::Result<Vec<u64>> {
         let names = self.disk.list(&self.dir);
-        let names = names.map_err(|e| at(&self.dir, "cannot list", &e))?;
+        let names = names.map_err(|e| error_with_path(&self.dir, "cannot list", &e))?;
         let mut firsts: Vec<u64> = names
             .iter()
             .filter_map(|name| first_index_in_name(name))
@@ -316,7 +319,7 @@ impl Index {
             let path = self.dir.join(segment_file_name(first));
             self.disk
                 .unlink(&path)
-                .map_err(|e| at(&path, "cannot delete", &e))?;
+                .map_err(|e| error_with_path(&path, "cannot delete", &e))?;
             self.cached.lock().retain(|(cached, _)| *cached != first);
             removed = true;
         }
@@ -328,7 +331,7 @@ impl Index {
     }
 
     pub(crate) fn cut_path(&self) -> PathBuf {
-        self.dir.join(CUT)
+        self.dir.join(CUT_SNAPSHOT_FILE)
     }
 }
 
@@ -340,10 +343,10 @@ fn remembered_ids(
     window: WindowLimits,
     clock_ms: u64,
     segments: &[u64],
-    ids_of: impl Fn(u64) -> io::Result<Vec<Remembered>>,
-    before: Vec<Remembered>,
-) -> io::Result<Vec<Remembered>> {
-    let mut newest_first: Vec<Remembered> = Vec::new();
+    ids_of: impl Fn(u64) -> io::Result<Vec<RememberedId>>,
+    before: Vec<RememberedId>,
+) -> io::Result<Vec<RememberedId>> {
+    let mut newest_first: Vec<RememberedId> = Vec::new();
     let of_segments = segments.iter().rev().map(|first| ids_of(*first));
     for ids in of_segments.chain([Ok(before)]) {
         for id in ids?.into_iter().rev() {
@@ -363,7 +366,7 @@ fn needs_rebuild(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
 }
 
-fn invalid(error: DecodeError) -> io::Error {
+fn invalid_data_error(error: DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -381,7 +384,7 @@ fn first_index_in_name(name: &str) -> Option<u64> {
     (segment_file_name(first) == name).then_some(first)
 }
 
-fn damaged(path: &Path, damage: &Damage) -> io::Error {
+fn damage_error(path: &Path, damage: &Damage) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("{}: {damage}", path.display()),

@@ -16,7 +16,7 @@ pub const API_LEVEL: u64 = 4;
 
 /// Returns whether the header `Nats-Required-Api-Level` is above [`API_LEVEL`] or is not a number.
 pub fn needs_newer_api(block: &[u8]) -> bool {
-    let level = headers::value(block, "Nats-Required-Api-Level").filter(|text| !text.is_empty());
+    let level = headers::header_value(block, "Nats-Required-Api-Level").filter(|text| !text.is_empty());
     let is_met = |text: &[u8]| {
         String::from_utf8_lossy(text)
             .parse()

@@ -38,7 +38,7 @@ pub mod write;
 pub use wiber_state::{Committed, HISTOGRAM_BOUNDS_MS, Key, Kind, NameTotals, QueueTotals, StateLimits};
 
 pub use self::{
-    broker::{Broker, Joining, NotOpened, Peer, Start, consumers},
+    broker::{Broker, Joining, NotOpened, PeerOutcome, Start, consumers},
     cluster::{
         membership::operator::{ChangeError, Operator},
         new_cluster,

@@ -30,11 +30,11 @@ use crate::timings::Timings;
 
 pub(crate) use adopting::adopt_snapshot;
 pub(crate) use candidacy::{Candidacy, ElectionCause};
-pub(crate) use founding::{found, found_on};
+pub(crate) use founding::{append_founding_entry, write_founding_entry};
 pub(crate) use handle::{EngineError, Raft};
 pub(crate) use log_store::{APPEND_BYTES, LogStore, term_of_vote};
 pub(crate) use network::{Network, PeerCheck};
-pub(crate) use proposing::{Decision, Proposed};
+pub(crate) use proposing::{ProposalOutcome, Proposed};
 pub(crate) use requests::DecodedAppend;
 pub(crate) use runtime::EngineRuntime;
 pub(crate) use state::{EngineStopped, MembershipId, RaftState};

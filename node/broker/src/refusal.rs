@@ -80,7 +80,7 @@ impl From<FetchError> for GroupRefusal {
 
 impl GroupRefusal {
     /// Returns the outcomes of a submission, or why it has none.
-    pub(crate) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
+    pub(crate) fn committed_outcomes(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
             PublishResult::NotLeader => Err(Self::NotLeader),

@@ -22,7 +22,7 @@ use wiber_state::State;
 
 use crate::{
     applied::{
-        deliveries::Deliveries, local_members::LocalMembers, older_ids::OlderIds, outlines::Outlines,
+        deliveries::Deliveries, local_members::LocalMembers, older_ids::OlderIds, outlines::EntryCache,
         summary::Summary, watermark::Watermarks,
     },
     clock::{Clock, ClusterClock, RunningTime, StartTime, leader_clock::LeaderClock},
@@ -30,7 +30,7 @@ use crate::{
     index::Index,
     observe::rates::Rates,
     raft::{Candidacy, LogStore, Raft},
-    rpc::{inbound::Inbound, links::Links},
+    rpc::{inbound::InboundConnections, links::Links},
     timings::Timings,
     write::{Publisher, disk_space::DiskSpace, log_format::LogFormat},
 };
@@ -57,14 +57,14 @@ pub struct Replica {
     /// this confirmation.
     pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
-    pub(crate) outlines: Arc<Outlines>,
+    pub(crate) outlines: Arc<EntryCache>,
     pub(crate) rates: Arc<Rates>,
     pub(crate) publisher: Publisher,
     pub(crate) advances: Arc<crate::write::advances::AdvanceRequests>,
     pub(crate) links: Arc<Links>,
     /// The comparisons of this node's committed log with those of the other members.
     pub(crate) histories: Arc<Histories>,
-    pub(crate) inbound: Inbound,
+    pub(crate) inbound: InboundConnections,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cluster_clock: Arc<ClusterClock>,
     /// Whether local reads may begin. True once this node has applied all entries that were committed when the process
@@ -140,7 +140,7 @@ impl ReplicaCell {
     }
 
     /// Waits until the replica exists.
-    pub(crate) async fn filled(&self) -> Arc<Replica> {
+    pub(crate) async fn await_replica(&self) -> Arc<Replica> {
         let mut cell = self.0.subscribe();
         let replica = cell
             .wait_for(Option::is_some)
@@ -152,7 +152,7 @@ impl ReplicaCell {
 }
 
 impl Replica {
-    pub fn own(&self) -> RaftId {
+    pub fn own_id(&self) -> RaftId {
         self.own
     }
 
@@ -163,7 +163,7 @@ impl Replica {
 
     /// Returns a receiver that is notified when the topic changes.
     pub(crate) fn watch_topic(&self, topic: &str) -> watch::Receiver<u64> {
-        self.watermarks.topic(topic)
+        self.watermarks.watch_topic(topic)
     }
 
     /// Returns why the cluster refuses a request that needs a newer log format.
@@ -182,7 +182,7 @@ impl Replica {
     pub(crate) fn can_use_format(&self, format: u32) -> bool {
         self.log_format.current() >= format
             || self.log_format.is_new()
-            || self.log_format.obstacle(format).is_none()
+            || self.log_format.blocking_member(format).is_none()
     }
 
     /// Returns whether local reads may begin, see [`Self::await_caught_up`].
@@ -198,7 +198,9 @@ impl Replica {
             .state(|state| state.members().map(|(_, member)| member.clone()).collect());
         // Take the addresses from the links. If the cluster was started from copied data folders, the addresses in the
         // membership still point to the original cluster.
-        let current = members.iter().filter_map(|member| self.links.current(member));
+        let current = members
+            .iter()
+            .filter_map(|member| self.links.current_address(member));
         let mut nodes: Vec<_> = current
             .map(|Member { name: id, host, port }| NodeSpec { id, host, port })
             .collect();
@@ -246,7 +248,7 @@ impl Replica {
 
     /// Waits until this node has applied the log entry at `index`.
     pub(crate) async fn await_applied(&self, index: u64) {
-        let mut applied = self.watermarks.applied();
+        let mut applied = self.watermarks.watch_applied();
         // The wait cannot fail, because the sender lives as long as the replica.
         drop(
             applied

@@ -72,19 +72,19 @@ pub enum Forbidden {
 /// A user of `cluster.yaml`.
 pub struct User {
     pub name: String,
-    publish: Topics,
-    subscribe: Topics,
-    manage: Topics,
+    publish: GrantedTopics,
+    subscribe: GrantedTopics,
+    manage: GrantedTopics,
     monitor: bool,
     /// The topics for the replies to this user's requests. The user may always read them.
-    inbox: Topics,
+    inbox: GrantedTopics,
 }
 
 /// The topics to which a right applies.
 #[derive(Default)]
-struct Topics(Vec<Pattern>);
+struct GrantedTopics(Vec<Pattern>);
 
-impl Topics {
+impl GrantedTopics {
     fn new(patterns: &[String]) -> Result<Self, MisplacedRest> {
         patterns
             .iter()
@@ -106,17 +106,17 @@ impl User {
     pub fn new(entry: &UserEntry) -> Result<Self, MisplacedRest> {
         Ok(Self {
             name: entry.name.clone(),
-            publish: Topics::new(&entry.publish)?,
-            subscribe: Topics::new(&entry.subscribe)?,
-            manage: Topics::new(&entry.manage)?,
+            publish: GrantedTopics::new(&entry.publish)?,
+            subscribe: GrantedTopics::new(&entry.subscribe)?,
+            manage: GrantedTopics::new(&entry.manage)?,
             monitor: entry.monitor,
-            inbox: Topics::new(&[format!("_inbox.{}.*", entry.name)])?,
+            inbox: GrantedTopics::new(&[format!("_inbox.{}.*", entry.name)])?,
         })
     }
 
     /// Returns `(topic patterns for which the user has the right, name of the right)`. The name is as in
     /// `cluster.yaml`.
-    fn granted(&self, right: TopicRight) -> (&Topics, &'static str) {
+    fn granted_topics(&self, right: TopicRight) -> (&GrantedTopics, &'static str) {
         match right {
             TopicRight::Publish => (&self.publish, "publish"),
             TopicRight::Subscribe => (&self.subscribe, "subscribe"),
@@ -138,11 +138,11 @@ impl Rights {
     pub fn none() -> Self {
         Self::Of(Arc::new(User {
             name: "-".to_owned(),
-            publish: Topics::default(),
-            subscribe: Topics::default(),
-            manage: Topics::default(),
+            publish: GrantedTopics::default(),
+            subscribe: GrantedTopics::default(),
+            manage: GrantedTopics::default(),
             monitor: false,
-            inbox: Topics::default(),
+            inbox: GrantedTopics::default(),
         }))
     }
 
@@ -152,7 +152,7 @@ impl Rights {
         let Self::Of(user) = self else {
             return Ok(());
         };
-        let (topics, name) = user.granted(right);
+        let (topics, name) = user.granted_topics(right);
         user.require(topics.contain(topic), name, topic)
     }
 
@@ -197,7 +197,7 @@ impl Rights {
         let Self::Of(user) = self else {
             return Ok(());
         };
-        let (topics, name) = user.granted(right);
+        let (topics, name) = user.granted_topics(right);
         user.require(topics.cover(pattern), name, pattern)
     }
 
@@ -225,12 +225,12 @@ impl Rights {
     pub(crate) fn has_any(&self, right: TopicRight) -> bool {
         match self {
             Self::All => true,
-            Self::Of(user) => !user.granted(right).0.0.is_empty(),
+            Self::Of(user) => !user.granted_topics(right).0.0.is_empty(),
         }
     }
 
     /// Returns whether listings show this topic and its groups.
-    pub(crate) fn lists(&self, topic: &str) -> bool {
+    pub(crate) fn may_list(&self, topic: &str) -> bool {
         match self {
             Self::All => true,
             Self::Of(user) => user.monitor || user.subscribe.contain(topic) || user.manage.contain(topic),

@@ -38,7 +38,7 @@ pub use self::{
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     conversations::{ConversationWatch, NotStored},
-    following::Following,
+    following::AuthorizedSubscription,
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     job_requests::JobWaits,
     reading::{ReadEnd, ReadError, Reading},
@@ -72,12 +72,12 @@ pub struct Session {
     rights: Rights,
     /// The client's address, for audit lines.
     from: Option<SocketAddr>,
-    memory: Arc<Memory>,
+    memory: Arc<SessionState>,
 }
 
 /// What a session and its clones remember from one request to the next.
 #[derive(Default)]
-struct Memory {
+struct SessionState {
     own_writes: OwnWrites,
     /// The result of the last check that this node has caught up with the leader. Forked sessions share the result, so
     /// that thousands of them do not each ask the leader.
@@ -115,9 +115,9 @@ impl Session {
     /// Opens another session for the same user and address. The new session tracks its writes separately from this one.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let memory = Arc::new(Memory {
+        let memory = Arc::new(SessionState {
             confirmation: self.memory.confirmation.clone(),
-            ..Memory::default()
+            ..SessionState::default()
         });
         Self {
             memory,
@@ -135,12 +135,12 @@ impl Session {
 
     /// Fails if this node does not serve clients now.
     pub fn check_serving(&self) -> Result<(), Unavailable> {
-        self.broker.serving().map(drop)
+        self.broker.serving_replica().map(drop)
     }
 
     /// Waits until this node goes out of service. If it is out of service now, waits for the next time that happens.
     pub async fn await_end_of_service(&self) {
-        let mut service = self.broker.loaded().await.out_of_service.subscribe();
+        let mut service = self.broker.await_replica().await.out_of_service.subscribe();
         // The waits cannot fail, because the sender lives as long as the replica.
         drop(service.wait_for(|out| out.reason().is_none()).await);
         drop(service.wait_for(|out| out.reason().is_some()).await);
@@ -152,13 +152,15 @@ impl Session {
     }
 
     /// Returns the budget for the input of all clients.
-    pub fn input(&self) -> &MemoryBudget {
+    pub fn input_budget(&self) -> &MemoryBudget {
         &self.broker.input
     }
 
     /// Returns the memory budget for unsent output, which all clients share.
-    pub fn output(&self) -> &Arc<OutputBudget> {
-        self.broker.output.expect_messages(self.max_message_bytes());
+    pub fn output_budget(&self) -> &Arc<OutputBudget> {
+        self.broker
+            .output
+            .raise_read_reservation(self.max_message_bytes());
         &self.broker.output
     }
 

@@ -124,11 +124,11 @@ static WAN: Timings = Timings {
 impl Timings {
     /// Returns how long the leader keeps an advance request. An advance request is a node's request for a NATS
     /// consumer's next messages, made before these messages exist (see `write/advances.rs`).
-    pub fn advance(&self) -> Duration {
+    pub fn advance_request_lifetime(&self) -> Duration {
         self.read_index / 2
     }
 
-    pub fn of(network: NetworkKind) -> &'static Self {
+    pub fn for_network(network: NetworkKind) -> &'static Self {
         match network {
             NetworkKind::Lan => &LAN,
             NetworkKind::Wan => &WAN,
@@ -142,18 +142,18 @@ impl Timings {
     }
 
     /// Returns how long a leader can go without answers from a majority before it has probably been replaced.
-    pub(crate) fn cut_off(&self) -> Duration {
+    pub(crate) fn isolation_timeout(&self) -> Duration {
         self.member_silence * 3
     }
 
     /// Returns whether a peer with this usual `round_trip` is too far away to answer the leader's heartbeats in time.
-    pub(crate) fn is_far(&self, round_trip: Duration) -> bool {
+    pub(crate) fn is_peer_too_far(&self, round_trip: Duration) -> bool {
         round_trip >= self.heartbeat * 3 / 4
     }
 
     /// Returns whether the typical flush time `flush` is too long for elections. Two flushes must fit into the shortest
     /// election timeout: first the candidate's, then a voter's.
-    pub(crate) fn is_slow(&self, flush: Duration) -> bool {
+    pub(crate) fn is_flush_too_slow(&self, flush: Duration) -> bool {
         flush >= self.election_timeout_min / 2
     }
 }
@@ -174,7 +174,7 @@ mod tests {
         // The time until a vote is answered includes two flushes: the voter finishes a running flush, and then does
         // another before it answers.
         let answer = round_trip + 2 * flush;
-        assert!(!WAN.is_far(round_trip) && !WAN.is_slow(flush));
+        assert!(!WAN.is_peer_too_far(round_trip) && !WAN.is_flush_too_slow(flush));
         assert!(answer < WAN.election_timeout_min);
         assert!(round_trip + flush < WAN.heartbeat);
         assert!(
@@ -204,7 +204,7 @@ mod tests {
     /// no leader was elected.
     #[test]
     fn what_is_too_slow_for_the_lan_timings_is_noticed() {
-        assert!(LAN.is_far(ms(90)) && LAN.is_slow(ms(240)));
-        assert!(!LAN.is_far(ms(20)) && !LAN.is_slow(ms(50)));
+        assert!(LAN.is_peer_too_far(ms(90)) && LAN.is_flush_too_slow(ms(240)));
+        assert!(!LAN.is_peer_too_far(ms(20)) && !LAN.is_flush_too_slow(ms(50)));
     }
 }

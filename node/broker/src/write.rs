@@ -44,14 +44,14 @@ pub(crate) const QUEUED_SUBMISSIONS: usize = 1_024;
 pub(crate) const QUEUED_FORWARDS: usize = 64;
 /// Maximum number of unanswered batches that a follower sends to the leader of the current term.
 pub(crate) const FORWARDS_IN_FLIGHT: usize = 8;
-/// A batch is full when its records have this [`weight`], or when it reaches [`BATCH_BYTES`]. A batch may exceed
+/// A batch is full when its records have this [`apply_weight`], or when it reaches [`BATCH_BYTES`]. A batch may exceed
 /// these limits, because a submission is never split.
 pub(crate) const BATCH_RECORDS: usize = 4_096;
 /// A batch is full when its records reach this size in bytes.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 /// Returns the cost of applying `record`, in units of a plain record. Some records visit many keys or messages.
-pub fn weight(record: &Record) -> usize {
+pub fn apply_weight(record: &Record) -> usize {
     let extras = record.extras();
     // The total length of the subjects that `apply` must match against keys: a wildcard in `expect_subject`, and the
     // subject of a rollup.
@@ -66,7 +66,7 @@ pub fn weight(record: &Record) -> usize {
             .chain(rolled_up.map(String::as_str));
         subjects.map(str::len).sum()
     });
-    match Command::of(record) {
+    match Command::classify(record) {
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Deliver(_))) => 64,
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Terminate { .. })) => 8,
@@ -167,7 +167,7 @@ struct PendingBatch {
     records: Vec<Record>,
     /// The total size of the records.
     bytes: usize,
-    /// The sum of the records' [`weight`]s.
+    /// The sum of the records' [`apply_weight`]s.
     weight: usize,
     /// The records that were removed because they need a newer log format, as `(position at removal, outcome)`.
     refused: Vec<(usize, PublishOutcome)>,
@@ -180,7 +180,7 @@ impl PendingBatch {
             return;
         }
         self.bytes += submission.bytes();
-        self.weight += submission.records.iter().map(weight).sum::<usize>();
+        self.weight += submission.records.iter().map(apply_weight).sum::<usize>();
         let records = std::mem::take(&mut submission.records);
         self.submissions.push((records.len(), submission));
         if self.records.is_empty() {
@@ -196,7 +196,7 @@ impl PendingBatch {
 
     /// Returns the approximate size of the records in the log, in bytes.
     fn log_bytes(&self) -> u64 {
-        self.bytes as u64 + self.records.len() as u64 * disk_space::RECORD_BYTES
+        self.bytes as u64 + self.records.len() as u64 * disk_space::RECORD_OVERHEAD_BYTES
     }
 
     fn is_followed(&self) -> bool {
@@ -304,7 +304,7 @@ impl Publisher {
     }
 
     /// Queues a submission on the leader. Waits while the queue is full. Submissions from one task keep their order.
-    pub(crate) async fn lead(&self, submission: Submission) {
+    pub(crate) async fn submit_as_leader(&self, submission: Submission) {
         if let Err(mpsc::error::SendError(refused)) = self.own.send(submission).await {
             refused.finish(PublishResult::NotLeader);
         }
@@ -313,7 +313,7 @@ impl Publisher {
     /// Commits records that this node has created as the leader of `term`, and waits for the result.
     pub(crate) async fn commit(&self, term: u64, records: Vec<Record>) -> PublishResult {
         let (submission, result) = Submission::new(term, records);
-        self.lead(submission).await;
+        self.submit_as_leader(submission).await;
         result.await.unwrap_or(PublishResult::Unknown)
     }
 
@@ -383,7 +383,7 @@ mod tests {
         let (submission, mut result) = Submission::new(1, [false, true, false, false].map(record).into());
         let mut batch = PendingBatch::default();
         batch.add(submission);
-        let batch = batch.within_format(1).expect("two plain records");
+        let batch = batch.refuse_above_format(1).expect("two plain records");
         assert_eq!(batch.records, [false, false].map(record));
         let [first, last] = [1, 2].map(|offset| PublishOutcome::Duplicate { offset });
         batch.finish_each(vec![first, last], PublishResult::Committed);

@@ -36,14 +36,14 @@ pub(crate) struct Refusal {
 }
 
 /// Sends a request that may wait for a commit, and reads the JSON of its answer.
-pub(crate) async fn ask<T: serde::de::DeserializeOwned>(
+pub(crate) async fn request_json<T: serde::de::DeserializeOwned>(
     node: &NodeSpec,
     request: admin::AdminRequest,
 ) -> Result<T, Refusal> {
-    ask_within(node, request, 5 * TIMEOUT).await
+    request_json_within(node, request, 5 * TIMEOUT).await
 }
 
-pub(crate) async fn ask_within<T: serde::de::DeserializeOwned>(
+pub(crate) async fn request_json_within<T: serde::de::DeserializeOwned>(
     node: &NodeSpec,
     request: admin::AdminRequest,
     timeout: Duration,

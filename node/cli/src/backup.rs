@@ -34,8 +34,8 @@ use wiber_protocol::{config::NodeSpec, entry::Entry, status::BackupEvent};
 use self::{catalog::Catalog, read::BadBase, roster::Roster, store::Store};
 pub(crate) use self::{read::Until, s3::ProxyOptions};
 use crate::{
-    end::End,
-    exit::{Interrupted, usage},
+    end::ShutdownSignals,
+    exit::{Interrupted, usage_error},
     exit_codes,
     nodes::NodesOptions,
     output::{print, warn},
@@ -86,11 +86,12 @@ pub(crate) struct BackupOptions {
 pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
     ensure!(
         options.follow || options.keep.is_none(),
-        usage("--keep needs --follow")
+        usage_error("--keep needs --follow")
     );
     let Some(place) = &options.file else {
         return options.nodes.run(async |nodes| {
-            let failures = nodes::tell(nodes, nodes::cluster_id(nodes).await?, BackupEvent::Ended).await;
+            let failures =
+                nodes::report_to_all(nodes, nodes::cluster_id(nodes).await?, BackupEvent::Ended).await;
             ensure!(
                 failures.is_empty(),
                 "not every node was told: {}",
@@ -108,37 +109,37 @@ pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
     let nodes = options.nodes.resolve()?;
     if options.follow {
         ensure!(
-            !is_standard(place),
-            usage("--follow needs a folder or s3://bucket/prefix")
+            !is_stdio(place),
+            usage_error("--follow needs a folder or s3://bucket/prefix")
         );
         let keep = options.keep.map_or(DEFAULT_KEEP, Duration::from_millis);
         ensure!(
             keep >= Duration::from_secs(1),
-            usage("--keep must be at least 1s")
+            usage_error("--keep must be at least 1s")
         );
-        let store = Store::open(place, &options.proxy)?.impatient();
+        let store = Store::open(place, &options.proxy)?.with_short_retries();
         return follow::run(Roster::new(nodes, options.nodes.clone()), store, keep);
     }
     ensure!(
         !place.to_string_lossy().starts_with("s3://"),
-        usage("a bucket takes only a continuous backup: add --follow")
+        usage_error("a bucket takes only a continuous backup: add --follow")
     );
-    if !is_standard(place) {
+    if !is_stdio(place) {
         return store(&nodes, place);
     }
     ensure!(
         !io::stdout().is_terminal(),
-        usage("a backup is binary data: name a file, or send stdout to a file or a pipe")
+        usage_error("a backup is binary data: name a file, or send stdout to a file or a pipe")
     );
     runtime::block_on(async {
         let header = download(&nodes, &mut io::stdout().lock()).await?;
-        report(&nodes, &header).await;
+        report_backup_time(&nodes, &header).await;
         Ok(())
     })
 }
 
 /// Returns whether `file` stands for stdin or stdout.
-pub(crate) fn is_standard(file: &Path) -> bool {
+pub(crate) fn is_stdio(file: &Path) -> bool {
     file == Path::new("-")
 }
 
@@ -148,10 +149,10 @@ pub(crate) fn time_text(us: i64) -> String {
 }
 
 fn open_file(file: &Path) -> anyhow::Result<backup::Reader<impl Read + use<>>> {
-    let input: Box<dyn Read> = if is_standard(file) {
+    let input: Box<dyn Read> = if is_stdio(file) {
         ensure!(
             !io::stdin().is_terminal(),
-            usage("a backup is binary data: name a file, or send it to stdin")
+            usage_error("a backup is binary data: name a file, or send it to stdin")
         );
         Box::new(io::stdin())
     } else {
@@ -170,7 +171,7 @@ pub(crate) fn read<T>(
     until: Until,
     restore: impl Fn(AnyBackup<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Option<i64>)> {
-    fn call<T>(
+    fn call_restore<T>(
         mut backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
         restore: impl Fn(AnyBackup<'_>) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
@@ -182,17 +183,20 @@ pub(crate) fn read<T>(
             entries: &mut backup.entries,
         })
     }
-    if !Store::is_named_by(place) {
+    if !Store::is_store_path(place) {
         let file = open_file(place)?;
         let time_us = match until {
             Until::End => Some(file.header.made_at_us),
             Until::Time(us) => Some(us),
             Until::BeforeEntry(_) => None,
         };
-        return Ok((call(read::of_file(file, until)?, restore)?, time_us));
+        return Ok((
+            call_restore(read::backup_from_file(file, until)?, restore)?,
+            time_us,
+        ));
     }
     let store = Store::open(place, proxy)?;
-    let catalog = Catalog::existing(&store)?;
+    let catalog = Catalog::read_existing(&store)?;
     if catalog.extent.newest.is_none() && until == Until::End {
         warn(&format!(
             "{store}/{} does not say where the backup ends, so its newest pieces may be missing",
@@ -214,8 +218,8 @@ pub(crate) fn read<T>(
     };
     let (bases, time_us) = catalog.bases_for(until)?;
     for (at, base) in bases.iter().enumerate() {
-        let backup = read::of_base(&store, &catalog, *base, until).map_err(Into::into);
-        match backup.and_then(|backup| call(backup, &restore)) {
+        let backup = read::backup_from_base(&store, &catalog, *base, until).map_err(Into::into);
+        match backup.and_then(|backup| call_restore(backup, &restore)) {
             Err(error) if error.is::<BadBase>() && at + 1 < bases.len() => {
                 warn(&format!("{error:#}; trying another base"));
             }
@@ -226,13 +230,13 @@ pub(crate) fn read<T>(
 }
 
 /// Reports the time of a backup file to the nodes.
-async fn report(nodes: &[NodeSpec], header: &backup::Header) {
+async fn report_backup_time(nodes: &[NodeSpec], header: &backup::Header) {
     let event = BackupEvent::Stored {
         time_us: header.made_at_us,
     };
     // Ignore failures. The backup is valid even if no node accepts the report, for example because the nodes run an earlier
     // release.
-    drop(nodes::tell(nodes, header.cluster_id, event).await);
+    drop(nodes::report_to_all(nodes, header.cluster_id, event).await);
 }
 
 /// Writes the backup to a temporary file beside `path`, checks it, and then renames it to `path`. So an older backup is
@@ -249,7 +253,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     let partial = target.with_added_extension("partial");
     let write = || -> anyhow::Result<_> {
         let header = runtime::block_on(async {
-            let mut end = End::new().context("cannot wait for signals")?;
+            let mut end = ShutdownSignals::new().context("cannot wait for signals")?;
             // A backup contains all messages, so only its owner may read it.
             let mut file = File::options()
                 .write(true)
@@ -268,7 +272,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
                 tokio::task::spawn_blocking(check).await?
             };
             let interrupted = || Interrupted("nothing was stored".to_owned());
-            end.unless(whole).await.ok_or_else(interrupted)?
+            end.run_until_signal(whole).await.ok_or_else(interrupted)?
         })?;
 
         fs::rename(&partial, &target).with_context(|| format!("cannot create {}", path.display()))?;
@@ -277,7 +281,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     // An incomplete backup is useless. If it cannot be deleted, the next backup overwrites it.
     let header = write().inspect_err(|_| drop(fs::remove_file(&partial)))?;
     runtime::block_on(async {
-        report(nodes, &header).await;
+        report_backup_time(nodes, &header).await;
         Ok(())
     })?;
     let size = fs::metadata(path)?.len();
@@ -293,7 +297,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
 /// Writes a backup from the first node of the cluster that can make one.
 async fn download(nodes: &[NodeSpec], out: &mut impl Write) -> anyhow::Result<backup::Header> {
     let (mut download, mut start) = (nodes::Download::begin(nodes).await?, Vec::new());
-    while let Some(part) = download.next().await? {
+    while let Some(part) = download.next_chunk().await? {
         start.extend(part.iter().take(backup::HEADER_BYTES - start.len()));
         out.write_all(&part).context("the backup cannot be written")?;
     }

@@ -23,13 +23,13 @@ use clap::Args;
 use wiber_protocol::{line::check_topic, quantity, record::LARGEST_BODY_BYTES};
 
 pub use self::{
-    answers::{Ack, Observer, number},
+    answers::{Ack, Observer, parse_decimal},
     latencies::Latencies,
-    lines::{NATS_INBOX, number_of},
+    lines::{NATS_INBOX, parse_sequence_number},
     load::{Load, Outcome, publish, publish_to_nats},
 };
 use crate::{
-    exit::{Interrupted, UsageError, usage},
+    exit::{Interrupted, UsageError, usage_error},
     interrupt,
     nodes::{self, NodesOptions},
 };
@@ -44,7 +44,7 @@ const DEFAULT_COUNT: u64 = 1_000_000;
 #[command(after_help = crate::exit_codes!("if every message was stored", "if a message failed"))]
 pub struct BenchOptions {
     /// The size of each message, such as `256` or `16KiB`
-    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = size)]
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = parse_size_arg)]
     pub(crate) size: u64,
     /// The most messages in flight (sent and not yet acknowledged), over all connections
     #[arg(long, value_name = "N", default_value_t = 256,
@@ -54,7 +54,7 @@ pub struct BenchOptions {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) count: Option<u64>,
     /// Stop after this many seconds, or a time such as `2m`, even if the count is not reached
-    #[arg(long, value_name = "S", value_parser = seconds)]
+    #[arg(long, value_name = "S", value_parser = parse_seconds_arg)]
     pub(crate) seconds: Option<u64>,
     /// The number of connections, which share the messages and the --inflight limit
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=MAX_CONNS))]
@@ -75,14 +75,14 @@ pub struct BenchOptions {
     pub(crate) nodes: NodesOptions,
 }
 
-fn size(text: &str) -> Result<u64, &'static str> {
+fn parse_size_arg(text: &str) -> Result<u64, &'static str> {
     let bytes = text.trim().parse().ok().or_else(|| quantity::size(text));
     bytes
         .filter(|bytes| (1..=LARGEST_BODY_BYTES as u64).contains(bytes))
         .ok_or("expected 1 to 8388608 bytes, such as 256, 16KB or 16KiB")
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
+fn parse_seconds_arg(text: &str) -> Result<u64, &'static str> {
     let whole = quantity::time_span_or_seconds(text).filter(|time| time.subsec_nanos() == 0);
     whole
         .map(|time| time.as_secs())
@@ -92,9 +92,9 @@ fn seconds(text: &str) -> Result<u64, &'static str> {
 
 impl BenchOptions {
     fn load(&self) -> Result<Load, UsageError> {
-        check_topic(&self.topic).map_err(usage)?;
+        check_topic(&self.topic).map_err(usage_error)?;
         if self.conns > self.inflight {
-            return Err(usage(format!(
+            return Err(usage_error(format!(
                 "--conns {} needs at least that many messages in flight, but --inflight is {}",
                 self.conns, self.inflight
             )));
@@ -134,7 +134,7 @@ pub(crate) fn run(options: &BenchOptions) -> anyhow::Result<()> {
     } else {
         vec![nodes::leader_or_any(&nodes)?]
     };
-    let mut observer = UntilInterrupted(interrupt::interrupted().context("cannot wait for signals")?);
+    let mut observer = UntilInterrupted(interrupt::ctrl_c_flag().context("cannot wait for signals")?);
     let outcome = publish(&load, &nodes, &mut observer)?;
     let report = report::Report::new(&load, &nodes, &outcome);
     if options.json {
@@ -159,14 +159,14 @@ mod tests {
     use super::*;
 
     #[derive(Debug, clap::Parser)]
-    struct Only {
+    struct TestArgs {
         #[command(flatten)]
         bench: BenchOptions,
     }
 
     fn options(words: &[&str]) -> BenchOptions {
         let words = [&["bench"], words].concat();
-        Only::try_parse_from(words).unwrap().bench
+        TestArgs::try_parse_from(words).unwrap().bench
     }
 
     fn load(words: &[&str]) -> Result<Load, String> {

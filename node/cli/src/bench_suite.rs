@@ -26,7 +26,7 @@ pub(crate) fn run(options: &SuiteOptions) -> ExitCode {
             .exec(),
         Err(error) => error,
     };
-    exit::refuse(format!(
+    exit::report_usage_error(format!(
         "cannot run {PROGRAM} beside this program: {error}. `./dev bench` builds and runs it"
     ))
 }

@@ -16,7 +16,7 @@ use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir, is_node_id};
 use self::authority::Authority;
 pub(crate) use self::files::write_random;
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     nodes::{NodesOptions, read_config},
     output::print,
@@ -64,8 +64,8 @@ pub(crate) fn run(options: &CertsOptions) -> anyhow::Result<()> {
     nodes.config.clone_from(&options.config);
     let path = nodes
         .config_file()
-        .ok_or_else(|| usage("name the cluster's configuration file with --config"))?;
-    let config = read_config(path).map_err(usage)?;
+        .ok_or_else(|| usage_error("name the cluster's configuration file with --config"))?;
+    let config = read_config(path).map_err(usage_error)?;
     let dir = TlsDir::beside(path, config.tls.as_ref().map_or(DEFAULT_DIR, |tls| &tls.dir));
     files::create_dir(&dir.0)?;
     match &options.user {
@@ -84,7 +84,7 @@ fn make_password(dir: &TlsDir, user: &str, is_next: bool) -> anyhow::Result<()> 
     };
     if !path.exists() {
         files::write_random(&path)?;
-        files::inherit(&path, &current)?;
+        files::copy_owner_and_mode(&path, &current)?;
     }
     let password = files::read(&path)?;
     let credentials = Credentials::new(user, &password).with_context(|| path.display().to_string())?;

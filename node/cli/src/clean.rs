@@ -15,7 +15,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    admin::{Refusal, ask},
+    admin::{Refusal, request_json},
     exit_codes, members,
     nodes::{NodesOptions, OwnCluster},
     output::{print, warn},
@@ -47,7 +47,7 @@ pub(crate) struct CleanOptions {
 }
 
 #[derive(Deserialize)]
-struct Begun {
+struct BeginResponse {
     index: u64,
 }
 
@@ -60,7 +60,7 @@ struct Progress {
 }
 
 #[derive(Deserialize)]
-struct Ended {
+struct CancelResponse {
     cancelled: bool,
     may_resume: bool,
 }
@@ -118,7 +118,7 @@ struct Cleaning<'a> {
     is_left_over: Cell<bool>,
 }
 
-fn not_yet(reason: String) -> Refusal {
+fn retryable_refusal(reason: String) -> Refusal {
     Refusal {
         reason,
         may_pass: true,
@@ -128,10 +128,10 @@ fn not_yet(reason: String) -> Refusal {
 impl Cleaning<'_> {
     async fn cancel(&self) -> Result<String, Refusal> {
         let leader = self.leader().await?;
-        let Ended {
+        let CancelResponse {
             cancelled,
             may_resume,
-        } = ask(&leader, post("/clean/cancel", "{}")).await?;
+        } = request_json(&leader, post("/clean/cancel", "{}")).await?;
         Ok(if may_resume {
             let id = leader.id;
             format!(
@@ -149,12 +149,14 @@ impl Cleaning<'_> {
         let leader = self.leader().await?;
         let index = match self.index {
             Some(index) => index,
-            None => *self
-                .index
-                .insert(ask::<Begun>(&leader, post("/clean", "{}")).await?.index),
+            None => *self.index.insert(
+                request_json::<BeginResponse>(&leader, post("/clean", "{}"))
+                    .await?
+                    .index,
+            ),
         };
-        let status: NodeStatus = ask(&leader, get("/status")).await?;
-        let Progress { cleans_up_to, .. } = ask(&leader, get("/clean")).await?;
+        let status: NodeStatus = request_json(&leader, get("/status")).await?;
+        let Progress { cleans_up_to, .. } = request_json(&leader, get("/clean")).await?;
         if status.applied_index >= index && cleans_up_to.is_some_and(|end| end < index) {
             return Err(Refusal {
                 reason: "cancelled by `wiber clean --cancel`; deleted data may still be on the disks"
@@ -167,12 +169,12 @@ impl Cleaning<'_> {
             .iter()
             .find(|text| text.starts_with("cleaning is paused"))
         {
-            return Err(not_yet(paused.clone()));
+            return Err(retryable_refusal(paused.clone()));
         }
         let done = join_all(status.members.iter().map(|member| self.check(member, index))).await;
         let done: Vec<&str> = done.into_iter().collect::<Result<_, _>>()?;
         if done.is_empty() {
-            return Err(not_yet(format!("{} is starting", leader.id)));
+            return Err(retryable_refusal(format!("{} is starting", leader.id)));
         }
         Ok(format!(
             "everything that was deleted before this command has left the disks of {}",
@@ -183,7 +185,7 @@ impl Cleaning<'_> {
     async fn leader(&self) -> Result<NodeSpec, Refusal> {
         for node in self.nodes {
             if self.own.check(node).await.is_ok()
-                && let Ok(status) = ask::<NodeStatus>(node, get("/status")).await
+                && let Ok(status) = request_json::<NodeStatus>(node, get("/status")).await
                 && let Some(leader) = status
                     .members
                     .iter()
@@ -192,7 +194,7 @@ impl Cleaning<'_> {
                 return Ok(self.address(leader));
             }
         }
-        Err(not_yet("there is no leader".to_owned()))
+        Err(retryable_refusal("there is no leader".to_owned()))
     }
 
     fn address(&self, member: &MemberStatus) -> NodeSpec {
@@ -210,14 +212,16 @@ impl Cleaning<'_> {
             raft_id,
             clean_before,
             ..
-        } = ask(&node, get("/clean")).await?;
+        } = request_json(&node, get("/clean")).await?;
         if raft_id != member.raft_id {
-            return Err(not_yet(format!("another node answers at the address of {id}")));
+            return Err(retryable_refusal(format!(
+                "another node answers at the address of {id}"
+            )));
         }
         if clean_before >= index {
             return Ok(id);
         }
-        let status: NodeStatus = ask(&node, get("/status")).await?;
+        let status: NodeStatus = request_json(&node, get("/status")).await?;
         if status.first_log_index > index && !status.storage.is_full {
             self.is_left_over.set(true);
         }
@@ -226,7 +230,7 @@ impl Cleaning<'_> {
         } else {
             ""
         };
-        Err(not_yet(format!(
+        Err(retryable_refusal(format!(
             "{id} has cleaned {clean_before} of {index} log entries{hint}"
         )))
     }

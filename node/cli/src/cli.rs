@@ -16,7 +16,7 @@ use crate::{
     clock::ClockOptions,
     completions::CompletionsOptions,
     dm::DmOptions,
-    exit::{fail, refuse},
+    exit::{report_failure, report_usage_error},
     groups::GroupsOptions,
     history::HistoryOptions,
     jobs::JobsOptions,
@@ -126,24 +126,24 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     // This hidden option is for `./dev package`.
     if std::env::args_os().skip(1).eq(["--write-man-pages"]) {
         let written = clap_mangen::generate_to(command, ".");
-        return Err(written.map_or_else(fail, |()| ExitCode::SUCCESS));
+        return Err(written.map_or_else(report_failure, |()| ExitCode::SUCCESS));
     }
-    let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(refuse)?;
+    let words = words::prepare(Args::command(), std::env::args_os().collect()).map_err(report_usage_error)?;
     let parsed = (help::grouped(command).try_get_matches_from(&words))
         .and_then(|matches| Args::from_arg_matches(&matches));
-    let parsed = parsed.or_else(|error| as_listing(words, &error).ok_or(error));
+    let parsed = parsed.or_else(|error| reparse_as_listing(words, &error).ok_or(error));
     parsed.map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
         },
-        _ => refuse(usage_error(&error)),
+        _ => report_usage_error(usage_error(&error)),
     })
 }
 
 /// If an action lacks its argument, treats the action as a name to list. For example, `wiber topics show` lists the topic
 /// `show`.
-fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
+fn reparse_as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     if error.kind() != ErrorKind::MissingRequiredArgument
         || !["topics", "groups", "queues"]
             .map(OsString::from)

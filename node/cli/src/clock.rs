@@ -117,12 +117,12 @@ impl NodeClock {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Form {
+enum OutputFormat {
     Json,
     Table(Style),
 }
 
-impl Form {
+impl OutputFormat {
     /// Formats the nodes as tables or as a JSON document. The text ends in a line end.
     fn write(self, nodes: &[NodeClock]) -> anyhow::Result<String> {
         #[derive(Serialize)]
@@ -131,7 +131,9 @@ impl Form {
         }
         Ok(match self {
             Self::Table(style) => render::render(nodes, style),
-            Self::Json => crate::format::escaped(&serde_json::to_string(&Document { nodes })?) + "\n",
+            Self::Json => {
+                crate::format::escape_json_controls(&serde_json::to_string(&Document { nodes })?) + "\n"
+            }
         })
     }
 }
@@ -148,9 +150,9 @@ pub(crate) fn run(options: &ClockOptions) -> anyhow::Result<()> {
 /// when the command ends.
 async fn show(options: &ClockOptions, mut board: StatusBoard<NodeReport>) -> anyhow::Result<Vec<String>> {
     let form = if options.json {
-        Form::Json
+        OutputFormat::Json
     } else {
-        Form::Table(output::style())
+        OutputFormat::Table(output::style())
     };
     if options.watch {
         watch::watch(&mut board, !options.json, |answers| form.write(&clocks(answers))).await?;
@@ -199,7 +201,7 @@ mod tests {
             node("n1", Answer::Error("connection refused".to_owned())),
             node("n2", Answer::Clock(Box::default())),
         ];
-        let text = Form::Json.write(&nodes).unwrap();
+        let text = OutputFormat::Json.write(&nodes).unwrap();
         assert!(text.ends_with("}\n") && text.lines().count() == 1);
         let document: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(

@@ -5,7 +5,7 @@ use wiber_client::{GroupChanges, Queue, QueueChanges, QueueHandle};
 use wiber_protocol::line::JobsCommand;
 
 use crate::{
-    exit::{UsageError, usage},
+    exit::{UsageError, usage_error},
     output::warn,
     topic,
 };
@@ -22,7 +22,9 @@ pub(crate) fn changes(
         name: name.to_owned(),
         changes: changes.clone(),
     };
-    command.check().map_err(|error| usage(topic::in_words(error)))?;
+    command
+        .check()
+        .map_err(|error| usage_error(topic::error_text(error)))?;
     Ok(changes)
 }
 

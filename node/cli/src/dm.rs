@@ -8,7 +8,7 @@ use wiber_client::{
 use wiber_protocol::conversation::{HEADER_SENDER, MAX_CONVERSATIONS, check_person, split_sender, topic_of};
 
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     format::{print_json, without_controls, zoned_time},
     grid::{Cell, Column},
@@ -49,7 +49,7 @@ enum Action {
     #[command(after_help = exit_codes!("if a node answered", "if none did"))]
     List {
         /// Whose conversations to list
-        #[arg(value_parser = person)]
+        #[arg(value_parser = parse_person)]
         person: String,
     },
     /// Print the newest messages of a conversation, and mark it as read up to them
@@ -72,15 +72,15 @@ enum Action {
 #[derive(Clone, Debug, Args)]
 struct Pair {
     /// Who sends or reads
-    #[arg(value_parser = person)]
+    #[arg(value_parser = parse_person)]
     person: String,
     /// The other person
-    #[arg(value_parser = person)]
+    #[arg(value_parser = parse_person)]
     other: String,
 }
 
-pub(crate) fn person(name: &str) -> Result<String, String> {
-    check_person(name).map_err(topic::in_words)?;
+pub(crate) fn parse_person(name: &str) -> Result<String, String> {
+    check_person(name).map_err(topic::error_text)?;
     Ok(name.to_owned())
 }
 
@@ -96,18 +96,18 @@ const CONVERSATIONS: Listing<Conversation> = Listing {
         let last = conversation
             .last
             .as_ref()
-            .map(|last| said(last.sender.as_deref(), last.text.as_deref()));
+            .map(|last| message_line(last.sender.as_deref(), last.text.as_deref()));
         vec![
-            Cell::words(&conversation.with),
+            Cell::from_untrusted_text(&conversation.with),
             Cell::new(conversation.unread.to_string()),
-            Cell::words(&conversation.topic),
-            Cell::known(last, |line| line),
+            Cell::from_untrusted_text(&conversation.topic),
+            Cell::value_or_dash(last, |line| line),
         ]
     },
 };
 
 /// Returns a message as one line that cannot control the terminal.
-fn said(sender: Option<&str>, text: Option<&str>) -> String {
+fn message_line(sender: Option<&str>, text: Option<&str>) -> String {
     let sender = sender.map(|name| format!("{name}: ")).unwrap_or_default();
     without_controls(&(sender + text.unwrap_or("(binary)")), '⏎')
 }
@@ -119,7 +119,7 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
     } else {
         Consistency::Strong
     };
-    let wrong = |error| usage(topic::in_words(error));
+    let wrong = |error| usage_error(topic::error_text(error));
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.action {
@@ -154,7 +154,7 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
                     client
                         .mark_read(&topic, &pair.person, offset)
                         .await
-                        .map_err(not_marked)?;
+                        .map_err(mark_read_error)?;
                 }
                 Ok(())
             }
@@ -162,7 +162,7 @@ pub(crate) fn run(options: &DmOptions) -> anyhow::Result<()> {
     })
 }
 
-fn not_marked(error: ReadError) -> anyhow::Error {
+fn mark_read_error(error: ReadError) -> anyhow::Error {
     let reason = match error {
         ReadError::Unavailable(reasons) => reasons,
         error => error.to_string(),
@@ -219,7 +219,7 @@ async fn print(client: &Client, read: &Read, json: bool) -> anyhow::Result<Optio
         } else if !output::print(&format!(
             "{offset} {} {}\n",
             zoned_time(at_ms),
-            said(sender, text)
+            message_line(sender, text)
         ))? {
             break;
         }

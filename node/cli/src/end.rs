@@ -11,8 +11,8 @@ use wiber_net::hangup::Hangup;
 
 /// Catches SIGINT, SIGTERM, SIGQUIT and SIGHUP. For commands that run until they are stopped, such as `wiber sub`.
 ///
-/// While this value exists, these signals do not end the process. Instead, they make [`Self::unless`] return.
-pub(crate) struct End {
+/// While this value exists, these signals do not end the process. Instead, they make [`Self::run_until_signal`] return.
+pub(crate) struct ShutdownSignals {
     signals: [Signal; 3],
     hangup: Hangup,
     /// At this time, the command ends as if it had received a signal. The field is then reset to `None`.
@@ -21,7 +21,7 @@ pub(crate) struct End {
     pub(crate) has_connected: bool,
 }
 
-impl End {
+impl ShutdownSignals {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             signals: [
@@ -36,7 +36,7 @@ impl End {
     }
 
     /// Runs a future to its end. Returns `None` if a signal arrives first.
-    pub(crate) async fn unless<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run_until_signal<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
         let [interrupt, terminate, quit] = &mut self.signals;
         tokio::select! {
             biased;
@@ -55,7 +55,7 @@ impl End {
 
 /// Catches Ctrl-C. For commands that print a summary when they are interrupted, such as `wiber pub`.
 ///
-/// While this value exists, Ctrl-C does not end the process. Instead, it makes [`Self::unless`] return.
+/// While this value exists, Ctrl-C does not end the process. Instead, it makes [`Self::run_until_ctrl_c`] return.
 pub(crate) struct Interrupt {
     signal: Signal,
     has_come: bool,
@@ -69,12 +69,12 @@ impl Interrupt {
         })
     }
 
-    pub(crate) fn has_come(&self) -> bool {
+    pub(crate) fn was_pressed(&self) -> bool {
         self.has_come
     }
 
     /// Runs a future to its end. Returns `None` if Ctrl-C is pressed first.
-    pub(crate) async fn unless<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run_until_ctrl_c<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             _ = self.signal.recv() => {

@@ -41,7 +41,7 @@ macro_rules! exit_codes {
 #[error("{0}")]
 pub(crate) struct UsageError(String);
 
-pub(crate) fn usage(reason: impl Display) -> UsageError {
+pub(crate) fn usage_error(reason: impl Display) -> UsageError {
     UsageError(format!("{reason:#}"))
 }
 
@@ -56,26 +56,26 @@ pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
         error.downcast_ref::<UsageError>(),
         error.downcast_ref::<Interrupted>(),
     ) {
-        (Some(reason), _) => refuse(reason),
-        (_, Some(progress)) => interrupted(progress),
-        (None, None) => fail(format!("{error:#}")),
+        (Some(reason), _) => report_usage_error(reason),
+        (_, Some(progress)) => report_interruption(progress),
+        (None, None) => report_failure(format!("{error:#}")),
     }
 }
 
 /// Prints why the command line or the configuration is wrong; returns exit code 2.
-pub fn refuse(reason: impl Display) -> ExitCode {
+pub fn report_usage_error(reason: impl Display) -> ExitCode {
     print_error(reason);
     ExitCode::from(USAGE_ERROR)
 }
 
 /// Prints what failed; returns exit code 1.
-pub fn fail(reason: impl Display) -> ExitCode {
+pub fn report_failure(reason: impl Display) -> ExitCode {
     print_error(reason);
     ExitCode::FAILURE
 }
 
 /// Prints how far the command got before Ctrl-C interrupted it; returns exit code 130.
-pub fn interrupted(progress: impl Display) -> ExitCode {
+pub fn report_interruption(progress: impl Display) -> ExitCode {
     print_error(format!("interrupted: {progress}"));
     ExitCode::from(INTERRUPTED)
 }

@@ -14,8 +14,8 @@ use wiber_client::RecordDetails;
 use wiber_protocol::text::controls_terminal;
 
 use crate::{
-    exit::{UsageError, usage},
-    grid::{FAINT, Style},
+    exit::{UsageError, usage_error},
+    grid::{FAINT_STYLE, Style},
     output,
 };
 
@@ -61,10 +61,10 @@ impl FormatOptions {
 
     pub(crate) fn resolve(&self) -> Result<Format, UsageError> {
         let form = match &self.format {
-            Some(template) => Form::Template(parse(template)?),
-            None if self.json => Form::Json,
-            None if self.csv => Form::Csv,
-            None => Form::Readable(Readable {
+            Some(template) => FormatKind::Template(parse(template)?),
+            None if self.json => FormatKind::Json,
+            None if self.csv => FormatKind::Csv,
+            None => FormatKind::Readable(ReadableLineOptions {
                 style: output::style(),
                 headers: self.headers,
                 topics: false,
@@ -79,14 +79,14 @@ impl FormatOptions {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Format {
-    form: Form,
+    form: FormatKind,
     /// Whether stdout is a terminal, whatever `TERM` says.
     for_terminal: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Form {
-    Readable(Readable),
+enum FormatKind {
+    Readable(ReadableLineOptions),
     Template(Vec<Piece>),
     Json,
     Csv,
@@ -94,7 +94,7 @@ enum Form {
 
 /// The optional parts of a record's line for people.
 #[derive(Clone, Copy, Debug, Default)]
-struct Readable {
+struct ReadableLineOptions {
     style: Style,
     headers: bool,
     topics: bool,
@@ -126,7 +126,7 @@ enum Field {
 }
 
 impl Field {
-    fn of(letter: char) -> Option<Self> {
+    fn from_letter(letter: char) -> Option<Self> {
         Some(match letter {
             't' => Self::Topic,
             'o' => Self::Offset,
@@ -158,20 +158,20 @@ fn parse(template: &str) -> Result<Vec<Piece>, UsageError> {
         }
         let next = chars
             .next()
-            .ok_or_else(|| usage(format!("the template ends in a single `{c}`")))?;
+            .ok_or_else(|| usage_error(format!("the template ends in a single `{c}`")))?;
         match (c, next) {
             ('%', '%') | ('\\', '\\') => literal.push(c),
             ('\\', 'n') => literal.push('\n'),
             ('\\', 'r') => literal.push('\r'),
             ('\\', 't') => literal.push('\t'),
-            ('%', letter) if let Some(field) = Field::of(letter) => {
+            ('%', letter) if let Some(field) = Field::from_letter(letter) => {
                 if !literal.is_empty() {
                     pieces.push(Piece::Literal(std::mem::take(&mut literal)));
                 }
                 pieces.push(Piece::Field(field));
             }
             _ => {
-                return Err(usage(format!(
+                return Err(usage_error(format!(
                     "unknown placeholder or escape `{c}{next}` in the template"
                 )));
             }
@@ -187,7 +187,7 @@ impl Format {
     /// Adds the topic to each record's line for people, for output that mixes records of several topics. Does not
     /// change a template or JSON.
     pub(crate) fn with_topics(mut self) -> Self {
-        if let Form::Readable(readable) = &mut self.form {
+        if let FormatKind::Readable(readable) = &mut self.form {
             readable.topics = true;
         }
         self
@@ -196,7 +196,7 @@ impl Format {
     /// Appends the formatted record to `out`.
     pub(crate) fn write(&self, record: &RecordDetails, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match &self.form {
-            Form::Template(pieces) => {
+            FormatKind::Template(pieces) => {
                 for piece in pieces {
                     match piece {
                         Piece::Literal(text) => out.extend_from_slice(text.as_bytes()),
@@ -204,26 +204,26 @@ impl Format {
                     }
                 }
             }
-            Form::Csv => out.extend_from_slice(csv::row(record).as_bytes()),
-            Form::Json => {
-                out.extend_from_slice(escaped(&serde_json::to_string(record)?).as_bytes());
+            FormatKind::Csv => out.extend_from_slice(csv::row(record).as_bytes()),
+            FormatKind::Json => {
+                out.extend_from_slice(escape_json_controls(&serde_json::to_string(record)?).as_bytes());
                 out.push(b'\n');
             }
-            Form::Readable(readable) => self.write_readable(*readable, record, out)?,
+            FormatKind::Readable(readable) => self.write_readable(*readable, record, out)?,
         }
         Ok(())
     }
 
     fn write_readable(
         &self,
-        readable: Readable,
+        readable: ReadableLineOptions,
         record: &RecordDetails,
         out: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
         let mut head = format!("{:>6}  {}", record.offset, local_time(record.corrected_us));
         if readable.topics {
             head.push_str("  ");
-            head.push_str(&self.words(&record.topic));
+            head.push_str(&self.sanitize_for_terminal(&record.topic));
         }
         if let Some(delivery @ 2..) = record.delivery {
             // Writing into memory cannot fail, so ignore the result.
@@ -234,11 +234,11 @@ impl Format {
         }
         if readable.headers && !record.headers.is_empty() {
             head.push_str("  ");
-            head.push_str(&self.words(&headers(record)));
+            head.push_str(&self.sanitize_for_terminal(&headers(record)));
         }
-        write!(out, "{}  ", readable.style.paint(&head, FAINT))?;
+        write!(out, "{}  ", readable.style.paint(&head, FAINT_STYLE))?;
         if let Some(key) = &record.key {
-            write!(out, "[{}] ", escaped(key))?;
+            write!(out, "[{}] ", escape_json_controls(key))?;
         }
         if record.ends_key {
             out.extend_from_slice(if record.text.is_empty() {
@@ -262,17 +262,21 @@ impl Format {
         if record.data.is_some() && !self.for_terminal {
             out.extend_from_slice(&record.body()?);
         } else {
-            out.extend_from_slice(self.words(&record.text).as_bytes());
+            out.extend_from_slice(self.sanitize_for_terminal(&record.text).as_bytes());
         }
         Ok(())
     }
 
     fn write_field(&self, field: Field, record: &RecordDetails, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match field {
-            Field::Topic => write!(out, "{}", self.words(&record.topic))?,
+            Field::Topic => write!(out, "{}", self.sanitize_for_terminal(&record.topic))?,
             Field::Offset => write!(out, "{}", record.offset)?,
-            Field::Id => write!(out, "{}", self.words(&record.id))?,
-            Field::Key => write!(out, "{}", self.words(record.key.as_deref().unwrap_or("-")))?,
+            Field::Id => write!(out, "{}", self.sanitize_for_terminal(&record.id))?,
+            Field::Key => write!(
+                out,
+                "{}",
+                self.sanitize_for_terminal(record.key.as_deref().unwrap_or("-"))
+            )?,
             Field::EndsKey => write!(out, "{}", u8::from(record.ends_key))?,
             Field::Text => self.write_body(record, out)?,
             Field::Time => write!(out, "{:.6}", record.ts_secs())?,
@@ -282,9 +286,9 @@ impl Format {
                 None => out.push(b'-'),
             },
             Field::Lamport => write!(out, "{}", record.logical_time)?,
-            Field::Node => write!(out, "{}", self.words(&record.node))?,
+            Field::Node => write!(out, "{}", self.sanitize_for_terminal(&record.node))?,
             Field::Headers if record.headers.is_empty() => out.push(b'-'),
-            Field::Headers => write!(out, "{}", self.words(&headers(record)))?,
+            Field::Headers => write!(out, "{}", self.sanitize_for_terminal(&headers(record)))?,
             Field::Delivery => match record.delivery {
                 Some(delivery) => write!(out, "{delivery}")?,
                 None => out.push(b'-'),
@@ -294,7 +298,7 @@ impl Format {
     }
 
     /// Prepares text from a message or a node for the output.
-    fn words<'a>(&self, words: &'a str) -> Cow<'a, str> {
+    fn sanitize_for_terminal<'a>(&self, words: &'a str) -> Cow<'a, str> {
         if self.for_terminal {
             without_controls(words, ' ').into()
         } else {
@@ -320,7 +324,7 @@ fn headers(record: &RecordDetails) -> String {
 
 /// Escapes the control characters that JSON allows in strings (such as U+0080 to U+009F), because a terminal would
 /// execute them.
-pub(crate) fn escaped(json: &str) -> String {
+pub(crate) fn escape_json_controls(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         if controls_terminal(c) {
@@ -335,7 +339,7 @@ pub(crate) fn escaped(json: &str) -> String {
 
 /// Prints a document as one line of JSON, which is safe for a terminal.
 pub(crate) fn print_json(document: &impl serde::Serialize) -> anyhow::Result<()> {
-    crate::output::print(&(escaped(&serde_json::to_string(document)?) + "\n")).map(drop)
+    crate::output::print(&(escape_json_controls(&serde_json::to_string(document)?) + "\n")).map(drop)
 }
 
 /// Formats microseconds since the Unix epoch as local date and time. A number outside the calendar's range is printed

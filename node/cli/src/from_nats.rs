@@ -26,7 +26,7 @@ use self::{
 use crate::output::{print, warn};
 
 /// Maximum number of attempts for a pass if the source keeps failing.
-const ATTEMPTS: u32 = 8;
+const MAX_PASS_ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "From a NATS server")]
@@ -79,7 +79,7 @@ pub(crate) async fn run(
         let mut attempt = 1;
         let done = loop {
             match pass::run(&mut source, &target, name).await {
-                Err(error) if error.is::<Transient>() && attempt < ATTEMPTS => {
+                Err(error) if error.is::<Transient>() && attempt < MAX_PASS_ATTEMPTS => {
                     warn(&format!("{name}: {error:#}; trying again"));
                     tokio::time::sleep(Duration::from_secs(attempt.into())).await;
                     // If reconnecting fails, keep the old connection. The next attempt then fails on it and reconnects
@@ -122,7 +122,7 @@ async fn check(source: &mut Source, target: &Target<'_>, streams: &[String]) -> 
                 .collect(),
         };
         let answer = target.step(&stream, step).await?;
-        for reason in answer.remarks.into_iter().chain(stream.misfit()) {
+        for reason in answer.remarks.into_iter().chain(stream.size_limit_problem()) {
             warn(&format!("{name}: {reason}"));
             refusals += 1;
         }

@@ -20,11 +20,11 @@ impl Style {
     }
 }
 
-pub(crate) const GOOD: Look = AnsiColor::Green.on_default();
-pub(crate) const ODD: Look = AnsiColor::Yellow.on_default();
-pub(crate) const BAD: Look = AnsiColor::Red.on_default().effects(Effects::BOLD);
-pub(crate) const FAINT: Look = Look::new().effects(Effects::DIMMED);
-const HEAD: Look = Look::new().effects(Effects::BOLD);
+pub(crate) const GOOD_STYLE: Look = AnsiColor::Green.on_default();
+pub(crate) const WARNING_STYLE: Look = AnsiColor::Yellow.on_default();
+pub(crate) const ERROR_STYLE: Look = AnsiColor::Red.on_default().effects(Effects::BOLD);
+pub(crate) const FAINT_STYLE: Look = Look::new().effects(Effects::DIMMED);
+const HEADER_STYLE: Look = Look::new().effects(Effects::BOLD);
 
 /// A cell with more characters than this does not widen its column. Otherwise, one long cell would make every line too
 /// long.
@@ -83,7 +83,7 @@ impl Cell {
 
     /// Creates a cell from text that comes from a node or a message. Control characters become spaces, because a
     /// terminal would execute them.
-    pub(crate) fn words(text: &str) -> Self {
+    pub(crate) fn from_untrusted_text(text: &str) -> Self {
         Self::new(exit::one_line(text))
     }
 
@@ -92,16 +92,16 @@ impl Cell {
     }
 
     /// Creates a cell with a formatted value, or with `-` for `None`.
-    pub(crate) fn known<T>(value: Option<T>, write: impl FnOnce(T) -> String) -> Self {
+    pub(crate) fn value_or_dash<T>(value: Option<T>, write: impl FnOnce(T) -> String) -> Self {
         value.map_or_else(|| Self::new("-"), |value| Self::new(write(value)))
     }
 
     /// Creates a cell with a formatted value, or an empty cell for `None`.
-    pub(crate) fn known_or_blank<T>(value: Option<T>, write: impl FnOnce(T) -> String) -> Self {
+    pub(crate) fn value_or_blank<T>(value: Option<T>, write: impl FnOnce(T) -> String) -> Self {
         Self::new(value.map(write).unwrap_or_default())
     }
 
-    pub(crate) fn look(self, look: Look) -> Self {
+    pub(crate) fn with_style(self, look: Look) -> Self {
         Self { look, ..self }
     }
 }
@@ -124,7 +124,7 @@ pub(crate) fn grid_page(
 ) -> String {
     let heads: Vec<Cell> = columns
         .iter()
-        .map(|column| Cell::new(column.head).look(HEAD))
+        .map(|column| Cell::new(column.head).with_style(HEADER_STYLE))
         .collect();
     let head_line = widths.is_empty().then_some(&heads);
     widths.resize(columns.len(), 0);
@@ -187,7 +187,10 @@ mod tests {
             row(["n1", "+12 µs", "140 µs", ""]),
             row(["number-two", "-1.250000 s ", "", "a remark of any length"]),
         ];
-        rows.push(vec![Cell::new("n3"), Cell::new("no answer").look(BAD)]);
+        rows.push(vec![
+            Cell::new("n3"),
+            Cell::new("no answer").with_style(ERROR_STYLE),
+        ]);
         rows
     }
 
@@ -232,6 +235,9 @@ n3             no answer
 
     #[test]
     fn control_characters_from_a_node_become_spaces() {
-        assert_eq!(Cell::words("it\x1b[2J is\nlate").text, "it [2J is late");
+        assert_eq!(
+            Cell::from_untrusted_text("it\x1b[2J is\nlate").text,
+            "it [2J is late"
+        );
     }
 }

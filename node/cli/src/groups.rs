@@ -10,7 +10,7 @@ use wiber_client::{Client, GroupDetails};
 
 use self::change::Change;
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     grid::{Cell, Column},
     listing::Listing,
@@ -64,25 +64,29 @@ const GROUPS: Listing<GroupDetails> = Listing {
 fn row(group: &GroupDetails) -> Vec<Cell> {
     let number = |number: u64| Cell::new(number.to_string());
     vec![
-        Cell::words(&group.topic),
-        Cell::words(&group.group),
-        Cell::known(group.members, |members| members.to_string()),
+        Cell::from_untrusted_text(&group.topic),
+        Cell::from_untrusted_text(&group.group),
+        Cell::value_or_dash(group.members, |members| members.to_string()),
         number(group.next_offset),
         number(group.lag),
         number(group.outstanding),
         number(group.redelivered),
         number(group.dead_letters),
-        Cell::new(units::whole_span(group.ack_timeout_ms)),
-        Cell::known(Some(group.max_deliveries).filter(|max| *max > 0), |max| {
+        Cell::new(units::span_from_millis(group.ack_timeout_ms)),
+        Cell::value_or_dash(Some(group.max_deliveries).filter(|max| *max > 0), |max| {
             max.to_string()
         }),
-        Cell::known(group.counts, |counts| counts.lost.to_string()),
+        Cell::value_or_dash(group.counts, |counts| counts.lost.to_string()),
         Cell::yes_or_no(group.paused),
     ]
 }
 
 pub(crate) fn run(options: &GroupsOptions) -> anyhow::Result<()> {
-    options.change.iter().try_for_each(Change::check).map_err(usage)?;
+    options
+        .change
+        .iter()
+        .try_for_each(Change::check)
+        .map_err(usage_error)?;
     let nodes = options.nodes.resolve()?;
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);

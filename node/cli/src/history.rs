@@ -9,7 +9,7 @@ use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     format::{Format, FormatOptions},
     nodes::NodesOptions,
@@ -37,7 +37,7 @@ pub(crate) struct HistoryOptions {
     count: Option<u64>,
     /// Start at this time: `2026-11-27 14:38:30` (local, or with a zone), `14:38`, `yesterday`, Unix seconds or
     /// milliseconds, or a time span before now, such as `10m`
-    #[arg(long, value_name = "TIME", group = "from", value_parser = when::since, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", group = "from", value_parser = when::parse_since, allow_hyphen_values = true)]
     since: Option<i64>,
     /// Start at this offset (the first offset is 1)
     #[arg(long, value_name = "N", group = "from")]
@@ -72,7 +72,11 @@ pub(crate) fn run(options: &HistoryOptions) -> anyhow::Result<()> {
 
 /// Returns a message if retention has already deleted some of the requested records. `first` is the first printed
 /// offset. `kept` is the range of the topic's offsets when the read began.
-fn deleted(options: &HistoryOptions, first: u64, kept: &RangeInclusive<u64>) -> Option<String> {
+fn deleted_records_warning(
+    options: &HistoryOptions,
+    first: u64,
+    kept: &RangeInclusive<u64>,
+) -> Option<String> {
     let (start, end) = (*kept.start(), *kept.end());
     let wanted = match (options.since, options.offset, options.count) {
         (Some(_), ..) if first == start && start > 1 => {
@@ -140,7 +144,7 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
         // meanwhile.
         records.retain(|record| options.before.is_none_or(|before| record.offset < before));
         if let (true, Some(first), Some(kept)) = (is_first, records.first(), pages.kept())
-            && let Some(deleted) = deleted(options, first.offset, &kept)
+            && let Some(deleted) = deleted_records_warning(options, first.offset, &kept)
         {
             warn(&deleted);
         }
@@ -154,7 +158,7 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
         }
     }
     match pages.kept().map(RangeInclusive::into_inner) {
-        Some((1, 0)) if topic::is_pattern(&options.topic) => bail!(usage(format!(
+        Some((1, 0)) if topic::is_pattern(&options.topic) => bail!(usage_error(format!(
             "`{}` is a pattern, but history needs a single topic; use: wiber sub '{0}' --from-start",
             options.topic
         ))),
@@ -174,7 +178,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, clap::Parser)]
-    struct Only {
+    struct TestArgs {
         #[command(flatten)]
         history: HistoryOptions,
     }
@@ -183,8 +187,8 @@ mod tests {
     fn requested_records_that_retention_deleted_are_reported() {
         let check = |words: &[&str], first, expected: Option<&str>| {
             let words = [&["history", "t"], words].concat();
-            let options = Only::try_parse_from(&words).unwrap().history;
-            let told = deleted(&options, first, &(6..=20));
+            let options = TestArgs::try_parse_from(&words).unwrap().history;
+            let told = deleted_records_warning(&options, first, &(6..=20));
             assert_eq!(told.as_deref(), expected, "{words:?}");
         };
         check(&[], 11, None);

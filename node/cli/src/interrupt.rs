@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::exit::INTERRUPTED;
 
 /// Returns a flag that the first Ctrl-C sets. The second Ctrl-C ends the process with exit code 130.
-pub(crate) fn interrupted() -> io::Result<Arc<AtomicBool>> {
+pub(crate) fn ctrl_c_flag() -> io::Result<Arc<AtomicBool>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -28,7 +28,7 @@ use wiber_protocol::record::LARGEST_BODY_BYTES;
 
 use self::{reaper::Reaper, stderr::Stderr};
 use crate::{
-    exit::{UsageError, usage},
+    exit::{UsageError, usage_error},
     output::warn,
 };
 
@@ -38,7 +38,7 @@ const OUTPUT_GRACE: Duration = Duration::from_millis(250);
 const RESULT_GRACE: Duration = Duration::from_secs(5);
 
 /// The exit code `EX_TEMPFAIL` of `sysexits.h`.
-pub(crate) const TRY_LATER: i32 = 75;
+pub(crate) const EXIT_TEMPFAIL: i32 = 75;
 
 pub(crate) struct JobCommand {
     words: Vec<OsString>,
@@ -52,7 +52,7 @@ pub(crate) struct JobCommand {
 pub(crate) enum Failure {
     /// The error, and its kind.
     OfJob(String, String),
-    /// The command has ended with [`TRY_LATER`].
+    /// The command has ended with [`EXIT_TEMPFAIL`].
     Temporary(String),
     /// No cluster can store the output, so another attempt would only repeat the job's effects.
     TooLarge(String),
@@ -74,7 +74,7 @@ pub(crate) fn check_program(program: &OsStr) -> Result<(), UsageError> {
     };
     let name = program.display();
     let path = found.ok_or_else(|| {
-        usage(format!(
+        usage_error(format!(
             "`{name}` is no executable program; for a shell command, write -- sh -c '...'"
         ))
     })?;
@@ -89,10 +89,10 @@ pub(crate) fn check_program(program: &OsStr) -> Result<(), UsageError> {
         .and_then(|rest| rest.split('\n').next())
         .unwrap_or_default();
     match line.split_whitespace().next() {
-        Some(_) if line.ends_with('\r') => {
-            Err(usage(format!("`{name}` has Windows line ends; save it with LF")))
-        }
-        Some(interpreter) if !can_run(Path::new(interpreter)) => Err(usage(format!(
+        Some(_) if line.ends_with('\r') => Err(usage_error(format!(
+            "`{name}` has Windows line ends; save it with LF"
+        ))),
+        Some(interpreter) if !can_run(Path::new(interpreter)) => Err(usage_error(format!(
             "`{name}` needs the interpreter `{interpreter}`, which is missing"
         ))),
         _ => Ok(()),
@@ -185,7 +185,7 @@ impl JobCommand {
                 Err(Failure::OfWorker("the worker's stdout is closed".to_owned()))
             }
             (_, text) if text.is_empty() => Err(Failure::OfJob(status.to_string(), kind)),
-            (_, text) if status.code() == Some(TRY_LATER) => Err(Failure::Temporary(text)),
+            (_, text) if status.code() == Some(EXIT_TEMPFAIL) => Err(Failure::Temporary(text)),
             (_, text) => Err(Failure::OfJob(text, kind)),
         }
     }

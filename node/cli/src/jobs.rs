@@ -87,7 +87,7 @@ pub(crate) fn run(options: &JobsOptions) -> anyhow::Result<()> {
     }
     options.nodes.run(async |nodes| {
         let nodes = topic::leader_first(nodes.to_vec()).await;
-        let (client, is_json) = (&topic::lasting_client(nodes, &options.nodes), options.json);
+        let (client, is_json) = (&topic::long_running_client(nodes, &options.nodes), options.json);
         match &options.action {
             Action::Add(add) => Box::pin(add.run(client, is_json)).await,
             Action::Show(show) => show.run(client, is_json).await,

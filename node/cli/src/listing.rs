@@ -3,7 +3,7 @@
 use serde::{Serialize, Serializer, ser::SerializeMap as _};
 
 use crate::{
-    format::escaped,
+    format::escape_json_controls,
     grid::{Cell, Column, Style, grid_page},
     output::{self, print},
 };
@@ -79,7 +79,7 @@ impl<T: Serialize> Listing<T> {
         let (noun, mut count, mut widths) = (self.noun, 0, Vec::new());
         while !items.is_empty() {
             let text = if json {
-                let array = escaped(&serde_json::to_string(&items)?);
+                let array = escape_json_controls(&serde_json::to_string(&items)?);
                 let start = if count == 0 {
                     format!("{{\"{noun}s\":[")
                 } else {
@@ -103,7 +103,7 @@ impl<T: Serialize> Listing<T> {
 
     pub(crate) fn document(&self, items: &[T]) -> anyhow::Result<String> {
         let noun = self.noun;
-        Ok(escaped(&serde_json::to_string(&Document { noun, items })?) + "\n")
+        Ok(escape_json_controls(&serde_json::to_string(&Document { noun, items })?) + "\n")
     }
 
     pub(crate) fn table(&self, items: &[T], style: Style) -> String {
@@ -134,7 +134,7 @@ mod tests {
     const WORDS: Listing<String> = Listing {
         noun: "word",
         columns: &[Column::text("word"), Column::number("bytes")],
-        row: |word| vec![Cell::words(word), Cell::new(word.len().to_string())],
+        row: |word| vec![Cell::from_untrusted_text(word), Cell::new(word.len().to_string())],
     };
 
     fn words(words: &[&str]) -> Vec<String> {

@@ -18,11 +18,11 @@ use wiber_protocol::{
 };
 
 use crate::{
-    admin::ask_within,
+    admin::request_json_within,
     end::Interrupt,
-    exit::{Interrupted, usage},
+    exit::{Interrupted, usage_error},
     exit_codes,
-    format::escaped,
+    format::escape_json_controls,
     nodes::{NodesOptions, OwnCluster},
     output::{self, print},
     runtime,
@@ -118,10 +118,10 @@ pub(crate) fn run(options: &MembersOptions) -> anyhow::Result<()> {
         return Ok(());
     };
     let request = change.request();
-    let change = request.change().map_err(usage)?;
+    let change = request.change().map_err(usage_error)?;
     if let Some(id) = change.adds()
         && let Some(config) = options.nodes.config_file()
-        && let Some(similar) = text::similar(id, &nodes)
+        && let Some(similar) = text::similar_node_id(id, &nodes)
     {
         bail!("{} does not name {id}; did you mean {similar}?", config.display());
     }
@@ -131,13 +131,13 @@ pub(crate) fn run(options: &MembersOptions) -> anyhow::Result<()> {
     let members = runtime::block_on(async {
         let mut interrupt = Interrupt::new().context("cannot wait for Ctrl-C")?;
         let changed = interrupt
-            .unless(request::change(nodes, request, hint.as_ref()))
+            .run_until_ctrl_c(request::change(nodes, request, hint.as_ref()))
             .await;
         let progress = "the change may not be complete; repeat the command to continue it";
         changed.ok_or_else(|| Interrupted(progress.to_owned()))?
     })?;
     if !options.json {
-        print(&format!("{}\n", text::done(&change)))?;
+        print(&format!("{}\n", text::completion_text(&change)))?;
     }
     show(&members, options.json)
 }
@@ -152,7 +152,7 @@ pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     let own = OwnCluster::new(nodes);
     // Ask each node for its name, because the name of a node that was given by address is unknown.
     for node in nodes {
-        let status = ask_within::<NodeStatus>(node, admin::get("/status"), LIST_TIMEOUT).await;
+        let status = request_json_within::<NodeStatus>(node, admin::get("/status"), LIST_TIMEOUT).await;
         if status.is_ok_and(|status| status.id == leader) && own.check(node).await.is_ok() {
             return Ok(node.clone());
         }
@@ -167,7 +167,7 @@ pub(crate) async fn check_access(nodes: &[NodeSpec]) -> anyhow::Result<()> {
 
 fn show(members: &Members, json: bool) -> anyhow::Result<()> {
     let text = if json {
-        escaped(&serde_json::to_string(members)?) + "\n"
+        escape_json_controls(&serde_json::to_string(members)?) + "\n"
     } else {
         text::table(members, output::style())
     };

@@ -28,7 +28,7 @@ pub(crate) use self::{
 };
 use crate::{
     admin,
-    exit::{UsageError, usage},
+    exit::{UsageError, usage_error},
     runtime,
 };
 
@@ -94,7 +94,7 @@ impl NodesOptions {
         let is_first = !login::is_installed();
         let nodes = self.resolve_any_cluster()?;
         if is_first {
-            self.check_cluster_id(&nodes).map_err(usage)?;
+            self.check_cluster_id(&nodes).map_err(usage_error)?;
         }
         Ok(nodes)
     }
@@ -110,7 +110,7 @@ impl NodesOptions {
 
     /// Like [`Self::resolve`], without [`Self::check_cluster_id`].
     pub(crate) fn resolve_any_cluster(&self) -> Result<Vec<NodeSpec>, UsageError> {
-        self.read_nodes().map_err(usage)
+        self.read_nodes().map_err(usage_error)
     }
 
     /// Returns the `cluster_id` of the configuration file. [`Self::resolve`] reports a file that cannot be read.
@@ -183,7 +183,7 @@ impl NodesOptions {
             password_file: self.password_file.clone(),
         };
         login::install(given.read(path.zip(tls.as_ref()))?);
-        given.follow(path.zip(tls.as_ref()), crate::output::warn)?;
+        given.watch_files(path.zip(tls.as_ref()), crate::output::warn)?;
         Ok(())
     }
 

@@ -24,14 +24,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 /// Opens a TCP connection. `host` is written as in a URL, so an IPv6 address has brackets.
 pub(crate) async fn connect(host: &str, port: u16) -> anyhow::Result<TcpStream> {
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((bare(host), port))).await;
+    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((strip_brackets(host), port))).await;
     let socket = connected.map_err(std::io::Error::from).flatten();
     let socket = socket.with_context(|| format!("cannot connect to {host}:{port}"))?;
     socket.set_nodelay(true)?;
     Ok(socket)
 }
 
-fn bare(host: &str) -> &str {
+fn strip_brackets(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
@@ -65,12 +65,12 @@ pub(crate) fn tls(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> anyhow
     Ok(Arc::new(config).into())
 }
 
-pub(crate) async fn secure(
+pub(crate) async fn tls_handshake(
     socket: TcpStream,
     host: &str,
     tls: &TlsConnector,
 ) -> anyhow::Result<Box<dyn Socket>> {
-    let handshake = tls.connect(ServerName::try_from(bare(host).to_owned())?, socket);
+    let handshake = tls.connect(ServerName::try_from(strip_brackets(host).to_owned())?, socket);
     let secured = timeout(CONNECT_TIMEOUT, handshake)
         .await
         .map_err(std::io::Error::from)

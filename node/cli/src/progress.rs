@@ -30,7 +30,7 @@ enum ProgressLine {
 }
 
 impl Progress {
-    pub(crate) fn none() -> Self {
+    pub(crate) fn disabled() -> Self {
         Self {
             total_bytes: None,
             began: Instant::now(),
@@ -50,7 +50,7 @@ impl Progress {
         Self {
             total_bytes: total_bytes.filter(|total| *total > 0),
             drawn,
-            ..Self::none()
+            ..Self::disabled()
         }
     }
 

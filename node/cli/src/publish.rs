@@ -33,7 +33,7 @@ use crate::{
 
 pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let options = &mut options.clone();
-    options.result.ask(&mut options.headers);
+    options.result.add_result_header(&mut options.headers);
     let (source, nodes) = (options.source()?, options.nodes.resolve()?);
     let declaration = options
         .queue
@@ -54,7 +54,7 @@ pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     });
     report.print_failures();
     published?;
-    ensure!(report.is_good(), report.summary());
+    ensure!(report.is_success(), report.summary());
     Ok(())
 }
 
@@ -106,7 +106,7 @@ async fn publish_lines(
     let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
-    let mut progress = Progress::none();
+    let mut progress = Progress::disabled();
     // `--file -` reads stdin, but is treated like a file, in which a lone CR can end a line.
     let is_file = options.file.is_some();
     let mut lines = if let Some(path) = options.file() {
@@ -121,7 +121,7 @@ async fn publish_lines(
         }
         Lines::read(std::io::stdin(), is_file)
     };
-    let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
+    let client = topic::long_running_client(topic::leader_first(nodes).await, &options.nodes);
     let mut publisher = client
         .publish_in_order(&options.topic)
         .map_err(|error| anyhow!(error))?;
@@ -130,8 +130,8 @@ async fn publish_lines(
     }
     let (id_prefix, mut warns_of_trimming) = (format!("{:016x}", rand::random::<u64>()), !is_file);
     loop {
-        let Some(batch) = interrupt.unless(lines.next()).await else {
-            report.stopped_after(lines.number());
+        let Some(batch) = interrupt.run_until_ctrl_c(lines.next()).await else {
+            report.set_stopped_after(lines.number());
             break;
         };
         let Some(batch) = batch.context("cannot read the messages")? else {
@@ -163,7 +163,7 @@ async fn publish_lines(
         }
         if let Some(number) = stopped_after {
             if !lines.has_no_more() {
-                report.stopped_after(number);
+                report.set_stopped_after(number);
             }
             break;
         }
@@ -171,7 +171,7 @@ async fn publish_lines(
     }
     progress.clear();
     // After Ctrl-C, fail with the summary, because messages that were in flight may have been stored.
-    ensure!(!interrupt.has_come(), Interrupted(report.summary()));
+    ensure!(!interrupt.was_pressed(), Interrupted(report.summary()));
     Ok(())
 }
 
@@ -234,7 +234,7 @@ async fn publish_batch(
         }));
     }
     let results = interrupt
-        .unless(publish_messages(&messages, options, publisher))
+        .run_until_ctrl_c(publish_messages(&messages, options, publisher))
         .await;
     let unknown = || vec![Err(PublishError::Unknown("interrupted".to_owned())); messages.len()];
     let mut results = results.unwrap_or_else(unknown).into_iter();

@@ -11,9 +11,9 @@ use wiber_protocol::pattern::Pattern;
 use self::action::QueueAction;
 use crate::{
     declaration::{changes, declare},
-    exit::{one_line, usage},
+    exit::{one_line, usage_error},
     exit_codes,
-    format::{escaped, zoned_time},
+    format::{escape_json_controls, zoned_time},
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
@@ -97,10 +97,10 @@ fn row(queue: &Queue) -> Vec<Cell> {
     counts.retrying = counts.retrying.saturating_sub(queue.sleeping);
     let counts = counts.by_state().map(|(_, count)| count);
     let numbers = [queue.workers, queue.scheduled].into_iter().chain(counts);
-    let mut cells = vec![Cell::words(&queue.name)];
+    let mut cells = vec![Cell::from_untrusted_text(&queue.name)];
     cells.extend(numbers.map(|number| Cell::new(number.to_string())));
     cells.push(Cell::yes_or_no(queue.settings.paused));
-    cells.push(Cell::known(queue.deferred_until_ms, zoned_time));
+    cells.push(Cell::value_or_dash(queue.deferred_until_ms, zoned_time));
     cells.push(Cell::new(queue.sleeping.to_string()));
     cells
 }
@@ -108,7 +108,7 @@ fn row(queue: &Queue) -> Vec<Cell> {
 pub(crate) fn run(options: &QueuesOptions) -> anyhow::Result<()> {
     let declaration = match (&options.action, &options.pattern) {
         (Some(_), Some(word)) => {
-            anyhow::bail!(usage(format!(
+            anyhow::bail!(usage_error(format!(
                 "unexpected `{word}` before the action (see --help)"
             )))
         }
@@ -123,7 +123,7 @@ pub(crate) fn run(options: &QueuesOptions) -> anyhow::Result<()> {
             settings
                 .0
                 .check()
-                .map_err(|error| usage(topic::in_words(error)))?;
+                .map_err(|error| usage_error(topic::error_text(error)))?;
             Some((name, changes(name, GroupChanges::from(&settings.0), *keep_done)?))
         }
         (Some(Action::Existing(action)), None) => action.check().map(|()| None)?,
@@ -142,7 +142,7 @@ pub(crate) fn run(options: &QueuesOptions) -> anyhow::Result<()> {
 async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     let queue = declare(queue).await?;
     let text = if is_json {
-        escaped(&serde_json::to_string(&queue)?) + "\n"
+        escape_json_controls(&serde_json::to_string(&queue)?) + "\n"
     } else {
         let verb = if queue.created { "created" } else { "set" };
         format!(

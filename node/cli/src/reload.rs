@@ -9,9 +9,9 @@ use wiber_net::admin::post;
 use wiber_protocol::{config::NodeSpec, status::Difference};
 
 use crate::{
-    admin::{Refusal, ask},
+    admin::{Refusal, request_json},
     exit_codes,
-    format::escaped,
+    format::escape_json_controls,
     nodes::NodesOptions,
     output::print,
 };
@@ -54,7 +54,7 @@ async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
         .map(|one| (one.key.clone(), one.to_string()))
         .collect();
     for (node, answer) in nodes.iter().zip(answers) {
-        match answer.map(|answer| escaped(&answer.needs_restart.join(", "))) {
+        match answer.map(|answer| escape_json_controls(&answer.needs_restart.join(", "))) {
             Ok(keys) if keys.is_empty() => _ = print(&format!("{}: reloaded\n", node.id))?,
             Ok(keys) => {
                 _ = print(&format!(
@@ -66,16 +66,16 @@ async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
         }
     }
     for line in differences.values() {
-        print(&(escaped(line) + "\n"))?;
+        print(&(escape_json_controls(line) + "\n"))?;
     }
     anyhow::ensure!(problems.is_empty(), "not reloaded: {}", problems.join("; "));
     Ok(())
 }
 
 async fn reload_one(node: &NodeSpec) -> Result<Reloaded, Refusal> {
-    match ask(node, post("/reload", "{}")).await {
+    match request_json(node, post("/reload", "{}")).await {
         // Retry once, because a reload that changes this user's own rights closes the connection.
-        Err(refusal) if refusal.may_pass => ask(node, post("/reload", "{}")).await,
+        Err(refusal) if refusal.may_pass => request_json(node, post("/reload", "{}")).await,
         answer => answer,
     }
 }

@@ -17,8 +17,8 @@ use wiber_client::{
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    end::End,
-    exit::usage,
+    end::ShutdownSignals,
+    exit::usage_error,
     exit_codes,
     job::{Failure, JobCommand},
     nodes::NodesOptions,
@@ -60,28 +60,34 @@ pub(crate) struct ReplyOptions {
 pub(crate) fn run(options: &ReplyOptions) -> anyhow::Result<()> {
     ensure!(
         !topic::is_pattern(&options.topic),
-        usage(topic::NO_GROUP_OF_PATTERN)
+        usage_error(topic::NO_GROUP_OF_PATTERN)
     );
     runtime::block_on(serve(options, options.nodes.resolve()?))
 }
 
 async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
-    let mut end = End::new().context("cannot wait for signals")?;
-    let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
+    let mut end = ShutdownSignals::new().context("cannot wait for signals")?;
+    let client = topic::long_running_client(topic::leader_first(nodes).await, &options.nodes);
     // Take only one request at a time, so that other members of the group get the other requests.
     let group = GroupOptions::new().max_in_flight(1);
     let mut member = client
         .join(&options.topic, &options.group, group)
-        .map_err(|error| anyhow!(topic::in_words(error)))?;
+        .map_err(|error| anyhow!(topic::error_text(error)))?;
     let mut connection = ConnectionReport::default();
     let in_shell =
         |text: &String| JobCommand::new(vec!["sh".into(), "-c".into(), text.into()], true, Duration::MAX);
     let command = options.command.as_ref().map(in_shell);
-    while let Some(event) = end.unless(member.next_detailed()).await {
+    while let Some(event) = end.run_until_signal(member.next_detailed()).await {
         let event = match event {
             Some(Detailed::Record(request)) => {
                 match end
-                    .unless(settle(options, command.as_ref(), &client, &member, &request))
+                    .run_until_signal(reply_and_acknowledge(
+                        options,
+                        command.as_ref(),
+                        &client,
+                        &member,
+                        &request,
+                    ))
                     .await
                 {
                     Some(()) => continue,
@@ -110,7 +116,7 @@ async fn serve(options: &ReplyOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<(
 
 /// Stores the reply to a request, and then acknowledges the request. After a failure, the group delivers the request
 /// again. A record that is not a request is acknowledged without a reply.
-async fn settle(
+async fn reply_and_acknowledge(
     options: &ReplyOptions,
     command: Option<&JobCommand>,
     client: &Client,

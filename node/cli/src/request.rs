@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The default output format of `wiber request`: only the reply's text.
-const TEXT: &str = "%s\\n";
+const DEFAULT_TEMPLATE: &str = "%s\\n";
 
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -39,14 +39,17 @@ pub(crate) struct RequestOptions {
 }
 
 pub(crate) fn run(options: &RequestOptions) -> anyhow::Result<()> {
-    let (format, nodes) = (options.format.resolve_or(TEXT)?, options.nodes.resolve()?);
-    let reply = runtime::block_on(ask(options, nodes))?;
+    let (format, nodes) = (
+        options.format.resolve_or(DEFAULT_TEMPLATE)?,
+        options.nodes.resolve()?,
+    );
+    let reply = runtime::block_on(send_request(options, nodes))?;
     let mut text = Vec::new();
     format.write(&reply.into(), &mut text)?;
     print_bytes(&text).map(drop)
 }
 
-async fn ask(options: &RequestOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<RecordLine> {
+async fn send_request(options: &RequestOptions, nodes: Vec<NodeSpec>) -> anyhow::Result<RecordLine> {
     let client = topic::client(topic::leader_first(nodes).await);
     let body = options.message.join(" ");
     Ok(client.request(&options.topic, body, options.timeout).await?)

@@ -16,7 +16,7 @@ use anyhow::Context as _;
 use clap::Args;
 use wiber_folder::{
     data_dir::IDENTITY_FILE,
-    restore::{self, Backup, Existing},
+    restore::{self, Backup, ExistingDataPolicy},
 };
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
@@ -26,7 +26,7 @@ use wiber_protocol::{
 use self::gap::Gap;
 use crate::{
     backup::{self, AnyBackup, ProxyOptions, Until},
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     nodes::{self, NodesOptions},
     output::print,
@@ -49,7 +49,7 @@ pub(crate) struct RestoreOptions {
     #[arg(value_name = "PLACE")]
     file: PathBuf,
     /// Restore the cluster as it was at this time, such as '2026-11-27 14:38:30' or 10m [default: the newest moment]
-    #[arg(long, value_name = "TIME", value_parser = when::since, allow_hyphen_values = true, conflicts_with = "before_entry")]
+    #[arg(long, value_name = "TIME", value_parser = when::parse_since, allow_hyphen_values = true, conflicts_with = "before_entry")]
     at: Option<i64>,
     /// Restore the log up to the entry before this one
     #[arg(long, value_name = "N")]
@@ -85,7 +85,7 @@ impl RestoreOptions {
     }
 
     fn place_name(&self) -> String {
-        if backup::is_standard(&self.file) {
+        if backup::is_stdio(&self.file) {
             "stdin".to_owned()
         } else {
             self.file.display().to_string()
@@ -117,10 +117,10 @@ pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     }
     anyhow::ensure!(
         options.nodes.addr.is_empty(),
-        usage("--addr needs --topic; a new cluster needs its configuration file")
+        usage_error("--addr needs --topic; a new cluster needs its configuration file")
     );
-    let (config, own) = read_config(options).map_err(usage)?;
-    check_data_root(options, &config, &own).map_err(usage)?;
+    let (config, own) = read_config(options).map_err(usage_error)?;
+    check_data_root(options, &config, &own).map_err(usage_error)?;
     restore_to(options, &config, &own)
 }
 
@@ -173,9 +173,9 @@ fn with_gap<T>(
     backup: AnyBackup<'_>,
     restore: impl FnOnce(AnyBackup<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Gap)> {
-    let (mut gap, mut rest) = (Gap::of(&backup)?, Some(backup.entries));
+    let (mut gap, mut rest) = (Gap::from_backup(&backup)?, Some(backup.entries));
     let entries = &mut std::iter::from_fn(|| match rest.as_mut()?.next() {
-        Some(entry) => Some(entry.and_then(|entry| gap.follow(&entry).map(|()| entry))),
+        Some(entry) => Some(entry.and_then(|entry| gap.observe_entry(&entry).map(|()| entry))),
         None => rest.take().and(gap.entry()).map(Ok),
     });
     let Backup {
@@ -197,7 +197,7 @@ fn with_gap<T>(
     ))
 }
 
-fn moment(time_us: Option<i64>, gap: &Gap) -> String {
+fn restored_moment_text(time_us: Option<i64>, gap: &Gap) -> String {
     time_us.map_or_else(
         || format!("up to log entry {}", gap.last.map_or(0, |last| last.index)),
         |us| format!("of {}", backup::time_text(us)),
@@ -223,9 +223,9 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let now_us = i64::try_from(now.as_micros())?;
     let existing = if options.replace {
-        Existing::SetAside
+        ExistingDataPolicy::SetAside
     } else {
-        Existing::Refuse
+        ExistingDataPolicy::Refuse
     };
     let may_be_elsewhere = config.nodes.len() > 1 && is_guessed(options, own);
     let read = backup::read(&options.file, &options.proxy, options.until(), |backup| {
@@ -238,7 +238,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root());
     let mut text = format!(
         "restored the backup {} to {}, as the new cluster {}\n",
-        moment(time_us, &gap),
+        restored_moment_text(time_us, &gap),
         restored.folder.display(),
         restored.cluster_id,
     );

@@ -15,7 +15,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyh
 }
 
 /// Returns a runtime on which several threads can block.
-pub(crate) fn shared() -> anyhow::Result<tokio::runtime::Runtime> {
+pub(crate) fn shared_runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder
         .worker_threads(1)

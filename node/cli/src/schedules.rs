@@ -9,9 +9,9 @@ use wiber_protocol::job::JobStatus;
 use wiber_protocol::line::{LineError, check_headers, check_listed_schedule_name, check_name};
 
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
-    format::{escaped, zoned_time},
+    format::{escape_json_controls, zoned_time},
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
@@ -49,7 +49,7 @@ pub(crate) struct SchedulesOptions {
 enum Action {
     /// List the last ten runs of a schedule, with the states of their jobs
     #[command(after_help = exit_codes!("if the runs were listed", "if not"))]
-    Runs(Named),
+    Runs(ScheduleName),
     #[command(flatten)]
     Change(Change),
 }
@@ -61,20 +61,20 @@ enum Change {
     Set(Box<Declaration>),
     /// End a schedule. Its stored runs stay
     #[command(after_help = exit_codes!("if the schedule was deleted", "if not"))]
-    Delete(Named),
+    Delete(ScheduleName),
     /// Leave out the runs of a schedule until it is resumed
     #[command(after_help = exit_codes!("if the schedule is paused", "if not"))]
-    Pause(Named),
+    Pause(ScheduleName),
     /// End the pause of a schedule. Its next run comes at the usual time
     #[command(after_help = exit_codes!("if the schedule is no longer paused", "if not"))]
-    Resume(Named),
+    Resume(ScheduleName),
     /// Enqueue one extra run now, also during a pause or an open run
     #[command(after_help = exit_codes!("if the run was stored", "if not"))]
-    Run(Named),
+    Run(ScheduleName),
 }
 
 #[derive(Clone, Debug, Args)]
-struct Named {
+struct ScheduleName {
     /// The name of the schedule
     #[arg(value_parser = name)]
     name: String,
@@ -114,7 +114,7 @@ struct Declaration {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    check_listed_schedule_name(text).map_err(topic::in_words)?;
+    check_listed_schedule_name(text).map_err(topic::error_text)?;
     Ok(text.to_owned())
 }
 
@@ -181,15 +181,15 @@ fn row(schedule: &ScheduleDetails) -> Vec<Cell> {
     let abandoned = schedule.abandoned.then_some("no connected worker declares it");
     let warnings: Vec<_> = abandoned.into_iter().chain(schedule.warning.as_deref()).collect();
     vec![
-        Cell::words(&schedule.name),
-        Cell::words(&schedule.topic),
-        Cell::words(&times),
+        Cell::from_untrusted_text(&schedule.name),
+        Cell::from_untrusted_text(&schedule.topic),
+        Cell::from_untrusted_text(&times),
         Cell::new(next),
         Cell::new(schedule.stored.to_string()),
         Cell::new(schedule.skipped.to_string()),
         Cell::new(schedule.refused.to_string()),
-        Cell::known(schedule.last_run_ms, |ms| zoned_time(ms) + &outcome),
-        Cell::words(&warnings.join("; ")),
+        Cell::value_or_dash(schedule.last_run_ms, |ms| zoned_time(ms) + &outcome),
+        Cell::from_untrusted_text(&warnings.join("; ")),
     ]
 }
 
@@ -207,8 +207,8 @@ fn run_row(run: &ScheduleRun) -> Vec<Cell> {
     };
     vec![
         Cell::new(zoned_time(run.at_ms)),
-        Cell::words(run.job_id.as_deref().unwrap_or_default()),
-        Cell::words(&state),
+        Cell::from_untrusted_text(run.job_id.as_deref().unwrap_or_default()),
+        Cell::from_untrusted_text(&state),
     ]
 }
 
@@ -218,7 +218,7 @@ pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
         drop(
             declared
                 .schedule(queue)
-                .map_err(|error| usage(topic::in_words(error)))?,
+                .map_err(|error| usage_error(topic::error_text(error)))?,
         );
     }
     let nodes = options.nodes.resolve()?;
@@ -237,15 +237,15 @@ pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
                 RUNS.print(&found.runs, options.json)
             }
             Some(Action::Change(change)) => match apply(change, &client, queue, options.json).await {
-                Ok(report) => print(&(escaped(&report) + "\n")).map(drop),
-                Err(ScheduleError::Invalid(cause)) => Err(usage(cause).into()),
+                Ok(report) => print(&(escape_json_controls(&report) + "\n")).map(drop),
+                Err(ScheduleError::Invalid(cause)) => Err(usage_error(cause).into()),
                 Err(error) => Err(error.into()),
             },
         }
     })
 }
 
-impl Named {
+impl ScheduleName {
     /// Finds the schedule's queue. Returns `(handle for that queue's schedules, schedule's name within the queue)`. If
     /// `queue` is `None`, `self.name` is looked up in the list of all schedules.
     async fn locate(
@@ -306,7 +306,7 @@ async fn apply(
             }
             report("set", set)
         }
-        Change::Delete(Named { name }) => {
+        Change::Delete(ScheduleName { name }) => {
             client.schedules_of(queue).delete(name).await?;
             (
                 format!("deleted {name}"),

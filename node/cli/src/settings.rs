@@ -66,7 +66,7 @@ fn option(field: &'static Field) -> Arg {
     };
     option
         .value_name(value_name)
-        .value_parser(|text: &str| parse(field, text).ok_or_else(|| expected(field, text)))
+        .value_parser(|text: &str| parse(field, text).ok_or_else(|| invalid_value_text(field, text)))
 }
 
 fn parse(field: &Field, text: &str) -> Option<Value> {
@@ -99,14 +99,14 @@ pub(crate) fn span_or_zero(text: &str) -> Result<u64, &'static str> {
 }
 
 /// Returns the error message that says why `text` is not a valid value for the setting.
-fn expected(field: &Field, text: &str) -> String {
+fn invalid_value_text(field: &Field, text: &str) -> String {
     let limit = |what| format!("expected {what}, or `none` for no limit");
     match field.kind {
         Kind::Limit(Unit::Ms) => limit("a time span such as 30s, 1h or 7d"),
         Kind::Limit(Unit::Bytes) => limit("a size such as 500KB or 10MiB"),
         Kind::Limit(Unit::Count) => limit("a number from 1 up"),
         Kind::Share => "expected a share from 0 to 1, such as 0.25 or 25%".to_owned(),
-        Kind::Number(Unit::Ms, _) | Kind::Delays => when::NO_SPAN.to_owned(),
+        Kind::Number(Unit::Ms, _) | Kind::Delays => when::INVALID_SPAN_ERROR.to_owned(),
         Kind::Number(..) if let Err(error) = text.parse::<u64>() => error.to_string(),
         Kind::Choice(words) if field.error.is_empty() => format!("expected `{}`", words.join("` or `")),
         _ => field.error.to_owned(),
@@ -114,7 +114,7 @@ fn expected(field: &Field, text: &str) -> String {
 }
 
 /// Formats a value in a form that its option accepts.
-pub(crate) fn shown(field: &Field, value: &Value) -> String {
+pub(crate) fn format_value(field: &Field, value: &Value) -> String {
     field.kind.show(value, |unit, number| match unit {
         Unit::Ms => units::exact_span(number),
         Unit::Bytes => units::exact_size(number),

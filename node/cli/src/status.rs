@@ -25,7 +25,7 @@ use wiber_protocol::{
 use crate::{
     board::{self, NodeAnswer, StatusBoard},
     exit_codes,
-    format::escaped,
+    format::escape_json_controls,
     grid::Style,
     nodes::NodesOptions,
     output::nats_line,
@@ -216,7 +216,7 @@ fn backup_line(report: &Report<'_>) -> String {
         let ages = report.rows.iter().filter_map(|row| of(row.status()?.backups?));
         Some(match ages.min()? {
             BackupAges::MISSING_MS.. => format!("none that restores this cluster ({kind})"),
-            ms => format!("{} old ({kind})", crate::units::whole_span(ms)),
+            ms => format!("{} old ({kind})", crate::units::span_from_millis(ms)),
         })
     };
     let ages = [
@@ -257,7 +257,7 @@ fn write(
             attention: &attention.items,
             deferred,
         };
-        escaped(&serde_json::to_string(&document)?) + "\n"
+        escape_json_controls(&serde_json::to_string(&document)?) + "\n"
     } else {
         let open = report.rows.iter().find_map(|row| row.status()?.open_log_format);
         let hint = open.map(|format| {
@@ -325,9 +325,9 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         let report = Report::new(board.nodes());
         let mut problems = report.problems(is_configured);
         if problems.is_empty() && patience.is_some() {
-            problems = ready::copying(&report);
-            problems.extend(ready::awaited(&report, is_configured));
-            problems.extend(ready::not_compared(&report));
+            problems = ready::members_catching_up(&report);
+            problems.extend(ready::nodes_not_joined(&report, is_configured));
+            problems.extend(ready::members_not_compared(&report));
         }
         if problems.is_empty() {
             problems = ready::problems(&report, is_configured || patience.is_some()).await;
@@ -341,7 +341,7 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
             .as_mut()
             .is_none_or(|patience| patience.is_over(&statuses, since.elapsed()));
         if problems.is_empty() || is_denied || is_over {
-            attention.aim(&report);
+            attention.choose_node(&report);
             attention.refresh().await;
             print(&text(board.nodes())?)?;
             return Ok(problems);
@@ -378,7 +378,7 @@ mod tests {
         }
     }
 
-    fn gone(id: &str) -> NodeAnswer<NodeStatus> {
+    fn unreachable_answer(id: &str) -> NodeAnswer<NodeStatus> {
         NodeAnswer {
             id: id.to_owned(),
             spec: spec(id),
@@ -405,7 +405,7 @@ mod tests {
         };
         node.result.as_mut().unwrap().members = vec![member("n1", 0, true), member("n2", 2, false)];
         assert_eq!(
-            ready::copying(&Report::new(&[node])),
+            ready::members_catching_up(&Report::new(&[node])),
             ["n2 has not copied the log yet"]
         );
     }
@@ -431,7 +431,7 @@ mod tests {
             status.members = (1..).zip(ports).map(member).collect();
             node
         };
-        let mut n2 = gone("n2");
+        let mut n2 = unreachable_answer("n2");
         n2.spec.port = 2;
         let answers = [
             of_cluster("n1", 1, 10, [1, 2, 3], 0),
@@ -461,7 +461,7 @@ mod tests {
             &[],
         );
         check(
-            &[gone("n1"), follower("n2", None)],
+            &[unreachable_answer("n1"), follower("n2", None)],
             None,
             &["n1: connection refused", "there is no leader"],
         );
@@ -479,14 +479,21 @@ mod tests {
         let follower = || answer("n2", Role::Follower, 3, Some("n1"));
         check(&[follower()], Some("n1"), &[]);
         // The leader has moved to another port.
-        check(&[gone("n1"), follower()], Some("n1"), &["n1: connection refused"]);
+        check(
+            &[unreachable_answer("n1"), follower()],
+            Some("n1"),
+            &["n1: connection refused"],
+        );
         let candidate = answer("n1", Role::Candidate, 3, None);
         check(&[candidate, follower()], None, &["there is no leader"]);
     }
 
     #[test]
     fn the_document_has_an_error_or_a_status_for_each_node() {
-        let answer = [gone("n1"), answer("n2", Role::Leader, 3, Some("n2"))];
+        let answer = [
+            unreachable_answer("n1"),
+            answer("n2", Role::Leader, 3, Some("n2")),
+        ];
         let text = write(
             &Report::new(&answer),
             &Attention::default(),
@@ -508,7 +515,13 @@ mod tests {
 
     /// Returns the answer of a node with the name `id` and the Raft id `raft_id`. The node reports the membership
     /// `members` as of the log index `at`. The Raft id of each member is the digit in its name.
-    fn knowing(id: &str, raft_id: u64, role: Role, at: u64, members: &[&str]) -> NodeAnswer<NodeStatus> {
+    fn answer_with_members(
+        id: &str,
+        raft_id: u64,
+        role: Role,
+        at: u64,
+        members: &[&str],
+    ) -> NodeAnswer<NodeStatus> {
         let member = |id: &&str| MemberStatus {
             id: (*id).to_owned(),
             raft_id: RaftId(id[1..].parse().unwrap()),
@@ -526,11 +539,11 @@ mod tests {
     #[test]
     fn members_count_and_not_processes() {
         let three = ["n1", "n2", "n3"];
-        let n2 = knowing("n2", 2, Role::Leader, 9, &three);
-        let n3 = knowing("n3", 3, Role::Follower, 9, &three);
+        let n2 = answer_with_members("n2", 2, Role::Leader, 9, &three);
+        let n3 = answer_with_members("n3", 3, Role::Follower, 9, &three);
         // A removed node named n1 still claims to lead, but its Raft id (77) is not a member's. It must not count as
         // the leader, although a member has the same name.
-        let answers = [knowing("n1", 77, Role::Leader, 0, &three), n2, n3];
+        let answers = [answer_with_members("n1", 77, Role::Leader, 0, &three), n2, n3];
         let report = Report::new(&answers);
         assert_eq!(report.leader(), Some("n2"));
         let problems = report.problems(true);
@@ -541,9 +554,9 @@ mod tests {
 
         let two = ["n2", "n3"];
         let answers = [
-            gone("n1"),
-            knowing("n2", 2, Role::Leader, 12, &two),
-            knowing("n3", 3, Role::Follower, 12, &two),
+            unreachable_answer("n1"),
+            answer_with_members("n2", 2, Role::Leader, 12, &two),
+            answer_with_members("n3", 3, Role::Follower, 12, &two),
         ];
         let report = Report::new(&answers);
         assert_eq!(report.problems(true), [""; 0], "a removed node may be stopped");

@@ -17,8 +17,8 @@ use wiber_protocol::{config::NodeSpec, line::Keys};
 
 use self::group::GroupArgs;
 use crate::{
-    end::End,
-    exit::{UsageError, usage},
+    end::ShutdownSignals,
+    exit::{UsageError, usage_error},
     exit_codes,
     format::{Format, FormatOptions},
     nodes::NodesOptions,
@@ -56,7 +56,7 @@ pub(crate) struct SubOptions {
     last: Option<u64>,
     /// Start at this time: `2026-11-27 14:38:30` (local, or with a zone), `14:38`, `yesterday`, Unix seconds or
     /// milliseconds, or a time span before now, such as `10m`
-    #[arg(long, value_name = "TIME", group = "from", value_parser = when::since, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", group = "from", value_parser = when::parse_since, allow_hyphen_values = true)]
     since: Option<i64>,
     /// Start with the current value of every key. A line on stderr says when the table is complete
     #[arg(long, group = "from", conflicts_with_all = ["order", "group"])]
@@ -65,11 +65,11 @@ pub(crate) struct SubOptions {
     #[arg(long, value_parser = topic::key, allow_negative_numbers = true, conflicts_with_all = ["keys", "group"])]
     key: Option<String>,
     /// Only the records whose keys match this pattern, such as `acme.>`
-    #[arg(long, value_name = "PATTERN", value_parser = keys, conflicts_with_all = ["last", "group"])]
+    #[arg(long, value_name = "PATTERN", value_parser = parse_key_pattern, conflicts_with_all = ["last", "group"])]
     keys: Option<String>,
     /// Sort the records by the cluster time of their publication. Each record is held back for up to this time, such as `500ms`.
     /// A record that arrives later than that is printed at once and marked as late
-    #[arg(long, value_name = "TIME", value_parser = order)]
+    #[arg(long, value_name = "TIME", value_parser = parse_order_window)]
     order: Option<Duration>,
     /// Stop after this many records
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -85,12 +85,12 @@ pub(crate) struct SubOptions {
     nodes: NodesOptions,
 }
 
-fn keys(text: &str) -> Result<String, String> {
-    Keys::matching(text).map_err(topic::in_words)?;
+fn parse_key_pattern(text: &str) -> Result<String, String> {
+    Keys::matching(text).map_err(topic::error_text)?;
     Ok(text.to_owned())
 }
 
-fn order(text: &str) -> Result<Duration, &'static str> {
+fn parse_order_window(text: &str) -> Result<Duration, &'static str> {
     let hold = when::time_span(text)?;
     if (Duration::from_millis(1)..=Duration::from_mins(1)).contains(&hold) {
         Ok(hold)
@@ -102,7 +102,7 @@ fn order(text: &str) -> Result<Duration, &'static str> {
 impl SubOptions {
     fn check(&self) -> Result<(), UsageError> {
         let of_one_topic = self.offset.is_some() || self.last.is_some();
-        Err(usage(
+        Err(usage_error(
             match (topic::is_pattern(&self.topic), self.group.is_given()) {
                 (true, true) => topic::NO_GROUP_OF_PATTERN,
                 (_, true) if self.order.is_some() => "--order cannot be used with --group",
@@ -127,7 +127,7 @@ pub(crate) fn run(options: &SubOptions) -> anyhow::Result<()> {
 }
 
 async fn follow(options: &SubOptions, format: Format, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
-    let mut end = End::new().context("cannot wait for signals")?;
+    let mut end = ShutdownSignals::new().context("cannot wait for signals")?;
     end.deadline = options
         .timeout
         .map(|timeout| tokio::time::Instant::now() + timeout);
@@ -145,9 +145,9 @@ async fn follow_until(
     options: &SubOptions,
     format: Format,
     nodes: Vec<NodeSpec>,
-    end: &mut End,
+    end: &mut ShutdownSignals,
 ) -> anyhow::Result<()> {
-    let client = topic::lasting_client(nodes, &options.nodes);
+    let client = topic::long_running_client(nodes, &options.nodes);
     let is_pattern = topic::is_pattern(&options.topic);
     let start = match (options.from_start, options.offset, options.last, options.since) {
         (true, ..) => SubscribeStart::Beginning,
@@ -155,7 +155,7 @@ async fn follow_until(
         (_, _, Some(count), _) => {
             let read = Read::new(&options.topic, ReadFrom::Last).limit(count);
             let mut newest = client.read_all(options.key.iter().fold(read, Read::key));
-            match end.unless(newest.first_offset()).await {
+            match end.run_until_signal(newest.first_offset()).await {
                 Some(offset) => SubscribeStart::From(offset?),
                 None => return Ok(()),
             }
@@ -182,7 +182,7 @@ async fn follow_until(
     }
     let subscription = client
         .subscribe_to(&subscribe)
-        .map_err(|error| anyhow!(topic::in_words(error)))?;
+        .map_err(|error| anyhow!(topic::error_text(error)))?;
     let format = if is_pattern { format.with_topics() } else { format };
     let mut output = Output {
         records: Records::new(format, options.count),
@@ -193,7 +193,11 @@ async fn follow_until(
     show(subscription, &mut output, end).await
 }
 
-async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End) -> anyhow::Result<()> {
+async fn show(
+    mut subscription: Subscription,
+    output: &mut Output,
+    end: &mut ShutdownSignals,
+) -> anyhow::Result<()> {
     loop {
         // Write the buffer when no event is waiting or when it is full, so that many records are written at once.
         let ready = async {
@@ -203,13 +207,13 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
                 () = std::future::ready(()) => None,
             }
         };
-        let Some(ready) = end.unless(ready).await else {
+        let Some(ready) = end.run_until_signal(ready).await else {
             break;
         };
         let event = match ready {
             Some(event) => event,
             None if !output.records.write()? => return Ok(()),
-            None => match end.unless(subscription.next_detailed()).await {
+            None => match end.run_until_signal(subscription.next_detailed()).await {
                 Some(event) => event,
                 None => break,
             },
@@ -232,7 +236,7 @@ async fn show(mut subscription: Subscription, output: &mut Output, end: &mut End
                 _ => "continuing with its new records".to_owned(),
             };
             warn(&format!("{restart}; {next}"));
-        } else if !output.take(event)? {
+        } else if !output.handle_event(event)? {
             break;
         }
     }
@@ -252,9 +256,9 @@ struct Output {
 
 impl Output {
     /// Handles an event. Returns false if the command is done, because `--count` is reached or stdout is closed.
-    fn take(&mut self, event: Detailed<SubscriptionEvent>) -> anyhow::Result<bool> {
+    fn handle_event(&mut self, event: Detailed<SubscriptionEvent>) -> anyhow::Result<bool> {
         let event = match event {
-            Detailed::Record(record) => return self.records.take(&record),
+            Detailed::Record(record) => return self.records.add_record(&record),
             Detailed::Live => {
                 let is_read = self.records.write()?;
                 warn("the table is complete; changes follow");
@@ -263,7 +267,7 @@ impl Output {
             Detailed::Other(event) => event,
         };
         match event {
-            SubscriptionEvent::Record(record) => return self.records.take(&(*record).into()),
+            SubscriptionEvent::Record(record) => return self.records.add_record(&(*record).into()),
             SubscriptionEvent::Connected { node, next_offset } => {
                 self.connection.connected(&format!(
                     "connected to {node}, continuing at offset {next_offset}"
@@ -278,7 +282,9 @@ impl Output {
                     warn(&format!("{records} records behind the newest committed record"));
                 }
             }
-            SubscriptionEvent::Skipped { from, to } => warn(&skipped(self.is_pattern, from, to)),
+            SubscriptionEvent::Skipped { from, to } => {
+                warn(&skipped_records_warning(self.is_pattern, from, to))
+            }
             SubscriptionEvent::Disconnected { reason } => self.connection.disconnected(&reason),
         }
         Ok(true)
@@ -295,14 +301,14 @@ pub(crate) struct ConnectionReport {
 
 impl ConnectionReport {
     pub(crate) fn disconnected(&mut self, reason: &str) {
-        if self.is_news(reason) {
+        if self.is_first_failure(reason) {
             warn(&format!("{reason}; trying the other nodes"));
         }
     }
 
     /// Returns true for the node's first failure since the last successful connection. `reason` must start with the
     /// node's name and a colon.
-    fn is_news(&mut self, reason: &str) -> bool {
+    fn is_first_failure(&mut self, reason: &str) -> bool {
         let node = reason.split(": ").next().unwrap_or_default();
         self.reported
             .insert((node.to_owned(), reason.contains("at this address is in")))
@@ -334,12 +340,12 @@ impl Records {
     }
 
     /// Returns the number of records still to print; `None` without `--count`.
-    fn left(&self) -> Option<u64> {
+    fn remaining_count(&self) -> Option<u64> {
         self.left
     }
 
     /// Adds a record to the buffer. Returns false if `--count` is reached or stdout is closed.
-    fn take(&mut self, record: &RecordDetails) -> anyhow::Result<bool> {
+    fn add_record(&mut self, record: &RecordDetails) -> anyhow::Result<bool> {
         self.format.write(record, &mut self.buffered)?;
         self.left = self.left.map(|left| left - 1);
         if self.left == Some(0) {
@@ -364,7 +370,7 @@ impl Records {
 
 /// Returns the warning that retention deleted records before the command received them. `from` and `to` are the
 /// positions before and after the gap: offsets, or Lamport times for a pattern of topics.
-fn skipped(is_pattern: bool, from: Option<u64>, to: u64) -> String {
+fn skipped_records_warning(is_pattern: bool, from: Option<u64>, to: u64) -> String {
     match from {
         Some(from) if !is_pattern => format!("retention already deleted offsets {from} to {}", to - 1),
         Some(from) => {
@@ -382,7 +388,7 @@ mod tests {
     fn a_lost_connection_is_reported_once_for_each_node_until_one_succeeds() {
         let mut connection = ConnectionReport::default();
         let mut reported = |reasons: &[&str]| -> Vec<bool> {
-            let heard = reasons.iter().map(|reason| connection.is_news(reason));
+            let heard = reasons.iter().map(|reason| connection.is_first_failure(reason));
             let heard = heard.collect();
             connection.connected("connected");
             heard

@@ -12,7 +12,7 @@ use data_encoding::BASE64URL_NOPAD;
 use ring::hmac;
 use serde_json::{Map, Value};
 
-use crate::{certs, dm::person, exit::usage, exit_codes, nodes, output, when};
+use crate::{certs, dm::parse_person, exit::usage_error, exit_codes, nodes, output, when};
 
 /// The name of the file in the data folder that `wiber up --app-port` makes.
 const SECRET_FILE: &str = "app.secret";
@@ -26,7 +26,7 @@ const MIN_SECRET_BYTES: usize = 32;
 ))]
 pub(crate) struct TokenOptions {
     /// The user's name
-    #[arg(value_parser = person)]
+    #[arg(value_parser = parse_person)]
     user: String,
     /// How long the token is valid
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
@@ -89,13 +89,13 @@ pub(crate) fn run(options: &TokenOptions) -> anyhow::Result<()> {
         .app_secret_file
         .clone()
         .map_or_else(find_secret, Ok)
-        .map_err(usage)?;
+        .map_err(usage_error)?;
     let text = fs::read_to_string(&path)
-        .map_err(|error| usage(format!("cannot read {}: {error}", path.display())))?;
+        .map_err(|error| usage_error(format!("cannot read {}: {error}", path.display())))?;
     let secret = first_secret(&text)
         .filter(|secret| secret.len() >= MIN_SECRET_BYTES)
         .ok_or_else(|| {
-            usage(format!(
+            usage_error(format!(
                 "{} needs a secret of at least {MIN_SECRET_BYTES} bytes; a public key cannot sign",
                 path.display()
             ))

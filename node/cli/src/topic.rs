@@ -17,34 +17,34 @@ use crate::{
 };
 
 pub(crate) fn topic_name(text: &str) -> Result<String, String> {
-    check_topic(text).map_err(in_words)?;
+    check_topic(text).map_err(error_text)?;
     Ok(text.to_owned())
 }
 
 /// Parses a topic name or a pattern of topics.
 pub(crate) fn pattern(text: &str) -> Result<String, String> {
-    check_pattern(text).map_err(in_words)?;
+    check_pattern(text).map_err(error_text)?;
     Ok(text.to_owned())
 }
 
 pub(crate) fn group(text: &str) -> Result<String, String> {
-    check_group(text).map_err(in_words)?;
+    check_group(text).map_err(error_text)?;
     Ok(text.to_owned())
 }
 
 pub(crate) fn key(text: &str) -> Result<String, String> {
-    check_key(text).map_err(in_words)?;
+    check_key(text).map_err(error_text)?;
     Ok(text.to_owned())
 }
 
 /// Parses the name of a job or a worker, or a version.
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    wiber_protocol::line::check_name(text).map_err(in_words)?;
+    wiber_protocol::line::check_name(text).map_err(error_text)?;
     Ok(text.to_owned())
 }
 
 pub(crate) fn id(text: &str) -> Result<String, String> {
-    check_id(text).map_err(in_words)?;
+    check_id(text).map_err(error_text)?;
     Ok(text.to_owned())
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn is_pattern(text: &str) -> bool {
 pub(crate) const NO_GROUP_OF_PATTERN: &str = "a consumer group needs a single topic, not a pattern";
 
 /// Returns the protocol's error message without its `ERR usage: ` prefix.
-pub(crate) fn in_words(error: LineError) -> String {
+pub(crate) fn error_text(error: LineError) -> String {
     error.to_string().trim_start_matches("ERR usage: ").to_owned()
 }
 
@@ -95,18 +95,18 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
 
 /// Creates the client of a command that can run for long. It continues with the new nodes when the configuration file
 /// changes, and learns further members from the cluster.
-pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
+pub(crate) fn long_running_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
     let client = client(nodes.clone());
     // Let the client library check the cluster id, too. The command checked it at its start, but the nodes may have
     // been down then.
     if let Some(expected) = options.expected_cluster() {
         client.expect_cluster(&expected);
     }
-    tokio::spawn(follow(client.clone(), nodes, options.clone()));
+    tokio::spawn(follow_config_changes(client.clone(), nodes, options.clone()));
     client
 }
 
-async fn follow(client: Client, mut given: Vec<NodeSpec>, options: NodesOptions) {
+async fn follow_config_changes(client: Client, mut given: Vec<NodeSpec>, options: NodesOptions) {
     loop {
         // Ignore the error: if no node answers, the command's own requests report that.
         drop(client.discover().await);

@@ -12,7 +12,7 @@ use wiber_client::TopicDetails;
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     grid::{Cell, Column},
     listing::Listing,
@@ -57,7 +57,7 @@ const TOPICS: Listing<TopicDetails> = Listing {
 
 fn row(topic: &TopicDetails) -> Vec<Cell> {
     vec![
-        Cell::words(&topic.topic),
+        Cell::from_untrusted_text(&topic.topic),
         Cell::new(topic.high_watermark.to_string()),
         Cell::new(topic.log_start_offset.to_string()),
         Cell::new(topic.bytes.to_string()),
@@ -68,7 +68,7 @@ fn row(topic: &TopicDetails) -> Vec<Cell> {
 
 pub(crate) fn run(options: &TopicsOptions) -> anyhow::Result<()> {
     match (&options.action, &options.pattern) {
-        (Some(_), Some(word)) => bail!(usage(format!(
+        (Some(_), Some(word)) => bail!(usage_error(format!(
             "unexpected `{word}` before the action (see --help)"
         ))),
         (Some(action), None) => action.run(options),

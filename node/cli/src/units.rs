@@ -19,7 +19,7 @@ pub(crate) fn offset(ms: f64) -> String {
 }
 
 /// Formats a clock offset that a user set, without trailing zeros and without padding, for use in a sentence.
-pub(crate) fn chosen_offset(ms: f64) -> String {
+pub(crate) fn user_set_offset(ms: f64) -> String {
     let text = offset(ms);
     match text.trim_end().split_once(' ') {
         Some((number, unit)) if number.contains('.') => {
@@ -32,10 +32,10 @@ pub(crate) fn chosen_offset(ms: f64) -> String {
 
 /// Formats a duration with three significant digits.
 pub(crate) fn span(ms: f64) -> String {
-    rounded(ms, f64::round)
+    format_rounded_time(ms, f64::round)
 }
 
-pub(crate) fn whole_span(ms: u64) -> String {
+pub(crate) fn span_from_millis(ms: u64) -> String {
     span(Duration::from_millis(ms).as_secs_f64() * 1e3)
 }
 
@@ -74,7 +74,7 @@ fn in_largest_unit(value: u64, base: &str, units: &[(u64, &str)]) -> String {
 
 /// Formats an error bound like [`span`], but rounds up: a bound that is rounded down would be wrong.
 pub(crate) fn bound(ms: f64) -> String {
-    rounded(ms, up)
+    format_rounded_time(ms, round_up)
 }
 
 /// Formats a clock drift in parts per million, with a sign.
@@ -85,7 +85,7 @@ pub(crate) fn ppm(drift_ppm: f64) -> String {
 
 /// Formats the error bound of a drift, rounded up.
 pub(crate) fn ppm_bound(bound_ppm: f64) -> String {
-    three_digits(bound_ppm, up)
+    three_digits(bound_ppm, round_up)
 }
 
 /// Formats a rate per second with three significant digits.
@@ -97,7 +97,7 @@ pub(crate) fn rate(per_s: f64) -> String {
     }
 }
 
-fn rounded(ms: f64, round: fn(f64) -> f64) -> String {
+fn format_rounded_time(ms: f64, round: fn(f64) -> f64) -> String {
     let us = round(ms * 1e3);
     if us < 1e3 {
         with_unit(&format!("{us:.0}"), "µs")
@@ -118,7 +118,7 @@ fn three_digits(value: f64, round: fn(f64) -> f64) -> String {
 }
 
 /// Rounds up to a whole number. Subtracts a millionth first, so that a tiny floating-point error does not add 1.
-fn up(value: f64) -> f64 {
+fn round_up(value: f64) -> f64 {
     (value - 1e-6).ceil() + 0.0
 }
 
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn an_offset_that_a_user_set_has_no_trailing_zeros() {
-        let check = |ms, expected: &str| assert_eq!(chosen_offset(ms), expected);
+        let check = |ms, expected: &str| assert_eq!(user_set_offset(ms), expected);
         check(0.0, "+0 µs");
         check(0.1, "+100 µs");
         check(250.0, "+250 ms");
@@ -166,7 +166,7 @@ mod tests {
         check(99.91, ("99.9 ms", "100 ms"));
         check(999.2, ("999 ms", "1.00 s "));
         check(3_600_000.0, ("3600 s ", "3600 s "));
-        assert_eq!(whole_span(210), "210 ms");
+        assert_eq!(span_from_millis(210), "210 ms");
     }
 
     #[test]

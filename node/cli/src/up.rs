@@ -21,7 +21,7 @@ use wiber_protocol::config::MAX_PORT;
 
 use self::claims::ClaimedResources;
 use crate::{
-    exit::usage,
+    exit::usage_error,
     exit_codes,
     nodes::{
         self,
@@ -108,7 +108,7 @@ impl GatewayArgs {
         self.app_port.map(|_| file()).transpose()
     }
 
-    fn words(&self, data_root: &Path) -> anyhow::Result<Vec<OsString>> {
+    fn command_line_args(&self, data_root: &Path) -> anyhow::Result<Vec<OsString>> {
         let mut words = Vec::new();
         for (option, value) in [
             ("--bind", &self.bind),
@@ -128,14 +128,14 @@ impl GatewayArgs {
 }
 
 pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
-    let (binary, mut claims) = (gateway::find().map_err(usage)?, ClaimedResources::default());
+    let (binary, mut claims) = (gateway::find().map_err(usage_error)?, ClaimedResources::default());
     if options.keeper {
-        return runtime::block_on(temporary::keep(&binary, options));
+        return runtime::block_on(temporary::run_keeper(&binary, options));
     }
     if options.temporary {
         return runtime::block_on(temporary::run());
     }
-    let (cluster, nats) = prepare(options, &mut claims).map_err(usage)?;
+    let (cluster, nats) = prepare(options, &mut claims).map_err(usage_error)?;
     let port = options.port.unwrap_or_else(|| setup::gateway_port(&mut claims));
     let registration = cluster.register();
     if let Err(error) = &registration {
@@ -160,7 +160,7 @@ fn prepare(options: &UpOptions, claims: &mut ClaimedResources) -> anyhow::Result
             other.pid
         );
     }
-    if !claims.folder(&data_root) {
+    if !claims.claim_folder(&data_root) {
         bail!(
             "`wiber up` already runs with the data in {}; for a second cluster, use another folder",
             data_root.display()

@@ -1,9 +1,9 @@
 //! `wiber users`: removes a user of an application, or erases that user's conversations.
 
 use clap::{Args, Subcommand};
-use wiber_api::words::counted;
+use wiber_api::words::count_with_noun;
 
-use crate::{dm::person, exit::usage, exit_codes, nodes::NodesOptions, output, runtime, topic};
+use crate::{dm::parse_person, exit::usage_error, exit_codes, nodes::NodesOptions, output, runtime, topic};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = exit_codes!("if the command succeeded", "if it failed or its result is unknown"))]
@@ -20,14 +20,14 @@ enum Action {
     #[command(after_help = exit_codes!("if the removal is stored", "if not, or if the result is unknown"))]
     Remove {
         /// The claim `sub` of the user's tokens
-        #[arg(id = "name", value_name = "NAME", value_parser = person)]
+        #[arg(id = "name", value_name = "NAME", value_parser = parse_person)]
         user: String,
     },
     /// Delete all conversations of a user, with the messages and read markers of both sides
     #[command(after_help = exit_codes!("if all are deleted", "if some may be left"))]
     Erase {
         /// Whose conversations to delete
-        #[arg(id = "name", value_name = "NAME", value_parser = person)]
+        #[arg(id = "name", value_name = "NAME", value_parser = parse_person)]
         user: String,
         /// Confirm the deletion
         #[arg(long)]
@@ -37,7 +37,7 @@ enum Action {
 
 pub(crate) fn run(options: &UsersOptions) -> anyhow::Result<()> {
     if let Action::Erase { user, yes: false } = &options.action {
-        return Err(usage(format!(
+        return Err(usage_error(format!(
             "this deletes all conversations of {user} for ever; add --yes to confirm"
         ))
         .into());
@@ -51,7 +51,7 @@ pub(crate) fn run(options: &UsersOptions) -> anyhow::Result<()> {
                 format!("removed {user}: only tokens that are signed from now on are valid\n")
             }
             Action::Erase { user, .. } => {
-                let erased = counted(
+                let erased = count_with_noun(
                     client.erase_conversations(user).await?,
                     "conversation",
                     "conversations",

@@ -7,7 +7,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::{
     board::{self, NodeAnswer, StatusBoard, StatusDocument},
-    end::End,
+    end::ShutdownSignals,
     output::{self, print},
     screen::Screen,
 };
@@ -27,22 +27,25 @@ pub(crate) async fn watch<T: StatusDocument>(
     write: impl Fn(&[NodeAnswer<T>]) -> anyhow::Result<String>,
 ) -> anyhow::Result<()> {
     // Catch signals before anything is drawn. Otherwise Ctrl-C could end the process without restoring the terminal.
-    let mut end = End::new().context("cannot wait for signals")?;
+    let mut end = ShutdownSignals::new().context("cannot wait for signals")?;
     if is_table && output::on_terminal() {
         redraw(board, write, &mut end).await
     } else {
-        append(board, is_table, write, &mut end).await
+        print_repeatedly(board, is_table, write, &mut end).await
     }
 }
 
 async fn redraw<T: StatusDocument>(
     board: &mut StatusBoard<T>,
     write: impl Fn(&[NodeAnswer<T>]) -> anyhow::Result<String>,
-    end: &mut End,
+    end: &mut ShutdownSignals,
 ) -> anyhow::Result<()> {
     let screen = Screen::enter()?;
-    let mut ticks = every(REDRAW_EVERY);
-    while end.unless(next(board, &mut ticks, REDRAW_WITHIN)).await.is_some()
+    let mut ticks = interval_timer(REDRAW_EVERY);
+    while end
+        .run_until_signal(refresh_at_next_tick(board, &mut ticks, REDRAW_WITHIN))
+        .await
+        .is_some()
         && screen.draw(&write(board.nodes())?)?
     {}
     drop(screen);
@@ -51,16 +54,16 @@ async fn redraw<T: StatusDocument>(
     Ok(())
 }
 
-async fn append<T: StatusDocument>(
+async fn print_repeatedly<T: StatusDocument>(
     board: &mut StatusBoard<T>,
     is_table: bool,
     write: impl Fn(&[NodeAnswer<T>]) -> anyhow::Result<String>,
-    end: &mut End,
+    end: &mut ShutdownSignals,
 ) -> anyhow::Result<()> {
-    let mut ticks = every(PRINT_EVERY);
+    let mut ticks = interval_timer(PRINT_EVERY);
     let mut is_first = true;
     while end
-        .unless(next(board, &mut ticks, board::ALL_NODES_TIMEOUT))
+        .run_until_signal(refresh_at_next_tick(board, &mut ticks, board::ALL_NODES_TIMEOUT))
         .await
         .is_some()
     {
@@ -73,13 +76,17 @@ async fn append<T: StatusDocument>(
     Ok(())
 }
 
-async fn next<T: StatusDocument>(board: &mut StatusBoard<T>, ticks: &mut Interval, within: Duration) {
+async fn refresh_at_next_tick<T: StatusDocument>(
+    board: &mut StatusBoard<T>,
+    ticks: &mut Interval,
+    within: Duration,
+) {
     ticks.tick().await;
     board.refresh(within).await;
 }
 
 /// Creates a timer that ticks once per `period`. After a delay, it does not catch up on missed ticks.
-fn every(period: Duration) -> Interval {
+fn interval_timer(period: Duration) -> Interval {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks

@@ -5,26 +5,27 @@ use std::time::Duration;
 use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
 use wiber_protocol::{line::parse_seconds, quantity};
 
-const NO_TIME: &str = "expected a time such as '2026-11-27 14:38:30' (year first; local, or with Z or +01:00), 14:38, \
+const INVALID_TIME_ERROR: &str = "expected a time such as '2026-11-27 14:38:30' (year first; local, or with Z or +01:00), 14:38, \
                        yesterday, Unix seconds or milliseconds, or a time span before now such as 10m";
 
-pub(crate) const NO_SPAN: &str = "expected a time span with its unit, such as 500ms, 30s, 1h30m or 7d";
+pub(crate) const INVALID_SPAN_ERROR: &str =
+    "expected a time span with its unit, such as 500ms, 30s, 1h30m or 7d";
 
-const NO_DUE_TIME: &str = "expected a time such as '2026-11-27 14:38' (year first; local, or with Z or +01:00), 14:38, \
+const INVALID_DUE_TIME_ERROR: &str = "expected a time such as '2026-11-27 14:38' (year first; local, or with Z or +01:00), 14:38, \
                            'tomorrow 9:00' or Unix seconds; for a time span, use --delay";
 /// The earliest accepted Unix time for a delivery: September 2001. A smaller number, as in `--at 9`, was not meant as a
 /// Unix time.
 const MIN_DUE_US: i64 = 1_000_000_000_000_000;
 
 /// The accepted date formats. `01/02/2026` is not among them, because it could be in January or in February.
-const DATES: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"];
-const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+const DATE_FORMATS: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"];
+const TIME_FORMATS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 /// ISO 8601 without separators, and the output of `date -u`.
 const OTHER_FORMS: [&str; 3] = ["%Y%m%dT%H%M%S%.f", "%Y%m%d%H%M%S", "%a %b %e %H:%M:%S %#z %Y"];
 
 /// Parses a point in time; `docs/cli.md` lists the forms. Returns microseconds since the Unix epoch.
-pub(crate) fn since(text: &str) -> Result<i64, &'static str> {
-    at(text, &Local::now())
+pub(crate) fn parse_since(text: &str) -> Result<i64, &'static str> {
+    parse_time_at(text, &Local::now())
 }
 
 /// Parses a time span such as `10m`. Without a unit, the number is in seconds.
@@ -36,27 +37,27 @@ pub(crate) fn time_span(text: &str) -> Result<Duration, &'static str> {
 /// not mean ten seconds.
 pub(crate) fn span_ms(text: &str) -> Result<u64, &'static str> {
     let ms = quantity::time_span(text).and_then(|span| span.as_nanos().div_ceil(1_000_000).try_into().ok());
-    ms.ok_or(NO_SPAN)
+    ms.ok_or(INVALID_SPAN_ERROR)
 }
 
 /// Parses the time of a delivery. Returns microseconds since the Unix epoch.
-pub(crate) fn due(text: &str) -> Result<i64, &'static str> {
-    due_after(text, &Local::now())
+pub(crate) fn parse_due_time(text: &str) -> Result<i64, &'static str> {
+    parse_due_time_after(text, &Local::now())
 }
 
-/// Like [`at`], but a time of day means its next occurrence, and a time span is refused.
-fn due_after<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
+/// Like [`parse_time_at`], but a time of day means its next occurrence, and a time span is refused.
+fn parse_due_time_after<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
     let text = text.trim();
     if span_before_now(text).is_some() {
-        return Err(NO_DUE_TIME);
+        return Err(INVALID_DUE_TIME_ERROR);
     }
     let day = match time_of_day(text) {
         Some(time) if time > now.time() => "today",
         Some(_) => "tomorrow",
         None => "",
     };
-    match at(&format!("{day} {text}"), now) {
-        Ok(..MIN_DUE_US) | Err(NO_TIME) => Err(NO_DUE_TIME),
+    match parse_time_at(&format!("{day} {text}"), now) {
+        Ok(..MIN_DUE_US) | Err(INVALID_TIME_ERROR) => Err(INVALID_DUE_TIME_ERROR),
         time => time,
     }
 }
@@ -70,12 +71,12 @@ fn span_before_now(text: &str) -> Option<Duration> {
 }
 
 fn time_of_day(text: &str) -> Option<NaiveTime> {
-    TIMES
+    TIME_FORMATS
         .iter()
         .find_map(|form| NaiveTime::parse_from_str(text, form).ok())
 }
 
-fn at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
+fn parse_time_at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static str> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Ok(time) = DateTime::parse_from_rfc3339(&text).or_else(|_| DateTime::parse_from_rfc2822(&text)) {
         return Ok(time.timestamp_micros());
@@ -93,7 +94,7 @@ fn at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, &'static 
     if let Some(time) = with_zone(&text) {
         return Ok(time.timestamp_micros());
     }
-    let local = local_time(&text, now.naive_local()).ok_or(NO_TIME)?;
+    let local = local_time(&text, now.naive_local()).ok_or(INVALID_TIME_ERROR)?;
     // If the clocks were set back, this local time occurs twice. Use the earlier occurrence, so that no record is missed.
     let times = now.timezone().from_local_datetime(&local);
     let times = [times.clone().earliest(), times.latest()].into_iter().flatten();
@@ -120,9 +121,9 @@ fn unix_time(text: &str) -> Option<i64> {
 }
 
 fn date_and_time_forms() -> impl Iterator<Item = String> {
-    let forms = DATES
+    let forms = DATE_FORMATS
         .iter()
-        .flat_map(|date| TIMES.map(|time| [" ", "T"].map(|gap| [date, gap, time].concat())));
+        .flat_map(|date| TIME_FORMATS.map(|time| [" ", "T"].map(|gap| [date, gap, time].concat())));
     forms.flatten().chain(OTHER_FORMS.map(String::from))
 }
 
@@ -148,7 +149,7 @@ fn local_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
         .replace("TOMORROW", &today.succ_opt()?.to_string())
         .replace("TODAY", &today.to_string())
         .replace("YESTERDAY", &yesterday.to_string());
-    let mut dates = DATES.iter().chain(&["%Y%m%d"]);
+    let mut dates = DATE_FORMATS.iter().chain(&["%Y%m%d"]);
     let day = dates.find_map(|form| NaiveDate::parse_from_str(&text, form).ok());
     day.map(NaiveDateTime::from)
         .or_else(|| date_and_time_forms().find_map(|form| NaiveDateTime::parse_from_str(&text, &form).ok()))
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     fn parsed(text: &str) -> Result<i64, &'static str> {
-        at(
+        parse_time_at(
             text,
             &DateTime::parse_from_rfc3339("2026-11-27T16:00:00+01:00").unwrap(),
         )
@@ -216,12 +217,12 @@ mod tests {
         let now = DateTime::parse_from_rfc3339("2026-11-27T16:00:00+01:00").unwrap();
         for (text, hours) in [("5:00 pm", 1), ("15:00", 23), ("tomorrow 17:00", 25)] {
             assert_eq!(
-                due_after(text, &now),
+                parse_due_time_after(text, &now),
                 Ok(now.timestamp_micros() + hours * 3_600_000_000)
             );
         }
         for text in ["9", "10m", "soon"] {
-            assert_eq!(due_after(text, &now), Err(NO_DUE_TIME));
+            assert_eq!(parse_due_time_after(text, &now), Err(INVALID_DUE_TIME_ERROR));
         }
     }
 
@@ -239,7 +240,7 @@ mod tests {
         for text in "|m|soon|1y|1e400d|01/02/2026|01/02/26|27.11.26|2026-02-30|2026-11-27 14:38 CST|ééééééé"
             .split('|')
         {
-            assert_eq!(parsed(text), Err(NO_TIME), "{text}");
+            assert_eq!(parsed(text), Err(INVALID_TIME_ERROR), "{text}");
         }
     }
 }

@@ -19,10 +19,10 @@ use wiber_protocol::{config::NodeSpec, line::check_key, work::stored_error};
 
 use crate::{
     declaration,
-    end::End,
-    exit::{Interrupted, usage},
+    end::ShutdownSignals,
+    exit::{Interrupted, usage_error},
     groups::settings::SettingsOptions,
-    job::{Failure, JobCommand, TRY_LATER, check_program},
+    job::{EXIT_TEMPFAIL, Failure, JobCommand, check_program},
     nodes::NodesOptions,
     output::warn,
     runtime,
@@ -92,11 +92,11 @@ struct RunningIds(Arc<Mutex<BTreeMap<u64, String>>>);
 
 impl RunningIds {
     /// Maximum number of remembered ids: twice the largest `--parallel`. Beyond that, the oldest id is forgotten.
-    const MAX: usize = 2_048;
+    const MAX_IDS: usize = 2_048;
 
     fn insert(&self, offset: u64, id: &str) {
         let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if ids.len() == Self::MAX {
+        if ids.len() == Self::MAX_IDS {
             ids.pop_first();
         }
         ids.insert(offset, id.to_owned());
@@ -113,19 +113,22 @@ impl RunningIds {
 pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
     ensure!(
         !topic::is_pattern(&options.topic),
-        usage(topic::NO_GROUP_OF_PATTERN)
+        usage_error(topic::NO_GROUP_OF_PATTERN)
     );
     let is_pattern = options.output.as_deref().is_some_and(topic::is_pattern);
-    ensure!(!is_pattern, usage("--output needs a single topic, not a pattern"));
+    ensure!(
+        !is_pattern,
+        usage_error("--output needs a single topic, not a pattern")
+    );
     check_program(&options.command[0])?;
     let settings = &options.settings;
     let source = match (&options.group, settings.start()) {
-        (Some(group), _) => Source::Group(group, settings.setup().map_err(usage)?),
+        (Some(group), _) => Source::Group(group, settings.setup().map_err(usage_error)?),
         (None, None | Some(SubscribeStart::Beginning)) => {
-            let of_group = settings.changes().map_err(usage)?;
+            let of_group = settings.changes().map_err(usage_error)?;
             Source::Queue(declaration::changes(&options.topic, of_group, options.keep_done)?)
         }
-        (None, Some(_)) => bail!(usage(
+        (None, Some(_)) => bail!(usage_error(
             "a queue starts with its oldest job; --new, --offset and --since need --group"
         )),
     };
@@ -133,8 +136,8 @@ pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
 }
 
 async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
-    let mut end = End::new().context("cannot wait for signals")?;
-    let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
+    let mut end = ShutdownSignals::new().context("cannot wait for signals")?;
+    let client = topic::long_running_client(topic::leader_first(nodes).await, &options.nodes);
     let connection = Mutex::new(ConnectionReport::default());
     let running = RunningIds::default();
     let (cancelled, is_queue) = (running.clone(), options.group.is_none());
@@ -182,10 +185,10 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         .max_run(options.max_run.saturating_add(Duration::from_secs(5)))
         .on_event(report);
     let mut working = Box::pin(worker.run_until(stopped, handler));
-    let mut ended = end.unless(&mut working).await;
+    let mut ended = end.run_until_signal(&mut working).await;
     if ended.is_none() {
         stop.send_modify(|stop| _ = stop.get_or_insert(Ok(())));
-        ended = end.unless(&mut working).await;
+        ended = end.run_until_signal(&mut working).await;
     }
     let progress = "the running jobs were killed, and will run again";
     ended.ok_or_else(|| Interrupted(progress.to_owned()))??;
@@ -211,14 +214,14 @@ async fn run_job(
 ) -> Result<JobResults, JobError> {
     /// How long a stopping worker waits before it gives a job back. By then, the worker has stopped asking for jobs, so it
     /// does not receive the same job again.
-    const STOP_TIME: Duration = Duration::from_millis(200);
+    const GIVE_BACK_DELAY: Duration = Duration::from_millis(200);
     // Check that the output can have the job's key. A job from NATS has its subject as its key, which can be longer
     // than a publish allows.
     if let (Some(topic), Some(Err(error))) = (&output, job.key.as_deref().map(check_key)) {
         let text = format!(
             "the command was not run, because its output cannot have the job's key in {topic}: {}; shorten the key, or \
              work without --output",
-            topic::in_words(error)
+            topic::error_text(error)
         );
         return Err(JobError::reject(text).kind("OutputRefused"));
     }
@@ -237,12 +240,14 @@ async fn run_job(
             Ok(JobResults::from(Vec::from_iter(result)).value(stdout))
         }
         Err(Failure::OfJob(text, kind)) => Err(JobError::retry(text).kind(kind)),
-        Err(Failure::Temporary(text)) => Err(deferral(&text).kind(format_args!("exit {TRY_LATER}"))),
+        Err(Failure::Temporary(text)) => {
+            Err(parse_defer_request(&text).kind(format_args!("exit {EXIT_TEMPFAIL}")))
+        }
         Err(Failure::TooLarge(text)) => Err(JobError::reject(text).kind("OutputRefused")),
         // Stop the worker, because continuing would use up the attempts of every job.
         Err(Failure::OfWorker(text)) => {
             stop.send_replace(Some(Err(text)));
-            tokio::time::sleep(STOP_TIME).await;
+            tokio::time::sleep(GIVE_BACK_DELAY).await;
             Err(JobError::defer(Duration::ZERO))
         }
     }
@@ -250,7 +255,7 @@ async fn run_job(
 
 /// Parses the `defer` request in the last line of stderr, after a command has exited with code 75. If there is no such
 /// request, the job has failed.
-fn deferral(stderr: &str) -> JobError {
+fn parse_defer_request(stderr: &str) -> JobError {
     let last = stderr.lines().next_back().unwrap_or_default();
     // The `defer` request may start in the middle of the line, if the preceding output lacks a newline.
     let Some((before, wish)) = last.rsplit_once("defer ") else {
@@ -275,11 +280,17 @@ mod tests {
     #[test]
     fn only_the_last_line_of_stderr_defers() {
         let time = Duration::from_secs(90);
-        assert_eq!(deferral("429\ndefer 90"), JobError::defer(time));
-        assert_eq!(deferral("curl: 429defer 90"), JobError::defer(time));
-        assert_eq!(deferral("defer 90 lane"), JobError::defer_lane(time));
-        assert_eq!(deferral("defer 1m30s group"), JobError::defer_group(time));
-        assert_eq!(deferral("defer 90\nbusy"), JobError::retry("defer 90\nbusy"));
-        assert!(format!("{:?}", deferral("defer soon")).contains("expected a time span"));
+        assert_eq!(parse_defer_request("429\ndefer 90"), JobError::defer(time));
+        assert_eq!(parse_defer_request("curl: 429defer 90"), JobError::defer(time));
+        assert_eq!(parse_defer_request("defer 90 lane"), JobError::defer_lane(time));
+        assert_eq!(
+            parse_defer_request("defer 1m30s group"),
+            JobError::defer_group(time)
+        );
+        assert_eq!(
+            parse_defer_request("defer 90\nbusy"),
+            JobError::retry("defer 90\nbusy")
+        );
+        assert!(format!("{:?}", parse_defer_request("defer soon")).contains("expected a time span"));
     }
 }

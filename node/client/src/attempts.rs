@@ -14,13 +14,13 @@ use wiber_protocol::line::Reply;
 use crate::{
     Inner,
     dialer::ClusterId,
-    link::{Answer, JobVerbs, OLDER_FORMAT},
+    link::{Answer, FormatRequirement, OLDER_FORMAT},
     reasons::{Failure, Reason, Reasons},
 };
 
 /// Whether a command may be sent again if a node did not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub(crate) enum Idempotency {
     /// A second execution of the command changes nothing.
     Idempotent,
     /// A second execution could undo a change that another client has made meanwhile.
@@ -78,19 +78,19 @@ impl Inner {
     pub(crate) async fn retry_until<T>(
         &self,
         command: &Bytes,
-        repeat: Repeat,
+        repeat: Idempotency,
         until: Instant,
         judge: impl Fn(&Answer, bool) -> Outcome<T>,
     ) -> Result<T, GaveUp> {
-        self.retry_in(None, command, repeat, until, judge).await
+        self.retry_in_cluster(None, command, repeat, until, judge).await
     }
 
     /// Like [`Self::retry_until`]. If `cluster` is set, no node of another cluster gets the command.
-    pub(crate) async fn retry_in<T>(
+    pub(crate) async fn retry_in_cluster<T>(
         &self,
         cluster: Option<&ClusterId>,
         command: &Bytes,
-        repeat: Repeat,
+        repeat: Idempotency,
         until: Instant,
         judge: impl Fn(&Answer, bool) -> Outcome<T>,
     ) -> Result<T, GaveUp> {
@@ -99,7 +99,7 @@ impl Inner {
             self.attempt(
                 node,
                 cluster,
-                JobVerbs::Unused,
+                FormatRequirement::Unused,
                 command.clone(),
                 until,
                 move |answer: &Answer| judge(answer, is_open),
@@ -109,10 +109,10 @@ impl Inner {
     }
 
     /// Like [`Self::retry_until`], for an idempotent command that may need log format 5.
-    pub(crate) async fn retry_verbs<T>(
+    pub(crate) async fn retry_job_command<T>(
         &self,
         command: &Bytes,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         until: Instant,
         judge: impl Fn(&Answer, bool) -> Outcome<T>,
     ) -> Result<T, GaveUp> {
@@ -131,42 +131,42 @@ impl Inner {
                 },
             )
         };
-        self.retry_with(Repeat::Idempotent, until, attempt).await
+        self.retry_with(Idempotency::Idempotent, until, attempt).await
     }
 
     /// Like [`Self::retry_until`], with a function that makes an attempt at one node.
     pub(crate) async fn retry_with<T, F: Future<Output = Outcome<T>>>(
         &self,
-        repeat: Repeat,
+        repeat: Idempotency,
         until: Instant,
         try_node: impl Fn(usize, bool) -> F,
     ) -> Result<T, GaveUp> {
         let mut backoff = self.backoff();
         let mut reasons = Reasons::default();
         let mut is_open = false;
-        let mut node = self.preferred();
+        let mut node = self.preferred_node();
         for attempt in 1_usize.. {
             if Instant::now() >= until {
                 break;
             }
-            let mut next = self.after(node);
+            let mut next = self.next_node_after(node);
             let outcome = match self.revoke_lost(node, until).await {
                 Ok(()) => try_node(node, is_open).await,
                 Err(reason) => Outcome::NotDone { reason, hint: None },
             };
             match outcome {
                 Outcome::Done(result) => {
-                    self.prefer(node);
+                    self.set_preferred_node(node);
                     return Ok(result);
                 }
                 Outcome::NotDone { reason, hint } => {
-                    reasons.note(node, reason);
+                    reasons.record_no_effect(node, reason);
                     next = hint.unwrap_or(next);
                 }
                 Outcome::Unknown { reason } => {
-                    reasons.note_open(node, reason);
+                    reasons.record_unknown_outcome(node, reason);
                     is_open = true;
-                    if repeat == Repeat::NotIdempotent {
+                    if repeat == Idempotency::NotIdempotent {
                         break;
                     }
                 }
@@ -180,7 +180,7 @@ impl Inner {
                 sleep(backoff.next().min(left)).await;
             }
         }
-        let reasons = self.in_words(&reasons);
+        let reasons = self.format_reasons(&reasons);
         Err(if is_open {
             GaveUp::Unknown(reasons)
         } else {
@@ -192,7 +192,7 @@ impl Inner {
         &self,
         node: usize,
         cluster: Option<&ClusterId>,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         command: Bytes,
         until: Instant,
         judge: impl Fn(&Answer) -> Outcome<T>,
@@ -203,14 +203,14 @@ impl Inner {
         );
         let answer = timeout_at(
             until.min(attempt_end),
-            to.publishes.ask_with(command, cluster.cloned(), verbs),
+            to.publishes.ask_checking_format(command, cluster.cloned(), verbs),
         )
         .await;
         // After a timeout, mark the connection as lost only if time remains for a retry. The connection is shared, and
         // a lost connection gets replaced. So otherwise one call with a short deadline would cost all other calls their
         // connection.
         if answer.is_err() && attempt_end < until {
-            self.dialer.lost.note(to.publishes.name());
+            self.dialer.lost.mark_lost(to.publishes.name());
         }
         match answer {
             Ok(Ok(answer)) => judge(&answer),
@@ -224,7 +224,7 @@ impl Inner {
     /// Turns an error answer into an [`Outcome`]. Handles the errors that every command can get.
     pub(crate) fn judge_failure<T>(&self, line: &str) -> Outcome<T> {
         let not_done = |hint| Outcome::NotDone {
-            reason: Reason::said(line),
+            reason: Reason::from_error_line(line),
             hint,
         };
         match Reply::parse(line) {
@@ -232,7 +232,7 @@ impl Inner {
             Some(Reply::NotLeader | Reply::Unavailable { .. }) => not_done(None),
             Some(Reply::Refused { text }) if text.starts_with("cannot_read") => not_done(None),
             Some(Reply::TimeoutWaitingCommit) => Outcome::Unknown {
-                reason: Reason::said(line),
+                reason: Reason::from_error_line(line),
             },
             // An unexpected answer does not tell whether the command took effect.
             _ => Outcome::Unknown {
@@ -242,12 +242,12 @@ impl Inner {
     }
 
     /// Formats the reasons why a command failed, with the nodes' names.
-    pub(crate) fn in_words(&self, reasons: &Reasons) -> String {
-        reasons.in_words(|node| self.nodes.get(node).spec.id.clone())
+    pub(crate) fn format_reasons(&self, reasons: &Reasons) -> String {
+        reasons.to_error_text(|node| self.nodes.get(node).spec.id.clone())
     }
 
     /// Adds the node's name in front of `reason`.
-    pub(crate) fn named(&self, node: usize, reason: &str) -> String {
+    pub(crate) fn prefix_node_name(&self, node: usize, reason: &str) -> String {
         format!("{}: {reason}", self.nodes.get(node).spec.id)
     }
 }

@@ -41,7 +41,7 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outside::Machine;
+    use crate::outside::SystemEnvironment;
 
     #[test]
     fn waits_double_up_to_the_maximum_until_a_reset() {
@@ -50,7 +50,7 @@ mod tests {
             backoff_max: Duration::from_millis(35),
             ..ClientOptions::default()
         };
-        let mut backoff = Backoff::new(&options, &(Arc::new(Machine) as Arc<dyn Outside>));
+        let mut backoff = Backoff::new(&options, &(Arc::new(SystemEnvironment) as Arc<dyn Outside>));
         for step_ms in [10, 20, 35, 35] {
             let wait = backoff.next();
             let step = Duration::from_millis(step_ms);

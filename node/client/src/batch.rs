@@ -10,9 +10,9 @@ use wiber_protocol::line::{Command, InputLimits, LineError, Reply};
 use crate::{
     Client, Inner, Publish, PublishError, Published,
     attempts::Outcome,
-    link::{Answer, JobVerbs},
-    publish::{ENQUEUED, rejected},
-    refusal::explained,
+    link::{Answer, FormatRequirement},
+    publish::{ENQUEUED_PREFIX, rejected_error},
+    refusal::explain_answer,
 };
 
 const BAD_COUNT: LineError = LineError::Usage("a batch has 1 to 1000 messages");
@@ -29,7 +29,7 @@ pub struct BatchError {
 }
 
 impl BatchError {
-    pub(crate) fn at(index: usize, error: PublishError) -> Self {
+    pub(crate) fn at_index(index: usize, error: PublishError) -> Self {
         Self {
             index: Some(index),
             error,
@@ -64,7 +64,9 @@ impl Client {
         }
         let until = Instant::now() + deadline;
         let ids: Vec<String> = messages.iter().map(|message| message.id_or_new(self)).collect();
-        self.inner.send_all(messages, &ids, JobVerbs::Unused, until).await
+        self.inner
+            .send_all(messages, &ids, FormatRequirement::Unused, until)
+            .await
     }
 }
 
@@ -73,7 +75,7 @@ impl Inner {
         &self,
         messages: &[Publish],
         ids: &[String],
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         until: Instant,
     ) -> Result<Vec<Published>, BatchError> {
         let command = encode(messages, ids)?;
@@ -85,7 +87,7 @@ impl Inner {
             }
             outcome => outcome,
         };
-        let sent = self.retry_verbs(&command, verbs, until, judge);
+        let sent = self.retry_job_command(&command, verbs, until, judge);
         sent.await.map_err(PublishError::from)?
     }
 }
@@ -96,15 +98,15 @@ fn encode(messages: &[Publish], ids: &[String]) -> Result<Bytes, BatchError> {
         count: messages.len(),
     }
     .write(&mut command)
-    .map_err(|_| rejected(BAD_COUNT))?;
-    with_messages(
+    .map_err(|_| rejected_error(BAD_COUNT))?;
+    append_messages(
         command,
         messages.iter().zip(ids.iter().map(|id| Some(id.as_str()))),
     )
 }
 
 /// Appends the messages of a batch to its first line.
-pub(crate) fn with_messages<'a>(
+pub(crate) fn append_messages<'a>(
     mut command: Vec<u8>,
     messages: impl Iterator<Item = (&'a Publish, Option<&'a str>)>,
 ) -> Result<Bytes, BatchError> {
@@ -112,8 +114,8 @@ pub(crate) fn with_messages<'a>(
     for (at, (message, id)) in messages.enumerate() {
         command.extend_from_slice(
             &message
-                .command_with(id)
-                .map_err(|error| BatchError::at(at, error))?,
+                .encode_with_optional_id(id)
+                .map_err(|error| BatchError::at_index(at, error))?,
         );
         bytes += message.size_bytes() + id.map_or(0, str::len);
         if bytes > InputLimits::LARGEST.batch_bytes() {
@@ -132,7 +134,7 @@ impl Inner {
         if answer.parts.len() != ids.len() {
             return match Reply::parse(&answer.reply) {
                 Some(Reply::Refused { .. }) => {
-                    Outcome::Done(Err(PublishError::Rejected(explained(&answer.reply)).into()))
+                    Outcome::Done(Err(PublishError::Rejected(explain_answer(&answer.reply)).into()))
                 }
                 _ => self.judge_failure(&answer.reply),
             };
@@ -147,11 +149,11 @@ impl Inner {
                     // Treat a delayed message as a possible duplicate, because its answer does not say whether it was
                     // stored before.
                     let may_be_old =
-                        !line.starts_with(ENQUEUED) && (published.duplicate || published.is_delayed());
+                        !line.starts_with(ENQUEUED_PREFIX) && (published.duplicate || published.is_delayed());
                     duplicate = duplicate.or(may_be_old.then_some(at));
                     stored.push(published);
                 }
-                Outcome::Done(Err(error)) => return Outcome::Done(Err(BatchError::at(at, error))),
+                Outcome::Done(Err(error)) => return Outcome::Done(Err(BatchError::at_index(at, error))),
                 Outcome::NotDone { reason, hint } => return Outcome::NotDone { reason, hint },
                 Outcome::Unknown { reason } => return Outcome::Unknown { reason },
             }
@@ -159,8 +161,8 @@ impl Inner {
         match duplicate {
             _ if stored.len() == ids.len() => Outcome::Done(Ok(stored)),
             Some(at) => {
-                let text = explained(&format!("ERR already_stored {}", ids[at]));
-                Outcome::Done(Err(BatchError::at(at, PublishError::Rejected(text))))
+                let text = explain_answer(&format!("ERR already_stored {}", ids[at]));
+                Outcome::Done(Err(BatchError::at_index(at, PublishError::Rejected(text))))
             }
             None => self.judge_failure(&answer.reply),
         }

@@ -24,7 +24,7 @@ use crate::{Client, ClientOptions, Inner, ReadError, link::Answer, reasons::Reas
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of learned nodes. Further members are not used.
 const MAX_LEARNED: usize = 64;
-const NODES: &[u8] = b"NODES\n";
+const NODES_COMMAND: &[u8] = b"NODES\n";
 
 /// The error of [`Client::connect`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,7 +61,7 @@ impl Client {
         addresses: impl AsRef<str>,
         options: ClientOptions,
     ) -> Result<Self, ConnectError> {
-        let client = Self::new(&config_of(addresses.as_ref()).await?, options);
+        let client = Self::new(&resolve_config(addresses.as_ref()).await?, options);
         client.discover().await?;
         Ok(client)
     }
@@ -74,17 +74,17 @@ impl Client {
     pub async fn discover(&self) -> Result<(), ConnectError> {
         let mut discovery = Discovery {
             epoch: self.inner.end_discovery(),
-            given: self.inner.nodes.used(),
+            given: self.inner.nodes.used_specs(),
             learned: Vec::new(),
         };
         let result = discovery.refresh(&self.inner).await;
-        tokio::spawn(discovery.follow(Arc::downgrade(&self.inner)));
+        tokio::spawn(discovery.refresh_periodically(Arc::downgrade(&self.inner)));
         result
     }
 }
 
 /// Resolves the host names in `addresses`, and returns a configuration with those nodes.
-pub(crate) async fn config_of(addresses: &str) -> Result<ClusterConfig, AddressError> {
+pub(crate) async fn resolve_config(addresses: &str) -> Result<ClusterConfig, AddressError> {
     let nodes = address::parse_list(addresses)?;
     let lookups = wiber_names::Lookups::of(nodes.iter().map(|node| &*node.host));
     lookups.wait().await;
@@ -104,7 +104,7 @@ struct Discovery {
 }
 
 impl Discovery {
-    async fn follow(mut self, client: Weak<Inner>) {
+    async fn refresh_periodically(mut self, client: Weak<Inner>) {
         loop {
             sleep(REFRESH_INTERVAL).await;
             let Some(client) = client
@@ -123,14 +123,15 @@ impl Discovery {
         let members = client.members().await;
         match (&members, client.dialer.cluster()) {
             (Ok(Some(line)), _) => {
-                client.dialer.note(line);
-                self.learn(client, &line.cluster_id, line.nodes.clone()).await;
+                client.dialer.record_members(line);
+                self.add_verified_nodes(client, &line.cluster_id, line.nodes.clone())
+                    .await;
             }
             // No node has listed the members, so look for the cluster at every other known address. All members may
             // have been replaced since the last refresh.
             (_, Some(own)) => {
-                let leads = [self.learned.clone(), client.dialer.leads()].concat();
-                self.learn(client, &own, leads).await;
+                let leads = [self.learned.clone(), client.dialer.fallback_addresses()].concat();
+                self.add_verified_nodes(client, &own, leads).await;
             }
             _ => {}
         }
@@ -138,7 +139,7 @@ impl Discovery {
     }
 
     /// Starts using each of `nodes` that is in the cluster, in addition to the nodes that the program has given.
-    async fn learn(&mut self, client: &Inner, cluster_id: &str, mut nodes: Vec<NodeSpec>) {
+    async fn add_verified_nodes(&mut self, client: &Inner, cluster_id: &str, mut nodes: Vec<NodeSpec>) {
         let address = |node: &NodeSpec| (node.host.clone(), node.port);
         let mut seen: BTreeSet<_> = self.given.iter().map(address).collect();
         nodes.retain(|node| seen.insert(address(node)));
@@ -174,13 +175,13 @@ impl Inner {
     async fn members(&self) -> Result<Option<NodesLine>, ConnectError> {
         let mut has_node = false;
         let judge = |Answer { reply, .. }| {
-            self.dialer.note_refusal(&reply);
+            self.dialer.record_referral(&reply);
             has_node |=
                 reply == "ERR unknown" || matches!(Reply::parse(&reply), Some(Reply::Unavailable { .. }));
-            Ok(NodesLine::parse(&reply).ok_or_else(|| Reason::said(&reply)))
+            Ok(NodesLine::parse(&reply).ok_or_else(|| Reason::from_error_line(&reply)))
         };
         let asked = self
-            .ask_in_turn(&Bytes::from_static(NODES), Consistency::Local, judge)
+            .ask_in_turn(&Bytes::from_static(NODES_COMMAND), Consistency::Local, judge)
             .await;
         match asked {
             Ok(members) => Ok(Some(members)),
@@ -193,7 +194,7 @@ impl Inner {
 
     async fn is_in_cluster(&self, node: &NodeSpec, cluster_id: &str) -> bool {
         // If the node does not answer, return false. The next refresh asks the node again.
-        let line = self.dialer.ask(node).await;
+        let line = self.dialer.query_cluster(node).await;
         line.is_some_and(|line| line.cluster_id == cluster_id)
     }
 }

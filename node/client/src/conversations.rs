@@ -13,17 +13,17 @@ use crate::{
     backoff::Backoff,
     gathered::Batchable,
     link::Answer,
-    own_connection::{ask_node, judge},
+    own_connection::{ask_node, judge_reply},
     read::ReadVerdict,
     reasons::{Reason, Reasons},
     wire::Wire,
 };
 
 /// How long [`Client::send_direct`] waits for the sender's read marker to be updated.
-const MARK_PATIENCE: Duration = Duration::from_secs(1);
+const READ_MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// If a watch's node is silent for this multiple of [`crate::ClientOptions::keepalive`], the watch checks whether the node
 /// is up to date.
-const PROBE_KEEPALIVES: u32 = 2;
+const KEEPALIVES_BEFORE_PROBE: u32 = 2;
 
 /// A message from one person to another, for [`Client::send_direct`].
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ impl Client {
         let DirectMessage { from, topic, publish } = message;
         let published = self.send(publish).await?;
         if let Some(offset) = published.offset
-            && let Ok(Err(error)) = timeout(MARK_PATIENCE, self.mark_read(topic, from, offset)).await
+            && let Ok(Err(error)) = timeout(READ_MARKER_TIMEOUT, self.mark_read(topic, from, offset)).await
         {
             tracing::debug!("a message in {topic} is stored, but counts as unread for its sender: {error}");
         }
@@ -102,7 +102,7 @@ impl Client {
     /// Returns one page of a person's conversations, newest first, with their last messages and unread counts.
     pub async fn conversations(&self, query: &ConversationQuery) -> Result<ConversationPage, ReadError> {
         let line = ConversationCommand::List(query.clone()).line()?.into();
-        let judge = |Answer { reply, .. }| judge(&reply, page_of);
+        let judge = |Answer { reply, .. }| judge_reply(&reply, parse_page);
         self.inner.ask_in_turn(&line, query.consistency, judge).await
     }
 
@@ -114,7 +114,7 @@ impl Client {
             line: ConversationCommand::Watch(query.clone()).line()?,
             probe: ConversationCommand::List(probe).line()?,
             client: self.clone(),
-            node: self.inner.preferred(),
+            node: self.inner.preferred_node(),
             wire: None,
             backoff: self.inner.backoff(),
         })
@@ -124,14 +124,14 @@ impl Client {
     /// because switching nodes would not help.
     async fn await_outdated(&self, node: usize, probe: &[u8]) -> Reason {
         loop {
-            sleep(self.inner.options.keepalive * PROBE_KEEPALIVES).await;
-            let Ok(Err(reason)) = self.ask_alone(node, probe).await else {
+            sleep(self.inner.options.keepalive * KEEPALIVES_BEFORE_PROBE).await;
+            let Ok(Err(reason)) = self.ask_on_new_connection(node, probe).await else {
                 continue;
             };
             let mut other = node;
             for _ in 1..self.inner.nodes.count() {
-                other = self.inner.after(other);
-                if matches!(self.ask_alone(other, probe).await, Ok(Ok(_))) {
+                other = self.inner.next_node_after(other);
+                if matches!(self.ask_on_new_connection(other, probe).await, Ok(Ok(_))) {
                     return reason;
                 }
             }
@@ -139,8 +139,8 @@ impl Client {
     }
 
     /// Sends `line` on a connection of its own, where its wait delays no other command.
-    async fn ask_alone(&self, node: usize, line: &[u8]) -> ReadVerdict<(ConversationPage, Wire)> {
-        ask_node(&self.inner, node, None, line, page_of).await
+    async fn ask_on_new_connection(&self, node: usize, line: &[u8]) -> ReadVerdict<(ConversationPage, Wire)> {
+        ask_node(&self.inner, node, None, line, parse_page).await
     }
 }
 
@@ -166,12 +166,12 @@ impl ConversationWatch {
                 Some(wire) => tokio::select! {
                     biased;
                     line = wire.next() => match line {
-                        Ok(line) => judge(&String::from_utf8_lossy(&line), page_of)?,
+                        Ok(line) => judge_reply(&String::from_utf8_lossy(&line), parse_page)?,
                         Err(error) => Err(Reason::Said(error.to_string())),
                     },
                     reason = Box::pin(self.client.await_outdated(self.node, &self.probe)) => Err(reason),
                 },
-                None => Box::pin(self.client.ask_alone(self.node, &self.line))
+                None => Box::pin(self.client.ask_on_new_connection(self.node, &self.line))
                     .await?
                     .map(|(reply, wire)| {
                         self.wire = Some(wire);
@@ -183,16 +183,16 @@ impl ConversationWatch {
                     self.backoff = inner.backoff();
                     return Ok(page);
                 }
-                Err(reason) => reasons.note(self.node, reason),
+                Err(reason) => reasons.record_no_effect(self.node, reason),
             }
-            (self.wire, self.node) = (None, inner.after(self.node));
+            (self.wire, self.node) = (None, inner.next_node_after(self.node));
             sleep(self.backoff.next()).await;
         }
-        Err(ReadError::Unavailable(inner.in_words(&reasons)))
+        Err(ReadError::Unavailable(inner.format_reasons(&reasons)))
     }
 }
 
-fn page_of(line: &str) -> Option<ConversationPage> {
+fn parse_page(line: &str) -> Option<ConversationPage> {
     match ConversationReply::parse(line)? {
         ConversationReply::Page(page) | ConversationReply::Changed(page) => Some(page),
         ConversationReply::Marked(_) => None,

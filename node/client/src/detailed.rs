@@ -23,9 +23,11 @@ pub enum Detailed<E> {
 pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<HeldMemory>);
 
 impl<E> Detailed<E> {
-    pub(crate) fn queued(self, meter: Option<&Arc<dyn Meter>>) -> Queued<E> {
+    pub(crate) fn into_queued(self, meter: Option<&Arc<dyn Meter>>) -> Queued<E> {
         let held = match (&self, meter) {
-            (Self::Record(record), Some(meter)) => Some(HeldMemory::record(meter, Holding::Queued, record)),
+            (Self::Record(record), Some(meter)) => {
+                Some(HeldMemory::for_record(meter, Holding::Queued, record))
+            }
             _ => None,
         };
         (self, None, held)

@@ -26,7 +26,7 @@ use wiber_protocol::{
     revocation::ConnectionName,
 };
 
-pub(crate) use self::greeting::NotOpened;
+pub(crate) use self::greeting::OpenError;
 use crate::{
     ClientOptions, Connecting, Incoming, Outgoing, Outside, connection_error::ConnectionError,
     lost::LostConnections,
@@ -38,13 +38,13 @@ const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
 
 /// A group member gives up if only nodes of other clusters have answered for this long. The delay gives the nodes of a
 /// restored cluster time to start.
-const STRANDED_PATIENCE: Duration = Duration::from_mins(5);
+const FOREIGN_CLUSTER_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The id of a cluster.
 pub(crate) type ClusterId = Arc<str>;
 
 /// A connection to a node of the client's cluster.
-pub(crate) struct Opened {
+pub(crate) struct OpenedConnection {
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Outgoing,
     /// `None` for a node of the first release, which does not name its cluster.
@@ -63,7 +63,7 @@ pub(crate) enum ConnectionPurpose {
 }
 
 #[derive(Debug, Default)]
-struct Voters {
+struct CensusVoters {
     used: Vec<NodeSpec>,
     witnesses: Vec<NodeSpec>,
     /// The members that the client's cluster has last listed.
@@ -75,7 +75,7 @@ struct Voters {
     stranded_since: Option<Instant>,
 }
 
-impl Voters {
+impl CensusVoters {
     /// Returns whether most members report the cluster `new`, and no address reports a different cluster. Silent addresses
     /// are ignored: former members never answer, and must not prevent a switch to a restored cluster.
     fn have_changed_to(&self, new: &str, census: &Census) -> bool {
@@ -90,7 +90,7 @@ impl Voters {
 pub(crate) struct Dialer {
     pub(crate) options: ClientOptions,
     outside: Arc<dyn Outside>,
-    voters: Mutex<Voters>,
+    voters: Mutex<CensusVoters>,
     /// The client's cluster. `None` until a node has named one.
     cluster: watch::Sender<Option<ClusterId>>,
     /// If set, the client's first choice of a cluster must have this id.
@@ -122,7 +122,10 @@ impl Dialer {
     }
 
     /// Waits until the client has changed from `cluster` to another one. Never returns for `None`.
-    pub(crate) fn left(&self, cluster: Option<ClusterId>) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn await_cluster_change(
+        &self,
+        cluster: Option<ClusterId>,
+    ) -> impl Future<Output = ()> + use<> {
         let mut current = self.cluster.subscribe();
         async move {
             if cluster.is_none() || current.wait_for(|current| *current != cluster).await.is_err() {
@@ -132,10 +135,10 @@ impl Dialer {
     }
 
     /// Sets the nodes that the client uses. In a census, these nodes vote on which cluster is the client's.
-    pub(crate) fn set_used(self: &Arc<Self>, nodes: &[NodeSpec]) {
+    pub(crate) fn set_used_nodes(self: &Arc<Self>, nodes: &[NodeSpec]) {
         let is_changed = std::mem::replace(&mut self.voters().used, nodes.to_vec()) != nodes;
         if is_changed && self.cluster().is_some() {
-            self.confirm();
+            self.start_confirming_cluster();
         }
     }
 
@@ -144,12 +147,12 @@ impl Dialer {
         self.voters().witnesses = nodes.to_vec();
     }
 
-    fn voters(&self) -> MutexGuard<'_, Voters> {
+    fn voters(&self) -> MutexGuard<'_, CensusVoters> {
         self.voters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the member list from a node's answer to `NODES`, if that node is in the client's cluster.
-    pub(crate) fn note(&self, line: &NodesLine) {
+    pub(crate) fn record_members(&self, line: &NodesLine) {
         if self.cluster().is_some_and(|own| *own == line.cluster_id) {
             let mut voters = self.voters();
             voters.members.clone_from(&line.nodes);
@@ -158,14 +161,14 @@ impl Dialer {
     }
 
     /// Stores the addresses to which a node refers the client in its refusal of `NODES`.
-    pub(crate) fn note_refusal(&self, line: &str) {
+    pub(crate) fn record_referral(&self, line: &str) {
         if let Some(referred) = NodesLine::referred(line) {
             self.voters().referred = referred;
         }
     }
 
     /// Returns further addresses at which to look for the cluster if none of the nodes in use serves the client.
-    pub(crate) fn leads(&self) -> Vec<NodeSpec> {
+    pub(crate) fn fallback_addresses(&self) -> Vec<NodeSpec> {
         let voters = self.voters();
         [&voters.members[..], &voters.referred].concat()
     }
@@ -174,7 +177,7 @@ impl Dialer {
     pub(crate) fn is_stranded(&self) -> bool {
         self.voters()
             .stranded_since
-            .is_some_and(|since| since.elapsed() >= STRANDED_PATIENCE)
+            .is_some_and(|since| since.elapsed() >= FOREIGN_CLUSTER_TIMEOUT)
     }
 
     /// Connects to `node`, if it is in the client's cluster.
@@ -182,7 +185,7 @@ impl Dialer {
         self: &Arc<Self>,
         node: &NodeSpec,
         used: ConnectionPurpose,
-    ) -> Result<Opened, NotOpened> {
+    ) -> Result<OpenedConnection, OpenError> {
         self.open_with(self.outside.connect(node), node, used).await
     }
 
@@ -192,23 +195,23 @@ impl Dialer {
         connecting: Connecting<'_>,
         node: &NodeSpec,
         used: ConnectionPurpose,
-    ) -> Result<Opened, NotOpened> {
+    ) -> Result<OpenedConnection, OpenError> {
         let name = (used == ConnectionPurpose::Changes)
             .then(|| ConnectionName::from_random(self.outside.random_u64()));
         let greeted = greeting::greet(connecting, node, &self.options, name).await;
-        if let Err(NotOpened::Unavailable(line)) = &greeted {
-            self.note_refusal(line);
+        if let Err(OpenError::Unavailable(line)) = &greeted {
+            self.record_referral(line);
         }
         let greeted = greeted?;
         let cluster = match greeted.nodes {
             Some(line) => {
-                let cluster = self.admit(node, line.clone()).await.map_err(NotOpened::Failed)?;
-                self.note(&line);
+                let cluster = self.admit(node, line.clone()).await.map_err(OpenError::Failed)?;
+                self.record_members(&line);
                 Some(cluster)
             }
             None => None,
         };
-        Ok(Opened {
+        Ok(OpenedConnection {
             incoming: greeted.incoming,
             outgoing: greeted.outgoing,
             cluster,
@@ -217,9 +220,9 @@ impl Dialer {
     }
 
     /// Asks `node` for its cluster. Returns `None` if it names none, for whatever reason.
-    pub(crate) async fn ask(&self, node: &NodeSpec) -> Option<NodesLine> {
+    pub(crate) async fn query_cluster(&self, node: &NodeSpec) -> Option<NodesLine> {
         let greeted = greeting::greet(self.outside.connect(node), node, &self.options, None).await;
-        greeted.ok()?.nodes.inspect(|line| self.note(line))
+        greeted.ok()?.nodes.inspect(|line| self.record_members(line))
     }
 
     /// Checks `line`, the answer of `node`. Returns the cluster id if the node is in the client's cluster. Otherwise returns
@@ -253,9 +256,9 @@ impl Dialer {
             if self.cluster().is_some() {
                 self.voters().stranded_since.get_or_insert_with(Instant::now);
             }
-            let census = self.count(Some((node, line))).await;
-            if !self.follow(&census) && self.cluster().is_some() {
-                self.confirm();
+            let census = self.take_census(Some((node, line))).await;
+            if !self.apply_census(&census) && self.cluster().is_some() {
+                self.start_confirming_cluster();
             }
             (census, Instant::now())
         };
@@ -272,7 +275,7 @@ impl Dialer {
     }
 
     /// Asks all addresses for their cluster, until further answers cannot change the result or take too long.
-    async fn count(&self, known: Option<(&NodeSpec, NodesLine)>) -> Census {
+    async fn take_census(&self, known: Option<(&NodeSpec, NodesLine)>) -> Census {
         let mut census = {
             let voters = self.voters();
             Census::new(voters.used.iter().chain(&voters.witnesses))
@@ -280,7 +283,7 @@ impl Dialer {
         if let Some((node, line)) = known {
             census.note(node, line);
         }
-        let ask = async |node: NodeSpec| (self.ask(&node).await, node);
+        let ask = async |node: NodeSpec| (self.query_cluster(&node).await, node);
         let mut answers: FuturesUnordered<_> = census.silent().cloned().map(ask).collect();
         // Allow two round trips: one to open a connection, and one to ask for the cluster id.
         let mut until = Instant::now() + self.options.connect_timeout.saturating_mul(2);
@@ -300,7 +303,7 @@ impl Dialer {
 
     /// Switches to the cluster that `census` has chosen, if a switch is allowed. Returns whether a majority has
     /// reported that cluster.
-    fn follow(&self, census: &Census) -> bool {
+    fn apply_census(&self, census: &Census) -> bool {
         let Ok(Some(choice)) = census.choice() else {
             return false;
         };
@@ -322,14 +325,14 @@ impl Dialer {
 
     /// Repeats the census in the background until a majority names the same cluster. A census otherwise runs only for a
     /// new connection, so a wrong choice would last as long as the client's connections.
-    fn confirm(self: &Arc<Self>) {
+    fn start_confirming_cluster(self: &Arc<Self>) {
         if !self.is_confirming.swap(true, Ordering::Relaxed) {
-            tokio::spawn(confirm(Arc::downgrade(self), self.options.keepalive));
+            tokio::spawn(repeat_census(Arc::downgrade(self), self.options.keepalive));
         }
     }
 }
 
-async fn confirm(dialer: Weak<Dialer>, pause: Duration) {
+async fn repeat_census(dialer: Weak<Dialer>, pause: Duration) {
     loop {
         sleep(pause).await;
         let Some(dialer) = dialer.upgrade() else { return };
@@ -337,7 +340,9 @@ async fn confirm(dialer: Weak<Dialer>, pause: Duration) {
         // Clear the flag first, so that a change of the addresses during this census starts another task. If that has
         // happened, the flag is set again afterwards, and this task ends.
         dialer.is_confirming.store(false, Ordering::Relaxed);
-        if dialer.follow(&dialer.count(None).await) || dialer.is_confirming.swap(true, Ordering::Relaxed) {
+        if dialer.apply_census(&dialer.take_census(None).await)
+            || dialer.is_confirming.swap(true, Ordering::Relaxed)
+        {
             return;
         }
     }

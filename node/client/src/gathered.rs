@@ -15,7 +15,7 @@ use wiber_protocol::{conversation::MAX_AT_ONCE, line::LineError};
 use crate::{Inner, ReadError, own_connection::OwnConnection};
 
 /// Maximum number of queued requests, each of at most 500 bytes. Further calls wait until the queue has space.
-const QUEUED: usize = 4 * MAX_AT_ONCE;
+const MAX_QUEUED_REQUESTS: usize = 4 * MAX_AT_ONCE;
 
 /// A kind of request that can be batched, so that one command carries many requests.
 pub(crate) trait Batchable: Sized + Send + Sync + 'static {
@@ -29,9 +29,9 @@ type Call<R> = (R, oneshot::Sender<Result<<R as Batchable>::Answer, ReadError>>)
 
 /// The queue of one kind of request. Its task starts with the first call, and ends with the client.
 #[derive(Debug)]
-pub(crate) struct Gathered<R: Batchable>(OnceLock<mpsc::Sender<Call<R>>>);
+pub(crate) struct RequestBatcher<R: Batchable>(OnceLock<mpsc::Sender<Call<R>>>);
 
-impl<R: Batchable> Gathered<R> {
+impl<R: Batchable> RequestBatcher<R> {
     pub(crate) fn new() -> Self {
         Self(OnceLock::new())
     }
@@ -40,7 +40,7 @@ impl<R: Batchable> Gathered<R> {
         // Validate the request on its own, so that an invalid request cannot fail the whole batch.
         R::line(slice::from_ref(&request))?;
         let queue = self.0.get_or_init(|| {
-            let (queue, calls) = mpsc::channel(QUEUED);
+            let (queue, calls) = mpsc::channel(MAX_QUEUED_REQUESTS);
             inner.runtime.spawn(serve(Arc::downgrade(inner), calls));
             queue
         });
@@ -67,7 +67,9 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
         && let Some(inner) = client.upgrade()
     {
         let (requests, callers): (Vec<_>, Vec<_>) = calls.drain(..).unzip();
-        let mut together = ask(&mut connection, &inner, &requests).await.map(Vec::into_iter);
+        let mut together = send_requests(&mut connection, &inner, &requests)
+            .await
+            .map(Vec::into_iter);
         for (request, caller) in requests.iter().zip(callers) {
             let answer = match &mut together {
                 Ok(answers) => Ok(answers.next().expect("each request has an answer")),
@@ -76,7 +78,7 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
                 Err(ReadError::Rejected(why))
                     if !why.starts_with("ERR not_marked") && requests.len() > 1 && !caller.is_closed() =>
                 {
-                    let alone = ask(&mut connection, &inner, slice::from_ref(request)).await;
+                    let alone = send_requests(&mut connection, &inner, slice::from_ref(request)).await;
                     alone.map(|mut answers| answers.remove(0))
                 }
                 Err(error) => Err(error.clone()),
@@ -87,7 +89,7 @@ async fn serve<R: Batchable>(client: Weak<Inner>, mut queue: mpsc::Receiver<Call
     }
 }
 
-async fn ask<R: Batchable>(
+async fn send_requests<R: Batchable>(
     connection: &mut OwnConnection,
     inner: &Inner,
     requests: &[R],

@@ -32,7 +32,7 @@ pub use self::{
 use self::{
     deliveries::Deliveries,
     lease::Leases,
-    member::{MemberTask, Nack, Returned, Waiter, WorkerTerms},
+    member::{MemberTask, Nack, ReturnedRecords, Waiter, WorkerState},
 };
 use crate::{Client, Detailed, Restart, detailed::Queued, origin::Origin};
 
@@ -211,8 +211,8 @@ impl Member {
         let event;
         (event, self.restart, _) = self.events.recv().await?;
         match &event {
-            Detailed::Record(record) => self.handle.deliveries.taken(record),
-            _ if self.restart.is_some() => self.handle.deliveries.told(),
+            Detailed::Record(record) => self.handle.deliveries.on_record_taken(record),
+            _ if self.restart.is_some() => self.handle.deliveries.on_restart_reported(),
             _ => {}
         }
         Some(event)
@@ -287,7 +287,7 @@ impl MemberHandle {
         // again.
         let _ = self
             .nacks
-            .send((Returned::Untaken { after, detaches }, Some(waiter)))
+            .send((ReturnedRecords::Untaken { after, detaches }, Some(waiter)))
             .await;
         answered.await.unwrap_or(true)
     }
@@ -296,7 +296,7 @@ impl MemberHandle {
     /// `None` if the record has no receipt, because the cluster is not in log format 3 yet.
     pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
         self.leases
-            .take(self.client.group(&self.topic, &self.group), record)
+            .create_lease(self.client.group(&self.topic, &self.group), record)
     }
 
     /// Acknowledges the record, with retries for up to [`DEFAULT_ACK_DEADLINE`]. The acknowledgement counts even if the
@@ -326,30 +326,30 @@ impl MemberHandle {
     /// Rejects the record, so that the group delivers it again at once. This has no effect after the acknowledgement
     /// timeout or a lost connection, because the group then delivers the record again anyway.
     pub async fn nack(&self, record: &RecordLine) {
-        self.give_back(record.offset, Some(&record.id), None).await;
+        self.queue_nack(record.offset, Some(&record.id), None).await;
     }
 
     /// Rejects the record with this offset, like [`Self::nack`].
     pub async fn nack_offset(&self, offset: u64) {
-        self.give_back(offset, None, None).await;
+        self.queue_nack(offset, None, None).await;
     }
 
     /// Like [`Self::nack_offset`], and waits until the node has answered or the connection has ended. Another task must
     /// take the member's events meanwhile, because the answer comes between them.
     pub async fn nack_offset_and_wait(&self, offset: u64) {
         let (waiter, answered) = oneshot::channel();
-        self.give_back(offset, None, Some(waiter)).await;
+        self.queue_nack(offset, None, Some(waiter)).await;
         // Ignore the error, which only means that the connection ended before the node answered.
         let _ = answered.await;
     }
 
-    async fn give_back(&self, offset: u64, id: Option<&str>, waiter: Waiter) {
-        if self.deliveries.cluster_of(offset, id).is_err() {
+    async fn queue_nack(&self, offset: u64, id: Option<&str>, waiter: Waiter) {
+        if self.deliveries.cluster_for_ack(offset, id).is_err() {
             return;
         }
         // Sending fails only after the member's task has ended. Then the group delivers the record again anyway, unless
         // the group was deleted.
-        let _ = self.nacks.send((Returned::Failed(offset), waiter)).await;
+        let _ = self.nacks.send((ReturnedRecords::Failed(offset), waiter)).await;
     }
 }
 
@@ -369,14 +369,14 @@ impl Client {
         topic: &str,
         group: &str,
         options: GroupOptions,
-        terms: Option<WorkerTerms>,
+        terms: Option<WorkerState>,
     ) -> Result<Member, LineError> {
         options.command(topic, group).write(&mut Vec::new())?;
         // Size the channel for the maximum number of unacknowledged records.
         let (events, receiver) = mpsc::channel(options.in_flight());
         let (nacks, given_back) = mpsc::channel(MAX_WAITING_NACKS);
         let (deliveries, leases) = (Deliveries::default(), Leases::default());
-        let (is_worker, WorkerTerms { drain, holding }) = (terms.is_some(), terms.unwrap_or_default());
+        let (is_worker, WorkerState { drain, holding }) = (terms.is_some(), terms.unwrap_or_default());
         let task = MemberTask {
             origin: Origin::new(false),
             deliveries: deliveries.clone(),

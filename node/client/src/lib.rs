@@ -124,7 +124,8 @@ pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 #[doc(hidden)]
 pub use crate::relay::Relay;
 use crate::{
-    backoff::Backoff, dialer::Dialer, group::job::Waits, nodes::Nodes, outside::Machine, request::Inbox,
+    backoff::Backoff, dialer::Dialer, group::job::Waits, nodes::Nodes, outside::SystemEnvironment,
+    request::Inbox,
 };
 pub use crate::{
     batch::BatchError,
@@ -158,7 +159,7 @@ pub use crate::{
 
 /// Maximum number of pulls that connect and send their request at the same time, for clients with a memory [`Meter`].
 /// Further pulls wait, so that a burst of pulls does not time out all at once.
-const MAX_BEGINNING_PULLS: usize = 256;
+const MAX_CONNECTING_PULLS: usize = 256;
 /// Maximum number of job reads that hold memory from a meter at the same time. Further job reads wait. This leaves memory
 /// for other reads while the job reads wait for a majority.
 const MAX_METERED_JOB_READS: usize = 16;
@@ -199,8 +200,8 @@ struct Inner {
     job_read_turns: tokio::sync::Semaphore,
     /// Ensures that only one of the waits for job results polls its job's state at a time.
     fate_turn: tokio::sync::Semaphore,
-    marks: gathered::Gathered<wiber_protocol::conversation::Mark>,
-    removals: gathered::Gathered<people::RemovalOf>,
+    marks: gathered::RequestBatcher<wiber_protocol::conversation::Mark>,
+    removals: gathered::RequestBatcher<people::RemovalQuery>,
     /// The runtime of the client's tasks.
     runtime: tokio::runtime::Handle,
 }
@@ -213,7 +214,7 @@ impl Client {
     /// # Panics
     /// If `config` has no nodes. [`ClusterConfig::parse`] rejects such a configuration.
     pub fn new(config: &ClusterConfig, options: ClientOptions) -> Self {
-        Self::within(Arc::new(Machine), config, options)
+        Self::within(Arc::new(SystemEnvironment), config, options)
     }
 
     /// Like [`Self::new`], but takes connections and random numbers from `outside`, for example in a simulation.
@@ -235,11 +236,11 @@ impl Client {
                 outside,
                 sequence: AtomicU64::new(0),
                 discovery_epoch: Mutex::new(0),
-                pull_turns: tokio::sync::Semaphore::new(MAX_BEGINNING_PULLS),
+                pull_turns: tokio::sync::Semaphore::new(MAX_CONNECTING_PULLS),
                 job_read_turns: tokio::sync::Semaphore::new(MAX_METERED_JOB_READS),
                 fate_turn: tokio::sync::Semaphore::new(1),
-                marks: gathered::Gathered::new(),
-                removals: gathered::Gathered::new(),
+                marks: gathered::RequestBatcher::new(),
+                removals: gathered::RequestBatcher::new(),
                 runtime: tokio::runtime::Handle::current(),
             }),
             inbox: Arc::default(),
@@ -292,16 +293,16 @@ impl Inner {
         Backoff::new(&self.options, &self.outside)
     }
 
-    fn preferred(&self) -> usize {
-        self.nodes.used_from(self.preferred.load(Ordering::Relaxed))
+    fn preferred_node(&self) -> usize {
+        self.nodes.first_used_from(self.preferred.load(Ordering::Relaxed))
     }
 
-    fn prefer(&self, node: usize) {
+    fn set_preferred_node(&self, node: usize) {
         self.preferred.store(node, Ordering::Relaxed);
     }
 
-    fn after(&self, node: usize) -> usize {
-        self.nodes.used_from(node + 1)
+    fn next_node_after(&self, node: usize) -> usize {
+        self.nodes.first_used_from(node + 1)
     }
 
     fn make_id(&self) -> String {

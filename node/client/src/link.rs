@@ -7,7 +7,7 @@
 //! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
 //! batch of a connection holds them back until the node has accepted the `BATCH` line.
 //!
-//! A connection on which an unanswered change may still take effect is recorded as [lost](crate::lost). Once that
+//! A connection on which an unanswered change may still take effect is recorded as [lost](crate::lost_connection). Once that
 //! connection is revoked, it takes no further commands, and is replaced when the earlier commands have their answers.
 
 mod format;
@@ -38,12 +38,12 @@ use wiber_protocol::{
     revocation::{ConnectionName, REVOKED_REASON},
 };
 
-use self::format::Format;
-pub(crate) use self::format::{JobVerbs, OLDER_FORMAT};
+use self::format::KnownFormat;
+pub(crate) use self::format::{FormatRequirement, OLDER_FORMAT};
 use crate::{
     connection_error::ConnectionError,
-    dialer::{ClusterId, ConnectionPurpose, Dialer, NotOpened, Opened},
-    lost::UNDECIDED,
+    dialer::{ClusterId, ConnectionPurpose, Dialer, OpenError, OpenedConnection},
+    lost::COMMIT_TIMEOUT_ANSWER,
     outside::Incoming,
     reasons::{Failure, Reason},
     sender::Sender,
@@ -74,7 +74,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    fn of_line(reply: &str) -> Self {
+    fn from_line(reply: &str) -> Self {
         Self {
             reply: reply.to_owned(),
             ..Self::default()
@@ -83,7 +83,7 @@ impl Answer {
 
     /// Adds a record, topic or group to the answer. Returns false for any other line, which is the last line of the
     /// answer.
-    fn take(&mut self, line: &str) -> Result<bool, RecordLineError> {
+    fn add_listed_line(&mut self, line: &str) -> Result<bool, RecordLineError> {
         if line.starts_with("RECORD ") {
             self.records.push(RecordDetails::parse(line)?);
         } else if let Some(topic) = TopicDetails::parse(line) {
@@ -108,17 +108,17 @@ struct Request {
     answers: Vec<oneshot::Sender<Result<Answer, Failure>>>,
     /// If set, the commands are not sent to a node of another cluster.
     only_in: Option<ClusterId>,
-    verbs: JobVerbs,
+    verbs: FormatRequirement,
 }
 
 impl Request {
-    fn line_bytes(&self) -> usize {
+    fn first_line_bytes(&self) -> usize {
         self.commands.iter().take_while(|byte| **byte != b'\n').count() + 1
     }
 
     /// Returns whether the answer has a line for each of several messages.
     fn is_batch(&self) -> bool {
-        let mut options = self.commands[..self.line_bytes() - 1]
+        let mut options = self.commands[..self.first_line_bytes() - 1]
             .split(|byte| *byte == b' ')
             .skip(3)
             .step_by(2);
@@ -127,14 +127,14 @@ impl Request {
     }
 
     /// Answers all commands without sending them.
-    fn settle(self, result: impl Fn() -> Result<Answer, Failure>) {
+    fn answer_without_sending(self, result: impl Fn() -> Result<Answer, Failure>) {
         for answer in self.answers {
             let _ = answer.send(result());
         }
     }
 }
 
-pub(crate) const ENDED: &str = "the connection's task has ended";
+pub(crate) const TASK_ENDED_MESSAGE: &str = "the connection's task has ended";
 
 /// Sends commands over the persistent connection to one node. The connection belongs to a task, and callers share this
 /// handle.
@@ -143,14 +143,14 @@ pub(crate) struct Link {
     requests: mpsc::Sender<Request>,
     /// Counts each record, topic or group as it arrives, before its answer is complete.
     pub(crate) records: Arc<AtomicUsize>,
-    name: Arc<OpenName>,
+    name: Arc<OpenConnectionName>,
 }
 
 /// The name of a link's connection, while that is open.
 #[derive(Debug, Default)]
-struct OpenName(Mutex<Option<ConnectionName>>);
+struct OpenConnectionName(Mutex<Option<ConnectionName>>);
 
-impl OpenName {
+impl OpenConnectionName {
     fn set(&self, name: Option<ConnectionName>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = name;
     }
@@ -159,18 +159,21 @@ impl OpenName {
 impl Link {
     /// Starts the task that owns the connection to `node`. The task ends when the link is dropped.
     pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>, used: ConnectionPurpose) -> Self {
-        Self::open_patient(node, dialer, used, dialer.options.attempt_timeout * 2)
+        Self::open_with_stall_timeout(node, dialer, used, dialer.options.attempt_timeout * 2)
     }
 
     /// Like [`Self::open`], for a node that may be silent for `stall_timeout` before it answers.
-    pub(crate) fn open_patient(
+    pub(crate) fn open_with_stall_timeout(
         node: &NodeSpec,
         dialer: &Arc<Dialer>,
         used: ConnectionPurpose,
         stall_timeout: Duration,
     ) -> Self {
         let (requests, queue) = mpsc::channel(MAX_QUEUED);
-        let (records, name) = (Arc::<AtomicUsize>::default(), Arc::<OpenName>::default());
+        let (records, name) = (
+            Arc::<AtomicUsize>::default(),
+            Arc::<OpenConnectionName>::default(),
+        );
         let link = LinkTask {
             used,
             name: name.clone(),
@@ -199,22 +202,23 @@ impl Link {
     /// Sends one command and waits for its complete answer, without a timeout.
     /// With `only_in`, fails if the node is in another cluster.
     pub(crate) async fn ask(&self, command: Bytes, only_in: Option<ClusterId>) -> Result<Answer, Failure> {
-        self.ask_with(command, only_in, JobVerbs::Unused).await
+        self.ask_checking_format(command, only_in, FormatRequirement::Unused)
+            .await
     }
 
     /// Like [`Self::ask`]. If `verbs` needs log format 5 and the cluster is older, the command is not sent, and the
     /// answer is [`OLDER_FORMAT`].
-    pub(crate) async fn ask_with(
+    pub(crate) async fn ask_checking_format(
         &self,
         command: Bytes,
         only_in: Option<ClusterId>,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
     ) -> Result<Answer, Failure> {
         let mut answers = self.queue(command, 1, only_in, verbs).await?;
         let answered = answers.pop().expect("one answer for one command");
         answered
             .await
-            .unwrap_or_else(|_| Err(Failure::Lost(ENDED.to_owned())))
+            .unwrap_or_else(|_| Err(Failure::Lost(TASK_ENDED_MESSAGE.to_owned())))
     }
 
     /// Sends `count` commands on one connection. Returns a receiver for each answer. If the connection is lost, the
@@ -224,7 +228,7 @@ impl Link {
         commands: Bytes,
         count: usize,
     ) -> Result<Vec<AnswerReceiver>, Failure> {
-        self.queue(commands, count, None, JobVerbs::Unused).await
+        self.queue(commands, count, None, FormatRequirement::Unused).await
     }
 
     async fn queue(
@@ -232,7 +236,7 @@ impl Link {
         commands: Bytes,
         count: usize,
         only_in: Option<ClusterId>,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
     ) -> Result<Vec<AnswerReceiver>, Failure> {
         let (answers, answered) = (0..count).map(|_| oneshot::channel()).unzip();
         match self
@@ -246,14 +250,14 @@ impl Link {
             .await
         {
             Ok(()) => Ok(answered),
-            Err(_) => Err(Failure::NotSent(Reason::Unreached(ENDED.to_owned()))),
+            Err(_) => Err(Failure::NotSent(Reason::Unreached(TASK_ENDED_MESSAGE.to_owned()))),
         }
     }
 }
 
 struct LinkTask {
     used: ConnectionPurpose,
-    name: Arc<OpenName>,
+    name: Arc<OpenConnectionName>,
     records: Arc<AtomicUsize>,
     dialer: Arc<Dialer>,
     node: NodeSpec,
@@ -267,7 +271,7 @@ impl LinkTask {
         while let Some(first) = self.queue.recv().await {
             match self.dialer.open(&self.node, self.used).await {
                 Ok(opened) => {
-                    let left = self.dialer.left(opened.cluster.clone());
+                    let left = self.dialer.await_cluster_change(opened.cluster.clone());
                     self.name.set(opened.name);
                     let mut connection = Connection::new(opened);
                     connection.send(first);
@@ -275,7 +279,7 @@ impl LinkTask {
                     let NodeSpec { host, port, .. } = &self.node;
                     tracing::debug!(host, port, %reason, "connection ended");
                     if connection.waiting.iter().any(|waiting| !waiting.is_revocation) {
-                        self.dialer.lost.note(connection.name);
+                        self.dialer.lost.mark_lost(connection.name);
                     }
                     self.name.set(None);
                     connection.fail(&reason);
@@ -285,9 +289,9 @@ impl LinkTask {
                     // connect.
                     let rest = std::iter::from_fn(|| self.queue.try_recv().ok());
                     for request in std::iter::once(first).chain(rest) {
-                        request.settle(|| match &reason {
-                            NotOpened::Unavailable(reply) => Ok(Answer::of_line(reply)),
-                            NotOpened::Failed(error) => Err(Failure::NotSent(error.unsent())),
+                        request.answer_without_sending(|| match &reason {
+                            OpenError::Unavailable(reply) => Ok(Answer::from_line(reply)),
+                            OpenError::Failed(error) => Err(Failure::NotSent(error.not_sent_reason())),
                         });
                     }
                 }
@@ -297,7 +301,7 @@ impl LinkTask {
 }
 
 /// Whether the node of a connection accepts `BATCH`.
-enum Batches {
+enum BatchSupport {
     Untried,
     /// The last command is a `BATCH` line, and these are its unsent messages. No other command may be sent meanwhile.
     Asked(Bytes),
@@ -305,7 +309,7 @@ enum Batches {
 }
 
 /// An unanswered command.
-struct Waiting {
+struct UnansweredCommand {
     /// Returns the answer to the caller.
     answer: oneshot::Sender<Result<Answer, Failure>>,
     is_batch: bool,
@@ -323,9 +327,9 @@ struct Connection {
     sender: Sender,
     lines: LineSplitter,
     /// The unanswered commands, oldest first.
-    waiting: VecDeque<Waiting>,
-    batches: Batches,
-    format: Format,
+    waiting: VecDeque<UnansweredCommand>,
+    batches: BatchSupport,
+    format: KnownFormat,
     /// The request that is held back until the node answers `FORMAT`, the most recently sent command. No other command may
     /// be sent meanwhile.
     held: Option<Request>,
@@ -341,12 +345,12 @@ struct Connection {
 
 impl Connection {
     fn new(
-        Opened {
+        OpenedConnection {
             incoming,
             outgoing,
             cluster,
             name,
-        }: Opened,
+        }: OpenedConnection,
     ) -> Self {
         Self {
             cluster,
@@ -356,8 +360,8 @@ impl Connection {
             sender: Sender::new(outgoing),
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
             waiting: VecDeque::new(),
-            batches: Batches::Untried,
-            format: Format::Unknown,
+            batches: BatchSupport::Untried,
+            format: KnownFormat::Unknown,
             held: None,
             missing_parts: 0,
             arriving: Answer::default(),
@@ -371,28 +375,32 @@ impl Connection {
             return;
         }
         if request.only_in.is_some() && self.cluster.is_some() && request.only_in != self.cluster {
-            return request.settle(|| Err(Failure::NotSent(ConnectionError::ClusterReplaced.unsent())));
+            return request.answer_without_sending(|| {
+                Err(Failure::NotSent(
+                    ConnectionError::ClusterReplaced.not_sent_reason(),
+                ))
+            });
         }
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
         }
         match self.format.allows(request.verbs) {
             Some(true) => {}
-            Some(false) => return request.settle(|| Ok(Answer::of_line(OLDER_FORMAT))),
+            Some(false) => return request.answer_without_sending(|| Ok(Answer::from_line(OLDER_FORMAT))),
             None => {
                 self.held = Some(request);
                 return self.sender.queue(b"FORMAT\n");
             }
         }
         let is_batch = request.is_batch();
-        if is_batch && matches!(self.batches, Batches::Untried) {
-            let line_bytes = request.line_bytes();
-            self.batches = Batches::Asked(request.commands.split_off(line_bytes));
+        if is_batch && matches!(self.batches, BatchSupport::Untried) {
+            let line_bytes = request.first_line_bytes();
+            self.batches = BatchSupport::Asked(request.commands.split_off(line_bytes));
         }
         self.sender.queue(&request.commands);
         let is_revocation = request.commands.starts_with(b"REVOKE ");
         let answers = request.answers.into_iter();
-        self.waiting.extend(answers.map(|answer| Waiting {
+        self.waiting.extend(answers.map(|answer| UnansweredCommand {
             answer,
             is_batch,
             is_revocation,
@@ -411,7 +419,7 @@ impl Connection {
                 && !self.is_revoked
                 && self.held.is_none()
                 && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
-                && !matches!(self.batches, Batches::Asked(_));
+                && !matches!(self.batches, BatchSupport::Asked(_));
             let stalled_at = self.alive_at + stall_timeout;
             let received = self.lines.buffer();
             received.reserve(READ_CHUNK_BYTES);
@@ -421,7 +429,7 @@ impl Connection {
                 biased;
                 read = self.incoming.read_buf(received) => match read {
                     Ok(0) => return ConnectionError::Closed,
-                    Ok(_) => if let Err(reason) = self.take_lines(link) { return reason },
+                    Ok(_) => if let Err(reason) = self.handle_received_lines(link) { return reason },
                     Err(e) => return ConnectionError::Receive(e),
                 },
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => if let Err(reason) = sent {
@@ -439,14 +447,14 @@ impl Connection {
         }
     }
 
-    fn take_lines(&mut self, task: &LinkTask) -> Result<(), ConnectionError> {
+    fn handle_received_lines(&mut self, task: &LinkTask) -> Result<(), ConnectionError> {
         self.alive_at = Instant::now();
         while let Some(line) = self.lines.next_line() {
             let Line::Text(line) = line else {
                 return Err(ConnectionError::LineTooLong(MAX_ANSWER_LINE_BYTES));
             };
             let line = std::str::from_utf8(&line)?;
-            if self.arriving.take(line)? {
+            if self.arriving.add_listed_line(line)? {
                 task.records.fetch_add(1, Relaxed);
                 self.arrived_bytes += line.len();
                 if self.arrived_bytes > MAX_ANSWER_BYTES {
@@ -462,17 +470,17 @@ impl Connection {
             {
                 return Err(ConnectionError::Denied(text.to_owned()));
             }
-            if line.as_bytes() == UNDECIDED {
-                task.dialer.lost.note(self.name);
+            if line.as_bytes() == COMMIT_TIMEOUT_ANSWER {
+                task.dialer.lost.mark_lost(self.name);
             }
             self.is_revoked |= line.strip_prefix("ERR unavailable ") == Some(REVOKED_REASON);
             if self.waiting.is_empty()
                 && let Some(held) = self.held.take()
             {
-                self.take_format(line, held);
+                self.handle_format_answer(line, held);
                 continue;
             }
-            if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.take_batch_line(line) {
+            if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.handle_batch_line(line) {
                 continue;
             }
             let Some(waiting) = self.waiting.pop_front() else {
@@ -500,26 +508,30 @@ impl Connection {
     }
 
     /// Handles the answer to `FORMAT`, and sends or refuses the request that was held back for this answer.
-    fn take_format(&mut self, line: &str, held: Request) {
-        self.format = Format::of_answer(line);
+    fn handle_format_answer(&mut self, line: &str, held: Request) {
+        self.format = KnownFormat::from_answer(line);
         match self.format {
-            Format::HasJobs => {
-                self.batches = Batches::Accepted;
+            KnownFormat::HasJobs => {
+                self.batches = BatchSupport::Accepted;
                 self.send(held);
             }
-            Format::Older(_) => held.settle(|| Ok(Answer::of_line(OLDER_FORMAT))),
-            Format::Unknown => held.settle(|| Err(Failure::NotSent(Reason::said(line)))),
+            KnownFormat::Older(_) => held.answer_without_sending(|| Ok(Answer::from_line(OLDER_FORMAT))),
+            KnownFormat::Unknown => {
+                held.answer_without_sending(|| Err(Failure::NotSent(Reason::from_error_line(line))))
+            }
         }
     }
 
     /// Handles one line of the answer to a batch. Returns whether more lines follow.
-    fn take_batch_line(&mut self, line: &str) -> bool {
+    fn handle_batch_line(&mut self, line: &str) -> bool {
         if self.missing_parts > 0 {
             self.arriving.parts.push(line.to_owned());
             self.missing_parts -= 1;
         } else if let Some(Reply::Batch { count }) = Reply::parse(line) {
             self.missing_parts = count.min(MAX_BATCH_RECORDS as u64);
-            if let Batches::Asked(messages) = std::mem::replace(&mut self.batches, Batches::Accepted) {
+            if let BatchSupport::Asked(messages) =
+                std::mem::replace(&mut self.batches, BatchSupport::Accepted)
+            {
                 self.sender.queue(&messages);
             }
         }
@@ -528,9 +540,9 @@ impl Connection {
 
     fn fail(&mut self, error: &ConnectionError) {
         if let Some(held) = self.held.take() {
-            held.settle(|| Err(Failure::NotSent(error.unsent())));
+            held.answer_without_sending(|| Err(Failure::NotSent(error.not_sent_reason())));
         }
-        if matches!(self.batches, Batches::Asked(_))
+        if matches!(self.batches, BatchSupport::Asked(_))
             && !matches!(error, ConnectionError::Denied(_))
             && let Some(batch) = self.waiting.pop_back()
         {
@@ -538,9 +550,9 @@ impl Connection {
                 .answer
                 .send(Err(Failure::NotSent(Reason::Unreached(error.to_string()))));
         }
-        for Waiting { answer, .. } in self.waiting.drain(..) {
+        for UnansweredCommand { answer, .. } in self.waiting.drain(..) {
             let _ = answer.send(Err(match error {
-                ConnectionError::Denied(_) => Failure::NotSent(error.unsent()),
+                ConnectionError::Denied(_) => Failure::NotSent(error.not_sent_reason()),
                 _ => Failure::Lost(error.to_string()),
             }));
         }

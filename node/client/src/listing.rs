@@ -42,7 +42,11 @@ impl Client {
     /// Returns a topic with its counts and settings, or `None` if there is no such topic. Without a majority of the nodes or
     /// the right to read the topic, the newest changes may be missing.
     pub async fn topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
-        if let Err(reason) = self.inner.has_newest(self.inner.preferred(), name, None).await {
+        if let Err(reason) = self
+            .inner
+            .check_up_to_date(self.inner.preferred_node(), name, None)
+            .await
+        {
             tracing::debug!("the details of {name} may be out of date: {reason}");
         }
         self.listed_topic(name).await
@@ -96,14 +100,14 @@ impl Client {
         after: Option<&str>,
         limit: u64,
     ) -> Result<Vec<TopicDetails>, ReadError> {
-        let command = line(&Command::Topics {
+        let command = encode_command(&Command::Topics {
             pattern,
             after,
             limit: limit.min(MAX_LISTED),
         })?;
         let judge = |Answer { topics, reply, .. }| match Reply::parse(&reply) {
             Some(Reply::TopicsEnd { count }) if count == topics.len() as u64 => Ok(Ok(topics)),
-            _ => other(reply),
+            _ => judge_unexpected_reply(reply),
         };
         self.inner.ask_in_turn(&command, Consistency::Local, judge).await
     }
@@ -141,11 +145,11 @@ impl Client {
         after: Option<&str>,
         limit: u64,
     ) -> Result<Vec<DelayedRecord>, ReadError> {
-        let command = line(&Command::Delayed { topic, after, limit })?;
+        let command = encode_command(&Command::Delayed { topic, after, limit })?;
         let judge = |Answer { reply, .. }| match WorkReply::parse(&reply) {
             Some(WorkReply::DelayedRecords(records)) => Ok(Ok(records)),
             _ if is_from_old_node(&reply) => Ok(Err(Reason::Said(Refusal::Unsupported.to_string()))),
-            _ => other(reply),
+            _ => judge_unexpected_reply(reply),
         };
         self.inner.ask_in_turn(&command, Consistency::Strong, judge).await
     }
@@ -165,7 +169,7 @@ impl Client {
 
     /// Like [`Self::groups`], with the counts of each group's jobs by state, and whether it is paused.
     pub async fn groups_detailed(&self, pattern: Option<&str>) -> Result<Vec<GroupDetails>, ReadError> {
-        let command = line(&Command::Groups { pattern })?;
+        let command = encode_command(&Command::Groups { pattern })?;
         let mut without_members = None;
         let judge = |Answer { groups, reply, .. }| match Reply::parse(&reply) {
             Some(Reply::GroupsEnd { count }) if count == groups.len() as u64 => {
@@ -175,7 +179,7 @@ impl Client {
                 without_members = Some(groups);
                 Ok(Err(Reason::Said("not the leader".to_owned())))
             }
-            _ => other(reply),
+            _ => judge_unexpected_reply(reply),
         };
         let asked = self.inner.ask_in_turn(&command, Consistency::Local, judge).await;
         match (asked, without_members) {
@@ -185,16 +189,16 @@ impl Client {
     }
 }
 
-fn line(command: &Command<'_>) -> Result<Bytes, LineError> {
+fn encode_command(command: &Command<'_>) -> Result<Bytes, LineError> {
     let mut line = Vec::new();
     command.write(&mut line)?;
     Ok(line.into())
 }
 
 /// Handles an unexpected answer. A rejection fails the request. After any other answer, the next node is asked.
-fn other<T>(reply: String) -> ReadVerdict<T> {
+fn judge_unexpected_reply<T>(reply: String) -> ReadVerdict<T> {
     match Reply::parse(&reply) {
         Some(Reply::Refused { .. }) => Err(ReadError::Rejected(reply)),
-        _ => Ok(Err(Reason::said(&reply))),
+        _ => Ok(Err(Reason::from_error_line(&reply))),
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use wiber_protocol::revocation::ConnectionName;
 
 /// The answer after which a change may still take effect.
-pub(crate) const UNDECIDED: &[u8] = b"ERR timeout_waiting_commit";
+pub(crate) const COMMIT_TIMEOUT_ANSWER: &[u8] = b"ERR timeout_waiting_commit";
 
 /// The names of the lost connections. The client sends no change until this set is empty again. So the set never has
 /// more names than there were connections open at the same time.
@@ -20,14 +20,14 @@ pub(crate) struct LostConnections(Mutex<BTreeSet<ConnectionName>>);
 
 impl LostConnections {
     /// Records a connection as lost. `name` is `None` for a connection to an older node.
-    pub(crate) fn note(&self, name: Option<ConnectionName>) {
+    pub(crate) fn mark_lost(&self, name: Option<ConnectionName>) {
         self.names().extend(name);
     }
 
     /// Records the connection as lost, unless `answer` says definitely whether the change has taken effect.
-    pub(crate) fn note_unless_decided(&self, name: Option<ConnectionName>, answer: Option<&[u8]>) {
-        if answer.is_none_or(|line| line == UNDECIDED) {
-            self.note(name);
+    pub(crate) fn mark_lost_unless_decided(&self, name: Option<ConnectionName>, answer: Option<&[u8]>) {
+        if answer.is_none_or(|line| line == COMMIT_TIMEOUT_ANSWER) {
+            self.mark_lost(name);
         }
     }
 

@@ -12,7 +12,7 @@ use wiber_protocol::line::RecordDetails;
 use crate::Client;
 
 /// The approximate size in bytes of a parsed record without its content.
-const RECORD_BYTES: usize = 512;
+const RECORD_OVERHEAD_BYTES: usize = 512;
 
 /// What the library holds memory for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Client {
 pub(crate) fn record_bytes(record: &RecordDetails) -> usize {
     let optional = record.data.iter().chain(&record.header_block);
     let texts = optional.chain(record.headers.values()).chain([&record.text]);
-    RECORD_BYTES + texts.map(String::len).sum::<usize>()
+    RECORD_OVERHEAD_BYTES + texts.map(String::len).sum::<usize>()
 }
 
 /// Memory that counts towards a meter until this value is dropped.
@@ -100,7 +100,7 @@ impl HeldMemory {
         }
     }
 
-    pub(crate) fn record(meter: &Arc<dyn Meter>, holding: Holding, record: &RecordDetails) -> Self {
+    pub(crate) fn for_record(meter: &Arc<dyn Meter>, holding: Holding, record: &RecordDetails) -> Self {
         let mut held = Self::new(meter, holding);
         held.set(record_bytes(record));
         held

@@ -38,9 +38,9 @@ impl Inner {
             };
             let mut better = node;
             for _ in 1..self.nodes.count() {
-                better = self.after(better);
+                better = self.next_node_after(better);
                 if check(better).await.is_ok() {
-                    self.prefer(better);
+                    self.set_preferred_node(better);
                     return (reason, better);
                 }
             }
@@ -55,14 +55,14 @@ impl Inner {
         is_shared: bool,
     ) -> Result<(), Reason> {
         if !is_shared {
-            return self.has_newest(at, pattern, key).await;
+            return self.check_up_to_date(at, pattern, key).await;
         }
         let node = self.nodes.get(at);
         let mut last = node.has_newest.lock().await;
         match &*last {
             Some((answer, at)) if at.elapsed() < self.options.keepalive / 2 => answer.clone(),
             _ => {
-                let answer = self.has_newest(at, pattern, key).await;
+                let answer = self.check_up_to_date(at, pattern, key).await;
                 *last = Some((answer.clone(), Instant::now()));
                 answer
             }

@@ -33,7 +33,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn reads(&self, consistency: Consistency) -> &Link {
+    pub(crate) fn read_link(&self, consistency: Consistency) -> &Link {
         match consistency {
             Consistency::Strong => &self.strong_reads,
             Consistency::Local => &self.local_reads,
@@ -55,7 +55,7 @@ impl Nodes {
             return;
         }
         let mut nodes = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        dialer.set_used(specs);
+        dialer.set_used_nodes(specs);
         for spec in specs {
             if nodes.iter().any(|node| node.spec == *spec) {
                 continue;
@@ -82,7 +82,7 @@ impl Nodes {
     }
 
     /// Returns the nodes in use.
-    pub(crate) fn used(&self) -> Vec<NodeSpec> {
+    pub(crate) fn used_specs(&self) -> Vec<NodeSpec> {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let used = nodes.iter().filter(|node| node.is_used());
         used.map(|node| node.spec.clone()).collect()
@@ -96,7 +96,7 @@ impl Nodes {
 
     /// Returns a wrapping count of the records that strong reads have received. Two different values show that strong
     /// reads are making progress.
-    pub(crate) fn strongly_read_records(&self) -> usize {
+    pub(crate) fn strong_read_progress(&self) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let counts = nodes.iter().map(|node| node.strong_reads.records.load(Relaxed));
         counts.fold(0, usize::wrapping_add)
@@ -104,7 +104,7 @@ impl Nodes {
 
     /// Returns the position of the first used node from `at` on. After the last node, the search continues with the
     /// first one.
-    pub(crate) fn used_from(&self, at: usize) -> usize {
+    pub(crate) fn first_used_from(&self, at: usize) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let positions = (0..nodes.len()).map(|step| (at + step) % nodes.len());
         let mut used = positions.filter(|at| nodes[*at].is_used());
@@ -122,7 +122,7 @@ impl Nodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClientOptions, outside::Machine};
+    use crate::{ClientOptions, outside::SystemEnvironment};
 
     #[tokio::test]
     async fn the_next_node_is_always_one_in_use() {
@@ -132,7 +132,7 @@ mod tests {
             port: 9101,
         };
         let (nodes, options) = (Nodes::default(), ClientOptions::default());
-        let dialer = Dialer::new(options, Arc::new(Machine));
+        let dialer = Dialer::new(options, Arc::new(SystemEnvironment));
         let set = |ids: &[&str]| {
             let specs: Vec<NodeSpec> = ids.iter().map(|id| spec(id)).collect();
             nodes.set(&specs, &dialer);
@@ -140,12 +140,19 @@ mod tests {
         set(&["n1", "n2", "n3"]);
         set(&["n1", "n3", "n4"]);
         assert_eq!(nodes.count(), 3);
-        assert_eq!([0, 1, 2, 3, 4].map(|at| nodes.used_from(at)), [0, 2, 2, 3, 0]);
+        assert_eq!(
+            [0, 1, 2, 3, 4].map(|at| nodes.first_used_from(at)),
+            [0, 2, 2, 3, 0]
+        );
         assert_eq!(nodes.get(1).spec.id, "n2", "a command may still refer to it");
         assert_eq!(nodes.position_of("n2", 9101), None);
         set(&[]);
         assert_eq!(nodes.count(), 3);
         set(&["n2"]);
-        assert_eq!((nodes.used_from(0), nodes.count()), (1, 1), "n2 is used again");
+        assert_eq!(
+            (nodes.first_used_from(0), nodes.count()),
+            (1, 1),
+            "n2 is used again"
+        );
     }
 }

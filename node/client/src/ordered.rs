@@ -19,7 +19,7 @@ use crate::{
     Client, Inner, Publish, PublishError,
     attempts::Outcome,
     link,
-    publish::{PublishResult, rejected, with_body},
+    publish::{PublishResult, encode_with_body, rejected_error},
     reasons::{Failure, Reason, Reasons},
 };
 
@@ -41,7 +41,7 @@ pub struct Message {
 impl Message {
     /// Encodes the message. A message without headers is sent with `PUB`, because the old `HISTORY` format escapes
     /// texts that were sent with `PUBLISH`. `PUB` trims the text, so it is not used if white space must be kept.
-    fn command(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
+    fn encode(&self, topic: &str, keeps_white_space: bool) -> Result<Bytes, LineError> {
         let (id, text) = (Some(self.id.as_str()), self.text.as_str());
         if self.headers.is_empty() && (!keeps_white_space || text.trim().len() == text.len()) {
             let mut line = Vec::new();
@@ -55,7 +55,7 @@ impl Message {
             headers: self.headers.clone(),
             ..PublishCommand::default()
         });
-        with_body(&line, text.as_bytes())
+        encode_with_body(&line, text.as_bytes())
     }
 }
 
@@ -71,7 +71,7 @@ pub struct OrderedPublisher {
 }
 
 /// A message that has no final result yet.
-struct Pending {
+struct PendingMessage {
     /// The message's position in the list that the caller passed.
     at: usize,
     id: String,
@@ -113,8 +113,8 @@ impl OrderedPublisher {
     /// All messages are in memory at the same time, so pass a bounded number.
     pub async fn publish(&mut self, messages: &[Message], timeout: Duration) -> Vec<PublishResult> {
         let encode = |message: &Message| {
-            let command = message.command(&self.topic, self.keeps_white_space);
-            Ok((command.map_err(rejected)?, message.id.clone()))
+            let command = message.encode(&self.topic, self.keeps_white_space);
+            Ok((command.map_err(rejected_error)?, message.id.clone()))
         };
         let commands = messages.iter().map(encode).collect();
         self.publish_commands(commands, timeout).await
@@ -135,7 +135,7 @@ impl OrderedPublisher {
                 )));
             }
             let id = message.id_or_new(&self.client);
-            Ok((message.command(&id)?, id))
+            Ok((message.encode(&id)?, id))
         };
         let commands = messages.iter().map(encode).collect();
         self.publish_commands(commands, timeout).await
@@ -151,7 +151,7 @@ impl OrderedPublisher {
         let mut pending = Vec::new();
         for (at, command) in commands.into_iter().enumerate() {
             match command {
-                Ok((command, id)) => pending.push(Pending {
+                Ok((command, id)) => pending.push(PendingMessage {
                     at,
                     id,
                     command,
@@ -176,7 +176,7 @@ impl OrderedPublisher {
     /// stay in `pending`, and the returned text is the reason.
     async fn publish_pending(
         &mut self,
-        pending: &mut Vec<Pending>,
+        pending: &mut Vec<PendingMessage>,
         results: &mut [Option<PublishResult>],
         timeout: Duration,
     ) -> String {
@@ -184,7 +184,7 @@ impl OrderedPublisher {
         let mut backoff = inner.backoff();
         let mut reasons = Reasons::default();
         let mut until = Instant::now() + timeout;
-        let mut node = inner.preferred();
+        let mut node = inner.preferred_node();
         let mut failures = 0_usize;
         while !pending.is_empty() && Instant::now() < until {
             let together = if self.proven == Some(node) {
@@ -193,12 +193,12 @@ impl OrderedPublisher {
                 1
             };
             let outcomes = inner.attempt_all(node, &pending[..together], until).await;
-            let settled = inner.settle(node, pending, outcomes, results, &mut reasons);
+            let settled = inner.collect_batch_results(node, pending, outcomes, results, &mut reasons);
             if settled.done > 0 {
                 until = Instant::now() + timeout;
             }
             let Some(next) = settled.failed else {
-                inner.prefer(node);
+                inner.set_preferred_node(node);
                 if settled.was_taken {
                     self.proven = Some(node);
                 }
@@ -219,13 +219,13 @@ impl OrderedPublisher {
                 sleep(backoff.next().min(left)).await;
             }
         }
-        inner.in_words(&reasons)
+        inner.format_reasons(&reasons)
     }
 }
 
 /// The result of sending a batch once.
 #[derive(Default)]
-struct Settled {
+struct BatchProgress {
     /// The number of messages that got a final result.
     done: usize,
     /// Whether at least one message was stored.
@@ -237,20 +237,20 @@ struct Settled {
 impl Inner {
     /// Moves the final results of a batch to `results`. Messages without a final result stay in `pending`, to be sent
     /// again.
-    fn settle(
+    fn collect_batch_results(
         &self,
         node: usize,
-        pending: &mut Vec<Pending>,
+        pending: &mut Vec<PendingMessage>,
         outcomes: Vec<Outcome<PublishResult>>,
         results: &mut [Option<PublishResult>],
         reasons: &mut Reasons,
-    ) -> Settled {
-        let mut settled = Settled::default();
+    ) -> BatchProgress {
+        let mut settled = BatchProgress::default();
         let is_done = |at| matches!(outcomes.get(at), Some(Outcome::Done(_)));
         if (0..outcomes.len()).any(is_done) {
             let mut left = pending.iter().enumerate().filter(|(at, _)| !is_done(*at));
             if left.any(|(_, message)| message.unknown.is_some()) {
-                reasons.keep_open();
+                reasons.retain_unknown_outcomes();
             } else {
                 reasons.clear();
             }
@@ -280,18 +280,18 @@ impl Inner {
                     continue;
                 }
                 Outcome::NotDone { reason, hint } => {
-                    reasons.note(node, reason);
+                    reasons.record_no_effect(node, reason);
                     hint
                 }
                 Outcome::Unknown { reason } => {
-                    message.unknown = Some(self.named(node, &reason.to_string()));
-                    reasons.note_open(node, reason);
+                    message.unknown = Some(self.prefix_node_name(node, &reason.to_string()));
+                    reasons.record_unknown_outcome(node, reason);
                     None
                 }
             };
             settled
                 .failed
-                .get_or_insert(hint.unwrap_or_else(|| self.after(node)));
+                .get_or_insert(hint.unwrap_or_else(|| self.next_node_after(node)));
             left.push(message);
         }
         pending.splice(..0, left);
@@ -302,7 +302,7 @@ impl Inner {
     async fn attempt_all(
         &self,
         node: usize,
-        messages: &[Pending],
+        messages: &[PendingMessage],
         until: Instant,
     ) -> Vec<Outcome<PublishResult>> {
         let not_published = |reason: Reason| Outcome::NotDone { reason, hint: None };
@@ -331,7 +331,7 @@ impl Inner {
             outcomes.push(match timeout_at(until, answer).await {
                 Ok(Ok(Ok(answer))) => self.judge_publish(&message.id, &answer.reply),
                 Ok(Ok(Err(failure))) => failure.into(),
-                Ok(Err(_)) => Failure::Lost(link::ENDED.to_owned()).into(),
+                Ok(Err(_)) => Failure::Lost(link::TASK_ENDED_MESSAGE.to_owned()).into(),
                 Err(_) => {
                     is_late = true;
                     Outcome::Unknown {
@@ -341,7 +341,7 @@ impl Inner {
             });
         }
         if is_late {
-            self.dialer.lost.note(link.name());
+            self.dialer.lost.mark_lost(link.name());
         }
         outcomes
     }

@@ -60,7 +60,7 @@ impl Origin {
     ///
     /// Returns `None` if the reader's position is still valid. Otherwise returns the kind of restart, and the position
     /// from which on all records are new to the reader.
-    pub(crate) fn check(
+    pub(crate) fn detect_restart(
         &mut self,
         cluster: Option<&ClusterId>,
         line: Option<OriginLine>,
@@ -85,7 +85,7 @@ impl Origin {
         };
         self.cluster = cluster.cloned().or(self.cluster.take());
         if let Some(line) = line {
-            self.note(line);
+            self.update_from_line(line);
         }
         restart
     }
@@ -108,7 +108,7 @@ impl Origin {
             && line.created_index < self.created_index
     }
 
-    pub(crate) fn note(&mut self, line: OriginLine) {
+    pub(crate) fn update_from_line(&mut self, line: OriginLine) {
         self.seen_us = self.seen_us.max(Some(line.now_us));
         if !self.is_pattern {
             self.created_index = self.created_index.max(line.created_index);
@@ -116,7 +116,7 @@ impl Origin {
         }
     }
 
-    pub(crate) fn note_record(&mut self, record: &RecordLine) {
+    pub(crate) fn update_from_record(&mut self, record: &RecordLine) {
         self.seen_us = self.seen_us.max(Some(record.corrected_us));
         if !self.is_pattern {
             self.seen_index = self.seen_index.max(Some(record.log_index));
@@ -128,7 +128,7 @@ impl Origin {
 mod tests {
     use super::*;
 
-    fn line(created_index: Option<u64>, applied_index: u64, now_us: i64) -> OriginLine {
+    fn origin_line(created_index: Option<u64>, applied_index: u64, now_us: i64) -> OriginLine {
         OriginLine {
             created_index,
             applied_index,
@@ -139,19 +139,25 @@ mod tests {
     #[test]
     fn a_node_that_lags_is_no_sign_of_a_restart() {
         let (mut origin, cluster) = (Origin::new(false), "a".into());
-        assert_eq!(origin.check(Some(&cluster), Some(line(Some(10), 20, 0))), None);
-        assert!(!origin.has_restarted(line(None, 9, 0)));
-        assert!(!origin.has_restarted(line(Some(3), 9, 0)));
-        assert!(origin.is_outdated(Some(&cluster), line(Some(3), 9, 0)));
-        assert!(origin.has_restarted(line(Some(30), 30, 0)));
-        assert!(origin.has_restarted(line(None, 30, 0)), "deleted and forgotten");
+        assert_eq!(
+            origin.detect_restart(Some(&cluster), Some(origin_line(Some(10), 20, 0))),
+            None
+        );
+        assert!(!origin.has_restarted(origin_line(None, 9, 0)));
+        assert!(!origin.has_restarted(origin_line(Some(3), 9, 0)));
+        assert!(origin.is_outdated(Some(&cluster), origin_line(Some(3), 9, 0)));
+        assert!(origin.has_restarted(origin_line(Some(30), 30, 0)));
+        assert!(
+            origin.has_restarted(origin_line(None, 30, 0)),
+            "deleted and forgotten"
+        );
     }
 
     #[test]
     fn a_new_cluster_is_read_from_its_start_if_its_clock_is_behind() {
         let mut origin = Origin::new(true);
         let mut start = |cluster: &str, now_us| {
-            let restart = origin.check(Some(&cluster.into()), Some(line(None, 1, now_us)));
+            let restart = origin.detect_restart(Some(&cluster.into()), Some(origin_line(None, 1, now_us)));
             restart.map(|(_, start)| start)
         };
         assert_eq!(start("a", 100), None);
@@ -168,7 +174,7 @@ mod tests {
             now_us: 0,
         };
         let mut origin = Origin::new(false);
-        origin.note(line(Some(0), 90));
+        origin.update_from_line(line(Some(0), 90));
         assert!(!origin.has_restarted(line(None, 3)));
         assert!(origin.has_restarted(line(Some(95), 99)));
     }

@@ -75,9 +75,9 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
 
 /// The real network and the operating system's random numbers.
 #[derive(Debug)]
-pub(crate) struct Machine;
+pub(crate) struct SystemEnvironment;
 
-impl Outside for Machine {
+impl Outside for SystemEnvironment {
     fn connect<'a>(&'a self, node: &'a NodeSpec) -> Connecting<'a> {
         Box::pin(async move {
             let stream = wiber_names::connect(&node.host, node.port).await?;

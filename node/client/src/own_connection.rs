@@ -36,19 +36,19 @@ impl OwnConnection {
     ) -> Result<T, ReadError> {
         let (mut backoff, mut reasons) = (inner.backoff(), Reasons::default());
         // Treat a refusal as a complete answer, so that the connection stays open.
-        let definite = |line: &str| judge(line, &parse).map(Result::ok).transpose();
+        let definite = |line: &str| judge_reply(line, &parse).map(Result::ok).transpose();
         let attempts = async {
             loop {
                 let node = inner
                     .nodes
-                    .used_from(self.node.unwrap_or_else(|| inner.preferred()));
-                self.node = Some(inner.after(node));
+                    .first_used_from(self.node.unwrap_or_else(|| inner.preferred_node()));
+                self.node = Some(inner.next_node_after(node));
                 match ask_node(inner, node, self.wire.take(), line, &definite).await? {
                     Ok((answer, wire)) => {
                         (self.node, self.wire) = (Some(node), Some(wire));
                         return answer;
                     }
-                    Err(reason) => reasons.note(node, reason),
+                    Err(reason) => reasons.record_no_effect(node, reason),
                 }
                 if let Some(denial) = reasons.denial(inner.nodes.count()) {
                     return Err(ReadError::Rejected(denial));
@@ -57,7 +57,7 @@ impl OwnConnection {
             }
         };
         let answer = Box::pin(timeout(inner.options.read_timeout, attempts)).await;
-        answer.unwrap_or_else(|_| Err(ReadError::Unavailable(inner.in_words(&reasons))))
+        answer.unwrap_or_else(|_| Err(ReadError::Unavailable(inner.format_reasons(&reasons))))
     }
 }
 
@@ -78,14 +78,16 @@ pub(crate) async fn ask_node<T>(
         Ok::<_, ConnectionError>((wire.next().await?, wire))
     };
     Ok(match timeout(inner.options.attempt_timeout, asking).await {
-        Ok(Ok((line, wire))) => judge(&String::from_utf8_lossy(&line), parse)?.map(|reply| (reply, wire)),
+        Ok(Ok((line, wire))) => {
+            judge_reply(&String::from_utf8_lossy(&line), parse)?.map(|reply| (reply, wire))
+        }
         Ok(Err(error @ ConnectionError::Denied(_))) => Err(Reason::Said(error.to_string())),
         Ok(Err(error)) => Err(Reason::Unreached(error.to_string())),
         Err(_) => Err(Reason::no_answer_in_time()),
     })
 }
 
-pub(crate) fn judge<T>(line: &str, parse: impl Fn(&str) -> Option<T>) -> ReadVerdict<T> {
+pub(crate) fn judge_reply<T>(line: &str, parse: impl Fn(&str) -> Option<T>) -> ReadVerdict<T> {
     if let Some(reply) = parse(line) {
         return Ok(Ok(reply));
     }
@@ -94,6 +96,6 @@ pub(crate) fn judge<T>(line: &str, parse: impl Fn(&str) -> Option<T>) -> ReadVer
         Some(Reply::Refused { text }) if !text.starts_with("cannot_read") => {
             Err(ReadError::Rejected(line.to_owned()))
         }
-        _ => Ok(Err(Reason::said(line))),
+        _ => Ok(Err(Reason::from_error_line(line))),
     }
 }

@@ -11,11 +11,11 @@ use wiber_protocol::{
 
 use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, ReadError, TopicError,
-    attempts::{GaveUp, Outcome, Repeat},
+    attempts::{GaveUp, Idempotency, Outcome},
     dialer::ClusterId,
     gathered::Batchable,
     link::Answer,
-    own_connection::{OwnConnection, judge},
+    own_connection::{OwnConnection, judge_reply},
     refusal::is_from_old_node,
 };
 
@@ -42,9 +42,9 @@ impl From<ReadError> for UserError {
 
 /// A request for the most recent removal of the user with this name.
 #[derive(Debug)]
-pub(crate) struct RemovalOf(String);
+pub(crate) struct RemovalQuery(String);
 
-impl Batchable for RemovalOf {
+impl Batchable for RemovalQuery {
     type Answer = Removal;
 
     fn line(requests: &[Self]) -> Result<Vec<u8>, LineError> {
@@ -69,17 +69,18 @@ impl Client {
         let line = PeopleCommand::Remove(user.to_owned())
             .line()
             .map_err(ReadError::from)?;
-        let outcome =
-            |Answer { reply, .. }: &Answer, _| match judge(reply, |line| RemovalOf::answers(line)?.pop()) {
-                Ok(Ok(removal)) => Outcome::Done(Ok(removal.at_ms)),
-                Ok(Err(reason)) if is_from_old_node(reply) => Outcome::NotDone { reason, hint: None },
-                Ok(Err(_)) => self.inner.judge_failure(reply),
-                Err(error) => Outcome::Done(Err(error)),
-            };
+        let outcome = |Answer { reply, .. }: &Answer, _| match judge_reply(reply, |line| {
+            RemovalQuery::answers(line)?.pop()
+        }) {
+            Ok(Ok(removal)) => Outcome::Done(Ok(removal.at_ms)),
+            Ok(Err(reason)) if is_from_old_node(reply) => Outcome::NotDone { reason, hint: None },
+            Ok(Err(_)) => self.inner.judge_failure(reply),
+            Err(error) => Outcome::Done(Err(error)),
+        };
         let until = Instant::now() + DEFAULT_PUBLISH_DEADLINE;
         let at_ms = match self
             .inner
-            .retry_until(&line.into(), Repeat::Idempotent, until, outcome)
+            .retry_until(&line.into(), Idempotency::Idempotent, until, outcome)
             .await
         {
             Ok(removed) => removed?,
@@ -96,7 +97,7 @@ impl Client {
     pub async fn removal_of(&self, user: &str) -> Result<Removal, ReadError> {
         self.inner
             .removals
-            .ask(&self.inner, RemovalOf(user.to_owned()))
+            .ask(&self.inner, RemovalQuery(user.to_owned()))
             .await
     }
 
@@ -161,16 +162,16 @@ impl NewsFeed {
     /// page, which only sets the position at which the feed begins. After an error, the next call continues at the same
     /// position. Cancel safe.
     pub async fn next(&mut self) -> Result<NewsPage, ReadError> {
-        let mut page = self.ask(self.position).await?;
+        let mut page = self.request_page(self.position).await?;
         if self.position.is_some() && self.connection.cluster() != self.cluster.as_ref() {
-            page = self.ask(None).await?;
+            page = self.request_page(None).await?;
             (page.lost, page.next.removals) = (true, 0);
         }
         (self.position, self.cluster) = (Some(page.next), self.connection.cluster().cloned());
         Ok(page)
     }
 
-    async fn ask(&mut self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
+    async fn request_page(&mut self, after: Option<NewsPosition>) -> Result<NewsPage, ReadError> {
         let parse = |line: &str| match PeopleReply::parse(line)? {
             PeopleReply::News(page) => Some(page),
             _ => None,

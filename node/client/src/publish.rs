@@ -22,13 +22,13 @@ pub use self::job::NewJob;
 use crate::{
     Client, Inner,
     attempts::{GaveUp, Outcome},
-    link::{Answer, JobVerbs},
+    link::{Answer, FormatRequirement},
     reasons::Reason,
-    refusal::{Refusal, explained},
+    refusal::{Refusal, explain_answer},
 };
 
 /// The start of the answer to a job that was accepted.
-pub(crate) const ENQUEUED: &str = "OK enqueued ";
+pub(crate) const ENQUEUED_PREFIX: &str = "OK enqueued ";
 
 /// The default deadline of a [`Publish`].
 pub const DEFAULT_PUBLISH_DEADLINE: Duration = Duration::from_secs(10);
@@ -141,12 +141,12 @@ impl Publish {
     }
 
     /// Encodes the `PUBLISH` or `ENQUEUE` command: its line and the body.
-    pub(crate) fn command(&self, id: &str) -> Result<Bytes, PublishError> {
-        self.command_with(Some(id))
+    pub(crate) fn encode(&self, id: &str) -> Result<Bytes, PublishError> {
+        self.encode_with_optional_id(Some(id))
     }
 
-    /// Like [`Self::command`]. Without an id, the node chooses one.
-    pub(crate) fn command_with(&self, id: Option<&str>) -> Result<Bytes, PublishError> {
+    /// Like [`Self::encode`]. Without an id, the node chooses one.
+    pub(crate) fn encode_with_optional_id(&self, id: Option<&str>) -> Result<Bytes, PublishError> {
         if self.body.len() > LARGEST_BODY_BYTES {
             let max_bytes = LARGEST_BODY_BYTES as u64;
             return Err(PublishError::TooLarge { max_bytes });
@@ -160,23 +160,23 @@ impl Publish {
             options: self.options.clone(),
         };
         let command = match &self.job {
-            None => with_body(&Command::Publish(line), &self.body),
-            Some(job) => framed(
+            None => encode_with_body(&Command::Publish(line), &self.body),
+            Some(job) => frame_line_and_body(
                 |out| JobWrite::Enqueue(line, JobOptions::clone(job)).write(out),
                 &self.body,
             ),
         };
-        command.map_err(rejected)
+        command.map_err(rejected_error)
     }
 }
 
 /// Encodes a `PUBLISH` line and its body. Adds the optional line end after the body, so that captured network traffic
 /// is readable.
-pub(crate) fn with_body(line: &Command<'_>, body: &[u8]) -> Result<Bytes, LineError> {
-    framed(|out| line.write(out), body)
+pub(crate) fn encode_with_body(line: &Command<'_>, body: &[u8]) -> Result<Bytes, LineError> {
+    frame_line_and_body(|out| line.write(out), body)
 }
 
-fn framed(
+fn frame_line_and_body(
     write_line: impl FnOnce(&mut Vec<u8>) -> Result<(), LineError>,
     body: &[u8],
 ) -> Result<Bytes, LineError> {
@@ -220,7 +220,7 @@ impl Published {
         }
     }
 
-    fn of_job(line: &str) -> Option<Self> {
+    fn from_job_reply(line: &str) -> Option<Self> {
         let JobReply::Enqueued(job) = JobReply::parse(line)? else {
             return None;
         };
@@ -337,14 +337,14 @@ impl Client {
             id: Some(&id),
             text,
         };
-        command.write(&mut line).map_err(rejected)?;
+        command.write(&mut line).map_err(rejected_error)?;
         self.inner
-            .publish_command(&id, None, &line.into(), JobVerbs::Unused, until)
+            .publish_command(&id, None, &line.into(), FormatRequirement::Unused, until)
             .await
     }
 }
 
-pub(crate) fn rejected(error: LineError) -> PublishError {
+pub(crate) fn rejected_error(error: LineError) -> PublishError {
     PublishError::Rejected(error.to_string())
 }
 
@@ -353,8 +353,8 @@ impl Inner {
         self.publish_command(
             id,
             publish.expect,
-            &publish.command(id)?,
-            publish.job_verbs(),
+            &publish.encode(id)?,
+            publish.format_requirement(),
             until,
         )
         .await
@@ -365,7 +365,7 @@ impl Inner {
         id: &str,
         expect: Option<u64>,
         command: &Bytes,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         until: Instant,
     ) -> PublishResult {
         let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
@@ -375,7 +375,7 @@ impl Inner {
                 if may_be_stored && expect.is_some_and(|expect| end < expect) =>
             {
                 Outcome::Unknown {
-                    reason: Reason::said(&answer.reply),
+                    reason: Reason::from_error_line(&answer.reply),
                 }
             }
             Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
@@ -390,12 +390,12 @@ impl Inner {
             )) if may_be_stored => Outcome::Done(Err(PublishError::Unknown(answer.reply.clone()))),
             outcome => outcome,
         };
-        self.retry_verbs(command, verbs, until, judge).await?
+        self.retry_job_command(command, verbs, until, judge).await?
     }
 
     pub(crate) fn judge_publish(&self, id: &str, line: &str) -> Outcome<PublishResult> {
-        if line.starts_with(ENQUEUED)
-            && let Some(job) = Published::of_job(line)
+        if line.starts_with(ENQUEUED_PREFIX)
+            && let Some(job) = Published::from_job_reply(line)
         {
             return Outcome::Done(Ok(job));
         }
@@ -429,10 +429,10 @@ impl Inner {
                 | Reply::TopicFull { .. }
                 | Reply::TooManyTracked { .. }
                 | Reply::TooManyDelayed { .. },
-            ) => failed(PublishError::Rejected(explained(line))),
-            Some(Reply::Refused { text }) => failed(match too_large(text) {
+            ) => failed(PublishError::Rejected(explain_answer(line))),
+            Some(Reply::Refused { text }) => failed(match parse_size_limit(text) {
                 Some(max_bytes) => PublishError::TooLarge { max_bytes },
-                None => PublishError::Rejected(explained(line)),
+                None => PublishError::Rejected(explain_answer(line)),
             }),
             _ => self.judge_failure(line),
         }
@@ -440,7 +440,7 @@ impl Inner {
 }
 
 /// Parses the limit from a `too_large` error; `None` for any other error.
-fn too_large(text: &str) -> Option<u64> {
+fn parse_size_limit(text: &str) -> Option<u64> {
     text.strip_prefix("too_large ")?.parse().ok()
 }
 

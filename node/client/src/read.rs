@@ -106,7 +106,7 @@ impl Read {
         self
     }
 
-    fn command(&self) -> Result<Bytes, LineError> {
+    fn encode(&self) -> Result<Bytes, LineError> {
         let limit = self.limit.min(MAX_READ_RECORDS);
         let (start, limit) = match self.from {
             ReadFrom::Last => (ReadStart::Last(limit), MAX_READ_RECORDS),

@@ -116,7 +116,7 @@ impl ReadAll {
     pub async fn first_offset(&mut self) -> Result<u64, ReadError> {
         match (self.end, self.read.from) {
             (Some(_), ReadFrom::Offset(next)) => Ok(next),
-            _ => self.begin().await,
+            _ => self.resolve_range().await,
         }
     }
 
@@ -131,7 +131,7 @@ impl ReadAll {
         if !is_table {
             read.limit = read.limit.min(end - next + 1);
         }
-        let page = self.page(&mut read).await?;
+        let page = self.read_remaining_page(&mut read).await?;
         if page.records.is_empty() && page.next_offset <= next.max(page.log_start_offset) {
             self.end = Some(0);
             let is_deleted = page.log_start_offset > end;
@@ -160,7 +160,7 @@ impl ReadAll {
     }
 
     /// Finds the first and the last offset to read. Saves both, and returns the first one.
-    async fn begin(&mut self) -> Result<u64, ReadError> {
+    async fn resolve_range(&mut self) -> Result<u64, ReadError> {
         if self.read.before.is_some() {
             return Err(ReadError::Rejected(
                 "`before` selects one page: use `read_page`".to_owned(),
@@ -168,7 +168,9 @@ impl ReadAll {
         }
         let is_range = matches!(self.read.select, ReadSelect::All | ReadSelect::Versions(_));
         let limit = if is_range { 1 } else { self.read.limit };
-        let page = self.page(&mut self.read.clone().limit(limit)).await?;
+        let page = self
+            .read_remaining_page(&mut self.read.clone().limit(limit))
+            .await?;
         let (start, end) = (page.log_start_offset.max(1), page.high_watermark);
         let (first, first_page) = match self.read.from {
             _ if !is_range => (page.first_offset(), Some(page)),
@@ -206,20 +208,20 @@ impl ReadAll {
         // Check a copy of the origin, so that an error leaves the saved origin unchanged and each further call fails,
         // too.
         let mut origin = self.origin.clone().unwrap_or_default();
-        if let Some((restart, _)) = origin.check(source.cluster.as_ref(), line) {
+        if let Some((restart, _)) = origin.detect_restart(source.cluster.as_ref(), line) {
             return Err(ReadError::Rejected(format!(
                 "the read cannot continue: {restart}; read again"
             )));
         }
         if let Some(last) = page.records.last() {
-            origin.note_record(last);
+            origin.update_from_record(last);
         }
         self.origin = Some(origin);
         Ok(page)
     }
 
     /// Reads one page. If retention has deleted the requested record, moves `read` to the oldest remaining record.
-    async fn page(&mut self, read: &mut Read) -> Result<DetailedPage, ReadError> {
+    async fn read_remaining_page(&mut self, read: &mut Read) -> Result<DetailedPage, ReadError> {
         loop {
             match self.checked_page(read).await {
                 Err(ReadError::OffsetOutOfRange { start, .. }) if matches!(read.from, ReadFrom::Offset(offset) if offset < start) =>

@@ -20,7 +20,7 @@ pub(crate) enum Reason {
 
 impl Reason {
     /// Converts a node's error answer to a readable reason.
-    pub(crate) fn said(line: &str) -> Self {
+    pub(crate) fn from_error_line(line: &str) -> Self {
         Self::Said(match Reply::parse(line) {
             Some(Reply::NotLeader) => "no leader is known".to_owned(),
             Some(Reply::TimeoutWaitingCommit) => "not committed in time".to_owned(),
@@ -40,15 +40,15 @@ impl Reason {
 
 impl ConnectionError {
     /// Converts a node's error answer.
-    pub(crate) fn of_answer(line: &str) -> Self {
-        match Reason::said(line).to_string() {
+    pub(crate) fn from_answer(line: &str) -> Self {
+        match Reason::from_error_line(line).to_string() {
             text if denial::is_of_connection(&text) => Self::Denied(text),
             text => Self::Refused(text),
         }
     }
 
     /// Returns why a command was not sent.
-    pub(crate) fn unsent(&self) -> Reason {
+    pub(crate) fn not_sent_reason(&self) -> Reason {
         match self {
             Self::Denied(text) | Self::Refused(text) => Reason::Said(text.clone()),
             Self::Connect(..) | Self::ClusterReplaced => Reason::Unreached(self.to_string()),
@@ -77,11 +77,11 @@ impl fmt::Display for Reason {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reasons {
     /// The reasons, by the node's position in the configuration.
-    nodes: BTreeMap<usize, NotedErrors>,
+    nodes: BTreeMap<usize, NodeErrors>,
 }
 
 #[derive(Clone, Debug)]
-struct NotedErrors {
+struct NodeErrors {
     /// The last error after which it is unknown whether the node executed the command.
     open: Option<Reason>,
     last: Reason,
@@ -89,7 +89,7 @@ struct NotedErrors {
 
 /// The order in which the error text lists the reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum ListingOrder {
     /// The command may have taken effect at this node.
     Open,
     Said,
@@ -97,13 +97,13 @@ enum Rank {
     Unreached,
 }
 
-impl NotedErrors {
-    fn rank(&self) -> Rank {
+impl NodeErrors {
+    fn rank(&self) -> ListingOrder {
         match (&self.open, &self.last) {
-            (Some(_), _) => Rank::Open,
-            (None, Reason::Said(_)) => Rank::Said,
-            (None, Reason::Silent(_)) => Rank::Silent,
-            (None, Reason::Unreached(_)) => Rank::Unreached,
+            (Some(_), _) => ListingOrder::Open,
+            (None, Reason::Said(_)) => ListingOrder::Said,
+            (None, Reason::Silent(_)) => ListingOrder::Silent,
+            (None, Reason::Unreached(_)) => ListingOrder::Unreached,
         }
     }
 
@@ -117,20 +117,22 @@ impl NotedErrors {
 
 impl Reasons {
     /// Stores the error of an attempt that had no effect.
-    pub(crate) fn note(&mut self, node: usize, reason: Reason) {
+    pub(crate) fn record_no_effect(&mut self, node: usize, reason: Reason) {
         let open = self.nodes.remove(&node).and_then(|noted| noted.open);
-        self.nodes.insert(node, NotedErrors { open, last: reason });
+        self.nodes.insert(node, NodeErrors { open, last: reason });
     }
 
     /// Stores the error of an attempt that may have taken effect.
-    pub(crate) fn note_open(&mut self, node: usize, reason: Reason) {
+    pub(crate) fn record_unknown_outcome(&mut self, node: usize, reason: Reason) {
         let open = Some(reason.clone());
-        self.nodes.insert(node, NotedErrors { open, last: reason });
+        self.nodes.insert(node, NodeErrors { open, last: reason });
     }
 
     /// Whether at least one node could be reached.
     pub(crate) fn is_any_reached(&self) -> bool {
-        self.nodes.values().any(|noted| noted.rank() < Rank::Unreached)
+        self.nodes
+            .values()
+            .any(|noted| noted.rank() < ListingOrder::Unreached)
     }
 
     /// Returns the denial if all `count` nodes were tried, and each denied the connection or could not be reached. One
@@ -148,9 +150,14 @@ impl Reasons {
     }
 
     /// Stores why the connection of a subscription or of a group member ended, and returns [`Self::denial`].
-    pub(crate) fn note_end(&mut self, node: usize, error: &ConnectionError, count: usize) -> Option<String> {
+    pub(crate) fn record_disconnect(
+        &mut self,
+        node: usize,
+        error: &ConnectionError,
+        count: usize,
+    ) -> Option<String> {
         if matches!(error, ConnectionError::Denied(_) | ConnectionError::Connect(..)) {
-            self.note(node, error.unsent());
+            self.record_no_effect(node, error.not_sent_reason());
         } else {
             self.clear();
         }
@@ -163,22 +170,22 @@ impl Reasons {
     }
 
     /// Keeps only the errors of nodes that may have executed the command.
-    pub(crate) fn keep_open(&mut self) {
+    pub(crate) fn retain_unknown_outcomes(&mut self) {
         self.nodes.retain(|_, noted| noted.open.is_some());
     }
 
     /// Returns one text with all errors. If a node could be reached, connection errors are given without details,
     /// except for nodes that may have executed the command.
-    pub(crate) fn in_words(&self, name: impl Fn(usize) -> String) -> String {
+    pub(crate) fn to_error_text(&self, name: impl Fn(usize) -> String) -> String {
         if self.nodes.is_empty() {
             return "the deadline had already passed".to_owned();
         }
         let is_told_more = self.is_any_reached();
-        let mut parts: Vec<(Rank, String, Vec<String>)> = Vec::new();
+        let mut parts: Vec<(ListingOrder, String, Vec<String>)> = Vec::new();
         for (node, noted) in &self.nodes {
             let rank = noted.rank();
             let text = match rank {
-                Rank::Unreached if is_told_more => "cannot be reached".to_owned(),
+                ListingOrder::Unreached if is_told_more => "cannot be reached".to_owned(),
                 _ => noted.text(),
             };
             let same = parts.iter_mut().find(|part| (part.0, &part.1) == (rank, &text));
@@ -209,73 +216,73 @@ pub(crate) enum Failure {
 mod tests {
     use super::*;
 
-    fn said(line: &str) -> Reason {
-        Reason::said(line)
+    fn error_answer(line: &str) -> Reason {
+        Reason::from_error_line(line)
     }
 
-    fn lost() -> Reason {
+    fn lost_connection() -> Reason {
         Reason::Silent("the node closed the connection".to_owned())
     }
 
-    fn unreached(port: u16) -> Reason {
+    fn unreachable_at(port: u16) -> Reason {
         Reason::Unreached(format!("cannot connect to 127.0.0.1:{port}: connection refused"))
     }
 
     /// Checks that the errors in `noted` give the text `expected`. Nodes are counted from 1.
-    fn check(noted: &[(usize, Reason)], expected: &str) {
+    fn assert_error_text(noted: &[(usize, Reason)], expected: &str) {
         let mut reasons = Reasons::default();
         for (node, reason) in noted {
-            reasons.note(*node, reason.clone());
+            reasons.record_no_effect(*node, reason.clone());
         }
-        assert_eq!(reasons.in_words(|node| format!("n{node}")), expected);
+        assert_eq!(reasons.to_error_text(|node| format!("n{node}")), expected);
     }
 
     #[test]
     fn a_denial_is_final_only_if_no_other_node_may_serve() {
         let mut reasons = Reasons::default();
-        reasons.note(0, said("ERR unauthorized: wrong"));
-        reasons.note(1, unreached(9102));
+        reasons.record_no_effect(0, error_answer("ERR unauthorized: wrong"));
+        reasons.record_no_effect(1, unreachable_at(9102));
         assert_eq!(reasons.denial(3), None);
-        reasons.note(2, said("ERR not_leader"));
+        reasons.record_no_effect(2, error_answer("ERR not_leader"));
         assert_eq!(reasons.denial(3), None);
-        reasons.note(2, unreached(9103));
+        reasons.record_no_effect(2, unreachable_at(9103));
         assert_eq!(reasons.denial(3).as_deref(), Some("unauthorized: wrong"));
-        reasons.note_open(1, lost());
-        reasons.note(1, unreached(9102));
+        reasons.record_unknown_outcome(1, lost_connection());
+        reasons.record_no_effect(1, unreachable_at(9102));
         assert_eq!(reasons.denial(3), None, "the command may have taken effect");
     }
 
     #[test]
     fn answers_come_before_unreachable_nodes_in_any_order_of_attempts() {
-        check(
+        assert_error_text(
             &[
-                (1, said("ERR not_leader")),
-                (2, unreached(9102)),
-                (3, unreached(9103)),
+                (1, error_answer("ERR not_leader")),
+                (2, unreachable_at(9102)),
+                (3, unreachable_at(9103)),
             ],
             "n1: no leader is known; n2, n3: cannot be reached",
         );
-        check(
+        assert_error_text(
             &[
-                (2, unreached(9102)),
-                (3, lost()),
-                (1, said("ERR unavailable no majority answered")),
+                (2, unreachable_at(9102)),
+                (3, lost_connection()),
+                (1, error_answer("ERR unavailable no majority answered")),
             ],
             "n1: no majority answered; n3: the node closed the connection; n2: cannot be reached",
         );
-        check(
+        assert_error_text(
             &[
-                (1, said("ERR not_leader")),
-                (3, said("ERR not_leader")),
-                (2, said("REDIRECT 127.0.0.1 9103")),
+                (1, error_answer("ERR not_leader")),
+                (3, error_answer("ERR not_leader")),
+                (2, error_answer("REDIRECT 127.0.0.1 9103")),
             ],
             "n1, n3: no leader is known; n2: cannot reach the leader at 127.0.0.1:9103",
         );
-        check(
+        assert_error_text(
             &[
-                (1, said("ERR cannot_read a sector")),
+                (1, error_answer("ERR cannot_read a sector")),
                 (2, Reason::no_answer_in_time()),
-                (3, said("PONG")),
+                (3, error_answer("PONG")),
             ],
             "n1: cannot_read a sector; n3: answered `PONG`; n2: no answer in time",
         );
@@ -283,44 +290,44 @@ mod tests {
 
     #[test]
     fn if_no_node_can_be_reached_the_connection_errors_are_included() {
-        check(
-            &[(1, unreached(9101)), (2, unreached(9102))],
+        assert_error_text(
+            &[(1, unreachable_at(9101)), (2, unreachable_at(9102))],
             "n1: cannot connect to 127.0.0.1:9101: connection refused; \
              n2: cannot connect to 127.0.0.1:9102: connection refused",
         );
-        check(&[], "the deadline had already passed");
+        assert_error_text(&[], "the deadline had already passed");
     }
 
     #[test]
     fn the_last_reason_of_a_node_counts_and_open_attempts_come_first() {
-        check(
+        assert_error_text(
             &[
-                (1, said("ERR not_leader")),
-                (2, unreached(9102)),
-                (1, unreached(9101)),
-                (2, lost()),
+                (1, error_answer("ERR not_leader")),
+                (2, unreachable_at(9102)),
+                (1, unreachable_at(9101)),
+                (2, lost_connection()),
             ],
             "n2: the node closed the connection; n1: cannot be reached",
         );
         let mut reasons = Reasons::default();
-        reasons.note(0, said("ERR not_leader"));
-        reasons.note_open(1, Reason::no_answer_in_time());
-        reasons.note_open(2, said("ERR timeout_waiting_commit"));
-        reasons.note(1, unreached(9102));
+        reasons.record_no_effect(0, error_answer("ERR not_leader"));
+        reasons.record_unknown_outcome(1, Reason::no_answer_in_time());
+        reasons.record_unknown_outcome(2, error_answer("ERR timeout_waiting_commit"));
+        reasons.record_no_effect(1, unreachable_at(9102));
         assert_eq!(
-            reasons.in_words(|node| format!("n{}", node + 1)),
+            reasons.to_error_text(|node| format!("n{}", node + 1)),
             "n2: no answer in time, then cannot connect to 127.0.0.1:9102: connection refused; \
              n3: not committed in time; n1: no leader is known"
         );
-        reasons.keep_open();
+        reasons.retain_unknown_outcomes();
         assert_eq!(
-            reasons.in_words(|node| format!("n{}", node + 1)),
+            reasons.to_error_text(|node| format!("n{}", node + 1)),
             "n2: no answer in time, then cannot connect to 127.0.0.1:9102: connection refused; \
              n3: not committed in time"
         );
         reasons.clear();
         assert_eq!(
-            reasons.in_words(|_| String::new()),
+            reasons.to_error_text(|_| String::new()),
             "the deadline had already passed"
         );
     }

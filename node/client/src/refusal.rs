@@ -6,14 +6,14 @@ use wiber_protocol::line::Reply;
 
 use crate::link::OLDER_FORMAT;
 
-const UNSUPPORTED: &str = "ERR unsupported";
+const UNSUPPORTED_TEXT: &str = "ERR unsupported";
 
 /// Why the cluster refused a valid command; see [`crate::PublishError::refusal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
     /// The key's value is not the expected one ([`crate::Publish::expect_key`]).
-    #[error("{}", key_state(*.offset))]
+    #[error("{}", describe_key_value(*.offset))]
     KeyMismatch {
         /// The offset of the key's value; 0 if the key has no value.
         offset: u64,
@@ -49,7 +49,7 @@ pub enum Refusal {
     NoQueue,
 }
 
-fn key_state(offset: u64) -> String {
+fn describe_key_value(offset: u64) -> String {
     match offset {
         0 => "the key has no value".to_owned(),
         offset => format!("the key's value has offset {offset}"),
@@ -68,15 +68,19 @@ impl Refusal {
             Reply::Refused { text } if text.starts_with("already_stored ") => Self::AlreadyStored,
             Reply::NoSuchGroup { .. } => Self::NoQueue,
             _ if line == OLDER_FORMAT => Self::OlderFormat,
-            _ if line == UNSUPPORTED => Self::Unsupported,
+            _ if line == UNSUPPORTED_TEXT => Self::Unsupported,
             _ => return None,
         })
     }
 }
 
 /// Returns the text of the `Rejected` error for a node's answer.
-pub(crate) fn explained(line: &str) -> String {
-    let line = if is_from_old_node(line) { UNSUPPORTED } else { line };
+pub(crate) fn explain_answer(line: &str) -> String {
+    let line = if is_from_old_node(line) {
+        UNSUPPORTED_TEXT
+    } else {
+        line
+    };
     match Refusal::of(line) {
         Some(refusal) => format!("{line}: {refusal}"),
         None => line.to_owned(),

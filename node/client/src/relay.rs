@@ -19,9 +19,9 @@ use crate::{
 
 /// Maximum number of waiting texts in each direction, which amounts to 8 MiB. Beyond this limit, a slow node misses the
 /// oldest outgoing texts, and incoming texts wait at the nodes.
-const BACKLOG: usize = 256;
+const MAX_BACKLOG_TEXTS: usize = 256;
 /// Maximum number of texts that a node has not confirmed. Further texts wait in the backlog.
-const UNCONFIRMED: usize = 32;
+const MAX_UNCONFIRMED_TEXTS: usize = 32;
 
 /// Sends texts to other clients over a connection to every node; made by [`Client::relay`]. A text arrives once through
 /// each node that both sides reach. Texts through the same node arrive in order, but any text can be lost. So senders
@@ -39,10 +39,10 @@ impl Client {
     /// Joins the relay on which gateways exchange presence and typing.
     #[doc(hidden)]
     pub fn relay(&self) -> Relay {
-        let (arrivals, incoming) = mpsc::channel(BACKLOG);
+        let (arrivals, incoming) = mpsc::channel(MAX_BACKLOG_TEXTS);
         Relay {
             client: self.clone(),
-            outgoing: broadcast::Sender::new(BACKLOG),
+            outgoing: broadcast::Sender::new(MAX_BACKLOG_TEXTS),
             arrivals,
             incoming,
             tasks: BTreeMap::new(),
@@ -54,7 +54,9 @@ impl Relay {
     /// Sends a text, and connects to the nodes that are new since the last call.
     pub fn send(&mut self, text: String) -> Result<(), LineError> {
         let inner = &self.client.inner;
-        let positions = std::iter::successors(Some(inner.preferred()), |node| Some(inner.after(*node)));
+        let positions = std::iter::successors(Some(inner.preferred_node()), |node| {
+            Some(inner.next_node_after(*node))
+        });
         for at in positions.take(inner.nodes.count()) {
             self.tasks.entry(at).or_insert_with(|| {
                 JoinSet::from_iter([stay_connected(
@@ -117,7 +119,7 @@ async fn exchange(
         tokio::select! {
             biased;
             // An error means that texts were lost. The receivers notice the gap in the texts' numbers.
-            line = outgoing.recv(), if unconfirmed < UNCONFIRMED => if let Ok(line) = line {
+            line = outgoing.recv(), if unconfirmed < MAX_UNCONFIRMED_TEXTS => if let Ok(line) = line {
                 wire.queue_line(&line);
                 unconfirmed += 1;
             },
@@ -129,7 +131,7 @@ async fn exchange(
                     Some(PeopleReply::Relayed(text)) => {
                         arrivals.send(text).await.map_err(|_| ConnectionError::ClientDropped)?;
                     }
-                    _ => return Err(ConnectionError::of_answer(line)),
+                    _ => return Err(ConnectionError::from_answer(line)),
                 }
             }
         }

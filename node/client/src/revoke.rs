@@ -32,7 +32,7 @@ impl Inner {
             // Accept an older node's refusal, too. A cluster with such a node is below log format 5, where nothing can
             // be revoked.
             if !matches!(WorkReply::parse(&reply), Some(WorkReply::Revoked(_))) && reply != "ERR unknown" {
-                return Err(Reason::said(&reply));
+                return Err(Reason::from_error_line(&reply));
             }
             self.dialer
                 .lost

@@ -11,7 +11,7 @@ use wiber_protocol::{
 pub use self::error::ScheduleError;
 use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, Schedule, ScheduleDetails, SchedulePage,
-    attempts::{GaveUp, Outcome, Repeat},
+    attempts::{GaveUp, Idempotency, Outcome},
     link::Answer,
 };
 
@@ -104,23 +104,23 @@ impl QueueSchedules {
     /// Creates or replaces a schedule. On a queue's handle, the schedule's topic must be that queue. The next run moves only
     /// if the times change. A paused schedule stays paused.
     pub async fn set(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
-        self.set_by(false, name, schedule).await
+        self.set_with_declarer(false, name, schedule).await
     }
 
     /// Like [`Self::set`], for a worker. The schedule is [`ScheduleDetails::abandoned`] while no connected worker names it in its
     /// [`WorkerInfo`](wiber_protocol::job::WorkerInfo).
     pub async fn declare(&self, name: &str, schedule: &Schedule) -> Result<ScheduleDetails, ScheduleError> {
-        self.set_by(true, name, schedule).await
+        self.set_with_declarer(true, name, schedule).await
     }
 
     /// Skips all runs until [`Self::resume`].
     pub async fn pause(&self, name: &str) -> Result<ScheduleDetails, ScheduleError> {
-        self.change(Command::Pause(name.to_owned())).await
+        self.send_change(Command::Pause(name.to_owned())).await
     }
 
     /// Ends a pause. The next run comes at its usual time.
     pub async fn resume(&self, name: &str) -> Result<ScheduleDetails, ScheduleError> {
-        self.change(Command::Resume(name.to_owned())).await
+        self.send_change(Command::Resume(name.to_owned())).await
     }
 
     /// Enqueues one extra run, even if the schedule is paused or its previous run has not ended. Calling this again
@@ -142,7 +142,7 @@ impl QueueSchedules {
             ScheduleReply::Run(job) => Some(job),
             _ => None,
         };
-        self.ask(Command::Run { name, token }, job).await
+        self.send_with_retries(Command::Run { name, token }, job).await
     }
 
     /// Deletes a schedule. The jobs that it has already enqueued stay.
@@ -152,12 +152,17 @@ impl QueueSchedules {
             ScheduleReply::NoSchedule(_) if may_be_done => Some(()),
             _ => None,
         };
-        self.ask(Command::Delete(name.to_owned()), deleted).await
+        self.send_with_retries(Command::Delete(name.to_owned()), deleted)
+            .await
     }
 
     /// Returns a schedule with its last runs, or `None` if there is no such schedule.
     pub async fn get(&self, name: &str) -> Result<Option<ScheduleDetails>, ScheduleError> {
-        Ok(self.read(Command::Show(name.to_owned())).await?.schedules.pop())
+        Ok(self
+            .read_schedules(Command::Show(name.to_owned()))
+            .await?
+            .schedules
+            .pop())
     }
 
     /// Returns all schedules, sorted by name.
@@ -174,17 +179,17 @@ impl QueueSchedules {
     /// Returns a part of the list, like [`Client::schedules_page`].
     pub async fn page(&self, after: Option<&str>, limit: u64) -> Result<SchedulePage, ScheduleError> {
         let after = after.map(str::to_owned);
-        self.read(Command::List { after, limit }).await
+        self.read_schedules(Command::List { after, limit }).await
     }
 
-    async fn set_by(
+    async fn set_with_declarer(
         &self,
         by_worker: bool,
         name: &str,
         schedule: &Schedule,
     ) -> Result<ScheduleDetails, ScheduleError> {
         let (name, schedule) = (name.to_owned(), schedule.clone());
-        self.change(Command::Set {
+        self.send_change(Command::Set {
             name,
             schedule,
             by_worker,
@@ -192,8 +197,8 @@ impl QueueSchedules {
         .await
     }
 
-    async fn change(&self, command: Command) -> Result<ScheduleDetails, ScheduleError> {
-        self.ask(command, |reply, _| match reply {
+    async fn send_change(&self, command: Command) -> Result<ScheduleDetails, ScheduleError> {
+        self.send_with_retries(command, |reply, _| match reply {
             ScheduleReply::Set(details) => {
                 if let Some(warning) = &details.warning {
                     tracing::warn!("the schedule {}: {warning}", details.name);
@@ -205,8 +210,8 @@ impl QueueSchedules {
         .await
     }
 
-    async fn read(&self, command: Command) -> Result<SchedulePage, ScheduleError> {
-        let page = self.ask(command, |reply, _| match reply {
+    async fn read_schedules(&self, command: Command) -> Result<SchedulePage, ScheduleError> {
+        let page = self.send_with_retries(command, |reply, _| match reply {
             ScheduleReply::Page(page) => Some(page),
             _ => None,
         });
@@ -217,7 +222,7 @@ impl QueueSchedules {
     }
 
     /// Returns the command in the form for this handle's scope: one queue, or the whole cluster.
-    fn addressed(&self, command: Command) -> Result<ScheduleCommand, ScheduleError> {
+    fn scope_command(&self, command: Command) -> Result<ScheduleCommand, ScheduleError> {
         Ok(match (&self.queue, command) {
             (Some(queue), command) => ScheduleCommand::OfQueue(queue.clone(), command),
             (
@@ -240,18 +245,18 @@ impl QueueSchedules {
 
     /// Sends a command with retries. `result` parses a successful reply, and returns `None` for any other reply. Its
     /// second argument is true if an earlier attempt may have taken effect.
-    async fn ask<T>(
+    async fn send_with_retries<T>(
         &self,
         command: Command,
         result: impl Fn(ScheduleReply, bool) -> Option<T>,
     ) -> Result<T, ScheduleError> {
         let (mut line, until) = (Vec::new(), Instant::now() + DEFAULT_PUBLISH_DEADLINE);
-        self.addressed(command)?.write(&mut line)?;
+        self.scope_command(command)?.write(&mut line)?;
         let judge = |Answer { reply, .. }: &Answer, may_be_done| {
             if let Some(result) = ScheduleReply::parse(reply).and_then(|reply| result(reply, may_be_done)) {
                 return Outcome::Done(Ok(result));
             }
-            match ScheduleError::of(reply) {
+            match ScheduleError::from_refusal_line(reply) {
                 Some(error) if may_be_done => Outcome::Done(Err(ScheduleError::Unknown(error.to_string()))),
                 Some(error) => Outcome::Done(Err(error)),
                 None => self.client.inner.judge_failure(reply),
@@ -260,7 +265,7 @@ impl QueueSchedules {
         let asked = self
             .client
             .inner
-            .retry_until(&line.into(), Repeat::Idempotent, until, judge)
+            .retry_until(&line.into(), Idempotency::Idempotent, until, judge)
             .await;
         asked.map_err(|why| match why {
             GaveUp::Denied(reason) => ScheduleError::Rejected(reason),

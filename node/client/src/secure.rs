@@ -6,7 +6,7 @@ use wiber_protocol::config::{ClusterConfig, NodeSpec};
 use wiber_tls::Connector;
 
 use crate::{
-    Client, ClientOptions, ConnectError, Connecting, Incoming, Outgoing, Outside, connect::config_of,
+    Client, ClientOptions, ConnectError, Connecting, Incoming, Outgoing, Outside, connect::resolve_config,
 };
 
 impl Client {
@@ -29,7 +29,7 @@ impl Client {
         connector: Connector,
     ) -> Result<Self, ConnectError> {
         let client = Self::new_secure(
-            &config_of(addresses.as_ref()).await?,
+            &resolve_config(addresses.as_ref()).await?,
             ClientOptions::default(),
             connector,
         );

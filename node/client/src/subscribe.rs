@@ -21,7 +21,7 @@ use wiber_protocol::{
 };
 
 use self::{
-    order::Order,
+    order::ReorderBuffer,
     position::Position,
     task::{DeletionLines, SubscriptionTask},
 };
@@ -229,7 +229,9 @@ impl Subscription {
             deletions: (subscribe.deletions && !pattern.is_literal()).then_some(DeletionLines::Asked),
             pattern,
             keys,
-            order: subscribe.order.map(|hold| Order::new(hold, meter.clone())),
+            order: subscribe
+                .order
+                .map(|hold| ReorderBuffer::new(hold, meter.clone())),
             table_end: subscribe.table.then_some(0),
             events,
             meter,

@@ -16,8 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::line::{OriginLine, check_topic};
 
 use self::{
-    positions::Followed,
-    trunk::{Change, Trunk},
+    positions::TailState,
+    trunk::{TailChange, Trunk},
 };
 use crate::{
     Client, DetailedPage, Inner, Read, ReadError, RecordDetails, Restart, connection_error::ConnectionError,
@@ -70,7 +70,7 @@ pub enum TailEvent {
 /// The tails of one client.
 pub struct Tails {
     client: Arc<Inner>,
-    questions: mpsc::Sender<ends::Question>,
+    questions: mpsc::Sender<ends::EndRequest>,
     trunks: Mutex<Trunks>,
     _answering: AbortOnDropHandle<()>,
 }
@@ -92,12 +92,15 @@ pub struct Tail {
 
 impl Tails {
     pub fn new(client: &Client) -> Self {
-        let (questions, asked) = mpsc::channel(ends::MAX_TOGETHER);
+        let (questions, asked) = mpsc::channel(ends::MAX_BATCHED_REQUESTS);
         Self {
             client: client.inner.clone(),
             questions,
             trunks: Mutex::default(),
-            _answering: AbortOnDropHandle::new(tokio::spawn(ends::answer(client.inner.clone(), asked))),
+            _answering: AbortOnDropHandle::new(tokio::spawn(ends::serve_end_requests(
+                client.inner.clone(),
+                asked,
+            ))),
         }
     }
 
@@ -132,7 +135,7 @@ impl Tails {
     /// `tell` must not block, because that would delay other tails. An earlier tail of the same topic may end.
     pub fn follow(&self, topic: Arc<str>, end: &TopicEnd, tell: impl Fn(TailEvent) + Send + 'static) -> Tail {
         let mut trunks = self.trunks.lock().unwrap_or_else(PoisonError::into_inner);
-        let (node, id) = (self.client.after(trunks.last_node), trunks.last_id + 1);
+        let (node, id) = (self.client.next_node_after(trunks.last_node), trunks.last_id + 1);
         (trunks.last_node, trunks.last_id) = (node, id);
         trunks.open.retain(|trunk| trunk.strong_count() > 0);
         let found = (trunks.open.iter())
@@ -144,14 +147,15 @@ impl Tails {
             trunks.open.push(Arc::downgrade(&trunk));
             trunk
         });
-        let followed = Box::new(Followed::new(id, end, Box::new(tell)));
-        trunk.change(Change::Add(topic.clone(), followed));
+        let followed = Box::new(TailState::new(id, end, Box::new(tell)));
+        trunk.queue_change(TailChange::Add(topic.clone(), followed));
         Tail { trunk, topic, id }
     }
 }
 
 impl Drop for Tail {
     fn drop(&mut self) {
-        self.trunk.change(Change::Remove(self.topic.clone(), self.id));
+        self.trunk
+            .queue_change(TailChange::Remove(self.topic.clone(), self.id));
     }
 }

@@ -9,9 +9,9 @@ use wiber_protocol::line::{Command, Reply, TopicCommand};
 
 use crate::{
     Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicAction, TopicOp, TopicSettings,
-    attempts::{GaveUp, Outcome, Repeat},
+    attempts::{GaveUp, Idempotency, Outcome},
     link::Answer,
-    refusal::explained,
+    refusal::explain_answer,
 };
 
 /// A change to a topic, for [`Client::change_topic`].
@@ -171,7 +171,7 @@ impl Client {
             let own = [line.trim_ascii_end(), b" --own\n"].concat();
             match self
                 .inner
-                .retry_until(&own.into(), Repeat::Idempotent, until, judge)
+                .retry_until(&own.into(), Idempotency::Idempotent, until, judge)
                 .await?
             {
                 // The command is valid, so a usage error means that the node is too old for the option. Send the change
@@ -181,7 +181,7 @@ impl Client {
             }
         }
         self.inner
-            .retry_until(&line.into(), Repeat::Idempotent, until, judge)
+            .retry_until(&line.into(), Idempotency::Idempotent, until, judge)
             .await?
     }
 }
@@ -203,7 +203,7 @@ impl Inner {
             Some(Reply::TooManyTopics { max }) => TopicError::TooManyTopics { max },
             Some(Reply::IdConflict { .. }) => TopicError::IdConflict,
             Some(Reply::IdExpired { .. }) => TopicError::IdExpired,
-            Some(Reply::Refused { .. }) => TopicError::Rejected(explained(line)),
+            Some(Reply::Refused { .. }) => TopicError::Rejected(explain_answer(line)),
             _ => return self.judge_failure(line),
         };
         // If an earlier attempt got no definite answer, report the outcome as unknown. That attempt may arrive late,

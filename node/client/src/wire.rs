@@ -20,7 +20,7 @@ pub(crate) use self::intake::InputMeter;
 use crate::{
     Inner,
     connection_error::ConnectionError,
-    dialer::{ClusterId, ConnectionPurpose, NotOpened, Opened},
+    dialer::{ClusterId, ConnectionPurpose, OpenError, OpenedConnection},
     nodes::Node,
     outside::Incoming,
     sender::Sender,
@@ -28,13 +28,13 @@ use crate::{
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
 /// A shared connection notices a dead node by itself, so its readers wait this many times longer before a `PING`.
-pub(crate) const SHARED_KEEPALIVES: u32 = 15;
+pub(crate) const SHARED_KEEPALIVE_FACTOR: u32 = 15;
 
 /// A connection that receives lines, sends commands, and detects a dead node.
 pub(crate) struct Wire {
     /// The cluster of the node, if it names one.
     pub(crate) cluster: Option<ClusterId>,
-    /// See [`Opened::name`].
+    /// See [`OpenedConnection::name`].
     pub(crate) name: Option<ConnectionName>,
     /// Completes when the client changes to another cluster. The connection must not be used after that.
     left: Pin<Box<dyn Future<Output = ()> + Send + Sync>>,
@@ -72,17 +72,17 @@ impl Wire {
         });
         // Boxing keeps the handshake from enlarging the future of every waiting reader.
         let opened = Box::pin(client.dialer.open_with(connecting, &node.spec, used)).await;
-        let Opened {
+        let OpenedConnection {
             incoming,
             outgoing,
             cluster,
             name,
         } = opened.map_err(|failure| match failure {
-            NotOpened::Unavailable(line) => ConnectionError::of_answer(&line),
-            NotOpened::Failed(error) => error,
+            OpenError::Unavailable(line) => ConnectionError::from_answer(&line),
+            OpenError::Failed(error) => error,
         })?;
         Ok(Self {
-            left: Box::pin(client.dialer.left(cluster.clone())),
+            left: Box::pin(client.dialer.await_cluster_change(cluster.clone())),
             cluster,
             name,
             incoming,
@@ -91,7 +91,7 @@ impl Wire {
             is_shared,
             intake: None,
             puller: None,
-            keepalive: client.options.keepalive * if is_shared { SHARED_KEEPALIVES } else { 1 },
+            keepalive: client.options.keepalive * if is_shared { SHARED_KEEPALIVE_FACTOR } else { 1 },
             silent_since: None,
             asked: false,
             is_used: node.is_used.subscribe(),
@@ -109,7 +109,7 @@ impl Wire {
         let line = String::from_utf8_lossy(&line);
         match OriginLine::parse(&line) {
             None if line != "ERR unknown" && !denial::is_of_command(&line) => {
-                Err(ConnectionError::of_answer(&line))
+                Err(ConnectionError::from_answer(&line))
             }
             origin => Ok(origin),
         }
@@ -162,8 +162,8 @@ impl Wire {
     }
 
     /// Waits until the meter allows another line. Cancel safe.
-    async fn await_turn(&mut self) -> Result<(), ConnectionError> {
-        let meter = (self.intake.as_ref()).and_then(|intake| intake.pacing(self.splitter.buffer()));
+    async fn await_meter(&mut self) -> Result<(), ConnectionError> {
+        let meter = (self.intake.as_ref()).and_then(|intake| intake.pacing_meter(self.splitter.buffer()));
         let Some(pause) = meter.as_ref().and_then(|meter| meter.pause()) else {
             return Ok(());
         };
@@ -181,10 +181,10 @@ impl Wire {
     pub(crate) async fn next(&mut self) -> Result<Bytes, ConnectionError> {
         let keepalive = self.keepalive;
         loop {
-            self.await_turn().await?;
+            self.await_meter().await?;
             let line = self.splitter.next_line();
             if let (Some(Line::Text(line)), Some(intake)) = (&line, &mut self.intake) {
-                intake.took(line.len(), self.splitter.buffer());
+                intake.on_line_taken(line.len(), self.splitter.buffer());
             }
             match line {
                 Some(Line::Text(line)) if self.asked && &line[..] == b"PONG" => {
@@ -216,7 +216,7 @@ impl Wire {
                     Err(e) => return Err(ConnectionError::Receive(e)),
                 },
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => sent?,
-                () = dropped(&mut self.is_used) => return Err(ConnectionError::NodeUnused),
+                () = await_node_unused(&mut self.is_used) => return Err(ConnectionError::NodeUnused),
                 () = sleep_until(silent_since + keepalive) => {
                     if self.asked {
                         return Err(ConnectionError::NoData(keepalive * 2));
@@ -231,7 +231,7 @@ impl Wire {
 }
 
 /// Waits until the client no longer uses the node.
-async fn dropped(is_used: &mut watch::Receiver<bool>) {
+async fn await_node_unused(is_used: &mut watch::Receiver<bool>) {
     // An error means that the client itself was dropped.
     drop(is_used.wait_for(|is_used| !is_used).await);
 }

@@ -12,9 +12,9 @@ use std::{
 use proc_macro::TokenStream;
 
 /// The number of hexadecimal digits that name a commit.
-const DIGITS: usize = 8;
+const COMMIT_HASH_DIGITS: usize = 8;
 /// `git archive` writes the commit into this file.
-const ARCHIVED: &str = "node/commit/archived";
+const ARCHIVED_COMMIT: &str = "node/commit/archived";
 
 /// Expands to the start of the commit's hash, or to `"unknown"` if the source is neither a clone nor made by
 /// `git archive`. Uncommitted changes do not alter the result.
@@ -27,7 +27,9 @@ pub fn commit(_: TokenStream) -> TokenStream {
     // Read the calling package's folder at expansion time, because cargo does not rebuild this macro when a clone is
     // moved or copied.
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
-    let root = package.ancestors().find(|folder| folder.join(ARCHIVED).is_file());
+    let root = package
+        .ancestors()
+        .find(|folder| folder.join(ARCHIVED_COMMIT).is_file());
     let root = root.unwrap_or(&package);
     let commit = commit_of(root).unwrap_or_else(|| "unknown".to_owned());
     // Include git's `HEAD` files in the expansion, so that cargo compiles the caller again when one of them changes.
@@ -42,7 +44,7 @@ pub fn commit(_: TokenStream) -> TokenStream {
 fn commit_of(root: &Path) -> Option<String> {
     let read = |path: &str| fs::read_to_string(root.join(path)).ok();
     let short = |hash: String| {
-        let digits = hash.get(..DIGITS)?;
+        let digits = hash.get(..COMMIT_HASH_DIGITS)?;
         (digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then(|| digits.to_owned())
     };
     // Fall back to reading git's files, because `cargo install --git` works without the program `git`. Its clones keep
@@ -54,7 +56,7 @@ fn commit_of(root: &Path) -> Option<String> {
             None => Some(head),
         }
     };
-    (read(ARCHIVED).and_then(short))
+    (read(ARCHIVED_COMMIT).and_then(short))
         .or_else(|| rev_parse(root, &["HEAD"]).or_else(without_git).and_then(short))
 }
 

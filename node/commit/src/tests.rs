@@ -17,7 +17,9 @@ fn git(folder: &Path, arguments: &str) -> String {
 
 fn make_commit(folder: &Path) -> Option<String> {
     git(folder, "commit --allow-empty -m next");
-    git(folder, "rev-parse HEAD").get(..DIGITS).map(str::to_owned)
+    git(folder, "rev-parse HEAD")
+        .get(..COMMIT_HASH_DIGITS)
+        .map(str::to_owned)
 }
 
 /// Returns a repository with the files that this workspace has for `git archive`.

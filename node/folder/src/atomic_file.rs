@@ -50,11 +50,11 @@ impl AtomicFiles for DiskFiles {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        replace(&*self.0, path, bytes, Temporary::Anew)
+        replace(&*self.0, path, bytes, TemporaryFileMode::Anew)
     }
 
     fn replace_reserved(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        replace(&*self.0, path, bytes, Temporary::Kept)
+        replace(&*self.0, path, bytes, TemporaryFileMode::Kept)
     }
 
     fn reserve_space(&self, path: &Path) -> io::Result<()> {
@@ -68,11 +68,11 @@ impl AtomicFiles for OsFiles {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        replace(&RealDisk::new(), path, bytes, Temporary::Anew)
+        replace(&RealDisk::new(), path, bytes, TemporaryFileMode::Anew)
     }
 
     fn replace_reserved(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        replace(&RealDisk::new(), path, bytes, Temporary::Kept)
+        replace(&RealDisk::new(), path, bytes, TemporaryFileMode::Kept)
     }
 
     fn reserve_space(&self, path: &Path) -> io::Result<()> {
@@ -88,13 +88,13 @@ pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     {
         Ok(bytes) => Ok(Some(bytes)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(at(path, "cannot read", &e)),
+        Err(e) => Err(error_with_path(path, "cannot read", &e)),
     }
 }
 
 /// Whether a replacement creates its temporary file or uses the reserved one.
 #[derive(Clone, Copy)]
-pub enum Temporary {
+pub enum TemporaryFileMode {
     /// Create a new temporary file. If an old temporary file exists, delete it instead of overwriting it: after a power
     /// failure during a rename, its name and the real name may refer to the same file.
     Anew,
@@ -105,15 +105,20 @@ pub enum Temporary {
 
 /// Replaces the whole file. The new contents are durable when this returns `Ok`. After an error, the file has either
 /// the old or the new contents.
-pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8], temporary_file: Temporary) -> io::Result<()> {
-    let temporary = temporary(path);
+pub fn replace(
+    disk: &dyn Disk,
+    path: &Path,
+    bytes: &[u8],
+    temporary_file: TemporaryFileMode,
+) -> io::Result<()> {
+    let temporary = temporary_path(path);
     let write = || {
         let file = match temporary_file {
-            Temporary::Anew => {
+            TemporaryFileMode::Anew => {
                 unlink(disk, &temporary)?;
                 disk.create(&temporary)?
             }
-            Temporary::Kept => match disk.open(&temporary) {
+            TemporaryFileMode::Kept => match disk.open(&temporary) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => disk.create(&temporary)?,
                 opened => opened?,
             },
@@ -123,25 +128,26 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8], temporary_file: Tempo
         file.sync_all()
     };
     if let Err(error) = write() {
-        if matches!(temporary_file, Temporary::Anew) {
+        if matches!(temporary_file, TemporaryFileMode::Anew) {
             // Delete the temporary file to free disk space. Ignore a failure here, because the caller needs the write
             // error.
             drop(disk.unlink(&temporary));
         }
-        return Err(at(&temporary, "cannot write", &error));
+        return Err(error_with_path(&temporary, "cannot write", &error));
     }
     disk.rename(&temporary, path)
-        .map_err(|e| at(path, "cannot replace", &e))?;
+        .map_err(|e| error_with_path(path, "cannot replace", &e))?;
     sync_dir(disk, path.parent().unwrap_or(Path::new(".")))
 }
 
 /// Syncs a directory on `disk`. After that, a crash cannot undo the creation, renaming or removal of files in it.
 pub fn sync_dir(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
-    disk.sync_dir(folder).map_err(|e| at(folder, "cannot sync", &e))
+    disk.sync_dir(folder)
+        .map_err(|e| error_with_path(folder, "cannot sync", &e))
 }
 
 /// Returns the path of the temporary file for `path`.
-pub fn temporary(path: &Path) -> PathBuf {
+pub fn temporary_path(path: &Path) -> PathBuf {
     path.with_added_extension(TEMPORARY_EXTENSION)
 }
 
@@ -154,14 +160,14 @@ fn unlink(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 /// Creates the temporary file for the next replacement in advance, so that the replacement works even on a full disk.
 fn reserve_space(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    let temporary = temporary(path);
+    let temporary = temporary_path(path);
     let make = || {
         unlink(disk, &temporary)?;
         let file = disk.create(&temporary)?;
         file.write_at(&[0; RESERVED_BYTES], 0)?;
         file.sync_all()
     };
-    make().map_err(|e| at(&temporary, "cannot create", &e))
+    make().map_err(|e| error_with_path(&temporary, "cannot create", &e))
 }
 
 /// Syncs a directory on the machine's own disk. After that, a crash cannot undo the creation, renaming or removal of
@@ -169,11 +175,11 @@ fn reserve_space(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)
         .and_then(|open| open.sync_all())
-        .map_err(|e| at(folder, "cannot sync", &e))
+        .map_err(|e| error_with_path(folder, "cannot sync", &e))
 }
 
 /// Returns whether the cause of an I/O error is a full disk or an exhausted quota. A later attempt may then succeed.
-pub fn is_full(error: &io::Error) -> bool {
+pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
@@ -181,7 +187,7 @@ pub fn is_full(error: &io::Error) -> bool {
 }
 
 /// Returns an I/O error that names the file.
-pub fn at(path: &Path, what: &str, e: &io::Error) -> io::Error {
+pub fn error_with_path(path: &Path, what: &str, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{what} {}: {e}", path.display()))
 }
 

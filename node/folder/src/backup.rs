@@ -38,8 +38,8 @@ use wiber_protocol::{
 use wiber_state::Snapshot;
 use wiber_storage::MAX_ENTRY_BYTES;
 
-pub use self::piece::{FULL_PIECE_BYTES, Piece, time_of};
-pub use self::times::{Kind, Times};
+pub use self::piece::{FULL_PIECE_BYTES, Piece, arrival_time_us};
+pub use self::times::{BackupKind, BackupTimes};
 
 const MAGIC: &[u8; 8] = b"WIBERBAK";
 const VERSION: u32 = wiber_protocol::upkeep::NEWEST_LOG_FORMAT - 1;
@@ -146,7 +146,7 @@ impl Encoder {
         Ok((Self(sum), out.freeze()))
     }
 
-    pub fn entries<'a>(&mut self, entries: impl Iterator<Item = &'a Bytes>) -> Bytes {
+    pub fn encode_entries<'a>(&mut self, entries: impl Iterator<Item = &'a Bytes>) -> Bytes {
         let mut out = BytesMut::new();
         put_entries(&mut out, entries);
         self.0.add(&out);
@@ -190,17 +190,18 @@ pub struct Reader<R> {
 impl<R: Read> Reader<R> {
     pub fn new(mut input: R) -> Result<Self, BackupError> {
         let mut sum = RunningChecksum::default();
-        let (header, snapshot_len) = match read(&mut input, &mut sum, HEADER_BYTES) {
+        let (header, snapshot_len) = match read_checksummed(&mut input, &mut sum, HEADER_BYTES) {
             Err(BackupError::CutOff(_)) => return Err(BackupError::NotABackup),
             bytes => Header::decode(bytes?)?,
         };
         let snapshot_len = usize::try_from(snapshot_len).map_err(io::Error::other)?;
-        let snapshot = read(&mut input, &mut sum, snapshot_len)?;
+        let snapshot = read_checksummed(&mut input, &mut sum, snapshot_len)?;
         let (mut last, mut log_format, mut needed_index) = (None, 1, 0);
         if !snapshot.is_empty() {
-            let decoded = Snapshot::decode(&snapshot).map_err(|error| damaged(sum, error.to_string()))?;
+            let decoded =
+                Snapshot::decode(&snapshot).map_err(|error| damage_error(sum, error.to_string()))?;
             if decoded.checkpoint.cut_entry > Some(header.last_index) {
-                return Err(damaged(
+                return Err(damage_error(
                     sum,
                     "the log ends before the copies of the snapshot's records",
                 ));
@@ -209,7 +210,7 @@ impl<R: Read> Reader<R> {
             needed_index = decoded.checkpoint.cut_entry.unwrap_or(header.first_index);
         }
         if last.map_or(0, |last| last.index + 1) != header.first_index {
-            return Err(damaged(sum, "the log does not continue the snapshot"));
+            return Err(damage_error(sum, "the log does not continue the snapshot"));
         }
         Ok(Self {
             input,
@@ -228,17 +229,17 @@ impl<R: Read> Reader<R> {
         if next > self.header.last_index {
             return self.check_end().map(|()| None);
         }
-        let len = read(&mut self.input, &mut self.sum, 4)?.get_u32_le() as usize;
+        let len = read_checksummed(&mut self.input, &mut self.sum, 4)?.get_u32_le() as usize;
         if len > MAX_ENTRY_BYTES {
-            return Err(damaged(self.sum, format!("an entry of {len} bytes")));
+            return Err(damage_error(self.sum, format!("an entry of {len} bytes")));
         }
-        let bytes = read(&mut self.input, &mut self.sum, len)?;
+        let bytes = read_checksummed(&mut self.input, &mut self.sum, len)?;
         let entry =
-            Entry::decode(bytes).map_err(|error: DecodeError| damaged(self.sum, error.to_string()))?;
+            Entry::decode(bytes).map_err(|error: DecodeError| damage_error(self.sum, error.to_string()))?;
         let is_next =
             entry.log_id.index == next && self.last.is_none_or(|last| last.term <= entry.log_id.term);
         if !is_next {
-            return Err(damaged(
+            return Err(damage_error(
                 self.sum,
                 format!("{:?} instead of entry {next}", entry.log_id),
             ));
@@ -249,14 +250,14 @@ impl<R: Read> Reader<R> {
 
     fn check_end(&mut self) -> Result<(), BackupError> {
         let before = self.sum;
-        let mut end = read(&mut self.input, &mut self.sum, END_BYTES)?;
+        let mut end = read_checksummed(&mut self.input, &mut self.sum, END_BYTES)?;
         let found = (end.get_u32_le(), end.get_u32_le(), end.get_u64_le());
         if found != (END_MAGIC, before.crc, self.sum.bytes) {
-            return Err(damaged(self.sum, "the checksum of the file is wrong"));
+            return Err(damage_error(self.sum, "the checksum of the file is wrong"));
         }
         match self.input.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(damaged(self.sum, "more bytes follow after the end")),
+            _ => Err(damage_error(self.sum, "more bytes follow after the end")),
         }
     }
 }
@@ -274,7 +275,11 @@ pub fn check(path: &Path) -> Result<Header, BackupError> {
 }
 
 /// Reads exactly `len` bytes. Allocates memory only for bytes that exist, because `len` may be wrong.
-fn read(input: &mut impl Read, sum: &mut RunningChecksum, len: usize) -> Result<Bytes, BackupError> {
+fn read_checksummed(
+    input: &mut impl Read,
+    sum: &mut RunningChecksum,
+    len: usize,
+) -> Result<Bytes, BackupError> {
     let mut bytes = Vec::new();
     input.take(len as u64).read_to_end(&mut bytes)?;
     sum.add(&bytes);
@@ -284,7 +289,7 @@ fn read(input: &mut impl Read, sum: &mut RunningChecksum, len: usize) -> Result<
     Ok(bytes.into())
 }
 
-fn damaged(sum: RunningChecksum, what: impl Into<String>) -> BackupError {
+fn damage_error(sum: RunningChecksum, what: impl Into<String>) -> BackupError {
     BackupError::Damaged {
         at: sum.bytes,
         what: what.into(),
@@ -316,7 +321,7 @@ mod tests {
         let (mut encoder, begin) =
             Encoder::begin(ClusterId(9), 17, (5, 7), &snapshot.encode().unwrap(), 1).unwrap();
         let entries = [entry(1, 5), entry(1, 6), entry(3, 7)];
-        [begin, encoder.entries(entries.iter()), encoder.end()].concat()
+        [begin, encoder.encode_entries(entries.iter()), encoder.end()].concat()
     }
 
     fn read_all(bytes: &[u8]) -> Result<Vec<LogId>, BackupError> {
@@ -377,7 +382,7 @@ mod tests {
             [entry(2, 0), entry(1, 1)],
         ] {
             let (mut encoder, begin) = Encoder::begin(ClusterId(9), 17, (0, 1), &[], 1).unwrap();
-            let backup = [begin, encoder.entries(entries.iter()), encoder.end()].concat();
+            let backup = [begin, encoder.encode_entries(entries.iter()), encoder.end()].concat();
             let error = read_all(&backup).unwrap_err();
             assert!(error.to_string().contains("instead of entry 1"), "{error}");
         }

@@ -22,7 +22,7 @@ use std::{
 use wiber_protocol::lock::{LOCK_FILE, LockHolder, MAX_LOCK_BYTES, StartedBy};
 
 use crate::{
-    atomic_file::{at, is_full, sync_folder},
+    atomic_file::{error_with_path, is_disk_full, sync_folder},
     in_place,
 };
 
@@ -30,14 +30,14 @@ use crate::{
 pub const IDENTITY_FILE: &str = "identity.json";
 pub(crate) const LAMPORT_FILE: &str = "lamport";
 /// The file in the index folder that holds the snapshot at the retention cut.
-pub const CUT: &str = "cut";
+pub const CUT_SNAPSHOT_FILE: &str = "cut";
 /// Tells an operator what to do when the node cannot repair a damaged file.
-pub const REBUILD: &str = "start the node with --rebuild to set its data aside and copy it from the other nodes, or restore a backup if it is the only node";
+pub const REBUILD_ADVICE: &str = "start the node with --rebuild to set its data aside and copy it from the other nodes, or restore a backup if it is the only node";
 
 /// Why the data folder cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    #[error("the data folder {} is in use by {}", path.display(), held_by(holder.as_ref()))]
+    #[error("the data folder {} is in use by {}", path.display(), describe_lock_holder(holder.as_ref()))]
     InUse {
         path: PathBuf,
         holder: Option<LockHolder>,
@@ -46,7 +46,7 @@ pub enum DataDirError {
     Io(#[from] io::Error),
 }
 
-fn held_by(holder: Option<&LockHolder>) -> String {
+fn describe_lock_holder(holder: Option<&LockHolder>) -> String {
     match holder {
         Some(holder) => format!("another node, process {}", holder.pid),
         None => "another process".to_owned(),
@@ -72,7 +72,7 @@ impl DataDir {
         now_us: i64,
     ) -> Result<Self, DataDirError> {
         let path = data_root.join(id);
-        fs::create_dir_all(&path).map_err(|e| at(&path, "cannot create", &e))?;
+        fs::create_dir_all(&path).map_err(|e| error_with_path(&path, "cannot create", &e))?;
         let holder = LockHolder {
             pid: std::process::id(),
             started_by,
@@ -80,9 +80,9 @@ impl DataDir {
             admin_port,
         };
         let lock = take_lock(&path, &holder)?;
-        in_place::complete(&path, now_us)?;
+        in_place::complete_pending_move(&path, now_us)?;
         let logs = path.join("logs");
-        fs::create_dir_all(&logs).map_err(|e| at(&logs, "cannot create", &e))?;
+        fs::create_dir_all(&logs).map_err(|e| error_with_path(&logs, "cannot create", &e))?;
         // Without these syncs, a power failure could remove the new folder, and the node would restart with a new
         // identity.
         sync_folder(&path)?;
@@ -104,7 +104,7 @@ impl DataDir {
     }
 
     /// Returns the path of the file with the node's log output, which the dashboard shows.
-    pub fn console_path(&self) -> PathBuf {
+    pub fn console_log_path(&self) -> PathBuf {
         self.path.join("logs").join("console.log")
     }
 
@@ -125,7 +125,7 @@ pub fn set_aside(data_root: &Path, id: &str, now_us: i64) -> Result<Option<PathB
     if !path.is_dir() {
         return Ok(None);
     }
-    let _lock = lock_by_hand(&path, now_us)?;
+    let _lock = lock_for_maintenance(&path, now_us)?;
     Ok(Some(set_locked_aside(data_root, id, now_us)?))
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
                         | ErrorKind::PermissionDenied
                         | ErrorKind::ReadOnlyFilesystem
                 ) => {}
-            Err(e) => return Err(at(&path, "cannot set aside", &e)),
+            Err(e) => return Err(error_with_path(&path, "cannot set aside", &e)),
         }
     }
     in_place::set_aside(&path, now_us)
@@ -156,17 +156,17 @@ pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::R
 
 /// Changes the owner of all files in a node's folder to the service's user, after root has written there. The service's
 /// user is taken to be the folder's owner or, if root owns the folder, the data root's owner.
-pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
+pub fn chown_to_service_user(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, lchown};
-    fn give(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {
+    fn chown_recursively(path: &Path, owner: &fs::Metadata) -> std::io::Result<()> {
         let found = path.symlink_metadata()?;
         if found.is_dir() {
-            for name in in_place::data(path)? {
-                give(&path.join(name), owner)?;
+            for name in in_place::data_file_names(path)? {
+                chown_recursively(&path.join(name), owner)?;
             }
         }
         lchown(path, Some(owner.uid()), Some(owner.gid()))
-            .map_err(|e| at(path, "cannot change the owner of", &e))
+            .map_err(|e| error_with_path(path, "cannot change the owner of", &e))
     }
     let owner = folder
         .ancestors()
@@ -175,12 +175,12 @@ pub fn give_to_owner(folder: &Path) -> std::io::Result<()> {
     let Some(owner) = owner.filter(|_| rustix::process::geteuid().is_root()) else {
         return Ok(());
     };
-    give(&folder.join(LOCK_FILE), &owner)?;
-    give(&folder.canonicalize()?, &owner)
+    chown_recursively(&folder.join(LOCK_FILE), &owner)?;
+    chown_recursively(&folder.canonicalize()?, &owner)
 }
 
 /// Locks a folder, so that no node can start in it until the returned file is dropped.
-pub(crate) fn lock_by_hand(folder: &Path, now_us: i64) -> Result<File, DataDirError> {
+pub(crate) fn lock_for_maintenance(folder: &Path, now_us: i64) -> Result<File, DataDirError> {
     let holder = LockHolder {
         pid: std::process::id(),
         started_by: StartedBy::Hand,
@@ -188,7 +188,7 @@ pub(crate) fn lock_by_hand(folder: &Path, now_us: i64) -> Result<File, DataDirEr
         admin_port: 0,
     };
     let lock = take_lock(folder, &holder)?;
-    in_place::complete(folder, now_us)?;
+    in_place::complete_pending_move(folder, now_us)?;
     Ok(lock)
 }
 
@@ -200,7 +200,7 @@ fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
         .create(true)
         .truncate(false)
         .open(&path)
-        .map_err(|e| at(&path, "cannot open", &e))?;
+        .map_err(|e| error_with_path(&path, "cannot open", &e))?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -209,7 +209,7 @@ fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
                 holder: read_holder(&mut file),
             });
         }
-        Err(TryLockError::Error(e)) => return Err(at(&path, "cannot lock", &e).into()),
+        Err(TryLockError::Error(e)) => return Err(error_with_path(&path, "cannot lock", &e).into()),
     }
     let write = |file: &mut File| {
         let mut text = serde_json::to_vec(holder)?;
@@ -226,10 +226,10 @@ fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
     let written = match write(&mut file) {
         // On a full disk, leave the lock file empty and start anyway, because the node can still answer reads. Only the
         // gateway needs the file's text.
-        Err(error) if is_full(&error) => file.set_len(0),
+        Err(error) if is_disk_full(&error) => file.set_len(0),
         written => written,
     };
-    written.map_err(|e| at(&path, "cannot write", &e))?;
+    written.map_err(|e| error_with_path(&path, "cannot write", &e))?;
     Ok(file)
 }
 
@@ -252,7 +252,7 @@ mod tests {
     fn a_new_data_folder_has_its_directories_and_names_the_process() {
         let root = tempfile::tempdir().unwrap();
         let folder = open(&root.path().join("deep/data")).unwrap();
-        assert!(folder.console_path().parent().unwrap().is_dir());
+        assert!(folder.console_log_path().parent().unwrap().is_dir());
         let text = fs::read_to_string(folder.path().join("node.lock")).unwrap();
         let expected = format!(
             "{{\"pid\":{},\"started_by\":\"hand\",\"started_at_us\":17,\"admin_port\":9201}}\n",

@@ -25,7 +25,7 @@ use wiber_protocol::{
 
 use crate::{
     atomic_file::AtomicFiles,
-    data_dir::REBUILD,
+    data_dir::REBUILD_ADVICE,
     repair::{parse_correcting, rewrite_if_damaged},
 };
 
@@ -95,7 +95,7 @@ pub fn random_cluster_id(rng: &mut dyn Rng) -> ClusterId {
 pub enum IdentityError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("{} is damaged: {reason}. Without this file, the node cannot know its past votes. Restore the file, or {REBUILD}", path.display())]
+    #[error("{} is damaged: {reason}. Without this file, the node cannot know its past votes. Restore the file, or {REBUILD_ADVICE}", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("{} belongs to node `{found}`, not to `{expected}`", path.display())]
     OtherNode {
@@ -161,7 +161,7 @@ impl Identity {
 
     /// Returns a new identity for a data folder whose log a new cluster continues. `own` is the only member of this
     /// cluster. The `others` may join it.
-    pub fn of_new_cluster(
+    pub fn for_new_cluster(
         own: Member,
         others: Vec<Member>,
         cluster_id: ClusterId,
@@ -233,7 +233,7 @@ impl Identity {
 }
 
 /// Returns a node of `cluster.yaml` as a member.
-pub fn member(spec: &NodeSpec) -> Member {
+pub fn member_from_spec(spec: &NodeSpec) -> Member {
     Member {
         name: spec.id.clone(),
         host: spec.host.clone(),

@@ -12,23 +12,24 @@ use std::{
 
 use wiber_protocol::lock::LOCK_FILE;
 
-use crate::atomic_file::{at, sync_folder};
+use crate::atomic_file::{error_with_path, sync_folder};
 
 /// The subfolder into which the old data is moved. While the subfolder exists, that move is unfinished.
-const SETTING_ASIDE: &str = "set-aside-unfinished";
+const SETTING_ASIDE_DIR: &str = "set-aside-unfinished";
 /// The subfolder into which a backup is unpacked.
-pub(crate) const RESTORING: &str = "restoring";
+pub(crate) const RESTORING_DIR: &str = "restoring";
 /// The subfolder with the restored data, which is moved up into the data folder. While the subfolder exists, that move
 /// is unfinished.
-pub(crate) const RESTORED: &str = "restore-unfinished";
+pub(crate) const RESTORED_DIR: &str = "restore-unfinished";
 
 /// Returns the names in `folder` that are a node's data.
-pub(crate) fn data(folder: &Path) -> io::Result<Vec<OsString>> {
+pub(crate) fn data_file_names(folder: &Path) -> io::Result<Vec<OsString>> {
     let names =
         fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-    let mut names: Vec<OsString> = names.map_err(|e| at(folder, "cannot read", &e))?;
-    let stays =
-        |name: &str| [LOCK_FILE, RESTORING, "lost+found"].contains(&name) || name.starts_with("set-aside-");
+    let mut names: Vec<OsString> = names.map_err(|e| error_with_path(folder, "cannot read", &e))?;
+    let stays = |name: &str| {
+        [LOCK_FILE, RESTORING_DIR, "lost+found"].contains(&name) || name.starts_with("set-aside-")
+    };
     names.retain(|name| !name.to_str().is_some_and(stays));
     Ok(names)
 }
@@ -45,23 +46,23 @@ pub(crate) fn aside_path(folder: &Path, prefix: &str, now_us: i64) -> PathBuf {
 
 /// Moves the data of a locked folder into a new subfolder, and returns the subfolder's path.
 pub(crate) fn set_aside(folder: &Path, now_us: i64) -> io::Result<PathBuf> {
-    let (unfinished, aside) = (folder.join(SETTING_ASIDE), aside_path(folder, "", now_us));
-    fs::create_dir_all(&unfinished).map_err(|e| at(&unfinished, "cannot create", &e))?;
+    let (unfinished, aside) = (folder.join(SETTING_ASIDE_DIR), aside_path(folder, "", now_us));
+    fs::create_dir_all(&unfinished).map_err(|e| error_with_path(&unfinished, "cannot create", &e))?;
     move_data(folder, &unfinished)?;
-    fs::rename(&unfinished, &aside).map_err(|e| at(&unfinished, "cannot rename", &e))?;
+    fs::rename(&unfinished, &aside).map_err(|e| error_with_path(&unfinished, "cannot rename", &e))?;
     sync_folder(folder)?;
     Ok(aside)
 }
 
 /// Completes the move that has begun in a locked folder, if any.
-pub(crate) fn complete(folder: &Path, now_us: i64) -> io::Result<()> {
-    if folder.join(SETTING_ASIDE).is_dir() {
+pub(crate) fn complete_pending_move(folder: &Path, now_us: i64) -> io::Result<()> {
+    if folder.join(SETTING_ASIDE_DIR).is_dir() {
         set_aside(folder, now_us)?;
     }
-    let restored = folder.join(RESTORED);
+    let restored = folder.join(RESTORED_DIR);
     if restored.is_dir() {
         move_data(&restored, folder)?;
-        fs::remove_dir_all(&restored).map_err(|e| at(&restored, "cannot delete", &e))?;
+        fs::remove_dir_all(&restored).map_err(|e| error_with_path(&restored, "cannot delete", &e))?;
         sync_folder(folder)?;
     }
     Ok(())
@@ -70,9 +71,9 @@ pub(crate) fn complete(folder: &Path, now_us: i64) -> io::Result<()> {
 fn move_data(from: &Path, to: &Path) -> io::Result<()> {
     let sync = || sync_folder(to).and_then(|()| sync_folder(from));
     sync()?;
-    for name in data(from)? {
+    for name in data_file_names(from)? {
         let path = from.join(&name);
-        fs::rename(&path, to.join(&name)).map_err(|e| at(&path, "cannot move", &e))?;
+        fs::rename(&path, to.join(&name)).map_err(|e| error_with_path(&path, "cannot move", &e))?;
     }
     sync()
 }
@@ -83,14 +84,14 @@ mod tests {
 
     #[test]
     fn an_interrupted_move_is_completed() {
-        for (marker, target) in [(SETTING_ASIDE, "set-aside-5"), (RESTORED, "")] {
+        for (marker, target) in [(SETTING_ASIDE_DIR, "set-aside-5"), (RESTORED_DIR, "")] {
             let root = tempfile::tempdir().unwrap();
             let folder = root.path();
             for path in ["lost+found", "index", &format!("{marker}/log")] {
                 fs::create_dir_all(folder.join(path)).unwrap();
             }
-            complete(folder, 5_000_000).unwrap();
-            let mut names = data(&folder.join(target)).unwrap();
+            complete_pending_move(folder, 5_000_000).unwrap();
+            let mut names = data_file_names(&folder.join(target)).unwrap();
             names.sort();
             assert_eq!(names, ["index", "log"]);
             assert!(folder.join("lost+found").is_dir() && !folder.join(marker).exists());

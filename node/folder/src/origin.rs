@@ -53,7 +53,7 @@ pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyh
     match before {
         Some(before) if before == now => Ok(()),
         Some(before)
-            if now.has_moved_from(&before) && is_other_folder_of(identity, &before.folder, &now.folder) =>
+            if now.has_moved_from(&before) && is_duplicate_folder(identity, &before.folder, &now.folder) =>
         {
             now.refuse_shared_address(&before)
         }
@@ -68,7 +68,7 @@ pub fn check(folder: &Path, identity: &Identity, config: &ClusterConfig) -> anyh
 }
 
 /// Returns whether `other` is a data folder with this identity, and not just another path to `own`.
-fn is_other_folder_of(identity: &Identity, other: &Path, own: &Path) -> bool {
+fn is_duplicate_folder(identity: &Identity, other: &Path, own: &Path) -> bool {
     let found = Identity::load(&other.join(IDENTITY_FILE), &identity.name, &OsFiles);
     matches!(found, Ok(Some(found)) if found.raft_id == identity.raft_id)
         && other.canonicalize().is_ok_and(|other| other != own)

@@ -47,12 +47,12 @@ pub fn parse_correcting<T, E>(bytes: &[u8], parse: impl Fn(&[u8]) -> Result<T, E
 
 /// Atomic files whose last read or written contents are kept in memory, so that a damaged file can be rewritten. No
 /// other code may write these files.
-pub struct KeptFiles {
+pub struct RepairableFiles {
     files: Arc<dyn AtomicFiles>,
     kept: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
 }
 
-impl KeptFiles {
+impl RepairableFiles {
     pub fn new(files: Arc<dyn AtomicFiles>) -> Self {
         Self {
             files,
@@ -76,7 +76,7 @@ impl KeptFiles {
     }
 }
 
-impl AtomicFiles for KeptFiles {
+impl AtomicFiles for RepairableFiles {
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let mut kept = self.lock();
         let found = self.files.read(path)?;

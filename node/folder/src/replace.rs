@@ -12,8 +12,8 @@ use anyhow::Context as _;
 use wiber_protocol::lock::LOCK_FILE;
 
 use crate::{
-    atomic_file::{at, sync_folder},
-    data_dir::{lock_by_hand, set_locked_aside},
+    atomic_file::{error_with_path, sync_folder},
+    data_dir::{lock_for_maintenance, set_locked_aside},
     in_place,
 };
 
@@ -31,9 +31,9 @@ impl LockedFolder {
         if !path.is_dir() {
             return Ok(None);
         }
-        let lock =
-            lock_by_hand(&path, now_us).context("a backup is restored only while the nodes are stopped")?;
-        own_like(&path.join(LOCK_FILE), &path)?;
+        let lock = lock_for_maintenance(&path, now_us)
+            .context("a backup is restored only while the nodes are stopped")?;
+        copy_owner(&path.join(LOCK_FILE), &path)?;
         let id = id.to_owned();
         Ok(Some(Self { id, path, lock }))
     }
@@ -41,25 +41,25 @@ impl LockedFolder {
     /// Moves the data away as `--rebuild` does, and returns its new path. The node's folder keeps its owner and the backup
     /// that was unpacked in it.
     pub(crate) fn set_aside(&mut self, data_root: &Path, now_us: i64) -> anyhow::Result<Option<PathBuf>> {
-        if in_place::data(&self.path)?.is_empty() {
+        if in_place::data_file_names(&self.path)?.is_empty() {
             return Ok(None);
         }
         let aside = set_locked_aside(data_root, &self.id, now_us)?;
         if aside.starts_with(&self.path) {
-            own_like(&aside, &self.path)?;
+            copy_owner(&aside, &self.path)?;
             return Ok(Some(aside));
         }
         let path = &self.path;
         fs::create_dir(path)
             .and_then(|()| fs::set_permissions(path, aside.metadata()?.permissions()))
-            .map_err(|e| at(path, "cannot create", &e))?;
-        self.lock = lock_by_hand(path, now_us)?;
-        own_like(path, &aside)?;
-        own_like(&path.join(LOCK_FILE), path)?;
-        let unpacked = aside.join(in_place::RESTORING);
+            .map_err(|e| error_with_path(path, "cannot create", &e))?;
+        self.lock = lock_for_maintenance(path, now_us)?;
+        copy_owner(path, &aside)?;
+        copy_owner(&path.join(LOCK_FILE), path)?;
+        let unpacked = aside.join(in_place::RESTORING_DIR);
         if unpacked.exists() {
-            fs::rename(&unpacked, path.join(in_place::RESTORING))
-                .map_err(|e| at(&unpacked, "cannot move", &e))?;
+            fs::rename(&unpacked, path.join(in_place::RESTORING_DIR))
+                .map_err(|e| error_with_path(&unpacked, "cannot move", &e))?;
         }
         sync_folder(&aside)?;
         sync_folder(data_root)?;
@@ -68,10 +68,13 @@ impl LockedFolder {
 }
 
 /// If this process runs as root, gives `path` the same owner as `model`.
-fn own_like(path: &Path, model: &Path) -> io::Result<()> {
+fn copy_owner(path: &Path, model: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    let owner = model.metadata().map_err(|e| at(model, "cannot read", &e))?;
-    lchown(path, Some(owner.uid()), Some(owner.gid())).map_err(|e| at(path, "cannot change the owner of", &e))
+    let owner = model
+        .metadata()
+        .map_err(|e| error_with_path(model, "cannot read", &e))?;
+    lchown(path, Some(owner.uid()), Some(owner.gid()))
+        .map_err(|e| error_with_path(path, "cannot change the owner of", &e))
 }

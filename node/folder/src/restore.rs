@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use rand::Rng;
-use wiber_net::admin::statuses;
+use wiber_net::admin::fetch_statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     entry::Entry,
@@ -22,8 +22,8 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 use crate::{
     atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
     backup,
-    data_dir::{CUT, DataDir, give_to_owner},
-    identity::{ContinuedLog, Identity, member, random_cluster_id},
+    data_dir::{CUT_SNAPSHOT_FILE, DataDir, chown_to_service_user},
+    identity::{ContinuedLog, Identity, member_from_spec, random_cluster_id},
     in_place,
     log_version::raise_version_for,
     replace::LockedFolder,
@@ -38,7 +38,7 @@ pub struct Backup<E> {
     pub snapshot: Bytes,
     pub log_format: u32,
     pub cut: Option<LogId>,
-    pub kind: backup::Kind,
+    pub kind: backup::BackupKind,
     /// The log entries after the snapshot. The backup is complete only if this iterator ends without an error.
     pub entries: E,
 }
@@ -49,7 +49,7 @@ impl<R: Read> backup::Reader<R> {
             snapshot: std::mem::take(&mut self.snapshot),
             log_format: self.log_format,
             cut: self.last,
-            kind: backup::Kind::File,
+            kind: backup::BackupKind::File,
             entries: std::iter::from_fn(move || self.next_entry().map_err(Into::into).transpose()),
         }
     }
@@ -69,7 +69,7 @@ pub struct Restored {
 
 /// What [`restore`] does if nodes already have data in the data root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Existing {
+pub enum ExistingDataPolicy {
     Refuse,
     /// Sets the data aside, after the whole backup is unpacked beside it.
     SetAside,
@@ -86,7 +86,7 @@ pub fn restore(
     own: &NodeSpec,
     config: &ClusterConfig,
     data_root: &Path,
-    existing: Existing,
+    existing: ExistingDataPolicy,
     now_us: i64,
 ) -> anyhow::Result<Restored> {
     let mut locked = lock_folders(own, config, data_root, existing, now_us)?;
@@ -97,15 +97,15 @@ pub fn restore(
     let (parent, partial, complete) = if locked.iter().any(|folder| folder.id == own.id) {
         (
             target.as_path(),
-            in_place::RESTORING.to_owned(),
-            target.join(in_place::RESTORED),
+            in_place::RESTORING_DIR.to_owned(),
+            target.join(in_place::RESTORED_DIR),
         )
     } else {
         // The name of this temporary folder cannot collide with a node's folder, because node names contain no dot.
         (data_root, format!("{}.restoring", own.id), target.clone())
     };
     let folder = DataDir::open(parent, &partial, StartedBy::Hand, 0, now_us)?;
-    let expected = backup::Times::expect_backup(folder.path(), backup.kind, &target);
+    let expected = backup::BackupTimes::expect_backup(folder.path(), backup.kind, &target);
     let written = expected
         .map_err(Into::into)
         .and_then(|()| write_folder(backup, own, config, &folder));
@@ -131,8 +131,8 @@ pub fn restore(
         )
     })?;
     sync_folder(parent)?;
-    in_place::complete(&target, now_us)?;
-    give_to_owner(&target)?;
+    in_place::complete_pending_move(&target, now_us)?;
+    chown_to_service_user(&target)?;
     Ok(Restored {
         last_index,
         folder: target,
@@ -146,7 +146,7 @@ fn lock_folders(
     own: &NodeSpec,
     config: &ClusterConfig,
     data_root: &Path,
-    existing: Existing,
+    existing: ExistingDataPolicy,
     now_us: i64,
 ) -> anyhow::Result<Vec<LockedFolder>> {
     let check = || {
@@ -158,7 +158,7 @@ fn lock_folders(
                     folder.display()
                 );
             }
-            if existing == Existing::Refuse {
+            if existing == ExistingDataPolicy::Refuse {
                 refuse_existing(&folder)
             } else {
                 Ok(())
@@ -166,7 +166,7 @@ fn lock_folders(
         })
     };
     check()?;
-    for status in statuses(&config.nodes)
+    for status in fetch_statuses(&config.nodes)
         .context("stop all nodes first")?
         .into_iter()
         .flatten()
@@ -180,7 +180,7 @@ fn lock_folders(
     }
     let mut locked = Vec::new();
     for node in &config.nodes {
-        if node.id == own.id || existing == Existing::SetAside {
+        if node.id == own.id || existing == ExistingDataPolicy::SetAside {
             locked.extend(LockedFolder::open(data_root, &node.id, now_us)?);
         }
     }
@@ -207,10 +207,14 @@ fn write_folder(
     let mut rng = rand::rng();
     let cluster_id = random_cluster_id(&mut rng);
     let last = write_data(backup, folder, cluster_id)?;
-    let others = config.nodes.iter().filter(|node| node.id != own.id).map(member);
+    let others = config
+        .nodes
+        .iter()
+        .filter(|node| node.id != own.id)
+        .map(member_from_spec);
     let log = ContinuedLog::new(cluster_id, last, false);
     let rng: &mut dyn Rng = &mut rng;
-    let identity = Identity::of_new_cluster(member(own), others.collect(), cluster_id, log, rng);
+    let identity = Identity::for_new_cluster(member_from_spec(own), others.collect(), cluster_id, log, rng);
     identity.store(&folder.identity_path(), &OsFiles)?;
     sync_folder(folder.path())?;
     Ok((cluster_id, last.index))
@@ -220,7 +224,7 @@ fn refuse_existing(folder: &Path) -> anyhow::Result<()> {
     let exists = folder
         .try_exists()
         .with_context(|| format!("cannot read {}", folder.display()))?;
-    if exists && !in_place::data(folder)?.is_empty() {
+    if exists && !in_place::data_file_names(folder)?.is_empty() {
         bail!(
             "{} exists. A backup is restored only where no node has data: stop the nodes and add --replace, which \
              sets their data aside, or use another --data-root",
@@ -248,7 +252,7 @@ fn write_data(
     if let Some(cut) = backup.cut {
         let index_dir = folder.index_dir();
         fs::create_dir_all(&index_dir).with_context(|| format!("cannot create {}", index_dir.display()))?;
-        OsFiles.replace(&index_dir.join(CUT), &backup.snapshot)?;
+        OsFiles.replace(&index_dir.join(CUT_SNAPSHOT_FILE), &backup.snapshot)?;
         log.raise_version(backup.log_format, Box::new(|_| ()));
         log.purge(cut.term, cut.index, Box::new(|_| ()));
     }
@@ -313,7 +317,7 @@ mod tests {
     use super::*;
 
     /// Restores a backup of 8 MiB to a disk with this much free space.
-    fn restore_with(free_bytes: u64) -> anyhow::Result<LogId> {
+    fn restore_with_free_space(free_bytes: u64) -> anyhow::Result<LogId> {
         let entry = |index| {
             let log_id = LogId { term: 1, index };
             let payload = vec![7; 1 << 20];
@@ -322,7 +326,7 @@ mod tests {
         };
         let entries: Vec<Bytes> = (0..8).map(entry).collect();
         let (mut encoder, begin) = backup::Encoder::begin(ClusterId(9), 17, (0, 7), &[], 1)?;
-        let file = [begin, encoder.entries(entries.iter()), encoder.end()].concat();
+        let file = [begin, encoder.encode_entries(entries.iter()), encoder.end()].concat();
         let disk = Arc::new(MemoryDisk::new());
         disk.set_free_bytes(Some(free_bytes));
         let options = LogOptions::new(Stamp { cluster: 1, group: 0 });
@@ -333,11 +337,14 @@ mod tests {
 
     #[test]
     fn a_backup_is_restored_only_if_all_of_it_fits_on_the_disk() {
-        assert_eq!(restore_with(64 << 20).unwrap(), LogId { term: 1, index: 7 });
-        assert!(restore_with(25 << 20).is_ok());
+        assert_eq!(
+            restore_with_free_space(64 << 20).unwrap(),
+            LogId { term: 1, index: 7 }
+        );
+        assert!(restore_with_free_space(25 << 20).is_ok());
         // Start at 1 MiB, because the log cannot even be created on a completely full disk.
         for free_mib in 1..24 {
-            let error = restore_with(free_mib << 20).unwrap_err();
+            let error = restore_with_free_space(free_mib << 20).unwrap_err();
             let expected = "not enough free disk space: the data needs 25 MiB";
             assert!(error.to_string().contains(expected), "{free_mib} MiB: {error:#}");
         }

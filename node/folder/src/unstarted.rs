@@ -16,24 +16,24 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use wiber_net::admin::statuses;
+use wiber_net::admin::fetch_statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     ids::ClusterId,
 };
 
 use crate::{
-    atomic_file::{OsFiles, at, sync_folder},
-    data_dir::{DataDirError, IDENTITY_FILE, LAMPORT_FILE, lock_by_hand, set_aside},
-    identity::{ContinuedLog, Identity, member},
+    atomic_file::{OsFiles, error_with_path, sync_folder},
+    data_dir::{DataDirError, IDENTITY_FILE, LAMPORT_FILE, lock_for_maintenance, set_aside},
+    identity::{ContinuedLog, Identity, member_from_spec},
     in_place,
     origin::ORIGIN_FILE,
 };
 
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A restored data folder with which no node has started yet.
-struct Unstarted {
+struct UnusedRestore {
     name: String,
     path: PathBuf,
     cluster_id: ClusterId,
@@ -42,7 +42,7 @@ struct Unstarted {
 
 /// Blocks while the node `own` has no data and `data_root` contains a restored backup that no node has used. Returns
 /// whether `own` has taken over that backup. `say` is called with messages for the operator.
-pub fn settle(
+pub fn resolve_unused_restore(
     data_root: &Path,
     own: &NodeSpec,
     config: &ClusterConfig,
@@ -68,7 +68,7 @@ pub fn settle(
             nested.display()
         );
     }
-    let Some(found) = Unstarted::find(data_root, id)? else {
+    let Some(found) = UnusedRestore::find(data_root, id)? else {
         return Ok(false);
     };
     let (name, path) = (&found.name, found.path.display());
@@ -88,7 +88,7 @@ pub fn settle(
     loop {
         // Ask for the node's status first, and check the folder second. A node writes into its folder before it
         // answers, so this order cannot mistake a used folder for an unused one.
-        let status = statuses(slice::from_ref(named))?
+        let status = fetch_statuses(slice::from_ref(named))?
             .into_iter()
             .flatten()
             .find(|status| status.id == *name);
@@ -97,7 +97,7 @@ pub fn settle(
         }
         let settled = match status {
             Some(status) if status.cluster_id.is_none() => {
-                Some(found.give_to(own, config, data_root, now_us).map(|()| {
+                Some(found.reassign_to_node(own, config, data_root, now_us).map(|()| {
                     say(format!(
                         "{name} runs with another data root, so {id} takes the restored backup"
                     ));
@@ -135,14 +135,14 @@ pub fn settle(
                     .with_context(|| format!("{id} cannot move the restored backup in {path}. {ways_out}"));
             }
         }
-        thread::sleep(PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Returns whether a node's folder contains data. A node that was only prepared, or has never found a cluster, has an
 /// identity but no data. A damaged folder is reported later, not here.
 fn has_data(folder: &Path, id: &str) -> bool {
-    folder.join(in_place::RESTORED).exists()
+    folder.join(in_place::RESTORED_DIR).exists()
         || match Identity::load(&folder.join(IDENTITY_FILE), id, &OsFiles) {
             Ok(Some(identity)) => identity.cluster_id.is_some(),
             Ok(None) => folder.join(LAMPORT_FILE).exists(),
@@ -155,7 +155,7 @@ fn is_unused(folder: &Path) -> bool {
     has(IDENTITY_FILE) && !has(LAMPORT_FILE) && !has(ORIGIN_FILE)
 }
 
-impl Unstarted {
+impl UnusedRestore {
     fn find(data_root: &Path, own: &str) -> anyhow::Result<Option<Self>> {
         let entries = match fs::read_dir(data_root) {
             Err(error)
@@ -166,7 +166,7 @@ impl Unstarted {
             {
                 return Ok(None);
             }
-            entries => entries.map_err(|error| at(data_root, "cannot read", &error))?,
+            entries => entries.map_err(|error| error_with_path(data_root, "cannot read", &error))?,
         };
         Ok(entries.flatten().find_map(|entry| {
             let (name, path) = (entry.file_name().into_string().ok()?, entry.path());
@@ -175,7 +175,7 @@ impl Unstarted {
             if name.contains('.') || !is_unused(&path) {
                 return None;
             }
-            // Try both node names: after a crash in `give_to`, the identity file already contains the name `own`. Skip
+            // Try both node names: after a crash in `reassign_to_node`, the identity file already contains the name `own`. Skip
             // a folder with a damaged identity, because the folder's own node reports the damage.
             let load = |name: &str| Identity::load(&path.join(IDENTITY_FILE), name, &OsFiles).ok()?;
             let identity = load(&name).or_else(|| load(own))?;
@@ -190,7 +190,7 @@ impl Unstarted {
 
     /// Hands the restored folder to the node `own`. The node's name needs to change only in the identity file: the log
     /// does not contain the name yet, because the new cluster's first entry is written at the first start.
-    fn give_to(
+    fn reassign_to_node(
         &self,
         own: &NodeSpec,
         config: &ClusterConfig,
@@ -200,14 +200,21 @@ impl Unstarted {
         ensure!(!self.path.is_symlink(), "it is a link");
         let target = data_root.join(&own.id);
         fs::create_dir_all(&target)?;
-        let _locks = (lock_by_hand(&target, now_us)?, lock_by_hand(&self.path, now_us)?);
+        let _locks = (
+            lock_for_maintenance(&target, now_us)?,
+            lock_for_maintenance(&self.path, now_us)?,
+        );
         ensure!(is_unused(&self.path), "another node has used it");
         if target.join(IDENTITY_FILE).exists() {
             in_place::set_aside(&target, now_us)?;
         }
-        let others = config.nodes.iter().filter(|node| node.id != own.id).map(member);
-        Identity::of_new_cluster(
-            member(own),
+        let others = config
+            .nodes
+            .iter()
+            .filter(|node| node.id != own.id)
+            .map(member_from_spec);
+        Identity::for_new_cluster(
+            member_from_spec(own),
             others.collect(),
             self.cluster_id,
             self.log,
@@ -220,9 +227,9 @@ impl Unstarted {
         if output.exists() {
             fs::remove_dir_all(output)?;
         }
-        fs::rename(&self.path, target.join(in_place::RESTORED))?;
+        fs::rename(&self.path, target.join(in_place::RESTORED_DIR))?;
         sync_folder(&target)?;
         sync_folder(data_root)?;
-        Ok(in_place::complete(&target, now_us)?)
+        Ok(in_place::complete_pending_move(&target, now_us)?)
     }
 }

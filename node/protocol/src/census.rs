@@ -64,7 +64,7 @@ impl Census {
     pub fn new<'a>(nodes: impl IntoIterator<Item = &'a NodeSpec>) -> Self {
         let mut census = Self { votes: Vec::new() };
         for node in nodes {
-            if census.address(node).is_none() {
+            if census.voter_with_address(node).is_none() {
                 census.votes.push((node.clone(), None));
             }
         }
@@ -139,7 +139,7 @@ impl Census {
             )));
         }
         if best.covered * 2 < self.votes.len()
-            && let Some(stranger) = self.stranger_in(best.line)
+            && let Some(stranger) = self.find_unlisted_member(best.line)
         {
             return Err(Doubt(format!(
                 "{} seems to be in another cluster: most of the addresses are not members of its cluster {cluster_id}, \
@@ -167,7 +167,7 @@ impl Census {
         }
     }
 
-    fn address(&self, node: &NodeSpec) -> Option<&NodeSpec> {
+    fn voter_with_address(&self, node: &NodeSpec) -> Option<&NodeSpec> {
         let mut voters = self.votes.iter().map(|(voter, _)| voter);
         voters.find(|voter| is_same_address(voter, node))
     }
@@ -199,15 +199,15 @@ impl Census {
 
     /// Returns a member in `line` that is not among the census's addresses. Such a member shows that the addresses were
     /// meant for another cluster.
-    fn stranger_in<'a>(&self, line: &'a NodesLine) -> Option<&'a NodeSpec> {
+    fn find_unlisted_member<'a>(&self, line: &'a NodesLine) -> Option<&'a NodeSpec> {
         // Return `None` if none of the members is among the census's addresses. That is normal if the client uses
         // forwarded ports or other host names, so the member list then proves nothing.
         let mut members = line.nodes.iter();
-        let (member, voter) = members.find_map(|member| Some((member, self.address(member)?)))?;
+        let (member, voter) = members.find_map(|member| Some((member, self.voter_with_address(member)?)))?;
         let has_names = member.id == voter.id;
         // Ignore a member with a new name, because it may have replaced one of the given nodes.
         let is_new_name =
             |member: &NodeSpec| has_names && self.votes.iter().all(|(voter, _)| voter.id != member.id);
-        (line.nodes.iter()).find(|member| self.address(member).is_none() && !is_new_name(member))
+        (line.nodes.iter()).find(|member| self.voter_with_address(member).is_none() && !is_new_name(member))
     }
 }

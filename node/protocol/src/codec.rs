@@ -65,7 +65,7 @@ impl Reader {
 
     /// Returns an error unless at least `len` bytes remain.
     #[inline]
-    fn need(&self, what: &'static str, len: usize) -> Result<(), DecodeError> {
+    fn ensure_remaining(&self, what: &'static str, len: usize) -> Result<(), DecodeError> {
         let have = self.buf.len();
         if len > have {
             return Err(DecodeError::Short {
@@ -80,12 +80,12 @@ impl Reader {
     /// Returns the next `len` bytes. The slice shares the input's memory.
     #[inline]
     pub fn take(&mut self, what: &'static str, len: usize) -> Result<Bytes, DecodeError> {
-        self.need(what, len)?;
+        self.ensure_remaining(what, len)?;
         Ok(self.buf.split_to(len))
     }
 
     pub fn skip(&mut self, what: &'static str, len: usize) -> Result<(), DecodeError> {
-        self.need(what, len)?;
+        self.ensure_remaining(what, len)?;
         self.buf.advance(len);
         Ok(())
     }
@@ -95,27 +95,27 @@ impl Reader {
 
     #[inline]
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
-        self.need(what, 1)?;
+        self.ensure_remaining(what, 1)?;
         Ok(self.buf.get_u8())
     }
 
     pub fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
-        self.need(what, 2)?;
+        self.ensure_remaining(what, 2)?;
         Ok(self.buf.get_u16_le())
     }
 
     pub fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
-        self.need(what, 4)?;
+        self.ensure_remaining(what, 4)?;
         Ok(self.buf.get_u32_le())
     }
 
     pub fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
-        self.need(what, 8)?;
+        self.ensure_remaining(what, 8)?;
         Ok(self.buf.get_u64_le())
     }
 
     pub fn u128(&mut self, what: &'static str) -> Result<u128, DecodeError> {
-        self.need(what, 16)?;
+        self.ensure_remaining(what, 16)?;
         Ok(self.buf.get_u128_le())
     }
 
@@ -203,7 +203,7 @@ impl Reader {
     #[inline]
     pub(crate) fn text_as<T: for<'a> From<&'a str>>(&mut self, what: &'static str) -> Result<T, DecodeError> {
         let len = self.count(what)?;
-        self.need(what, len)?;
+        self.ensure_remaining(what, len)?;
         let text = std::str::from_utf8(&self.buf[..len])
             .map(T::from)
             .map_err(|_| DecodeError::NotUtf8 { what })?;

@@ -20,7 +20,7 @@ mod summary;
 
 use serde::Deserialize;
 
-use self::fault::Fault;
+use self::fault::LineFault;
 pub use self::limits::LimitsEntry;
 pub use self::rules::is_node_id;
 pub use self::security::{TlsDir, TlsEntry, UserEntry};
@@ -209,12 +209,12 @@ impl NodeSpec {
 
     /// Returns a port that both nodes would use on the same host, if there is one.
     fn shared_port(&self, other: &Self) -> Option<u16> {
-        let shared = |port: &u16| self.has_host_of(other) && other.ports().contains(port);
+        let shared = |port: &u16| self.is_on_same_host(other) && other.ports().contains(port);
         self.ports().into_iter().find(shared)
     }
 
     /// Returns whether both nodes run on the same host. `localhost` and `::1` count as 127.0.0.1.
-    fn has_host_of(&self, other: &Self) -> bool {
+    fn is_on_same_host(&self, other: &Self) -> bool {
         let name = |host: &str| match host.to_ascii_lowercase() {
             local if local == "localhost" || local == "::1" => "127.0.0.1".to_owned(),
             other => other,
@@ -236,7 +236,7 @@ pub struct ConfigError {
 impl ConfigFile {
     /// Parses the bytes of a configuration file, in UTF-8 or UTF-16. `file` is the file's name in error messages.
     pub fn parse_bytes(bytes: &[u8], file: &str) -> Result<Self, ConfigError> {
-        read::config(bytes).map_err(|Fault(line, reason)| ConfigError {
+        read::read_config(bytes).map_err(|LineFault(line, reason)| ConfigError {
             file: file.to_owned(),
             line,
             reason,

@@ -37,13 +37,13 @@ const FLAG_TRACED: u8 = 1;
 pub enum EntryKind {
     /// The first entry of a leader's term. It has no payload.
     Blank = 0,
-    /// A batch of records, see [`crate::record`].
+    /// A batch of records, see [`crate::any_record`].
     Records = 1,
     /// A cluster membership, see [`crate::membership`].
     Membership = 2,
     /// A retention decision in log format 1, see [`Cut`].
     Cut = 3,
-    /// A decision about limits, retention or log cleaning (compaction) in log format 2, see [`crate::upkeep`].
+    /// A decision about limits, retention or log cleaning (compaction) in log format 2, see [`crate::any_upkeep`].
     Upkeep = 4,
 }
 
@@ -220,7 +220,7 @@ impl Entry {
 mod tests {
     use super::*;
 
-    fn sample() -> Entry {
+    fn sample_entry() -> Entry {
         Entry::encode(
             GroupId(7),
             LogId { term: 3, index: 41 },
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn an_entry_decodes_to_itself() {
-        let entry = sample();
+        let entry = sample_entry();
         assert_eq!(Entry::decode(entry.bytes().clone()).as_ref(), Ok(&entry));
         assert_eq!(&entry.payload()[..], b"payload");
         assert_eq!(entry.group(), GroupId(7));
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_detected() {
-        let good = sample().bytes().to_vec();
+        let good = sample_entry().bytes().to_vec();
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn a_truncated_entry_is_refused() {
-        let good = sample();
+        let good = sample_entry();
         for len in 0..good.bytes().len() {
             assert!(
                 Entry::decode(good.bytes().slice(..len)).is_err(),

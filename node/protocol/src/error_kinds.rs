@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// A kind has at most this many characters.
-const KIND_CHARS: usize = 160;
+const MAX_KIND_CHARS: usize = 160;
 
 /// Returns the line of a job's error that names the cause, or else how its last attempt has ended.
 pub fn cause(job: &ListedJob) -> String {
@@ -39,10 +39,10 @@ pub fn cause(job: &ListedJob) -> String {
 
 /// Returns the start of the line that names the cause of an error. `kind` is the worker's name for the error.
 pub fn cause_line(error: &str, kind: Option<&str>) -> String {
-    error_headline(error, kind).chars().take(KIND_CHARS).collect()
+    error_headline(error, kind).chars().take(MAX_KIND_CHARS).collect()
 }
 
-fn is_type(word: &str) -> bool {
+fn is_error_type_name(word: &str) -> bool {
     word.ends_with("Error") || word.ends_with("Exception")
 }
 
@@ -64,7 +64,7 @@ pub fn pieces(cause: &str) -> impl Iterator<Item = (&str, String)> {
                 .any(|name| word.eq_ignore_ascii_case(name));
             after_http = if is_http { 3 } else { after_http.max(1) - 1 };
             let varies = is_hex || word.contains(|letter: char| letter.is_ascii_digit() || letter == '@');
-            let is_folded = varies && !is_status && !is_type(word);
+            let is_folded = varies && !is_status && !is_error_type_name(word);
             (
                 piece,
                 [if is_folded { "#" } else { word }, &piece[word.len()..]].concat(),
@@ -72,14 +72,14 @@ pub fn pieces(cause: &str) -> impl Iterator<Item = (&str, String)> {
         })
 }
 
-fn folded(cause: &str) -> String {
+fn mask_variable_parts(cause: &str) -> String {
     pieces(cause).map(|(_, folded)| folded).collect()
 }
 
 /// Returns a short hash that identifies the kind of a job's error, without revealing the error's text.
 pub fn kind(job: &ListedJob) -> String {
     let mut hasher = std::hash::DefaultHasher::new();
-    folded(&cause(job)).hash(&mut hasher);
+    mask_variable_parts(&cause(job)).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
@@ -118,7 +118,7 @@ mod tests {
             ),
             ("  größe überschritten  ", "größe überschritten"),
         ] {
-            assert_eq!(folded(&cause_line(error, None)), expected);
+            assert_eq!(mask_variable_parts(&cause_line(error, None)), expected);
         }
     }
 

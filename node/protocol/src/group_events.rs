@@ -12,7 +12,7 @@ const MAX_EVENTS: usize = 24;
 /// Maximum number of offset ranges in an event. Further records are only counted.
 const MAX_RANGES: usize = 8;
 /// If the same thing happens to further records within this time, they are merged into the existing event.
-const MERGE_MS: i64 = 2_000;
+const MERGE_WINDOW_MS: i64 = 2_000;
 
 /// A bounded list of events, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Events {
     /// Adds an event about the record at `offset`, or merges it into a recent event of the same kind.
     pub fn note(&mut self, at_ms: i64, kind: Kind, member: Option<u64>, from: Option<u64>, offset: u64) {
         let same = (self.0.iter_mut().rev())
-            .take_while(|event| event.at_ms > at_ms - MERGE_MS)
+            .take_while(|event| event.at_ms > at_ms - MERGE_WINDOW_MS)
             .find(|event| (event.kind, event.member, event.from) == (kind, member, from))
             .filter(|event| !event.offsets.iter().any(|range| range.contains(offset)));
         if let Some(event) = same {

@@ -409,14 +409,14 @@ pub struct WorkerTerms {
 
 /// Shortens an error to the size that the cluster keeps for a job. Keeps the start and the end, and marks the cut.
 pub fn kept_error(error: &str) -> String {
-    const MARK_BYTES: usize = 64;
-    const HALF_BYTES: usize = (MAX_JOB_ERROR_BYTES - MARK_BYTES) / 2;
+    const CUT_MARK_BYTES: usize = 64;
+    const KEPT_HALF_BYTES: usize = (MAX_JOB_ERROR_BYTES - CUT_MARK_BYTES) / 2;
     if error.len() <= MAX_JOB_ERROR_BYTES {
         return error.to_owned();
     }
     let (cut, rest) = (
-        error.floor_char_boundary(HALF_BYTES),
-        error.ceil_char_boundary(error.len() - HALF_BYTES),
+        error.floor_char_boundary(KEPT_HALF_BYTES),
+        error.ceil_char_boundary(error.len() - KEPT_HALF_BYTES),
     );
     format!(
         "{}\n[… {} bytes left out …]\n{}",

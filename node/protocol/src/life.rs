@@ -42,7 +42,7 @@ pub struct LifeStep {
     pub kind: LifeStepKind,
     /// The number of deliveries so far. A redrive resets this count.
     pub attempt: u64,
-    /// For `delivered`: the number of the member, or 0 for a pull. For `dead_lettered` and `produced`: the offset of
+    /// For `delivered`: the number of the member, or 0 for a pull. For `mark_dead_lettered` and `produced`: the offset of
     /// the new record.
     pub number: u64,
     /// For `delivered`: the worker's address or node. For `nacked` and `rejected`: the worker's error. For `produced`:

@@ -170,7 +170,7 @@ impl std::fmt::Display for Change {
 mod tests {
     use super::*;
 
-    fn read(json: &str) -> Result<Change, String> {
+    fn parse_change(json: &str) -> Result<Change, String> {
         let request: ChangeRequest = serde_json::from_str(json).map_err(|error| error.to_string())?;
         request.change()
     }
@@ -197,7 +197,7 @@ mod tests {
                 },
             ),
         ] {
-            assert_eq!(read(json), Ok(change), "{json}");
+            assert_eq!(parse_change(json), Ok(change), "{json}");
         }
     }
 
@@ -225,7 +225,7 @@ mod tests {
                 "cannot replace itself",
             ),
         ] {
-            let error = read(json).unwrap_err();
+            let error = parse_change(json).unwrap_err();
             assert!(error.contains(reason), "{json}: {error}");
         }
     }

@@ -17,8 +17,8 @@ pub struct Pattern(String);
 #[error("in a topic pattern, > must be the last part; it matches one or more parts")]
 pub struct MisplacedRest;
 
-const ANY_PART: &str = "*";
-const REST: &str = ">";
+const ONE_PART_WILDCARD: &str = "*";
+const TAIL_WILDCARD: &str = ">";
 
 impl std::fmt::Display for Pattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -31,7 +31,7 @@ impl Pattern {
     pub fn new(text: &str) -> Result<Self, MisplacedRest> {
         let mut parts = text.split('.').rev();
         parts.next();
-        if parts.any(|part| part == REST) {
+        if parts.any(|part| part == TAIL_WILDCARD) {
             return Err(MisplacedRest);
         }
         Ok(Self(text.to_owned()))
@@ -49,7 +49,7 @@ impl Pattern {
         let literal = self
             .0
             .split('.')
-            .take_while(|part| *part != ANY_PART && *part != REST);
+            .take_while(|part| *part != ONE_PART_WILDCARD && *part != TAIL_WILDCARD);
         let len: usize = literal.map(|part| part.len() + 1).sum();
         &self.0[..len.min(self.0.len())]
     }
@@ -57,27 +57,32 @@ impl Pattern {
     /// Returns whether the pattern is a plain topic name, without `*` and `>`.
     pub fn is_literal(&self) -> bool {
         !self.0.bytes().any(|byte| matches!(byte, b'*' | b'>'))
-            || !self.0.split('.').any(|part| part == ANY_PART || part == REST)
+            || !self
+                .0
+                .split('.')
+                .any(|part| part == ONE_PART_WILDCARD || part == TAIL_WILDCARD)
     }
 
     /// Returns whether this pattern matches every topic that the pattern `other` matches.
     pub fn covers(&self, other: &str) -> bool {
         // Match `other` as if it were a topic name. Its `*` and `>` are then matched only by a wildcard of this
         // pattern. That alone would let `a.*` cover `a.>`, so also require that a final `>` is covered by a `>`.
-        let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(REST);
+        let is_open_ended = |pattern: &str| pattern.rsplit('.').next() == Some(TAIL_WILDCARD);
         self.matches(other) && (is_open_ended(&self.0) || !is_open_ended(other))
     }
 
     /// Returns whether some topic name matches both patterns.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let Some(equal) = equal_parts(self.0.as_bytes(), other.0.as_bytes()) else {
+        let Some(equal) = common_parts_len(self.0.as_bytes(), other.0.as_bytes()) else {
             return true;
         };
         let (mut own, mut others) = (self.0[equal..].split('.'), other.0[equal..].split('.'));
         loop {
             match (own.next(), others.next()) {
-                (None, None) | (Some(REST), Some(_)) | (Some(_), Some(REST)) => return true,
-                (Some(a), Some(b)) if a == b || a == ANY_PART || b == ANY_PART => {}
+                (None, None) | (Some(TAIL_WILDCARD), Some(_)) | (Some(_), Some(TAIL_WILDCARD)) => {
+                    return true;
+                }
+                (Some(a), Some(b)) if a == b || a == ONE_PART_WILDCARD || b == ONE_PART_WILDCARD => {}
                 _ => return false,
             }
         }
@@ -95,7 +100,7 @@ impl Pattern {
                     Some(dot) => (rest, &name[dot + 1..]),
                     None => return false,
                 },
-                _ => match equal_parts(pattern, name) {
+                _ => match common_parts_len(pattern, name) {
                     None => return true,
                     Some(0) => return false,
                     Some(bytes) => (&pattern[bytes..], &name[bytes..]),
@@ -113,14 +118,14 @@ impl Pattern {
 
 /// Returns the position of the first dot. Most parts are short, and for them a loop is quicker than `memchr`.
 fn first_dot(name: &[u8]) -> Option<usize> {
-    const SHORT: usize = 16;
-    let near = name.iter().take(SHORT).position(|byte| *byte == b'.');
-    near.or_else(|| Some(SHORT + memchr::memchr(b'.', name.get(SHORT..)?)?))
+    const SHORT_PART_BYTES: usize = 16;
+    let near = name.iter().take(SHORT_PART_BYTES).position(|byte| *byte == b'.');
+    near.or_else(|| Some(SHORT_PART_BYTES + memchr::memchr(b'.', name.get(SHORT_PART_BYTES..)?)?))
 }
 
 /// Returns the length in bytes of the leading parts that two names share, including their dots: 4 for `a.b.c` and
 /// `a.b.d`. Returns `None` if the names are equal.
-fn equal_parts(a: &[u8], b: &[u8]) -> Option<usize> {
+fn common_parts_len(a: &[u8], b: &[u8]) -> Option<usize> {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
     let mut equal = 8 * words.take_while(|(a, b)| a == b).count();
     equal += a[equal..]
@@ -194,9 +199,9 @@ mod tests {
             name in r"(abcdefg\.)?((a|b{15,17}|\*|\*a|>a|)\.){0,3}(a|\*|>|>a|)",
         ) {
             let [wanted, parts] = [&pattern, &name].map(|text| text.split('.').collect::<Vec<_>>());
-            let has_length = wanted.len() == parts.len() || (wanted.last() == Some(&REST) && wanted.len() < parts.len());
+            let has_length = wanted.len() == parts.len() || (wanted.last() == Some(&TAIL_WILDCARD) && wanted.len() < parts.len());
             let mut pairs = wanted.iter().zip(&parts);
-            let expected = has_length && pairs.all(|(wanted, part)| wanted == part || [ANY_PART, REST].contains(wanted));
+            let expected = has_length && pairs.all(|(wanted, part)| wanted == part || [ONE_PART_WILDCARD, TAIL_WILDCARD].contains(wanted));
             prop_assert_eq!(matches(&pattern, &name), expected);
         }
 
@@ -214,10 +219,10 @@ mod tests {
             prop_assert!(Pattern::new(&topic).expect("a name").is_literal());
             let at = at.index(parts.len());
             let mut with_star = parts.clone();
-            with_star[at] = ANY_PART.to_owned();
+            with_star[at] = ONE_PART_WILDCARD.to_owned();
             prop_assert!(matches(&with_star.join("."), &topic));
             let mut with_rest = parts[..at].to_vec();
-            with_rest.push(REST.to_owned());
+            with_rest.push(TAIL_WILDCARD.to_owned());
             prop_assert!(matches(&with_rest.join("."), &topic));
         }
     }

@@ -19,18 +19,18 @@ use crate::{
 
 const MAGIC: &[u8; 4] = b"WBTP";
 const VERSION: u8 = 1;
-const REQUEST: u8 = 0;
-const ANSWER: u8 = 1;
+const KIND_REQUEST: u8 = 0;
+const KIND_ANSWER: u8 = 1;
 const HEAD_BYTES: usize = 36;
 /// The size of every datagram in bytes.
 pub const PROBE_BYTES: usize = HEAD_BYTES + 64;
 
 const FLAG_STEADY: u16 = 1;
 const FLAG_SYNCHRONISED: u16 = 2;
-const FLAG_MAY_FOUND: u16 = 4;
+const FLAG_MAY_START_TIME: u16 = 4;
 const FLAG_INJECTED: u16 = 8;
 const FLAG_COURSE: u16 = 16;
-const FLAGS: u16 = 31;
+const KNOWN_FLAGS: u16 = 31;
 
 /// Maximum absolute value of a time in a datagram, in nanoseconds: about 126 years.
 const MAX_TIME_NS: i64 = 4_000_000_000_000_000_000;
@@ -104,8 +104,8 @@ impl Probe {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(PROBE_BYTES);
         let (head, kind, flags) = match self {
-            Self::Request(head) => (head, REQUEST, 0),
-            Self::Answer(head, answer) => (head, ANSWER, flags(answer)),
+            Self::Request(head) => (head, KIND_REQUEST, 0),
+            Self::Answer(head, answer) => (head, KIND_ANSWER, answer_flags(answer)),
         };
         out.put_slice(MAGIC);
         out.put_u8(VERSION);
@@ -140,10 +140,10 @@ impl Probe {
         if &magic[..] != MAGIC {
             return Err(DecodeError::unknown("probe magic", (&magic[..]).get_u32_le()));
         }
-        known("probe version", reader.u8("probe version")?, VERSION)?;
+        expect_byte("probe version", reader.u8("probe version")?, VERSION)?;
         let kind = reader.u8("probe kind")?;
         let flags = reader.u16("probe flags")?;
-        if flags & !FLAGS != 0 {
+        if flags & !KNOWN_FLAGS != 0 {
             return Err(DecodeError::unknown("probe flags", flags));
         }
         let cluster = reader.u128("probe cluster")?;
@@ -152,19 +152,19 @@ impl Probe {
             name: reader.u32("probe name")?,
             nonce: reader.u64("probe nonce")?,
         };
-        if kind == REQUEST {
+        if kind == KIND_REQUEST {
             return Ok(Self::Request(head));
         }
-        known("probe kind", kind, ANSWER)?;
+        expect_byte("probe kind", kind, KIND_ANSWER)?;
         Ok(Self::Answer(head, read_answer(&mut reader, flags)?))
     }
 }
 
-fn flags(answer: &ClockAnswer) -> u16 {
+fn answer_flags(answer: &ClockAnswer) -> u16 {
     let set = |flag: u16, holds: bool| if holds { flag } else { 0 };
     set(FLAG_STEADY, answer.course.is_some_and(|course| course.is_steady))
         | set(FLAG_SYNCHRONISED, answer.is_synchronised)
-        | set(FLAG_MAY_FOUND, answer.may_found)
+        | set(FLAG_MAY_START_TIME, answer.may_found)
         | set(FLAG_INJECTED, answer.injected_ns.is_some())
         | set(FLAG_COURSE, answer.course.is_some())
 }
@@ -173,9 +173,9 @@ fn read_answer(reader: &mut Reader, flags: u16) -> Result<ClockAnswer, DecodeErr
     let has = |flag: u16| flags & flag != 0;
     let machine = reader.u64("probe machine")?;
     let run = reader.u64("probe run")?;
-    let received_ns = time(reader, "probe received")?;
-    let sent_ns = time(reader, "probe sent")?;
-    let wall_ahead_ns = time(reader, "probe wall clock")?;
+    let received_ns = read_time(reader, "probe received")?;
+    let sent_ns = read_time(reader, "probe sent")?;
+    let wall_ahead_ns = read_time(reader, "probe wall clock")?;
     let reading_ns = reader.u32("probe reading")?;
     let rate_ppb = reader.u32("probe rate")?.cast_signed();
     if rate_ppb.unsigned_abs() > MAX_RATE_PPB.unsigned_abs() {
@@ -185,8 +185,8 @@ fn read_answer(reader: &mut Reader, flags: u16) -> Result<ClockAnswer, DecodeErr
             limit: u64::from(MAX_RATE_PPB.unsigned_abs()),
         });
     }
-    let ahead_ns = time(reader, "probe cluster time")?;
-    let injected_ns = time(reader, "probe injected")?;
+    let ahead_ns = read_time(reader, "probe cluster time")?;
+    let injected_ns = read_time(reader, "probe injected")?;
     Ok(ClockAnswer {
         machine,
         run,
@@ -200,13 +200,13 @@ fn read_answer(reader: &mut Reader, flags: u16) -> Result<ClockAnswer, DecodeErr
             is_steady: has(FLAG_STEADY),
         }),
         is_synchronised: has(FLAG_SYNCHRONISED),
-        may_found: has(FLAG_MAY_FOUND),
+        may_found: has(FLAG_MAY_START_TIME),
         injected_ns: has(FLAG_INJECTED).then_some(injected_ns),
     })
 }
 
 /// Reads a time and checks its range, so that adding and subtracting times cannot overflow.
-fn time(reader: &mut Reader, what: &'static str) -> Result<i64, DecodeError> {
+fn read_time(reader: &mut Reader, what: &'static str) -> Result<i64, DecodeError> {
     let found = reader.u64(what)?.cast_signed();
     if found.unsigned_abs() > MAX_TIME_NS.unsigned_abs() {
         return Err(DecodeError::TooLarge {
@@ -218,7 +218,7 @@ fn time(reader: &mut Reader, what: &'static str) -> Result<i64, DecodeError> {
     Ok(found)
 }
 
-fn known(what: &'static str, found: u8, expected: u8) -> Result<(), DecodeError> {
+fn expect_byte(what: &'static str, found: u8, expected: u8) -> Result<(), DecodeError> {
     if found == expected {
         return Ok(());
     }
@@ -232,7 +232,7 @@ mod tests {
 
     use super::*;
 
-    fn head() -> impl Strategy<Value = ProbeHead> {
+    fn any_head() -> impl Strategy<Value = ProbeHead> {
         (any::<u128>(), any::<u32>(), any::<u64>()).prop_map(|(cluster, name, nonce)| ProbeHead {
             cluster: (cluster != 0).then_some(ClusterId(cluster)),
             name,
@@ -240,7 +240,7 @@ mod tests {
         })
     }
 
-    fn answer() -> impl Strategy<Value = ClockAnswer> {
+    fn any_answer() -> impl Strategy<Value = ClockAnswer> {
         let time = || -MAX_TIME_NS..=MAX_TIME_NS;
         (
             (any::<u64>(), any::<u64>(), any::<u32>()),
@@ -275,7 +275,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_datagram_decodes_to_itself(head in head(), answer in answer()) {
+        fn a_datagram_decodes_to_itself(head in any_head(), answer in any_answer()) {
             for probe in [Probe::Request(head), Probe::Answer(head, answer)] {
                 let bytes = probe.encode();
                 prop_assert_eq!(bytes.len(), PROBE_BYTES);

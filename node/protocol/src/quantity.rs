@@ -109,12 +109,12 @@ fn in_largest_unit(value: u64, units: &[(&str, u64)]) -> Option<String> {
 
 /// Splits a text into a number, the unit after it, and the rest.
 fn next_term(text: &str) -> Option<(&str, &str, &str)> {
-    fn take(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
+    fn split_while(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
         let (taken, rest) = text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()));
         (taken, rest.trim_start())
     }
-    let (number, rest) = take(text.trim_start(), |c| c.is_ascii_digit() || c == '.');
-    let (unit, rest) = take(rest, char::is_alphabetic);
+    let (number, rest) = split_while(text.trim_start(), |c| c.is_ascii_digit() || c == '.');
+    let (unit, rest) = split_while(rest, char::is_alphabetic);
     (!number.is_empty()).then_some((number, unit, rest))
 }
 

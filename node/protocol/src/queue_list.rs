@@ -32,10 +32,10 @@ pub struct QueueCounts {
 impl QueueCounts {
     pub fn of(&self, state: JobStatus) -> u64 {
         let mut counts = *self;
-        *counts.of_mut(state)
+        *counts.count_mut(state)
     }
 
-    fn of_mut(&mut self, state: JobStatus) -> &mut u64 {
+    fn count_mut(&mut self, state: JobStatus) -> &mut u64 {
         match state {
             JobStatus::Delayed => &mut self.delayed,
             JobStatus::Waiting => &mut self.waiting,
@@ -143,7 +143,7 @@ impl QueueList {
         self.all.paused_count += u64::from(row.paused);
         self.all.done_per_s += row.progress.done_per_s;
         for &state in JobStatus::ALL {
-            *self.all.jobs.of_mut(state) += row.counts.of(state);
+            *self.all.jobs.count_mut(state) += row.counts.of(state);
         }
         if row
             .name

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::extras::{Delay, Extras, MAX_KEY_BYTES, Origin};
-use self::form::{Names, put_record, read_record, read_with_sender};
+use self::form::{NameTable, put_record, read_record, read_with_sender};
 pub use self::skim::{Head, Skimmed, Undecoded};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
@@ -109,8 +109,8 @@ impl Record {
     /// Returns the size that counts towards a topic's `max_bytes`, normally the body's size. For a NATS message it is the
     /// size that `nats-server` counts, with the subject, the block of headers and a fixed overhead.
     pub fn stored_bytes(&self) -> usize {
-        const PER_MESSAGE: usize = 30;
-        const PER_BLOCK: usize = 4;
+        const MESSAGE_OVERHEAD_BYTES: usize = 30;
+        const HEADER_BLOCK_OVERHEAD_BYTES: usize = 4;
         let extras = self.extras();
         let Some(message) = &extras.stream_message else {
             return self.body.len();
@@ -120,11 +120,11 @@ impl Record {
             .iter()
             .map(|(key, value)| key.len() + value.len() + ": \r\n".len());
         let headers = match &message.header_block {
-            Some(block) => PER_BLOCK + block.len(),
+            Some(block) => HEADER_BLOCK_OVERHEAD_BYTES + block.len(),
             None if self.headers.is_empty() => 0,
-            None => PER_BLOCK + "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>(),
+            None => HEADER_BLOCK_OVERHEAD_BYTES + "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>(),
         };
-        PER_MESSAGE + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
+        MESSAGE_OVERHEAD_BYTES + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
     }
 
     /// Returns the cluster time at which the record arrived in this cluster. The log is roughly sorted by this time.
@@ -173,11 +173,11 @@ impl Batch {
 
     /// Encodes the records for a log that has at least this format.
     pub fn encode_for(&self, format: u32) -> Bytes {
-        let mut names = Names::default();
+        let mut names = NameTable::default();
         let mut size = 64;
         let mut refs = Vec::with_capacity(self.records.len());
         for record in &self.records {
-            refs.push((names.topic(&record.topic), names.node(&record.node)));
+            refs.push((names.topic_index(&record.topic), names.node_index(&record.node)));
             size += 48
                 + if record.is_message() {
                     record.size_bytes()
@@ -254,7 +254,7 @@ impl Batch {
 
 /// Reads the clock and the names of a batch.
 fn read_head(reader: &mut Reader) -> Result<(u64, Vec<Arc<str>>), DecodeError> {
-    let (clock_ms, count) = read_counted_head(reader)?;
+    let (clock_ms, count) = read_clock_and_count(reader)?;
     let mut names = Vec::new();
     for _ in 0..count {
         names.push(reader.text_as("batch name")?);
@@ -263,7 +263,7 @@ fn read_head(reader: &mut Reader) -> Result<(u64, Vec<Arc<str>>), DecodeError> {
 }
 
 /// Returns a batch's clock and the number of its names.
-fn read_counted_head(reader: &mut Reader) -> Result<(u64, usize), DecodeError> {
+fn read_clock_and_count(reader: &mut Reader) -> Result<(u64, usize), DecodeError> {
     let version = reader.u8("batch version")?;
     if version != VERSION {
         return Err(DecodeError::unknown("batch version", version));

@@ -45,7 +45,7 @@ pub struct Reorder<T> {
     limits: ReorderLimits,
     /// Items that arrived late. They are released before the held items.
     late: VecDeque<T>,
-    held: BTreeMap<Position, Held<T>>,
+    held: BTreeMap<Position, HeldItem<T>>,
     /// The held items in order of arrival. The key is the arrival time in microseconds and a sequence number.
     arrivals: BTreeMap<(u64, u64), Origin>,
     bytes: usize,
@@ -61,7 +61,7 @@ pub struct Reorder<T> {
 type Position = (Origin, u64);
 
 #[derive(Debug)]
-struct Held<T> {
+struct HeldItem<T> {
     item: T,
     arrived_us: u64,
     bytes: usize,
@@ -97,7 +97,7 @@ impl<T> Reorder<T> {
         self.arrived += 1;
         self.bytes += bytes;
         self.arrivals.insert((now_us, self.arrived), origin.clone());
-        let held = Held {
+        let held = HeldItem {
             item,
             arrived_us: now_us,
             bytes,
@@ -120,7 +120,7 @@ impl<T> Reorder<T> {
         }
         let (position, _) = self.held.first_key_value()?;
         let is_due = Some(position) <= self.due.as_ref()
-            || self.is_passed(position.0.corrected_us)
+            || self.is_beyond_hold_window(position.0.corrected_us)
             || self.held.len() > self.limits.records
             || self.bytes > self.limits.bytes;
         if is_due { self.pop_first() } else { None }
@@ -154,7 +154,7 @@ impl<T> Reorder<T> {
         self.bytes
     }
 
-    fn is_passed(&self, corrected_us: i64) -> bool {
+    fn is_beyond_hold_window(&self, corrected_us: i64) -> bool {
         let hold_us = i64::try_from(self.limits.hold_us).unwrap_or(i64::MAX);
         corrected_us.saturating_add(hold_us) <= self.newest_us
     }
@@ -187,7 +187,7 @@ mod tests {
         }
     }
 
-    fn reorder<T>(records: usize, bytes: usize) -> Reorder<T> {
+    fn buffer_with_limits<T>(records: usize, bytes: usize) -> Reorder<T> {
         Reorder::new(ReorderLimits {
             hold_us: HOLD_US,
             records,
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn items_within_the_holding_time_are_reordered() {
-        let mut buffer = reorder(100, 100);
+        let mut buffer = buffer_with_limits(100, 100);
         buffer.push(0, origin(1_030, 3), 1, "c");
         buffer.push(10, origin(1_010, 1), 1, "a");
         buffer.push(20, origin(1_020, 2), 1, "b");
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_much_later_origin_releases_earlier_items() {
-        let mut buffer = reorder(100, 100);
+        let mut buffer = buffer_with_limits(100, 100);
         buffer.push(0, origin(1_000, 1), 1, 1);
         buffer.push(0, origin(1_049, 2), 1, 2);
         assert_eq!(pop_all(&mut buffer, 1), []);
@@ -239,7 +239,7 @@ mod tests {
             arrivals in proptest::collection::vec((0_u64..30, 0_i64..200, 0_usize..10), 0..120),
             (records, bytes) in (1_usize..20, 1_usize..60),
         ) {
-            let mut buffer = reorder(records, bytes);
+            let mut buffer = buffer_with_limits(records, bytes);
             let (mut now_us, mut given) = (0, Vec::new());
             let mut arrived = Vec::new();
             for (lamport, (pause_us, corrected_us, size)) in (1_u64..).zip(arrivals) {

@@ -254,14 +254,14 @@ impl Schedule {
     /// Returns the size that counts towards [`MAX_SCHEDULES_BYTES`]. It is at least the encoded size of the schedule,
     /// including its name and counters.
     pub fn size_bytes(&self) -> usize {
-        const FIXED_BYTES: usize = 256;
+        const OVERHEAD_BYTES: usize = 256;
         let of_times = match &self.times {
             Times::Cron { expression, zone } => expression.len() + zone.len(),
             Times::EveryMs(_) => 0,
         };
         let headers = self.headers.iter().flat_map(|(key, value)| [key, value]);
         let texts = headers.chain(&self.key).chain([&self.topic, &self.text]);
-        FIXED_BYTES + of_times + texts.map(|text| text.len() + 3).sum::<usize>()
+        OVERHEAD_BYTES + of_times + texts.map(|text| text.len() + 3).sum::<usize>()
     }
 }
 

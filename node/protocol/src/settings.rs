@@ -72,7 +72,7 @@ pub struct Field {
 
 impl Field {
     /// The defaults for the fields that a row of a settings table leaves out.
-    const BLANK: Self = Self {
+    const ROW_DEFAULTS: Self = Self {
         name: "",
         tag: 0,
         since: 0,

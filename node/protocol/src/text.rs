@@ -2,7 +2,7 @@
 //! reach a terminal, and hides secrets.
 
 /// A byte that never occurs in UTF-8.
-const INVALID: u8 = 0xff;
+const INVALID_UTF8_BYTE: u8 = 0xff;
 
 /// Returns whether a terminal would obey the character instead of showing it. Besides control characters, these are
 /// the characters that reorder text (Unicode TR 9, section 2).
@@ -107,9 +107,11 @@ impl Decoder {
         }
         self.pending.extend_from_slice(piece);
         let (mut out, mut at) = (Vec::new(), 0);
-        while let Some(mut code) = self.unit(at) {
+        while let Some(mut code) = self.code_unit_at(at) {
             if self.unit_bytes == 2 && (0xd800..0xdc00).contains(&code) {
-                let Some(low) = self.unit(at + 2) else { break };
+                let Some(low) = self.code_unit_at(at + 2) else {
+                    break;
+                };
                 if (0xdc00..0xe000).contains(&low) {
                     code = 0x1_0000 + ((code - 0xd800) << 10) + (low - 0xdc00);
                     at += 2;
@@ -118,18 +120,18 @@ impl Decoder {
             at += self.unit_bytes;
             match char::from_u32(code) {
                 Some(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-                None => out.push(INVALID),
+                None => out.push(INVALID_UTF8_BYTE),
             }
         }
         self.pending.drain(..at);
         if is_last && !self.pending.is_empty() {
-            out.push(INVALID);
+            out.push(INVALID_UTF8_BYTE);
         }
         out
     }
 
     /// Returns the code unit at a position of the pending bytes, if the unit is complete.
-    fn unit(&self, at: usize) -> Option<u32> {
+    fn code_unit_at(&self, at: usize) -> Option<u32> {
         let bytes = self.pending.get(at..at + self.unit_bytes)?.iter();
         let append = |unit: u32, byte: &u8| unit << 8 | u32::from(*byte);
         Some(if self.is_big_endian {
@@ -144,7 +146,7 @@ impl Decoder {
 mod tests {
     use super::*;
 
-    fn decoded(bytes: &[u8], piece_bytes: usize) -> Vec<u8> {
+    fn decode_in_pieces(bytes: &[u8], piece_bytes: usize) -> Vec<u8> {
         let mut decoder = Decoder::detect(bytes);
         let pieces = bytes.chunks(piece_bytes);
         let mut out: Vec<u8> = pieces.flat_map(|piece| decoder.decode(piece, false)).collect();
@@ -163,7 +165,7 @@ mod tests {
                 codes().flat_map(u32::to_le_bytes).collect(),
                 codes().flat_map(u32::to_be_bytes).collect(),
             ] {
-                proptest::prop_assert_eq!(decoded(&bytes, piece_bytes), text.as_bytes());
+                proptest::prop_assert_eq!(decode_in_pieces(&bytes, piece_bytes), text.as_bytes());
             }
         }
     }
@@ -173,10 +175,10 @@ mod tests {
         for text in ["hi", "привет мир\n"] {
             for order in [u16::to_le_bytes, u16::to_be_bytes] {
                 let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-                assert_eq!(decoded(&bytes, 3), text.as_bytes());
+                assert_eq!(decode_in_pieces(&bytes, 3), text.as_bytes());
             }
         }
-        assert_eq!(decoded(b"a\0b\0c\n", 3), b"a\0b\0c\n");
+        assert_eq!(decode_in_pieces(b"a\0b\0c\n", 3), b"a\0b\0c\n");
     }
 
     #[test]
@@ -195,6 +197,6 @@ mod tests {
 
     #[test]
     fn a_broken_character_stays_invalid() {
-        assert_eq!(&decoded(b"\xff\xfe\x01\xd8\n\0a", 1)[3..], b"\xff\n\xff");
+        assert_eq!(&decode_in_pieces(b"\xff\xfe\x01\xd8\n\0a", 1)[3..], b"\xff\n\xff");
     }
 }

@@ -65,15 +65,15 @@ impl TopicAction {
 }
 
 /// Selects the encoding for values that are settings of a topic.
-struct OfTopic;
+struct TopicSettingsStyle;
 
 wire! { Compact:
     enum TopicAction {
         0 => Create { settings, from_one },
-        1 => Set(settings as OfTopic),
+        1 => Set(settings as TopicSettingsStyle),
         2 => Delete,
         3 => Purge { before, key },
         4 => Cancel { id },
     }
 }
-wire_with! { OfTopic, Values, |values, out| values.put(out), |reader, _| Self::read(TopicPolicy::FIELDS, reader) }
+wire_with! { TopicSettingsStyle, Values, |values, out| values.put(out), |reader, _| Self::read(TopicPolicy::FIELDS, reader) }

@@ -28,19 +28,19 @@ use crate::{
     record::{Batch, MAX_BODY_BYTES, Origin, Record, Skimmed},
 };
 
-const LIMITS: u8 = 0;
-const EXPIRE: u8 = 1;
-const CHUNK: u8 = 2;
-const CUT: u8 = 3;
-const FORMAT_3: u8 = 4;
-const ERASE: u8 = 5;
-const LATER_FORMAT: u8 = 6;
-const POLICY: u8 = 12;
-const SEAL: u8 = 16;
-const CANCEL_ERASE: u8 = 17;
-const FREE_DONE: u8 = 18;
-const MAX_ENDED_JOBS: u8 = 19;
-const GAP: u8 = 20;
+const TAG_LIMITS: u8 = 0;
+const TAG_EXPIRE: u8 = 1;
+const TAG_CHUNK: u8 = 2;
+const TAG_CUT: u8 = 3;
+const TAG_FORMAT_3: u8 = 4;
+const TAG_ERASE: u8 = 5;
+const TAG_LATER_FORMAT: u8 = 6;
+const TAG_POLICY: u8 = 12;
+const TAG_SEAL: u8 = 16;
+const TAG_CANCEL_ERASE: u8 = 17;
+const TAG_FREE_DONE: u8 = 18;
+const TAG_MAX_ENDED_JOBS: u8 = 19;
+const TAG_GAP: u8 = 20;
 
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
@@ -181,22 +181,22 @@ impl Upkeep {
     pub fn encode(self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
-            Self::Limits(limits) => put!(&mut out, LIMITS, limits),
-            Self::Format(3, limits) => put!(&mut out, FORMAT_3, limits),
-            Self::Format(later, limits) => put!(&mut out, LATER_FORMAT, later, limits),
-            Self::Policy(policy) => put!(&mut out, POLICY, policy),
-            Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
-            Self::MaxEndedJobs(count) => put!(&mut out, MAX_ENDED_JOBS, count),
-            Self::Gap(ms) => put!(&mut out, GAP, ms),
-            Self::Erase => out.put_u8(ERASE),
-            Self::CancelErase => out.put_u8(CANCEL_ERASE),
-            Self::FreeDone => out.put_u8(FREE_DONE),
-            Self::Seal => out.put_u8(SEAL),
+            Self::Limits(limits) => put!(&mut out, TAG_LIMITS, limits),
+            Self::Format(3, limits) => put!(&mut out, TAG_FORMAT_3, limits),
+            Self::Format(later, limits) => put!(&mut out, TAG_LATER_FORMAT, later, limits),
+            Self::Policy(policy) => put!(&mut out, TAG_POLICY, policy),
+            Self::Expire { last_index } => put!(&mut out, TAG_EXPIRE, last_index),
+            Self::MaxEndedJobs(count) => put!(&mut out, TAG_MAX_ENDED_JOBS, count),
+            Self::Gap(ms) => put!(&mut out, TAG_GAP, ms),
+            Self::Erase => out.put_u8(TAG_ERASE),
+            Self::CancelErase => out.put_u8(TAG_CANCEL_ERASE),
+            Self::FreeDone => out.put_u8(TAG_FREE_DONE),
+            Self::Seal => out.put_u8(TAG_SEAL),
             Self::Chunk(chunk) => {
-                out.put_u8(CHUNK);
+                out.put_u8(TAG_CHUNK);
                 chunk.put(&mut out);
             }
-            Self::Cut { last_index } => put!(&mut out, CUT, last_index),
+            Self::Cut { last_index } => put!(&mut out, TAG_CUT, last_index),
         }
         out.freeze()
     }
@@ -204,21 +204,21 @@ impl Upkeep {
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let step = match reader.u8("upkeep step")? {
-            LIMITS => Self::Limits(reader.get("limits")?),
-            FORMAT_3 => Self::Format(3, reader.get("limits")?),
-            LATER_FORMAT => Self::Format(read_format(&mut reader)?, reader.get("limits")?),
-            POLICY => Self::Policy(reader.get("policy")?),
-            EXPIRE => Self::Expire {
+            TAG_LIMITS => Self::Limits(reader.get("limits")?),
+            TAG_FORMAT_3 => Self::Format(3, reader.get("limits")?),
+            TAG_LATER_FORMAT => Self::Format(read_format(&mut reader)?, reader.get("limits")?),
+            TAG_POLICY => Self::Policy(reader.get("policy")?),
+            TAG_EXPIRE => Self::Expire {
                 last_index: reader.varint("expiry index")?,
             },
-            CHUNK => return Chunk::read(reader).map(Self::Chunk),
-            MAX_ENDED_JOBS => Self::MaxEndedJobs(reader.varint("limit of ended jobs")?),
-            ERASE => Self::Erase,
-            CANCEL_ERASE => Self::CancelErase,
-            SEAL => Self::Seal,
-            GAP => Self::Gap(reader.varint("gap")?),
-            FREE_DONE => Self::FreeDone,
-            CUT => Self::Cut {
+            TAG_CHUNK => return Chunk::read(reader).map(Self::Chunk),
+            TAG_MAX_ENDED_JOBS => Self::MaxEndedJobs(reader.varint("limit of ended jobs")?),
+            TAG_ERASE => Self::Erase,
+            TAG_CANCEL_ERASE => Self::CancelErase,
+            TAG_SEAL => Self::Seal,
+            TAG_GAP => Self::Gap(reader.varint("gap")?),
+            TAG_FREE_DONE => Self::FreeDone,
+            TAG_CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },
             other => return Err(DecodeError::unknown("upkeep step", other)),
@@ -230,25 +230,25 @@ impl Upkeep {
     /// Returns the oldest log format that has this encoded decision.
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
-            [LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
-            [MAX_ENDED_JOBS | GAP, ..] => 5,
-            [POLICY | SEAL | CANCEL_ERASE, ..] => 4,
-            [FORMAT_3 | ERASE, ..] => 3,
+            [TAG_LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
+            [TAG_MAX_ENDED_JOBS | TAG_GAP, ..] => 5,
+            [TAG_POLICY | TAG_SEAL | TAG_CANCEL_ERASE, ..] => 4,
+            [TAG_FORMAT_3 | TAG_ERASE, ..] => 3,
             _ => 2,
         }
     }
 
     pub fn is_erase(payload: &[u8]) -> bool {
-        payload == [ERASE]
+        payload == [TAG_ERASE]
     }
 
     pub fn is_seal(payload: &[u8]) -> bool {
-        payload == [SEAL]
+        payload == [TAG_SEAL]
     }
 
     /// Returns whether an encoded decision is a [`Chunk`], without decoding it.
     pub fn is_chunk(payload: &[u8]) -> bool {
-        payload.first() == Some(&CHUNK)
+        payload.first() == Some(&TAG_CHUNK)
     }
 }
 
@@ -282,7 +282,7 @@ impl Chunk {
             records: places
                 .iter()
                 .zip(records)
-                .map(|(place, record)| place.with(record))
+                .map(|(place, record)| place.with_record(record))
                 .collect(),
         })
     }
@@ -300,14 +300,14 @@ impl CopyPlace {
     /// Splits a chunk into the places of its records, and the encoded batch with which the entry ends.
     pub fn of_chunk(entry: &Entry) -> Result<(Vec<Self>, Bytes), DecodeError> {
         let mut reader = Reader::new(entry.payload());
-        if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != CHUNK {
+        if entry.kind != EntryKind::Upkeep || reader.u8("upkeep step")? != TAG_CHUNK {
             return Err(DecodeError::unknown("log index of a chunk", entry.log_id.index));
         }
         let (.., places) = read_places(&mut reader)?;
         Ok((places, reader.rest()))
     }
 
-    fn with(&self, record: Record) -> Copied {
+    fn with_record(&self, record: Record) -> Copied {
         Copied {
             origin: self.origin,
             term: self.term,
@@ -380,6 +380,8 @@ impl SkimmedChunk {
     }
 
     pub fn record(&self, place: &CopyPlace) -> Result<Copied, DecodeError> {
-        self.batch.record(place.position).map(|record| place.with(record))
+        self.batch
+            .record(place.position)
+            .map(|record| place.with_record(record))
     }
 }

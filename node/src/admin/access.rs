@@ -14,13 +14,17 @@ use axum::{
 };
 use wiber_net::names::bare;
 
-pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
+pub(super) async fn check_host_header(
+    State(host_names): State<Arc<[String]>>,
+    request: Request,
+    next: Next,
+) -> Response {
     // Accept any host name for a health probe. Probes use the names of services and load balancers, and their answers
     // are public anyway.
     let is_probe = super::login::is_probe(&request);
     let asked = request.uri().host().or_else(|| host_header(request.headers()));
     match asked {
-        Some(name) if is_probe || is_own(name, &host_names) => next.run(request).await,
+        Some(name) if is_probe || is_accepted_host(name, &host_names) => next.run(request).await,
         Some(_) => (
             StatusCode::FORBIDDEN,
             "this node has another host name; use its IP address, localhost or its host in cluster.yaml, or add this name to `aliases` there\n",
@@ -30,8 +34,8 @@ pub(super) async fn check(State(host_names): State<Arc<[String]>>, request: Requ
     }
 }
 
-/// Like [`check`], but also accepts the names that only a private network can have.
-pub(super) async fn check_service(
+/// Like [`check_host_header`], but also accepts the names that only a private network can have.
+pub(super) async fn check_service_host(
     host_names: State<Arc<[String]>>,
     request: Request,
     next: Next,
@@ -47,7 +51,7 @@ pub(super) async fn check_service(
     {
         next.run(request).await
     } else {
-        check(host_names, request, next).await
+        check_host_header(host_names, request, next).await
     }
 }
 
@@ -58,7 +62,7 @@ fn host_header(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Returns whether a request with the `Host` header `asked` is accepted. The header is a host, with or without a port.
-fn is_own(asked: &str, host_names: &[String]) -> bool {
+fn is_accepted_host(asked: &str, host_names: &[String]) -> bool {
     let name = without_port(asked);
     let literal = name
         .strip_prefix('[')
@@ -101,7 +105,7 @@ mod tests {
             "Box7.lan",
             "box7:9201",
         ] {
-            assert!(is_own(own, &names), "{own}");
+            assert!(is_accepted_host(own, &names), "{own}");
         }
         for foreign in [
             "",
@@ -114,7 +118,7 @@ mod tests {
             "box7.lan:x",
             "127.0.0.1:9201:80",
         ] {
-            assert!(!is_own(foreign, &names), "{foreign}");
+            assert!(!is_accepted_host(foreign, &names), "{foreign}");
         }
     }
 }

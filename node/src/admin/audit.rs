@@ -13,10 +13,10 @@ use axum::{
 use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
 use wiber_broker::Session;
-use wiber_telemetry::audit::{Outcome, listed_json};
+use wiber_telemetry::audit::{Outcome, format_json_fields};
 
 /// Returns the action name for a request's audit line, or `None` if the request is not audited here.
-fn action(method: &Method, path: &str) -> Option<&'static str> {
+fn audit_action(method: &Method, path: &str) -> Option<&'static str> {
     Some(match path {
         "/backup" => "back up",
         _ if method.is_safe() => return None,
@@ -34,7 +34,8 @@ fn action(method: &Method, path: &str) -> Option<&'static str> {
 
 pub(super) async fn log(request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path().to_owned());
-    let Some((action, session)) = action(method, &path).zip(request.extensions().get::<Session>()) else {
+    let Some((action, session)) = audit_action(method, &path).zip(request.extensions().get::<Session>())
+    else {
         return next.run(request).await;
     };
     let entry = Arc::new(Mutex::new(Some(
@@ -46,7 +47,7 @@ pub(super) async fn log(request: Request, next: Next) -> Response {
     let request = request.map(|body| {
         Body::from_stream(body.into_data_stream().inspect_ok(move |bytes| {
             seen.extend_from_slice(bytes);
-            if let Some((entry, details)) = described.lock().as_mut().zip(listed_json(&seen)) {
+            if let Some((entry, details)) = described.lock().as_mut().zip(format_json_fields(&seen)) {
                 entry.describe(&details);
             }
         }))

@@ -13,7 +13,8 @@ use wiber_protocol::ids::ClusterId;
 
 use super::{login::forbidden, post::json_body};
 
-const BINARY: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/octet-stream")];
+const BINARY_CONTENT_TYPE: [(header::HeaderName, &str); 1] =
+    [(header::CONTENT_TYPE, "application/octet-stream")];
 
 #[derive(Deserialize)]
 pub(super) struct Position {
@@ -24,12 +25,14 @@ pub(super) struct Position {
 
 pub(super) async fn handle(Extension(session): Extension<Session>) -> Response {
     let parts = session.backup().await;
-    parts.map_or_else(refuse, |parts| (BINARY, Body::from_stream(parts)).into_response())
+    parts.map_or_else(refuse, |parts| {
+        (BINARY_CONTENT_TYPE, Body::from_stream(parts)).into_response()
+    })
 }
 
 pub(super) async fn entries(Extension(session): Extension<Session>, Query(at): Query<Position>) -> Response {
     let piece = session.backup_piece(at.cluster_id, at.after, at.checksum).await;
-    piece.map_or_else(refuse, |piece| (BINARY, piece).into_response())
+    piece.map_or_else(refuse, |piece| (BINARY_CONTENT_TYPE, piece).into_response())
 }
 
 pub(super) async fn news(Extension(session): Extension<Session>, headers: HeaderMap, body: Body) -> Response {

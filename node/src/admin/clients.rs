@@ -17,7 +17,7 @@ use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, 
 
 use super::{
     Refusal,
-    login::{Monitor, Operate},
+    login::{MonitorAccess, OperatorAccess},
     post::large_json_body,
 };
 
@@ -30,13 +30,13 @@ pub(crate) trait Ports: Send + Sync {
     fn request(&self, request: NatsRequest, session: Session) -> BoxFuture<'_, Result<NatsMessage, Refusal>>;
 }
 
-type Shared = State<Arc<dyn Ports>>;
+type PortsState = State<Arc<dyn Ports>>;
 
 pub(crate) fn routes(ports: Arc<dyn Ports>) -> Router {
     Router::new()
         .route(
             "/clients",
-            get(async |ports: Shared, Monitor(report)| Json(ports.clients(&report))),
+            get(async |ports: PortsState, MonitorAccess(report)| Json(ports.clients(&report))),
         )
         .route("/nats/tail", post(tail))
         .route("/nats/request", post(request))
@@ -49,8 +49,8 @@ async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T,
 }
 
 async fn tail(
-    Monitor(report): Monitor,
-    ports: Shared,
+    MonitorAccess(report): MonitorAccess,
+    ports: PortsState,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<NatsMessages>, Refusal> {
@@ -60,8 +60,8 @@ async fn tail(
 }
 
 async fn request(
-    _: Operate,
-    ports: Shared,
+    _: OperatorAccess,
+    ports: PortsState,
     Extension(session): Extension<Session>,
     headers: HeaderMap,
     body: Body,

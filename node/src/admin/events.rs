@@ -31,12 +31,12 @@ use tokio_util::sync::CancellationToken;
 use wiber_broker::Report;
 use wiber_protocol::status::Role;
 
-use super::{Admin, login::Monitor};
+use super::{Admin, login::MonitorAccess};
 
 /// Maximum number of listeners of `/events`. At this limit, a new listener gets HTTP 503.
 pub(super) const MAX_LISTENERS: usize = 32;
 /// A change is reported at the next multiple of this interval in cluster time. A new role or term is reported at once.
-const BEAT_US: i64 = 100_000;
+const REPORT_INTERVAL_US: i64 = 100_000;
 /// Maximum time between two status documents. The ages and percentiles in a document change even if nothing happens.
 const STATUS_REFRESH: Duration = Duration::from_secs(1);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -77,7 +77,7 @@ impl Events {
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                () = self.next_reason(report, &mut changed, sent_at, sent_state) => {}
+                () = self.await_next_status_due(report, &mut changed, sent_at, sent_state) => {}
             }
             sent_at = Instant::now();
             sent_state = report.role_and_term();
@@ -88,7 +88,7 @@ impl Events {
     }
 
     /// Waits until the next status document is due.
-    async fn next_reason(
+    async fn await_next_status_due(
         &self,
         report: &Report,
         changed: &mut watch::Receiver<u64>,
@@ -104,7 +104,7 @@ impl Events {
         {
             return;
         }
-        let until_beat_us = BEAT_US - report.cluster_us().rem_euclid(BEAT_US);
+        let until_beat_us = REPORT_INTERVAL_US - report.cluster_us().rem_euclid(REPORT_INTERVAL_US);
         let beat = Instant::now() + Duration::from_micros(until_beat_us.unsigned_abs());
         loop {
             // Also end the wait on the first status change after the due time (`beat`), without waiting for the timer.
@@ -130,7 +130,7 @@ fn document(report: &Report) -> Arc<str> {
     }
 }
 
-pub(super) async fn handle(State(admin): State<Admin>, Monitor(report): Monitor) -> Response {
+pub(super) async fn handle(State(admin): State<Admin>, MonitorAccess(report): MonitorAccess) -> Response {
     let Ok(permit) = Arc::clone(&admin.events.listeners).try_acquire_owned() else {
         let refusal =
             format!("all {MAX_LISTENERS} places for readers of /events are taken; try again later\n");

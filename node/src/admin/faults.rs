@@ -10,35 +10,35 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use wiber_broker::clock::FaultError;
 use wiber_protocol::status::{Fault, InjectedFault};
 
-use super::{Refusal, login::Operate, post::json_body};
+use super::{Refusal, login::OperatorAccess, post::json_body};
 
 const CLOCK_EXAMPLE: &str = r#"send JSON such as {"skew_ms": 250, "drift_ppm": 30}"#;
 const SET_EXAMPLE: &str = r#"send JSON such as {"kind": "delay", "node": "n1", "to": "n2", "amount": 40}"#;
 
 pub(super) async fn clock(
-    Operate(controls): Operate,
+    OperatorAccess(controls): OperatorAccess,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<InjectedFault>, Refusal> {
-    answer(controls.inject_clock(read(&headers, body, CLOCK_EXAMPLE).await?))
+    to_json_or_refusal(controls.inject_clock(read(&headers, body, CLOCK_EXAMPLE).await?))
 }
 
 /// Answers with the faults that are now in effect.
 pub(super) async fn set(
-    Operate(controls): Operate,
+    OperatorAccess(controls): OperatorAccess,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Vec<Fault>>, Refusal> {
-    answer(controls.set_fault(read(&headers, body, SET_EXAMPLE).await?))
+    to_json_or_refusal(controls.set_fault(read(&headers, body, SET_EXAMPLE).await?))
 }
 
 pub(super) async fn heal(
-    Operate(controls): Operate,
+    OperatorAccess(controls): OperatorAccess,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Vec<Fault>>, Refusal> {
     read::<IgnoredAny>(&headers, body, "send {}").await?;
-    answer(controls.heal_faults())
+    to_json_or_refusal(controls.heal_faults())
 }
 
 async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body, example: &str) -> Result<T, Refusal> {
@@ -52,7 +52,7 @@ async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body, example: &st
     serde_json::from_slice(&bytes).map_err(|error| invalid(&error.to_string()))
 }
 
-fn answer<T>(result: Result<T, FaultError>) -> Result<Json<T>, Refusal> {
+fn to_json_or_refusal<T>(result: Result<T, FaultError>) -> Result<Json<T>, Refusal> {
     result.map(Json).map_err(|error| match error {
         FaultError::NotAllowed => (StatusCode::FORBIDDEN, format!("{error}\n")),
         FaultError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, format!("{error}\n")),
@@ -60,15 +60,15 @@ fn answer<T>(result: Result<T, FaultError>) -> Result<Json<T>, Refusal> {
 }
 
 #[derive(serde::Deserialize)]
-struct Allow {
+struct AllowFaultsRequest {
     key: String,
 }
 
 pub(super) async fn allow(
-    Operate(controls): Operate,
+    OperatorAccess(controls): OperatorAccess,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Vec<Fault>>, Refusal> {
-    let Allow { key } = read(&headers, body, "use the Faults page").await?;
-    answer(controls.allow_faults(&key).map(|()| Vec::new()))
+    let AllowFaultsRequest { key } = read(&headers, body, "use the Faults page").await?;
+    to_json_or_refusal(controls.allow_faults(&key).map(|()| Vec::new()))
 }

@@ -8,7 +8,7 @@ use hyper_util::service::TowerToHyperService;
 use tokio::{task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit},
+    accept::{Accepted, Acceptor, RefusalAnswer},
     http::{self, HeadLimits},
     listening::Listener,
 };
@@ -25,7 +25,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Accepts the connections that `gate` admits, until `shutdown` is cancelled. Returns when the last one has ended.
 pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, shutdown: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Http, shutdown.clone())
+    let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Http, shutdown.clone())
         .allowing_pauses(Arc::default());
     let mut connections = JoinSet::new();
     loop {
@@ -38,9 +38,9 @@ pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, s
         };
         let (gate, router, shutdown) = (gate.clone(), router.clone(), shutdown.clone());
         let serve = move |stream, caller| {
-            let router = router.layer(from_fn_with_state(caller, login::check));
+            let router = router.layer(from_fn_with_state(caller, login::authenticate_request));
             http::serve(
-                wiber_net::probes::Restoring::new(stream),
+                wiber_net::probes::ProbeRestoreGuard::new(stream),
                 TowerToHyperService::new(router),
                 HEAD_LIMITS,
                 shutdown,

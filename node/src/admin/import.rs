@@ -18,23 +18,23 @@ use wiber_protocol::{
 use super::{Refusal, login::forbidden, members::refuse, post::binary_body};
 
 pub(super) async fn post(Extension(session): Extension<Session>, headers: HeaderMap, body: Body) -> Response {
-    match Box::pin(step(&session, &headers, body)).await {
+    match Box::pin(run_import_step(&session, &headers, body)).await {
         Ok(answer) => Json(answer).into_response(),
         Err((StatusCode::FORBIDDEN, reason)) => forbidden(reason),
         Err((status, reason)) => refuse(status, &reason),
     }
 }
 
-async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answer, Refusal> {
+async fn run_import_step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answer, Refusal> {
     let bytes = body.size_hint().upper().and_then(|bytes| bytes.try_into().ok());
     let _memory = session
-        .input()
-        .for_large_input(bytes.unwrap_or(MAX_REQUEST_BYTES).min(MAX_REQUEST_BYTES))
+        .input_budget()
+        .reserve_large_input(bytes.unwrap_or(MAX_REQUEST_BYTES).min(MAX_REQUEST_BYTES))
         .await;
     let bytes = binary_body(headers, body, "`wiber import --from` sends it", MAX_REQUEST_BYTES).await?;
     let request = Reader::new(bytes).get("request");
     let request = request.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
-    let session = Box::pin(named(session, headers)).await?;
+    let session = Box::pin(session_for_attempt(session, headers)).await?;
     let answer = async {
         let streams = session.streams(Instant::now() + LEADER_TIMEOUT).await?;
         streams.import(request).await
@@ -51,7 +51,7 @@ async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answ
 
 /// Revokes the earlier attempts of an import step, so that they cannot take effect later. Returns a session whose
 /// connection has the name of this attempt.
-async fn named(session: &Session, headers: &HeaderMap) -> Result<Session, Refusal> {
+async fn session_for_attempt(session: &Session, headers: &HeaderMap) -> Result<Session, Refusal> {
     let text_of = |header| {
         headers
             .get(header)

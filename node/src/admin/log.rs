@@ -4,16 +4,16 @@ use axum::{Json, extract::Query, http::StatusCode};
 use serde::Deserialize;
 use wiber_protocol::log_page::LogPage;
 
-use super::{Refusal, login::Monitor};
+use super::{Refusal, login::MonitorAccess};
 
 #[derive(Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct LogQuery {
     index: Option<u64>,
 }
 
 pub(super) async fn handle(
-    Monitor(report): Monitor,
-    Query(wanted): Query<Wanted>,
+    MonitorAccess(report): MonitorAccess,
+    Query(wanted): Query<LogQuery>,
 ) -> Result<Json<LogPage>, Refusal> {
     let page = report.log_page(wanted.index.unwrap_or(u64::MAX)).await;
     page.map(Json).map_err(|error| {

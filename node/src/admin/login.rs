@@ -1,5 +1,5 @@
 //! Logs in the user of each request (HTTP Basic authentication). A handler declares the access that it needs through an
-//! argument of the type [`Monitor`] or [`Operate`].
+//! argument of the type [`MonitorAccess`] or [`OperatorAccess`].
 
 use axum::{
     extract::{FromRequestParts, Request, State},
@@ -13,16 +13,20 @@ use wiber_net::tls::Credentials;
 use crate::security::{Caller, Login};
 
 /// The reports of the node, if the request's user may monitor it.
-pub(super) struct Monitor(pub Report);
+pub(super) struct MonitorAccess(pub Report);
 
 /// The controls of the node, if the request's user may operate the cluster.
-pub(super) struct Operate(pub Controls);
+pub(super) struct OperatorAccess(pub Controls);
 
 pub(super) fn is_probe(request: &Request) -> bool {
     matches!(request.uri().path(), "/healthz" | "/readyz")
 }
 
-pub(super) async fn check(State(caller): State<Caller>, mut request: Request, next: Next) -> Response {
+pub(super) async fn authenticate_request(
+    State(caller): State<Caller>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let sent = request.headers().get(header::AUTHORIZATION);
     let sent = sent.map(|value| Credentials::from_header(value.as_bytes()));
     let mut response = if is_probe(&request) {
@@ -72,7 +76,7 @@ fn session(request: &Parts) -> &Session {
         .expect("every request but a probe has logged in")
 }
 
-impl<S: Sync> FromRequestParts<S> for Monitor {
+impl<S: Sync> FromRequestParts<S> for MonitorAccess {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
@@ -80,7 +84,7 @@ impl<S: Sync> FromRequestParts<S> for Monitor {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Operate {
+impl<S: Sync> FromRequestParts<S> for OperatorAccess {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {

@@ -22,12 +22,12 @@ use wiber_protocol::{
 };
 
 use super::{
-    login::{Monitor, Operate},
+    login::{MonitorAccess, OperatorAccess},
     post::json_body,
 };
 
 const EXAMPLE: &str = r#"send JSON such as {"action": "add", "id": "n4"}"#;
-const LOCAL: &str = "local";
+const LOCAL_QUERY: &str = "local";
 const LOCAL_MEMBERS: &str = "/members?local";
 /// Timeout for the leader's answer to a GET. After that, the node answers with what it knows itself.
 const GET_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The body of an error.
 #[derive(Serialize, Deserialize)]
-struct Detail<'a> {
+struct ErrorBody<'a> {
     detail: Cow<'a, str>,
     /// Whether it is certain that nothing was changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -57,14 +57,14 @@ fn unavailable(detail: &str, unchanged: bool) -> Response {
 
 fn refuse_with(status: StatusCode, detail: &str, unchanged: bool) -> Response {
     let detail = detail.into();
-    (status, Json(Detail { detail, unchanged })).into_response()
+    (status, Json(ErrorBody { detail, unchanged })).into_response()
 }
 
 fn is_local(query: Option<&str>) -> bool {
-    query == Some(LOCAL)
+    query == Some(LOCAL_QUERY)
 }
 
-pub(super) async fn get(Monitor(report): Monitor, RawQuery(query): RawQuery) -> Response {
+pub(super) async fn get(MonitorAccess(report): MonitorAccess, RawQuery(query): RawQuery) -> Response {
     if let Some(leader) = report.members().1.filter(|_| !is_local(query.as_deref())) {
         let answer = admin::fetch(&leader, admin::get(LOCAL_MEMBERS), GET_TIMEOUT).await;
         // Use the leader's answer only if it parses and still names that node as the leader. The node may run an older
@@ -80,7 +80,7 @@ pub(super) async fn get(Monitor(report): Monitor, RawQuery(query): RawQuery) -> 
 }
 
 pub(super) async fn post(
-    Operate(controls): Operate,
+    OperatorAccess(controls): OperatorAccess,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
     body: Body,
@@ -113,12 +113,12 @@ pub(super) async fn post(
         }
     };
     if is_local(query.as_deref()) {
-        if let Some(refusal) = outdated(operator, seen_index) {
+        if let Some(refusal) = refuse_if_outdated(operator, seen_index) {
             return refusal;
         }
-        let changed = operator.change(&request).await;
+        let changed = operator.change_members(&request).await;
         let unchanged = changed == Err(ChangeError::NoMajority);
-        return answer(operator, changed)
+        return change_response(operator, changed)
             .unwrap_or_else(|| unavailable(&why_unavailable(operator), unchanged));
     }
     change(operator, request, seen_index, LEADER_TIMEOUT, || {
@@ -128,7 +128,7 @@ pub(super) async fn post(
 }
 
 /// Refuses a request if the members have changed since its client saw them, see [`HEADER_SEEN_INDEX`].
-fn outdated(operator: &Operator, seen_index: Option<u64>) -> Option<Response> {
+fn refuse_if_outdated(operator: &Operator, seen_index: Option<u64>) -> Option<Response> {
     let reason = "the members have changed since this request was made";
     (operator.members().membership_index > seen_index?)
         .then(|| refuse(StatusCode::PRECONDITION_FAILED, reason))
@@ -144,7 +144,7 @@ fn why_unavailable(operator: &Operator) -> String {
 
 /// Returns the HTTP response to a request for a membership change. Returns `None` if another node must do the change,
 /// or if there is no majority.
-fn answer(operator: &Operator, changed: Result<(), ChangeError>) -> Option<Response> {
+fn change_response(operator: &Operator, changed: Result<(), ChangeError>) -> Option<Response> {
     let (status, reason) = match changed {
         Ok(()) => return Some(Json(operator.members()).into_response()),
         Err(ChangeError::NotLeader | ChangeError::NoMajority) => return None,
@@ -170,13 +170,13 @@ pub(super) async fn change(
     // count towards the timeout.
     let mut failing_since = Instant::now();
     loop {
-        if let Some(refusal) = outdated(operator, seen_index) {
+        if let Some(refusal) = refuse_if_outdated(operator, seen_index) {
             return refusal;
         }
-        let (asked, has_led) = (Instant::now(), operator.leads());
-        let changed = operator.change(&request).await;
+        let (asked, has_led) = (Instant::now(), operator.is_leader());
+        let changed = operator.change_members(&request).await;
         let unchanged = changed == Err(ChangeError::NoMajority);
-        if let Some(answer) = answer(operator, changed) {
+        if let Some(answer) = change_response(operator, changed) {
             return answer;
         }
         if has_led && !unchanged {
@@ -188,7 +188,7 @@ pub(super) async fn change(
         }
         let reason = if let Some(leader) = other_leader() {
             let asked = Instant::now();
-            match pass_on(&leader, &request, seen_index, &other_leader).await {
+            match forward_to_leader(&leader, &request, seen_index, &other_leader).await {
                 ForwardResult::Answered(response) => return response,
                 ForwardResult::NotSent(reason) => reason,
                 ForwardResult::Lost => {
@@ -220,7 +220,7 @@ enum ForwardResult {
 }
 
 /// Passes a request to `leader`, and waits for the answer as long as that node remains the leader.
-async fn pass_on(
+async fn forward_to_leader(
     leader: &NodeSpec,
     request: &ChangeRequest,
     seen_index: Option<u64>,
@@ -257,8 +257,8 @@ async fn pass_on(
         () = lost => return ForwardResult::Lost,
     };
     match answer {
-        Ok((StatusCode::SERVICE_UNAVAILABLE, body)) => match serde_json::from_slice::<Detail<'_>>(&body) {
-            Ok(Detail { detail, unchanged }) if unchanged => ForwardResult::NotSent(detail.into_owned()),
+        Ok((StatusCode::SERVICE_UNAVAILABLE, body)) => match serde_json::from_slice::<ErrorBody<'_>>(&body) {
+            Ok(ErrorBody { detail, unchanged }) if unchanged => ForwardResult::NotSent(detail.into_owned()),
             _ => ForwardResult::Lost,
         },
         Err(_) => ForwardResult::Lost,

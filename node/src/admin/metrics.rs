@@ -19,35 +19,35 @@ use wiber_protocol::status::{NodeStatus, PeerStatus, Role};
 use wiber_telemetry::metrics::{Kind, Page};
 
 pub(crate) use self::{
-    groups::{add_troubled, render_jobs, render_sleepers, render_troubles},
+    groups::{add_troubled_groups, render_jobs, render_sleeping_jobs, render_troubles},
     names::render_names,
-    times::render_older,
+    times::render_legacy_names,
 };
 
 /// Returns the node's metrics. `rpcs_left_out` is the number of RPCs that are missing in the trace because of
 /// sampling.
 pub(crate) fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u64) -> Page {
     let mut page = Page::default();
-    identity(&mut page, status);
-    positions(&mut page, status);
+    render_identity(&mut page, status);
+    render_log_positions(&mut page, status);
     members::render(&mut page, status);
     verdict::render(&mut page, status);
-    peers(&mut page, &status.peers);
-    topics(&mut page, status);
+    render_peers(&mut page, &status.peers);
+    render_topics(&mut page, status);
     groups::render(&mut page, status);
-    storage(&mut page, status);
+    render_storage(&mut page, status);
     integrity::render(&mut page, &status.storage);
     capacity::render(&mut page, status);
     configuration::render(&mut page, status);
-    clock::clock(&mut page, &status.clock);
-    local_counters(&mut page, counters, rpcs_left_out);
+    clock::render_clock(&mut page, &status.clock);
+    render_local_counters(&mut page, counters, rpcs_left_out);
     load::render(&mut page, counters);
     nats::render(&mut page, counters);
     times::render(&mut page, status, counters);
     page
 }
 
-fn identity(page: &mut Page, status: &NodeStatus) {
+fn render_identity(page: &mut Page, status: &NodeStatus) {
     let cluster = status.cluster_id.map(|id| id.to_string()).unwrap_or_default();
     let raft_id = status.raft_id.to_string();
     let labels = [
@@ -69,16 +69,16 @@ fn identity(page: &mut Page, status: &NodeStatus) {
         );
     }
     let has_leader = u8::from(status.leader.is_some() && status.majority_lost_ms().is_none());
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_has_leader",
         "1 if the node knows the current leader. 0 on a leader that no majority answers.",
         has_leader,
     );
-    page.single(Kind::Gauge, "wiber_term", "The current Raft term.", status.term);
+    page.write_single_metric(Kind::Gauge, "wiber_term", "The current Raft term.", status.term);
 }
 
-fn positions(page: &mut Page, status: &NodeStatus) {
+fn render_log_positions(page: &mut Page, status: &NodeStatus) {
     let positions = [
         (
             "wiber_first_log_index",
@@ -107,10 +107,10 @@ fn positions(page: &mut Page, status: &NodeStatus) {
         ),
     ];
     for (name, help, index) in positions {
-        page.single(Kind::Gauge, name, help, index);
+        page.write_single_metric(Kind::Gauge, name, help, index);
     }
     let records = status.record_count;
-    page.single(
+    page.write_single_metric(
         Kind::Counter,
         "wiber_records_total",
         "Records stored since the log began, without duplicates.",
@@ -118,7 +118,7 @@ fn positions(page: &mut Page, status: &NodeStatus) {
     );
 }
 
-fn peers(page: &mut Page, peers: &[PeerStatus]) {
+fn render_peers(page: &mut Page, peers: &[PeerStatus]) {
     page.gauge(
         "wiber_peer_connected",
         "1 while this node's connection to the peer is open.",
@@ -139,8 +139,8 @@ fn peers(page: &mut Page, peers: &[PeerStatus]) {
     }
 }
 
-fn topics(page: &mut Page, status: &NodeStatus) {
-    page.single(
+fn render_topics(page: &mut Page, status: &NodeStatus) {
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_topics",
         "Number of topics.",
@@ -177,33 +177,33 @@ fn topics(page: &mut Page, status: &NodeStatus) {
     }
 }
 
-fn storage(page: &mut Page, status: &NodeStatus) {
+fn render_storage(page: &mut Page, status: &NodeStatus) {
     let storage = &status.storage;
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_log_segments",
         "Number of the log's segment files.",
         storage.segments,
     );
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_log_bytes",
         "Size of the log's segment files, in bytes.",
         storage.bytes,
     );
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_disk_full",
         "1 if the disk is full, so that this node takes no messages. Reads continue.",
         u8::from(storage.is_full),
     );
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_disk_hung",
         "1 if reads or writes of the disk do not return, so that this node is out of service.",
         u8::from(storage.is_hung),
     );
-    page.single(
+    page.write_single_metric(
         Kind::Counter,
         "wiber_fsyncs_total",
         "Flushes of the log to disk.",
@@ -211,9 +211,9 @@ fn storage(page: &mut Page, status: &NodeStatus) {
     );
 }
 
-fn local_counters(page: &mut Page, counters: &Counters, rpcs_left_out: u64) {
+fn render_local_counters(page: &mut Page, counters: &Counters, rpcs_left_out: u64) {
     let open = counters.connections_open.load(Relaxed);
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_connections_open",
         "Open client connections.",
@@ -282,10 +282,10 @@ fn local_counters(page: &mut Page, counters: &Counters, rpcs_left_out: u64) {
         ),
     ];
     for (name, help, count) in totals {
-        page.single(Kind::Counter, name, help, count.load(Relaxed));
+        page.write_single_metric(Kind::Counter, name, help, count.load(Relaxed));
     }
     let left_out = "RPCs that the trace skipped by sampling.";
-    page.single(
+    page.write_single_metric(
         Kind::Counter,
         "wiber_trace_rpcs_left_out_total",
         left_out,

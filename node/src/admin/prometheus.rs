@@ -7,12 +7,12 @@ use axum::{
 };
 use wiber_telemetry::metrics::{CONTENT_TYPE, Kind, render_process};
 
-use super::{Admin, login::Monitor};
+use super::{Admin, login::MonitorAccess};
 use crate::admin::metrics;
 
 pub(super) async fn handle(
     State(admin): State<Admin>,
-    Monitor(report): Monitor,
+    MonitorAccess(report): MonitorAccess,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
     let (mut all_topics, mut older_names) = (false, true);
@@ -36,15 +36,15 @@ pub(super) async fn handle(
         } else {
             report.status()
         };
-        let findings = report.troubles();
-        metrics::add_troubled(&mut status, &findings.troubles);
-        let mut page = metrics::render(&status, report.counters(), report.rpcs_left_out());
-        metrics::render_jobs(&mut page, &status, |group| report.jobs_of(group));
-        metrics::render_sleepers(&mut page, &status, &findings);
+        let findings = report.troubled_groups();
+        metrics::add_troubled_groups(&mut status, &findings.troubles);
+        let mut page = metrics::render(&status, report.counters(), report.untraced_rpc_count());
+        metrics::render_jobs(&mut page, &status, |group| report.group_job_counts(group));
+        metrics::render_sleeping_jobs(&mut page, &status, &findings);
         metrics::render_troubles(&mut page, &status, &findings.troubles);
         metrics::render_names(&mut page, &report.figure_totals());
         if older_names {
-            metrics::render_older(&mut page, &status);
+            metrics::render_legacy_names(&mut page, &status);
         }
         let expiry = "wiber_certificate_expiry_timestamp_seconds";
         page.gauge(
@@ -63,14 +63,14 @@ pub(super) async fn handle(
             }
         }
         let help = "The schedules whose last run was refused, or whose next one is overdue. Only the leader counts them.";
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_schedules_failing",
             help,
             report.failing_schedules(),
         );
-        let has_failed = report.has_warning(crate::reload::WARNING);
-        page.single(
+        let has_failed = report.has_warning(crate::reload::RELOAD_WARNING_NAME);
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_reload_failed",
             "1 while a changed configuration or certificate cannot be used.",

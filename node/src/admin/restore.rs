@@ -17,8 +17,8 @@ pub(super) async fn post(Extension(session): Extension<Session>, headers: Header
     }
     let bytes = body.size_hint().upper().and_then(|bytes| bytes.try_into().ok());
     let _memory = session
-        .input()
-        .for_large_input(bytes.unwrap_or(MAX_REQUEST_BYTES).min(MAX_REQUEST_BYTES))
+        .input_budget()
+        .reserve_large_input(bytes.unwrap_or(MAX_REQUEST_BYTES).min(MAX_REQUEST_BYTES))
         .await;
     let bytes = binary_body(
         &headers,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use wiber_broker::{Controls, SwitchError};
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
-use super::{Refusal, login::Operate, post::json_body, upkeep::answer};
+use super::{Refusal, login::OperatorAccess, post::json_body, upkeep::answer};
 
 const EXAMPLE: &str = r#"send JSON such as {"log_format": 3}"#;
 
@@ -20,7 +20,11 @@ struct Request {
     log_format: u32,
 }
 
-pub(super) async fn post(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Response {
+pub(super) async fn post(
+    OperatorAccess(controls): OperatorAccess,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
     answer(switch(&controls, &headers, body)).await
 }
 

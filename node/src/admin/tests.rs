@@ -86,14 +86,14 @@ fn false_clock(faults_allowed: bool) -> ClusterClock {
     ClusterClock::new(clock.clone(), own).with_faults(clock, faults_allowed)
 }
 
-struct Served {
+struct TestServer {
     node: Arc<Node>,
     address: std::net::SocketAddr,
     shutdown: CancellationToken,
     task: JoinHandle<()>,
 }
 
-impl Served {
+impl TestServer {
     async fn start() -> Self {
         Self::start_with(true).await
     }
@@ -111,7 +111,7 @@ impl Served {
             trace: Trace::new(
                 "n1".into(),
                 1,
-                ClusterClock::alone(Arc::new(SystemClock::new())),
+                ClusterClock::standalone(Arc::new(SystemClock::new())),
                 lamport,
                 1,
             ),
@@ -163,7 +163,7 @@ impl Served {
     }
 
     /// Sends a request. Returns the status code and the whole answer.
-    async fn ask(&self, method: &str, path: &str, host: &str) -> (u16, String) {
+    async fn send_request(&self, method: &str, path: &str, host: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         let request = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
@@ -174,7 +174,7 @@ impl Served {
     }
 
     async fn get(&self, path: &str) -> (u16, String) {
-        self.ask("GET", path, "127.0.0.1:9201").await
+        self.send_request("GET", path, "127.0.0.1:9201").await
     }
 
     async fn events(&self) -> EventReader {
@@ -228,7 +228,7 @@ impl EventReader {
 
 #[tokio::test]
 async fn every_path_answers() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     assert_eq!(served.get("/healthz").await.0, 200);
     let (code, answer) = served.get("/status").await;
     assert!(
@@ -251,7 +251,7 @@ async fn every_path_answers() {
 
 #[tokio::test]
 async fn readyz_reports_whether_the_node_is_ready_now() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     assert_eq!(served.get("/readyz").await.0, 200);
     *served.node.unready.lock() = Some("no quorum answers".into());
     let (code, answer) = served.get("/readyz").await;
@@ -260,20 +260,20 @@ async fn readyz_reports_whether_the_node_is_ready_now() {
 
 #[tokio::test]
 async fn a_foreign_page_can_neither_read_nor_use_other_methods_than_get() {
-    let served = Served::start().await;
-    let (code, answer) = served.ask("GET", "/status", "evil.example:9201").await;
+    let served = TestServer::start().await;
+    let (code, answer) = served.send_request("GET", "/status", "evil.example:9201").await;
     assert!(code == 403 && !answer.contains("\"id\""), "{answer}");
     assert_eq!(
         served
-            .ask("GET", "http://evil.example/status", "127.0.0.1")
+            .send_request("GET", "http://evil.example/status", "127.0.0.1")
             .await
             .0,
         403
     );
-    assert_eq!(served.ask("GET", "/status", "box7:9201").await.0, 200);
+    assert_eq!(served.send_request("GET", "/status", "box7:9201").await.0, 200);
     for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
         assert_eq!(
-            served.ask(method, "/status", "localhost").await.0,
+            served.send_request(method, "/status", "localhost").await.0,
             405,
             "{method}"
         );
@@ -290,10 +290,10 @@ async fn a_foreign_page_can_neither_read_nor_use_other_methods_than_get() {
 
 #[tokio::test]
 async fn a_listener_gets_the_status_then_the_stored_trace_then_changes() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let record = |count| {
         for _ in 0..count {
-            served.node.trace.local(EventKind::Apply, 1, |_| {});
+            served.node.trace.record_local_event(EventKind::Apply, 1, |_| {});
         }
     };
     record(RING_EVENTS);
@@ -312,9 +312,9 @@ async fn a_listener_gets_the_status_then_the_stored_trace_then_changes() {
 
 #[tokio::test]
 async fn a_listener_gets_the_earlier_roles_that_have_left_the_ring() {
-    let served = Served::start().await;
-    served.node.trace.local(EventKind::Role, 1, |_| {});
-    (0..RING_EVENTS).for_each(|_| served.node.trace.local(EventKind::Apply, 1, |_| {}));
+    let served = TestServer::start().await;
+    served.node.trace.record_local_event(EventKind::Role, 1, |_| {});
+    (0..RING_EVENTS).for_each(|_| served.node.trace.record_local_event(EventKind::Apply, 1, |_| {}));
     let mut events = served.events().await;
     for name in ["status", "earlier_roles", "trace"] {
         assert_eq!(events.next().await.unwrap().0, name);
@@ -323,7 +323,7 @@ async fn a_listener_gets_the_earlier_roles_that_have_left_the_ring() {
 
 #[tokio::test]
 async fn ordinary_changes_are_combined_and_the_last_one_is_always_sent() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let mut events = served.events().await;
     events.status().await;
     let started = Instant::now();
@@ -344,7 +344,7 @@ async fn ordinary_changes_are_combined_and_the_last_one_is_always_sent() {
 
 #[tokio::test]
 async fn a_new_term_is_reported_at_once() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let mut events = served.events().await;
     events.status().await;
     // Normally, a document is sent at least 100 ms after the previous one. But a new term is reported at once.
@@ -364,7 +364,7 @@ async fn a_new_term_is_reported_at_once() {
 
 #[tokio::test]
 async fn the_number_of_listeners_is_limited_and_places_become_free_again() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let mut listeners = Vec::new();
     for _ in 0..events::MAX_LISTENERS {
         let mut events = served.events().await;
@@ -385,14 +385,14 @@ async fn the_number_of_listeners_is_limited_and_places_become_free_again() {
 
 #[tokio::test]
 async fn the_shutdown_closes_connections_of_listeners_that_do_not_read() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     // Add more events to the trace than the sockets can buffer, so that the node's writes block.
     for _ in 0..RING_EVENTS {
         let long = "x".repeat(8 * 1024);
         served
             .node
             .trace
-            .local(EventKind::Fault, 1, |event| event.detail = Some(long));
+            .record_local_event(EventKind::Fault, 1, |event| event.detail = Some(long));
     }
     let mut reads = served.events().await;
     let _stalled = served.events().await;
@@ -413,7 +413,7 @@ const JSON: &str = "Content-Type: application/json\r\n";
 
 #[tokio::test]
 async fn an_injected_clock_fault_is_returned() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let (code, body) = served.inject(JSON, r#"{"skew_ms": -40, "drift_ppm": 30}"#).await;
     assert_eq!(code, 200, "{body}");
     let injected: InjectedFault = serde_json::from_str(&body).unwrap();
@@ -426,7 +426,7 @@ async fn an_injected_clock_fault_is_returned() {
 
 #[tokio::test]
 async fn the_error_about_a_refused_clock_fault_says_what_to_do() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let check = async |head: &str, body: &str, code: u16, text: &str| {
         let (found, answer) = served.inject(head, body).await;
         assert!(found == code && answer.contains(text), "{body}: {found} {answer}");
@@ -444,8 +444,8 @@ async fn the_error_about_a_refused_clock_fault_says_what_to_do() {
     check(JSON, &" ".repeat(2_000), 413, "1024 bytes").await;
     let from_a_page = format!("{JSON}Origin: http://localhost:8080\r\n");
     check(&from_a_page, r#"{"skew_ms": 1}"#, 403, "web page").await;
-    assert_eq!(served.node.clock.injected(), None);
-    let served = Served::start_with(false).await;
+    assert_eq!(served.node.clock.injected_fault(), None);
+    let served = TestServer::start_with(false).await;
     let (code, body) = served.inject(JSON, r#"{"skew_ms": 1}"#).await;
     assert_eq!(
         (code, &*body),
@@ -455,7 +455,7 @@ async fn the_error_about_a_refused_clock_fault_says_what_to_do() {
 
 #[tokio::test]
 async fn a_request_to_change_the_members_is_checked_before_anything_else() {
-    let served = Served::start().await;
+    let served = TestServer::start().await;
     let check = async |head: &str, body: &str, code: u16, text: &str| {
         let (found, answer) = served.post("/members", head, body).await;
         assert!(found == code && answer.contains(text), "{body}: {found} {answer}");

@@ -10,7 +10,7 @@ use wiber_protocol::{
     queue_list::{QueueList, QueueQuery},
 };
 
-use super::login::Monitor;
+use super::login::MonitorAccess;
 
 type Answer<T> = Result<Json<T>, (StatusCode, &'static str)>;
 
@@ -36,37 +36,40 @@ pub(super) struct LifeQuery {
 }
 
 pub(super) async fn overview(
-    Monitor(report): Monitor,
+    MonitorAccess(report): MonitorAccess,
     Query(query): Query<OverviewQuery>,
 ) -> Answer<Overview> {
     answer(report.overview(query).await)
 }
 
 pub(super) async fn groups(
-    Monitor(report): Monitor,
+    MonitorAccess(report): MonitorAccess,
     Query(query): Query<GroupsQuery>,
 ) -> Answer<TopicGroups> {
     answer(report.topic_groups(&query.topic, query.group.as_deref()).await)
 }
 
 pub(super) async fn group_list(
-    Monitor(report): Monitor,
+    MonitorAccess(report): MonitorAccess,
     Query(query): Query<OverviewQuery>,
 ) -> Answer<GroupList> {
     answer(report.group_list(&query.filter).await)
 }
 
 pub(super) async fn queue_list(
-    Monitor(report): Monitor,
+    MonitorAccess(report): MonitorAccess,
     Query(query): Query<QueueQuery>,
 ) -> Answer<QueueList> {
     answer(report.queue_list(&query).await)
 }
 
-pub(super) async fn progress(Monitor(report): Monitor) -> Json<Vec<GroupSummary>> {
-    Json(report.troubles().busiest.clone())
+pub(super) async fn progress(MonitorAccess(report): MonitorAccess) -> Json<Vec<GroupSummary>> {
+    Json(report.troubled_groups().busiest.clone())
 }
 
-pub(super) async fn life(Monitor(report): Monitor, Query(query): Query<LifeQuery>) -> Answer<Life> {
-    answer(report.life(&query.topic, query.offset).await)
+pub(super) async fn life(
+    MonitorAccess(report): MonitorAccess,
+    Query(query): Query<LifeQuery>,
+) -> Answer<Life> {
+    answer(report.message_lifecycle(&query.topic, query.offset).await)
 }

@@ -15,7 +15,7 @@ use wiber_broker::{Cancelled, CleanError, EraseError, platform::runtime};
 
 use super::{
     Refusal,
-    login::{Monitor, Operate},
+    login::{MonitorAccess, OperatorAccess},
     members::refuse,
     post::json_body,
 };
@@ -43,7 +43,7 @@ fn unavailable(reason: impl std::fmt::Display) -> Refusal {
 }
 
 async fn reload(
-    _: Operate,
+    _: OperatorAccess,
     State(reloader): State<Arc<Reloader>>,
     headers: HeaderMap,
     body: Body,
@@ -60,7 +60,7 @@ async fn reload(
     .await
 }
 
-async fn clean(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Response {
+async fn clean(OperatorAccess(controls): OperatorAccess, headers: HeaderMap, body: Body) -> Response {
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
         let index = controls.clean().await.map_err(|error| match error {
@@ -74,7 +74,7 @@ async fn clean(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Re
     .await
 }
 
-async fn cancel(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Response {
+async fn cancel(OperatorAccess(controls): OperatorAccess, headers: HeaderMap, body: Body) -> Response {
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
         let cancelled = controls.cancel_clean().await.map_err(unavailable)?;
@@ -86,13 +86,16 @@ async fn cancel(Operate(controls): Operate, headers: HeaderMap, body: Body) -> R
     .await
 }
 
-async fn progress(Operate(controls): Operate, Monitor(report): Monitor) -> Response {
+async fn progress(
+    OperatorAccess(controls): OperatorAccess,
+    MonitorAccess(report): MonitorAccess,
+) -> Response {
     answer(async {
         let clean_before = controls.cleaned_before().await.map_err(unavailable)?;
         Ok(json!({
             "raft_id": report.status().raft_id,
             "clean_before": clean_before,
-            "cleans_up_to": controls.cleans_up_to().map_err(unavailable)?,
+            "cleans_up_to": controls.erasure_end_index().map_err(unavailable)?,
         }))
     })
     .await

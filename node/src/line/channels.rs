@@ -14,9 +14,9 @@ use crate::socket::{Input, Output};
 
 /// Maximum number of channels of one user, or of one address without a login. A further channel gets `ERR unavailable`
 /// and is closed.
-const MAX_OWN_CHANNELS: usize = 16_384;
+const MAX_CHANNELS_PER_USER: usize = 16_384;
 /// Maximum number of channels of all clients together. A further channel gets `ERR unavailable` and is closed.
-const MAX_CHANNELS: usize = 2 * MAX_OWN_CHANNELS;
+const MAX_CHANNELS: usize = 2 * MAX_CHANNELS_PER_USER;
 
 /// Counts the open channels of each owner (a user or an address). Each channel holds a clone of its owner's `Arc`, so
 /// the reference count gives their number.
@@ -26,16 +26,16 @@ pub(super) struct OpenChannels(BTreeMap<String, Arc<()>>);
 impl OpenChannels {
     /// Reserves another channel for `owner`, and returns the token that the channel must hold while it is open. If a
     /// limit is reached, returns the reason for the refusal.
-    fn take(&mut self, owner: &str) -> Result<Arc<()>, String> {
+    fn reserve_channel(&mut self, owner: &str) -> Result<Arc<()>, String> {
         let open = |token: &Arc<()>| Arc::strong_count(token) - 1;
         self.0.retain(|_, token| open(token) > 0);
         if self.0.values().map(open).sum::<usize>() >= MAX_CHANNELS {
             return Err(format!("too many channels: {MAX_CHANNELS} are open"));
         }
         let token = self.0.entry(owner.to_owned()).or_default();
-        if open(token) >= MAX_OWN_CHANNELS {
+        if open(token) >= MAX_CHANNELS_PER_USER {
             return Err(format!(
-                "too many channels: {MAX_OWN_CHANNELS} are open for {owner}"
+                "too many channels: {MAX_CHANNELS_PER_USER} are open for {owner}"
             ));
         }
         Ok(token.clone())
@@ -49,14 +49,14 @@ pub(super) async fn serve(
     clients: Arc<Clients>,
 ) {
     if let Some(address) = address {
-        clients.machines.note_shared(address);
+        clients.machines.mark_shared(address);
     }
     let owner = match (session.user(), address) {
         (None, Some(address)) => format!("the address {}", address.ip().to_canonical()),
         (user, _) => format!("the user {}", user.unwrap_or_default()),
     };
     let accept = |mut channel: Channel| {
-        let place = match clients.channels.lock().take(&owner) {
+        let place = match clients.channels.lock().reserve_channel(&owner) {
             Ok(place) => place,
             Err(reason) => {
                 let refusal = refusals::line(Reply::Unavailable { reason: &reason });

@@ -23,23 +23,25 @@ use wiber_protocol::line::{InputLimits, Line, LineSplitter, MAX_LINE_BYTES, Repl
 
 use self::{
     batch::OpenBatch,
-    commands::{Next, finish},
+    commands::{NextAction, finish_if_sent},
 };
 use super::{
     Clients,
-    order::{Order, Progress},
+    order::{PendingEffects, Progress},
     responder::{self, BatchStart, PendingReply},
     strangers,
 };
 use crate::{
     security::{NO_TLS_ALERT, TLS_START},
-    socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
+    socket::{
+        IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, YIELD_AFTER_BYTES, next_read_bytes,
+    },
 };
 
 /// Maximum number of commands of one connection that wait in the responder's queue. A batch of publishes counts as one
 /// command. When the queue is full, the node stops reading from the connection.
 const PENDING_REPLIES: usize = 256;
-const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
+const SLOW_INPUT_MESSAGE: &str = "the rest of a large line, message or batch did not arrive within 30 s";
 
 /// Serves one client that has logged in.
 ///
@@ -64,7 +66,7 @@ pub(super) async fn serve(
         writer: session.writer(),
         replies,
         queued_replies: 0,
-        order: Order::new(&progress),
+        order: PendingEffects::new(&progress),
         turn_bytes: 0,
         awaited: None,
         batch: None,
@@ -96,7 +98,7 @@ pub(super) async fn serve(
 }
 
 /// A command whose body has not been read yet.
-enum Awaited {
+enum AwaitingBody {
     Message(Message),
     /// A `DONE`, with the number of the messages that follow it.
     Result(Finish, Option<usize>),
@@ -109,10 +111,10 @@ struct Reader<'a> {
     writer: Writer,
     replies: mpsc::Sender<PendingReply>,
     queued_replies: u64,
-    order: Order<'a>,
+    order: PendingEffects<'a>,
     /// The bytes received since this connection last let other tasks run.
     turn_bytes: usize,
-    awaited: Option<Awaited>,
+    awaited: Option<AwaitingBody>,
     batch: Option<OpenBatch>,
     /// Where each batch starts among the records in the writer. While the writer holds batches, it holds no other
     /// records.
@@ -155,13 +157,16 @@ impl Reader<'_> {
                     self.large_input = None;
                 }
                 let next = match line {
-                    Line::Body(body) => self.body(body).await,
-                    line => self.line(line, std::mem::take(&mut is_first), &mut lines).await,
+                    Line::Body(body) => self.handle_body(body).await,
+                    line => {
+                        self.handle_line(line, std::mem::take(&mut is_first), &mut lines)
+                            .await
+                    }
                 };
                 match next {
-                    Next::More => {}
-                    Next::Finish => return true,
-                    Next::Drop => return false,
+                    NextAction::More => {}
+                    NextAction::Finish => return true,
+                    NextAction::Drop => return false,
                 }
             }
             // Publishes that arrived together are submitted together.
@@ -169,9 +174,9 @@ impl Reader<'_> {
                 return false;
             }
             match self.receive(&mut input, &mut lines).await {
-                Next::More => {}
-                Next::Finish => return true,
-                Next::Drop => return false,
+                NextAction::More => {}
+                NextAction::Finish => return true,
+                NextAction::Drop => return false,
             }
         }
     }
@@ -181,8 +186,8 @@ impl Reader<'_> {
     }
 
     /// Reads the next bytes from the client into `lines`.
-    async fn receive(&mut self, input: &mut Input, lines: &mut LineSplitter) -> Next {
-        if self.turn_bytes >= TURN_BYTES {
+    async fn receive(&mut self, input: &mut Input, lines: &mut LineSplitter) -> NextAction {
+        if self.turn_bytes >= YIELD_AFTER_BYTES {
             self.turn_bytes = 0;
             tokio::task::yield_now().await;
         }
@@ -190,11 +195,11 @@ impl Reader<'_> {
         if batch_bytes + lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
             let Some(permit) = self
                 .session
-                .input()
-                .for_large_input(self.session.max_message_bytes())
+                .input_budget()
+                .reserve_large_input(self.session.max_message_bytes())
                 .await
             else {
-                return Next::Drop;
+                return NextAction::Drop;
             };
             self.large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
         }
@@ -207,11 +212,13 @@ impl Reader<'_> {
             Some((_, until)) => timeout_at(*until, received).await,
         };
         let Ok(received) = received else {
-            let late = PendingReply::line(Reply::Unavailable { reason: SLOW_INPUT });
+            let late = PendingReply::line(Reply::Unavailable {
+                reason: SLOW_INPUT_MESSAGE,
+            });
             return self.end_with(late).await;
         };
         match received {
-            Ok(0) => finish(self.close_batch().await),
+            Ok(0) => finish_if_sent(self.close_batch().await),
             Ok(bytes) => {
                 // Reset the count if the read did not fill the buffer. The socket is then empty, so the next read will
                 // wait and let other tasks run.
@@ -221,9 +228,9 @@ impl Reader<'_> {
                     self.turn_bytes + bytes
                 };
                 self.read_bytes = next_read_bytes(read_bytes, bytes);
-                Next::More
+                NextAction::More
             }
-            Err(_) => Next::Drop,
+            Err(_) => NextAction::Drop,
         }
     }
 }

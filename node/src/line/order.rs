@@ -39,7 +39,7 @@ pub(super) enum PendingEffect {
 }
 
 impl PendingEffect {
-    pub(super) fn of_job(request: &JobRequest) -> Option<Self> {
+    pub(super) fn from_job_request(request: &JobRequest) -> Option<Self> {
         match request {
             // These requests have no pending effect, so that they do not delay the next enqueue.
             JobRequest::Wait { .. }
@@ -54,7 +54,7 @@ impl PendingEffect {
         }
     }
 
-    pub(super) fn of(command: &Command<'_>) -> Option<Self> {
+    pub(super) fn from_command(command: &Command<'_>) -> Option<Self> {
         match command {
             Command::Ping
             | Command::Nodes
@@ -85,11 +85,10 @@ impl PendingEffect {
 
     fn precedes(&self, write: &Write<'_>) -> bool {
         match (self, write.kind) {
-            (Self::Any | Self::Pull, _) | (Self::Delivery(_) | Self::Reject, Kind::Change | Kind::Purge) => {
-                true
-            }
-            (Self::Delivery(offset), Kind::Answer(first, last)) => (first..=last).contains(offset),
-            (Self::Delivery(_) | Self::Reject, _) | (Self::Sweep(_), Kind::Purge) => false,
+            (Self::Any | Self::Pull, _)
+            | (Self::Delivery(_) | Self::Reject, WriteKind::Change | WriteKind::Purge) => true,
+            (Self::Delivery(offset), WriteKind::Answer(first, last)) => (first..=last).contains(offset),
+            (Self::Delivery(_) | Self::Reject, _) | (Self::Sweep(_), WriteKind::Purge) => false,
             (Self::Sweep(topic), _) => write.topic.is_none_or(|written| written == &**topic),
         }
     }
@@ -99,11 +98,11 @@ impl PendingEffect {
 struct Write<'a> {
     /// `None` for a batch, whose topics are not known yet.
     topic: Option<&'a str>,
-    kind: Kind,
+    kind: WriteKind,
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum WriteKind {
     Messages,
     /// A consumer's answer, such as an acknowledgement, to the records in the offset range `(first, last)`.
     Answer(u64, u64),
@@ -113,24 +112,25 @@ enum Kind {
 }
 
 impl<'a> Write<'a> {
-    fn of(command: &Command<'a>) -> Option<Self> {
-        let answer =
-            |receipt: &str| receipt_offset(receipt).map_or(Kind::Messages, |at| Kind::Answer(at, at));
+    fn from_command(command: &Command<'a>) -> Option<Self> {
+        let answer = |receipt: &str| {
+            receipt_offset(receipt).map_or(WriteKind::Messages, |at| WriteKind::Answer(at, at))
+        };
         let (topic, kind) = match *command {
-            Command::Pub { topic, .. } => (Some(topic), Kind::Messages),
-            Command::Publish(ref publish) => (Some(publish.topic), Kind::Messages),
-            Command::Batch { .. } => (None, Kind::Messages),
+            Command::Pub { topic, .. } => (Some(topic), WriteKind::Messages),
+            Command::Publish(ref publish) => (Some(publish.topic), WriteKind::Messages),
+            Command::Batch { .. } => (None, WriteKind::Messages),
             Command::Ack {
                 topic, first, last, ..
-            } => (Some(topic), Kind::Answer(first, last)),
+            } => (Some(topic), WriteKind::Answer(first, last)),
             Command::Topic(TopicCommand {
                 topic,
                 op: TopicAction::Purge { .. },
                 ..
-            }) => (Some(topic), Kind::Purge),
+            }) => (Some(topic), WriteKind::Purge),
             Command::Topic(TopicCommand { topic, .. })
             | Command::DeleteGroup { topic, .. }
-            | Command::SeekGroup { topic, .. } => (Some(topic), Kind::Change),
+            | Command::SeekGroup { topic, .. } => (Some(topic), WriteKind::Change),
             Command::Work(WorkCommand {
                 topic, ref request, ..
             }) => match request {
@@ -141,7 +141,7 @@ impl<'a> Write<'a> {
                             ..
                         },
                     ..
-                } => (Some(topic), Kind::Change),
+                } => (Some(topic), WriteKind::Change),
                 WorkRequest::Answer { receipt, .. } => (Some(topic), answer(receipt)),
                 WorkRequest::Finish { receipt, .. } => (None, answer(receipt)),
                 _ => return None,
@@ -154,7 +154,7 @@ impl<'a> Write<'a> {
 
 /// The progress of the responder through its replies, which are numbered from 1.
 #[derive(Clone, Copy, Default)]
-struct Position {
+struct ResponderPosition {
     answered: u64,
     /// Whether the next reply is a pull that waits for records.
     is_waiting: bool,
@@ -164,7 +164,7 @@ struct Position {
 
 /// The responder's progress, which the reader of the same connection watches.
 #[derive(Default)]
-pub(super) struct Progress(watch::Sender<Position>);
+pub(super) struct Progress(watch::Sender<ResponderPosition>);
 
 impl Progress {
     pub(super) fn note_answered(&self) {
@@ -179,7 +179,7 @@ impl Progress {
         self.wait_for(|at| at.needed > at.answered).await;
     }
 
-    async fn wait_for(&self, holds: impl FnMut(&Position) -> bool) {
+    async fn wait_for(&self, holds: impl FnMut(&ResponderPosition) -> bool) {
         // The wait cannot fail, because `self` has the sender.
         drop(self.0.subscribe().wait_for(holds).await);
     }
@@ -194,19 +194,19 @@ pub(super) struct AwaitedReplies {
 }
 
 impl AwaitedReplies {
-    fn is_passed(self, at: &Position) -> bool {
+    fn are_answered(self, at: &ResponderPosition) -> bool {
         at.answered >= self.last || (at.is_waiting && at.answered >= self.needed)
     }
 }
 
 /// The reader's list of the pending effects of commands that may not be answered yet.
-pub(super) struct Order<'a> {
+pub(super) struct PendingEffects<'a> {
     progress: &'a Progress,
     /// Each effect with the number of its reply, the oldest first.
     effects: VecDeque<(u64, PendingEffect)>,
 }
 
-impl<'a> Order<'a> {
+impl<'a> PendingEffects<'a> {
     pub(super) fn new(progress: &'a Progress) -> Self {
         Self {
             progress,
@@ -214,24 +214,24 @@ impl<'a> Order<'a> {
         }
     }
 
-    pub(super) fn note(&mut self, reply: u64, effect: PendingEffect) {
+    pub(super) fn record_effect(&mut self, reply: u64, effect: PendingEffect) {
         self.forget_answered();
         self.effects.pop_back_if(|(_, last)| *last == effect);
         self.effects.push_back((reply, effect));
     }
 
     /// Returns whether all earlier commands with a pending effect are answered.
-    pub(super) fn is_settled(&mut self) -> bool {
+    pub(super) fn is_all_answered(&mut self) -> bool {
         self.forget_answered();
         self.effects.is_empty()
     }
 
     /// Returns the replies that `command` must wait for before the reader may handle it.
-    pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<AwaitedReplies> {
+    pub(super) fn replies_to_await(&mut self, command: &Command<'_>) -> Option<AwaitedReplies> {
         if self.effects.is_empty() {
             return None;
         }
-        let (at, write) = (self.forget_answered(), Write::of(command)?);
+        let (at, write) = (self.forget_answered(), Write::from_command(command)?);
         let excess = self.effects.len().checked_sub(MAX_PENDING_EFFECTS + 1);
         let needed = excess.map_or(0, |oldest| self.effects[oldest].0);
         let mut obstacle = AwaitedReplies { last: needed, needed };
@@ -245,17 +245,17 @@ impl<'a> Order<'a> {
                 obstacle.needed = *reply;
             }
         }
-        (!obstacle.is_passed(&at)).then_some(obstacle)
+        (!obstacle.are_answered(&at)).then_some(obstacle)
     }
 
     /// Waits until the replies in `obstacle` no longer block a write. These replies must already be in the responder's
     /// queue.
-    pub(super) async fn pass(&self, obstacle: AwaitedReplies) {
+    pub(super) async fn await_replies(&self, obstacle: AwaitedReplies) {
         self.progress.0.send_modify(|at| at.needed = obstacle.needed);
-        self.progress.wait_for(|at| obstacle.is_passed(at)).await;
+        self.progress.wait_for(|at| obstacle.are_answered(at)).await;
     }
 
-    fn forget_answered(&mut self) -> Position {
+    fn forget_answered(&mut self) -> ResponderPosition {
         let at = *self.progress.0.borrow();
         let answered = self.effects.partition_point(|(reply, _)| *reply <= at.answered);
         self.effects.drain(..answered);
@@ -289,14 +289,18 @@ mod tests {
             ("TOPIC t --purge --key a", "TOPIC t --purge --key b", false),
         ] {
             let progress = Progress::default();
-            let mut order = Order::new(&progress);
+            let mut order = PendingEffects::new(&progress);
             let [first, second] = [earlier, later].map(|line| Command::parse(line.as_bytes()).unwrap());
-            if let Some(effect) = PendingEffect::of(&first) {
-                order.note(1, effect);
+            if let Some(effect) = PendingEffect::from_command(&first) {
+                order.record_effect(1, effect);
             }
-            assert_eq!(order.obstacle(&second).is_some(), waits, "{earlier}, {later}");
+            assert_eq!(
+                order.replies_to_await(&second).is_some(),
+                waits,
+                "{earlier}, {later}"
+            );
             progress.note_answered();
-            assert!(order.obstacle(&second).is_none());
+            assert!(order.replies_to_await(&second).is_none());
         }
     }
 }

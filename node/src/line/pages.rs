@@ -10,7 +10,7 @@ use wiber_broker::{
 
 /// The output format of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Form {
+pub(super) enum RecordFormat {
     /// `MSG` lines of nine fields, for `SUB`.
     Msg,
     /// `RECORD` lines with a JSON document, for `SUBSCRIBE`.
@@ -19,7 +19,7 @@ pub(super) enum Form {
 
 /// A page of output that a subscription sends to its connection.
 pub(super) struct Delivery {
-    pub key: (String, Form),
+    pub key: (String, RecordFormat),
     pub number: u64,
     /// The lines to write, or `None` after a read error. Then the connection is closed, so that the client notices.
     pub page: Option<Arc<Vec<u8>>>,
@@ -31,12 +31,12 @@ pub(super) struct Delivery {
 /// The queue on which a connection's subscriptions send pages to its responder, and the budget that the pages count towards.
 #[derive(Clone)]
 pub(super) struct Pages {
-    pub queue: mpsc::Sender<Queued>,
+    pub queue: mpsc::Sender<QueuedPage>,
     pub account: Arc<Account>,
 }
 
 /// A page in the queue. It counts towards the memory budget for output while it waits.
-pub(super) type Queued = (Delivery, MemoryCharge);
+pub(super) type QueuedPage = (Delivery, MemoryCharge);
 
 impl Pages {
     /// Queues a page for the responder. Returns `None` if the connection is closed.

@@ -9,7 +9,7 @@ use wiber_protocol::{
     work_op::{Expiry, WorkOutcome},
 };
 
-const FULL: &str = "the group has the maximum number of members";
+const GROUP_FULL: &str = "the group has the maximum number of members";
 const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not changed";
 const TOO_MANY_RETRYING: &str =
     "this would change more than 65536 retrying jobs at once; let them run or cancel them first";
@@ -30,10 +30,10 @@ const TOO_MANY_PENDING: &str = "the queue has 65536 retried or cancelled jobs th
 const TOPIC_BUSY: &str = "the topic is being deleted or restored: try again";
 
 pub(super) fn line(reply: Reply<'_>) -> Vec<u8> {
-    written(|out| reply.write(out))
+    collect_bytes(|out| reply.write(out))
 }
 
-pub(super) fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+pub(super) fn collect_bytes(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut line = Vec::new();
     write(&mut line);
     line
@@ -47,13 +47,13 @@ fn access_reply<'a>(error: &AccessError, text: &'a str) -> Reply<'a> {
     }
 }
 
-pub(super) fn access(error: impl Into<AccessError>, out: &mut Vec<u8>) {
+pub(super) fn write_access_error(error: impl Into<AccessError>, out: &mut Vec<u8>) {
     let error = error.into();
     access_reply(&error, &error.to_string()).write(out);
 }
 
 /// Calls `write` with the answer to a read of `topic` that has failed.
-pub(super) fn read(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)) {
+pub(super) fn write_read_error(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)) {
     let text = error.to_string();
     match *error {
         ReadError::Access(ref error) => write(access_reply(error, &text)),
@@ -71,9 +71,9 @@ pub(super) fn read(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)
     }
 }
 
-pub(super) fn write(error: WriteError) -> Vec<u8> {
-    written(|out| match error {
-        WriteError::Access(error) => access(error, out),
+pub(super) fn write_error_line(error: WriteError) -> Vec<u8> {
+    collect_bytes(|out| match error {
+        WriteError::Access(error) => write_access_error(error, out),
         WriteError::TooLarge { max_bytes } => LineError::TooLarge { max_bytes }.write(out),
         WriteError::NatsSchedule => LineError::Usage(
             "the header Nats-Schedule works only from a NATS client; use a delay, or `wiber schedules`",
@@ -90,7 +90,7 @@ pub(super) fn write(error: WriteError) -> Vec<u8> {
     })
 }
 
-pub(super) fn group(refusal: GroupRefusal, key: &Key, session: &Session, out: &mut Vec<u8>) {
+pub(super) fn write_group_refusal(refusal: GroupRefusal, key: &Key, session: &Session, out: &mut Vec<u8>) {
     let mut no_letter = |offset, cause: &str| {
         let cause = format_args!("offset {offset} of {} {cause}", key.dead_topic());
         WorkRefusal::NoDeadLetter.write(cause, out);
@@ -101,13 +101,15 @@ pub(super) fn group(refusal: GroupRefusal, key: &Key, session: &Session, out: &m
             offset,
             "comes from a deleted topic of the same name: publish it again, or drop it",
         ),
-        GroupRefusal::Start(error) => read(&error.into(), &key.topic, |reply| reply.write(out)),
-        GroupRefusal::Refused(outcome) => group_change(outcome, (&key.topic, &key.name), session, out),
+        GroupRefusal::Start(error) => write_read_error(&error.into(), &key.topic, |reply| reply.write(out)),
+        GroupRefusal::Refused(outcome) => {
+            write_group_change_refusal(outcome, (&key.topic, &key.name), session, out)
+        }
         GroupRefusal::Elsewhere(leader) => {
             let (host, port) = (&leader.host, leader.port);
             Reply::Redirect { host, port }.write(out);
         }
-        GroupRefusal::Access(error) => access(error, out),
+        GroupRefusal::Access(error) => write_access_error(error, out),
         GroupRefusal::NotLeader => Reply::NotLeader.write(out),
         GroupRefusal::NoRoom => Reply::Unavailable { reason: DISK_FULL }.write(out),
         GroupRefusal::Unknown => Reply::TimeoutWaitingCommit.write(out),
@@ -115,7 +117,7 @@ pub(super) fn group(refusal: GroupRefusal, key: &Key, session: &Session, out: &m
 }
 
 /// Answers a change of a group that the log has refused.
-pub(super) fn group_change(
+pub(super) fn write_group_change_refusal(
     outcome: PublishOutcome,
     (topic, group): (&str, &str),
     session: &Session,
@@ -163,7 +165,9 @@ pub(super) fn group_change(
         PublishOutcome::Work(WorkOutcome::TooManyLanes) => {
             WorkRefusal::BadSettings.write(TOO_MANY_LANES, out);
         }
-        PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
+        PublishOutcome::Work(WorkOutcome::TooManyMembers) => {
+            Reply::Unavailable { reason: GROUP_FULL }.write(out)
+        }
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {
             WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out);
         }

@@ -28,7 +28,7 @@ impl Drop for ListedConnection {
 }
 
 impl Clients {
-    pub(super) fn list(
+    pub(super) fn register_connection(
         self: &Arc<Self>,
         address: Option<SocketAddr>,
         session: &Session,
@@ -52,7 +52,7 @@ impl Clients {
     }
 
     /// Returns the number of connected clients, and the descriptions of the busiest clients.
-    pub(crate) fn connected(&self) -> (usize, Vec<ConnectedClient>) {
+    pub(crate) fn connected_clients(&self) -> (usize, Vec<ConnectedClient>) {
         let register = self.register.lock();
         let mut all: Vec<_> = register
             .open

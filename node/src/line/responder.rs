@@ -17,7 +17,7 @@ use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     BegunPull, JobWaits, Key, Membership, RevokeError, Session, Submitted, budget::output::Account,
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
@@ -33,12 +33,12 @@ use wiber_protocol::{
 use super::{
     Clients,
     order::Progress,
-    pages::{Form, Pages, Queued},
+    pages::{Pages, QueuedPage, RecordFormat},
     refusals,
     verbs::{self, Request},
 };
 use crate::{
-    rare::rare,
+    rare::poll_only_when_woken,
     socket::{Input, Output},
 };
 
@@ -108,9 +108,9 @@ pub(super) async fn run(
     progress: &Progress,
 ) -> Option<(Input, Output)> {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
-    let account = Account::open(session.output());
+    let account = Account::open(session.output_budget());
     let mut responder = Responder {
-        listed: clients.list(address, session, account.clone()),
+        listed: clients.register_connection(address, session, account.clone()),
         write,
         out: Vec::new(),
         clients,
@@ -133,9 +133,9 @@ pub(super) async fn run(
         biased;
         // The node has gone out of service. Disconnect, so that the client looks for another node. Clients that connect
         // later are told the reason.
-        () = rare(session.await_end_of_service()) => Err(Disconnected),
+        () = poll_only_when_woken(session.await_end_of_service()) => Err(Disconnected),
         finished = responder.answer_all(replies, deliveries) => finished,
-        () = rare(account.disconnected()) => Err(Disconnected),
+        () = poll_only_when_woken(account.disconnected()) => Err(Disconnected),
     };
     if let Some(input) = finished.ok()? {
         return Some((input, responder.write));
@@ -161,10 +161,10 @@ struct Responder<'a> {
     /// Whether the connection has ever joined a group.
     is_member: bool,
     /// Whether the responder should yield before it flushes, so that a member's next job can join the same write. See
-    /// [`Self::await_other_half`].
+    /// [`Self::yield_to_combine_writes`].
     awaits_half: bool,
     pages: Pages,
-    subscriptions: BTreeMap<(String, Form), Subscribed>,
+    subscriptions: BTreeMap<(String, RecordFormat), Subscribed>,
     /// The number of this connection's newest subscription.
     last_number: u64,
     /// The jobs whose end the client is waiting for. Created by the first `WAIT`.
@@ -189,10 +189,10 @@ impl Responder<'_> {
     async fn answer_all(
         &mut self,
         mut replies: mpsc::Receiver<PendingReply>,
-        mut deliveries: mpsc::Receiver<Queued>,
+        mut deliveries: mpsc::Receiver<QueuedPage>,
     ) -> Result<Option<Input>, Disconnected> {
         loop {
-            share_thread().await;
+            yield_if_slice_used().await;
             let reply = tokio::select! {
                 biased;
                 reply = replies.recv() => reply,
@@ -208,17 +208,25 @@ impl Responder<'_> {
                     self.awaits_half = self.is_member;
                     self.publish(submitted, &heads, &mut deliveries).await?;
                     if replies.is_empty() && deliveries.is_empty() {
-                        self.await_other_half().await;
+                        self.yield_to_combine_writes().await;
                     }
                 }
                 Some(PendingReply::Pull(pull)) => Box::pin(self.end_pull(*pull, &mut deliveries)).await?,
                 Some(PendingReply::Line(line)) => self.out.extend_from_slice(&line),
                 Some(PendingReply::Command(line)) => self.answer(&line, &mut deliveries).await?,
-                Some(PendingReply::Conversation(command)) => Box::pin(self.conversation(*command)).await?,
-                Some(PendingReply::People(command)) => Box::pin(self.people(*command)).await?,
-                Some(PendingReply::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
-                Some(PendingReply::Job(request)) => Box::pin(self.job(*request, &mut deliveries)).await?,
-                Some(PendingReply::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
+                Some(PendingReply::Conversation(command)) => {
+                    Box::pin(self.answer_conversation_command(*command)).await?
+                }
+                Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
+                Some(PendingReply::Jobs(command)) => {
+                    Box::pin(self.answer_jobs_command(*command, &mut deliveries)).await?
+                }
+                Some(PendingReply::Job(request)) => {
+                    Box::pin(self.answer_job_request(*request, &mut deliveries)).await?
+                }
+                Some(PendingReply::Receipt(asked)) => {
+                    Box::pin(self.answer_receipt(&asked.0, &asked.1)).await?
+                }
                 Some(PendingReply::Schedule(command)) => {
                     let answer = Box::pin(schedules::answer(self.session, *command));
                     let line = self.wait(answer).await?;
@@ -240,7 +248,7 @@ impl Responder<'_> {
             }
             self.progress.note_answered();
             if before != (self.last_number, self.subscriptions.len()) {
-                self.list_subscriptions();
+                self.update_listed_subscriptions();
             }
             // Deliver a waiting page between commands, so that a client that keeps sending commands still gets the
             // records of its subscriptions.
@@ -254,7 +262,7 @@ impl Responder<'_> {
     async fn answer(
         &mut self,
         line: &[u8],
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         let session = self.session;
         let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
@@ -285,7 +293,7 @@ impl Responder<'_> {
             Command::History { topic, count } => self.history(topic, count).await?,
             Command::Read(read) => self.read(&read, u64::MAX).await?,
             Command::Nack { topic, group, offset } => self.nack(topic, group, offset).await,
-            Command::Work(work) => Box::pin(self.work(work, deliveries)).await?,
+            Command::Work(work) => Box::pin(self.answer_work_request(work, deliveries)).await?,
             Command::Groups { pattern } => {
                 let (pattern, end) = (parsed(pattern), |count| Reply::GroupsEnd { count });
                 self.list(session.groups(pattern.as_ref()), GroupDetails::write, end)
@@ -306,16 +314,16 @@ impl Responder<'_> {
                     .await?
                 {
                     Ok(records) => WorkReply::DelayedRecords(records).write(&mut self.out),
-                    Err(error) => refusals::access(error, &mut self.out),
+                    Err(error) => refusals::write_access_error(error, &mut self.out),
                 }
             }
-            Command::Origin { topic } => match self.wait(session.origin(topic)).await? {
+            Command::Origin { topic } => match self.wait(session.topic_origin(topic)).await? {
                 Ok(origin) => origin.write(&mut self.out),
-                Err(error) => refusals::access(error, &mut self.out),
+                Err(error) => refusals::write_access_error(error, &mut self.out),
             },
             Command::Nodes => match session.nodes() {
                 Ok(nodes) => nodes.write(&mut self.out),
-                Err(error) => refusals::access(error, &mut self.out),
+                Err(error) => refusals::write_access_error(error, &mut self.out),
             },
             Command::Pub { .. }
             | Command::Publish(_)
@@ -333,7 +341,7 @@ impl Responder<'_> {
     async fn revoke(&mut self, names: Vec<ConnectionName>) -> Result<(), Disconnected> {
         match self.wait(self.session.revoke(names)).await? {
             Ok(is_revoked) => WorkReply::Revoked(is_revoked).write(&mut self.out),
-            Err(RevokeError::Access(error)) => refusals::access(error, &mut self.out),
+            Err(RevokeError::Access(error)) => refusals::write_access_error(error, &mut self.out),
             Err(error) => {
                 let reason = &error.to_string();
                 Reply::Unavailable { reason }.write(&mut self.out);
@@ -356,7 +364,7 @@ impl Responder<'_> {
     async fn wait_delivering<T>(
         &mut self,
         request: impl Future<Output = T>,
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<T, Disconnected> {
         let mut request = pin!(request);
         loop {
@@ -369,20 +377,20 @@ impl Responder<'_> {
                 done = &mut request => return Ok(done),
                 Some(delivery) = deliveries.recv() => self.deliver(delivery)?,
             }
-            self.await_other_half().await;
+            self.yield_to_combine_writes().await;
         }
     }
 
     /// Yields, so that the answer to a member's acknowledgement and the member's next job go out in one write. Both result
     /// from one commit, but different tasks produce them.
-    async fn await_other_half(&mut self) {
+    async fn yield_to_combine_writes(&mut self) {
         if std::mem::take(&mut self.awaits_half) {
             tokio::task::yield_now().await;
         }
     }
 
     /// Adds a page to the output, unless its subscription has ended or was replaced.
-    fn deliver(&mut self, (delivery, _charge): Queued) -> Result<(), Disconnected> {
+    fn deliver(&mut self, (delivery, _charge): QueuedPage) -> Result<(), Disconnected> {
         let is_current = self
             .subscriptions
             .get(&delivery.key)
@@ -400,13 +408,13 @@ impl Responder<'_> {
             }
             if delivery.last {
                 self.subscriptions.remove(&delivery.key);
-                self.list_subscriptions();
+                self.update_listed_subscriptions();
             }
         }
         Ok(())
     }
 
-    fn list_subscriptions(&self) {
+    fn update_listed_subscriptions(&self) {
         let names =
             self.subscriptions
                 .iter()
@@ -422,7 +430,7 @@ impl Responder<'_> {
     async fn flush_if_idle(
         &mut self,
         replies: &mpsc::Receiver<PendingReply>,
-        deliveries: &mpsc::Receiver<Queued>,
+        deliveries: &mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         if self.out.len() >= FLUSH_BYTES || (replies.is_empty() && deliveries.is_empty()) {
             self.flush().await?;
@@ -435,11 +443,11 @@ impl Responder<'_> {
             let account = &self.pages.account;
             let _charge = (self.out.capacity() > KEPT_OUT_BYTES).then(|| account.charge(self.out.capacity()));
             for part in self.out.chunks(PROGRESS_BYTES) {
-                account.writing();
+                account.mark_writing();
                 self.write.write_all(part).await?;
             }
             self.write.flush().await?;
-            account.written(self.out.len());
+            account.mark_written(self.out.len());
             self.out.clear();
             if self.out.capacity() > KEPT_OUT_BYTES {
                 // Free a large buffer instead of keeping it. The next connection that needs a buffer then gets this
@@ -454,7 +462,9 @@ impl Responder<'_> {
     /// The client gets none of their records after the answer.
     async fn unsub(&mut self, pattern: &str) -> Result<(), Disconnected> {
         let before = self.subscriptions.len();
-        let subscribed = self.subscriptions.get(&(pattern.to_owned(), Form::Record));
+        let subscribed = self
+            .subscriptions
+            .get(&(pattern.to_owned(), RecordFormat::Record));
         self.has_member_changes |= subscribed.is_some_and(|subscribed| subscribed.membership.is_some());
         self.subscriptions
             .retain(|(subscribed, _), _| subscribed != pattern);
@@ -467,7 +477,7 @@ impl Responder<'_> {
         self.await_member_changes().await
     }
 
-    fn can_subscribe(&mut self, key: &(String, Form)) -> bool {
+    fn can_subscribe(&mut self, key: &(String, RecordFormat)) -> bool {
         let is_allowed = self.subscriptions.len() < MAX_SUBSCRIPTIONS || self.subscriptions.contains_key(key);
         if !is_allowed {
             let text = format!("too_many_subscriptions a connection has at most {MAX_SUBSCRIPTIONS}");

@@ -15,9 +15,9 @@ use wiber_net::accept::LogInterval;
 
 /// How long a NATS client waits for a greeting before it disconnects. A connection that closes sooner is probably a
 /// health check.
-const PATIENCE: std::ops::Range<Duration> = Duration::from_millis(400)..Duration::from_secs(30);
+const NATS_GREETING_WAIT: std::ops::Range<Duration> = Duration::from_millis(400)..Duration::from_secs(30);
 
-fn hint(session: &Session) -> String {
+fn wrong_port_hint(session: &Session) -> String {
     let way_out = session.nats_address().map_or_else(
         || "give the node a `nats` port in cluster.yaml".to_owned(),
         |address| format!("connect to nats://{address}"),
@@ -33,17 +33,19 @@ pub(super) fn is_nats_client(start: &[u8]) -> bool {
 }
 
 pub(super) fn nats_refusal(session: &Session) -> Vec<u8> {
-    format!("-ERR '{}'\r\n", hint(session)).into_bytes()
+    format!("-ERR '{}'\r\n", wrong_port_hint(session)).into_bytes()
 }
 
 /// Waits a while for the client's first byte, and logs the wrong-port hint if the client disconnects instead.
 pub(super) async fn await_first_byte(socket: &TcpStream, session: &Session) {
-    static LOGGED: LazyLock<Mutex<LogInterval>> = LazyLock::new(Mutex::default);
+    static HINT_LOG_INTERVAL: LazyLock<Mutex<LogInterval>> = LazyLock::new(Mutex::default);
     let (began, address) = (Instant::now(), socket.peer_addr());
-    if let (Ok(Ok(0)), Ok(address)) = (timeout(PATIENCE.end, socket.peek(&mut [0])).await, address)
-        && PATIENCE.contains(&began.elapsed())
-        && LOGGED.lock().has_passed(Instant::now())
+    if let (Ok(Ok(0)), Ok(address)) = (
+        timeout(NATS_GREETING_WAIT.end, socket.peek(&mut [0])).await,
+        address,
+    ) && NATS_GREETING_WAIT.contains(&began.elapsed())
+        && HINT_LOG_INTERVAL.lock().has_passed(Instant::now())
     {
-        tracing::info!(target: "net", "{address} waited for a greeting and left, as a NATS client would: {}", hint(session));
+        tracing::info!(target: "net", "{address} waited for a greeting and left, as a NATS client would: {}", wrong_port_hint(session));
     }
 }

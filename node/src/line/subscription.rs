@@ -11,9 +11,9 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wiber_broker::{
-    FeedError, Following, JobWaits, MemberFeed, MemberNews, OnSend, ReadError,
+    AuthorizedSubscription, FeedError, JobWaits, MemberFeed, MemberNews, OnSend, ReadError,
     delivery::MembershipEnd,
-    observe::counters::count_many,
+    observe::counters::increment_by,
     read::{
         cursor::{Cursor, NextRead},
         fetch::FetchError,
@@ -28,7 +28,7 @@ use wiber_protocol::{
 use self::lag::Lag;
 use super::{
     Clients,
-    pages::{Delivery, Form, Pages},
+    pages::{Delivery, Pages, RecordFormat},
     refusals::line,
 };
 
@@ -38,7 +38,7 @@ pub use self::lag::LAG_RECORDS;
 pub(super) struct Subscription {
     pub clients: Arc<Clients>,
     /// The topic or pattern, and the output format of its records.
-    pub key: (String, Form),
+    pub key: (String, RecordFormat),
     /// The number of this subscription on its connection. Later subscriptions have higher numbers.
     pub number: u64,
     pub deliveries: Pages,
@@ -47,7 +47,7 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Delivers records until the connection is closed, the log cannot be read, or retention has deleted the next records.
     /// If `order` is set, holds each record back for that duration, to sort the records by publish time.
-    pub(super) async fn run(self, cursor: Following, order: Option<Duration>) {
+    pub(super) async fn run(self, cursor: AuthorizedSubscription, order: Option<Duration>) {
         // The result can be ignored: the client was told why the subscription ended, or its connection is closed.
         match order {
             None => self.run_in_log_order(cursor).await,
@@ -56,15 +56,15 @@ impl Subscription {
         };
     }
 
-    async fn run_in_log_order(&self, mut cursor: Following) -> Option<()> {
+    async fn run_in_log_order(&self, mut cursor: AuthorizedSubscription) -> Option<()> {
         let renderer = match self.key.1 {
-            Form::Msg => &self.clients.messages,
-            Form::Record => &self.clients.records,
+            RecordFormat::Msg => &self.clients.messages,
+            RecordFormat::Record => &self.clients.records,
         };
         let mut lag = Lag::new(self.clients.lag_records);
         let (mut next_index, mut counted_in, mut is_one_of_many) = (None, None, false);
         loop {
-            let is_in_table = matches!(cursor.next(), NextRead::Table { .. });
+            let is_in_table = matches!(cursor.next_read(), NextRead::Table { .. });
             if is_one_of_many {
                 self.await_turn().await;
             }
@@ -73,12 +73,12 @@ impl Subscription {
             let page = match Box::pin(cursor.page(renderer, &self.deliveries.account)).await {
                 Ok(page) => page,
                 Err(ReadError::Fetch(FetchError::Incomplete)) => continue,
-                Err(error) => return self.end(error, &cursor.place()).await,
+                Err(error) => return self.end(error, &cursor.describe_position()).await,
             };
-            self.tell_deletions(&mut cursor).await?;
+            self.report_deletions(&mut cursor).await?;
             let Some(page) = page else {
                 if is_in_table {
-                    self.tell(Reply::Live { topic: &self.key.0 }, false).await?;
+                    self.send_reply(Reply::Live { topic: &self.key.0 }, false).await?;
                     continue;
                 }
                 cursor.changed().await?;
@@ -94,9 +94,9 @@ impl Subscription {
                 .filter(|_| !is_in_table)
                 .unwrap_or(u64::MAX)
                 .min(page.last.index);
-            self.note(page.count, first_index, page.last, |event| {
-                event.detail = Some(cursor.place());
-                if let NextRead::Offset(next) = cursor.next() {
+            self.count_and_trace_delivery(page.count, first_index, page.last, |event| {
+                event.detail = Some(cursor.describe_position());
+                if let NextRead::Offset(next) = cursor.next_read() {
                     event.offset = Some(next - 1);
                 }
             });
@@ -130,7 +130,7 @@ impl Subscription {
                         first,
                         last,
                     };
-                    self.tell(skipped, false).await?;
+                    self.send_reply(skipped, false).await?;
                 }
                 Err(FeedError::Read(error)) => {
                     return self.close(&error, &format!("the group {group}")).await;
@@ -167,7 +167,7 @@ impl Subscription {
         };
         let error = tokio::select! {
             biased;
-            error = waits.keep_confirming() => error,
+            error = waits.await_confirmation_failure() => error,
             error = sending => error?,
         };
         tracing::info!(target: "publish", "closed a connection that waits for jobs: {error}");
@@ -175,7 +175,7 @@ impl Subscription {
     }
 
     /// Sends a `DELETED` line if the client has asked for it, and a pattern has lost unread records.
-    async fn tell_deletions(&self, cursor: &mut Following) -> Option<()> {
+    async fn report_deletions(&self, cursor: &mut AuthorizedSubscription) -> Option<()> {
         let Some(after) = cursor.deleted_after().await else {
             return Some(());
         };
@@ -187,10 +187,10 @@ impl Subscription {
     /// Returns a `LAG` line if the client is too far behind. `page` is the number of records in the next page.
     fn lag_line(&self, lag: &mut Lag, cursor: &Cursor, page: usize) -> Option<Vec<u8>> {
         let now = Instant::now();
-        if self.key.1 != Form::Record || !lag.is_due(now) || !cursor.has_more() {
+        if self.key.1 != RecordFormat::Record || !lag.is_due(now) || !cursor.has_more() {
             return None;
         }
-        let behind = cursor.behind() + page as u64;
+        let behind = cursor.unread_count() + page as u64;
         lag.check(now, &self.key.0, behind)
     }
 
@@ -201,13 +201,13 @@ impl Subscription {
         };
         // The next records are deleted. Tell the client, which must then choose a new start.
         let reply = match self.key.1 {
-            Form::Msg => Reply::OffsetOutOfRange { start, end },
-            Form::Record => Reply::Ended {
+            RecordFormat::Msg => Reply::OffsetOutOfRange { start, end },
+            RecordFormat::Record => Reply::Ended {
                 pattern: &self.key.0,
                 reason: Ended::OffsetOutOfRange { start, end },
             },
         };
-        self.tell(reply, true).await
+        self.send_reply(reply, true).await
     }
 
     /// Closes the connection. The client learns the reason when it subscribes again.
@@ -221,7 +221,7 @@ impl Subscription {
         self.deliver(None, true).await
     }
 
-    async fn tell(&self, reply: Reply<'_>, last: bool) -> Option<()> {
+    async fn send_reply(&self, reply: Reply<'_>, last: bool) -> Option<()> {
         self.deliver(Some(line(reply).into()), last).await
     }
 
@@ -243,14 +243,18 @@ impl Subscription {
 
     /// Pauses between two pages if many subscriptions are busy. Returns whether it paused.
     async fn pause(&self, counted_in: &mut Option<Instant>) -> bool {
-        let pause = self.clients.pace.lock().after_page(counted_in, Instant::now());
+        let pause = self
+            .clients
+            .pace
+            .lock()
+            .pause_after_page(counted_in, Instant::now());
         if let Some(pause) = pause {
             tokio::time::sleep(pause).await;
         }
         pause.is_some()
     }
 
-    /// Lets other tasks run, and limits how many busy subscriptions run before them. See [`pace::AT_ONCE`].
+    /// Lets other tasks run, and limits how many busy subscriptions run before them. See [`pace::MAX_CONCURRENT_SUBSCRIPTIONS`].
     async fn await_turn(&self) {
         let _turn = self.clients.turns.acquire().await;
         tokio::task::yield_now().await;
@@ -258,15 +262,23 @@ impl Subscription {
 
     /// Counts and traces the delivery of `count` records. The subscription has now passed the entries from
     /// `first_index` to `last`.
-    fn note(&self, count: usize, first_index: u64, last: LogId, fill: impl FnOnce(&mut TraceEvent)) {
-        count_many(&self.clients.node.counters().delivered, count);
-        self.clients
-            .node
-            .trace()
-            .entries(EventKind::Deliver, last.term, first_index..=last.index, |event| {
+    fn count_and_trace_delivery(
+        &self,
+        count: usize,
+        first_index: u64,
+        last: LogId,
+        fill: impl FnOnce(&mut TraceEvent),
+    ) {
+        increment_by(&self.clients.node.counters().delivered, count);
+        self.clients.node.trace().record_entries_event(
+            EventKind::Deliver,
+            last.term,
+            first_index..=last.index,
+            |event| {
                 event.topic = Some(self.key.0.clone());
                 event.records = u32::try_from(count).ok();
                 fill(event);
-            });
+            },
+        );
     }
 }

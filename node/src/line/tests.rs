@@ -88,7 +88,14 @@ async fn open_batches_take_from_the_memory_budget_and_can_finish_when_it_is_used
         writer.write_all(&start).await.expect("the node reads it");
         connections.push((writer, reader));
     }
-    let is_free = || clients.node.input().for_large_input(1).now_or_never().is_some();
+    let is_free = || {
+        clients
+            .node
+            .input_budget()
+            .reserve_large_input(1)
+            .now_or_never()
+            .is_some()
+    };
     // Yield before the check. A task that has used up Tokio's cooperative budget gets no permit even if one is free, so
     // the assertion would pass wrongly.
     tokio::task::yield_now().await;

@@ -53,9 +53,9 @@ pub(super) fn parse(line: &[u8]) -> Result<Request<'_>, CommandError> {
         "CONNECTION" | "REVOKE" => wrap(ConnectionCommand::parse(line), Request::Connection),
         "RECEIPT" => Some(ReceiptCommand::parse(line).map(Request::Receipt)),
         "STOP" => Some(StopCommand::parse(line).map(Request::Stop)),
-        "READ" => return command_or(line, read_before),
-        "SUBSCRIBE" => return command_or(line, subscribe),
-        verb if verb.eq_ignore_ascii_case("CANCEL") => return command_or(line, cancel),
+        "READ" => return parse_command_or_extension(line, read_before),
+        "SUBSCRIBE" => return parse_command_or_extension(line, subscribe),
+        verb if verb.eq_ignore_ascii_case("CANCEL") => return parse_command_or_extension(line, cancel),
         // Leave all other verbs to the parser of `Command`. It also reports an unknown verb, and a line that is not
         // UTF-8.
         _ => None,
@@ -79,7 +79,10 @@ fn wrap<'a, T, Field: From<T>>(parsed: Parsed<T>, variant: fn(Field) -> Request<
 
 /// Parses a verb of [`Command`] that has gained options, which the parser `newer` understands. The parser of `Command`
 /// is tried first, because a topic or an id may look like one of the new options.
-fn command_or(line: &[u8], newer: fn(&[u8]) -> Parsed<Request<'_>>) -> Result<Request<'_>, CommandError> {
+fn parse_command_or_extension(
+    line: &[u8],
+    newer: fn(&[u8]) -> Parsed<Request<'_>>,
+) -> Result<Request<'_>, CommandError> {
     match Command::parse(line) {
         Ok(command) => Ok(Request::Command(command)),
         Err(error) => Ok(newer(line).ok_or(error)??),

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use wiber_folder::atomic_file::at;
+use wiber_folder::atomic_file::error_with_path;
 
 /// The size at which a log file counts as full, in bytes. The last write to a file may make it larger than this.
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
@@ -50,15 +50,15 @@ impl RotatingFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         for n in (1..KEPT_FILES).rev() {
-            rename_if_there(&self.numbered(n), &self.numbered(n + 1))?;
+            rename_if_there(&self.numbered_path(n), &self.numbered_path(n + 1))?;
         }
-        rename_if_there(&self.path, &self.numbered(1))?;
+        rename_if_there(&self.path, &self.numbered_path(1))?;
         (self.file, self.written_bytes) = append_to(&self.path)?;
         (self.reserved_bytes, self.is_torn) = (0, false);
         Ok(())
     }
 
-    fn numbered(&self, n: u32) -> PathBuf {
+    fn numbered_path(&self, n: u32) -> PathBuf {
         self.path.with_added_extension(n.to_string())
     }
 }
@@ -99,7 +99,7 @@ fn append_to(path: &Path) -> io::Result<(File, u64)> {
         let len = file.metadata()?.len();
         Ok((file, len))
     };
-    open().map_err(|e| at(path, "cannot open", &e))
+    open().map_err(|e| error_with_path(path, "cannot open", &e))
 }
 
 /// Reserves disk space for `file` up to `size_bytes`. Returns false if the disk is full, or if it does not support
@@ -116,7 +116,7 @@ fn reserve(_: &File, _: u64) -> bool {
 
 fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(at(from, "cannot rename", &e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(error_with_path(from, "cannot rename", &e)),
         _ => Ok(()),
     }
 }

@@ -72,7 +72,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         };
         let line = Arc::new(Line {
             omitted,
-            ..Line::of_event(event, self.clock.wall_us())
+            ..Line::from_event(event, self.clock.wall_us())
         });
         for queue in &self.queues {
             queue.push(Arc::clone(&line), line.is_audit());

@@ -11,9 +11,9 @@ use super::{output::Queue, *};
 
 /// An output that stores all written lines in memory.
 #[derive(Clone, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct MemoryOutput(Arc<Mutex<Vec<u8>>>);
 
-impl Written {
+impl MemoryOutput {
     /// Returns the lines without the dates and the times of day.
     fn lines(&self) -> Vec<String> {
         let text = String::from_utf8(self.0.lock().clone()).unwrap();
@@ -22,7 +22,7 @@ impl Written {
     }
 }
 
-impl Write for Written {
+impl Write for MemoryOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -34,13 +34,13 @@ impl Write for Written {
 }
 
 /// An output that blocks each write until the test allows it.
-struct Gated {
+struct BlockingOutput {
     gate: mpsc::Receiver<()>,
-    written: Written,
+    written: MemoryOutput,
     fails: u32,
 }
 
-impl Write for Gated {
+impl Write for BlockingOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let _ = self.gate.recv();
         if self.fails > 0 {
@@ -55,7 +55,7 @@ impl Write for Gated {
     }
 }
 
-fn printing(queue: Arc<Queue>, clock: Arc<ManualClock>, filter: &str, events: impl FnOnce()) {
+fn with_log_layer(queue: Arc<Queue>, clock: Arc<ManualClock>, filter: &str, events: impl FnOnce()) {
     let layer = LogLayer::new(vec![queue], clock);
     let subscriber = tracing_subscriber::registry()
         .with(parse_filter(filter).unwrap())
@@ -64,18 +64,18 @@ fn printing(queue: Arc<Queue>, clock: Arc<ManualClock>, filter: &str, events: im
 }
 
 /// Calls `events` while the log filter `filter` is set, and returns the lines that were logged.
-fn printed(filter: &str, events: impl FnOnce(&ManualClock)) -> Vec<String> {
-    let written = Written::default();
+fn logged_lines(filter: &str, events: impl FnOnce(&ManualClock)) -> Vec<String> {
+    let written = MemoryOutput::default();
     let clock = Arc::new(ManualClock::new(0));
     let output = output::start("test", written.clone(), Style::Text { coloured: false }).unwrap();
-    printing(output.queue(), Arc::clone(&clock), filter, || events(&clock));
+    with_log_layer(output.queue(), Arc::clone(&clock), filter, || events(&clock));
     drop(output);
     written.lines()
 }
 
 #[test]
 fn an_event_becomes_a_readable_line() {
-    let lines = printed("info", |_| {
+    let lines = logged_lines("info", |_| {
         let votes = "n2,n3";
         tracing::info!(target: "raft", term = 7, %votes, emphasis = true, "leader");
         tracing::warn!(target: "storage", took_ms = 6.8, reason = "a slow disk", "slow fsync");
@@ -97,20 +97,20 @@ fn of_the_raft_engine_only_errors_are_logged_unless_the_filter_names_it() {
         tracing::error!(target: "openraft::core::raft_core", "failure");
         tracing::debug!(target: "raft", "ours");
     };
-    assert_eq!(printed("info", events), ["ERROR openraft failure"]);
+    assert_eq!(logged_lines("info", events), ["ERROR openraft failure"]);
     assert_eq!(
-        printed("debug", events),
+        logged_lines("debug", events),
         ["ERROR openraft failure", "DEBUG raft ours"]
     );
     assert_eq!(
-        printed("openraft=info", events),
+        logged_lines("openraft=info", events),
         [" INFO openraft detail", "ERROR openraft failure"]
     );
 }
 
 #[test]
 fn repeated_events_of_the_raft_engine_are_logged_every_few_seconds() {
-    let lines = printed("info,openraft=warn", |clock| {
+    let lines = logged_lines("info,openraft=warn", |clock| {
         for n in 0..200 {
             tracing::warn!(target: "openraft::network", n, "unreachable");
             tracing::info!(target: "rpc", "ours");
@@ -131,10 +131,10 @@ fn repeated_events_of_the_raft_engine_are_logged_every_few_seconds() {
 #[test]
 fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
     let (open, gate) = mpsc::sync_channel(1);
-    let written = Written::default();
+    let written = MemoryOutput::default();
     let output = output::start(
         "test",
-        Gated {
+        BlockingOutput {
             gate,
             written: written.clone(),
             fails: 0,
@@ -144,7 +144,7 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
     .unwrap();
     let queue = output.queue();
     let total = MAX_QUEUED_LINES + 100;
-    printing(Arc::clone(&queue), Arc::default(), "info", || {
+    with_log_layer(Arc::clone(&queue), Arc::default(), "info", || {
         tracing::info!(target: "node", "first");
         // Waits until the output's thread has taken the first line. From then on that thread is blocked in its first
         // write.
@@ -173,10 +173,10 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
 #[test]
 fn the_lines_of_a_failed_write_are_counted_and_the_next_lines_are_written() {
     let (open, gate) = mpsc::sync_channel(1);
-    let written = Written::default();
+    let written = MemoryOutput::default();
     let output = output::start(
         "test",
-        Gated {
+        BlockingOutput {
             gate,
             written: written.clone(),
             fails: 1,
@@ -185,7 +185,7 @@ fn the_lines_of_a_failed_write_are_counted_and_the_next_lines_are_written() {
     )
     .unwrap();
     let queue = output.queue();
-    printing(Arc::clone(&queue), Arc::default(), "info", || {
+    with_log_layer(Arc::clone(&queue), Arc::default(), "info", || {
         tracing::info!(target: "node", "lost");
         while !queue.is_empty() {
             std::thread::yield_now();
@@ -205,15 +205,15 @@ fn the_end_of_the_process_does_not_wait_for_a_blocked_output() {
     let (open, gate) = mpsc::sync_channel(1);
     let output = output::start(
         "test",
-        Gated {
+        BlockingOutput {
             gate,
-            written: Written::default(),
+            written: MemoryOutput::default(),
             fails: 0,
         },
         Style::Text { coloured: false },
     )
     .unwrap();
-    printing(
+    with_log_layer(
         output.queue(),
         Arc::default(),
         "info",

@@ -13,7 +13,7 @@ use tokio::{
 use wiber_broker::{
     Session,
     jetstream::config::is_subject,
-    streams::{Allowed, AllowedPattern, Denied},
+    streams::{AllowedMessage, AllowedPattern, DeniedSubject},
 };
 use wiber_net::tls::Credentials;
 use wiber_protocol::pattern::Pattern;
@@ -21,16 +21,18 @@ use wiber_protocol::pattern::Pattern;
 use wiber_broker::jetstream::headers;
 
 use super::{
-    Registered,
-    greeting::Greeted,
+    RegisteredConnection,
+    greeting::GreetedClient,
     jetstream::Ingress,
     op::{self, Limits, Message, Op, Violation},
     outbox::Outbox,
-    router::{Options, Router, TooMany},
+    router::{Options, Router, TooManySubscriptions},
 };
 use crate::{
     security::{Caller, Login},
-    socket::{IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, TURN_BYTES, next_read_bytes},
+    socket::{
+        IDLE_READ_BYTES, Input, LARGE_INPUT_TIMEOUT, Output, READ_BYTES, YIELD_AFTER_BYTES, next_read_bytes,
+    },
 };
 
 /// The node sends `PING` at this interval, and closes the connection after [`MAX_PINGS`] without an answer.
@@ -39,8 +41,12 @@ const MAX_PINGS: u32 = 2;
 /// How long a client may take to read the remaining output when its connection closes.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Caller, greeted: &Greeted<'_>) {
-    let Greeted {
+pub(super) async fn serve(
+    (mut input, mut output): (Input, Output),
+    caller: Caller,
+    greeted: &GreetedClient<'_>,
+) {
+    let GreetedClient {
         client,
         address,
         outbox,
@@ -68,7 +74,7 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
             false
         }
         _ = write(outbox, &mut chunk, &mut output) => false,
-        never = greeted.inform() => never,
+        never = greeted.send_info_updates() => never,
         // The node has fallen behind, so close the connection without an error line. An error line would make some
         // clients give up instead of connecting to another node.
         () = port.node.standing.await_refusal() => true,
@@ -110,7 +116,7 @@ async fn write(outbox: &Outbox, chunk: &mut bytes::Bytes, output: &mut Output) -
 }
 
 struct Reader<'a> {
-    client: &'a Registered<'a>,
+    client: &'a RegisteredConnection<'a>,
     outbox: &'a Outbox,
     listens: &'a Notify,
     caller: Caller,
@@ -124,7 +130,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Handles operations until the client closes the connection or violates the protocol.
     async fn read(&mut self, input: &mut Input, node: &Session) -> Result<(), Violation> {
-        let limits = Limits::of_clients(node.max_message_bytes());
+        let limits = Limits::for_clients(node.max_message_bytes());
         let (mut received, mut read_bytes) = (BytesMut::new(), IDLE_READ_BYTES);
         let mut ping_at = Instant::now() + PING_INTERVAL;
         let (mut large_input, mut turn_bytes) = (None, 0);
@@ -154,12 +160,12 @@ impl Reader<'_> {
                 if large_input.take().is_some() {
                     received = BytesMut::from(&received[..]);
                 }
-                if self.client.hub.router.lock().ends_turn() {
+                if self.client.hub.router.lock().should_yield() {
                     yield_now().await;
                 }
             }
             self.ingress.end_read().await;
-            if turn_bytes >= TURN_BYTES {
+            if turn_bytes >= YIELD_AFTER_BYTES {
                 turn_bytes = 0;
                 yield_now().await;
             }
@@ -169,7 +175,10 @@ impl Reader<'_> {
                 // Log in before taking a permit for large input, so that an unauthenticated client cannot use up the
                 // permits.
                 Box::pin(self.log_in(Login::None)).await?;
-                let permit = node.input().for_large_input(node.max_message_bytes()).await;
+                let permit = node
+                    .input_budget()
+                    .reserve_large_input(node.max_message_bytes())
+                    .await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
             }
             received.reserve(read_bytes);
@@ -211,10 +220,10 @@ impl Reader<'_> {
                 router.limit_backlog(self.outbox);
                 return Ok(());
             }
-            Op::Sub { subject, queue, sid } => self.pattern_for(subject).and_then(|pattern| {
+            Op::Sub { subject, queue, sid } => self.subscription_pattern(subject).and_then(|pattern| {
                 let subscribed = router.subscribe(id, pattern, queue, sid);
                 self.client.hub.subscribed.notify_waiters();
-                subscribed.map_err(|TooMany| "maximum subscriptions exceeded".to_owned())
+                subscribed.map_err(|TooManySubscriptions| "maximum subscriptions exceeded".to_owned())
             }),
             Op::Unsub { sid, max } => {
                 router.unsubscribe(id, sid, max);
@@ -241,7 +250,7 @@ impl Reader<'_> {
 
     /// Checks a message, and sends the client an error or `+OK` where needed. Returns the message if it must be
     /// published.
-    fn allow<'a>(&self, message: Message<'a>) -> Result<Option<Allowed<'a>>, Violation> {
+    fn allow<'a>(&self, message: Message<'a>) -> Result<Option<AllowedMessage<'a>>, Violation> {
         let (Message { subject, reply, .. }, options) = (message, self.options);
         if message.header_bytes > 0 && !options.headers {
             return Err(Violation::Unknown);
@@ -255,30 +264,33 @@ impl Reader<'_> {
                 self.outbox.push("-ERR 'Invalid Publish Subject'\r\n");
             }
             let refusal = allowed.err().map(|denied| match denied {
-                Denied::Subject => format!("Permissions Violation for Publish to \"{subject}\""),
-                Denied::Reply => format!("Permissions Violation for Publish with Reply of \"{reply}\""),
+                DeniedSubject::Subject => format!("Permissions Violation for Publish to \"{subject}\""),
+                DeniedSubject::Reply => {
+                    format!("Permissions Violation for Publish with Reply of \"{reply}\"")
+                }
             });
             self.confirm(&router, refusal);
             if allowed.is_ok() && !is_valid && options.no_responders && options.headers && is_subject(reply) {
-                router.tell_no_responders(self.client.id, &message);
+                router.send_no_responders(self.client.id, &message);
             }
         }
         Ok(allowed.ok().filter(|_| is_valid))
     }
 
     /// Passes a message to its subscribers and to `JetStream`.
-    async fn publish(&mut self, message: &Allowed<'_>) {
-        if let Some(answered) = self.ingress.routing_of(message.subject) {
+    async fn publish(&mut self, message: &AllowedMessage<'_>) {
+        if let Some(answered) = self.ingress.pending_routing_change(message.subject) {
             // Ignore the result: the sender never sends, and signals the answer by being dropped.
             drop(answered.await);
         }
         let (router, id, options) = (&self.client.hub.router, self.client.id, self.options);
         let has_subscribers = router.lock().publish(id, options, message);
-        let is_unanswered = !self.ingress.take(message) && !has_subscribers && !message.reply.is_empty();
+        let is_unanswered =
+            !self.ingress.try_handle_message(message) && !has_subscribers && !message.reply.is_empty();
         if is_unanswered {
             Box::pin(self.ingress.catch_up()).await;
-            if !self.ingress.take(message) && options.no_responders && options.headers {
-                router.lock().tell_no_responders(id, message);
+            if !self.ingress.try_handle_message(message) && options.no_responders && options.headers {
+                router.lock().send_no_responders(id, message);
             }
         }
         if self.ingress.is_full() {
@@ -335,7 +347,7 @@ impl Reader<'_> {
     }
 
     /// Returns the pattern of a `SUB`, or the text of the refusal.
-    fn pattern_for(&self, subject: &str) -> Result<AllowedPattern, String> {
+    fn subscription_pattern(&self, subject: &str) -> Result<AllowedPattern, String> {
         let pattern = Pattern::new(subject).ok().filter(|_| is_subject(subject));
         let allowed = self
             .ingress
@@ -347,7 +359,7 @@ impl Reader<'_> {
 
 /// Returns whether the message only asks where it would be delivered, like the messages of `nats trace`.
 fn is_dry_run(message: &Message<'_>) -> bool {
-    let header = |name| headers::value(&message.body[..message.header_bytes], name);
+    let header = |name| headers::header_value(&message.body[..message.header_bytes], name);
     message.header_bytes > 0
         && header("Nats-Trace-Only").is_some_and(|only| {
             ["1", "true", "on"]

@@ -25,7 +25,7 @@ use super::{
     jetstream::Ingress,
     op::Message,
     outbox::Outbox,
-    router::{ConnectionId, OBSERVER, Options},
+    router::{ConnectionId, OBSERVER_GROUP_PREFIX, Options},
 };
 
 const MAX_TAILS: usize = 16;
@@ -38,7 +38,7 @@ const TAIL_TEXT_BYTES: usize = 400;
 const REPLY_TEXT_BYTES: usize = 64 << 10;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_SUBJECT_BYTES: usize = 1_024;
-const SID: &str = "1";
+const SUBSCRIPTION_ID: &str = "1";
 
 type Refusal = (StatusCode, String);
 
@@ -107,8 +107,8 @@ impl Listener {
                 ..Options::default()
             },
         );
-        let subscribed = router.subscribe(id, pattern, queue, SID);
-        router.unsubscribe(id, SID, most);
+        let subscribed = router.subscribe(id, pattern, queue, SUBSCRIPTION_ID);
+        router.unsubscribe(id, SUBSCRIPTION_ID, most);
         drop(router);
         subscribed.map(|()| listener).map_err(|_| {
             (
@@ -127,7 +127,7 @@ impl Listener {
         let mut rest = &output[..];
         let messages: Vec<_> = std::iter::from_fn(|| take_message(&mut rest, TAIL_TEXT_BYTES)).collect();
         (self.received, self.used_at) = (self.received + messages.len() as u64, Instant::now());
-        router.unsubscribe(self.id, SID, self.received + TAIL_MESSAGES);
+        router.unsubscribe(self.id, SUBSCRIPTION_ID, self.received + TAIL_MESSAGES);
         NatsMessages {
             has_gap: messages.len() as u64 >= TAIL_MESSAGES || self.outbox.is_closed(),
             messages,
@@ -143,7 +143,7 @@ impl Drop for Listener {
 
 impl Port {
     /// Returns the number of clients, and the busiest clients. The `Report` argument proves that the caller may see them.
-    pub(crate) fn connected(&self, _: &Report) -> (usize, Vec<ConnectedClient>) {
+    pub(crate) fn connected_clients(&self, _: &Report) -> (usize, Vec<ConnectedClient>) {
         let router = self.hub.router.lock();
         let mut all: Vec<_> = router.clients().collect();
         all.sort_by_key(|client| Reverse((client.backlog, client.traffic.in_msgs + client.traffic.out_msgs)));
@@ -203,7 +203,7 @@ impl Port {
             ));
         };
         if taken.has_gap {
-            let queue = format!("{OBSERVER}{:x}", runtime::rng().random::<u64>());
+            let queue = format!("{OBSERVER_GROUP_PREFIX}{:x}", runtime::rng().random::<u64>());
             tails.insert(key, Listener::new(&self.hub, subjects, &queue, TAIL_MESSAGES)?);
         }
         Ok(taken)
@@ -254,7 +254,7 @@ impl Port {
         let listener = Listener::new(&self.hub, inbox.subscription(), "", 1)?;
         let mut ingress = Ingress::new(self.jetstream.clone(), &session);
         let has_subscribers = (self.hub.router.lock()).publish(listener.id, Options::default(), &message);
-        if !ingress.take(&message) && !has_subscribers {
+        if !ingress.try_handle_message(&message) && !has_subscribers {
             return Err((StatusCode::NOT_FOUND, format!("nobody subscribes to {subject}")));
         }
         let replied = async {

@@ -23,7 +23,7 @@ pub(crate) struct Presence {
 pub(super) type Directory = BTreeMap<String, Presence>;
 
 impl Presence {
-    pub(super) fn of(node: &NodeEntry) -> Self {
+    pub(super) fn from_node_entry(node: &NodeEntry) -> Self {
         Self {
             address: node.nats.map(|port| node.address(port)),
             websocket: node.nats_websocket.map(|port| node.address(port)),
@@ -35,9 +35,9 @@ impl Presence {
 impl Port {
     /// Keeps two things up to date until the engine stops: the description that this node announces, and its list of
     /// the other nodes' NATS addresses.
-    pub(super) async fn keep_directory(&self) {
+    pub(super) async fn maintain_directory(&self) {
         let (node, hub, lame_duck) = (&self.node, &self.hub, &self.info.lame_duck);
-        let (mut presences, mut fitness) = (hub.presences.subscribe(), node.standing.watch_unfit());
+        let (mut presences, mut fitness) = (hub.presences.subscribe(), node.standing.watch_check_failure());
         let (own_id, mut members) = node.members().await;
         loop {
             let is_leaving = lame_duck.is_cancelled();

@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Port, Registered, Transport, VERSION,
+    Port, RegisteredConnection, Transport, VERSION,
     directory::{Directory, Presence},
     outbox::Outbox,
     router::Profile,
@@ -44,8 +44,8 @@ pub(crate) struct Info {
 }
 
 impl Info {
-    pub(crate) fn of(file: &ConfigFile, node: &NodeEntry, ports: &Ports, id: RaftId) -> Self {
-        let mut own = Presence::of(node);
+    pub(crate) fn from_config(file: &ConfigFile, node: &NodeEntry, ports: &Ports, id: RaftId) -> Self {
+        let mut own = Presence::from_node_entry(node);
         let is_configured = own != Presence::default();
         own.address.take_if(|_| ports.nats.is_none());
         own.websocket.take_if(|_| ports.nats_websocket.is_none());
@@ -71,7 +71,7 @@ impl Info {
             fields,
             own,
             configured: others
-                .map(|other| (other.id.clone(), Presence::of(other)))
+                .map(|other| (other.id.clone(), Presence::from_node_entry(other)))
                 .collect(),
             origins: file.nats.origins.clone(),
             host_names: [&[node.spec().host, node.host.clone()], &file.aliases[..]].concat(),
@@ -82,9 +82,9 @@ impl Info {
 }
 
 /// A client that has got its first `INFO`.
-pub(super) struct Greeted<'a> {
+pub(super) struct GreetedClient<'a> {
     pub port: &'a Port,
-    pub client: Registered<'a>,
+    pub client: RegisteredConnection<'a>,
     pub address: SocketAddr,
     pub outbox: Arc<Outbox>,
     /// Notified when the client has sent its `CONNECT`, if the client accepts further `INFO` lines about changes.
@@ -95,7 +95,7 @@ pub(super) struct Greeted<'a> {
 
 impl Port {
     /// Returns the current fields of `INFO` that are the same for all clients.
-    pub(super) fn fields(&self) -> Value {
+    pub(super) fn info_fields(&self) -> Value {
         let mut fields = self.info.fields.clone();
         fields["max_payload"] = json!(self.node.session.max_message_bytes());
         fields
@@ -118,7 +118,7 @@ impl Port {
         address: SocketAddr,
         requirements: &PortRequirements,
         transport: Transport,
-    ) -> io::Result<Option<Greeted<'_>>> {
+    ) -> io::Result<Option<GreetedClient<'_>>> {
         let out_of_service = match self.node.session.check_serving() {
             Err(Unavailable::OutOfService(reason)) => Some(reason),
             _ => None,
@@ -130,7 +130,7 @@ impl Port {
             return Ok(None);
         }
         let (id, outbox) = self.hub.router.lock().add_client();
-        let client = Registered { hub: &self.hub, id };
+        let client = RegisteredConnection { hub: &self.hub, id };
         let (is_websocket, start_us) = (transport == Transport::WebSocket, self.node.session.now_us());
         if let Some(profile) = self.hub.router.lock().profile(id) {
             *profile = Some(Box::new(Profile {
@@ -140,7 +140,7 @@ impl Port {
                 labels: Vec::new(),
             }));
         }
-        let mut info = self.fields();
+        let mut info = self.info_fields();
         info["connect_urls"] = self.connect_urls(transport);
         info["client_id"] = json!(id);
         info["client_ip"] = json!(address.ip().to_canonical());
@@ -149,7 +149,7 @@ impl Port {
         info["tls_required"] = json!(requirements.needs_tls && !is_websocket);
         info["auth_required"] = json!(requirements.needs_login);
         socket.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
-        Ok(Some(Greeted {
+        Ok(Some(GreetedClient {
             port: self,
             client,
             address,
@@ -161,10 +161,10 @@ impl Port {
     }
 }
 
-impl Greeted<'_> {
+impl GreetedClient<'_> {
     /// Sends the client a new `INFO` when the other nodes' addresses change, and when this node is about to stop (lame
     /// duck mode). Never returns.
-    pub(super) async fn inform<T>(&self) -> T {
+    pub(super) async fn send_info_updates<T>(&self) -> T {
         let port = self.port;
         let tell = |is_leaving: bool| {
             let mut info = self.info.clone();

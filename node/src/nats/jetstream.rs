@@ -64,7 +64,7 @@ impl JetStream {
                     .get(name)
                     .is_some_and(|other| other.address.is_some())
             };
-            tokio::join!(biased; own.node.keep_standing(has_port), ingress::store_own_messages(own.clone()))
+            tokio::join!(biased; own.node.monitor_freshness(has_port), ingress::store_own_messages(own.clone()))
         };
         runtime::spawn(stop.clone().run_until_cancelled_owned(tasks));
         jetstream
@@ -147,13 +147,13 @@ impl JetStream {
     }
 
     fn answer_no_responders(&self, reply: &str, subject: &str) {
-        let block = headers::status("503", &[("Nats-Subject", &subject)]);
+        let block = headers::status_block("503", &[("Nats-Subject", &subject)]);
         self.answer(reply, block.len(), &block);
     }
 
     /// Answers a request with a status such as `404 No Messages`.
     fn answer_status(&self, reply: &str, status: &str) {
-        let block = headers::status(status, &[]);
+        let block = headers::status_block(status, &[]);
         self.answer(reply, block.len(), &block);
     }
 }

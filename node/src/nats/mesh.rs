@@ -27,7 +27,7 @@ use wiber_broker::{
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern, record::MAX_BODY_BYTES};
 
 use super::{
-    Hub, Registered,
+    Hub, RegisteredConnection,
     op::{self, Limits, Op},
     outbox::Outbox,
 };
@@ -35,14 +35,14 @@ use super::{
 /// The pause before the next attempt to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many empty frames an idle side of the connection sends as keepalives within [`wiber_broker::Timings::silence`].
-const BEATS: u32 = 3;
+const KEEPALIVES_PER_TIMEOUT: u32 = 3;
 /// The first frame that an accepting node sends if it supports `TO`, `WEIGHT` and `NODE`. A node of an earlier release sends
 /// an empty first frame.
-const EXTENDED: &[u8] = b"+";
+const EXTENDED_OPS_GREETING: &[u8] = b"+";
 /// Like `EXTENDED`, for a node that also accepts the largest messages.
-const TAKES_LARGE: &[u8] = b"++";
+const LARGE_MESSAGES_GREETING: &[u8] = b"++";
 
-const REPLACED: &str = "the other node has opened a newer connection";
+const CONNECTION_REPLACED_REASON: &str = "the other node has opened a newer connection";
 
 /// Keeps a connection to every other member, until the engine stops.
 pub(crate) async fn connect_all(hub: Arc<Hub>, node: NatsNode) {
@@ -68,9 +68,9 @@ pub(crate) async fn connect_all(hub: Arc<Hub>, node: NatsNode) {
 
 /// A guard that closes an outbox when its connection ends, even if the task is cancelled. The messages left in the
 /// outbox are counted as dropped.
-struct Closing<'a>(Arc<Outbox>, &'a Hub);
+struct CloseOutboxOnDrop<'a>(Arc<Outbox>, &'a Hub);
 
-impl Drop for Closing<'_> {
+impl Drop for CloseOutboxOnDrop<'_> {
     fn drop(&mut self) {
         self.1.router.lock().count_dropped(self.0.close());
     }
@@ -91,15 +91,15 @@ async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> any
     // Wait for the member's first frame, which shows that it has accepted the connection.
     let first = next_frame(&mut frames_in, silence).await?;
     let max_body_bytes = match () {
-        () if first.starts_with(TAKES_LARGE) => op::MAX_NODE_BODY_BYTES,
-        () if first.starts_with(EXTENDED) => 2 * MAX_BODY_BYTES,
+        () if first.starts_with(LARGE_MESSAGES_GREETING) => op::MAX_NODE_BODY_BYTES,
+        () if first.starts_with(EXTENDED_OPS_GREETING) => 2 * MAX_BODY_BYTES,
         () => MAX_BODY_BYTES,
     };
     let outbox = hub
         .router
         .lock()
-        .open_to(id, first.starts_with(EXTENDED), max_body_bytes);
-    let Closing(outbox, _) = &Closing(outbox, hub);
+        .open_link_to(id, first.starts_with(EXTENDED_OPS_GREETING), max_body_bytes);
+    let CloseOutboxOnDrop(outbox, _) = &CloseOutboxOnDrop(outbox, hub);
     let listening = async {
         loop {
             next_frame(&mut frames_in, silence).await?;
@@ -121,7 +121,7 @@ pub(crate) async fn accept(
     connection: Connection,
 ) -> String {
     let id = hub.router.lock().add_node(sender);
-    let registered = Registered { hub: &hub, id };
+    let registered = RegisteredConnection { hub: &hub, id };
     let Err(error) = tokio::select! {
         biased;
         ended = send(connection.frames_out, None, silence) => ended,
@@ -142,7 +142,11 @@ async fn send(
     outbox: Option<&Outbox>,
     silence: Duration,
 ) -> anyhow::Result<Infallible> {
-    let mut frame = Bytes::from_static(if outbox.is_none() { TAKES_LARGE } else { b"" });
+    let mut frame = Bytes::from_static(if outbox.is_none() {
+        LARGE_MESSAGES_GREETING
+    } else {
+        b""
+    });
     loop {
         frames.send(frame).await?;
         let next = async {
@@ -151,12 +155,14 @@ async fn send(
                 None => std::future::pending().await,
             }
         };
-        frame = timeout(silence / BEATS, next).await.unwrap_or_default();
+        frame = timeout(silence / KEEPALIVES_PER_TIMEOUT, next)
+            .await
+            .unwrap_or_default();
     }
 }
 
 async fn receive(
-    node: &Registered<'_>,
+    node: &RegisteredConnection<'_>,
     sender: RaftId,
     mut frames: FramesIn,
     silence: Duration,
@@ -164,11 +170,14 @@ async fn receive(
     let (mut input, mut next) = (BytesMut::new(), Envelope::default());
     loop {
         input.extend_from_slice(&next_frame(&mut frames, silence).await?);
-        ensure!(node.hub.router.lock().has(node.id), REPLACED);
-        while let Some((op, len)) = op::parse(&input, Limits::OF_NODES)? {
+        ensure!(
+            node.hub.router.lock().has_connection(node.id),
+            CONNECTION_REPLACED_REASON
+        );
+        while let Some((op, len)) = op::parse(&input, Limits::FOR_NODES)? {
             handle(node, sender, op, &mut next)?;
             input.advance(len);
-            if node.hub.router.lock().ends_turn() {
+            if node.hub.router.lock().should_yield() {
                 yield_now().await;
             }
         }
@@ -184,9 +193,14 @@ struct Envelope {
 }
 
 /// Handles an operation of another node.
-fn handle(node: &Registered<'_>, sender: RaftId, op: Op<'_>, next: &mut Envelope) -> anyhow::Result<()> {
+fn handle(
+    node: &RegisteredConnection<'_>,
+    sender: RaftId,
+    op: Op<'_>,
+    next: &mut Envelope,
+) -> anyhow::Result<()> {
     let mut router = node.hub.router.lock();
-    ensure!(router.has(node.id), REPLACED);
+    ensure!(router.has_connection(node.id), CONNECTION_REPLACED_REASON);
     match op {
         Op::Sub { subject, queue, sid } => router.subscribe_node(node.id, Pattern::new(subject)?, queue, sid),
         Op::Unsub { sid, max } => {

@@ -20,7 +20,7 @@ use wiber_broker::{Report, jetstream::times::time_text, platform::runtime};
 use super::{Port, Transport, jetstream::Details};
 
 /// Maximum number of connections on a page of `/connz`. Also the maximum number of subjects listed for each connection.
-const PAGE: usize = 1_024;
+const CONNZ_PAGE_SIZE: usize = 1_024;
 
 struct Monitor {
     port: Arc<Port>,
@@ -30,9 +30,9 @@ struct Monitor {
     turn: Semaphore,
 }
 
-type Shared = State<Arc<Monitor>>;
+type MonitorState = State<Arc<Monitor>>;
 /// The access to the node's reports. A request carries this extension only if its user has the right `monitor`.
-type Allowed = Extension<Report>;
+type MonitorAccess = Extension<Report>;
 type Options = Query<BTreeMap<String, String>>;
 
 pub(crate) fn router(port: Arc<Port>, max_connections: usize) -> Router {
@@ -90,7 +90,7 @@ impl Monitor {
     }
 
     /// Returns the JSON fields that describe the age of something that began at `start_us`.
-    fn age(&self, start_us: i64) -> Value {
+    fn uptime_fields(&self, start_us: i64) -> Value {
         let seconds = (self.port.node.session.now_us() - start_us).max(0) / 1_000_000;
         let parts = [
             (seconds / 86_400, 'd'),
@@ -111,7 +111,7 @@ impl Monitor {
 /// - `js-enabled-only`: whether the process is alive.
 /// - `js-server-only`: whether the node accepts clients.
 /// - no option: whether the node can store messages.
-async fn healthz(State(monitor): Shared, options: Options) -> Response {
+async fn healthz(State(monitor): MonitorState, options: Options) -> Response {
     let port = &monitor.port;
     let fault = if is_set(&options, "js-enabled-only") || is_set(&options, "js-enabled") {
         None
@@ -135,7 +135,7 @@ async fn healthz(State(monitor): Shared, options: Options) -> Response {
     )
 }
 
-async fn varz(State(monitor): Shared, report: Allowed) -> Json<Value> {
+async fn varz(State(monitor): MonitorState, report: MonitorAccess) -> Json<Value> {
     let port = &monitor.port;
     let (usage, urls) = (
         port.jetstream.usage(report.session()),
@@ -163,11 +163,11 @@ async fn varz(State(monitor): Shared, report: Allowed) -> Json<Value> {
         "jetstream": { "config": usage["config"], "meta": usage["meta_cluster"], "stats": usage },
     });
     figures["jetstream"]["meta"]["cluster_size"] = json!(port.node.session.followers().len() + 1);
-    let parts = [figures, json!(traffic), monitor.age(monitor.start_us)];
-    Json(monitor.document(parts.into_iter().fold(port.fields(), merged)))
+    let parts = [figures, json!(traffic), monitor.uptime_fields(monitor.start_us)];
+    Json(monitor.document(parts.into_iter().fold(port.info_fields(), merged)))
 }
 
-async fn routez(State(monitor): Shared, _: Allowed) -> Json<Value> {
+async fn routez(State(monitor): MonitorState, _: MonitorAccess) -> Json<Value> {
     let (name, count) = (
         &monitor.port.info.fields["server_name"],
         monitor.port.hub.router.lock().node_count(),
@@ -175,14 +175,14 @@ async fn routez(State(monitor): Shared, _: Allowed) -> Json<Value> {
     Json(monitor.document(json!({ "server_name": name, "num_routes": count, "routes": [] })))
 }
 
-async fn subsz(State(monitor): Shared, _: Allowed) -> Json<Value> {
+async fn subsz(State(monitor): MonitorState, _: MonitorAccess) -> Json<Value> {
     let count = monitor.port.hub.router.lock().subscription_count();
     Json(monitor.document(json!({ "num_subscriptions": count })))
 }
 
 async fn connz(
-    State(monitor): Shared,
-    _: Allowed,
+    State(monitor): MonitorState,
+    _: MonitorAccess,
     options: Options,
 ) -> Result<Json<Value>, (StatusCode, String)> {
     let invalid = |text: String| (StatusCode::BAD_REQUEST, text + "\n");
@@ -194,8 +194,8 @@ async fn connz(
     };
     let (offset, cid) = (number("offset")?, number("cid")? as u64);
     let limit = Some(number("limit")?)
-        .filter(|limit| (1..PAGE).contains(limit))
-        .unwrap_or(PAGE);
+        .filter(|limit| (1..CONNZ_PAGE_SIZE).contains(limit))
+        .unwrap_or(CONNZ_PAGE_SIZE);
     if options.get("state").is_some_and(|state| state != "open") {
         return Err(invalid("Wiber lists only open connections".to_owned()));
     }
@@ -254,9 +254,12 @@ async fn connz(
             row[name] = json!(text);
         }
         if is_set(&options, "subs") {
-            row["subscriptions_list"] = client.subjects().take(PAGE).collect();
+            row["subscriptions_list"] = client.subjects().take(CONNZ_PAGE_SIZE).collect();
         }
-        merged(merged(row, json!(client.traffic)), monitor.age(profile.start_us))
+        merged(
+            merged(row, json!(client.traffic)),
+            monitor.uptime_fields(profile.start_us),
+        )
     });
     let rows: Vec<_> = rows.collect();
     let mut page =
@@ -265,7 +268,7 @@ async fn connz(
     Ok(Json(monitor.document(page)))
 }
 
-async fn jsz(State(monitor): Shared, report: Allowed, options: Options) -> Response {
+async fn jsz(State(monitor): MonitorState, report: MonitorAccess, options: Options) -> Response {
     let (jetstream, _turn) = (&monitor.port.jetstream, monitor.turn.acquire().await);
     let account = options.get("acc").filter(|name| !name.is_empty());
     let details = match () {

@@ -65,12 +65,12 @@ pub(super) struct Limits {
 
 impl Limits {
     /// The limits for other nodes. A forwarded line may be longer than the client's line.
-    pub(super) const OF_NODES: Self = Self {
+    pub(super) const FOR_NODES: Self = Self {
         line_bytes: 8 * MAX_LINE_BYTES,
         body_bytes: MAX_NODE_BODY_BYTES,
     };
 
-    pub(super) fn of_clients(body_bytes: usize) -> Self {
+    pub(super) fn for_clients(body_bytes: usize) -> Self {
         Self {
             line_bytes: MAX_LINE_BYTES,
             body_bytes,
@@ -106,7 +106,7 @@ pub(super) fn parse(input: &[u8], limits: Limits) -> Result<Option<(Op<'_>, usiz
         [subject, reply, header_bytes, bytes] if is("HPUB") => (subject, reply, header_bytes, bytes),
         _ if is("CONNECT") => return Ok(Some((Op::Connect(rest.trim_start()), after_line))),
         _ if is("NODE") => return Ok(Some((Op::Node(rest), after_line))),
-        _ => return Ok(Some((without_body(is, fields)?, after_line))),
+        _ => return Ok(Some((parse_bodyless_op(is, fields)?, after_line))),
     };
     let (header_bytes, bytes): (usize, usize) = (number(header_bytes)?, number(bytes)?);
     if bytes > limits.body_bytes {
@@ -131,7 +131,7 @@ pub(super) fn parse(input: &[u8], limits: Limits) -> Result<Option<(Op<'_>, usiz
     Ok(Some((Op::Pub(message), after_line + bytes + line_end)))
 }
 
-fn without_body<'a>(is: impl Fn(&str) -> bool, fields: &[&'a str]) -> Result<Op<'a>, Violation> {
+fn parse_bodyless_op<'a>(is: impl Fn(&str) -> bool, fields: &[&'a str]) -> Result<Op<'a>, Violation> {
     Ok(match *fields {
         _ if is("PING") => Op::Ping,
         _ if is("PONG") => Op::Pong,
@@ -187,8 +187,8 @@ mod tests {
 
     use super::*;
 
-    fn whole(input: &str) -> Result<Op<'_>, Violation> {
-        let (op, len) = parse(input.as_bytes(), Limits::of_clients(20))?.expect("a whole operation");
+    fn parse_complete_op(input: &str) -> Result<Op<'_>, Violation> {
+        let (op, len) = parse(input.as_bytes(), Limits::for_clients(20))?.expect("a whole operation");
         assert_eq!(len, input.len(), "{input:?}");
         Ok(op)
     }
@@ -200,13 +200,22 @@ mod tests {
             queue,
             sid: "7",
         };
-        assert_eq!(whole("sub\ta.*  \t7\n"), Ok(sub("")));
-        assert_eq!(whole("SUB a.* q 7\r\n"), Ok(sub("q")));
-        assert_eq!(whole("UNSUB 7 3\r\n"), Ok(Op::Unsub { sid: "7", max: 3 }));
-        assert_eq!(whole("connect {\"a\": 1}\r\n"), Ok(Op::Connect("{\"a\": 1}")));
-        assert_eq!(whole("CONNECT{}\r\n"), Ok(Op::Connect("{}")));
+        assert_eq!(parse_complete_op("sub\ta.*  \t7\n"), Ok(sub("")));
+        assert_eq!(parse_complete_op("SUB a.* q 7\r\n"), Ok(sub("q")));
+        assert_eq!(
+            parse_complete_op("UNSUB 7 3\r\n"),
+            Ok(Op::Unsub { sid: "7", max: 3 })
+        );
+        assert_eq!(
+            parse_complete_op("connect {\"a\": 1}\r\n"),
+            Ok(Op::Connect("{\"a\": 1}"))
+        );
+        assert_eq!(parse_complete_op("CONNECT{}\r\n"), Ok(Op::Connect("{}")));
         // An `HPUB` with no headers must be accepted, because nats.js sends it.
-        assert_eq!(whole("HPUB a r 0 1\r\nx\r\n"), whole("PUB a r 1\nx\n"));
+        assert_eq!(
+            parse_complete_op("HPUB a r 0 1\r\nx\r\n"),
+            parse_complete_op("PUB a r 1\nx\n")
+        );
     }
 
     #[test]
@@ -219,13 +228,19 @@ mod tests {
             "PUB a 1\r\nxy\r\n",
             "HPUB a 2 1\r\nx\r\n",
         ] {
-            assert_eq!(whole(input), Err(Violation::Unknown), "{input:?}");
+            assert_eq!(parse_complete_op(input), Err(Violation::Unknown), "{input:?}");
         }
-        assert_eq!(whole("PUB a 21\r\n"), Err(Violation::LargeBody));
+        assert_eq!(parse_complete_op("PUB a 21\r\n"), Err(Violation::LargeBody));
         let line = |bytes: usize| format!("SUB {} 1\r\n", "a".repeat(bytes - 6));
-        assert!(whole(&line(MAX_LINE_BYTES)).is_ok());
-        assert_eq!(whole(&line(MAX_LINE_BYTES + 1)), Err(Violation::LongLine));
-        assert_eq!(whole(&"a".repeat(MAX_LINE_BYTES + 1)), Err(Violation::LongLine));
+        assert!(parse_complete_op(&line(MAX_LINE_BYTES)).is_ok());
+        assert_eq!(
+            parse_complete_op(&line(MAX_LINE_BYTES + 1)),
+            Err(Violation::LongLine)
+        );
+        assert_eq!(
+            parse_complete_op(&"a".repeat(MAX_LINE_BYTES + 1)),
+            Err(Violation::LongLine)
+        );
     }
 
     proptest! {
@@ -242,14 +257,14 @@ mod tests {
             write_line(&message, None, &mut bytes);
             bytes.extend([&body[..], b"\r\n"].concat());
             for len in 0..bytes.len() {
-                prop_assert_eq!(parse(&bytes[..len], Limits::OF_NODES), Ok(None));
+                prop_assert_eq!(parse(&bytes[..len], Limits::FOR_NODES), Ok(None));
             }
-            prop_assert_eq!(parse(&bytes, Limits::OF_NODES), Ok(Some((Op::Pub(message), bytes.len()))));
+            prop_assert_eq!(parse(&bytes, Limits::FOR_NODES), Ok(Some((Op::Pub(message), bytes.len()))));
         }
 
         #[test]
         fn a_parsed_operation_lies_within_the_input(input in "((H?PUB|SUB|UNSUB|[a-c0-3]{1,2})[ \r\n]{1,2}){0,9}") {
-            if let Ok(Some((_, len))) = parse(input.as_bytes(), Limits::OF_NODES) {
+            if let Ok(Some((_, len))) = parse(input.as_bytes(), Limits::FOR_NODES) {
                 prop_assert!((1..=input.len()).contains(&len));
             }
         }

@@ -8,7 +8,7 @@ use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     budget::output::{Holder, OutputBudget},
-    observe::counters::{Counters, count},
+    observe::counters::{Counters, increment},
 };
 
 use super::op::{Message, write_line};
@@ -22,10 +22,10 @@ const SHARED_BODY_BYTES: usize = 16 << 10;
 
 /// Charges the chunks of all outboxes to the node's memory budget for output.
 #[derive(Clone)]
-pub(super) struct Memory(pub Arc<OutputBudget>);
+pub(super) struct OutboxMemory(pub Arc<OutputBudget>);
 
-/// Bytes that count towards a [`Memory`] until they are dropped.
-struct CountedBytes(Vec<u8>, Memory);
+/// Bytes that count towards a [`OutboxMemory`] until they are dropped.
+struct CountedBytes(Vec<u8>, OutboxMemory);
 
 impl AsRef<[u8]> for CountedBytes {
     fn as_ref(&self) -> &[u8] {
@@ -39,15 +39,15 @@ impl Drop for CountedBytes {
     }
 }
 
-impl Memory {
-    fn count(&self, bytes: Vec<u8>) -> Bytes {
+impl OutboxMemory {
+    fn into_counted_bytes(&self, bytes: Vec<u8>) -> Bytes {
         self.0.add(bytes.capacity());
         Bytes::from_owner(CountedBytes(bytes, self.clone()))
     }
 
     /// Returns a copy of `body` for [`Outbox::push_message`], if the body is large.
-    pub(super) fn share(&self, body: &[u8]) -> Option<Bytes> {
-        (body.len() >= SHARED_BODY_BYTES).then(|| self.count(body.to_vec()))
+    pub(super) fn shared_copy_if_large(&self, body: &[u8]) -> Option<Bytes> {
+        (body.len() >= SHARED_BODY_BYTES).then(|| self.into_counted_bytes(body.to_vec()))
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Outbox {
     queue: Mutex<Queue>,
     filled: Notify,
     closed: CancellationToken,
-    memory: Memory,
+    memory: OutboxMemory,
 }
 
 #[derive(Default)]
@@ -82,10 +82,10 @@ impl Queue {
             .push_back((chunk, std::mem::take(&mut self.open_messages)));
     }
 
-    fn end_chunk(&mut self, memory: &Memory) {
+    fn end_chunk(&mut self, memory: &OutboxMemory) {
         let mut open = std::mem::take(&mut self.open);
         open.shrink_to_fit();
-        self.push(memory.count(open));
+        self.push(memory.into_counted_bytes(open));
     }
 }
 
@@ -96,13 +96,13 @@ impl Holder for Outbox {
     }
 
     fn disconnect(&self, counters: &Counters) {
-        count(&counters.nats_slow_consumers);
+        increment(&counters.nats_slow_consumers);
         self.close();
     }
 }
 
 impl Outbox {
-    pub(super) fn new(memory: Memory) -> Arc<Self> {
+    pub(super) fn new(memory: OutboxMemory) -> Arc<Self> {
         Arc::new(Self {
             queue: Mutex::default(),
             filled: Notify::new(),

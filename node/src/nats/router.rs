@@ -25,7 +25,7 @@ use wiber_protocol::{
 
 use self::links::Links;
 pub(super) use self::report::{Profile, Traffic};
-use super::outbox::{Memory, Outbox};
+use super::outbox::{Outbox, OutboxMemory};
 
 /// Maximum number of subscriptions of this node's clients, and the maximum total size of their subjects, queue groups
 /// and ids. Further subscriptions are refused.
@@ -42,7 +42,7 @@ const COPY_WORK_BYTES: usize = 256;
 
 /// A queue group with this prefix is an observer. It gets copies of messages, but does not count as a responder and does not
 /// keep a pull open.
-pub(super) const OBSERVER: &str = "$OBSERVER.";
+pub(super) const OBSERVER_GROUP_PREFIX: &str = "$OBSERVER.";
 
 /// Identifies a connection: either a client's, or an incoming connection from another node.
 pub(super) type ConnectionId = u64;
@@ -124,7 +124,7 @@ struct Subscribers {
 }
 
 /// The error when this node has reached its limit of subscriptions.
-pub(super) struct TooMany;
+pub(super) struct TooManySubscriptions;
 
 pub(super) struct Router {
     /// The subscribers by pattern and queue group. The empty name stands for no queue group.
@@ -149,7 +149,7 @@ pub(super) struct Router {
     last_id: u64,
     /// The work since a connection last yielded, see [`TURN_WORK_BYTES`].
     work_bytes: usize,
-    memory: Memory,
+    memory: OutboxMemory,
     counters: Arc<Counters>,
 }
 
@@ -163,13 +163,13 @@ impl Router {
             seniors: BTreeSet::new(),
             is_leader: false,
             stored: PatternMap::default(),
-            sink: Outbox::new(Memory(budget.clone())),
+            sink: Outbox::new(OutboxMemory(budget.clone())),
             past: Default::default(),
             subscribed: (0, 0),
             last_id: 0,
             work_bytes: 0,
             counters: budget.counters.clone(),
-            memory: Memory(budget),
+            memory: OutboxMemory(budget),
         }
     }
 
@@ -193,12 +193,12 @@ impl Router {
         self.add(RemoteEnd::Node(node))
     }
 
-    pub(super) fn has(&self, id: ConnectionId) -> bool {
+    pub(super) fn has_connection(&self, id: ConnectionId) -> bool {
         self.connections.contains_key(&id)
     }
 
     /// Returns whether the caller must yield before its next operation.
-    pub(super) fn ends_turn(&mut self) -> bool {
+    pub(super) fn should_yield(&mut self) -> bool {
         let is_over = self.work_bytes >= TURN_WORK_BYTES;
         if is_over {
             self.work_bytes = 0;
@@ -256,7 +256,7 @@ impl Router {
         allowed: AllowedPattern,
         queue: &str,
         sid: &str,
-    ) -> Result<(), TooMany> {
+    ) -> Result<(), TooManySubscriptions> {
         self.add_subscription(id, allowed.into(), queue, sid)
     }
 
@@ -274,7 +274,7 @@ impl Router {
         pattern: Pattern,
         queue: &str,
         sid: &str,
-    ) -> Result<(), TooMany> {
+    ) -> Result<(), TooManySubscriptions> {
         let connection = self.connections.get_mut(&id);
         let Some(connection) = connection.filter(|known| !known.subscriptions.contains_key(sid)) else {
             return Ok(());
@@ -292,7 +292,7 @@ impl Router {
                 self.subscribed.1 + subscription.size_bytes(sid),
             );
             if number > MAX_SUBSCRIPTIONS || bytes > MAX_SUBSCRIPTION_BYTES {
-                return Err(TooMany);
+                return Err(TooManySubscriptions);
             }
             self.subscribed = (number, bytes);
         }
@@ -307,7 +307,7 @@ impl Router {
             }
             if is_client {
                 subscribers.clients.insert((id, sid.clone()));
-                self.links.weigh(queue, subscribers);
+                self.links.announce_group_size(queue, subscribers);
             } else {
                 subscribers.nodes.insert((id, sid.clone()), 1);
             }
@@ -348,7 +348,7 @@ impl Router {
                     self.links
                         .announce(&format!("UNSUB {}\r\n", subscribers.announced));
                 } else {
-                    self.links.weigh(&subscription.queue, subscribers);
+                    self.links.announce_group_size(&subscription.queue, subscribers);
                 }
             }
             if subscribers.clients.is_empty() && subscribers.nodes.is_empty() {

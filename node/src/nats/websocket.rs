@@ -66,7 +66,7 @@ impl Port {
     ) -> io::Result<()> {
         let mut received = BytesMut::new();
         let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, &mut received)).await??;
-        let answer = answer(request.as_ref(), &self.info.origins, &self.info.host_names);
+        let answer = handshake_response(request.as_ref(), &self.info.origins, &self.info.host_names);
         let (Ok(text) | Err(text)) = &answer;
         output.write_all(text).await?;
         if answer.is_err() {
@@ -78,7 +78,7 @@ impl Port {
         let is_violated = &AtomicBool::new(false);
         let receiving = async move {
             // Read until the input ends or fails. Either case ends the session.
-            let ended = unframe(input, received, &mut to_session, &pings).await;
+            let ended = decode_frames(input, received, &mut to_session, &pings).await;
             is_violated.store(
                 ended.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData),
                 Relaxed,
@@ -86,7 +86,7 @@ impl Port {
             drop(to_session);
             std::future::pending::<()>().await;
         };
-        let mut sending = std::pin::pin!(futures_util::future::maybe_done(frame(
+        let mut sending = std::pin::pin!(futures_util::future::maybe_done(send_in_frames(
             from_session,
             output,
             pinged,
@@ -127,7 +127,11 @@ async fn read_request(input: &mut Input, received: &mut BytesMut) -> io::Result<
 }
 
 /// Returns the HTTP answer that accepts or refuses a request.
-fn answer(request: Option<&Request>, origins: &[String], host_names: &[String]) -> Result<Vec<u8>, Vec<u8>> {
+fn handshake_response(
+    request: Option<&Request>,
+    origins: &[String],
+    host_names: &[String],
+) -> Result<Vec<u8>, Vec<u8>> {
     let refusal = |status: &str, text: &str| {
         let len = text.len() + 1;
         format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {len}\r\nConnection: close\r\n\r\n{text}\n").into_bytes()
@@ -147,7 +151,7 @@ fn answer(request: Option<&Request>, origins: &[String], host_names: &[String]) 
             .map(|value| String::from_utf8_lossy(value.as_bytes()))
     };
     if let Some(origin) = header("origin")
-        .filter(|origin| !is_allowed(origin, &header("host").unwrap_or_default(), origins, host_names))
+        .filter(|origin| !is_origin_allowed(origin, &header("host").unwrap_or_default(), origins, host_names))
     {
         return Err(refusal(
             "403 Forbidden",
@@ -163,7 +167,7 @@ fn answer(request: Option<&Request>, origins: &[String], host_names: &[String]) 
 ///
 /// Some programs send this port's own address as their origin. That origin is accepted only if its host name is known
 /// to be this node's, because a web page could get it by pointing its own host name at this node (DNS rebinding).
-fn is_allowed(origin: &str, host: &str, origins: &[String], host_names: &[String]) -> bool {
+fn is_origin_allowed(origin: &str, host: &str, origins: &[String], host_names: &[String]) -> bool {
     let name = host
         .rsplit_once(':')
         .map_or(host, |(name, _)| name)
@@ -196,7 +200,7 @@ async fn fill(input: &mut Input, received: &mut BytesMut) -> io::Result<()> {
 }
 
 /// Writes the payloads of the client's frames to `session`, until the client closes.
-async fn unframe(
+async fn decode_frames(
     mut input: Input,
     mut received: BytesMut,
     mut session: impl AsyncWrite + Unpin,
@@ -257,7 +261,7 @@ async fn unframe(
 }
 
 /// Sends the bytes of `session` in frames, and answers the latest ping, until the session ends.
-async fn frame(
+async fn send_in_frames(
     mut session: impl AsyncRead + Unpin,
     mut output: Output,
     mut pings: watch::Receiver<Vec<u8>>,

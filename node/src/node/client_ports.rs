@@ -26,7 +26,7 @@ pub(super) fn routes(line: Arc<Clients>, nats: Arc<nats::Port>) -> axum::Router 
 
 impl Ports for ClientPorts {
     fn clients(&self, report: &Report) -> NodeClients {
-        let (line, nats) = (self.line.connected(), self.nats.connected(report));
+        let (line, nats) = (self.line.connected_clients(), self.nats.connected_clients(report));
         NodeClients {
             node: report.node().to_owned(),
             at_ms: report.session().now_us() / 1_000,

@@ -3,15 +3,15 @@
 
 /// The number of file descriptors that are kept for the node's own work: up to 64 log segments that are being read, 24
 /// connections that are being refused, and about 30 other files and sockets. The rest is spare.
-const RESERVED: usize = 160;
+const RESERVED_FILE_DESCRIPTORS: usize = 160;
 
 const MAX_CLIENTS: usize = 16_384;
 /// If fewer clients than this can connect, the node logs a warning at its start.
-const FEW_CLIENTS: usize = 4_096;
+const CLIENT_LIMIT_WARNING_THRESHOLD: usize = 4_096;
 /// Maximum number of connections from other nodes. Normally each peer has one connection, or two if it has a NATS port.
 const MAX_PEERS: usize = 64;
-const MAX_ADMIN: usize = 128;
-const MAX_TIME: usize = 64;
+const MAX_ADMIN_CONNECTIONS: usize = 128;
+const MAX_TIME_PORT_CONNECTIONS: usize = 64;
 
 /// The maximum number of open connections on each port of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +27,9 @@ pub(crate) struct ConnectionLimits {
 impl ConnectionLimits {
     /// Returns the limits for a process that may open `open_files` files and connections.
     pub(crate) fn new(open_files: usize) -> Self {
-        let free = open_files - RESERVED.min(open_files / 2);
-        let [peers, admin, time] = [MAX_PEERS, MAX_ADMIN, MAX_TIME].map(|max| (free / 8).clamp(1, max));
+        let free = open_files - RESERVED_FILE_DESCRIPTORS.min(open_files / 2);
+        let [peers, admin, time] =
+            [MAX_PEERS, MAX_ADMIN_CONNECTIONS, MAX_TIME_PORT_CONNECTIONS].map(|max| (free / 8).clamp(1, max));
         let clients = free.saturating_sub(peers + admin + time);
         Self {
             clients: clients.clamp(1, MAX_CLIENTS),
@@ -41,7 +42,7 @@ impl ConnectionLimits {
     /// Returns a warning if the limit of open files allows only few clients.
     pub(crate) fn warning(&self, open_files: usize) -> Option<String> {
         let clients = self.clients;
-        (clients < FEW_CLIENTS).then(|| {
+        (clients < CLIENT_LIMIT_WARNING_THRESHOLD).then(|| {
             format!(
                 "at most {clients} clients can connect, because this process may open only {open_files} files and \
                  connections; a higher hard limit (`ulimit -Hn`) allows up to {MAX_CLIENTS} clients"
@@ -59,7 +60,10 @@ mod tests {
         for open_files in (320..40_000).step_by(7) {
             let limits = ConnectionLimits::new(open_files);
             let all = limits.clients + limits.peers + limits.admin + limits.time;
-            assert!(all + RESERVED <= open_files, "{open_files}: {limits:?}");
+            assert!(
+                all + RESERVED_FILE_DESCRIPTORS <= open_files,
+                "{open_files}: {limits:?}"
+            );
         }
     }
 
@@ -74,7 +78,12 @@ mod tests {
         assert_eq!(ConnectionLimits::new(0), limits(1, 1, 1, 1));
         assert_eq!(ConnectionLimits::new(256), limits(80, 16, 16, 16));
         assert_eq!(ConnectionLimits::new(1_024), limits(628, 64, 108, 64));
-        let most = limits(MAX_CLIENTS, MAX_PEERS, MAX_ADMIN, MAX_TIME);
+        let most = limits(
+            MAX_CLIENTS,
+            MAX_PEERS,
+            MAX_ADMIN_CONNECTIONS,
+            MAX_TIME_PORT_CONNECTIONS,
+        );
         assert_eq!(ConnectionLimits::new(16_800), most);
         assert_eq!(ConnectionLimits::new(usize::MAX), most);
     }

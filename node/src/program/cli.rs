@@ -25,7 +25,7 @@ use crate::logging::{self, ConsoleError};
 
 /// The exit code when the node cannot start. If the cause is the command line or the configuration, nothing on disk has
 /// changed.
-pub(crate) const REFUSED: u8 = 2;
+pub(crate) const START_FAILED_EXIT_CODE: u8 = 2;
 
 /// One node of a Wiber cluster.
 #[derive(Clone, Debug, Parser)]
@@ -185,12 +185,12 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
 
 /// Prints the reason for a failed start in exactly one line to stderr, and returns the exit code.
 pub(crate) fn start_error(reason: impl Display) -> ExitCode {
-    say(reason);
-    ExitCode::from(REFUSED)
+    print_to_stderr(reason);
+    ExitCode::from(START_FAILED_EXIT_CODE)
 }
 
 /// Prints one line to stderr. Used before logging is set up.
-pub(super) fn say(text: impl Display) {
+pub(super) fn print_to_stderr(text: impl Display) {
     let line = format!("wiber-node: {}\n", one_line(&text.to_string()));
     // Ignore an error: if stderr is closed, there is no other place to print the line.
     let _ = std::io::stderr().write_all(line.as_bytes());

@@ -9,25 +9,25 @@ use wiber_net::{listening, names};
 /// if that fails.
 const MAX_WAIT: Duration = Duration::from_mins(2);
 
-pub(super) async fn wait(host: &str) {
+pub(super) async fn await_own_host_name(host: &str) {
     names::Lookups::of([host]).wait().await;
     let is_own = || {
         names::known(host)
             .iter()
             .any(|address| TcpListener::bind(address).is_ok())
     };
-    if !listening::is_name(host) || is_own() {
+    if !listening::is_host_name(host) || is_own() {
         return;
     }
     let found = names::known(host)
         .first()
         .map_or("none".to_owned(), |address| address.ip().to_string());
-    super::cli::say(format!(
+    super::cli::print_to_stderr(format!(
         "waiting up to {} s until DNS gives {host} an address of this machine; it has {found}",
         MAX_WAIT.as_secs()
     ));
     let since = Instant::now();
     while !is_own() && since.elapsed() < MAX_WAIT {
-        sleep(listening::FOLLOW_PERIOD).await;
+        sleep(listening::ADDRESS_CHECK_INTERVAL).await;
     }
 }

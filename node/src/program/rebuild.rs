@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::bail;
 use wiber_folder::{atomic_file::OsFiles, data_dir::IDENTITY_FILE, identity::Identity};
-use wiber_net::admin::statuses;
+use wiber_net::admin::fetch_statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     ids::RaftId,
@@ -41,13 +41,13 @@ pub(crate) fn check(data_root: &Path, own: &NodeSpec, config: &ClusterConfig) ->
     let others: Vec<NodeSpec> = others.cloned().collect();
     let since = Instant::now();
     loop {
-        let mut running: Vec<NodeStatus> = statuses(&others)?.into_iter().flatten().collect();
+        let mut running: Vec<NodeStatus> = fetch_statuses(&others)?.into_iter().flatten().collect();
         running.retain(|status| status.cluster_id.is_some());
         let checked = if running.is_empty() {
-            Err(nobody_has_data(&own.id))
+            Err(no_data_source_error(&own.id))
         } else {
             running.retain(|status| status.cluster_id == Some(cluster));
-            refuse_needed(&own.id, identity.raft_id, &running)
+            check_majority_without_node(&own.id, identity.raft_id, &running)
         };
         if checked.is_ok() || since.elapsed() > MAX_WAIT {
             return checked;
@@ -56,7 +56,7 @@ pub(crate) fn check(data_root: &Path, own: &NodeSpec, config: &ClusterConfig) ->
     }
 }
 
-fn nobody_has_data(id: &str) -> anyhow::Error {
+fn no_data_source_error(id: &str) -> anyhow::Error {
     anyhow::anyhow!(
         "--rebuild: no other node with data answers, so {id} could copy its data from nobody. Start another node first, \
          without --rebuild"
@@ -64,7 +64,7 @@ fn nobody_has_data(id: &str) -> anyhow::Error {
 }
 
 /// Returns an error if `raft_id` is a voter, and the `running` nodes of its cluster do not form a majority of the voters.
-fn refuse_needed(id: &str, raft_id: RaftId, running: &[NodeStatus]) -> anyhow::Result<()> {
+fn check_majority_without_node(id: &str, raft_id: RaftId, running: &[NodeStatus]) -> anyhow::Result<()> {
     let live: Vec<&NodeStatus> = running.iter().collect();
     let Some(members) = MemberList::newest(&live, &[]) else {
         if let Some(other) = running.first() {
@@ -128,7 +128,7 @@ mod tests {
             ..NodeStatus::default()
         };
         let running: Vec<NodeStatus> = running.iter().map(status).collect();
-        refuse_needed("n1", RaftId(1), &running).map_err(|error| error.to_string())
+        check_majority_without_node("n1", RaftId(1), &running).map_err(|error| error.to_string())
     }
 
     /// When all nodes start at once, two of three must not both discard their data.
@@ -140,7 +140,7 @@ mod tests {
             peers: vec![PeerStatus::default()],
             ..NodeStatus::default()
         };
-        let refused = refuse_needed("n1", RaftId(1), &[starting])
+        let refused = check_majority_without_node("n1", RaftId(1), &[starting])
             .unwrap_err()
             .to_string();
         assert!(refused.contains("n2 does not know the members yet"), "{refused}");

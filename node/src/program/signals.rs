@@ -15,7 +15,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(10);
 const NOTICE_TIME: Duration = Duration::from_millis(50);
 /// How long an exiting process waits for threads that are blocked on the disk.
 const EXIT_TIME: Duration = Duration::from_secs(3);
-const DRAIN: &str = "SIGUSR2";
+const DRAIN_SIGNAL: &str = "SIGUSR2";
 
 /// Once this value exists, incoming signals are held until [`Self::next`] returns them.
 pub(super) struct Signals {
@@ -52,7 +52,7 @@ impl Signals {
                 _ = self.terminate.recv() => return "SIGTERM",
                 _ = self.interrupt.recv() => return "SIGINT",
                 _ = self.quit.recv() => return "SIGQUIT",
-                _ = self.drain.recv() => return DRAIN,
+                _ = self.drain.recv() => return DRAIN_SIGNAL,
                 () = self.hangup.recv() => {}
             }
             // Ignore one SIGHUP if the gateway that started this node has ended, because the node must outlive the
@@ -71,10 +71,13 @@ impl Signals {
         tracing::info!(target: "node", "stopping because of {name}");
         if nats.is_configured {
             nats.lame_duck.cancel();
-            if name == DRAIN {
+            if name == DRAIN_SIGNAL {
                 tracing::info!(target: "nats", "lame duck mode: told the NATS clients to leave, stopping in {DRAIN_TIME:?}");
                 // Any other signal ends the wait early.
-                drop(tokio::time::timeout(DRAIN_TIME, async { while self.next().await == DRAIN {} }).await);
+                drop(
+                    tokio::time::timeout(DRAIN_TIME, async { while self.next().await == DRAIN_SIGNAL {} })
+                        .await,
+                );
             }
             nats.last_call.cancel();
             tokio::time::sleep(NOTICE_TIME).await;
@@ -97,13 +100,13 @@ pub(super) fn exit_soon(code: u8) {
 
 /// Ends the process on SIGTERM or SIGINT. Used while the main thread is opening the data folder and cannot handle
 /// signals.
-pub(super) async fn end_unprepared() -> io::Result<()> {
+pub(super) async fn exit_on_early_signal() -> io::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
     tokio::time::sleep(EXIT_TIME * 2).await;
-    super::cli::say("stopped while it was still opening the data folder");
+    super::cli::print_to_stderr("stopped while it was still opening the data folder");
     std::process::exit(1)
 }

@@ -30,7 +30,7 @@ pub(super) struct Threads {
 
 /// Returns the number of worker threads: by default half the number of processors, from 1 to 8. More threads would be
 /// slower, because messages would pass between threads more often.
-fn count() -> io::Result<usize> {
+fn worker_thread_count() -> io::Result<usize> {
     let Some(chosen) = std::env::var_os("TOKIO_WORKER_THREADS") else {
         return Ok((thread::available_parallelism().map_or(1, NonZero::get) / 2).clamp(1, 8));
     };
@@ -41,7 +41,7 @@ fn count() -> io::Result<usize> {
 
 impl Threads {
     pub(super) fn start() -> io::Result<Self> {
-        let mut builder = match count()? {
+        let mut builder = match worker_thread_count()? {
             1 => Builder::new_current_thread(),
             count => {
                 let mut builder = Builder::new_multi_thread();

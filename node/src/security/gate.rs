@@ -21,20 +21,20 @@ use tokio_util::sync::CancellationToken;
 use wiber_broker::{Broker, Session, rights::Rights};
 use wiber_net::{
     accept::LogInterval,
-    pending::{LOGIN_TIMEOUT, Pending},
+    pending::{LOGIN_TIMEOUT, PendingLogins},
     tls::{Chain, Credentials, Stream},
 };
 
 use super::{Access, Login, Rules, transport::ACCEPTED, users::Account};
 use crate::{
-    rare::rare,
+    rare::poll_only_when_woken,
     socket::{Input, Output},
 };
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
 pub(crate) const TLS_START: [u8; 2] = [22, 3];
 
-/// Maximum number of unauthenticated connections of a port; see [`Pending`]. They also get at most half of the port's
+/// Maximum number of unauthenticated connections of a port; see [`PendingLogins`]. They also get at most half of the port's
 /// connections.
 const MAX_PENDING: usize = 1_024;
 const AUTH: &[u8] = b"AUTH ";
@@ -60,7 +60,7 @@ pub struct Gate {
     access: Access,
     broker: Arc<Broker>,
     limit: usize,
-    pending: Pending,
+    pending: PendingLogins,
     refusal_logged: Mutex<LogInterval>,
 }
 
@@ -159,14 +159,15 @@ impl Caller {
                 .guest
                 .as_ref()
                 .is_none_or(|guest| !Arc::ptr_eq(guest, account)),
-            (Some(AdmittedBy::Login(account)), _) => {
-                rules.users.as_ref().is_none_or(|users| !users.has(account))
-            }
+            (Some(AdmittedBy::Login(account)), _) => rules
+                .users
+                .as_ref()
+                .is_none_or(|users| !users.has_account(account)),
         }
     }
 
     /// Waits until the rules would no longer give the caller the rights that it has. Its connection must end then.
-    async fn revoked(&self) {
+    async fn await_revoked(&self) {
         self.gate.access.await_rules(|| self.is_revoked()).await;
         self.gate.log_refusal(
             self.address,
@@ -182,7 +183,7 @@ impl Caller {
 impl Gate {
     /// Creates the gate of a port that has up to `limit` connections at once.
     pub(crate) fn new(access: Access, broker: Arc<Broker>, limit: usize) -> Arc<Self> {
-        let pending = Pending::new((limit / 2).clamp(1, MAX_PENDING));
+        let pending = PendingLogins::new((limit / 2).clamp(1, MAX_PENDING));
         Arc::new(Self {
             access,
             broker,
@@ -220,8 +221,8 @@ impl Gate {
     }
 
     /// Waits until the rules change so that a node with the certificates `chain` would be refused.
-    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
-        self.access.node_revoked(chain).await;
+    pub(crate) async fn await_node_revoked(&self, chain: Option<Chain>) {
+        self.access.await_node_revoked(chain).await;
     }
 
     /// Returns a caller without TLS.
@@ -264,7 +265,7 @@ impl Gate {
         let expiry = OptionFuture::from(slot.map(|slot| slot.await_expiry(caller.authenticated.clone())));
         tokio::select! {
             biased;
-            () = rare(caller.revoked()) => None,
+            () = poll_only_when_woken(caller.await_revoked()) => None,
             output = serve(stream, caller.clone()) => Some(output),
             Some(()) = expiry => None,
         }
@@ -282,7 +283,7 @@ impl Gate {
         {
             tokio::select! {
                 biased;
-                () = rare(caller.revoked()) => {}
+                () = poll_only_when_woken(caller.await_revoked()) => {}
                 () = serve(input, output, session) => {}
             }
         }

@@ -8,7 +8,7 @@ use std::{net::SocketAddr, pin::Pin, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use wiber_broker::platform::probe_socket::{ProbeSocket, Received};
+use wiber_broker::platform::probe_socket::{ProbeSocket, ReceivedDatagram};
 use wiber_net::accept::LogInterval;
 use wiber_protocol::{membership::Member, probe::PROBE_BYTES};
 
@@ -63,7 +63,7 @@ impl ProbeSocket for SignedProbes {
             .for_each(|datagram| self.socket.answer(to, datagram));
     }
 
-    fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
+    fn receive(&self) -> Pin<Box<dyn Future<Output = ReceivedDatagram> + Send + '_>> {
         Box::pin(async move {
             loop {
                 let mut received = self.socket.receive().await;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::{io::AsyncReadExt as _, time::Instant};
-use wiber_broker::platform::transport::{Connecting, Transport, over_stream};
+use wiber_broker::platform::transport::{Connecting, Transport, connection_over_stream};
 use wiber_net::tls::{self, Stream};
 use wiber_protocol::{config::RPC_PORT_OFFSET, membership::Member};
 
@@ -64,11 +64,11 @@ impl Transport for TlsTransport {
             })?;
             self.failures.lock().remove(&member.name);
             let (access, chain) = (self.access.clone(), stream.certificates());
-            let mut connection = over_stream(stream);
+            let mut connection = connection_over_stream(stream);
             connection.frames_in = Box::pin(
                 connection
                     .frames_in
-                    .take_until(async move { access.node_revoked(chain).await }),
+                    .take_until(async move { access.await_node_revoked(chain).await }),
             );
             Ok(connection)
         })

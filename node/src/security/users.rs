@@ -58,7 +58,7 @@ impl Account {
     }
 
     /// Returns whether the password is right, if that is known without a slow hash.
-    fn recall(&self, credentials: &Credentials) -> Option<bool> {
+    fn cached_password_check(&self, credentials: &Credentials) -> Option<bool> {
         if !self.is_slow() {
             return Some(credentials.has_hash(&self.entry.password_hash));
         }
@@ -127,14 +127,14 @@ impl Users {
         })
     }
 
-    pub(super) fn account_of(&self, name: &str) -> Option<Arc<Account>> {
+    pub(super) fn find_account(&self, name: &str) -> Option<Arc<Account>> {
         self.accounts
             .iter()
             .find(|account| account.user.name == name)
             .cloned()
     }
 
-    pub(super) fn has(&self, account: &Arc<Account>) -> bool {
+    pub(super) fn has_account(&self, account: &Arc<Account>) -> bool {
         self.accounts.iter().any(|known| Arc::ptr_eq(known, account))
     }
 
@@ -151,9 +151,11 @@ impl Users {
             _ => None,
         });
         let mut attempts: Vec<_> = attempts.collect();
-        attempts.sort_by_cached_key(|(account, credentials)| account.recall(credentials).is_none());
+        attempts.sort_by_cached_key(|(account, credentials)| {
+            account.cached_password_check(credentials).is_none()
+        });
         for (account, credentials) in attempts {
-            if self.is_right(account, credentials).await? {
+            if self.verify_password(account, credentials).await? {
                 return Some(account.clone());
             }
         }
@@ -164,9 +166,9 @@ impl Users {
     }
 
     /// Returns whether `credentials` are correct for `account`. Returns `None` if the node stops.
-    async fn is_right(&self, account: &Arc<Account>, credentials: Credentials) -> Option<bool> {
+    async fn verify_password(&self, account: &Arc<Account>, credentials: Credentials) -> Option<bool> {
         let _own_turn = account.turn.acquire().await.ok()?;
-        if let Some(is_right) = account.recall(&credentials) {
+        if let Some(is_right) = account.cached_password_check(&credentials) {
             return Some(is_right);
         }
         let (account, turn) = (account.clone(), self.turn.clone().acquire_owned().await.ok()?);

@@ -15,7 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{clock::ClusterClock, platform::runtime};
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit},
+    accept::{Accepted, Acceptor, RefusalAnswer},
     listening::Listener,
 };
 use wiber_protocol::line::{Line, LineSplitter, looks_like_http};
@@ -39,7 +39,7 @@ pub(crate) async fn serve(
     clock: Arc<ClusterClock>,
     ended: CancellationToken,
 ) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, ended.clone());
+    let mut acceptor = Acceptor::new(listener, gate.limit(), RefusalAnswer::Line, ended.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clock, ended) = (gate.clone(), clock.clone(), ended.clone());
         runtime::spawn(async move {
@@ -76,9 +76,12 @@ async fn answer_lines(mut input: Input, mut output: Output, clock: &ClusterClock
             if std::mem::take(&mut is_first) && looks_like_http(&text) {
                 return;
             }
-            let reply = match origin(&text) {
+            let reply = match parse_request_time(&text) {
                 Ok(Some(t1)) => {
-                    let (t2, t3) = (seconds(received_us), seconds(clock.clock().wall_us()));
+                    let (t2, t3) = (
+                        format_seconds(received_us),
+                        format_seconds(clock.clock().wall_us()),
+                    );
                     format!("TIME_SYNC_RESPONSE {t1} {t2} {t3}\n")
                 }
                 Ok(None) => continue,
@@ -96,7 +99,7 @@ async fn answer_lines(mut input: Input, mut output: Output, clock: &ClusterClock
 }
 
 /// Returns the `t1` of a request as the client wrote it. `None` for an empty line.
-fn origin(line: &[u8]) -> Result<Option<&str>, &'static str> {
+fn parse_request_time(line: &[u8]) -> Result<Option<&str>, &'static str> {
     const USAGE: &str = "usage: TIME_SYNC <unix seconds>";
     let text = std::str::from_utf8(line).map_err(|_| USAGE)?;
     let mut words = text.split_ascii_whitespace();
@@ -112,7 +115,7 @@ fn origin(line: &[u8]) -> Result<Option<&str>, &'static str> {
 }
 
 /// Formats microseconds as decimal seconds.
-fn seconds(us: i64) -> String {
+fn format_seconds(us: i64) -> String {
     let sign = if us < 0 { "-" } else { "" };
     let us = us.unsigned_abs();
     format!("{sign}{}.{:06}", us / 1_000_000, us % 1_000_000)
@@ -125,11 +128,11 @@ mod tests {
     #[test]
     fn only_a_request_with_a_valid_time_is_accepted() {
         assert_eq!(
-            origin(b"TIME_SYNC 1729459200.123456"),
+            parse_request_time(b"TIME_SYNC 1729459200.123456"),
             Ok(Some("1729459200.123456"))
         );
-        assert_eq!(origin(b"  "), Ok(None));
-        assert_eq!(origin(b"PUB a b"), Err("unknown"));
+        assert_eq!(parse_request_time(b"  "), Ok(None));
+        assert_eq!(parse_request_time(b"PUB a b"), Err("unknown"));
         for bad in [
             "TIME_SYNC",
             "TIME_SYNC x",
@@ -138,7 +141,7 @@ mod tests {
             "TIME_SYNC inf",
         ] {
             assert_eq!(
-                origin(bad.as_bytes()),
+                parse_request_time(bad.as_bytes()),
                 Err("usage: TIME_SYNC <unix seconds>"),
                 "{bad}"
             );
@@ -147,7 +150,7 @@ mod tests {
 
     #[test]
     fn times_are_formatted_as_seconds_with_six_decimals() {
-        assert_eq!(seconds(1_729_459_200_000_042), "1729459200.000042");
-        assert_eq!(seconds(-1_500_000), "-1.500000");
+        assert_eq!(format_seconds(1_729_459_200_000_042), "1729459200.000042");
+        assert_eq!(format_seconds(-1_500_000), "-1.500000");
     }
 }

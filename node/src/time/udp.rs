@@ -21,10 +21,10 @@ use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use wiber_broker::{
     clock::{Clock, SystemClock},
-    platform::probe_socket::{ProbeSocket, Received},
+    platform::probe_socket::{ProbeSocket, ReceivedDatagram},
 };
 use wiber_net::{
-    listening::{FOLLOW_PERIOD, Sockets, receive_on},
+    listening::{ADDRESS_CHECK_INTERVAL, Sockets, bind_udp},
     names,
 };
 use wiber_protocol::{config::TIME_PORT_OFFSET, membership::Member, probe::PROBE_BYTES};
@@ -43,12 +43,12 @@ pub(crate) struct UdpProbes {
     port: u16,
     followed: Mutex<Option<Instant>>,
     clock: SystemClock,
-    arrivals: Mutex<arrival::Arrivals>,
+    arrivals: Mutex<arrival::ArrivalTracker>,
 }
 
-fn prepared(socket: std::net::UdpSocket) -> io::Result<Arc<UdpSocket>> {
+fn into_probe_socket(socket: std::net::UdpSocket) -> io::Result<Arc<UdpSocket>> {
     let socket = UdpSocket::from_std(socket)?;
-    arrival::prepare(&socket);
+    arrival::enable_arrival_timestamps(&socket);
     Ok(Arc::new(socket))
 }
 
@@ -58,7 +58,7 @@ impl UdpProbes {
     pub(crate) fn new(first: std::net::UdpSocket, host: &str) -> io::Result<Self> {
         let address = first.local_addr()?;
         Ok(Self {
-            sockets: Mutex::new(Sockets(vec![(address, prepared(first)?)])),
+            sockets: Mutex::new(Sockets(vec![(address, into_probe_socket(first)?)])),
             host: host.to_owned(),
             port: address.port(),
             followed: Mutex::default(),
@@ -71,9 +71,11 @@ impl UdpProbes {
     /// called again for each round of probes, and so picks up new sockets.
     fn current_sockets(&self) -> Vec<(SocketAddr, Arc<UdpSocket>)> {
         let (mut sockets, mut followed) = (self.sockets.lock(), self.followed.lock());
-        if followed.is_none_or(|at| at.elapsed() >= FOLLOW_PERIOD) {
+        if followed.is_none_or(|at| at.elapsed() >= ADDRESS_CHECK_INTERVAL) {
             *followed = Some(Instant::now());
-            sockets.follow(&self.host, self.port, |address| prepared(receive_on(address)?));
+            sockets.open_new_addresses(&self.host, self.port, |address| {
+                into_probe_socket(bind_udp(address)?)
+            });
         }
         sockets.0.clone()
     }
@@ -94,7 +96,7 @@ impl UdpProbes {
 
     /// If another node has only addresses of an IP family (IPv4 or IPv6) that no socket can reach, adds a socket of
     /// that family on any free port.
-    fn reach_family(&self, addresses: &[SocketAddr]) -> io::Result<()> {
+    fn add_socket_for_family(&self, addresses: &[SocketAddr]) -> io::Result<()> {
         let sockets = &mut self.sockets.lock().0;
         let is_reached = |to: &SocketAddr| sockets.iter().any(|(own, _)| destination(*own, *to).is_some());
         if let Some(to) = addresses.first().filter(|_| !addresses.iter().any(is_reached)) {
@@ -103,7 +105,7 @@ impl UdpProbes {
             } else {
                 ([0_u8; 16], 0).into()
             };
-            sockets.insert(0, (any, prepared(receive_on(any)?)?));
+            sockets.insert(0, (any, into_probe_socket(bind_udp(any)?)?));
         }
         Ok(())
     }
@@ -130,7 +132,7 @@ impl ProbeSocket for UdpProbes {
             return;
         };
         let addresses = names::known(&member.host);
-        if let Err(error) = self.reach_family(&addresses) {
+        if let Err(error) = self.add_socket_for_family(&addresses) {
             tracing::debug!(target: "clock", "cannot open a socket that reaches {}: {error}", member.host);
         }
         for mut to in addresses.into_iter().take(MAX_ADDRESSES) {
@@ -143,7 +145,7 @@ impl ProbeSocket for UdpProbes {
         self.send(&datagram, to);
     }
 
-    fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
+    fn receive(&self) -> Pin<Box<dyn Future<Output = ReceivedDatagram> + Send + '_>> {
         Box::pin(async move {
             // The buffer is one byte longer than a signed probe. The kernel cuts a longer datagram to the buffer's
             // size. With the extra byte, the cut datagram still has an invalid length and is refused.
@@ -161,7 +163,7 @@ impl ProbeSocket for UdpProbes {
 
                     Ok((len, from, arrived_wall_ns)) => {
                         let age_ns = self.arrivals.lock().age_ns(arrived_wall_ns, &self.clock.now());
-                        return Received {
+                        return ReceivedDatagram {
                             bytes: Bytes::copy_from_slice(&buffer[..len]),
                             from,
                             age_ns,
@@ -191,34 +193,34 @@ mod arrival {
     use wiber_time::{MS, Now};
 
     /// If a datagram seems to be older than this, its age counts as 0.
-    const OLDEST_NS: i64 = 20 * MS;
+    const MAX_AGE_NS: i64 = 20 * MS;
     /// If the wall clock and the monotonic clock drift apart by more than this between two datagrams, somebody has set
     /// the wall clock.
-    const SET_NS: i64 = MS;
+    const CLOCK_JUMP_THRESHOLD_NS: i64 = MS;
 
     /// Computes the age of each datagram. The kernel reports the arrival time by the wall clock, so this type also
     /// detects when the wall clock was set.
     #[derive(Default)]
-    pub(super) struct Arrivals {
+    pub(super) struct ArrivalTracker {
         /// The wall clock minus the monotonic clock, when the last datagram was received.
         ahead_ns: i64,
         /// When this node last noticed that the wall clock was set, in monotonic time.
         set_ns: i64,
     }
 
-    impl Arrivals {
+    impl ArrivalTracker {
         /// Returns the age of a datagram at the time `now`. The age may be too small, but it is never too large.
         pub(super) fn age_ns(&mut self, arrived_wall_ns: Option<i64>, now: &Now) -> i64 {
             let moved_ns = now.wall_ahead_ns() - std::mem::replace(&mut self.ahead_ns, now.wall_ahead_ns());
             let moved_ns = moved_ns.saturating_abs();
-            if moved_ns > SET_NS {
+            if moved_ns > CLOCK_JUMP_THRESHOLD_NS {
                 self.set_ns = now.mono_ns;
             }
             let Some(arrived_ns) = arrived_wall_ns else {
                 return 0;
             };
             let age_ns = now.wall_ns.saturating_sub(arrived_ns);
-            let is_plausible = (0..=OLDEST_NS).contains(&age_ns) && now.mono_ns - age_ns > self.set_ns;
+            let is_plausible = (0..=MAX_AGE_NS).contains(&age_ns) && now.mono_ns - age_ns > self.set_ns;
             if !is_plausible {
                 return 0;
             }
@@ -228,7 +230,7 @@ mod arrival {
         }
     }
 
-    pub(super) fn prepare(socket: &UdpSocket) {
+    pub(super) fn enable_arrival_timestamps(socket: &UdpSocket) {
         if let Err(error) = setsockopt(socket, ReceiveTimestampns, &true) {
             tracing::debug!(target: "clock", "the kernel does not report when datagrams arrive: {error}");
         }
@@ -282,7 +284,7 @@ mod arrival {
 
         #[test]
         fn an_age_is_at_most_what_the_kernel_reports() {
-            let mut arrivals = Arrivals::default();
+            let mut arrivals = ArrivalTracker::default();
             let at = |mono_ms: i64| now(mono_ms * MS, 500 * MS);
             let arrived = |mono_ms: i64| Some((mono_ms + 500) * MS);
             assert_eq!(
@@ -304,7 +306,7 @@ mod arrival {
         /// but it must not inflate the age of the second one either.
         #[test]
         fn datagrams_that_waited_while_the_wall_clock_was_set_have_no_age() {
-            let mut arrivals = Arrivals::default();
+            let mut arrivals = ArrivalTracker::default();
             arrivals.age_ns(Some(500 * MS), &now(100 * MS, 500 * MS));
             for mono_ms in [200, 201] {
                 let set_ahead = now(mono_ms * MS, 505 * MS);
@@ -323,15 +325,15 @@ mod arrival {
     use tokio::net::UdpSocket;
 
     #[derive(Default)]
-    pub(super) struct Arrivals;
+    pub(super) struct ArrivalTracker;
 
-    impl Arrivals {
+    impl ArrivalTracker {
         pub(super) fn age_ns(&mut self, _arrived_wall_ns: Option<i64>, _now: &wiber_time::Now) -> i64 {
             0
         }
     }
 
-    pub(super) fn prepare(_socket: &UdpSocket) {}
+    pub(super) fn enable_arrival_timestamps(_socket: &UdpSocket) {}
 
     pub(super) fn receive(
         socket: &UdpSocket,

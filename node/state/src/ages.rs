@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 /// The size and age of one retention step. Only topics without settings of their own count, because the other topics
 /// follow their own limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Age {
+pub struct RetentionStep {
     /// The segment's last log entry.
     pub last_index: u64,
     /// The bytes in the segment that are subject to the cluster's `retention`: those of topics without settings of
@@ -20,14 +20,14 @@ pub struct Age {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ages {
+pub struct RetentionSteps {
     /// The newest step that retention has deleted.
-    pub expired: Option<Age>,
+    pub expired: Option<RetentionStep>,
     /// The retention steps whose records are not deleted yet, oldest first.
-    pub kept: VecDeque<Age>,
+    pub kept: VecDeque<RetentionStep>,
 }
 
-impl Ages {
+impl RetentionSteps {
     /// Removes all retention steps up to and including the step that ends at the log index `last_index`. Returns false,
     /// and changes nothing, if no step ends there.
     pub(super) fn expire(&mut self, last_index: u64) -> bool {
@@ -38,7 +38,7 @@ impl Ages {
             .kept
             .drain(..=at)
             .next_back()
-            .map(|age| Age { bytes: 0, ..age });
+            .map(|age| RetentionStep { bytes: 0, ..age });
         true
     }
 
@@ -47,7 +47,7 @@ impl Ages {
     }
 
     /// Returns the retention steps to save in a snapshot: the last expired step, and then all kept steps.
-    pub(super) fn all(&self) -> Vec<Age> {
+    pub(super) fn steps_for_snapshot(&self) -> Vec<RetentionStep> {
         self.expired.iter().chain(&self.kept).copied().collect()
     }
 }

@@ -29,20 +29,20 @@ use wiber_protocol::{
 };
 
 use self::{
-    admission::{Author, NeededCapacity, is_duplicate, terms_of},
+    admission::{NeededCapacity, SendingJob, enqueue_options, is_duplicate},
     finish::Finish,
     jobs::AppliedAnswer,
 };
-pub use self::{jobs::fingerprint, stream_messages::WILDCARD_KEYS};
+pub use self::{jobs::fingerprint, stream_messages::MAX_WILDCARD_KEYS};
 use crate::{
-    AdvisoryKind, Applied, Command, Delivery, Due, Key, State, Topic, Waiting,
-    ids::content,
+    AdvisoryKind, Applied, Command, DelayedEntry, Delivery, DueTime, Key, State, Topic,
+    ids::content_hash,
     index::RecentRun,
     mutant::{self, Mutant},
     next_lamport,
     sweeps::work_per_entry,
     topic::{Arrival, Keys, Purge, WorkBudget},
-    weight::{share, weight},
+    weight::{proportional_bytes, weight},
 };
 
 impl State {
@@ -56,47 +56,51 @@ impl State {
         if now.format.at_least(3) {
             self.streams.observe_time(&batch.records, &mut self.topics, now);
         }
-        self.ids.expire_long(self.streams.longest_window_ms, now);
+        self.ids
+            .expire_long_window_ids(self.streams.longest_window_ms, now);
         self.remove_old_done(batch.records.len());
         self.expire_records(&mut applied.trimmed);
-        self.follow_losses();
+        self.sync_consumers_with_deletions();
         self.forget_deleted_topics(&mut applied.trimmed);
-        self.sweep(&mut applied.trimmed);
+        self.continue_sweeps(&mut applied.trimmed);
         self.sweeps.work = work_per_entry();
-        let replacing = self.replacing_topics(batch);
+        let replacing = self.topics_with_replacements(batch);
         for name in &replacing {
-            self.consumers.settle_losses(name, &self.topics);
+            self.consumers.update_lost_counts(name, &self.topics);
         }
         self.apply_records(log_index, batch, &mut applied);
         for name in replacing {
-            if self.topics.get(name).is_some_and(Topic::may_lose) {
-                self.consumers.settle(name, &self.topics);
+            if self.topics.get(name).is_some_and(Topic::may_lose_records) {
+                self.consumers.update_deletion_counts(name, &self.topics);
             }
         }
-        self.follow_losses();
+        self.sync_consumers_with_deletions();
         // Expire records a second time, because this batch may have made more records expire, for example by setting
         // `max_age`.
         self.expire_records(&mut applied.trimmed);
         self.expire_consumers(log_index);
-        self.review_losses();
-        self.follow_jobs();
-        self.tend_joins(batch.records.len());
+        self.sync_after_deletions();
+        self.sync_job_cards();
+        self.run_join_tasks(batch.records.len());
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
         let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
         self.consumers
             .sort_into_lanes(changed.clone(), &mut self.topics, now);
-        for (key, grant) in self.consumers.dispatch(changed, self.now().with(&self.topics)) {
+        for (key, grant) in self
+            .consumers
+            .dispatch(changed, self.now().into_env(&self.topics))
+        {
             self.streams
                 .add_advisory(AdvisoryKind::MaxDeliveries, &key, grant, "");
         }
-        self.retire_ended();
-        self.tend_jobs(batch.records.len());
+        self.delete_or_mark_ended();
+        self.run_job_upkeep(batch.records.len());
         self.consumers
             .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
         applied.woken = self.consumers.end_entry(&mut applied.trimmed);
         applied.trimmed.dedup();
         applied.news = std::mem::take(&mut self.streams.news);
-        self.weigh(entry_bytes, batch);
+        self.add_batch_size(entry_bytes, batch);
         applied
     }
 
@@ -106,16 +110,16 @@ impl State {
             ordinal: 0,
         };
         let (mut last_sender, mut answered) = ((None, false), None);
-        self.follow_jobs();
+        self.sync_job_cards();
         for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
             let is_revoked = self.is_revoked(&atomic[0], &mut last_sender);
-            let finish = Finish::of(atomic).filter(|_| !is_revoked);
+            let finish = Finish::from_batch(atomic).filter(|_| !is_revoked);
             let is_single =
                 finish.is_none() && (atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic));
             let decided = match &finish {
                 _ if is_revoked => Some(vec![PublishOutcome::SenderRevoked; atomic.len()]),
                 Some(finish) => self.finish_refusal(finish),
-                None if let Command::Step(op) = Command::of(&atomic[0]) => {
+                None if let Command::Step(op) = Command::classify(&atomic[0]) => {
                     Some(self.apply_step(origin, op, atomic))
                 }
                 None if is_single => None,
@@ -131,11 +135,11 @@ impl State {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
                     None if let Some(finish) = &finish => self.accept_in_finish(origin, finish, record),
-                    None => self.accept(origin, record),
+                    None => self.accept_message(origin, record),
                 };
-                self.follow_jobs();
+                self.sync_job_cards();
                 if at == 0 {
-                    answered = AppliedAnswer::of(record, outcome);
+                    answered = AppliedAnswer::from_outcome(record, outcome);
                 }
                 if matches!(
                     outcome,
@@ -150,7 +154,7 @@ impl State {
                 origin.ordinal += 1;
             }
             if let Some(finish) = finish {
-                self.end_finish(
+                self.remember_finish_outcomes(
                     &finish,
                     &applied.outcomes[applied.outcomes.len() - finish.messages.len()..],
                 );
@@ -164,7 +168,7 @@ impl State {
         if record.sender != last.0 {
             let is_revoked = record
                 .sender
-                .is_some_and(|sender| self.revocations.covers(sender));
+                .is_some_and(|sender| self.revocations.is_revoked(sender));
             *last = (record.sender, is_revoked);
         }
         last.1
@@ -172,7 +176,7 @@ impl State {
 
     /// Returns the topics in which `batch` may replace older records. A topic qualifies if it has `keep_per_key`, and
     /// `batch` writes a keyed record to it. The consumers must know, because replacing a job's record cancels the job.
-    fn replacing_topics<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
+    fn topics_with_replacements<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
         let has_jobs = self.format.at_least(4) && !self.consumers.is_empty();
         let records = &batch.records[..if has_jobs { batch.records.len() } else { 0 }];
         let runs = records.chunk_by(|a, b| a.topic == b.topic);
@@ -180,16 +184,16 @@ impl State {
         let replaces = |name: &&Arc<str>| {
             self.topics
                 .get(name)
-                .is_some_and(|of| of.bounds().keep_per_key.is_some())
+                .is_some_and(|of| of.effective_settings().keep_per_key.is_some())
         };
         keyed.map(|run| &run[0].topic).filter(replaces).collect()
     }
 
     /// Updates the consumers for the records deleted so far. Call it between two deletions that have different reasons,
     /// so that the consumers see each deletion separately.
-    fn follow_losses(&mut self) {
+    fn sync_consumers_with_deletions(&mut self) {
         if self.format.at_least(4) && self.topics.has_losses() {
-            self.review_losses();
+            self.sync_after_deletions();
         }
     }
 
@@ -208,7 +212,7 @@ impl State {
                 return;
             };
             if let Some(key) = key {
-                self.streams.mark_expired(&name, key, &self.topics);
+                self.streams.queue_expiry_marker(&name, key, &self.topics);
             }
             trimmed.push(name);
         }
@@ -217,7 +221,7 @@ impl State {
     fn forget_deleted_topics(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let limit = self.format.limits.topics;
         for _ in 0..self.format.expiries_per_entry() {
-            let Some(name) = self.topics.forget_next(self.clock_ms, limit) else {
+            let Some(name) = self.topics.forget_oldest_deleted(self.clock_ms, limit) else {
                 return;
             };
             self.restart_groups(&name);
@@ -227,7 +231,7 @@ impl State {
 
     /// Adds the batch's size to two totals of the current index segment: its `weight`, and the bytes that count for the
     /// cluster's `retention`.
-    fn weigh(&mut self, entry_bytes: u64, batch: &Batch) {
+    fn add_batch_size(&mut self, entry_bytes: u64, batch: &Batch) {
         let (mut all, mut retained) = (0, 0);
         for run in batch.records.chunk_by(|a, b| a.topic == b.topic) {
             let of_run = weight(
@@ -240,7 +244,7 @@ impl State {
             }
         }
         self.index.growing.weight += all;
-        let retained = share(entry_bytes, retained, all);
+        let retained = proportional_bytes(entry_bytes, retained, all);
         self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, retained);
     }
 
@@ -250,18 +254,18 @@ impl State {
         record: &Record,
         deliveries: &mut Vec<Delivery>,
     ) -> PublishOutcome {
-        match Command::of(record) {
+        match Command::classify(record) {
             _ if self.disturbs_restore(record) => PublishOutcome::TopicBusy,
             Command::Restore(restored) => self.apply_restored(origin, record, restored),
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
             Command::Work(op) => {
-                let outcome = self.change_work(origin, record, op);
-                self.follow_resume(&record.topic, op);
+                let outcome = self.apply_work_op(origin, record, op);
+                self.resume_restored_schedules(&record.topic, op);
                 outcome
             }
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
-            Command::Steer(steering, serials) => self.steer_jobs(origin, record, steering, serials),
+            Command::Steer(steering, serials) => self.retry_or_cancel_jobs(origin, record, steering, serials),
             Command::Signal(op) => self.apply_signal(op, record),
             Command::Step(_) => unreachable!("a step is applied with its messages"),
             Command::Note { .. } => unreachable!("a note is applied with its answer"),
@@ -279,45 +283,51 @@ impl State {
                 PublishOutcome::Work(WorkOutcome::UniqueJobsRun)
             }
             Command::Group(op) if self.format.at_least(3) => {
-                let env = self.now().with(&self.topics);
+                let env = self.now().into_env(&self.topics);
                 self.consumers.change_group(origin, &record.topic, op, env)
             }
             Command::Group(op) => self
                 .groups
                 .change(&record.topic, op, self.topics.offsets(&record.topic)),
-            Command::Publish | Command::Release | Command::DeadLetter { .. } => self.admit(origin, record),
+            Command::Publish | Command::Release | Command::DeadLetter { .. } => {
+                self.check_and_accept(origin, record)
+            }
         }
     }
 
-    fn change_work(&mut self, origin: Origin, record: &Record, op: &WorkOp) -> PublishOutcome {
+    fn apply_work_op(&mut self, origin: Origin, record: &Record, op: &WorkOp) -> PublishOutcome {
         if let Some(refusal) = crate::format_refusal(record, self.format.number) {
             return refusal;
         }
         let (key, env) = (
-            Key::listed(record.topic.clone(), &op.group),
-            self.now().with(&self.topics),
+            Key::from_listed_name(record.topic.clone(), &op.group),
+            self.now().into_env(&self.topics),
         );
         match &op.action {
-            WorkAction::Declare(changes) => return self.declare(origin, &key, changes),
-            WorkAction::DeclareBy(by, changes) => return self.declare_by(origin, &key, *by, changes),
+            WorkAction::Declare(changes) => return self.declare_queue(origin, &key, changes),
+            WorkAction::DeclareBy(by, changes) => {
+                return self.declare_queue_for_program(origin, &key, *by, changes);
+            }
             WorkAction::Define { changes, .. } if let Some(refusal) = self.order_refusal(&key, changes) => {
                 return refusal;
             }
             WorkAction::ClaimCrash => return self.claim_crash(&key.topic),
-            WorkAction::CrashReported { letter } => return self.crash_reported(&key.topic, *letter),
+            WorkAction::CrashReported { letter } => return self.confirm_crash_report(&key.topic, *letter),
             _ => {}
         }
         let by_interest = self.format.at_least(4) && self.streams.keeps_by_interest(&key.topic);
         let covered = op
             .answer()
             .filter(|_| by_interest)
-            .map(|(receipt, verdict)| self.consumers.covered_by(&key, receipt, verdict));
+            .map(|(receipt, verdict)| self.consumers.implicitly_acked_offsets(&key, receipt, verdict));
         let narrowed = self.without_taken_names(&key, &op.action);
         let action = narrowed.as_ref().unwrap_or(&op.action);
-        let (outcome, done) = self.consumers.change_work(origin, record, &key, action, env);
+        let (outcome, done) = self
+            .consumers
+            .apply_work_action(origin, record, &key, action, env);
         match covered.zip(done) {
-            Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
-            None => self.consumed(&key, done.as_slice()),
+            Some((earlier, offset)) => self.delete_consumed(&key, &[earlier, vec![offset]].concat()),
+            None => self.delete_consumed(&key, done.as_slice()),
         }
         // Update the jobs' cards (their per-job state) before answering a pull, because that update can withdraw
         // deliveries (see `check_start`). If all deliveries of the pull are withdrawn, the outcome reports 0 jobs.
@@ -325,7 +335,7 @@ impl State {
             (action, outcome)
             && self.jobs.has_queue(&key.topic)
         {
-            self.follow_jobs();
+            self.sync_job_cards();
             if self
                 .consumers
                 .get(&key)
@@ -338,23 +348,23 @@ impl State {
     }
 
     /// Tells the consumer `key` that the dead letter of its record at `offset` was just stored.
-    fn dead_letter_stored(&mut self, key: &Key, offset: u64) {
+    fn on_dead_letter_stored(&mut self, key: &Key, offset: u64) {
         // Send the advisory `MaxDeliveries`, unless the message was rejected. A rejection has its own advisory, and
-        // `last_grant` returns `None` for it.
+        // `last_delivery` returns `None` for it.
         if let Some(grant) = self
             .consumers
             .get(key)
-            .and_then(|consumer| consumer.last_grant(offset))
+            .and_then(|consumer| consumer.last_delivery(offset))
         {
             self.streams
                 .add_advisory(AdvisoryKind::MaxDeliveries, key, grant, "");
         }
         self.consumers
-            .dead_letter_stored(key, offset, self.now().with(&self.topics));
-        self.consumed(key, &[offset]);
+            .on_dead_letter_stored(key, offset, self.now().into_env(&self.topics));
+        self.delete_consumed(key, &[offset]);
     }
 
-    fn admit(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
+    fn check_and_accept(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
         if let Some(imported) = record.extras().imported() {
             return self.import_record(record, imported);
         }
@@ -366,34 +376,39 @@ impl State {
         {
             return outcome;
         }
-        self.accept(origin, record)
+        self.accept_message(origin, record)
     }
 
-    fn accept(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
-        self.accept_from(None, origin, record)
+    fn accept_message(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
+        self.accept_message_from_job(None, origin, record)
     }
 
-    fn accept_from(&mut self, author: Option<Author<'_>>, origin: Origin, record: &Record) -> PublishOutcome {
+    fn accept_message_from_job(
+        &mut self,
+        author: Option<SendingJob<'_>>,
+        origin: Origin,
+        record: &Record,
+    ) -> PublishOutcome {
         match record.extras().delay {
-            _ if let Some(terms) = terms_of(record) => self.enqueue(origin, record, terms, author),
-            Some(delay) => self.delay(origin, record, Due::of(delay, self.clock_ms)),
+            _ if let Some(terms) = enqueue_options(record) => self.enqueue(origin, record, terms, author),
+            Some(delay) => self.store_delayed(origin, record, DueTime::from_delay(delay, self.clock_ms)),
             None => self.store(record),
         }
     }
 
     fn store(&mut self, record: &Record) -> PublishOutcome {
-        self.store_as(record, false)
+        self.store_message_or_result(record, false)
     }
 
     /// Stores `record` in its topic. `is_result` is true if the record is a job's result for `results.<queue>`. The
     /// record's row in the topic's table then always has [`crate::Row::is_light`] set.
-    fn store_as(&mut self, record: &Record, is_result: bool) -> PublishOutcome {
+    fn store_message_or_result(&mut self, record: &Record, is_result: bool) -> PublishOutcome {
         let now = self.now();
         let log_index = now.log_index;
-        if let Command::DeadLetter { topic, group, offset } = Command::of(record) {
+        if let Command::DeadLetter { topic, group, offset } = Command::classify(record) {
             self.groups
-                .dead_lettered(topic, group, offset, self.topics.offsets(topic));
-            self.keep_letters(topic, &record.topic);
+                .mark_dead_lettered(topic, group, offset, self.topics.offsets(topic));
+            self.configure_dead_letter_topic(topic, &record.topic);
         }
         if record.extras().releases.is_some() {
             self.delayed
@@ -406,14 +421,14 @@ impl State {
                 && self
                     .topics
                     .get(&record.topic)
-                    .is_some_and(|topic| topic.ends_many(key))
+                    .is_some_and(|topic| topic.is_large_key_deletion(key))
         });
         let arrival = Arrival {
             log_index,
             segment: self.index.growing.first_index,
             clock_ms: self.clock_ms,
             downtime_ms: self.streams.time.downtime_before(record, now),
-            is_unsure: self.streams.time.is_unsure(),
+            is_unsure: self.streams.time.has_unreliable_dates(),
             is_out_of_work: self.format.at_least(3) && self.sweeps.work.0 == 0,
             sweeps_key: swept_key.is_some(),
             is_light: is_result || self.is_light(record),
@@ -423,19 +438,21 @@ impl State {
             },
         };
         self.streams.republish(record, &self.topics);
-        self.consumers.wake_idle_groups(record, now.with(&self.topics));
-        self.consumers.expect_priority(record, now.with(&self.topics));
+        self.consumers
+            .wake_idle_groups(record, now.into_env(&self.topics));
+        self.consumers
+            .enable_priorities_for(record, now.into_env(&self.topics));
         let tracked = self.topics.totals().tracked_records;
-        let (is_row, is_first, offset, scope) = self.topics.open(&record.topic, now, |topic| {
+        let (is_row, is_first, offset, scope) = self.topics.edit_or_create(&record.topic, now, |topic| {
             (
-                topic.tracks(record, arrival.is_unsure),
+                topic.needs_row(record, arrival.is_unsure),
                 topic.add(record, arrival),
                 topic.high_watermark,
                 topic.id_scope(),
             )
         });
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
-        self.sweeps.work.spend(displaced * WorkBudget::REMOVAL);
+        self.sweeps.work.spend(displaced * WorkBudget::REMOVAL_COST);
         if let Some(key) = swept_key {
             self.purge(
                 &record.topic,
@@ -455,13 +472,13 @@ impl State {
         self.record_count += u64::from(is_visible);
         self.index.growing.rows += usize::from(is_row);
         self.ids
-            .remember(&self.to_repeat(record), scope, offset, self.clock_ms);
-        self.record_job(record, Some(offset));
-        self.stored_in_stream(record, scope, offset);
+            .remember(&self.dedup_form(record), scope, offset, self.clock_ms);
+        self.create_job_card(record, Some(offset));
+        self.apply_stream_rules(record, scope, offset);
         if self.format.at_least(3)
-            && let Command::DeadLetter { topic, group, offset } = Command::of(record)
+            && let Command::DeadLetter { topic, group, offset } = Command::classify(record)
         {
-            self.dead_letter_stored(&Key::listed(topic, group), offset);
+            self.on_dead_letter_stored(&Key::from_listed_name(topic, group), offset);
         }
         PublishOutcome::Published {
             offset,
@@ -469,21 +486,21 @@ impl State {
         }
     }
 
-    fn delay(&mut self, origin: Origin, record: &Record, due: Due) -> PublishOutcome {
+    fn store_delayed(&mut self, origin: Origin, record: &Record, due: DueTime) -> PublishOutcome {
         let scope = self
             .topics
-            .open(&record.topic, self.now(), |topic| topic.id_scope());
-        let record = &*self.to_repeat(record);
-        let waiting = Waiting {
+            .edit_or_create(&record.topic, self.now(), |topic| topic.id_scope());
+        let record = &*self.dedup_form(record);
+        let waiting = DelayedEntry {
             due,
             origin,
             bytes: record.body.len() as u64,
-            content: content(record),
+            content: content_hash(record),
         };
         self.delayed
             .insert((record.topic.clone(), record.id.as_str().into()), waiting);
         self.ids.remember(record, scope, 0, self.clock_ms);
-        self.record_job(record, None);
+        self.create_job_card(record, None);
         PublishOutcome::Delayed
     }
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    Consumer, Forgotten, Key, Restores, Revocations, extent::TopicEnd, journal::Changes, old_groups::Groups,
-    streams::Streams, sweeps::Sweeps,
+    Consumer, ForgottenIds, Key, Restores, Revocations, extent::TopicEnd, journal::Changes,
+    old_groups::Groups, streams::Streams, sweeps::Sweeps,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
@@ -29,7 +29,7 @@ const VERSION_WITH_SWEEPS: u8 = 7;
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the checkpoint's encoding that Wiber's first release used. It includes the last offset of every
 /// topic.
-const VERSION_WITH_ENDS: u8 = 3;
+const VERSION_WITH_TOPIC_ENDS: u8 = 3;
 
 /// The replicated state after the log entry `applied`. [`super::State`] describes the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct Checkpoint {
     pub copied_bytes: u64,
     /// The consumer groups of log formats 1 and 2. Empty from format 3 on.
     pub groups: Groups,
-    pub producers: Forgotten,
+    pub producers: ForgottenIds,
     /// The revoked connections. Empty before log format 5.
     pub revocations: Revocations,
     pub restores: Restores,
@@ -73,20 +73,20 @@ impl Checkpoint {
     }
 
     /// Returns cluster time minus the replicated clock, in milliseconds. Returns `None` before log format 3.
-    pub fn lead_ms(&self) -> Option<i64> {
+    pub fn cluster_time_lead_ms(&self) -> Option<i64> {
         Some(self.streams.time.date_ms(self.applied?.term, 0).cast_signed()).filter(|ms| *ms > 0)
     }
 
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(256);
-        self.put(&mut out, None);
+        self.encode_into(&mut out, None);
         out.freeze()
     }
 
     /// Encodes the checkpoint. If `ends` is given, uses the old encoding that the first release can read.
-    pub(super) fn put(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
+    pub(super) fn encode_into(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
         let version = match ends {
-            Some(_) => VERSION_WITH_ENDS,
+            Some(_) => VERSION_WITH_TOPIC_ENDS,
             None if self.log_format() > 3 => VERSION_WITH_FORMAT,
             None if self.sweeps.is_some() => VERSION_WITH_SWEEPS,
             None if self.streams.streams_revision > 0 => VERSION_WITH_STREAMS,
@@ -109,7 +109,7 @@ impl Checkpoint {
         }
         if let Some(sweeps) = &self.sweeps {
             sweeps.put(out);
-            self.streams.put_rest(out);
+            self.streams.put_format_3_fields(out);
             put_option(out, self.erase_index);
         }
         if version == VERSION_WITH_FORMAT {
@@ -138,7 +138,7 @@ impl Checkpoint {
         let version = reader.u8("checkpoint version")?;
         if !matches!(
             version,
-            VERSION_WITH_ENDS | VERSION | VERSION_WITH_STREAMS..=VERSION_WITH_FORMAT
+            VERSION_WITH_TOPIC_ENDS | VERSION | VERSION_WITH_STREAMS..=VERSION_WITH_FORMAT
         ) {
             return Err(DecodeError::unknown("checkpoint version", version));
         }
@@ -154,7 +154,7 @@ impl Checkpoint {
             ..Self::default()
         };
         let (mut ends, mut number, mut limits) = (None, 2, None);
-        if version == VERSION_WITH_ENDS {
+        if version == VERSION_WITH_TOPIC_ENDS {
             ends = Some(reader.get("checkpoint topics")?);
         } else {
             checkpoint.cut_entry = reader.option("cut entry")?;
@@ -163,13 +163,13 @@ impl Checkpoint {
             limits = reader.get("limits")?;
         }
         checkpoint.groups = Groups::read(reader)?;
-        checkpoint.producers = Forgotten::read(reader)?;
+        checkpoint.producers = ForgottenIds::read(reader)?;
         if version >= VERSION_WITH_STREAMS {
             checkpoint.streams = Streams::read(reader, &mut checkpoint.consumers)?;
         }
         if version >= VERSION_WITH_SWEEPS {
             checkpoint.sweeps = Some(Sweeps::read(reader)?);
-            checkpoint.streams.read_rest(reader)?;
+            checkpoint.streams.read_format_3_fields(reader)?;
             checkpoint.erase_index = reader.option("erased entry")?;
             number = if version == VERSION_WITH_FORMAT {
                 read_format(reader)?

@@ -6,7 +6,7 @@
 
 use wiber_protocol::{ids::LogId, upkeep::Chunk};
 
-use crate::{Invariant, invariant::Checked, journal::Journaled};
+use crate::{Invariant, invariant::CheckResult, journal::Journaled};
 
 /// The location of a chunk: a log entry with copies of the live records from a range of older entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,13 +28,13 @@ pub struct Chunks {
 
 impl Chunks {
     /// Returns the chunks that end at or after the address `log_index`, sorted by address.
-    pub fn starting_at(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
+    pub fn chunks_from(&self, log_index: u64) -> impl Iterator<Item = ChunkPlace> {
         self.by_last_index.range(log_index..).map(|(_, chunk)| *chunk)
     }
 
     /// Returns the chunk that covers the address `log_index`.
-    pub fn covering(&self, log_index: u64) -> Option<ChunkPlace> {
-        self.starting_at(log_index)
+    pub fn chunk_covering(&self, log_index: u64) -> Option<ChunkPlace> {
+        self.chunks_from(log_index)
             .next()
             .filter(|chunk| chunk.first_index <= log_index)
     }
@@ -49,7 +49,7 @@ impl Chunks {
             ..
         } = *chunk;
         let overlapped = self
-            .starting_at(first_index)
+            .chunks_from(first_index)
             .take_while(|old| old.first_index <= last_index);
         let overlapped: Vec<_> = overlapped.collect();
         let is_inside = |old: &ChunkPlace| first_index <= old.first_index && old.last_index <= last_index;
@@ -78,7 +78,7 @@ impl Chunks {
     pub(super) fn cut(&mut self, last_index: u64) {
         self.uncleaned = self.uncleaned.max(last_index + 1);
         let dead: Vec<_> = self
-            .starting_at(0)
+            .chunks_from(0)
             .filter(|chunk| chunk.entry <= last_index)
             .collect();
         for chunk in dead {
@@ -87,12 +87,12 @@ impl Chunks {
     }
 
     /// Checks that the chunks do not overlap, and that all are stored after `cut`, the last deleted log entry.
-    pub(super) fn check(&self, cut: Option<LogId>) -> Checked {
+    pub(super) fn check(&self, cut: Option<LogId>) -> CheckResult {
         let edges = self
-            .starting_at(0)
+            .chunks_from(0)
             .flat_map(|chunk| [chunk.first_index, chunk.last_index + 1]);
         let mut entries = self
-            .starting_at(0)
+            .chunks_from(0)
             .map(|chunk| chunk.entry)
             .chain([self.uncleaned]);
         let are_kept = cut.is_none_or(|cut| entries.all(|entry| entry > cut.index));

@@ -54,7 +54,7 @@ pub enum Command<'a> {
 
 impl<'a> Command<'a> {
     #[inline]
-    pub fn of(record: &'a Record) -> Self {
+    pub fn classify(record: &'a Record) -> Self {
         let extras = record.extras();
         match (extras.stream_op.as_deref(), &extras.topic_op, &record.group_op) {
             (Some(op), _, _) => Self::Stream(op),

@@ -9,7 +9,7 @@ mod outline;
 use std::sync::Arc;
 
 pub use self::{
-    directory::Directory,
+    directory::TopicDirectory,
     outline::{Outline, Piece, Pieces},
 };
 use crate::{EntryNote, Position, next_lamport};
@@ -33,7 +33,7 @@ pub struct Committed {
 
 impl Committed {
     /// Converts a record that cleaning has copied. Returns `None` for a delayed record, which has no offset yet.
-    pub fn of_copy(copied: Copied) -> Option<Self> {
+    pub fn from_copy(copied: Copied) -> Option<Self> {
         (copied.offset > 0).then_some(Self {
             offset: copied.offset,
             lamport: copied.record.lamport,
@@ -66,8 +66,12 @@ impl Committed {
 }
 
 /// Returns the accepted records of `topic` in one log entry, with their offsets and Lamport times.
-pub fn expand(entry: &Entry, position: &Position, topic: &str) -> Result<Vec<Committed>, DecodeError> {
-    let outline = Outline::of(entry, position, topic)?;
+pub fn decode_topic_records(
+    entry: &Entry,
+    position: &Position,
+    topic: &str,
+) -> Result<Vec<Committed>, DecodeError> {
+    let outline = Outline::from_entry(entry, position, topic)?;
     (position.base_offset..)
         .map_while(|offset| outline.record(offset))
         .collect()
@@ -75,7 +79,7 @@ pub fn expand(entry: &Entry, position: &Position, topic: &str) -> Result<Vec<Com
 
 /// Returns the accepted records of a log entry. Calls `offset` with the topic of each record, in order. `offset` returns
 /// the record's offset, or `None` to leave the record out.
-pub fn expand_each(
+pub fn decode_accepted_records(
     entry: &Entry,
     note: &EntryNote,
     mut offset: impl FnMut(&Arc<str>) -> Option<u64>,
@@ -111,8 +115,8 @@ mod tests {
     use super::*;
     use crate::{Change, FoundEntries, State};
 
-    fn assert_pieces_have(records: &[Committed], entry: &Entry, position: &Position, topic: &str) {
-        let Some(pieces) = Outline::of(entry, position, topic).unwrap().pieces() else {
+    fn assert_pieces_contain(records: &[Committed], entry: &Entry, position: &Position, topic: &str) {
+        let Some(pieces) = Outline::from_entry(entry, position, topic).unwrap().pieces() else {
             return;
         };
         for record in records {
@@ -154,17 +158,17 @@ mod tests {
                 entries.push(Entry::encode(GroupId(0), log_id, EntryKind::Records, (0, false), &batch.encode()));
             }
             for topic in ["a", "b"] {
-                let FoundEntries::Positions(positions) = state.find(topic, 1, 1000) else { unreachable!("no segment is saved") };
+                let FoundEntries::Positions(positions) = state.find_entries(topic, 1, 1000) else { unreachable!("no segment is saved") };
                 let read: Vec<Committed> = positions.iter().flat_map(|position| {
                     let at = usize::try_from(position.note.log_index).expect("a small index") - 1;
-                    let records = expand(&entries[at], position, topic).expect("the entry is whole");
-                    assert_pieces_have(&records, &entries[at], position, topic);
-                    let directory = Directory::of(&entries[at], &position.note).unwrap();
+                    let records = decode_topic_records(&entries[at], position, topic).expect("the entry is whole");
+                    assert_pieces_contain(&records, &entries[at], position, topic);
+                    let directory = TopicDirectory::from_entry(&entries[at], &position.note).unwrap();
                     assert_eq!(directory.records([(topic, position.base_offset)]).unwrap(), records);
                     let lamports = |records: Vec<Committed>| records.iter().map(|record| record.lamport).collect::<Vec<_>>();
                     assert_eq!(
                         lamports(directory.records([("b", 1), ("a", 1)]).unwrap()),
-                        lamports(expand_each(&entries[at], &position.note, |_| Some(0)).unwrap())
+                        lamports(decode_accepted_records(&entries[at], &position.note, |_| Some(0)).unwrap())
                     );
                     records
                 }).collect();

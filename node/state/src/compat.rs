@@ -13,7 +13,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Age, Checkpoint, Delta, MAX_CONSUMERS, MAX_GROUPS, RunRange, SegmentMeta, Snapshot, State, Topic,
+    Checkpoint, Delta, MAX_CONSUMERS, MAX_GROUPS, RetentionStep, RunRange, SegmentMeta, Snapshot, State,
+    Topic,
     delta::DeltaSum,
     extent::{SegmentTopic, TopicEnd},
     topic::EncodingBaseline,
@@ -21,8 +22,8 @@ use super::{
 };
 use crate::topics::saving::put_topic;
 
-const EARLIER_MAX_CONSUMERS: usize = 1_000;
-const EARLIER_MAX_STREAMS: usize = 1_000;
+const LEGACY_MAX_CONSUMERS: usize = 1_000;
+const LEGACY_MAX_STREAMS: usize = 1_000;
 
 /// Refuses a record that a log in this format cannot store.
 pub fn format_refusal(record: &Record, format: u32) -> Option<PublishOutcome> {
@@ -49,7 +50,7 @@ impl State {
         if self.format.at_least(3) {
             MAX_CONSUMERS
         } else {
-            EARLIER_MAX_CONSUMERS
+            LEGACY_MAX_CONSUMERS
         }
     }
 
@@ -57,7 +58,7 @@ impl State {
         if self.format.at_least(3) {
             crate::streams::MAX_STREAMS
         } else {
-            EARLIER_MAX_STREAMS
+            LEGACY_MAX_STREAMS
         }
     }
 
@@ -114,7 +115,7 @@ impl DeltaSum {
 impl Delta {
     /// Builds a delta from the sections `checkpoint` and `topics` of a segment file that the first release wrote. Also
     /// computes `meta.weight`.
-    pub fn of_old_segment(
+    pub fn from_old_segment(
         meta: &mut SegmentMeta,
         checkpoint: Bytes,
         topics: Bytes,
@@ -134,30 +135,30 @@ impl Delta {
             };
             let at = ends.binary_search_by(|end| (*end.name).cmp(&name));
             let at = at.map_err(|at| DecodeError::unknown("topic of an index segment", at as u64))?;
-            let topic = Topic::of_format_1(&ends[at], Some((meta, &records)));
+            let topic = Topic::from_format_1(&ends[at], Some((meta, &records)));
             meta.weight += weight(topic.records(), topic.bytes());
             put_topic(&mut out, &name, Some(&topic), EncodingBaseline::START);
         }
         reader.finish("index segment topics")?;
-        Ok(Self::of_old(&checkpoint, meta.bytes, out))
+        Ok(Self::from_old_checkpoint(&checkpoint, meta.bytes, out))
     }
 
     /// Builds a delta from a snapshot of the first release. Such a snapshot has only the end of each topic.
-    pub(super) fn of_old_snapshot(checkpoint: &Checkpoint, ends: &[TopicEnd]) -> Self {
+    pub(super) fn from_old_snapshot(checkpoint: &Checkpoint, ends: &[TopicEnd]) -> Self {
         let mut out = BytesMut::new();
         for end in ends {
             put_topic(
                 &mut out,
                 &end.name,
-                Some(&Topic::of_format_1(end, None)),
+                Some(&Topic::from_format_1(end, None)),
                 EncodingBaseline::START,
             );
         }
-        Self::of_old(checkpoint, 0, out)
+        Self::from_old_checkpoint(checkpoint, 0, out)
     }
 
-    fn of_old(checkpoint: &Checkpoint, bytes: u64, topics: BytesMut) -> Self {
-        let age = checkpoint.applied.map(|last| Age {
+    fn from_old_checkpoint(checkpoint: &Checkpoint, bytes: u64, topics: BytesMut) -> Self {
+        let age = checkpoint.applied.map(|last| RetentionStep {
             last_index: last.index,
             bytes,
             clock_ms: checkpoint.clock_ms,

@@ -41,22 +41,22 @@ pub(crate) use self::{
     all::is_pinned,
     consumer::{put_changes, read_changes, size_bytes},
     parts::backlog::RestoredJobs,
-    parts::reports::{DueSince, JobEvent, Report},
-    rules::counts::Ended,
+    parts::reports::{CardReport, DueSince, JobEvent},
+    rules::counts::UnneededRecords,
 };
 pub use self::{
     all::{Consumers, MAX_CONSUMERS},
-    consumer::{Consumer, Grant},
+    consumer::{Consumer, DeliveryGrant},
     job::Failure,
     key::{Key, Kind, dead_letter_topic},
     parts::{
-        backlog::Plan,
+        backlog::DeliveryPlan,
         holders::{Holder, MAX_MEMBERS},
-        observers::meter::Attempts,
+        observers::meter::AttemptTotals,
     },
     rules::{
         choice::ChoiceLimits,
-        letters::DueLetter,
+        letters::DueDeadLetter,
         nats::{AdvisoryKind, Delivery},
     },
     selector::Selector,

@@ -4,33 +4,33 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{journal::Journaled, topic::WorkBudget, weight::weight};
-use crate::{Invariant, invariant::Checked, mutant, shift::TimeShift, sorted::recount};
+use crate::{Invariant, invariant::CheckResult, mutant, shift::TimeShift, sorted::adjust_count};
 use wiber_protocol::record::{Delay, Origin};
 
 /// The topic and the message id of a delayed record.
-pub(super) type Name = (Arc<str>, Arc<str>);
+pub(super) type DelayedKey = (Arc<str>, Arc<str>);
 
 /// When a delayed record is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Due {
+pub enum DueTime {
     /// A time of the replicated clock.
     ClockMs(u64),
     /// A cluster time, in microseconds since the Unix epoch.
     ClusterUs(i64),
 }
 
-impl Due {
+impl DueTime {
     /// The due time of a job that must wait until another job with the same unique name has ended.
     pub const NEVER: Self = Self::ClockMs(u64::MAX);
 
     pub(crate) fn shifted(self, shift: TimeShift) -> Self {
         match self {
-            Self::ClockMs(ms) => Self::ClockMs(shift.of(ms)),
+            Self::ClockMs(ms) => Self::ClockMs(shift.shift_time(ms)),
             date @ Self::ClusterUs(_) => date,
         }
     }
 
-    pub(crate) fn of(delay: Delay, clock_ms: u64) -> Self {
+    pub(crate) fn from_delay(delay: Delay, clock_ms: u64) -> Self {
         match delay {
             Delay::ForMs(ms) => Self::ClockMs(clock_ms.saturating_add(ms)),
             Delay::UntilUs(us) => Self::ClusterUs(us),
@@ -40,8 +40,8 @@ impl Due {
 
 /// A delayed record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waiting {
-    pub due: Due,
+pub struct DelayedEntry {
+    pub due: DueTime,
     pub origin: Origin,
     /// The size of the body.
     pub bytes: u64,
@@ -52,20 +52,20 @@ pub struct Waiting {
 
 /// All delayed records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Delayed {
-    pub(super) by_name: Journaled<Name, Waiting>,
+pub struct DelayedIndex {
+    pub(super) by_name: Journaled<DelayedKey, DelayedEntry>,
     /// The delayed records, sorted by due time. Each value is the size of the record's body.
-    by_due: BTreeMap<(Due, Origin), u64>,
+    by_due: BTreeMap<(DueTime, Origin), u64>,
     per_topic: BTreeMap<Arc<str>, usize>,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
 }
 
-impl Delayed {
-    pub(super) fn new(by_name: Journaled<Name, Waiting>) -> Self {
+impl DelayedIndex {
+    pub(super) fn new(by_name: Journaled<DelayedKey, DelayedEntry>) -> Self {
         let mut delayed = Self::default();
         for (name, waiting) in by_name.iter() {
-            delayed.index(name, *waiting);
+            delayed.add_to_indexes(name, *waiting);
         }
         Self { by_name, ..delayed }
     }
@@ -85,13 +85,13 @@ impl Delayed {
             .map(|(topic, count)| (&**topic, *count as u64))
     }
 
-    pub fn get(&self, topic: &Arc<str>, id: &str) -> Option<&Waiting> {
+    pub fn get(&self, topic: &Arc<str>, id: &str) -> Option<&DelayedEntry> {
         self.by_name.get(&(topic.clone(), id.into()))
     }
 
     /// Returns `(id, record)` for the delayed records of `topic` whose ids sort after `after`, in the order of the ids.
-    pub fn of_topic(&self, topic: &str, after: &str) -> impl Iterator<Item = (&str, &Waiting)> {
-        let start: Name = (topic.into(), after.into());
+    pub fn of_topic(&self, topic: &str, after: &str) -> impl Iterator<Item = (&str, &DelayedEntry)> {
+        let start: DelayedKey = (topic.into(), after.into());
         let later = self.by_name.range((Bound::Excluded(&start), Bound::Unbounded));
         later
             .take_while(move |(name, _)| name.0 == start.0)
@@ -99,36 +99,36 @@ impl Delayed {
     }
 
     /// Returns `(due time, origin, body size)` for each delayed record from `start` on, sorted by due time.
-    pub fn in_order(&self, start: (Due, Origin)) -> impl Iterator<Item = (Due, Origin, u64)> {
+    pub fn by_due_time(&self, start: (DueTime, Origin)) -> impl Iterator<Item = (DueTime, Origin, u64)> {
         self.by_due
             .range(start..)
             .map(|((due, origin), bytes)| (*due, *origin, *bytes))
     }
 
-    pub(super) fn insert(&mut self, name: Name, waiting: Waiting) {
-        self.index(&name, waiting);
+    pub(super) fn insert(&mut self, name: DelayedKey, waiting: DelayedEntry) {
+        self.add_to_indexes(&name, waiting);
         self.by_name.insert(name, waiting);
     }
 
     /// Changes when a delayed record is due. Returns false if there is no such record.
-    pub(super) fn set_due(&mut self, topic: &Arc<str>, id: &str, due: Due) -> bool {
+    pub(super) fn set_due(&mut self, topic: &Arc<str>, id: &str, due: DueTime) -> bool {
         let name = (topic.clone(), id.into());
         let Some(&waiting) = self.by_name.get(&name) else {
             return false;
         };
         self.remove(&name);
-        self.insert(name, Waiting { due, ..waiting });
+        self.insert(name, DelayedEntry { due, ..waiting });
         true
     }
 
     /// Subtracts `gap_ms` from each due time that is given by the replicated clock. Records that become overdue keep
     /// their order.
-    pub(super) fn bring_forward(&mut self, gap_ms: u64, clock_ms: u64) {
+    pub(super) fn shorten_delays(&mut self, gap_ms: u64, clock_ms: u64) {
         let by_clock = self
             .by_name
             .iter()
             .filter_map(|(name, waiting)| match waiting.due {
-                Due::ClockMs(ms) if waiting.due != Due::NEVER => Some((ms, name.clone())),
+                DueTime::ClockMs(ms) if waiting.due != DueTime::NEVER => Some((ms, name.clone())),
                 _ => None,
             });
         let mut all: Vec<_> = by_clock.collect();
@@ -136,27 +136,27 @@ impl Delayed {
         for (rank, same) in (0..).zip(all.chunk_by(|a, b| a.0 == b.0)) {
             for (ms, (topic, id)) in same {
                 let later = ms.checked_sub(gap_ms).filter(|ms| *ms > clock_ms);
-                self.set_due(topic, id, Due::ClockMs(later.unwrap_or(clock_ms.min(rank))));
+                self.set_due(topic, id, DueTime::ClockMs(later.unwrap_or(clock_ms.min(rank))));
             }
         }
     }
 
-    fn index(&mut self, name: &Name, waiting: Waiting) {
+    fn add_to_indexes(&mut self, name: &DelayedKey, waiting: DelayedEntry) {
         self.by_due.insert((waiting.due, waiting.origin), waiting.bytes);
-        recount(&mut self.per_topic, &name.0, true);
+        adjust_count(&mut self.per_topic, &name.0, true);
         self.weight += weight(1, waiting.bytes);
         self.encoded_bytes += encoded_bytes(name);
     }
 
     /// Removes a delayed record. Returns false if there is no such record.
-    pub(super) fn remove(&mut self, name: &Name) -> bool {
+    pub(super) fn remove(&mut self, name: &DelayedKey) -> bool {
         let Some(waiting) = self.by_name.remove(name) else {
             return false;
         };
-        if !mutant::breaks(Invariant::Delayed) {
+        if !mutant::is_invariant_broken(Invariant::Delayed) {
             self.by_due.remove(&(waiting.due, waiting.origin));
         }
-        recount(&mut self.per_topic, &name.0, false);
+        adjust_count(&mut self.per_topic, &name.0, false);
         self.weight -= weight(1, waiting.bytes);
         self.encoded_bytes -= encoded_bytes(name);
         true
@@ -168,18 +168,18 @@ impl Delayed {
             .by_name
             .range((topic.clone(), "".into())..)
             .map(|(name, _)| name);
-        let names = names.take_while(|name| name.0 == *topic && work.take(2 * WorkBudget::REMOVAL));
+        let names = names.take_while(|name| name.0 == *topic && work.try_spend(2 * WorkBudget::REMOVAL_COST));
         for name in names.cloned().collect::<Vec<_>>() {
             self.remove(&name);
         }
         self.count_in(topic) == 0
     }
 
-    pub(super) fn check(&self) -> Checked {
+    pub(super) fn check(&self) -> CheckResult {
         Invariant::Delayed.require(*self == Self::new(self.by_name.clone()), &[])
     }
 }
 
-fn encoded_bytes((topic, id): &Name) -> u64 {
+fn encoded_bytes((topic, id): &DelayedKey) -> u64 {
     (topic.len() + id.len() + 40) as u64
 }

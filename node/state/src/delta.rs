@@ -23,9 +23,9 @@ use wiber_protocol::{
 };
 
 use super::{
-    Age, Ages, ChunkPlace, Consumer, Due, Key, LeaderTask, LeaderTaskName, LeaderTasks, Scheduled, Topic,
-    Waiting, consumers,
-    delayed::Name,
+    ChunkPlace, Consumer, DelayedEntry, DueTime, Key, LeaderTask, LeaderTaskName, LeaderTasks, RetentionStep,
+    RetentionSteps, ScheduleState, Topic, consumers,
+    delayed::DelayedKey,
     ids::{LongId, LongIds},
     journal::{Changes, Journaled},
     mutant,
@@ -36,19 +36,19 @@ use crate::{
     topics::saving::put_topic,
 };
 
-const WITH_JOBS: u8 = 5;
-const WITH_CONSUMERS: u8 = 2;
-const WITH_SCHEDULES: u8 = 3;
+const JOBS_TAG: u8 = 5;
+const CONSUMERS_TAG: u8 = 2;
+const SCHEDULES_TAG: u8 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     /// Retention has deleted the records up to this log index. `topics` does not list these deletions, so the reader of
     /// the delta must apply retention again.
     pub(super) expired: Option<u64>,
-    pub(super) ages: Vec<Age>,
+    pub(super) ages: Vec<RetentionStep>,
     pub(super) chunks: Changes<u64, ChunkPlace>,
-    pub(super) delayed: Changes<Name, Waiting>,
-    pub(super) schedules: Changes<Arc<str>, Scheduled>,
+    pub(super) delayed: Changes<DelayedKey, DelayedEntry>,
+    pub(super) schedules: Changes<Arc<str>, ScheduleState>,
     pub(super) consumers: Changes<Key, Arc<Consumer>>,
     pub(super) leader_tasks: Changes<LeaderTaskName, LeaderTask>,
     pub(super) long_ids: Changes<LongId, u64>,
@@ -56,7 +56,7 @@ pub struct Delta {
     pub(super) topics: Bytes,
 }
 
-wiber_protocol::wire! { Compact: struct Age { last_index, bytes, clock_ms, lamport } }
+wiber_protocol::wire! { Compact: struct RetentionStep { last_index, bytes, clock_ms, lamport } }
 
 impl Delta {
     /// Returns the approximate memory use in bytes.
@@ -73,21 +73,26 @@ impl Delta {
 
     /// Writes the delta for a checkpoint in this log format.
     pub fn put(&self, out: &mut BytesMut, format: u32) {
-        self.put_with(out, format, &self.consumers);
+        self.put_with_consumers(out, format, &self.consumers);
     }
 
     /// Like [`Self::put`], but writes `consumers` instead of `self.consumers`.
-    pub(super) fn put_with(&self, out: &mut BytesMut, format: u32, consumers: &Changes<Key, Arc<Consumer>>) {
+    pub(super) fn put_with_consumers(
+        &self,
+        out: &mut BytesMut,
+        format: u32,
+        consumers: &Changes<Key, Arc<Consumer>>,
+    ) {
         if self.jobs != JobChanges::default() {
-            out.put_u8(WITH_JOBS);
+            out.put_u8(JOBS_TAG);
             self.jobs.put(out);
         }
         if !self.schedules.is_empty() && !mutant::is_broken(mutant::Mutant::SchedulesNotInCheckpoint) {
-            out.put_u8(WITH_SCHEDULES);
+            out.put_u8(SCHEDULES_TAG);
             self.schedules.put(out);
         }
         if !(consumers.is_empty() && self.leader_tasks.is_empty() && self.long_ids.is_empty()) {
-            out.put_u8(WITH_CONSUMERS);
+            out.put_u8(CONSUMERS_TAG);
             consumers::put_changes(out, consumers, format);
             LeaderTasks::put_changes(out, &self.leader_tasks);
             LongIds::put_changes(out, &self.long_ids);
@@ -113,16 +118,16 @@ impl Delta {
         let (mut consumers, mut leader_tasks, mut long_ids) = Default::default();
         let (mut schedules, mut first) = (Vec::new(), reader.u8("expired index")?);
         let mut jobs = JobChanges::default();
-        if first == WITH_JOBS {
+        if first == JOBS_TAG {
             (jobs, first) = (reader.get("jobs")?, reader.u8("expired index")?);
         }
-        if first == WITH_SCHEDULES {
+        if first == SCHEDULES_TAG {
             (schedules, first) = (reader.get("schedules")?, reader.u8("expired index")?);
         }
         let expired = match first {
             0 => None,
             1 => Some(reader.varint("expired index")?),
-            WITH_CONSUMERS => {
+            CONSUMERS_TAG => {
                 consumers = consumers::read_changes(reader)?;
                 leader_tasks = LeaderTasks::read_changes(reader)?;
                 long_ids = LongIds::read_changes(reader)?;
@@ -158,13 +163,13 @@ impl Delta {
     }
 }
 
-fn put_waiting(out: &mut BytesMut, waiting: Option<Waiting>) {
+fn put_waiting(out: &mut BytesMut, waiting: Option<DelayedEntry>) {
     let Some(waiting) = waiting else {
         return out.put_u8(0);
     };
     let (clock, due) = match waiting.due {
-        Due::ClockMs(ms) => (1, ms),
-        Due::ClusterUs(us) => (2, zigzag(us)),
+        DueTime::ClockMs(ms) => (1, ms),
+        DueTime::ClusterUs(us) => (2, zigzag(us)),
     };
     out.put_u8(clock);
     put_varint(out, due);
@@ -173,14 +178,14 @@ fn put_waiting(out: &mut BytesMut, waiting: Option<Waiting>) {
     out.put_u64_le(waiting.content);
 }
 
-fn read_waiting(reader: &mut Reader) -> Result<Option<Waiting>, DecodeError> {
+fn read_waiting(reader: &mut Reader) -> Result<Option<DelayedEntry>, DecodeError> {
     let due = match reader.u8("delay clock")? {
         0 => return Ok(None),
-        1 => Due::ClockMs(reader.varint("due time")?),
-        2 => Due::ClusterUs(unzigzag(reader.varint("due time")?)),
+        1 => DueTime::ClockMs(reader.varint("due time")?),
+        2 => DueTime::ClusterUs(unzigzag(reader.varint("due time")?)),
         other => return Err(DecodeError::unknown("delay clock", other)),
     };
-    Ok(Some(Waiting {
+    Ok(Some(DelayedEntry {
         due,
         origin: Origin::read(reader, "delayed record")?,
         bytes: reader.varint("delayed bytes")?,
@@ -201,11 +206,11 @@ pub enum SumPurpose {
 /// Accumulates several deltas, each with one index segment's changes to the state.
 #[derive(Default)]
 pub(super) struct DeltaSum {
-    pub ages: Ages,
+    pub ages: RetentionSteps,
     pub jobs: SavedJobs,
     pub chunks: Journaled<u64, ChunkPlace>,
-    pub delayed: Journaled<Name, Waiting>,
-    pub schedules: Journaled<Arc<str>, Scheduled>,
+    pub delayed: Journaled<DelayedKey, DelayedEntry>,
+    pub schedules: Journaled<Arc<str>, ScheduleState>,
     pub leader_tasks: Journaled<LeaderTaskName, LeaderTask>,
     pub long_ids: Journaled<LongId, u64>,
     pub consumers: Journaled<Key, Arc<Consumer>>,
@@ -301,7 +306,7 @@ impl DeltaSum {
                 topic.expire_up_to(last_index);
             }
             if let Some(cut) = self.cut {
-                topic.forget_places(cut);
+                topic.drop_obsolete_locations(cut);
             }
             (name, *topic)
         }))
@@ -321,14 +326,14 @@ impl DeltaSum {
         Ok(Delta {
             topics: self.take_topics()?,
             expired: self.ages.expired_index(),
-            ages: self.ages.all(),
-            jobs: self.jobs.whole(),
-            chunks: self.chunks.whole(),
-            delayed: self.delayed.whole(),
-            schedules: self.schedules.whole(),
-            leader_tasks: self.leader_tasks.whole(),
-            long_ids: self.long_ids.whole(),
-            consumers: self.consumers.whole(),
+            ages: self.ages.steps_for_snapshot(),
+            jobs: self.jobs.all_as_changes(),
+            chunks: self.chunks.all_as_changes(),
+            delayed: self.delayed.all_as_changes(),
+            schedules: self.schedules.all_as_changes(),
+            leader_tasks: self.leader_tasks.all_as_changes(),
+            long_ids: self.long_ids.all_as_changes(),
+            consumers: self.consumers.all_as_changes(),
         })
     }
 }

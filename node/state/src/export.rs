@@ -21,7 +21,9 @@ use wiber_protocol::{
 };
 
 pub use self::records::{Address, RestoreIo};
-use crate::{Change, Consumer, Key, State, Topic, dead_letter_topic, jobs::Phase, restores::Stamp};
+use crate::{
+    Change, Consumer, Key, State, Topic, dead_letter_topic, jobs::ParentPhase, restores::TopicVersion,
+};
 
 /// The topics to restore from a backup, together with their dead-letter topics and `results.<queue>` topics.
 pub struct Export {
@@ -31,7 +33,7 @@ pub struct Export {
     names: Vec<(Arc<str>, Arc<str>)>,
     asked: usize,
     were_paused: BTreeSet<Key>,
-    stamps: BTreeMap<Arc<str>, Stamp>,
+    stamps: BTreeMap<Arc<str>, TopicVersion>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +47,7 @@ pub enum ExportError {
 }
 
 /// A summary of the data that a restore recovers for one topic.
-pub struct Exported<'a> {
+pub struct ExportSummary<'a> {
     pub name: &'a str,
     pub records: u64,
     pub delayed: u64,
@@ -81,7 +83,7 @@ impl State {
         applied
     }
 
-    fn add_entry(&mut self, change: &Change) {
+    fn apply_next_entry(&mut self, change: &Change) {
         self.replay(
             LogId {
                 term: self.now().term,
@@ -95,12 +97,14 @@ impl State {
     /// Schedules the immediate deletion of done records whose `keep_done` has expired. Normally, deletion waits for the
     /// next full second. The export skips that wait, so that the set of restored records does not depend on the target
     /// cluster's clock.
-    fn review_done(&mut self, name: &Arc<str>) {
+    fn delete_expired_done(&mut self, name: &Arc<str>) {
         if self.topics.existing(name).is_some_and(Topic::deletes_done) {
-            self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
+            self.topics
+                .edit(name, 0, |topic| topic.rewind_done_cursor(0, u64::MAX));
         }
-        if let Some(number) = self.jobs.number_of(name) {
-            self.jobs.edit(number, |register| register.review(0..u64::MAX));
+        if let Some(number) = self.jobs.register_number(name) {
+            self.jobs
+                .edit(number, |register| register.schedule_review(0..u64::MAX));
         }
     }
 
@@ -109,11 +113,11 @@ impl State {
         loop {
             let clock_ms = self.clock_ms;
             self.streams.reviews.values_mut().for_each(|due_ms| *due_ms = 0);
-            self.add_entry(&Change::Records(Batch {
+            self.apply_next_entry(&Change::Records(Batch {
                 clock_ms,
                 records: Vec::new(),
             }));
-            if self.streams.reviews.is_empty() && self.due_ms().is_none_or(|ms| ms > clock_ms) {
+            if self.streams.reviews.is_empty() && self.next_work_ms().is_none_or(|ms| ms > clock_ms) {
                 return;
             }
         }
@@ -130,12 +134,12 @@ impl Export {
             } else {
                 ClusterLimits::default()
             };
-            state.add_entry(&Change::Upkeep(Upkeep::Format(RESTORE_FORMAT, limits)));
+            state.apply_next_entry(&Change::Upkeep(Upkeep::Format(RESTORE_FORMAT, limits)));
         }
         let is_missing = |name| {
             state.topics.existing(name).is_none()
                 || state.sweeps.is_deleting(name)
-                || state.restores.has(name)
+                || state.restores.is_restoring(name)
         };
         if let Some((name, _)) = names.iter().find(|(name, _)| is_missing(name)) {
             return Err(ExportError::NoSuchTopic(name.clone()));
@@ -158,9 +162,11 @@ impl Export {
             export.add_groups(&old, &new);
         }
         export.state.catch_up();
-        export.state.add_entry(&Change::Upkeep(Upkeep::Gap(gap_ms)));
+        export
+            .state
+            .apply_next_entry(&Change::Upkeep(Upkeep::Gap(gap_ms)));
         for (old, _) in &export.names {
-            export.state.review_done(old);
+            export.state.delete_expired_done(old);
         }
         export.state.catch_up();
         Ok(export)
@@ -176,11 +182,11 @@ impl Export {
             let state = &mut self.state;
             // Create the topic if it is missing: a group can exist on a dead-letter topic before the first letter
             // arrives.
-            state.topics.open(old, state.now(), |_| ());
+            state.topics.edit_or_create(old, state.now(), |_| ());
             state
                 .consumers
-                .bring_to_rest(&key, state.now().with(&state.topics));
-            state.retire_ended();
+                .pause_and_remove_workers(&key, state.now().into_env(&state.topics));
+            state.delete_or_mark_ended();
             self.names.push(
                 [old, new]
                     .map(|name| dead_letter_topic(name, &key.name).into())
@@ -196,7 +202,7 @@ impl Export {
 
     /// Returns `(old name, new name)` for each topic of dead letters or results that is restored with the requested
     /// topics.
-    pub fn companions(&self) -> Vec<(Arc<str>, Arc<str>)> {
+    pub fn companion_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
         self.names[self.asked..]
             .iter()
             .filter(|(old, _)| self.state.topics.existing(old).is_some())
@@ -226,11 +232,11 @@ impl Export {
             .iter()
             .filter(|(old, _)| self.state.topics.existing(old).is_some());
         existing
-            .filter_map(|(old, new)| Some((self.state.jobs.number_of(old)?, new.clone())))
+            .filter_map(|(old, new)| Some((self.state.jobs.register_number(old)?, new.clone())))
             .collect()
     }
 
-    pub fn topics(&self) -> impl Iterator<Item = Exported<'_>> {
+    pub fn topics(&self) -> impl Iterator<Item = ExportSummary<'_>> {
         let state = &self.state;
         self.names.iter().filter_map(move |(old, new)| {
             let groups = self.groups(old).map(|(key, group)| {
@@ -238,16 +244,16 @@ impl Export {
                 // Add the jobs that were cancelled during their delay. They never reached the group, so it has not
                 // counted them.
                 if key.is_queue() {
-                    counts.cancelled += state.jobs.cancelled_delayed(old);
+                    counts.cancelled += state.jobs.cancelled_delayed_count(old);
                 }
                 (
                     &*key.name,
                     counts,
-                    group.sleeping(),
+                    group.sleeping_count(),
                     self.were_paused.contains(key),
                 )
             });
-            Some(Exported {
+            Some(ExportSummary {
                 name: new,
                 records: state.topics.existing(old)?.records(),
                 delayed: state.delayed.count_in(old),
@@ -264,7 +270,7 @@ impl Export {
 
     /// Returns the queues that are not restored but contain children or parents of restored jobs. Considers only the
     /// children for which a parent still waits.
-    pub fn relatives(&self) -> BTreeMap<&str, OmittedQueueLinks> {
+    pub fn omitted_related_queues(&self) -> BTreeMap<&str, OmittedQueueLinks> {
         let (jobs, queues, mut all) = (
             &self.state.jobs,
             self.queues(),
@@ -273,7 +279,7 @@ impl Export {
         for (id, join) in jobs
             .joins
             .iter()
-            .filter(|(_, join)| join.phase == Phase::Open && !join.is_detached)
+            .filter(|(_, join)| join.phase == ParentPhase::Open && !join.is_detached)
         {
             let has_parent = queues.contains_key(&join.parent.0);
             for (position, child) in jobs.joins.children(id, 0) {

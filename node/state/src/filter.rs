@@ -22,14 +22,14 @@ pub enum Filter<'a> {
 
 /// Stored records with consecutive offsets.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredRange {
     pub offsets: Range<u64>,
     /// The record's address (the index of the log entry that first stored it), if the record has a row in the topic's
     /// table. The reader keeps this copy, because the row is deleted when a newer record replaces it.
     pub address: Option<u64>,
 }
 
-impl From<Row<'_>> for Stored {
+impl From<Row<'_>> for StoredRange {
     fn from(row: Row<'_>) -> Self {
         Self {
             offsets: row.offset..row.offset + 1,

@@ -9,29 +9,29 @@ mod window;
 use wiber_protocol::record::Record;
 
 pub use self::{
-    forgotten::Forgotten,
-    window::{DedupWindow, Remembered, WindowLimits},
+    forgotten::ForgottenIds,
+    window::{DedupWindow, RememberedId, WindowLimits},
 };
 pub(crate) use self::{
     long::{LongId, LongIds},
-    window::{content, without_trace},
+    window::{content_hash, without_trace},
 };
 use crate::{
     Invariant,
-    invariant::Checked,
+    invariant::CheckResult,
     journal::{Changes, Journaled},
     now::Now,
 };
 
 #[derive(Clone, Debug, Default)]
-pub struct Ids {
+pub struct MessageIds {
     pub window: DedupWindow,
     pub(crate) long: LongIds,
     /// The number of ids added to the dedup window since the last index segment was sealed.
     added: usize,
 }
 
-impl Ids {
+impl MessageIds {
     pub(crate) fn new(window: DedupWindow, long: Journaled<LongId, u64>) -> Self {
         Self {
             window,
@@ -64,7 +64,7 @@ impl Ids {
     }
 
     /// Forgets some of the ids that are older than the longest window of all streams.
-    pub(crate) fn expire_long(&mut self, longest_window_ms: u64, now: Now) {
+    pub(crate) fn expire_long_window_ids(&mut self, longest_window_ms: u64, now: Now) {
         let before_ms = now.clock_ms.saturating_sub(longest_window_ms);
         self.long.forget(now.format.expiries_per_entry(), before_ms);
     }
@@ -72,17 +72,17 @@ impl Ids {
     /// Returns the cost of saving the new ids, which [`crate::State::is_segment_full`] adds to the costs of the other
     /// parts.
     pub(crate) fn sealing_cost(&self) -> usize {
-        self.long.by_age.changed() / 2 + self.added / 8
+        self.long.by_age.changed_count() / 2 + self.added / 8
     }
 
     /// Returns what to save with the index segment that is being sealed:
     /// `(ids added to the dedup window, changes to the ids of streams with a longer window)`.
-    pub(crate) fn seal(&mut self) -> (Vec<Remembered>, Changes<LongId, u64>) {
+    pub(crate) fn seal(&mut self) -> (Vec<RememberedId>, Changes<LongId, u64>) {
         let added = self.window.newest(std::mem::take(&mut self.added));
         (added.collect(), self.long.by_age.take_changes())
     }
 
-    pub(crate) fn check(&self) -> Checked {
+    pub(crate) fn check(&self) -> CheckResult {
         Invariant::Window.require(self.window.is_consistent(), &[])?;
         Invariant::LongIds.require(self.long == LongIds::new(self.long.by_age.clone()), &[])
     }

@@ -13,20 +13,20 @@ use wiber_protocol::ids::LogId;
 #[cfg(test)]
 pub(crate) use self::recent::RecentTopics;
 pub use self::{
-    jobs::Job,
-    places::{EntryAt, NoteAt, SegmentTables},
+    jobs::IndexFileJob,
+    places::{EntryLookup, EntryNoteLookup, SegmentTables},
     segment::{EntryNote, Position, SealedSegment, StateLimits, Tables},
 };
 pub(crate) use self::{recent::RecentRun, segment::GrowingSegment};
-use crate::{Invariant, SegmentMeta, invariant::Checked, mutant};
+use crate::{Invariant, SegmentMeta, invariant::CheckResult, mutant};
 
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     pub(crate) growing: GrowingSegment,
-    /// The sealed segments, oldest first. The contents of an unsaved segment are in its `Job::Save` in `jobs`.
+    /// The sealed segments, oldest first. The contents of an unsaved segment are in its `IndexFileJob::Save` in `jobs`.
     segments: VecDeque<SegmentMeta>,
     /// The changes to the index files that are not written yet, in order.
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<IndexFileJob>,
 }
 
 impl Index {
@@ -57,7 +57,7 @@ impl Index {
     /// Adds a sealed segment, and queues the job that saves it.
     pub(crate) fn push(&mut self, segment: Arc<SealedSegment>) {
         self.segments.push_back(segment.meta.clone());
-        self.jobs.push_back(Job::Save(segment));
+        self.jobs.push_back(IndexFileJob::Save(segment));
     }
 
     /// Deletes the segments up to the log entry `last_index`, and queues the job that deletes their files. Returns the
@@ -68,15 +68,17 @@ impl Index {
         let mut unsaved = Vec::new();
         self.jobs.retain(|job| {
             let is_covered = match job {
-                Job::Save(segment) => segment.meta.last <= at && !mutant::breaks(Invariant::Index),
-                Job::Cut { .. } => true,
+                IndexFileJob::Save(segment) => {
+                    segment.meta.last <= at && !mutant::is_invariant_broken(Invariant::Index)
+                }
+                IndexFileJob::Cut { .. } => true,
             };
             if is_covered {
                 unsaved.extend_from_slice(job.segments());
             }
             !is_covered
         });
-        self.jobs.push_front(Job::Cut {
+        self.jobs.push_front(IndexFileJob::Cut {
             at,
             cut_entry,
             unsaved,
@@ -84,7 +86,7 @@ impl Index {
         Some(at)
     }
 
-    pub(crate) fn check(&self, next_index: u64) -> Checked {
+    pub(crate) fn check(&self, next_index: u64) -> CheckResult {
         let ends = self.segments().map(|meta| meta.last.index + 1);
         let starts = self
             .segments()
@@ -94,7 +96,7 @@ impl Index {
         let holds = ends.eq(starts.skip(1))
             && self.growing.end_index() == next_index
             && self
-                .to_save()
+                .segments_to_save()
                 .all(|segment| self.segments.contains(&segment.meta));
         Invariant::Index.require(holds, &[])
     }

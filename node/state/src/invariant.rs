@@ -62,10 +62,10 @@ pub struct Violation {
     pub names: Vec<String>,
 }
 
-pub(crate) type Checked = Result<(), Violation>;
+pub(crate) type CheckResult = Result<(), Violation>;
 
 impl Invariant {
-    pub(crate) fn require(self, holds: bool, names: &[&str]) -> Checked {
+    pub(crate) fn require(self, holds: bool, names: &[&str]) -> CheckResult {
         holds.then_some(()).ok_or_else(|| Violation {
             invariant: self,
             names: names.iter().map(ToString::to_string).collect(),

@@ -32,18 +32,18 @@ use wiber_protocol::{
     jobs::{JobState, QUEUE_GROUP, QueueChanges},
 };
 
-use self::figures::Figures;
+use self::figures::JobNameStatistics;
 pub use self::{
     card::StoredResult,
     figures::{HISTOGRAM_BOUNDS_MS, NameTotals},
 };
 pub(crate) use self::{
-    card::{Cancellation, Card, Crash, End, Slot, StoredAttempt, UniqueClaim, digest},
+    card::{Cancellation, Card, CrashMark, JobEnd, Slot, StoredAttempt, UniqueClaim, hash_in_register},
     cards::{Cards, PageKey},
     figures::{VersionSighting, short_version},
-    joins::{Child, Join, JoinTask, Joins, Outcome, Phase},
+    joins::{Child, Join, JoinOutcome, JoinTask, Joins, ParentPhase},
     labels::Labels,
-    packed::{NotePlace, Packed},
+    packed::{NotePlace, PortableCard},
     page::PageTimers,
     register::Register,
     saved::{JobChanges, SavedJobs},
@@ -51,7 +51,7 @@ pub(crate) use self::{
 };
 use crate::{
     consumers::dead_letter_topic,
-    invariant::{Checked, Invariant},
+    invariant::{CheckResult, Invariant},
     journal::Journaled,
     mutant::{self, Mutant},
     now::Now,
@@ -71,43 +71,43 @@ pub struct Jobs {
     pub(crate) cards: Cards,
     pub(crate) labels: Labels,
     pub(crate) joins: Joins,
-    pub(crate) figures: Figures,
+    pub(crate) figures: JobNameStatistics,
     /// A cutoff on the replicated clock: jobs that ended before it are removed before their retention time is over. The
     /// cutoff is moved forward when a disk is nearly full.
     pub(crate) hurry_ms: u64,
     /// The offsets of the notes (stored results, errors and steps) that no card needs any more. The current entry
     /// deletes these notes.
     pub(crate) unused_notes: Vec<u64>,
-    /// The page of cards at which the current entry's erasure continues. See [`crate::State::begin`].
+    /// The page of cards at which the current entry's erasure continues. See [`crate::State::begin_entry`].
     pub(crate) erasing: Option<PageKey>,
-    pub news: JobNews,
+    pub news: JobWakeups,
 }
 
 /// The events of the last entry that concern clients who wait for a job.
 #[derive(Clone, Debug, Default)]
-pub struct JobNews {
-    pub signals: Vec<Signal>,
-    /// Whether all waiting clients must check their jobs again. This is needed when jobs end without a `Signal`, which
+pub struct JobWakeups {
+    pub signals: Vec<WakeupHash>,
+    /// Whether all waiting clients must check their jobs again. This is needed when jobs end without a `WakeupHash`, which
     /// happens if their queue is deleted or the jobs have no cards.
     pub concerns_all: bool,
 }
 
 /// The hash of an event that a client waits for. A collision only causes a needless wake-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Signal(u64);
+pub struct WakeupHash(u64);
 
-impl Signal {
+impl WakeupHash {
     /// Returns the signal for the event "a job with `id` was enqueued in `queue`".
-    pub fn of_id(queue: &str, id: &str) -> Self {
-        Self::of((queue, id))
+    pub fn for_enqueue(queue: &str, id: &str) -> Self {
+        Self::from_event((queue, id))
     }
 
     /// Returns the signal for the event "the job with `serial` in `queue` has ended".
-    pub fn of_end(queue: &str, serial: u64) -> Self {
-        Self::of((queue, serial))
+    pub fn for_job_end(queue: &str, serial: u64) -> Self {
+        Self::from_event((queue, serial))
     }
 
-    fn of(event: impl Hash) -> Self {
+    fn from_event(event: impl Hash) -> Self {
         let mut hasher = DefaultHasher::new();
         event.hash(&mut hasher);
         Self(hasher.finish())
@@ -124,12 +124,12 @@ impl Jobs {
             cards,
             labels,
             joins: Joins::new(saved.joins, saved.children),
-            figures: Figures::new(saved.rows, saved.versions),
+            figures: JobNameStatistics::new(saved.rows, saved.versions),
             hurry_ms: saved.hurry_ms,
             ..Self::default()
         };
         for (number, register) in saved.registers.iter() {
-            jobs.list(*number, register);
+            jobs.index_register(*number, register);
         }
         Self {
             registers: saved.registers,
@@ -143,35 +143,35 @@ impl Jobs {
     }
 
     /// Returns the queue's settings as application code last declared them. An operator may have changed them since.
-    pub fn code_of(&self, queue: &str) -> Option<&QueueChanges> {
-        Some(&self.register(self.number_of(queue)?).code)
+    pub fn settings_from_code(&self, queue: &str) -> Option<&QueueChanges> {
+        Some(&self.register(self.register_number(queue)?).code)
     }
 
     /// Returns how many jobs of `queue` were cancelled while delayed. The group's counts do not include these jobs.
-    pub fn cancelled_delayed(&self, queue: &str) -> u64 {
-        self.number_of(queue)
+    pub fn cancelled_delayed_count(&self, queue: &str) -> u64 {
+        self.register_number(queue)
             .map_or(0, |number| self.register(number).cancelled_delayed)
     }
 
     /// Adds the counts and durations in `event` to the statistics for the job name on `card`.
-    pub(crate) fn count(&mut self, number: u64, card: &Card, event: &Bucket, now: Now) {
+    pub(crate) fn add_to_statistics(&mut self, number: u64, card: &Card, event: &Bucket, now: Now) {
         let name = self.labels.texts.get(&card.name).cloned().unwrap_or_default();
         self.figures.add(number, name, event, now);
     }
 
-    pub(crate) fn number_of(&self, queue: &str) -> Option<u64> {
+    pub(crate) fn register_number(&self, queue: &str) -> Option<u64> {
         self.by_queue.get(queue).copied()
     }
 
-    pub(crate) fn owner_of_letters(&self, dead_topic: &str) -> Option<u64> {
+    pub(crate) fn register_of_dead_topic(&self, dead_topic: &str) -> Option<u64> {
         self.by_dead_topic.get(dead_topic).copied()
     }
 
-    pub(crate) fn open_numbers(&self) -> Vec<u64> {
+    pub(crate) fn live_register_numbers(&self) -> Vec<u64> {
         self.by_queue.values().copied().collect()
     }
 
-    pub(crate) fn first_busy(&self) -> Option<u64> {
+    pub(crate) fn first_busy_register(&self) -> Option<u64> {
         self.busy.first().copied()
     }
 
@@ -179,15 +179,15 @@ impl Jobs {
         &self.registers[&number]
     }
 
-    pub(crate) fn open(&mut self, register: Register) -> u64 {
+    pub(crate) fn add_register(&mut self, register: Register) -> u64 {
         let number = self.registers.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.list(number, &register);
+        self.index_register(number, &register);
         self.registers.insert(number, register);
         number
     }
 
     /// Hides the cards of a deleted queue at once. Later entries remove them.
-    pub(crate) fn close(&mut self, queue: &str) {
+    pub(crate) fn close_register(&mut self, queue: &str) {
         if let Some(number) = self.by_queue.remove(queue) {
             self.by_dead_topic.remove(&*dead_letter_topic(queue, QUEUE_GROUP));
             self.edit(number, Register::close);
@@ -199,24 +199,25 @@ impl Jobs {
     /// Applies `change` to a register. Removes the register of a deleted queue once its cleanup is complete.
     pub(crate) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Register)) {
         self.registers.edit(&number, change);
-        if self.register(number).is_busy() {
+        if self.register(number).has_cleanup_left() {
             self.busy.insert(number);
         } else if self.busy.remove(&number) && self.register(number).is_closed {
             self.registers.remove(&number);
         }
     }
 
-    fn list(&mut self, number: u64, register: &Register) {
+    fn index_register(&mut self, number: u64, register: &Register) {
         if !register.is_closed && !register.is_arriving {
             self.by_queue.insert(register.queue.clone(), number);
             self.by_dead_topic.insert(register.dead_topic.clone(), number);
         }
-        self.busy.extend(register.is_busy().then_some(number));
+        self.busy.extend(register.has_cleanup_left().then_some(number));
     }
 
     /// Returns the cards with this id.
-    pub(crate) fn with_id(&self, number: u64, id: &str) -> impl Iterator<Item = (Slot, Card)> {
-        self.cards.with_id(number, self.register(number).first_offset, id)
+    pub(crate) fn cards_with_id(&self, number: u64, id: &str) -> impl Iterator<Item = (Slot, Card)> {
+        self.cards
+            .cards_with_id(number, self.register(number).first_offset, id)
     }
 
     /// Returns the slot of the job with `serial`. The slot may have no card.
@@ -226,7 +227,7 @@ impl Jobs {
     }
 
     /// Removes a card, and releases its notes, joins and labels.
-    pub(crate) fn discard(&mut self, number: u64, slot: Slot) {
+    pub(crate) fn discard_card(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
             // A card without an end is removed only when its queue is being deleted. That job will never end by itself.
             // So if it is a child, report it to its parent's join as cancelled.
@@ -234,9 +235,9 @@ impl Jobs {
                 .parent
                 .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
             {
-                self.joins.note_end(link, Some(JobState::Cancelled));
+                self.joins.record_child_end(link, Some(JobState::Cancelled));
             }
-            self.release(&card);
+            self.release_card_resources(&card);
         }
     }
 
@@ -246,24 +247,24 @@ impl Jobs {
         self.cards.edit(number, slot, |card| {
             (taken.steps, taken.progress) = (std::mem::take(&mut card.steps), card.progress.take());
         });
-        self.release(&taken);
+        self.release_card_resources(&taken);
     }
 
-    fn release(&mut self, card: &Card) {
+    fn release_card_resources(&mut self, card: &Card) {
         card.labels().for_each(|label| self.labels.release(label));
         if card.steps.is_empty() || !mutant::is_broken(Mutant::StepsOutliveJob) {
             self.unused_notes.extend(card.notes());
         }
         for id in card.steps.iter().filter_map(StoredStep::join) {
-            self.joins.note_parent(id, Phase::Removed);
+            self.joins.record_parent_phase(id, ParentPhase::Removed);
         }
     }
 
     /// Updates the joins after the job on `card` has ended or was reopened: the join in which its parent waits for it,
     /// and the joins in which it waits for its own children.
-    pub(crate) fn tell_joins(&mut self, card: &Card) {
+    pub(crate) fn update_joins(&mut self, card: &Card) {
         if let Some(link) = card.parent {
-            self.joins.note_end(link, card.state());
+            self.joins.record_child_end(link, card.state());
         }
         // Tell the job's own joins whether the job is open or has ended. Skip this for a dead job: it can still be
         // retried, so it must keep its children.
@@ -274,7 +275,7 @@ impl Jobs {
             .filter(|_| card.state() != Some(JobState::Dead))
         {
             self.joins
-                .note_parent(id, card.state().map_or(Phase::Open, |_| Phase::Ended));
+                .record_parent_phase(id, card.state().map_or(ParentPhase::Open, |_| ParentPhase::Ended));
         }
     }
 
@@ -303,11 +304,11 @@ impl Jobs {
     /// Estimates the cost of saving the changed cards, registers, labels and joins, for
     /// [`crate::State::is_segment_full`].
     pub(crate) fn sealing_cost(&self) -> usize {
-        2 * (self.cards.pages.changed()
-            + self.registers.changed()
-            + self.labels.texts.changed()
-            + self.joins.all.changed()
-            + self.joins.pages.changed())
+        2 * (self.cards.pages.changed_count()
+            + self.registers.changed_count()
+            + self.labels.texts.changed_count()
+            + self.joins.all.changed_count()
+            + self.joins.pages.changed_count())
     }
 
     pub(crate) fn take_changes(&mut self) -> JobChanges {
@@ -338,7 +339,7 @@ impl Jobs {
 
     /// Checks the indexes, and checks that the cards refer to exactly the stored notes. `notes` yields the offsets of
     /// those notes.
-    pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> Checked {
+    pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> CheckResult {
         self.figures.check(|number| {
             self.registers
                 .get(&number)
@@ -350,7 +351,10 @@ impl Jobs {
             for (slot, card) in page.cards(first) {
                 is_found &= self.registers.contains_key(&number)
                     && self.slot_of(number, card.serial(slot)) == slot
-                    && (card.id.is_empty() || self.with_id(number, &card.id).any(|(found, _)| found == slot));
+                    && (card.id.is_empty()
+                        || self
+                            .cards_with_id(number, &card.id)
+                            .any(|(found, _)| found == slot));
                 needed.extend(card.notes());
             }
         }
@@ -358,7 +362,7 @@ impl Jobs {
         let [own, other] =
             [self, &rebuilt].map(|of| (&of.by_queue, &of.by_dead_topic, &of.busy, &of.labels, &of.joins));
         Invariant::Cards.require(
-            self.joins.are_counted()
+            self.joins.are_counts_consistent()
                 && is_found
                 && own == other
                 && self.cards.has_indexes_of(&rebuilt.cards)

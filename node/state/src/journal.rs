@@ -64,7 +64,7 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
         Some(result)
     }
 
-    pub(super) fn changed(&self) -> usize {
+    pub(super) fn changed_count(&self) -> usize {
         self.changed.len()
     }
 
@@ -74,7 +74,7 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
     }
 
     /// Returns the changes that turn an empty map into this one.
-    pub(super) fn whole(&self) -> Changes<K, V> {
+    pub(super) fn all_as_changes(&self) -> Changes<K, V> {
         self.map
             .iter()
             .map(|(key, value)| (key.clone(), Some(value.clone())))

@@ -64,51 +64,55 @@ use wiber_protocol::{
     upkeep::Upkeep,
 };
 
-pub use ages::{Age, Ages};
-pub use apply::{WILDCARD_KEYS, fingerprint};
+pub use ages::{RetentionStep, RetentionSteps};
+pub use apply::{MAX_WILDCARD_KEYS, fingerprint};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
-pub use committed::{Committed, Directory, Outline, Piece, Pieces, expand, expand_each};
+pub use committed::{
+    Committed, Outline, Piece, Pieces, TopicDirectory, decode_accepted_records, decode_topic_records,
+};
 pub use compat::format_refusal;
 pub use consumers::{
-    AdvisoryKind, Attempts, ChoiceLimits, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder,
-    Key, Kind, MAX_CONSUMERS, MAX_MEMBERS, Plan, ProgressFigures, Selector, dead_letter_topic,
+    AdvisoryKind, AttemptTotals, ChoiceLimits, Consumer, Consumers, Delivery, DeliveryGrant, DeliveryPlan,
+    DueDeadLetter, Failure, Holder, Key, Kind, MAX_CONSUMERS, MAX_MEMBERS, ProgressFigures, Selector,
+    dead_letter_topic,
 };
-pub use delayed::{Delayed, Due, Waiting};
+pub use delayed::{DelayedEntry, DelayedIndex, DueTime};
 pub use delta::{Delta, SumPurpose};
-pub use export::{Address, Export, ExportError, Exported, OmittedQueueLinks, RestoreIo};
+pub use export::{Address, Export, ExportError, ExportSummary, OmittedQueueLinks, RestoreIo};
 pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
-pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
+pub use ids::{DedupWindow, ForgottenIds, MessageIds, RememberedId, WindowLimits};
 pub use index::{
-    EntryAt, EntryNote, Index, Job, NoteAt, Position, SealedSegment, SegmentTables, StateLimits, Tables,
+    EntryLookup, EntryNote, EntryNoteLookup, Index, IndexFileJob, Position, SealedSegment, SegmentTables,
+    StateLimits, Tables,
 };
 pub use invariant::{Invariant, Violation};
-pub use jobs::{HISTOGRAM_BOUNDS_MS, JobNews, Jobs, NameTotals, Signal, StoredResult};
+pub use jobs::{HISTOGRAM_BOUNDS_MS, JobWakeups, Jobs, NameTotals, StoredResult, WakeupHash};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
-pub use people::People;
+pub use people::ConversationIndex;
 pub use read::{
     find::FoundEntries,
     jobs::{JobData, JobView, QueueTotals, SearchCandidate, SearchPosition, SearchStep},
     listing::Rate,
-    matching::{MAX_CANDIDATES, Matched, Matching},
-    selection::{Query, Selection, Start, selection_steps},
-    survey::{Usage, UsageSurvey},
+    matching::{MAX_CANDIDATES, MatchedEntry, MatchingLookup},
+    selection::{Query, Selection, Start, max_selection_steps},
+    survey::{LogUsage, UsageSurvey},
 };
 pub use restores::Restores;
 pub use revocations::Revocations;
 pub use saved::{Packer, SavedState, SegmentChanges};
-pub use schedules::{PastRun, ScheduleOwner, Scheduled, Schedules};
+pub use schedules::{PastRun, ScheduleOwner, ScheduleState, Schedules};
 pub use snapshot::Snapshot;
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, Stream, StreamCopy,
     StreamEvent, Streams,
 };
 pub use sweeps::Sweeps;
-pub use table::{DeliveryTerms, Row, Table, Versions};
+pub use table::{DeliveryTerms, KeyOffsets, Row, RowTable};
 pub use topic::{SegmentRange, Topic};
-pub use topics::{DELETED_TOPIC_MS, Topics, is_hidden};
+pub use topics::{DELETED_TOPIC_TTL_MS, Topics, is_hidden};
 pub use upkeep::UpkeepState;
 
 use now::{Format, Now};
@@ -170,8 +174,8 @@ pub struct State {
     pub limits: StateLimits,
 
     pub topics: Topics,
-    pub delayed: Delayed,
-    pub ids: Ids,
+    pub delayed: DelayedIndex,
+    pub ids: MessageIds,
     pub revocations: Revocations,
     pub consumers: Consumers,
     pub jobs: Jobs,
@@ -188,26 +192,29 @@ pub struct State {
 impl State {
     /// Applies the next log entry. `entry_bytes` is the size of the encoded entry.
     pub fn apply(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
-        let applied = self.begin(log_id, entry_bytes, change);
-        while self.is_walking() {
-            self.walk_on();
+        let applied = self.begin_entry(log_id, entry_bytes, change);
+        while self.has_entry_steps_left() {
+            self.continue_entry();
         }
-        self.finish();
+        self.finish_entry();
         applied
     }
 
     /// Starts to apply an entry. Unlike [`Self::apply`], this does only the first step of an entry that changes every
-    /// topic. The caller must call [`Self::walk_on`] while [`Self::is_walking`] is true, and then [`Self::finish`]. The
+    /// topic. The caller must call [`Self::continue_entry`] while [`Self::has_entry_steps_left`] is true, and then [`Self::finish_entry`]. The
     /// caller may release the state's lock between these calls.
     ///
     /// # Panics
     ///
     /// If the previous entry is unfinished.
-    pub fn begin(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
-        assert!(!self.is_walking(), "entry {log_id:?} overtakes an unfinished one");
+    pub fn begin_entry(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
+        assert!(
+            !self.has_entry_steps_left(),
+            "entry {log_id:?} overtakes an unfinished one"
+        );
         self.applied = Some(log_id);
         self.topics.trims.begin_entry(log_id.index);
-        self.jobs.news = JobNews::default();
+        self.jobs.news = JobWakeups::default();
         if self.index.growing.is_empty() {
             self.index.growing.uncleaned = self.upkeep.chunks.uncleaned;
         }
@@ -238,13 +245,14 @@ impl State {
             Change::Upkeep(Upkeep::Format(number, limits)) => {
                 if !self.format.at_least(3) {
                     let groups = std::mem::take(&mut self.groups);
-                    self.consumers.convert(&groups, self.now().with(&self.topics));
+                    self.consumers
+                        .convert_legacy_groups(&groups, self.now().into_env(&self.topics));
                 }
                 self.format.raise(*number, *limits);
                 self.topics.notes_causes = self.format.at_least(4);
-                self.consumers.enter_era(self.now().with(&self.topics));
+                self.consumers.adopt_log_format(self.now().into_env(&self.topics));
             }
-            Change::Upkeep(Upkeep::Gap(ms)) => self.count_gap(*ms, &mut applied.trimmed),
+            Change::Upkeep(Upkeep::Gap(ms)) => self.apply_restore_gap(*ms, &mut applied.trimmed),
             Change::Upkeep(step) => {
                 self.upkeep
                     .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index);
@@ -257,57 +265,57 @@ impl State {
                     }
                 }
                 if *step == Upkeep::FreeDone {
-                    self.hurry_jobs();
+                    self.free_ended_jobs_early();
                 }
             }
         }
-        self.walk_on();
+        self.continue_entry();
         applied
     }
 
     /// Does the next step of applying the current entry.
-    pub fn walk_on(&mut self) {
-        self.follow_jobs();
-        if self.upkeep.walk_on(&mut self.topics) && self.format.at_least(4) {
-            for name in self.consumers.behind_start(&self.topics) {
+    pub fn continue_entry(&mut self) {
+        self.sync_job_cards();
+        if self.upkeep.continue_topic_pass(&mut self.topics) && self.format.at_least(4) {
+            for name in self.consumers.topics_with_deleted_pending(&self.topics) {
                 self.streams.reviews.insert(name, 0);
             }
-            self.follow_retention_of_jobs();
+            self.sync_cards_after_retention();
         }
         if self.consumers.is_erasing() {
-            self.consumers.erase_on(self.now().with(&self.topics));
-            self.retire_ended();
+            self.consumers.continue_erasure(self.now().into_env(&self.topics));
+            self.delete_or_mark_ended();
             self.consumers
                 .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
         } else if self.jobs.erasing.is_some() {
-            self.erase_jobs_on();
+            self.continue_job_erasure();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
             // Schedule a *review* of each topic with newly deleted records; the review later updates the topic's
             // consumers. A scheduled review is saved in checkpoints and survives a restart, whereas the list of deleted
             // records does not.
             for (name, offsets) in self.topics.take_losses() {
-                self.follow_deleted_jobs(&name, &offsets);
+                self.sync_cards_after_deletion(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
             }
         }
-        self.follow_consumption();
+        self.sync_cards_after_consumption();
         self.delete_unused_notes();
         self.jobs.figures.remove_idle(self.clock_ms);
         self.topics.consumed.clear();
-        if !self.is_walking() {
+        if !self.has_entry_steps_left() {
             self.debug_check(self.next_index());
         }
     }
 
     /// Ends the current entry: seals the growing segment if it is full.
-    pub fn finish(&mut self) {
+    pub fn finish_entry(&mut self) {
         if let Some(last) = self.applied.filter(|_| self.is_segment_full()) {
             self.seal(last);
         }
     }
 
-    pub fn is_walking(&self) -> bool {
+    pub fn has_entry_steps_left(&self) -> bool {
         self.upkeep.walk.is_some() || self.consumers.is_erasing() || self.jobs.erasing.is_some()
     }
 
@@ -339,16 +347,16 @@ impl State {
 
     /// In a build for tests, panics if [`Self::check`] fails. `turn` is a counter of entries. The check runs only for every
     /// nth entry, where n grows with the state's size, so the average cost per entry stays constant. A state larger
-    /// than `MAX_BYTES` is never checked.
+    /// than `MAX_CHECKED_BYTES` is never checked.
     fn debug_check(&self, turn: u64) {
-        const BYTES_PER_TURN: u64 = 1 << 10;
-        const MAX_BYTES: u64 = 64 << 10;
+        const CHECKED_BYTES_PER_ENTRY: u64 = 1 << 10;
+        const MAX_CHECKED_BYTES: u64 = 64 << 10;
         // Skip this check while a mutant (a deliberate bug) is enabled. The mutant exists to test the simulation's own
         // checks, so this check must not catch the bug first.
-        if mutant::CHECKS_ITSELF && !mutant::is_any_broken() {
+        if mutant::SELF_CHECKS_ENABLED && !mutant::is_any_broken() {
             let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
-            if bytes <= MAX_BYTES
-                && turn.is_multiple_of(1 + bytes / BYTES_PER_TURN)
+            if bytes <= MAX_CHECKED_BYTES
+                && turn.is_multiple_of(1 + bytes / CHECKED_BYTES_PER_ENTRY)
                 && let Err(violation) = self.check()
             {
                 panic!(

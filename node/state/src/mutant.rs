@@ -6,7 +6,7 @@
 use crate::Invariant;
 
 /// Whether the state checks its own consistency while it works. True in the builds for `./dev run` and for the tests.
-pub(crate) const CHECKS_ITSELF: bool = cfg!(any(test, feature = "mutants"));
+pub(crate) const SELF_CHECKS_ENABLED: bool = cfg!(any(test, feature = "mutants"));
 
 /// Declares [`Mutant`], and lists its variants with their comments for the simulator's `--help`.
 macro_rules! mutants {
@@ -304,11 +304,11 @@ mod switch {
     }
 
     /// Turns on one bug in all nodes that run on this thread. `None` turns it off.
-    pub fn break_promise(mutant: Option<Mutant>) {
+    pub fn set_active_mutant(mutant: Option<Mutant>) {
         BROKEN.set(mutant);
     }
 
-    pub(super) fn broken() -> Option<Mutant> {
+    pub(super) fn active_mutant() -> Option<Mutant> {
         BROKEN.get()
     }
 
@@ -325,7 +325,7 @@ mod switch {
 
 #[cfg(not(any(test, feature = "mutants")))]
 mod switch {
-    pub(super) const fn broken() -> Option<super::Mutant> {
+    pub(super) const fn active_mutant() -> Option<super::Mutant> {
         None
     }
 
@@ -336,7 +336,7 @@ mod switch {
 
 pub(crate) use switch::has_tiny_steps;
 #[cfg(any(test, feature = "mutants"))]
-pub use switch::{break_promise, use_tiny_steps};
+pub use switch::{set_active_mutant, use_tiny_steps};
 
 /// Panics if the batch has a record of the topic that `WIBER_MUTANT_PANIC_TOPIC` names. An environment variable turns this
 /// bug on, because its test needs real processes.
@@ -354,13 +354,13 @@ pub(crate) fn panic_if_asked(batch: &wiber_protocol::record::Batch) {
 
 #[inline]
 pub fn is_broken(mutant: Mutant) -> bool {
-    switch::broken() == Some(mutant)
+    switch::active_mutant() == Some(mutant)
 }
 
 pub fn is_any_broken() -> bool {
-    switch::broken().is_some()
+    switch::active_mutant().is_some()
 }
 
-pub(crate) fn breaks(invariant: Invariant) -> bool {
+pub(crate) fn is_invariant_broken(invariant: Invariant) -> bool {
     is_broken(Mutant::Breaks(invariant))
 }

@@ -6,7 +6,7 @@ use wiber_protocol::upkeep::ClusterLimits;
 /// and must take only milliseconds. The leader appends further entries until nothing is overdue.
 const EXPIRIES_PER_ENTRY: usize = 2_048;
 /// The value of `EXPIRIES_PER_ENTRY` before log format 3.
-const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
+const LEGACY_EXPIRIES_PER_ENTRY: usize = 8_192;
 
 /// The log entry that is being applied.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ impl Format {
         if self.at_least(3) {
             EXPIRIES_PER_ENTRY
         } else {
-            EARLIER_EXPIRIES_PER_ENTRY
+            LEGACY_EXPIRIES_PER_ENTRY
         }
     }
 

@@ -108,7 +108,7 @@ impl GroupState {
     }
 
     /// Returns the highest offset that was delivered or is done.
-    pub fn highest(&self) -> u64 {
+    pub fn highest_reached_offset(&self) -> u64 {
         let delivered = self.deliveries.last_key_value().map(|(offset, _)| *offset);
         let done = self.done.last().copied();
         delivered.max(done).unwrap_or(self.next_offset.saturating_sub(1))
@@ -134,7 +134,7 @@ impl GroupState {
             // Remove the offsets of deleted records from `done`, except the highest. Otherwise the set could grow
             // without limit: one old unacknowledged record keeps `next_offset` in place, while later records are
             // acknowledged and then replaced by newer records of their keys.
-            let highest = self.highest();
+            let highest = self.highest_reached_offset();
             self.done
                 .retain(|offset| *offset == highest || !topic.is_gap(*offset));
         }
@@ -157,9 +157,9 @@ impl GroupState {
     }
 
     /// Marks the acknowledged records in `offsets` as done. Fails without any effect if an offset is above
-    /// [`Self::highest`].
+    /// [`Self::highest_reached_offset`].
     fn ack(&mut self, offsets: &[RangeInclusive<u64>], topic: Offsets<'_>) -> PublishOutcome {
-        let highest = self.highest();
+        let highest = self.highest_reached_offset();
         if offsets.iter().any(|range| *range.end() > highest) {
             return PublishOutcome::OutOfGroupRange;
         }
@@ -272,7 +272,7 @@ impl Groups {
     }
 
     /// Applies a change to a consumer group and returns the outcome. `stored` describes `topic`.
-    /// Dead letters are applied by [`Self::dead_lettered`] instead.
+    /// Dead letters are applied by [`Self::mark_dead_lettered`] instead.
     pub(super) fn change(&mut self, topic: &str, op: &GroupOp, stored: Offsets<'_>) -> PublishOutcome {
         let end = stored.high_watermark + 1;
         if let GroupAction::Create {
@@ -297,7 +297,7 @@ impl Groups {
                 group.skip((*next_offset).min(end));
                 group.advance(stored);
             }
-            // `Create` and `Delete` are handled above, and dead letters in `dead_lettered`.
+            // `Create` and `Delete` are handled above, and dead letters in `mark_dead_lettered`.
             GroupAction::Create { .. } | GroupAction::Delete | GroupAction::DeadLetter { .. } => {}
         }
         PublishOutcome::GroupChanged
@@ -317,7 +317,7 @@ impl Groups {
     }
 
     /// Marks the record at `offset` of `topic` as done, because it was moved to the dead-letter topic.
-    pub(super) fn dead_lettered(&mut self, topic: &str, group: &str, offset: u64, stored: Offsets<'_>) {
+    pub(super) fn mark_dead_lettered(&mut self, topic: &str, group: &str, offset: u64, stored: Offsets<'_>) {
         if let Some(group) = self.get_mut(topic, group) {
             group.dead_letters += 1;
             group.mark_done(offset);

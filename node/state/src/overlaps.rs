@@ -20,7 +20,7 @@ struct Level<'a> {
 }
 
 impl Level<'_> {
-    fn with(&self, part: &str) -> Bits {
+    fn patterns_with_part(&self, part: &str) -> Bits {
         self.by_part.get(part).copied().unwrap_or(0)
     }
 }
@@ -29,7 +29,7 @@ impl Level<'_> {
 pub(crate) struct PatternSet<'a>(Vec<Vec<Level<'a>>>);
 
 impl<'a> PatternSet<'a> {
-    pub(crate) fn of(patterns: &'a [Pattern]) -> Self {
+    pub(crate) fn from_patterns(patterns: &'a [Pattern]) -> Self {
         Self(patterns.chunks(Bits::BITS as usize).map(levels_of).collect())
     }
 
@@ -64,11 +64,11 @@ fn overlaps(levels: &[Level<'_>], other: &Pattern) -> bool {
     for part in other.as_str().split('.') {
         let Some(level) = levels.next() else { return false };
         fitting &= level.present;
-        if fitting == 0 || part == ">" || fitting & level.with(">") != 0 {
+        if fitting == 0 || part == ">" || fitting & level.patterns_with_part(">") != 0 {
             return fitting != 0;
         }
         if part != "*" {
-            fitting &= level.with("*") | level.with(part);
+            fitting &= level.patterns_with_part("*") | level.patterns_with_part(part);
         }
         ending = level.last;
     }
@@ -91,7 +91,7 @@ mod tests {
             let patterns: Vec<_> = texts.map(|text| Pattern::new(&text).unwrap()).collect();
             let (own, other) = patterns.split_at(patterns.len() - 1);
             let expected = own.iter().any(|own| own.overlaps(&other[0]));
-            prop_assert_eq!(PatternSet::of(own).overlaps(other), expected);
+            prop_assert_eq!(PatternSet::from_patterns(own).overlaps(other), expected);
         }
     }
 }

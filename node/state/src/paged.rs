@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use wiber_protocol::codec::{DecodeError, Reader, Wire, put_varint};
 
 /// Returns the maximum number of items in a page. It affects only speed and memory.
-fn page_items() -> usize {
+fn max_page_items() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 64 }
 }
 
@@ -33,14 +33,14 @@ impl<K: Ord> SearchKey<K> for K {
 type Page<K, V> = Arc<VecDeque<(K, V)>>;
 
 #[derive(Clone)]
-pub(crate) struct Paged<K, V> {
+pub(crate) struct PagedMap<K, V> {
     /// The pages, each with a separator key. The separator is above all keys of earlier pages. Except in the first page, it
     /// is at most the page's first key. A page can be empty only if it is the only page.
     pages: VecDeque<(K, Page<K, V>)>,
     len: usize,
 }
 
-impl<K, V> Default for Paged<K, V> {
+impl<K, V> Default for PagedMap<K, V> {
     fn default() -> Self {
         Self {
             pages: VecDeque::new(),
@@ -49,7 +49,7 @@ impl<K, V> Default for Paged<K, V> {
     }
 }
 
-impl<K, V> Paged<K, V> {
+impl<K, V> PagedMap<K, V> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -80,7 +80,7 @@ impl<K, V> Paged<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Paged<K, V> {
+impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
     /// Returns `(page number, position in the page)` for `key`. As in a binary search, `Err` holds the insertion point
     /// of a missing key.
     fn find(&self, key: &impl SearchKey<K>) -> (usize, Result<usize, usize>) {
@@ -165,7 +165,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         let Some((first, page)) = self
             .pages
             .get_mut(number)
-            .filter(|_| !is_last || at < page_items())
+            .filter(|_| !is_last || at < max_page_items())
         else {
             self.pages.reserve_exact(usize::from(self.pages.is_empty()));
             return self
@@ -177,10 +177,10 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         }
         let page = Arc::make_mut(page);
         if page.len() == page.capacity() {
-            page.reserve_exact(page.len().clamp(1, page_items() / 4));
+            page.reserve_exact(page.len().clamp(1, max_page_items() / 4));
         }
         page.insert(at, (key, value));
-        if page.len() > page_items() {
+        if page.len() > max_page_items() {
             let upper = page.split_off(page.len() / 2);
             page.shrink_to_fit();
             self.pages
@@ -198,7 +198,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
             page.shrink_to(2 * len);
         }
         self.len -= 1;
-        let is_small = |number: usize| self.pages[number].1.len() + len <= page_items() / 2;
+        let is_small = |number: usize| self.pages[number].1.len() + len <= max_page_items() / 2;
         if self.pages.len() > 1
             && (len == 0 || (number > 0 && is_small(number - 1)))
             && let Some((_, rest)) = self.pages.remove(number)
@@ -214,7 +214,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Index<&K> for Paged<K, V> {
+impl<K: Ord + Clone, V: Clone> Index<&K> for PagedMap<K, V> {
     type Output = V;
 
     fn index(&self, key: &K) -> &V {
@@ -222,7 +222,7 @@ impl<K: Ord + Clone, V: Clone> Index<&K> for Paged<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for Paged<K, V> {
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for PagedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(items: I) -> Self {
         let mut map = Self::default();
         for (key, value) in items {
@@ -232,21 +232,21 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for Paged<K, V> {
     }
 }
 
-impl<K: PartialEq, V: PartialEq> PartialEq for Paged<K, V> {
+impl<K: PartialEq, V: PartialEq> PartialEq for PagedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl<K: Eq, V: Eq> Eq for Paged<K, V> {}
+impl<K: Eq, V: Eq> Eq for PagedMap<K, V> {}
 
-impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Paged<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for PagedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
 }
 
-impl Wire for Paged<u64, u64> {
+impl Wire for PagedMap<u64, u64> {
     fn put(&self, out: &mut BytesMut) {
         put_varint(out, self.len as u64);
         for (key, value) in self.iter() {
@@ -259,13 +259,13 @@ impl Wire for Paged<u64, u64> {
     }
 }
 
-/// A sorted set, stored in a [`Paged`] map.
+/// A sorted set, stored in a [`PagedMap`] map.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PagedSet<K>(Paged<K, ()>);
+pub(crate) struct PagedSet<K>(PagedMap<K, ()>);
 
 impl<K> Default for PagedSet<K> {
     fn default() -> Self {
-        Self(Paged::default())
+        Self(PagedMap::default())
     }
 }
 
@@ -274,12 +274,12 @@ impl<T: Ord + Copy, N: Ord + Copy> PagedSet<(T, N)> {
     #[inline]
     pub(crate) fn reindex(&mut self, name: N, old: Option<T>, new: Option<T>) {
         if old != new {
-            self.shift(name, old, new);
+            self.move_entry(name, old, new);
         }
     }
 
     #[inline(never)]
-    fn shift(&mut self, name: N, old: Option<T>, new: Option<T>) {
+    fn move_entry(&mut self, name: N, old: Option<T>, new: Option<T>) {
         old.inspect(|old| self.remove(&(*old, name)));
         new.inspect(|new| self.insert((*new, name)));
     }
@@ -336,7 +336,7 @@ mod tests {
         fn a_map_and_its_earlier_clone_behave_like_trees(
             steps in prop::collection::vec((0_u8..5, 0_u64..60, 0_u64..60), 1..300),
         ) {
-            let (mut map, mut model) = (Paged::default(), BTreeMap::new());
+            let (mut map, mut model) = (PagedMap::default(), BTreeMap::new());
             let mut earlier = (map.clone(), model.clone());
             for (kind, key, other) in steps {
                 match kind {

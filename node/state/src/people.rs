@@ -16,7 +16,7 @@ type Entry = (u64, Reverse<u64>, Arc<str>);
 
 /// The conversations of all people.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct People(BTreeSet<Entry>);
+pub struct ConversationIndex(BTreeSet<Entry>);
 
 fn hash(person: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -24,16 +24,17 @@ fn hash(person: &str) -> u64 {
     hasher.finish()
 }
 
-fn hashes(topic: &str) -> impl Iterator<Item = u64> {
+fn participant_hashes(topic: &str) -> impl Iterator<Item = u64> {
     people_of(topic).into_iter().flatten().map(|person| hash(&person))
 }
 
-impl People {
+impl ConversationIndex {
     /// Builds the index from `(topic, last log index)` pairs in one go. That is faster and takes less memory than one update
     /// per topic.
-    pub(crate) fn of<'a>(topics: impl Iterator<Item = (&'a Arc<str>, u64)>) -> Self {
-        let entries = topics
-            .flat_map(|(topic, at)| hashes(topic).map(move |person| (person, Reverse(at), topic.clone())));
+    pub(crate) fn from_topics<'a>(topics: impl Iterator<Item = (&'a Arc<str>, u64)>) -> Self {
+        let entries = topics.flat_map(|(topic, at)| {
+            participant_hashes(topic).map(move |person| (person, Reverse(at), topic.clone()))
+        });
         Self(entries.collect())
     }
 
@@ -45,7 +46,7 @@ impl People {
         // Each log entry has its own allocation of the topic's name, so `topic` may be a duplicate. To save memory,
         // reuse the `Arc` that is already in the index, which the map of topics shares.
         let mut name = topic.clone();
-        for person in hashes(topic) {
+        for person in participant_hashes(topic) {
             if let Some((.., first)) = old.and_then(|old| self.0.take(&(person, old, topic.clone()))) {
                 name = first;
             }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use wiber_protocol::lanes::LaneList;
 
-use crate::{ChoiceLimits, Consumer, Key, NoteAt, Plan, State, Stream, Topic};
+use crate::{ChoiceLimits, Consumer, DeliveryPlan, EntryNoteLookup, Key, State, Stream, Topic};
 
 impl State {
     /// Returns whether this node's log contains all records that the state lists. After installing a snapshot, the node
@@ -25,13 +25,13 @@ impl State {
 
     /// Returns whether records may be read now. That requires that this node has all records, and that no log entry is
     /// only partly applied.
-    pub fn is_complete(&self) -> bool {
-        self.has_all_records() && !self.is_walking()
+    pub fn is_readable(&self) -> bool {
+        self.has_all_records() && !self.has_entry_steps_left()
     }
 
     /// Returns when the state next has work to do, by the replicated clock. Examples are expiring a record, forgetting
     /// a deleted topic, deleting an unused consumer, and continuing a sweep.
-    pub fn due_ms(&self) -> Option<u64> {
+    pub fn next_work_ms(&self) -> Option<u64> {
         self.topics
             .due_ms(self.streams.time.downtime_ms)
             .into_iter()
@@ -42,7 +42,7 @@ impl State {
             .chain(
                 self.topics
                     .next_done()
-                    .filter(|_| self.is_short_of_keys(0))
+                    .filter(|_| self.is_near_tracking_limit(0))
                     .map(|_| 0),
             )
             .min()
@@ -51,15 +51,18 @@ impl State {
     /// Checks whether the leader must write the cluster time to the log. If so, returns the name of any stream whose
     /// messages expire by cluster time. `time_us` is the leader's measured cluster time, and `clock_ms` is the
     /// replicated clock at the same moment.
-    pub fn needs_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
-        self.topics
-            .any_aging()
-            .filter(|_| !self.streams.time.is_known(clock_ms, time_us, error_us))
+    pub fn stream_needing_time(&self, clock_ms: u64, time_us: i64, error_us: u64) -> Option<&Arc<str>> {
+        self.topics.any_aging_by_cluster_time().filter(|_| {
+            !self
+                .streams
+                .time
+                .agrees_with_measurement(clock_ms, time_us, error_us)
+        })
     }
 
     /// Looks up the `EntryNote` of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
-    pub fn note(&self, log_index: u64) -> NoteAt {
-        self.index.note(log_index, self.lamport)
+    pub fn entry_note(&self, log_index: u64) -> EntryNoteLookup {
+        self.index.entry_note(log_index, self.lamport)
     }
 
     /// Returns whether the records of a topic are deleted when its consumers are done with them.
@@ -74,9 +77,15 @@ impl State {
 
     /// Computes which records `consumer` would deliver at `now_ms`. The consumer need not be part of the replicated
     /// state.
-    pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: ChoiceLimits) -> Plan {
+    pub fn plan_deliveries(
+        &self,
+        key: &Key,
+        consumer: &Consumer,
+        now_ms: u64,
+        wanted: ChoiceLimits,
+    ) -> DeliveryPlan {
         let source = consumer.source(key, &self.topics);
-        consumer.plan(source, now_ms, wanted, self.consumers.room())
+        consumer.plan_deliveries(source, now_ms, wanted, self.consumers.shared_capacity())
     }
 
     /// Lists up to `limit` lanes of a consumer, starting after the lane name `after`. All times use the replicated
@@ -84,7 +93,7 @@ impl State {
     pub fn lanes(&self, key: &Key, now_ms: u64, after: &str, limit: usize) -> Option<LaneList> {
         let consumer = self.consumers.get(key)?;
         let source = consumer.source(key, &self.topics);
-        Some(consumer.list_lanes(source, self.consumers.room(), now_ms, after, limit))
+        Some(consumer.list_lanes(source, self.consumers.shared_capacity(), now_ms, after, limit))
     }
 
     /// Returns the offset at which a consumer continues its search for new records.
@@ -93,8 +102,8 @@ impl State {
     }
 
     /// Counts the records that a consumer has skipped for now, because they must wait for their key or lane.
-    pub fn passed_count(&self, key: &Key) -> u64 {
-        let passed = |consumer: &Consumer| consumer.passed_count(key, &self.topics);
+    pub fn skipped_waiting_count(&self, key: &Key) -> u64 {
+        let passed = |consumer: &Consumer| consumer.skipped_waiting_count(key, &self.topics);
         self.consumers.get(key).map_or(0, passed)
     }
 }

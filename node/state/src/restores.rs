@@ -18,7 +18,9 @@ use wiber_protocol::{
     wire,
 };
 
-pub(crate) use self::part::{FinalPart, Group, Message, NeededCapacity, Part, Stamp, has_stamp};
+pub(crate) use self::part::{
+    FinalPart, Group, Message, NeededCapacity, RestorePart, TopicVersion, has_version,
+};
 use crate::consumers::{Key, RestoredJobs};
 
 /// Maximum number of unfinished restores; a further restore is refused. It is also the number of ended restores that
@@ -65,20 +67,20 @@ impl Restores {
         self.open.values().map(|restore| &*restore.name)
     }
 
-    pub fn standing(&self, token: u64) -> Standing {
-        match self.begun(token) {
+    pub fn restore_status(&self, token: u64) -> Standing {
+        match self.begin_info(token) {
             Some(begun) => Standing::Unfinished(begun),
             None if self.was_complete(token) == Some(true) => Standing::Complete,
             None => Standing::Absent,
         }
     }
 
-    pub(crate) fn begun(&self, token: u64) -> Option<Begun> {
+    pub(crate) fn begin_info(&self, token: u64) -> Option<Begun> {
         Some(self.open.get(&token)?.begun)
     }
 
     /// Returns the token of the unfinished restore that has this topic.
-    pub(crate) fn of_topic(&self, topic: &str) -> Option<u64> {
+    pub(crate) fn token_for_topic(&self, topic: &str) -> Option<u64> {
         self.open
             .iter()
             .find(|(_, restore)| restore.topics.contains_key(topic))
@@ -86,8 +88,8 @@ impl Restores {
     }
 
     #[inline]
-    pub(crate) fn has(&self, topic: &str) -> bool {
-        !self.open.is_empty() && self.of_topic(topic).is_some()
+    pub(crate) fn is_restoring(&self, topic: &str) -> bool {
+        !self.open.is_empty() && self.token_for_topic(topic).is_some()
     }
 
     /// Returns whether an ended restore was completed, or `None` if the restore is unfinished or unknown.

@@ -58,7 +58,7 @@ impl UserRevocations {
 
 impl Revocations {
     /// Returns whether the records of `sender` must be refused.
-    pub(crate) fn covers(&self, sender: Sender) -> bool {
+    pub(crate) fn is_revoked(&self, sender: Sender) -> bool {
         let is_forgotten =
             (self.users.get(&sender.user)).is_some_and(|user| sender.opened_index < user.forgotten_index);
         let is_named = match sender.user {
@@ -66,13 +66,13 @@ impl Revocations {
                 .users
                 .values()
                 .any(|user| user.names.contains_key(&sender.name)),
-            user => self.has(user, sender.name) || self.has(NO_USER, sender.name),
+            user => self.has_revoked_name(user, sender.name) || self.has_revoked_name(NO_USER, sender.name),
         };
         (is_forgotten || is_named) && !mutant::is_broken(Mutant::RevokedSenderApplied)
     }
 
     /// Returns whether a revocation of this name is remembered.
-    pub fn has(&self, user: u16, name: ConnectionName) -> bool {
+    pub fn has_revoked_name(&self, user: u16, name: ConnectionName) -> bool {
         self.users
             .get(&user)
             .is_some_and(|user| user.names.contains_key(&name))
@@ -150,8 +150,8 @@ mod tests {
         let mut all = Revocations::default();
         for index in 1..100 {
             revoke(&mut all, sender(1, index, index - 1), index);
-            assert!((1..=index).all(|name| all.covers(sender(1, name, name - 1))));
-            assert!(!all.covers(sender(1, 1_000, index)), "a new connection works");
+            assert!((1..=index).all(|name| all.is_revoked(sender(1, name, name - 1))));
+            assert!(!all.is_revoked(sender(1, 1_000, index)), "a new connection works");
             assert!(all.users[&1].names.len() <= MAX_NAMES);
         }
         let mut out = BytesMut::new();
@@ -164,7 +164,7 @@ mod tests {
         for (lost, revoking) in [(NO_USER, 1), (1, NO_USER)] {
             let mut all = Revocations::default();
             revoke(&mut all, sender(revoking, 7, 0), 1);
-            assert!(all.covers(sender(lost, 7, 0)) && !all.covers(sender(lost, 8, 0)));
+            assert!(all.is_revoked(sender(lost, 7, 0)) && !all.is_revoked(sender(lost, 8, 0)));
         }
     }
 
@@ -175,6 +175,6 @@ mod tests {
         for index in 2..100 {
             revoke(&mut all, sender(1, index, 0), index);
         }
-        assert!(all.covers(lost) && !all.covers(in_use));
+        assert!(all.is_revoked(lost) && !all.is_revoked(in_use));
     }
 }

@@ -25,7 +25,7 @@ use wiber_protocol::{
 
 use self::patch::Signature;
 use crate::{
-    Checkpoint, Consumer, Delta, Key, Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits,
+    Checkpoint, Consumer, Delta, Key, RememberedId, SealedSegment, SegmentMeta, Snapshot, State, StateLimits,
     delta::{DeltaSum, SumPurpose},
     journal::Changes,
 };
@@ -54,7 +54,7 @@ impl Packer {
         self.next_index = meta.last.index + 1;
         let (mut checkpoint, mut delta) = (BytesMut::new(), BytesMut::new());
         put!(&mut checkpoint, after.cut, after.cut_entry);
-        self.checkpoint = patch::put(&mut checkpoint, &self.checkpoint, &without_cut(after));
+        self.checkpoint = patch::put(&mut checkpoint, &self.checkpoint, &encode_without_cut(after));
         put!(&mut delta, segment.delta.consumers.len() as u64);
         for (key, consumer) in &segment.delta.consumers {
             put!(&mut delta, *key, consumer.is_some());
@@ -66,12 +66,12 @@ impl Packer {
                 }
             }
         }
-        segment.delta.put_with(&mut delta, format, &Vec::new());
+        segment.delta.put_with_consumers(&mut delta, format, &Vec::new());
         Some([checkpoint.freeze(), delta.freeze()])
     }
 }
 
-fn without_cut(checkpoint: &Checkpoint) -> Bytes {
+fn encode_without_cut(checkpoint: &Checkpoint) -> Bytes {
     let plain = Checkpoint {
         cut: None,
         cut_entry: None,
@@ -156,7 +156,7 @@ impl SavedState {
     pub fn unpack(&self, checkpoint: Bytes, delta: Bytes) -> Result<SegmentChanges, DecodeError> {
         let mut reader = Reader::new(checkpoint);
         let cut = reader.get("retention cut")?;
-        let checkpoint = patch::read(&mut reader, || self.checkpoint.bytes(without_cut))?;
+        let checkpoint = patch::read(&mut reader, || self.checkpoint.bytes(encode_without_cut))?;
         reader.finish("checkpoint")?;
         let mut reader = Reader::new(delta);
         let consumers = reader.list("consumers", |reader| {
@@ -211,16 +211,16 @@ impl SavedState {
     pub fn into_state(
         self,
         limits: StateLimits,
-        ids: Vec<Remembered>,
+        ids: Vec<RememberedId>,
         mut segments: Vec<SegmentMeta>,
     ) -> Result<State, DecodeError> {
         let (checkpoint, sum) = self.finish()?;
         segments.retain(|meta| checkpoint.cut.is_none_or(|cut| meta.first_index > cut.index));
-        State::of_sum(limits, checkpoint, ids, sum, segments)
+        State::from_delta_sum(limits, checkpoint, ids, sum, segments)
     }
 
     /// Returns the snapshot for a cut at the end of the last segment, see [`Snapshot::at_cut`].
-    pub fn into_cut(self, ids: Vec<Remembered>, cut_entry: Option<u64>) -> Result<Snapshot, DecodeError> {
+    pub fn into_cut(self, ids: Vec<RememberedId>, cut_entry: Option<u64>) -> Result<Snapshot, DecodeError> {
         let (checkpoint, mut sum) = self.finish()?;
         sum.cut = checkpoint.applied.map(|at| at.index);
         let snapshot = Snapshot {

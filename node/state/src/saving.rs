@@ -6,9 +6,9 @@ use bytes::BytesMut;
 use wiber_protocol::{codec::DecodeError, ids::LogId};
 
 use crate::{
-    Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
-    Remembered, Revocations, Schedules, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps,
-    Topics, UpkeepState,
+    Checkpoint, Chunks, Consumers, DedupWindow, DelayedIndex, Delta, ForgottenIds, Index, LeaderTasks,
+    MessageIds, RememberedId, RetentionStep, Revocations, Schedules, SealedSegment, SegmentMeta, Snapshot,
+    State, StateLimits, Sweeps, Topics, UpkeepState,
     delta::{DeltaSum, SumPurpose},
     index::GrowingSegment,
     jobs::Jobs,
@@ -40,13 +40,13 @@ impl State {
         } = snapshot;
         let mut sum = DeltaSum::new(SumPurpose::State);
         deltas.into_iter().try_for_each(|delta| sum.add(delta))?;
-        Self::of_sum(limits, checkpoint, ids, sum, segments)
+        Self::from_delta_sum(limits, checkpoint, ids, sum, segments)
     }
 
-    pub(crate) fn of_sum(
+    pub(crate) fn from_delta_sum(
         limits: StateLimits,
         checkpoint: Checkpoint,
-        ids: Vec<Remembered>,
+        ids: Vec<RememberedId>,
         mut sum: DeltaSum,
         segments: impl IntoIterator<Item = SegmentMeta>,
     ) -> Result<Self, DecodeError> {
@@ -86,9 +86,9 @@ impl State {
             record_count: checkpoint.record_count,
             limits,
             topics,
-            delayed: Delayed::new(sum.delayed),
+            delayed: DelayedIndex::new(sum.delayed),
             schedules: Schedules::new(sum.schedules),
-            ids: Ids::new(window, sum.long_ids),
+            ids: MessageIds::new(window, sum.long_ids),
             revocations: checkpoint.revocations,
             restores: checkpoint.restores,
             consumers,
@@ -120,14 +120,14 @@ impl State {
     }
 
     pub fn is_segment_full(&self) -> bool {
-        let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
+        let (topics, delayed) = (self.topics.changed_count(), self.delayed.by_name.changed_count());
         let changes = if self.format.at_least(3) {
             // Weight each kind of change by the time that it takes to save.
             topics * 4
-                + (delayed + self.consumers.changed() + self.streams.tasks.by_name.changed()) * 2
+                + (delayed + self.consumers.changed_count() + self.streams.tasks.by_name.changed_count()) * 2
                 + self.ids.sealing_cost()
                 + self.jobs.sealing_cost()
-                + self.schedules.by_name.changed() * 2
+                + self.schedules.by_name.changed_count() * 2
                 + self.index.growing.rows / 2
         } else {
             topics + delayed
@@ -151,7 +151,7 @@ impl State {
         let rounded_ms = (!self.is_format_2()).then_some(self.clock_ms);
         let (topics, runs) = self.topics.seal(since, rounded_ms);
         let (ids, long_ids) = self.ids.seal();
-        let age = (grown.retained_bytes > 0).then_some(Age {
+        let age = (grown.retained_bytes > 0).then_some(RetentionStep {
             last_index: last.index,
             bytes: grown.retained_bytes,
             clock_ms: self.clock_ms,
@@ -208,7 +208,7 @@ impl State {
             policy: self.upkeep.policy,
             max_ended_jobs: self.upkeep.max_ended_jobs,
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
-                Forgotten::default()
+                ForgottenIds::default()
             } else {
                 self.ids.window.producers.clone()
             },
@@ -223,13 +223,13 @@ impl State {
             consumers: if self.format.at_least(3) {
                 Vec::new()
             } else {
-                self.consumers.whole()
+                self.consumers.all_as_changes()
             },
             sweeps: self.format.at_least(3).then(|| {
                 if mutant::is_broken(Mutant::SweepsNotInCheckpoint) {
                     Sweeps::default()
                 } else {
-                    self.sweeps.unfinished()
+                    self.sweeps.copy_for_checkpoint()
                 }
             }),
         }
@@ -259,27 +259,27 @@ impl State {
 
     /// Like [`Self::snapshot_bytes`], but without the checkpoint, which can take long to encode.
     pub fn bytes_after_checkpoint(&self) -> u64 {
-        (self.ids.window.len() * Remembered::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
+        (self.ids.window.len() * RememberedId::BYTES + SLACK_BYTES) as u64 + self.delta_bytes()
     }
 
     /// Returns a snapshot of the current state, for tests. A real node builds snapshots from its index files, and only
     /// when it cuts the log.
     pub fn snapshot(&self) -> Snapshot {
         let mut topics = BytesMut::new();
-        for (name, topic) in self.topics.with_hidden(Bound::Unbounded) {
+        for (name, topic) in self.topics.all_starting_at(Bound::Unbounded) {
             put_topic(&mut topics, name, Some(topic), EncodingBaseline::START);
         }
         let whole = Delta {
             expired: self.upkeep.ages.expired_index(),
-            ages: self.upkeep.ages.all(),
-            chunks: self.upkeep.chunks.by_last_index.whole(),
-            jobs: self.jobs.saved().whole(),
-            delayed: self.delayed.by_name.whole(),
-            schedules: self.schedules.by_name.whole(),
-            leader_tasks: self.streams.tasks.by_name.whole(),
-            long_ids: self.ids.long.by_age.whole(),
+            ages: self.upkeep.ages.steps_for_snapshot(),
+            chunks: self.upkeep.chunks.by_last_index.all_as_changes(),
+            jobs: self.jobs.saved().all_as_changes(),
+            delayed: self.delayed.by_name.all_as_changes(),
+            schedules: self.schedules.by_name.all_as_changes(),
+            leader_tasks: self.streams.tasks.by_name.all_as_changes(),
+            long_ids: self.ids.long.by_age.all_as_changes(),
             consumers: if self.format.at_least(3) {
-                self.consumers.whole()
+                self.consumers.all_as_changes()
             } else {
                 Vec::new()
             },

@@ -21,10 +21,10 @@ use wiber_protocol::{
     },
 };
 
-pub use self::scheduled::{PastRun, ScheduleOwner, Scheduled};
+pub use self::scheduled::{PastRun, ScheduleOwner, ScheduleState};
 use crate::{
     Invariant,
-    invariant::Checked,
+    invariant::CheckResult,
     journal::Journaled,
     mutant::{self, Mutant},
     now::Now,
@@ -32,13 +32,13 @@ use crate::{
 };
 
 /// The encoded size of a [`PastRun`] is at most this.
-const RUN_BYTES: usize = 48;
+const MAX_PAST_RUN_BYTES: usize = 48;
 
 /// All schedules of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedules {
     /// The schedules by their keys.
-    pub(crate) by_name: Journaled<Arc<str>, Scheduled>,
+    pub(crate) by_name: Journaled<Arc<str>, ScheduleState>,
     by_topic: BTreeMap<String, TopicScheduleKeys>,
     /// The total size of the schedules' declarations, which [`MAX_SCHEDULES_BYTES`] limits.
     declared_bytes: usize,
@@ -62,43 +62,43 @@ fn name_of(key: &str) -> &str {
     key.split_once(' ').map_or(key, |(name, _)| name)
 }
 
-fn encoded_bytes(key: &str, known: &Scheduled) -> usize {
-    known.schedule.size_bytes() + key.len() - name_of(key).len() + known.runs.len() * RUN_BYTES
+fn encoded_bytes(key: &str, known: &ScheduleState) -> usize {
+    known.schedule.size_bytes() + key.len() - name_of(key).len() + known.runs.len() * MAX_PAST_RUN_BYTES
 }
 
 impl Schedules {
-    pub(crate) fn new(by_name: Journaled<Arc<str>, Scheduled>) -> Self {
+    pub(crate) fn new(by_name: Journaled<Arc<str>, ScheduleState>) -> Self {
         let mut schedules = Self::default();
         for (key, known) in by_name.iter() {
-            schedules.index(key, known);
+            schedules.add_to_indexes(key, known);
         }
         Self { by_name, ..schedules }
     }
 
     /// Returns the schedule of this name that belongs to no queue.
-    pub fn get(&self, name: &str) -> Option<&Scheduled> {
+    pub fn get(&self, name: &str) -> Option<&ScheduleState> {
         self.by_name.get(name)
     }
 
     /// Returns the schedule `name` of `topic`, whether it belongs to the queue or to the cluster.
-    pub fn in_topic(&self, topic: &str, name: &str) -> Option<&Scheduled> {
-        self.by_name.get(&self.key(topic, name)?)
+    pub fn in_topic(&self, topic: &str, name: &str) -> Option<&ScheduleState> {
+        self.by_name.get(&self.find_key(topic, name)?)
     }
 
     /// Returns the schedules of `topic`, sorted by name.
-    pub fn of_topic(&self, topic: &str) -> impl Iterator<Item = (&str, &Scheduled)> {
+    pub fn of_topic(&self, topic: &str) -> impl Iterator<Item = (&str, &ScheduleState)> {
         let keys = self.by_topic.get(topic).into_iter().flat_map(|of| &of.keys);
         keys.map(|key| (name_of(key), &self.by_name[key]))
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Scheduled)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &ScheduleState)> {
         self.by_name.iter().map(|(key, known)| (name_of(key), known))
     }
 
     /// Returns the name under which a schedule is listed. A queue's schedule is listed as `<queue>/<name>` if another
     /// schedule has the same name.
-    pub fn listed_name<'a>(&self, name: &'a str, known: &Scheduled) -> Cow<'a, str> {
-        if known.belongs_to_queue() && self.only(name).is_none() {
+    pub fn listed_name<'a>(&self, name: &'a str, known: &ScheduleState) -> Cow<'a, str> {
+        if known.belongs_to_queue() && self.find_unique(name).is_none() {
             format!("{}/{name}", known.schedule.topic).into()
         } else {
             name.into()
@@ -106,8 +106,8 @@ impl Schedules {
     }
 
     /// Finds a schedule by its [`Self::listed_name`]. A queue's schedule is always found as `<queue>/<name>`, too.
-    pub fn listed_as<'a>(&self, listed: &'a str) -> Option<(&'a str, &Scheduled)> {
-        match self.get(listed).or_else(|| self.only(listed)) {
+    pub fn find_by_listed_name<'a>(&self, listed: &'a str) -> Option<(&'a str, &ScheduleState)> {
+        match self.get(listed).or_else(|| self.find_unique(listed)) {
             Some(known) => Some((listed, known)),
             None => qualified_names(listed)
                 .find_map(|(queue, name)| Some((name, self.by_name.get(&key_in_queue(queue, name))?))),
@@ -115,7 +115,7 @@ impl Schedules {
     }
 
     /// Returns the schedule called `name`. Returns `None` if no schedule or more than one has that name.
-    fn only(&self, name: &str) -> Option<&Scheduled> {
+    fn find_unique(&self, name: &str) -> Option<&ScheduleState> {
         let later = self
             .by_name
             .range::<str, _>((Bound::Included(name), Bound::Unbounded));
@@ -124,7 +124,7 @@ impl Schedules {
         named.next().is_none().then_some(first)
     }
 
-    fn key(&self, topic: &str, name: &str) -> Option<Arc<str>> {
+    fn find_key(&self, topic: &str, name: &str) -> Option<Arc<str>> {
         let keys = &self.by_topic.get(topic)?.keys;
         keys.get(name)
             .or_else(|| keys.get(&key_in_queue(topic, name)))
@@ -132,14 +132,14 @@ impl Schedules {
     }
 
     /// Applies an operation that sets, deletes, pauses, moves or resumes a schedule of `topic`. Runs go through
-    /// `end_run`.
+    /// `record_run`.
     pub(crate) fn change(&mut self, log_index: u64, topic: &str, op: &ScheduleOp) -> ScheduleOutcome {
         let (name, known) = (&op.name, self.in_topic(topic, &op.name));
-        match (&op.action, self.key(topic, name)) {
+        match (&op.action, self.find_key(topic, name)) {
             (ScheduleAction::Set { schedule, plan, .. }, key)
-                if known.is_some_and(Scheduled::belongs_to_queue) =>
+                if known.is_some_and(ScheduleState::belongs_to_queue) =>
             {
-                let new = Scheduled::new(schedule.clone(), log_index, *plan, ScheduleOwner::Queue);
+                let new = ScheduleState::new(schedule.clone(), log_index, *plan, ScheduleOwner::Queue);
                 return self.set(key.as_ref(), key_in_queue(topic, name), new);
             }
             (
@@ -154,7 +154,7 @@ impl Schedules {
                     .get(name)
                     .is_none_or(|old| Some(&old.schedule.topic) == old_topic.as_ref()) =>
             {
-                let new = Scheduled::new(schedule.clone(), log_index, *plan, ScheduleOwner::Cluster);
+                let new = ScheduleState::new(schedule.clone(), log_index, *plan, ScheduleOwner::Cluster);
                 return self.set(Some(name), name.clone(), new);
             }
             (
@@ -170,7 +170,7 @@ impl Schedules {
                 } else {
                     ScheduleOwner::Queue
                 };
-                let new = Scheduled::new(schedule.clone(), log_index, *plan, owner);
+                let new = ScheduleState::new(schedule.clone(), log_index, *plan, owner);
                 return self.set(key.as_ref(), key_in_queue(topic, name), new);
             }
             (ScheduleAction::Delete, Some(key)) => drop(self.remove(&key)),
@@ -199,10 +199,12 @@ impl Schedules {
         &mut self,
         log_index: u64,
         name: &str,
-        mut known: Scheduled,
+        mut known: ScheduleState,
     ) -> Result<(), ScheduleOutcome> {
         let (topic, mut free, mut number) = (&known.schedule.topic, name.to_owned(), 1);
-        while self.key(topic, &free).is_some() || (!known.belongs_to_queue() && self.get(&free).is_some()) {
+        while self.find_key(topic, &free).is_some()
+            || (!known.belongs_to_queue() && self.get(&free).is_some())
+        {
             number += 1;
             free = format!(
                 "{}-{number}",
@@ -234,14 +236,14 @@ impl Schedules {
         }
     }
 
-    fn set(&mut self, old_key: Option<&Arc<str>>, key: Arc<str>, mut new: Scheduled) -> ScheduleOutcome {
+    fn set(&mut self, old_key: Option<&Arc<str>>, key: Arc<str>, mut new: ScheduleState) -> ScheduleOutcome {
         let (mut count, mut bytes) = (
             self.by_name.len() + 1,
             self.declared_bytes + new.schedule.size_bytes(),
         );
         if let Some(old) = old_key.and_then(|key| self.by_name.get(key)) {
             (count, bytes) = (count - 1, bytes - old.schedule.size_bytes());
-            new.succeed(old);
+            new.inherit_from(old);
             new.is_paused &= !mutant::is_broken(Mutant::DeclarationResumes);
         }
         if count > MAX_SCHEDULES || bytes > MAX_SCHEDULES_BYTES {
@@ -256,8 +258,8 @@ impl Schedules {
 
     /// Records the outcome of a run. `plan` is the plan for the next run, or `None` if this run was requested outside
     /// the schedule.
-    pub(crate) fn end_run(&mut self, now: Now, topic: &str, name: &str, run: PastRun, plan: Option<Plan>) {
-        let key = self.key(topic, name).expect("a run has found its schedule");
+    pub(crate) fn record_run(&mut self, now: Now, topic: &str, name: &str, run: PastRun, plan: Option<Plan>) {
+        let key = self.find_key(topic, name).expect("a run has found its schedule");
         let mut known = self.remove(&key).expect("each indexed key has a schedule");
         known.last_run = Some((run.at_ms, run.outcome));
         known.counts[run.kind() as usize] += 1;
@@ -276,7 +278,7 @@ impl Schedules {
 
     /// Records how the job at `offset` ended, if the job is a remembered run of a schedule. For other jobs, the call
     /// costs at most two lookups.
-    pub fn note_state(&mut self, topic: &str, offset: u64, status: JobStatus) {
+    pub fn record_job_status(&mut self, topic: &str, offset: u64, status: JobStatus) {
         if let Some(key) = self.by_topic.get(topic).and_then(|of| of.by_offset.get(&offset)) {
             self.by_name.edit(key, |known| {
                 for run in known.runs.iter_mut().filter(|run| run.offset() == Some(offset)) {
@@ -289,7 +291,7 @@ impl Schedules {
     /// Removes schedules of `topic` until the budget `work` is used up. Returns true if all are removed.
     pub(crate) fn remove_some(&mut self, topic: &str, work: &mut WorkBudget) -> bool {
         while let Some(key) = self.by_topic.get(topic).and_then(|of| of.keys.first()).cloned() {
-            if !work.take(WorkBudget::REMOVAL) {
+            if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 return false;
             }
             self.remove(&key);
@@ -297,12 +299,12 @@ impl Schedules {
         true
     }
 
-    fn insert(&mut self, key: Arc<str>, known: Scheduled) {
-        self.index(&key, &known);
+    fn insert(&mut self, key: Arc<str>, known: ScheduleState) {
+        self.add_to_indexes(&key, &known);
         self.by_name.insert(key, known);
     }
 
-    fn index(&mut self, key: &Arc<str>, known: &Scheduled) {
+    fn add_to_indexes(&mut self, key: &Arc<str>, known: &ScheduleState) {
         let of_topic = self.by_topic.entry(known.schedule.topic.clone()).or_default();
         of_topic.keys.insert(key.clone());
         for offset in known.runs.iter().filter_map(PastRun::offset) {
@@ -312,10 +314,10 @@ impl Schedules {
         self.bytes += encoded_bytes(key, known);
     }
 
-    fn remove(&mut self, key: &Arc<str>) -> Option<Scheduled> {
+    fn remove(&mut self, key: &Arc<str>) -> Option<ScheduleState> {
         let known = self.by_name.remove(key)?;
         self.declared_bytes -= known.schedule.size_bytes();
-        if !mutant::breaks(Invariant::ScheduleList) {
+        if !mutant::is_invariant_broken(Invariant::ScheduleList) {
             self.bytes -= encoded_bytes(key, &known);
         }
         if let Some(of_topic) = self.by_topic.get_mut(&known.schedule.topic) {
@@ -329,7 +331,7 @@ impl Schedules {
         Some(known)
     }
 
-    pub(crate) fn check(&self) -> Checked {
+    pub(crate) fn check(&self) -> CheckResult {
         let is_single = |of: &TopicScheduleKeys| of.keys.iter().is_sorted_by(|a, b| name_of(a) < name_of(b));
         let holds = *self == Self::new(self.by_name.clone()) && self.by_topic.values().all(is_single);
         Invariant::ScheduleList.require(holds, &[])

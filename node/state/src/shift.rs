@@ -10,7 +10,7 @@ pub(crate) struct TimeShift {
 
 impl TimeShift {
     /// Shifts the time `ms`. `u64::MAX` means "never" and is unchanged. A result below zero becomes 0.
-    pub(crate) fn of(self, ms: u64) -> u64 {
+    pub(crate) fn shift_time(self, ms: u64) -> u64 {
         if ms == u64::MAX {
             ms
         } else {
@@ -18,8 +18,8 @@ impl TimeShift {
         }
     }
 
-    /// Like [`Self::of`], but 0 means "not set" and is unchanged.
-    pub(crate) fn of_any(self, ms: u64) -> u64 {
-        if ms == 0 { ms } else { self.of(ms) }
+    /// Like [`Self::shift_time`], but 0 means "not set" and is unchanged.
+    pub(crate) fn shift_if_set(self, ms: u64) -> u64 {
+        if ms == 0 { ms } else { self.shift_time(ms) }
     }
 }

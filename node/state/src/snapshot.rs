@@ -9,14 +9,14 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::{DecodeError, Reader, put_varint};
 
-use crate::{Checkpoint, Delta, Remembered, delta::DeltaSum};
+use crate::{Checkpoint, Delta, RememberedId, delta::DeltaSum};
 
 /// The state after one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     pub checkpoint: Checkpoint,
     /// The message ids in the dedup window, oldest first.
-    pub ids: Vec<Remembered>,
+    pub ids: Vec<RememberedId>,
     /// The rest of the state, as a list of changes to apply in order.
     pub deltas: Vec<Delta>,
 }
@@ -33,7 +33,7 @@ impl Snapshot {
 
     /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
-        let mut out = BytesMut::with_capacity(1024 + self.ids.len() * Remembered::BYTES);
+        let mut out = BytesMut::with_capacity(1024 + self.ids.len() * RememberedId::BYTES);
         let sum = || {
             let mut sum = DeltaSum::default();
             self.deltas.iter().try_for_each(|delta| sum.add(delta.clone()))?;
@@ -41,13 +41,14 @@ impl Snapshot {
             Ok::<_, DecodeError>(sum)
         };
         if self.is_format_2() {
-            self.checkpoint.put(&mut out, None);
+            self.checkpoint.encode_into(&mut out, None);
             match &*self.deltas {
                 [only] => only.put(&mut out, self.log_format()),
                 _ => sum()?.into_delta()?.put(&mut out, self.log_format()),
             }
         } else {
-            self.checkpoint.put(&mut out, Some(&sum()?.into_topic_ends()?));
+            self.checkpoint
+                .encode_into(&mut out, Some(&sum()?.into_topic_ends()?));
         }
         put_varint(&mut out, self.ids.len() as u64);
         for id in &self.ids {
@@ -60,10 +61,10 @@ impl Snapshot {
 
     /// Verifies the checksum of an encoded snapshot, and decodes only its checkpoint.
     pub fn checkpoint_of(bytes: &Bytes) -> Result<Checkpoint, DecodeError> {
-        Ok(Checkpoint::read(&mut Self::verified(bytes)?)?.0)
+        Ok(Checkpoint::read(&mut Self::verify_checksum(bytes)?)?.0)
     }
 
-    fn verified(bytes: &Bytes) -> Result<Reader, DecodeError> {
+    fn verify_checksum(bytes: &Bytes) -> Result<Reader, DecodeError> {
         let Some(body_len) = bytes.len().checked_sub(4) else {
             return Err(DecodeError::Short {
                 what: "snapshot",
@@ -84,16 +85,16 @@ impl Snapshot {
     }
 
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
-        let mut reader = Self::verified(bytes)?;
+        let mut reader = Self::verify_checksum(bytes)?;
         let (checkpoint, ends) = Checkpoint::read(&mut reader)?;
         let delta = match ends {
-            Some(ends) => Delta::of_old_snapshot(&checkpoint, &ends),
+            Some(ends) => Delta::from_old_snapshot(&checkpoint, &ends),
             None => Delta::read(&mut reader)?,
         };
         let count = reader.count("snapshot ids")?;
         let mut ids = Vec::with_capacity(count);
         for _ in 0..count {
-            ids.push(Remembered::read(&mut reader)?);
+            ids.push(RememberedId::read(&mut reader)?);
         }
         reader.finish("snapshot")?;
         Ok(Self {

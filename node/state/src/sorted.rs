@@ -39,7 +39,7 @@ pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
 }
 
 /// Increments the count of `name` if `adds` is true, and otherwise decrements it. A count that reaches 0 is removed.
-pub(crate) fn recount<N: Ord + Clone>(counts: &mut BTreeMap<N, usize>, name: &N, adds: bool) {
+pub(crate) fn adjust_count<N: Ord + Clone>(counts: &mut BTreeMap<N, usize>, name: &N, adds: bool) {
     let count = counts.entry(name.clone()).or_default();
     *count = if adds { *count + 1 } else { *count - 1 };
     if *count == 0 {

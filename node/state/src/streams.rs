@@ -17,14 +17,14 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 
-pub(crate) use self::changes::{Changed, require};
+pub(crate) use self::changes::{ChangeResult, require};
 pub use self::{
     advisory::Advisory,
     copies::StreamCopy,
     leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
     news::StreamEvent,
 };
-use crate::{Consumers, Invariant, Kind, Topics, invariant::Checked};
+use crate::{Consumers, Invariant, Kind, Topics, invariant::CheckResult};
 
 // Maximum number of streams. This limit and the next must be the same on every node.
 pub(crate) const MAX_STREAMS: usize = 4_096;
@@ -42,29 +42,32 @@ pub struct Stream {
     pub created_us: i64,
     pub definition: Arc<StreamDefinition>,
     /// The id of the newest message, or empty if its publisher chose none. Erasing the message replaces the id with a
-    /// hash, see [`hashed`].
+    /// hash, see [`hashed_id`].
     pub(crate) last_id: String,
     /// The cluster time of the newest message, even if that is deleted.
     pub last_us: Option<i64>,
 }
 
 /// The prefix that marks a hashed id. No real id has it, because a NATS header cannot contain a newline.
-const HASHED: char = '\n';
+const HASHED_ID_PREFIX: char = '\n';
 
 /// Returns the hash that replaces an erased id. With the hash, the stream can still check a publisher's expected last
 /// id.
-fn hashed(id: &str) -> String {
-    format!("{HASHED}{}", &blake3::hash(id.as_bytes()).to_hex()[..32])
+fn hashed_id(id: &str) -> String {
+    format!(
+        "{HASHED_ID_PREFIX}{}",
+        &blake3::hash(id.as_bytes()).to_hex()[..32]
+    )
 }
 
 impl Stream {
     /// Returns the id of the newest message, unless it was erased.
     pub fn last_id(&self) -> Option<&str> {
-        Some(&*self.last_id).filter(|id| !id.starts_with(HASHED))
+        Some(&*self.last_id).filter(|id| !id.starts_with(HASHED_ID_PREFIX))
     }
 
     pub(crate) fn has_last_id(&self, id: &str) -> bool {
-        self.last_id == id || (self.last_id().is_none() && self.last_id == hashed(id))
+        self.last_id == id || (self.last_id().is_none() && self.last_id == hashed_id(id))
     }
 }
 
@@ -127,9 +130,9 @@ impl Streams {
         for (name, stream) in &mut self.by_name {
             let is_stored = topics
                 .get(name)
-                .is_some_and(|topic| topic.size_of(topic.high_watermark).is_some());
+                .is_some_and(|topic| topic.record_size(topic.high_watermark).is_some());
             if let Some(id) = stream.last_id().filter(|id| !id.is_empty() && !is_stored) {
-                stream.last_id = hashed(id);
+                stream.last_id = hashed_id(id);
             }
         }
     }
@@ -140,7 +143,7 @@ impl Streams {
     }
 
     /// Recomputes `listeners` and `longest_window_ms` from the streams' definitions.
-    fn derive(&mut self) {
+    fn update_derived_fields(&mut self) {
         (self.listeners, self.longest_window_ms) = Default::default();
         for (name, Stream { definition, .. }) in &self.by_name {
             let events = definition
@@ -169,11 +172,11 @@ impl Streams {
         self.copies.remove(name);
         if self.by_name.remove(name).is_some() {
             (self.streams_revision, self.consumers_revision) = (log_index, log_index);
-            self.derive();
+            self.update_derived_fields();
         }
     }
 
-    pub(super) fn check(&self, topics: &Topics, consumers: &Consumers) -> Checked {
+    pub(super) fn check(&self, topics: &Topics, consumers: &Consumers) -> CheckResult {
         for name in self.by_name.keys() {
             Invariant::Streams.require(topics.existing(name).is_some(), &[name])?;
         }
@@ -192,7 +195,7 @@ impl Streams {
             Invariant::Streams.require(self.get(name).is_some(), &[name])?;
         }
         let mut rebuilt = self.without_tasks();
-        rebuilt.derive();
+        rebuilt.update_derived_fields();
         Invariant::Streams.require(rebuilt == self.without_tasks(), &[])?;
         Invariant::LeaderTasks.require(self.tasks == LeaderTasks::new(self.tasks.by_name.clone()), &[])
     }

@@ -16,7 +16,7 @@ use wiber_protocol::pattern::Pattern;
 
 use crate::{
     Invariant, Key,
-    invariant::Checked,
+    invariant::CheckResult,
     mutant,
     topic::{Purge, WorkBudget},
 };
@@ -24,17 +24,17 @@ use crate::{
 /// Returns a work budget worth about 4 ms. Applying a log entry may spend this much on queued sweeps, and the same
 /// again on the entry's own requests.
 pub(super) fn work_per_entry() -> WorkBudget {
-    WorkBudget(small_records() * WorkBudget::REMOVAL)
+    WorkBudget(purgeable_per_entry() * WorkBudget::REMOVAL_COST)
 }
 
 /// Returns how many records a purge can delete within one entry.
-pub(super) fn small_records() -> u64 {
+pub(super) fn purgeable_per_entry() -> u64 {
     if mutant::has_tiny_steps() { 8 } else { 4_096 }
 }
 
 /// Returns the minimum budget of a request, which applies even if the entry's budget is used up. It suffices to purge
 /// all versions of one key in a NATS key-value bucket.
-pub(super) fn least_work() -> WorkBudget {
+pub(super) fn min_request_budget() -> WorkBudget {
     WorkBudget(work_per_entry().0 / 32)
 }
 
@@ -45,7 +45,7 @@ const MAX_SWEEPS: usize = 4_096;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sweeps {
     queue: VecDeque<Sweep>,
-    /// The topics of the sweeps with [`Task::Deletion`].
+    /// The topics of the sweeps with [`SweepTask::Deletion`].
     deleting: BTreeSet<Arc<str>>,
     /// `(log index, topic, uncounted records)` for the sweeps that ended last, see [`Sweep::uncounted`]. This list only
     /// serves replies, and never affects `apply`.
@@ -62,11 +62,11 @@ pub(super) struct Sweep {
     /// How many records the sweep has deleted beyond the count in the request's outcome. `None` if the outcome already
     /// had the full count.
     pub uncounted: Option<u64>,
-    pub task: Task,
+    pub task: SweepTask,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Task {
+pub(super) enum SweepTask {
     /// Deletes the records that a purge selects. If the `bool` is true, the sweep then continues as [`Self::Pending`].
     Records(Purge, bool),
     /// Removes deleted messages from the pending messages of the stream's consumers. The fields are
@@ -100,7 +100,7 @@ impl Sweeps {
     }
 
     /// Returns whether `topic` has an unfinished sweep that was requested at or before the entry `log_index`.
-    pub(super) fn has(&self, topic: &str, log_index: u64) -> bool {
+    pub(super) fn has_unfinished(&self, topic: &str, log_index: u64) -> bool {
         let is_meant = |sweep: &Sweep| sweep.log_index <= log_index && *sweep.topic == *topic;
         self.queue.iter().any(is_meant)
     }
@@ -113,16 +113,16 @@ impl Sweeps {
 
     /// Returns how many records the sweeps of the request at `log_index` have deleted. The request's own outcome does
     /// not count these records. Returns `None` until the sweeps have finished.
-    pub(super) fn uncounted(&self, topic: &str, log_index: u64) -> Option<u64> {
+    pub(super) fn uncounted_deletions(&self, topic: &str, log_index: u64) -> Option<u64> {
         let own = self
             .ended
             .iter()
             .filter(|(index, name, _)| *index == log_index && **name == *topic);
-        (!self.has(topic, log_index)).then(|| own.map(|(.., uncounted)| uncounted).sum())
+        (!self.has_unfinished(topic, log_index)).then(|| own.map(|(.., uncounted)| uncounted).sum())
     }
 
     /// Returns a copy for a checkpoint, with only the unfinished sweeps.
-    pub(super) fn unfinished(&self) -> Self {
+    pub(super) fn copy_for_checkpoint(&self) -> Self {
         Self {
             queue: self.queue.clone(),
             deleting: self.deleting.clone(),
@@ -132,13 +132,13 @@ impl Sweeps {
 
     /// Returns whether `topic` already has a sweep with this kind of task. Makes an existing `Unwanted` or `Ended` task run
     /// again from the start.
-    pub(super) fn repeat(&mut self, topic: &str, task: &Task) -> bool {
+    pub(super) fn rerun_if_queued(&mut self, topic: &str, task: &SweepTask) -> bool {
         let is_same =
             |sweep: &&mut Sweep| *sweep.topic == *topic && discriminant(&sweep.task) == discriminant(task);
         let found = self.queue.iter_mut().find(is_same).map(|sweep| &mut sweep.task);
-        if let Some(Task::Unwanted(_, again)) = found {
+        if let Some(SweepTask::Unwanted(_, again)) = found {
             *again = true;
-        } else if let Some(Task::Ended(next, _)) = found {
+        } else if let Some(SweepTask::Ended(next, _)) = found {
             *next = 0;
         }
         found.is_some()
@@ -157,7 +157,7 @@ impl Sweeps {
     }
 
     pub(super) fn push(&mut self, sweep: Sweep) {
-        if sweep.task == Task::Deletion && !mutant::breaks(Invariant::Sweeps) {
+        if sweep.task == SweepTask::Deletion && !mutant::is_invariant_broken(Invariant::Sweeps) {
             self.deleting.insert(sweep.topic.clone());
         }
         self.queue.push_back(sweep);
@@ -168,12 +168,15 @@ impl Sweeps {
         self.queue.retain(|sweep| *sweep.topic != *topic);
     }
 
-    pub(super) fn check(&self) -> Checked {
-        let deletions = self.queue.iter().filter(|sweep| sweep.task == Task::Deletion);
+    pub(super) fn check(&self) -> CheckResult {
+        let deletions = self
+            .queue
+            .iter()
+            .filter(|sweep| sweep.task == SweepTask::Deletion);
         let topics: BTreeSet<_> = deletions.map(|sweep| sweep.topic.clone()).collect();
         Invariant::Sweeps.require(topics == self.deleting, &[])
     }
 }
 
 /// `Some(count)` if a request continues as a sweep. `count` is the number of records still to delete, or 0 if unknown.
-pub(super) type Unfinished = Option<u64>;
+pub(super) type RemainingDeletions = Option<u64>;

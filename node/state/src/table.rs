@@ -19,12 +19,12 @@ use std::{collections::BTreeSet, ops::Range};
 
 use wiber_protocol::stream_op::Life;
 
+pub use self::{keys::KeyOffsets, row::Row, terms::DeliveryTerms};
 use self::{
     keys::Keys,
-    list::List,
+    list::PackedList,
     row::{PackedRow, key_id},
 };
-pub use self::{keys::Versions, row::Row, terms::DeliveryTerms};
 pub(crate) use self::{
     priorities::Subset,
     terms::{PRIORITIES, rank_of},
@@ -33,14 +33,14 @@ use crate::{Invariant, mutant};
 
 /// Returns the threshold for a fast trim. If at most this many rows remain, the trim copies them into a new table
 /// instead of deleting the other rows one by one.
-fn few_rows() -> usize {
+fn fast_trim_max_rows() -> usize {
     if mutant::has_tiny_steps() { 2 } else { 256 }
 }
 
 /// The tracked records of a topic.
 #[derive(Clone, Debug, Default)]
-pub struct Table {
-    rows: List<7, false>,
+pub struct RowTable {
+    rows: PackedList<7, false>,
     keys: Keys,
     lanes: Vec<lanes::LaneIndex>,
     /// Whether any row has ever had `DeliveryTerms`. The flag only avoids lookups, so it may differ between nodes.
@@ -51,7 +51,7 @@ pub struct Table {
     expiries: BTreeSet<(u64, u64)>,
     light_rows: u64,
     /// The offsets of the rows that are job results in a `results.<queue>` topic.
-    results: List<1, false>,
+    results: PackedList<1, false>,
     /// The sum of [`Row::bytes`].
     bytes: u64,
     key_bytes: u64,
@@ -71,7 +71,7 @@ pub struct Table {
     lasting_rows: u64,
 }
 
-impl Table {
+impl RowTable {
     /// Returns the number of rows.
     pub fn records(&self) -> u64 {
         self.rows.len()
@@ -84,7 +84,7 @@ impl Table {
 
     /// Returns how many rows count towards the limit of tracked records. Job results in `results.<queue>` do not count.
     /// The other light rows (see `Row::is_light`) count at most once for each key.
-    pub(super) fn limited_rows(&self) -> u64 {
+    pub(super) fn rows_towards_limit(&self) -> u64 {
         let results = self.result_count();
         self.records()
             - results
@@ -100,7 +100,7 @@ impl Table {
     }
 
     fn row(&self, numbers: PackedRow) -> Row<'_> {
-        Row::of(numbers, &self.keys)
+        Row::from_packed(numbers, &self.keys)
     }
 
     pub fn get(&self, offset: u64) -> Option<Row<'_>> {
@@ -108,7 +108,7 @@ impl Table {
     }
 
     /// Returns the priority and attempt limit of the row at `offset`, or `None` if both have their defaults.
-    pub(crate) fn terms_of(&self, offset: u64) -> Option<DeliveryTerms> {
+    pub(crate) fn delivery_terms(&self, offset: u64) -> Option<DeliveryTerms> {
         let row = self.has_terms.then(|| self.get(offset))??;
         (row.terms != DeliveryTerms::NONE).then_some(row.terms)
     }
@@ -130,11 +130,11 @@ impl Table {
     }
 
     pub fn version_count(&self, key: &str) -> u64 {
-        self.keys.get(key).map_or(0, Versions::count)
+        self.keys.get(key).map_or(0, KeyOffsets::count)
     }
 
     /// Returns the newest record of `key`, unless that is a tombstone.
-    pub fn value(&self, key: &str) -> Option<Row<'_>> {
+    pub fn current_value(&self, key: &str) -> Option<Row<'_>> {
         self.get(self.keys.get(key)?.newest).filter(|row| !row.ends_key)
     }
 
@@ -142,7 +142,7 @@ impl Table {
         Some(self.row(self.rows.first()?))
     }
 
-    pub(super) fn before(&self, offset: u64) -> Option<Row<'_>> {
+    pub(super) fn last_row_before(&self, offset: u64) -> Option<Row<'_>> {
         Some(self.row(self.rows.within(0..offset).next_back()?))
     }
 
@@ -183,19 +183,19 @@ impl Table {
 
     pub(super) fn push(&mut self, row: Row<'_>) {
         let key = row.key.map(|key| self.keys.add(key.clone(), row.offset));
-        self.push_row(row.numbers(key));
+        self.push_row(row.packed_numbers(key));
     }
 
     /// Appends a row. The caller has already added its offset to the versions of its key.
     fn push_row(&mut self, numbers: PackedRow) {
-        let row = Row::of(numbers, &self.keys);
+        let row = Row::from_packed(numbers, &self.keys);
         self.expiries.extend(row.expiry());
         self.light_rows += u64::from(row.is_light);
         if row.is_result() {
             self.results.push([row.offset]);
         }
         self.bytes += u64::from(row.bytes);
-        self.key_bytes += row.own_key_bytes();
+        self.key_bytes += row.unshared_key_bytes();
         self.lasting_rows += u64::from(row.life == Life::Lasting);
         self.has_terms |= row.terms != DeliveryTerms::NONE;
         if row.terms.priority != 0 {
@@ -205,18 +205,18 @@ impl Table {
         // if an old row's date was corrected, a later checkpoint contains that row again.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
-        self.pass_lasting();
+        self.skip_non_expiring_rows();
     }
 
-    /// Corrects the times of the rows from the log entry `first_index` on. See [`crate::Topic::redate`].
-    pub(super) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
+    /// Corrects the times of the rows from the log entry `first_index` on. See [`crate::Topic::correct_times`].
+    pub(super) fn correct_times(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         self.change_times(first_index, |row| {
             (correct(row.log_index, row.clock_ms), row.ttl_ms)
         });
     }
 
     /// Shortens each time to live by `by_ms`, but leaves at least one millisecond.
-    pub(super) fn shorten_lives(&mut self, by_ms: u64) {
+    pub(super) fn shorten_ttls(&mut self, by_ms: u64) {
         self.change_times(0, |row| {
             (
                 row.clock_ms,
@@ -243,7 +243,7 @@ impl Table {
             self.rows.remove(*offset);
         }
         for numbers in newest.into_iter().rev() {
-            let mut row = Row::of(numbers, &self.keys);
+            let mut row = Row::from_packed(numbers, &self.keys);
             let times = change(row);
             if times != (row.clock_ms, row.ttl_ms) {
                 if let Some(expiry) = row.expiry() {
@@ -252,7 +252,7 @@ impl Table {
                 ((row.clock_ms, row.ttl_ms), unsaved) = (times, unsaved.min(row.offset));
                 self.expiries.extend(row.expiry());
             }
-            self.rows.push(row.numbers(key_id(numbers)));
+            self.rows.push(row.packed_numbers(key_id(numbers)));
         }
         // The next checkpoint must save all rows again, starting at `unsaved`, the first changed row. Rows that an
         // earlier checkpoint has saved are also listed in `removed`, so that their old versions are discarded.
@@ -262,7 +262,7 @@ impl Table {
         self.saved_offset = unsaved - 1;
     }
 
-    pub(super) fn has_lasting(&self) -> bool {
+    pub(super) fn has_non_expiring_rows(&self) -> bool {
         self.lasting_rows > 0
     }
 
@@ -272,8 +272,8 @@ impl Table {
         self.starting_at(self.lasting_below).next()
     }
 
-    fn pass_lasting(&mut self) {
-        if self.has_lasting() && self.first().is_some_and(|row| row.life == Life::Lasting) {
+    fn skip_non_expiring_rows(&mut self) {
+        if self.has_non_expiring_rows() && self.first().is_some_and(|row| row.life == Life::Lasting) {
             let lasting = self
                 .starting_at(self.lasting_below)
                 .take_while(|row| row.life == Life::Lasting);
@@ -287,7 +287,7 @@ impl Table {
             self.removed.push(offset);
         }
         self.dropped.push(offset);
-        self.take(offset)
+        self.remove_row(offset)
     }
 
     /// Deletes the records below the topic's new first offset.
@@ -297,18 +297,18 @@ impl Table {
             .map(|row| row.offset)
             .filter(|offset| *offset < start)
         {
-            self.take(offset);
+            self.remove_row(offset);
         }
     }
 
-    pub(super) fn has_few_from(&self, start: u64) -> bool {
-        self.starting_at(start).nth(few_rows()).is_none()
+    pub(super) fn has_few_rows_from(&self, start: u64) -> bool {
+        self.starting_at(start).nth(fast_trim_max_rows()).is_none()
     }
 
     /// A faster alternative to [`Self::trim`]: replaces this table with a copy of the rows from `start` on, and returns
     /// the old table. Does nothing and returns `None` if the table is small or many rows would remain.
-    pub(super) fn keep_few_from(&mut self, start: u64) -> Option<Self> {
-        if self.records() <= 2 * few_rows() as u64 || !self.has_few_from(start) {
+    pub(super) fn trim_by_copying(&mut self, start: u64) -> Option<Self> {
+        if self.records() <= 2 * fast_trim_max_rows() as u64 || !self.has_few_rows_from(start) {
             return None;
         }
         let mut kept = Self {
@@ -334,17 +334,20 @@ impl Table {
         }
     }
 
-    fn take(&mut self, offset: u64) -> Option<()> {
+    fn remove_row(&mut self, offset: u64) -> Option<()> {
         let numbers = self.rows.remove(offset)?;
-        let row = Row::of(numbers, &self.keys);
+        let row = Row::from_packed(numbers, &self.keys);
         self.bytes -= u64::from(row.bytes);
-        self.key_bytes -= row.own_key_bytes();
+        self.key_bytes -= row.unshared_key_bytes();
         self.lasting_rows -= u64::from(row.life == Life::Lasting);
         self.light_rows -= u64::from(row.is_light);
         if row.is_result() {
             self.results.remove(offset);
         }
-        if let Some(expiry) = row.expiry().filter(|_| !mutant::breaks(Invariant::Table)) {
+        if let Some(expiry) = row
+            .expiry()
+            .filter(|_| !mutant::is_invariant_broken(Invariant::Table))
+        {
             self.expiries.remove(&expiry);
         }
         if let Some(index) = &mut self.priorities {
@@ -356,7 +359,7 @@ impl Table {
         if let Some(id) = key_id(numbers) {
             self.keys.remove(id, offset);
         }
-        self.pass_lasting();
+        self.skip_non_expiring_rows();
         Some(())
     }
 

@@ -51,7 +51,7 @@ fn apply(state: &mut State, index: u64, records: Vec<Record>) -> Vec<PublishOutc
 
 #[test]
 fn from_format_4_on_a_retry_may_belong_to_another_trace() {
-    let mut state = schedules::in_format(3);
+    let mut state = schedules::state_in_format(3);
     let publish = |state: &mut State, id, trace: &str| {
         let mut record = record("t", id, "x", 0);
         record.headers.push(("traceparent".into(), trace.into()));

@@ -24,12 +24,12 @@ use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
 pub(super) use self::{
     change::Arrival,
-    ends::{Cause, DeletionCounts},
+    ends::{DeletionCause, DeletionCounts},
     form::EncodingBaseline,
     purge::{Keys, Purge, WorkBudget},
 };
-use super::{Table, extent::Run};
-use crate::{Invariant, invariant::Checked};
+use super::{RowTable, extent::Run};
+use crate::{Invariant, invariant::CheckResult};
 
 const DEFAULT_SETTINGS: &TopicPolicy = &TopicPolicy::DEFAULT;
 
@@ -81,7 +81,7 @@ pub struct Topic {
 struct RareFields {
     /// The topic's settings, or `None` if they equal the defaults.
     settings: Option<Box<TopicPolicy>>,
-    table: Option<Box<Table>>,
+    table: Option<Box<RowTable>>,
     ends: Option<Box<DeletionCounts>>,
     /// The new locations of the untracked records (those in spans) that cleaning has copied, oldest first.
     copied: Vec<CopiedRun>,
@@ -117,16 +117,16 @@ impl Topic {
 
     /// Returns the settings. A topic without settings follows the cluster's `retention`.
     pub fn settings(&self) -> Option<&TopicPolicy> {
-        self.has_settings.then(|| self.bounds())
+        self.has_settings.then(|| self.effective_settings())
     }
 
     /// Returns the settings, or the default for a topic without settings.
-    pub(super) fn bounds(&self) -> &TopicPolicy {
+    pub(super) fn effective_settings(&self) -> &TopicPolicy {
         let own = self.rare.as_ref().and_then(|rare| rare.settings.as_deref());
         own.unwrap_or(DEFAULT_SETTINGS)
     }
 
-    pub fn table(&self) -> Option<&Table> {
+    pub fn table(&self) -> Option<&RowTable> {
         self.rare.as_ref()?.table.as_deref()
     }
 
@@ -153,12 +153,12 @@ impl Topic {
 
     /// Returns the number of stored records.
     pub fn records(&self) -> u64 {
-        self.span_records + self.table().map_or(0, Table::records)
+        self.span_records + self.table().map_or(0, RowTable::records)
     }
 
     /// Returns the total size of the stored records, as it counts for `max_bytes`.
     pub fn bytes(&self) -> u64 {
-        self.span_bytes + self.table().map_or(0, Table::bytes)
+        self.span_bytes + self.table().map_or(0, RowTable::bytes)
     }
 
     /// Returns whether some offsets between the first and the newest one have no record.
@@ -168,7 +168,7 @@ impl Topic {
 
     /// Returns whether the record at `offset` is still stored. `log_index` is the entry to which the record was first
     /// written. A record from before this topic's creation belongs to a deleted topic with the same name.
-    pub fn holds(&self, offset: u64, log_index: u64) -> bool {
+    pub fn is_stored(&self, offset: u64, log_index: u64) -> bool {
         log_index >= self.created_index && self.next_stored(offset) == Some(offset)
     }
 
@@ -189,7 +189,10 @@ impl Topic {
             .partition_point(|span| span.first < offset)
             .checked_sub(1);
         let span = span.map(|at| self.spans[at].end().min(offset) - 1);
-        span.max(self.table().and_then(|table| Some(table.before(offset)?.offset)))
+        span.max(
+            self.table()
+                .and_then(|table| Some(table.last_row_before(offset)?.offset)),
+        )
     }
 
     /// Counts the stored records with these offsets.
@@ -214,7 +217,7 @@ impl Topic {
     }
 
     /// Returns the size of the record at `offset`, or `None` if it is not stored.
-    pub(super) fn size_of(&self, offset: u64) -> Option<u64> {
+    pub(super) fn record_size(&self, offset: u64) -> Option<u64> {
         let row = self.table().and_then(|table| table.get(offset));
         row.map(|row| row.bytes.into())
             .or_else(|| self.average_bytes(offset))
@@ -238,11 +241,11 @@ impl Topic {
         self.rare.get_or_insert_default()
     }
 
-    pub(super) fn table_mut(&mut self) -> Option<&mut Table> {
+    pub(super) fn table_mut(&mut self) -> Option<&mut RowTable> {
         self.rare.as_mut()?.table.as_deref_mut()
     }
 
-    pub(super) fn check(&self, name: &str) -> Checked {
+    pub(super) fn check(&self, name: &str) -> CheckResult {
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(0));
         let mut stored: Vec<_> = rows.map(|row| (row.offset, row.offset + 1)).collect();
         stored.extend(self.spans.iter().map(|span| (span.first, span.end())));
@@ -257,7 +260,7 @@ impl Topic {
             && self.spans.iter().is_sorted_by_key(|span| span.first)
             && (self.span_records, self.span_bytes) == (sum(|span| span.count), sum(|span| span.bytes));
         Invariant::Spans.require(holds, &[name])?;
-        Invariant::Table.require(self.table().is_none_or(Table::is_consistent), &[name])
+        Invariant::Table.require(self.table().is_none_or(RowTable::is_consistent), &[name])
     }
 }
 

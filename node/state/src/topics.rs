@@ -17,10 +17,10 @@ use wiber_protocol::{
 
 use self::summary::Summary;
 pub use self::summary::Totals;
-use crate::{Invariant, People, Table, Topic, invariant::Checked, trims::RecentTrims};
+use crate::{ConversationIndex, Invariant, RowTable, Topic, invariant::CheckResult, trims::RecentTrims};
 
 /// A deleted topic remembers its last offset for this long, in milliseconds of the replicated clock.
-pub const DELETED_TOPIC_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+pub const DELETED_TOPIC_TTL_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// Returns whether a topic is internal to Wiber. Listings and patterns leave out such topics.
 pub fn is_hidden(topic: &str) -> bool {
@@ -43,7 +43,7 @@ pub struct Topics {
     /// Like `losses`, for records that were deleted because consumers are done with them.
     pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
     /// The discarded tables of purged or deleted topics, until [`Self::take_garbage`] takes them.
-    garbage: Vec<Table>,
+    garbage: Vec<RowTable>,
     pub(crate) trims: RecentTrims,
 }
 
@@ -53,7 +53,7 @@ impl Topics {
         self.by_name.get(name).map(Box::as_ref)
     }
 
-    pub(crate) fn table(&self, name: &str) -> Option<&Table> {
+    pub(crate) fn table(&self, name: &str) -> Option<&RowTable> {
         self.get(name)?.table()
     }
 
@@ -62,12 +62,12 @@ impl Topics {
         self.get(name).filter(|topic| topic.exists())
     }
 
-    pub fn people(&self) -> &People {
+    pub fn conversation_index(&self) -> &ConversationIndex {
         &self.summary.people
     }
 
     /// Returns the number of topics that a listing shows.
-    pub fn listed(&self) -> usize {
+    pub fn listed_count(&self) -> usize {
         let hidden = [MARKERS_TOPIC, REMOVALS_TOPIC].map(|name| self.existing(name));
         self.len() - hidden.iter().flatten().count()
     }
@@ -99,11 +99,11 @@ impl Topics {
         &'a self,
         start: Bound<&str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Topic)> + use<'a> {
-        self.with_hidden(start).filter(|(name, _)| !is_hidden(name))
+        self.all_starting_at(start).filter(|(name, _)| !is_hidden(name))
     }
 
     /// Like [`Self::starting_at`], but includes the hidden topics.
-    pub(crate) fn with_hidden<'a>(
+    pub(crate) fn all_starting_at<'a>(
         &'a self,
         start: Bound<&str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Topic)> + use<'a> {
@@ -119,7 +119,7 @@ impl Topics {
     }
 
     /// Returns the [`STATUS_TOPICS`] topics that were written last, the latest one first.
-    pub fn latest(&self) -> impl Iterator<Item = (&str, &Topic)> {
+    pub fn recently_written(&self) -> impl Iterator<Item = (&str, &Topic)> {
         let names = self.summary.latest.iter().take(STATUS_TOPICS);
         names.filter_map(|(_, name)| Some((&**name, self.get(name)?)))
     }
@@ -136,8 +136,8 @@ impl Topics {
         self.get(name).map_or(1, |topic| topic.log_start_offset)
     }
 
-    pub(crate) fn check(&self) -> Checked {
-        let rebuilt = Summary::of(&self.by_name);
+    pub(crate) fn check(&self) -> CheckResult {
+        let rebuilt = Summary::from_topics(&self.by_name);
         for (name, topic) in &self.by_name {
             topic.check(name)?;
         }
@@ -166,7 +166,7 @@ impl FromIterator<(Arc<str>, Topic)> for Topics {
         });
         let by_name = topics.collect();
         Self {
-            summary: Summary::of(&by_name),
+            summary: Summary::from_topics(&by_name),
             by_name,
             ..Self::default()
         }

@@ -24,7 +24,7 @@ impl RecentTrims {
         }
     }
 
-    pub(crate) fn note(&mut self, topic: &Arc<str>) {
+    pub(crate) fn record_trim(&mut self, topic: &Arc<str>) {
         if self.trims.back().is_some_and(|(_, last)| last == topic) {
             self.trims.pop_back();
         } else if self.trims.len() == MAX_TRIMS
@@ -38,7 +38,7 @@ impl RecentTrims {
 
     /// Returns the topics that were trimmed by the entries from `from` to the log's `end`. Returns `None` if the list does
     /// not cover all of these entries.
-    pub(crate) fn since(&self, from: u64, end: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
+    pub(crate) fn trimmed_since(&self, from: u64, end: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
         let newest = self
             .trims
             .iter()
@@ -56,13 +56,13 @@ mod tests {
     #[test]
     fn a_list_that_may_lack_a_trim_is_refused() {
         let (mut trims, end) = (RecentTrims::default(), 11 + MAX_TRIMS as u64);
-        assert!(trims.since(5, 10).is_none(), "the state was loaded");
+        assert!(trims.trimmed_since(5, 10).is_none(), "the state was loaded");
         for index in 10..end {
             trims.begin_entry(index);
-            trims.note(&index.to_string().into());
-            assert!(trims.since(9, index + 1).is_none());
+            trims.record_trim(&index.to_string().into());
+            assert!(trims.trimmed_since(9, index + 1).is_none());
         }
-        let counts = [10, 11, end].map(|from| trims.since(from, end).map(Iterator::count));
+        let counts = [10, 11, end].map(|from| trims.trimmed_since(from, end).map(Iterator::count));
         assert_eq!(counts, [None, Some(MAX_TRIMS), Some(0)]);
     }
 }

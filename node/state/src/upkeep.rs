@@ -8,8 +8,8 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Ages, Chunks, Index, Invariant, Topic, Topics, mutant, sweeps::work_per_entry, topic::WorkBudget,
-    weight::weight,
+    Chunks, Index, Invariant, RetentionSteps, Topic, Topics, mutant, sweeps::work_per_entry,
+    topic::WorkBudget, weight::weight,
 };
 
 /// A pass that changes every topic while one log entry is applied. The state's lock is released between the steps of
@@ -41,14 +41,14 @@ pub struct UpkeepState {
     /// The setting `limits.max_ended_jobs`, from the last [`Upkeep::MaxEndedJobs`] entry.
     pub max_ended_jobs: Option<u64>,
     pub chunks: Chunks,
-    pub ages: Ages,
-    /// The unfinished work of the current entry, see [`crate::State::begin`].
+    pub ages: RetentionSteps,
+    /// The unfinished work of the current entry, see [`crate::State::begin_entry`].
     pub(crate) walk: Option<TopicPass>,
 }
 
 impl UpkeepState {
     /// If an [`Upkeep::Erase`] is unfinished, returns its log index. Cleaning must delete the log up to that entry.
-    pub fn unerased(&self) -> Option<u64> {
+    pub fn unfinished_erase_index(&self) -> Option<u64> {
         self.erase_index
             .filter(|index| self.cut.is_none_or(|cut| cut.index < *index))
     }
@@ -68,7 +68,7 @@ impl UpkeepState {
             Upkeep::MaxEndedJobs(count) => self.max_ended_jobs = Some(*count),
             Upkeep::Erase => self.erase_index = Some(log_index),
             Upkeep::CancelErase => self.erase_index = None,
-            Upkeep::FreeDone => topics.hurry(),
+            Upkeep::FreeDone => topics.waive_keep_done(),
             Upkeep::Seal => index.growing.is_ended = true,
             Upkeep::Chunk(chunk) => {
                 self.copied_bytes += entry_bytes;
@@ -76,7 +76,7 @@ impl UpkeepState {
                 self.add_chunk(log_index, chunk, topics);
             }
             Upkeep::Cut { last_index } => self.cut_log(*last_index, Some(log_index), index),
-            // These steps concern other parts of the state, so `State::begin` applies them.
+            // These steps concern other parts of the state, so `State::begin_entry` applies them.
             Upkeep::Limits(_) | Upkeep::Format(..) | Upkeep::Gap(_) => {}
         }
     }
@@ -100,17 +100,17 @@ impl UpkeepState {
 
     /// Continues the current `TopicPass` over the topics, if any, by one bounded step. Returns true only if this step
     /// completes a deletion by retention.
-    pub(crate) fn walk_on(&mut self, topics: &mut Topics) -> bool {
+    pub(crate) fn continue_topic_pass(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
             return false;
         };
         let deletes = walk.expired.is_some();
         let mut work = work_per_entry();
         let change = |topic: &mut Topic| {
-            let is_done = work.take(WorkBudget::SEARCH)
+            let is_done = work.try_spend(WorkBudget::SEARCH_COST)
                 && walk.expired.is_none_or(|last| topic.expire_some(last, &mut work));
             if let Some(cut) = walk.cut.filter(|_| is_done) {
-                topic.forget_places(cut);
+                topic.drop_obsolete_locations(cut);
             }
             is_done
         };
@@ -135,19 +135,21 @@ impl UpkeepState {
         {
             let name = &copied.record.topic;
             if topics.get(name).is_some_and(|topic| {
-                topic.holds(copied.offset, copied.origin.log_index)
+                topic.is_stored(copied.offset, copied.origin.log_index)
                     && topic
                         .table()
                         .is_none_or(|table| table.get(copied.offset).is_none())
             }) {
-                topics.edit(name, 0, |topic| topic.note_copy(copied.offset, chunk.first_index));
+                topics.edit(name, 0, |topic| {
+                    topic.record_chunk_copy(copied.offset, chunk.first_index)
+                });
             }
         }
     }
 
     /// Cuts the log: deletes all entries up to and including `last_index`, which is the end of an index segment.
     fn cut_log(&mut self, last_index: u64, cut_entry: Option<u64>, index: &mut Index) {
-        if !mutant::breaks(Invariant::Chunks) {
+        if !mutant::is_invariant_broken(Invariant::Chunks) {
             self.chunks.cut(last_index);
         }
         self.walk.get_or_insert_default().cut = Some(last_index);

@@ -8,7 +8,7 @@ pub(super) fn weight(records: u64, bytes: u64) -> u64 {
 }
 
 /// Returns the share `part / whole` of `bytes`. The result is 0 only if `part` or `bytes` is 0.
-pub(super) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+pub(super) fn proportional_bytes(bytes: u64, part: u64, whole: u64) -> u64 {
     let share = (u128::from(bytes) * u128::from(part)).div_ceil(whole.max(1).into());
     u64::try_from(share).map_or(bytes, |share| share.min(bytes))
 }

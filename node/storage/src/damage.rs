@@ -13,16 +13,16 @@ use crate::{
     gap::Patch,
     lost_tail::LostTail,
     recovery::segment_bases,
-    scan::Window,
+    scan::BufferedFile,
     segment::{SegmentId, segment_path},
-    tail::{End, Tail},
+    tail::{LogEnd, Tail},
     vote::{SlotKind, Slots, Start},
 };
 
 impl Damage {
     /// Declares the intact entry `from` of a closed log as damaged, so that [`Self::cut`] can delete the entry even though
     /// it is committed. `last` is `(term, index)` of the log's last entry.
-    pub fn declared(
+    pub fn declare_entry_damaged(
         dir: &Path,
         stamp: Stamp,
         disk: &dyn Disk,
@@ -32,7 +32,7 @@ impl Damage {
         let missing = || io::Error::other(format!("{} has no log entry {from}", dir.display()));
         let base = segment_bases(dir, disk)?.into_iter().rfind(|base| *base <= from);
         let base = base.ok_or_else(missing)?;
-        let mut window = Window::open(disk, &segment_path(dir, base))?;
+        let mut window = BufferedFile::open(disk, &segment_path(dir, base))?;
         let (seed, mut position) = (FrameSeed::new(stamp, base), SEGMENT_HEADER_BYTES as u64);
         while let Some((at, frame)) = window.next_header(seed, position)? {
             if frame.index == from {
@@ -55,7 +55,7 @@ impl Damage {
         let (mut start, earlier) = Start::read(&slots, &saved)?;
         let kept = self.kept.filter(|_| self.lost.from > start.first_index);
         start.log_end = start.log_end.min(self.lost.from).max(start.first_index);
-        slots.save_twice(&start.encode(Some(self.lost.and(earlier))))?;
+        slots.save_and_sync_both(&start.encode(Some(self.lost.merged_with(earlier))))?;
         // Delete the file with the saved commit position, because that position may lie in the deleted part of the log.
         let committed = dir.join(SlotKind::Committed.file_name());
         match disk.unlink(&committed) {
@@ -76,7 +76,7 @@ impl Damage {
             with_context("truncate", &path, file.set_len(len_bytes))?;
             with_context("fsync", &path, file.sync_all())?;
         } else {
-            let end = End::of_emptied_log(start);
+            let end = LogEnd::of_emptied_log(start);
             Tail::create(disk, dir, options.stamp, slots.version, SegmentId(0), end, 0)?;
         }
         Ok(())
@@ -96,7 +96,7 @@ pub fn read_closed(
     let Some(base) = bases.into_iter().rfind(|base| *base <= wanted.start) else {
         return Ok(Vec::new());
     };
-    let mut window = Window::open(disk, &segment_path(dir, base))?;
+    let mut window = BufferedFile::open(disk, &segment_path(dir, base))?;
     let (seed, mut position) = (FrameSeed::new(stamp, base), SEGMENT_HEADER_BYTES as u64);
     let (mut entries, mut bytes) = (Vec::new(), 0);
     while bytes < max_bytes

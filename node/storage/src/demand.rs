@@ -20,7 +20,7 @@ pub(crate) struct ExtraReserve {
 
 impl ExtraReserve {
     /// Records `bytes` as the size of the oldest file's purged part.
-    pub(crate) fn note_purged(&mut self, bytes: u64) {
+    pub(crate) fn set_purged_bytes(&mut self, bytes: u64) {
         if bytes != self.purged_bytes {
             (self.purged_bytes, self.settled_bytes) = (bytes, bytes.min(self.copied_bytes));
         }
@@ -48,10 +48,10 @@ mod tests {
             copied_bytes: 50,
             ..ExtraReserve::default()
         };
-        demand.note_purged(60);
+        demand.set_purged_bytes(60);
         assert_eq!(demand.unspent_bytes(), 40);
         demand.copied_bytes += 10;
-        demand.note_purged(60);
+        demand.set_purged_bytes(60);
         assert_eq!(demand.unspent_bytes(), 30);
     }
 }

@@ -21,7 +21,7 @@ impl Failure {
     }
 
     /// Marks the failure of a write that can be repeated. If the disk was full, the writer repeats the write later.
-    pub(crate) fn of_repeatable_write(self) -> Self {
+    pub(crate) fn mark_repeatable(self) -> Self {
         let waits_for_space = self.is_full();
         Self {
             waits_for_space,

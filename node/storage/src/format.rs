@@ -51,7 +51,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) base_index: u64,
     /// The term of the entry before this segment, or 0 if there is no such entry.
     pub(crate) base_term: u64,
-    /// The hash of the log up to the start of this segment, see [`chain`].
+    /// The hash of the log up to the start of this segment, see [`chain_hash`].
     pub(crate) prefix_hash: u64,
     /// The index of the first entry in `prefix_hash`. The hashes of two logs can be compared only if both start at the
     /// same index.
@@ -66,7 +66,7 @@ impl SegmentHeader {
     }
 
     /// Tries to decode a damaged header by correcting a single flipped bit.
-    pub(crate) fn corrected(bytes: &[u8; SEGMENT_HEADER_BYTES], stamp: Stamp) -> Option<Self> {
+    pub(crate) fn decode_with_bit_flip(bytes: &[u8; SEGMENT_HEADER_BYTES], stamp: Stamp) -> Option<Self> {
         (0..8 * SEGMENT_HEADER_BYTES).find_map(|bit| {
             let mut flipped = *bytes;
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -150,7 +150,7 @@ pub(crate) struct FrameHeader {
     pub(crate) term: u64,
     /// Entries below this index were already flushed to disk when this frame was written.
     pub(crate) flushed_end: u64,
-    /// The hash of the log up to and including this entry, see [`chain`].
+    /// The hash of the log up to and including this entry, see [`chain_hash`].
     pub(crate) prefix_hash: u64,
     pub(crate) entry_crc: u32,
 }
@@ -207,7 +207,7 @@ impl FrameHeader {
         frame_bytes(self.entry_len as usize)
     }
 
-    /// Returns the hash of the log up to the previous entry. Undoes [`chain`], step by step.
+    /// Returns the hash of the log up to the previous entry. Undoes [`chain_hash`], step by step.
     pub(crate) fn hash_before(&self) -> u64 {
         [u64::from(self.entry_crc), self.term, self.index]
             .into_iter()
@@ -249,7 +249,7 @@ pub(crate) fn check_padding(padding: &[u8]) -> Result<(), Mismatch> {
 /// to that index.
 ///
 /// The mixing function is `SplitMix64` (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
-pub(crate) fn chain(previous: u64, index: u64, term: u64, entry_crc: u32) -> u64 {
+pub(crate) fn chain_hash(previous: u64, index: u64, term: u64, entry_crc: u32) -> u64 {
     [index, term, u64::from(entry_crc)]
         .into_iter()
         .fold(previous, |hash, word| {
@@ -343,13 +343,13 @@ mod tests {
 
     #[test]
     fn the_prefix_hash_depends_on_every_part() {
-        let hash = chain(1, 2, 3, 4);
+        let hash = chain_hash(1, 2, 3, 4);
         for other in [
-            chain(0, 2, 3, 4),
-            chain(1, 0, 3, 4),
-            chain(1, 2, 0, 4),
-            chain(1, 2, 3, 0),
-            chain(1, 3, 2, 4),
+            chain_hash(0, 2, 3, 4),
+            chain_hash(1, 0, 3, 4),
+            chain_hash(1, 2, 0, 4),
+            chain_hash(1, 2, 3, 0),
+            chain_hash(1, 3, 2, 4),
         ] {
             assert_ne!(hash, other);
         }
@@ -363,7 +363,7 @@ mod tests {
             index: 4,
             term: 2,
             flushed_end: 3,
-            prefix_hash: chain(0, 4, 2, 9),
+            prefix_hash: chain_hash(0, 4, 2, 9),
             entry_crc: 9,
         };
         let hex = |bytes: &[u8]| {

@@ -17,8 +17,8 @@ use crate::{
     disk::Disk,
     entry::StoredEntry,
     failure::{Failure, with_context},
-    format::{FRAME_HEADER_BYTES, FrameHeader, SegmentHeader, chain, frame_bytes},
-    scan::{Scanned, Window},
+    format::{FRAME_HEADER_BYTES, FrameHeader, SegmentHeader, chain_hash, frame_bytes},
+    scan::{BufferedFile, SegmentScan},
     segment::Segment,
 };
 
@@ -50,7 +50,7 @@ pub struct Patch {
 impl Gap {
     /// Returns the gap for a segment whose header is damaged or missing. `header` is the header that the segment should
     /// have.
-    pub(crate) fn of_header(file: &Path, header: SegmentHeader) -> Self {
+    pub(crate) fn for_missing_header(file: &Path, header: SegmentHeader) -> Self {
         Self {
             file: file.to_owned(),
             header,
@@ -65,9 +65,9 @@ impl Gap {
 
     /// Returns the gap after the valid frames of a segment. `end` is `(index, hash)` at the segment's end, if known. Returns
     /// `None` if the end of the gap cannot be determined.
-    pub(crate) fn after(
-        scanned: &Scanned,
-        window: &mut Window,
+    pub(crate) fn after_valid_frames(
+        scanned: &SegmentScan,
+        window: &mut BufferedFile,
         header: SegmentHeader,
         end: Option<(u64, u64)>,
     ) -> io::Result<Option<Self>> {
@@ -83,7 +83,7 @@ impl Gap {
             entries: first..end,
             hash_before: Some(scanned.prefix_hash),
             hash_after,
-            ..Self::of_header(window.path(), header)
+            ..Self::for_missing_header(window.path(), header)
         }))
     }
 
@@ -92,7 +92,7 @@ impl Gap {
         mut self,
         first_index: u64,
         segment: &Segment,
-        window: &mut Window,
+        window: &mut BufferedFile,
     ) -> io::Result<Self> {
         if self.entries.start < first_index && first_index < self.entries.end {
             let next = window.next_header(self.header.seed(), self.position)?;
@@ -102,13 +102,13 @@ impl Gap {
         Ok(self)
     }
 
-    /// Returns the index at which [`Self::after_hash`] needs the other log's hash, or `None` if no hash is needed.
+    /// Returns the index at which [`Self::with_hash_before`] needs the other log's hash, or `None` if no hash is needed.
     pub fn needs_hash_at(&self) -> Option<u64> {
         self.hash_before.is_none().then(|| self.entries.start - 1)
     }
 
     #[must_use]
-    pub fn after_hash(self, hash: u64) -> Self {
+    pub fn with_hash_before(self, hash: u64) -> Self {
         Self {
             hash_before: Some(hash),
             ..self
@@ -146,7 +146,7 @@ impl Gap {
         let seed = self.header.seed();
         for entry in entries {
             let entry_crc = crc32c::crc32c(&entry.bytes);
-            hash = chain(hash, entry.index, entry.term, entry_crc);
+            hash = chain_hash(hash, entry.index, entry.term, entry_crc);
             let frame = FrameHeader {
                 entry_len: u32::try_from(entry.bytes.len()).ok()?,
                 index: entry.index,

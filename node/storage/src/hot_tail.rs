@@ -37,7 +37,7 @@ impl HotTail {
             self.start_index + self.entries.len() as u64,
             "entries are consecutive"
         );
-        self.bytes += cost(&entry);
+        self.bytes += memory_bytes(&entry);
         self.entries.push_back(entry);
     }
 
@@ -50,7 +50,7 @@ impl HotTail {
     /// Drops entries at and beyond `end_index`, which becomes the log's end.
     pub(crate) fn truncate(&mut self, end_index: u64) {
         while self.entries.back().is_some_and(|entry| entry.index >= end_index) {
-            self.bytes -= self.entries.pop_back().map_or(0, |entry| cost(&entry));
+            self.bytes -= self.entries.pop_back().map_or(0, |entry| memory_bytes(&entry));
         }
         self.start_index = self.start_index.min(end_index);
     }
@@ -65,7 +65,7 @@ impl HotTail {
         let Some(entry) = self.entries.pop_front() else {
             return false;
         };
-        self.bytes -= cost(&entry);
+        self.bytes -= memory_bytes(&entry);
         self.start_index = entry.index + 1;
         true
     }
@@ -86,7 +86,7 @@ impl HotTail {
     }
 }
 
-fn cost(entry: &StoredEntry) -> usize {
+fn memory_bytes(entry: &StoredEntry) -> usize {
     entry.bytes.len() + ENTRY_OVERHEAD_BYTES
 }
 

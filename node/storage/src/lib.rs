@@ -121,7 +121,7 @@ pub use crate::{
     entry::{MAX_ENTRY_BYTES, Mark, Stamp, StoredEntry},
     error::{Damage, OpenError},
     gap::{Gap, Patch},
-    log::{FramePosition, Log, ReserveLoan, Reserved, Scrubbed, is_damage},
+    log::{FramePosition, Log, ReserveLoan, Reserved, ScrubProgress, is_damage},
     lost_tail::LostTail,
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,

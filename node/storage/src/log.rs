@@ -37,7 +37,7 @@ use crate::{
 
 pub use self::places::FramePosition;
 pub use self::{
-    check::{Scrubbed, is_damage},
+    check::{ScrubProgress, is_damage},
     space::{ReserveLoan, Reserved},
 };
 
@@ -173,7 +173,7 @@ impl Log {
             let text = format!("the vote has {} bytes, the limit is {MAX_VOTE_BYTES}", vote.len());
             return done(Err(io::Error::new(io::ErrorKind::InvalidInput, text)));
         }
-        self.command(done, |_, done| Task::Vote { vote, done });
+        self.queue_command(done, |_, done| Task::Vote { vote, done });
     }
 
     /// Writes the commit position to disk soon, without a flush. If several positions are waiting, only the newest is
@@ -186,7 +186,7 @@ impl Log {
     /// the call. They are deleted on disk before any later append.
     pub fn truncate_after(&self, last: Option<u64>, done: Done) {
         let end_index = last.map_or(0, |last| last.saturating_add(1));
-        self.command(done, |state, done| Task::Truncate {
+        self.queue_command(done, |state, done| Task::Truncate {
             end_index: state.truncate(end_index),
             done,
         });
@@ -199,7 +199,7 @@ impl Log {
             let text = format!("cannot purge the log up to index {index}: no index would be left");
             return done(Err(io::Error::new(io::ErrorKind::InvalidInput, text)));
         }
-        self.command(done, |state, done| {
+        self.queue_command(done, |state, done| {
             if state.purge(term, index) {
                 Task::Purge { term, index, done }
             } else {
@@ -211,11 +211,11 @@ impl Log {
     /// Starts a new segment file with the next entry, so that purging all earlier entries deletes their files completely.
     /// Fails only if the reserved space is used up.
     pub fn roll(&self) {
-        self.command(Box::new(drop), |_, _| Task::Roll);
+        self.queue_command(Box::new(drop), |_, _| Task::Roll);
     }
 
     /// Returns the index of the oldest entry that is still in a file, even if it is purged. Blocks.
-    pub fn first_in_files(&self) -> io::Result<u64> {
+    pub fn first_index_in_files(&self) -> io::Result<u64> {
         let names = self.inner.disk.list(&self.inner.dir)?;
         Ok(names
             .iter()
@@ -226,17 +226,17 @@ impl Log {
 
     /// Stops reporting the removed entries in [`Recovered::lost`]. Takes effect once all earlier appends are on disk.
     pub fn settle_lost_tail(&self, done: Done) {
-        self.command(done, |_, done| Task::SettleLostTail { done });
+        self.queue_command(done, |_, done| Task::SettleLostTail { done });
     }
 
     /// Tests with a small write whether the disk still works. If the write fails, the log accepts no more writes.
     pub fn probe(&self, done: Done) {
-        self.command(done, |_, done| Task::Probe { done });
+        self.queue_command(done, |_, done| Task::Probe { done });
     }
 
     /// Changes the log in memory, and queues the change of the files. If the log is closed or has failed, calls `done`
     /// with an error instead. Unlike appends, these commands are few and small, so they do not wait for a full queue.
-    fn command(&self, done: Done, make: impl FnOnce(&mut State, Done) -> Task) {
+    fn queue_command(&self, done: Done, make: impl FnOnce(&mut State, Done) -> Task) {
         let mut locked = self.inner.shared.lock();
         if let Err(error) = locked.phase.check() {
             drop(locked);
@@ -284,7 +284,7 @@ impl Log {
         let locked = self.inner.shared.lock();
         let state = &locked.state;
         let (from, to) = (from.max(state.first_index), to.min(state.end_index));
-        state.terms.within(from, to)
+        state.terms.runs_within(from, to)
     }
 
     /// Returns the first index and the flushed size in bytes of each segment file, oldest first.

@@ -9,7 +9,7 @@ use std::io;
 
 use crate::{
     format::{FRAME_HEADER_BYTES, FrameSeed, u64_at},
-    scan::{Window, is_zero_from},
+    scan::{BufferedFile, is_zero_from},
 };
 
 /// Entries that the log may have had on disk, and no longer has.
@@ -33,7 +33,7 @@ impl LostTail {
     }
 
     /// Merges this loss with an `earlier` one, and returns a loss that covers both.
-    pub(crate) fn and(self, earlier: Option<Self>) -> Self {
+    pub(crate) fn merged_with(self, earlier: Option<Self>) -> Self {
         earlier.map_or(self, |earlier| Self {
             from: self.from.min(earlier.from),
             last: self.last.max(earlier.last),
@@ -60,7 +60,7 @@ impl LostTail {
 
 /// Returns `(term, index)` of the last frame from `position` on, if it is certain that no further frame followed it.
 pub(crate) fn last_frame(
-    window: &mut Window,
+    window: &mut BufferedFile,
     seed: FrameSeed,
     position: u64,
 ) -> io::Result<Option<(u64, u64)>> {

@@ -31,7 +31,7 @@ impl WantedEntries<'_> {
     }
 
     /// Returns the first listed index from `index` on.
-    pub(crate) fn next(&self, index: u64) -> u64 {
+    pub(crate) fn next_wanted_index(&self, index: u64) -> u64 {
         self.only.map_or(index, |only| {
             only.get(only.partition_point(|listed| *listed < index))
                 .copied()
@@ -54,8 +54,8 @@ pub(crate) struct FrameRange<'a> {
 
 impl<'a> FrameRange<'a> {
     /// Returns the frames of a segment, starting at the nearest known frame at or before the entry `index`.
-    pub(crate) fn from(segment: &Segment, path: &'a Path, index: u64) -> Self {
-        let (index, position) = segment.nearest(index);
+    pub(crate) fn starting_near(segment: &Segment, path: &'a Path, index: u64) -> Self {
+        let (index, position) = segment.nearest_indexed_frame(index);
         Self {
             path,
             seed: segment.header.seed(),
@@ -120,7 +120,7 @@ pub(crate) fn read_entries(
                 );
                 return Err(range.mismatch(position, &mismatch));
             }
-            if index >= from && wanted.next(index) == index {
+            if index >= from && wanted.next_wanted_index(index) == index {
                 let entry_len = header.entry_len as usize;
                 if at + frame_bytes > chunk.len() {
                     // The buffer ends inside this frame. The entries collected so far are returned. If there are none,

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use self::segments::{Examined, Examiner};
+use self::segments::{ExaminedSegments, Examiner};
 use crate::{
     api::{LogOptions, Recovered},
     disk::Disk,
     entry::Stamp,
     error::{OpenError, damaged},
     format::{Mismatch, SEGMENT_HEADER_BYTES},
-    scan::Scanned,
+    scan::SegmentScan,
     segment::{Segment, parse_name, segment_path},
     summary,
     terms::TermRuns,
@@ -42,10 +42,10 @@ pub(crate) enum Plan {
     /// The folder contains no complete log. The files of an interrupted first opening are deleted.
     Blank { leftovers: Vec<PathBuf> },
     /// The folder contains a log.
-    Resume(Box<Resume>),
+    Resume(Box<ExistingLog>),
 }
 
-pub(crate) struct Resume {
+pub(crate) struct ExistingLog {
     pub(crate) recovered: Recovered,
     pub(crate) start: Start,
     pub(crate) vote_slots: Slots,
@@ -55,7 +55,7 @@ pub(crate) struct Resume {
     /// The segments to keep. The last one is truncated to its valid length.
     pub(crate) segments: Vec<Segment>,
     pub(crate) terms: TermRuns,
-    pub(crate) scanned: Scanned,
+    pub(crate) scanned: SegmentScan,
     /// Whether a crash interrupted the emptying of the log, so that repair must create the log's new, empty segment.
     pub(crate) restart: bool,
     /// Files to delete: purged segments, an incomplete new segment and temporary files.
@@ -64,7 +64,7 @@ pub(crate) struct Resume {
     pub(crate) unsummarised: Vec<usize>,
 }
 
-fn io(op: &'static str, file: &Path) -> impl FnOnce(std::io::Error) -> OpenError {
+fn io_error_mapper(op: &'static str, file: &Path) -> impl FnOnce(std::io::Error) -> OpenError {
     let file = file.to_owned();
     move |source| OpenError::Io { op, file, source }
 }
@@ -122,7 +122,7 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
         .filter(|base| bases.binary_search(base).is_err());
     leftovers.extend(orphans.map(|base| summary::path(dir, base)));
 
-    let Examined {
+    let ExaminedSegments {
         segments,
         terms,
         scanned,
@@ -142,14 +142,16 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
         None => None,
     });
     let vote = Some(vote).filter(|vote: &Bytes| !vote.is_empty());
-    Ok(Plan::Resume(Box::new(Resume {
+    Ok(Plan::Resume(Box::new(ExistingLog {
         recovered: Recovered {
             vote,
             committed,
             purged: start.purged(),
             last,
             cut_bytes,
-            lost: lost_now.map(|lost| lost.and(lost_earlier)).or(lost_earlier),
+            lost: lost_now
+                .map(|lost| lost.merged_with(lost_earlier))
+                .or(lost_earlier),
         },
         start,
         vote_slots,
@@ -166,10 +168,10 @@ pub(crate) fn examine(dir: &Path, options: &LogOptions, disk: &dyn Disk) -> Resu
 
 /// Returns the base indexes of all segments in `dir`, sorted.
 pub(crate) fn segment_bases(dir: &Path, disk: &dyn Disk) -> std::io::Result<Vec<u64>> {
-    disk.list(dir).map(|names| bases_of(&names))
+    disk.list(dir).map(|names| parse_base_indexes(&names))
 }
 
-fn bases_of(names: &[String]) -> Vec<u64> {
+fn parse_base_indexes(names: &[String]) -> Vec<u64> {
     let mut bases: Vec<u64> = names.iter().filter_map(|name| parse_name(name)).collect();
     bases.sort_unstable();
     bases
@@ -178,7 +180,7 @@ fn bases_of(names: &[String]) -> Vec<u64> {
 fn list(dir: &Path, disk: &dyn Disk) -> Result<Listing, OpenError> {
     let names = match disk.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(io("list", dir))?,
+        names => names.map_err(io_error_mapper("list", dir))?,
     };
     let has = |kind: SlotKind| names.iter().any(|name| name == kind.file_name());
     let is_temp = |name: &&String| {
@@ -187,8 +189,11 @@ fn list(dir: &Path, disk: &dyn Disk) -> Result<Listing, OpenError> {
             .any(|kind| name.strip_suffix(".tmp") == Some(kind.file_name()))
     };
     Ok(Listing {
-        segments: bases_of(&names),
-        summaries: names.iter().filter_map(|name| summary::base_of(name)).collect(),
+        segments: parse_base_indexes(&names),
+        summaries: names
+            .iter()
+            .filter_map(|name| summary::parse_base_index(name))
+            .collect(),
         temps: names.iter().filter(is_temp).map(|name| dir.join(name)).collect(),
         has_vote: has(SlotKind::Vote),
         has_start: has(SlotKind::Start),
@@ -205,7 +210,7 @@ fn examine_blank(dir: &Path, listing: Listing, disk: &dyn Disk) -> Result<Plan, 
         let size = disk
             .open(&path)
             .and_then(|file| file.size_bytes())
-            .map_err(io("open", &path))?;
+            .map_err(io_error_mapper("open", &path))?;
         if *base > 0 || size > SEGMENT_HEADER_BYTES as u64 {
             let file = dir.join(SlotKind::Vote.file_name());
             let mismatch = Mismatch::new(

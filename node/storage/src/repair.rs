@@ -10,15 +10,15 @@ use crate::{
     disk::{Disk, DiskFile},
     failure::{Failure, with_context},
     format::SEGMENT_HEADER_BYTES,
-    recovery::{Plan, Resume},
+    recovery::{ExistingLog, Plan},
     segment::{Segment, SegmentId, segment_path},
     state::State,
-    tail::{End, Tail},
+    tail::{LogEnd, Tail},
     terms::TermRuns,
     vote::{Committed, SlotKind, Slots, Start},
 };
 
-const COPY_BYTES: usize = 1 << 20;
+const REWRITE_CHUNK_BYTES: usize = 1 << 20;
 
 /// An opened log, ready for the writer.
 pub(crate) struct OpenedLog {
@@ -39,13 +39,13 @@ pub(crate) fn apply_plan(
     disk: &dyn Disk,
 ) -> Result<OpenedLog, Failure> {
     match plan {
-        Plan::Blank { leftovers } => make(&leftovers, dir, options, disk),
-        Plan::Resume(resume) => Resuming { dir, options, disk }.run(*resume),
+        Plan::Blank { leftovers } => create_new_log(&leftovers, dir, options, disk),
+        Plan::Resume(resume) => ExistingLogRepair { dir, options, disk }.run(*resume),
     }
 }
 
 /// Creates a new log. The `vote` file is created last and marks the log as complete.
-fn make(
+fn create_new_log(
     leftovers: &[PathBuf],
     dir: &Path,
     options: &LogOptions,
@@ -63,7 +63,7 @@ fn make(
         stamp,
         start_slots.version,
         id,
-        End::of_emptied_log(start),
+        LogEnd::of_emptied_log(start),
         0,
     )?;
     let vote = Slots::create(disk, dir, SlotKind::Vote, stamp, &[])?;
@@ -90,14 +90,14 @@ fn make(
     })
 }
 
-struct Resuming<'a> {
+struct ExistingLogRepair<'a> {
     dir: &'a Path,
     options: &'a LogOptions,
     disk: &'a dyn Disk,
 }
 
-impl Resuming<'_> {
-    fn run(&self, mut found: Resume) -> Result<OpenedLog, Failure> {
+impl ExistingLogRepair<'_> {
+    fn run(&self, mut found: ExistingLog) -> Result<OpenedLog, Failure> {
         // Save the `LostTail` before removing the invalid frames, which are the evidence of the loss.
         Self::resave_slots(&mut found)?;
         unlink_all(&found.leftovers, self.dir, self.disk)?;
@@ -107,7 +107,7 @@ impl Resuming<'_> {
         if found.restart {
             let id = SegmentId(next_segment_id);
             next_segment_id += 1;
-            let end = End::of_emptied_log(found.start);
+            let end = LogEnd::of_emptied_log(found.start);
             tail = Tail::create(
                 self.disk,
                 self.dir,
@@ -153,14 +153,16 @@ impl Resuming<'_> {
     }
 
     /// Writes the vote and the log's start to disk again, which also repairs a damaged copy.
-    fn resave_slots(found: &mut Resume) -> Result<(), Failure> {
+    fn resave_slots(found: &mut ExistingLog) -> Result<(), Failure> {
         let Recovered { vote, lost, .. } = &found.recovered;
-        found.vote_slots.save_twice(vote.as_deref().unwrap_or_default())?;
-        found.start_slots.save_twice(&found.start.encode(*lost))
+        found
+            .vote_slots
+            .save_and_sync_both(vote.as_deref().unwrap_or_default())?;
+        found.start_slots.save_and_sync_both(&found.start.encode(*lost))
     }
 
     /// Returns the file of the commit position, and creates it if necessary.
-    fn committed_slots(&self, found: &mut Resume) -> Result<Slots, Failure> {
+    fn committed_slots(&self, found: &mut ExistingLog) -> Result<Slots, Failure> {
         if let Some(slots) = found.committed_slots.take() {
             return Ok(slots);
         }
@@ -180,12 +182,15 @@ impl Resuming<'_> {
         Ok(slots)
     }
 
-    fn resume_tail(&self, found: &Resume) -> Result<Tail, Failure> {
+    fn resume_tail(&self, found: &ExistingLog) -> Result<Tail, Failure> {
         let segment = (found.segments.last()).expect("recovery refuses a log without segments");
         let header = &segment.header;
         let path = segment_path(self.dir, header.base_index);
         let file = with_context("open", &path, self.disk.open(&path))?;
-        let (len_bytes, (_, from)) = (segment.len_bytes, segment.nearest(found.scanned.flushed_end));
+        let (len_bytes, (_, from)) = (
+            segment.len_bytes,
+            segment.nearest_indexed_frame(found.scanned.flushed_end),
+        );
         // Truncate only if there are incomplete frames. Zeros after the last frame stay, because truncating the file
         // would also release its reserved disk space.
         if found.recovered.cut_bytes > 0 {
@@ -195,7 +200,7 @@ impl Resuming<'_> {
         rewrite(&path, &*file, 0, SEGMENT_HEADER_BYTES as u64)?;
         rewrite(&path, &*file, from, len_bytes)?;
         with_context("fsync", &path, file.sync_all())?;
-        let end = End {
+        let end = LogEnd {
             index: found.scanned.end_index,
             last_term: found.scanned.last_term,
             prefix_hash: found.scanned.prefix_hash,
@@ -208,11 +213,11 @@ impl Resuming<'_> {
 /// Writes the bytes `from..to` of a file again, unchanged. After a failed sync, the kernel may wrongly treat these
 /// bytes as saved, and the next sync would skip them.
 fn rewrite(path: &Path, file: &dyn DiskFile, from: u64, to: u64) -> Result<(), Failure> {
-    let mut buf = vec![0; COPY_BYTES];
+    let mut buf = vec![0; REWRITE_CHUNK_BYTES];
     let mut position = from;
     while position < to {
-        let left = usize::try_from(to - position).unwrap_or(COPY_BYTES);
-        let part = &mut buf[..left.min(COPY_BYTES)];
+        let left = usize::try_from(to - position).unwrap_or(REWRITE_CHUNK_BYTES);
+        let part = &mut buf[..left.min(REWRITE_CHUNK_BYTES)];
         with_context("read", path, file.read_at(part, position))?;
         with_context("write", path, file.write_at(part, position))?;
         position += part.len() as u64;

@@ -37,7 +37,7 @@ impl Writer {
 
     /// Starts a new segment, using the old segment's reserved space if necessary. The old segment cannot be deleted while it
     /// is the newest.
-    pub(crate) fn roll_anyhow(&mut self) -> Result<bool, Failure> {
+    pub(crate) fn roll_using_reserve(&mut self) -> Result<bool, Failure> {
         if self.roll()? {
             return Ok(true);
         }
@@ -52,7 +52,7 @@ impl Writer {
     }
 
     /// Gives up to `bytes` of the reserved space back to the file system.
-    pub(crate) fn lend(&mut self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn lend_reserved_space(&mut self, bytes: u64) -> Result<(), Failure> {
         let spare_bytes = self.tail.spare_bytes();
         let least_bytes = spare_bytes.min(self.options.reserve_bytes / 32);
         self.tail.release_reservation()?;
@@ -87,7 +87,12 @@ impl Writer {
         // A large reservation must last for several segments, so in that case start the next segment even on a full
         // disk.
         let is_large = demand.extra_bytes > 0 || demand.for_copies > reserve_bytes / 4;
-        let has_segment = !self.must_roll || if is_large { self.roll_anyhow() } else { self.roll() }?;
+        let has_segment = !self.must_roll
+            || if is_large {
+                self.roll_using_reserve()
+            } else {
+                self.roll()
+            }?;
         // Reserve little extra space if space is scarce. On a shared disk, another node may need it for its own reserve.
         let slack_bytes = reserve_bytes / if demand.is_scarce { 16 } else { 1 };
         let is_reserved = (has_segment || is_large)

@@ -12,7 +12,7 @@ use crate::{
     entry::StoredEntry,
     format::{
         ALIGN_BYTES, FRAME_HEADER_BYTES, FRAME_MAGIC, FrameHeader, FrameSeed, Mismatch, SEGMENT_HEADER_BYTES,
-        chain, check_padding, u32_at,
+        chain_hash, check_padding, u32_at,
     },
     segment::Segment,
     terms::TermRuns,
@@ -21,7 +21,7 @@ use crate::{
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// The result of scanning a segment up to its first invalid frame.
-pub(crate) struct Scanned {
+pub(crate) struct SegmentScan {
     /// The index after the last valid frame.
     pub(crate) end_index: u64,
     /// The position after the last valid frame.
@@ -35,7 +35,7 @@ pub(crate) struct Scanned {
 }
 
 /// A file that is read through one buffer.
-pub(crate) struct Window {
+pub(crate) struct BufferedFile {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     size_bytes: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Window {
     start: u64,
 }
 
-impl Window {
+impl BufferedFile {
     pub(crate) fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path)?;
         Ok(Self {
@@ -155,13 +155,13 @@ impl Window {
 /// Scans the frames of `segment`, which is still empty. Adds their positions to `segment` and their terms to `terms`.
 /// Skips damage in the entries below `first_index`, because these are purged.
 pub(crate) fn scan_frames(
-    window: &mut Window,
+    window: &mut BufferedFile,
     segment: &mut Segment,
     terms: &mut TermRuns,
     first_index: u64,
-) -> io::Result<Scanned> {
+) -> io::Result<SegmentScan> {
     let (header, seed) = (segment.header, segment.header.seed());
-    let mut scanned = Scanned {
+    let mut scanned = SegmentScan {
         end_index: header.base_index,
         len_bytes: SEGMENT_HEADER_BYTES as u64,
         last_term: header.base_term,
@@ -173,7 +173,7 @@ pub(crate) fn scan_frames(
         let position = scanned.len_bytes;
         let frame = match scan_frame(window, seed, position, &scanned)? {
             Ok(frame) => frame,
-            Err(mismatch) => match after_purged(window, seed, &scanned, first_index)? {
+            Err(mismatch) => match header_after_purged_damage(window, seed, &scanned, first_index)? {
                 Some((at, frame)) if at == position => frame,
                 Some((at, frame)) => {
                     segment.push_index_point(frame.index, at);
@@ -203,10 +203,10 @@ pub(crate) fn scan_frames(
 /// Finds where a scan can continue after an invalid frame that belongs to a purged entry. Returns the next valid frame
 /// header after `scanned`, with its position. If only the entry's bytes are damaged, that is the invalid frame's own
 /// header. Returns `None` if the invalid frame's entry is not purged, or if no fitting header follows.
-fn after_purged(
-    window: &mut Window,
+fn header_after_purged_damage(
+    window: &mut BufferedFile,
     seed: FrameSeed,
-    scanned: &Scanned,
+    scanned: &SegmentScan,
     first_index: u64,
 ) -> io::Result<Option<(u64, FrameHeader)>> {
     if scanned.end_index >= first_index {
@@ -222,10 +222,10 @@ fn after_purged(
 
 /// Checks the frame at `position`. The outer error is a failed read, and the inner error an invalid frame.
 fn scan_frame(
-    window: &mut Window,
+    window: &mut BufferedFile,
     seed: FrameSeed,
     position: u64,
-    before: &Scanned,
+    before: &SegmentScan,
 ) -> io::Result<Result<FrameHeader, Mismatch>> {
     let left = window.size_bytes - position;
     let header_bytes = window.get(position, FRAME_HEADER_BYTES)?;
@@ -251,7 +251,7 @@ fn scan_frame(
     let entry_end = entry_at + u64::from(frame.entry_len);
     let padding_bytes = frame.frame_bytes() - FRAME_HEADER_BYTES - frame.entry_len as usize;
     let padding = check_padding(window.get(entry_end, padding_bytes)?);
-    let hash = chain(before.prefix_hash, frame.index, frame.term, frame.entry_crc);
+    let hash = chain_hash(before.prefix_hash, frame.index, frame.term, frame.entry_crc);
     let chained = if hash == frame.prefix_hash {
         Ok(())
     } else {
@@ -271,7 +271,7 @@ fn scan_frame(
 /// Returns the highest `flushed_end` in the valid frame headers after `position`. All entries below it were flushed,
 /// even if some are damaged now.
 pub(crate) fn flushed_end_after(
-    window: &mut Window,
+    window: &mut BufferedFile,
     seed: FrameSeed,
     position: u64,
 ) -> io::Result<Option<u64>> {
@@ -284,7 +284,7 @@ pub(crate) fn flushed_end_after(
 }
 
 /// Returns whether the file contains only zeros from `position` on.
-pub(crate) fn is_zero_from(window: &mut Window, position: u64) -> io::Result<bool> {
+pub(crate) fn is_zero_from(window: &mut BufferedFile, position: u64) -> io::Result<bool> {
     let mut at = position;
     while at < window.size_bytes {
         let bytes = window.get(at, WINDOW_BYTES)?;

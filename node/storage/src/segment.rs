@@ -7,7 +7,7 @@ use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
 /// The minimum distance between two frames in the sparse index, in bytes.
 pub(crate) const SPARSE_INDEX_SPACING_BYTES: u64 = 64 << 10;
 const SUFFIX: &str = ".seg";
-const NAME_DIGITS: usize = 20;
+const FILE_NAME_DIGITS: usize = 20;
 
 /// Identifies a segment file within this process. A later file with the same name gets another id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Segment {
 
     /// Returns the index and position of the nearest indexed frame at or before the entry at `index`. If there is none,
     /// returns those of the segment's first frame.
-    pub(crate) fn nearest(&self, index: u64) -> (u64, u64) {
+    pub(crate) fn nearest_indexed_frame(&self, index: u64) -> (u64, u64) {
         let after = self
             .sparse_index
             .partition_point(|point| self.base_index + u64::from(point.index_from_base) <= index);
@@ -103,15 +103,15 @@ impl Segment {
     /// Estimates the position of the entry at `index`, which the segment must have. Between two frames of the sparse index, all
     /// entries count as equally large.
     pub(crate) fn estimate_position(&self, index: u64) -> u64 {
-        let (first, start) = self.nearest(index);
-        let next = self.points().find(|(at, _)| *at > index);
+        let (first, start) = self.nearest_indexed_frame(index);
+        let next = self.index_points().find(|(at, _)| *at > index);
         let (next, end) = next.unwrap_or((self.end_index, self.len_bytes));
         start + end.saturating_sub(start).min(SPARSE_INDEX_SPACING_BYTES) * (index - first) / (next - first)
     }
 
     /// Returns the first known file position that lies after all entries below `end_index`. A position is known if it
     /// is in the sparse index or is the segment's end.
-    pub(crate) fn end_of_stretch(&self, end_index: u64) -> u64 {
+    pub(crate) fn known_position_after(&self, end_index: u64) -> u64 {
         let after = self
             .sparse_index
             .partition_point(|point| self.base_index + u64::from(point.index_from_base) < end_index);
@@ -121,7 +121,7 @@ impl Segment {
     }
 
     /// Returns the index and the position of each frame in the sparse index.
-    pub(crate) fn points(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(crate) fn index_points(&self) -> impl Iterator<Item = (u64, u64)> {
         self.sparse_index.iter().map(|point| {
             (
                 self.base_index + u64::from(point.index_from_base),
@@ -140,13 +140,13 @@ impl Segment {
 
 /// Returns `<dir>/<base index in 20 digits>.seg`. The names sort in index order.
 pub(crate) fn segment_path(dir: &Path, base_index: u64) -> PathBuf {
-    dir.join(format!("{base_index:0NAME_DIGITS$}{SUFFIX}"))
+    dir.join(format!("{base_index:0FILE_NAME_DIGITS$}{SUFFIX}"))
 }
 
 /// Returns the base index from a segment's file name.
 pub(crate) fn parse_name(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
-    (digits.len() == NAME_DIGITS && digits.bytes().all(|byte| byte.is_ascii_digit()))
+    (digits.len() == FILE_NAME_DIGITS && digits.bytes().all(|byte| byte.is_ascii_digit()))
         .then(|| digits.parse().ok())?
 }
 
@@ -190,11 +190,11 @@ mod tests {
         for (step, index) in (10..20).enumerate() {
             segment.add_index_point(index, 128 + step as u64 * 40_000);
         }
-        assert_eq!(segment.nearest(10), (10, 128));
-        assert_eq!(segment.nearest(11), (10, 128));
-        assert_eq!(segment.nearest(12), (12, 80_128));
-        assert_eq!(segment.nearest(13), (12, 80_128));
+        assert_eq!(segment.nearest_indexed_frame(10), (10, 128));
+        assert_eq!(segment.nearest_indexed_frame(11), (10, 128));
+        assert_eq!(segment.nearest_indexed_frame(12), (12, 80_128));
+        assert_eq!(segment.nearest_indexed_frame(13), (12, 80_128));
         segment.truncate(80_128);
-        assert_eq!(segment.nearest(19), (10, 128));
+        assert_eq!(segment.nearest_indexed_frame(19), (10, 128));
     }
 }

@@ -37,7 +37,7 @@ const COMMIT_HINT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of commands in the queue.
 pub const QUEUE_COMMANDS: usize = 8192;
 
-/// A command for the writer. [`crate::Log`] creates it and [`crate::Writer::turn`] runs it.
+/// A command for the writer. [`crate::Log`] creates it and [`crate::Writer::run_command_batch`] runs it.
 pub struct Command(pub(crate) Task);
 
 pub(crate) enum Task {

@@ -3,7 +3,7 @@
 use crate::api::LogStats;
 
 /// The number of flushes that the percentiles cover.
-const WINDOW: usize = 1024;
+const PERCENTILE_WINDOW_FLUSHES: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct FlushTimes {
@@ -15,7 +15,7 @@ pub(crate) struct FlushTimes {
 
 impl FlushTimes {
     pub(crate) fn add(&mut self, elapsed_us: u64) {
-        let at = usize::try_from(self.count).map_or(0, |count| count % WINDOW);
+        let at = usize::try_from(self.count).map_or(0, |count| count % PERCENTILE_WINDOW_FLUSHES);
         self.count += 1;
         match self.recent_us.get_mut(at) {
             Some(slot) => *slot = elapsed_us,
@@ -50,7 +50,7 @@ mod tests {
     fn percentiles_cover_only_the_newest_flushes() {
         let mut times = FlushTimes::default();
         assert_eq!(times.summary(), LogStats::default());
-        for _ in 0..WINDOW {
+        for _ in 0..PERCENTILE_WINDOW_FLUSHES {
             times.add(1_000_000);
         }
         for us in 1..=1024 {

@@ -17,7 +17,7 @@ use std::{
 use crate::{
     disk::Disk,
     format::{SegmentHeader, u64_at},
-    scan::Scanned,
+    scan::SegmentScan,
     segment::{Segment, parse_name, segment_path},
     terms::TermRuns,
 };
@@ -30,7 +30,7 @@ pub(crate) fn path(dir: &Path, base_index: u64) -> PathBuf {
 }
 
 /// Returns the base index from a summary's file name.
-pub(crate) fn base_of(name: &str) -> Option<u64> {
+pub(crate) fn parse_base_index(name: &str) -> Option<u64> {
     parse_name(&format!("{}.seg", name.strip_suffix(".sum")?))
 }
 
@@ -44,12 +44,12 @@ pub(crate) fn remove(disk: &dyn Disk, segment: &Path) -> io::Result<()> {
 
 /// Writes the summary file of `segment`. Returns whether the write succeeded.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &TermRuns) -> bool {
-    let terms = terms.within(segment.base_index, segment.end_index);
+    let terms = terms.runs_within(segment.base_index, segment.end_index);
     let ends = [
         (segment.end_index, segment.end_hash),
         (segment.len_bytes, terms.len() as u64),
     ];
-    let pairs = ends.into_iter().chain(terms).chain(segment.points());
+    let pairs = ends.into_iter().chain(terms).chain(segment.index_points());
     let mut bytes = segment.header.encode().to_vec();
     bytes.extend(pairs.flat_map(<[u64; 2]>::from).flat_map(u64::to_le_bytes));
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
@@ -62,7 +62,7 @@ pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &Term
 }
 
 /// Returns what follows the header in the summary of `segment`, or `None` if the summary is missing or damaged.
-pub(crate) fn pairs(disk: &dyn Disk, dir: &Path, segment: &Segment) -> Option<Vec<u8>> {
+pub(crate) fn read_summary_body(disk: &dyn Disk, dir: &Path, segment: &Segment) -> Option<Vec<u8>> {
     let file = disk.open(&path(dir, segment.base_index)).ok()?;
     let bytes = (file.size_bytes().ok()? <= MAX_BYTES).then(|| file.read_all().ok())??;
     let (bytes, _) = bytes
@@ -80,8 +80,8 @@ pub(crate) fn read(
     file_bytes: u64,
     next: &SegmentHeader,
     terms: &mut TermRuns,
-) -> Option<Scanned> {
-    let bytes = pairs(disk, dir, segment)?;
+) -> Option<SegmentScan> {
+    let bytes = read_summary_body(disk, dir, segment)?;
     let mut pairs = bytes
         .chunks_exact(16)
         .map(|pair| (u64_at(pair, 0), u64_at(pair, 8)));
@@ -97,7 +97,7 @@ pub(crate) fn read(
         }
     }
     (segment.len_bytes, (segment.end_index, segment.end_hash)) = (len_bytes, end);
-    Some(Scanned {
+    Some(SegmentScan {
         end_index: next.base_index,
         len_bytes,
         last_term: next.base_term,

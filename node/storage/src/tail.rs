@@ -14,7 +14,8 @@ use crate::{
     entry::{Stamp, StoredEntry},
     failure::{Failure, with_context},
     format::{
-        FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain, frame_bytes,
+        FRAME_HEADER_BYTES, FrameHeader, FrameSeed, SEGMENT_HEADER_BYTES, SegmentHeader, chain_hash,
+        frame_bytes,
     },
     segment::{SPARSE_INDEX_SPACING_BYTES, Segment, SegmentId, segment_path},
     vote::Start,
@@ -46,12 +47,12 @@ pub(crate) struct Tail {
     /// The size of all frames since the last sync.
     unsynced_bytes: u64,
     /// The end of the log after the last entry, whether that entry is buffered or written.
-    pub(crate) end: End,
+    pub(crate) end: LogEnd,
 }
 
 /// Describes the end of the log. The header of the next segment stores these values.
 #[derive(Clone, Copy)]
-pub(crate) struct End {
+pub(crate) struct LogEnd {
     pub(crate) index: u64,
     pub(crate) last_term: u64,
     pub(crate) prefix_hash: u64,
@@ -59,7 +60,7 @@ pub(crate) struct End {
     pub(crate) chain_from: u64,
 }
 
-impl End {
+impl LogEnd {
     /// Returns the end of a log that has no entries and no hash of earlier ones.
     pub(crate) fn of_emptied_log(start: Start) -> Self {
         Self {
@@ -103,7 +104,7 @@ impl Tail {
         stamp: Stamp,
         version: u32,
         id: SegmentId,
-        end: End,
+        end: LogEnd,
         reserve_bytes: u64,
     ) -> Result<Self, Failure> {
         let path = segment_path(dir, end.index);
@@ -144,7 +145,7 @@ impl Tail {
         Ok(())
     }
 
-    fn fits(&mut self, ahead_bytes: u64) -> Result<bool, Failure> {
+    fn reserve_if_space(&mut self, ahead_bytes: u64) -> Result<bool, Failure> {
         match self.reserve_exactly(ahead_bytes) {
             Err(failure) if failure.is_full() => Ok(false),
             reserved => reserved.map(|()| true),
@@ -159,8 +160,8 @@ impl Tail {
     /// reserved for this file.
     pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
         if self.spare_bytes() >= ahead_bytes
-            || (slack_bytes > 0 && self.fits(ahead_bytes + slack_bytes)?)
-            || self.fits(ahead_bytes)?
+            || (slack_bytes > 0 && self.reserve_if_space(ahead_bytes + slack_bytes)?)
+            || self.reserve_if_space(ahead_bytes)?
         {
             return Ok(true);
         }
@@ -168,7 +169,7 @@ impl Tail {
         let step = (ahead_bytes / 64).clamp(1, RESERVE_STEP_BYTES);
         let (mut too_many, mut tried) = (ahead_bytes, self.spare_bytes() + step);
         while tried < too_many {
-            if !self.fits(tried)? {
+            if !self.reserve_if_space(tried)? {
                 too_many = tried;
             }
             tried = self
@@ -210,7 +211,7 @@ impl Tail {
         path: PathBuf,
         file: Arc<dyn DiskFile>,
         segment: &Segment,
-        end: End,
+        end: LogEnd,
     ) -> Result<Self, Failure> {
         let appender = Appender::open(disk, &path, &file, segment.len_bytes);
         Ok(Self {
@@ -229,7 +230,12 @@ impl Tail {
     }
 
     /// Opens the file of `segment`, and continues it like [`Self::resume`].
-    pub(crate) fn reopen(disk: &dyn Disk, dir: &Path, segment: &Segment, end: End) -> Result<Self, Failure> {
+    pub(crate) fn reopen(
+        disk: &dyn Disk,
+        dir: &Path,
+        segment: &Segment,
+        end: LogEnd,
+    ) -> Result<Self, Failure> {
         let path = segment_path(dir, segment.base_index);
         let file = with_context("open", &path, disk.open(&path))?;
         Self::resume(disk, path, file, segment, end)
@@ -259,7 +265,7 @@ impl Tail {
             "an entry is flushed only after it is written"
         );
         let entry_crc = crc32c::crc32c(&entry.bytes);
-        let prefix_hash = chain(self.end.prefix_hash, entry.index, entry.term, entry_crc);
+        let prefix_hash = chain_hash(self.end.prefix_hash, entry.index, entry.term, entry_crc);
         let header = FrameHeader {
             entry_len: u32::try_from(entry.bytes.len()).unwrap_or(u32::MAX),
             index: entry.index,
@@ -285,7 +291,7 @@ impl Tail {
         self.end.last_term = entry.term;
         self.end.prefix_hash = prefix_hash;
         if self.appender.pending_bytes() >= WRITE_CHUNK_BYTES {
-            self.write_out(0)?;
+            self.write_buffered_frames(0)?;
         }
         Ok(())
     }
@@ -301,10 +307,10 @@ impl Tail {
         (end + fill_bytes).min(self.reserved_bytes).saturating_sub(end)
     }
 
-    fn write_out(&mut self, zeros: u64) -> Result<(), Failure> {
+    fn write_buffered_frames(&mut self, zeros: u64) -> Result<(), Failure> {
         if self.appender.pending_bytes() > 0 {
             let written = self.appender.write(usize::try_from(zeros).unwrap_or(0));
-            let end = with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
+            let end = with_context("write", &self.path, written).map_err(Failure::mark_repeatable)?;
             self.filled_bytes = self.filled_bytes.max(end);
         }
         Ok(())
@@ -317,7 +323,7 @@ impl Tail {
             return Ok(None);
         }
         let start_us = disk.now_us();
-        self.write_out(self.zeros_ahead(fill_bytes))?;
+        self.write_buffered_frames(self.zeros_ahead(fill_bytes))?;
         with_context("fdatasync", &self.path, self.file.sync_data())?;
         let elapsed_us = disk.now_us().saturating_sub(start_us);
         Ok(Some((std::mem::take(&mut self.unsynced_bytes), elapsed_us)))

@@ -41,7 +41,7 @@ impl TermRuns {
     }
 
     /// Returns the first index and the term of each run in `from..to`, which must exist.
-    pub(crate) fn within(&self, from: u64, to: u64) -> Vec<(u64, u64)> {
+    pub(crate) fn runs_within(&self, from: u64, to: u64) -> Vec<(u64, u64)> {
         let next = self.runs.partition_point(|(start, _)| *start <= from);
         let runs = self.runs.range(next.saturating_sub(1)..);
         let runs = runs.map(|(start, term)| ((*start).max(from), *term));
@@ -64,9 +64,9 @@ mod tests {
             terms(&runs),
             [None, Some(1), Some(1), Some(2), Some(2), Some(5), Some(5)]
         );
-        assert_eq!(runs.within(4, 7), [(4, 1), (5, 2)]);
-        assert_eq!(runs.within(7, 8), [(7, 5)]);
-        assert_eq!(runs.within(7, 7), []);
+        assert_eq!(runs.runs_within(4, 7), [(4, 1), (5, 2)]);
+        assert_eq!(runs.runs_within(7, 8), [(7, 5)]);
+        assert_eq!(runs.runs_within(7, 7), []);
         runs.truncate(7);
         runs.push(7, 6);
         assert_eq!(runs.get(7), Some(6));

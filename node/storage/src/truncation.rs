@@ -12,7 +12,7 @@ use crate::{
     format::SEGMENT_HEADER_BYTES,
     reader::{FrameRange, find_end_of},
     segment::{Segment, position_of, segment_path},
-    tail::{End, Tail},
+    tail::{LogEnd, Tail},
     vote::Start,
     writer::Writer,
 };
@@ -52,14 +52,18 @@ impl Writer {
         let path = segment_path(&self.dir, segment.base_index);
         let file = self.shared.open_files.get(&*self.disk, segment.id, &path);
         let file = with_context("open", &path, file)?;
-        let (len_bytes, end) = with_context("read", &path, Self::end_at(&*file, &segment, &path, end_index))?;
+        let (len_bytes, end) = with_context(
+            "read",
+            &path,
+            Self::end_after_truncation(&*file, &segment, &path, end_index),
+        )?;
         let mut removed = self.shared.lock().state.truncate_segments(segment.id, len_bytes);
         while let Some(removed) = removed.pop() {
             self.shared.open_files.forget(removed.id);
             let path = segment_path(&self.dir, removed.base_index);
             self.unlink_segment(&path)?;
         }
-        with_context("truncate", &path, file.set_len(len_bytes)).map_err(Failure::of_repeatable_write)?;
+        with_context("truncate", &path, file.set_len(len_bytes)).map_err(Failure::mark_repeatable)?;
         with_context("fsync", &path, file.sync_all())?;
         let mut segment = segment;
         segment.len_bytes = len_bytes;
@@ -69,9 +73,14 @@ impl Writer {
     }
 
     /// Returns the length in bytes that the segment keeps, and the new end of the log.
-    fn end_at(file: &dyn DiskFile, segment: &Segment, path: &Path, end_index: u64) -> io::Result<(u64, End)> {
+    fn end_after_truncation(
+        file: &dyn DiskFile,
+        segment: &Segment,
+        path: &Path,
+        end_index: u64,
+    ) -> io::Result<(u64, LogEnd)> {
         let header = segment.header;
-        let mut end = End {
+        let mut end = LogEnd {
             index: end_index,
             last_term: header.base_term,
             prefix_hash: header.prefix_hash,
@@ -80,7 +89,7 @@ impl Writer {
         if end_index == segment.base_index {
             return Ok((SEGMENT_HEADER_BYTES as u64, end));
         }
-        let range = FrameRange::from(segment, path, end_index - 1);
+        let range = FrameRange::starting_near(segment, path, end_index - 1);
         let (len_bytes, last) = find_end_of(file, range, end_index - 1)?;
         end.last_term = last.term;
         end.prefix_hash = last.prefix_hash;
@@ -107,7 +116,7 @@ impl Writer {
         let kept_from = position_of(&locked.state.segments, first_index).unwrap_or(0);
         let removed: Vec<Segment> = locked.state.segments.drain(..kept_from).collect();
         drop(locked);
-        self.forget(removed);
+        self.queue_for_unlink(removed);
         Ok(())
     }
 
@@ -123,7 +132,7 @@ impl Writer {
             .next_chain
             .take()
             .filter(|mark| mark.index + 1 == index && Some(mark.term) == start.purged_term);
-        let end = End {
+        let end = LogEnd {
             index,
             last_term: start.purged_term.unwrap_or(0),
             prefix_hash: continued.map_or(0, |mark| mark.hash),
@@ -142,11 +151,11 @@ impl Writer {
         self.flushed_end = index;
         self.terms.clear();
         self.shared.lock().state.flushed(&self.tail, &[]);
-        self.forget(removed);
+        self.queue_for_unlink(removed);
         Ok(())
     }
 
-    fn forget(&mut self, removed: Vec<Segment>) {
+    fn queue_for_unlink(&mut self, removed: Vec<Segment>) {
         for segment in removed {
             self.shared.open_files.forget(segment.id);
             self.purged_files
@@ -176,7 +185,7 @@ impl Writer {
             self.unlink_segment(&path)?;
             let demand = &mut self.shared.lock().demand;
             demand.copied_bytes = demand.copied_bytes.saturating_sub(len_bytes);
-            demand.note_purged(0);
+            demand.set_purged_bytes(0);
         }
         Ok(())
     }

@@ -26,8 +26,8 @@ const SLOT_MAGIC: u32 = u32::from_le_bytes(*b"WSLT");
 pub(crate) const SLOT_BYTES: usize = 128;
 const SLOT_SPACING_BYTES: u64 = 4096;
 const FILE_BYTES: u64 = 2 * SLOT_SPACING_BYTES;
-const VERSION_AT: usize = 4;
-const PAYLOAD_AT: usize = 48;
+const VERSION_OFFSET: usize = 4;
+const PAYLOAD_OFFSET: usize = 48;
 /// The payload length that a start record declares. A [`LostTail`] is stored after these bytes, where earlier releases
 /// ignore it.
 const START_BYTES: usize = 32;
@@ -142,10 +142,10 @@ impl Slots {
             // only the copy is valid, treat it as if it had the next sequence number, which selects the copy's slot.
             let decoded = decode(&bytes, kind, stamp);
             *valid = decoded.is_ok().then_some(bytes);
-            match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {
+            match decoded.map(|(sequence, payload)| ((sequence, slot_position(sequence) == at), payload)) {
                 Ok((sequence, payload)) if newest.as_ref().is_none_or(|(best, _)| *best < sequence) => {
                     newest = Some((sequence, payload));
-                    version = u32_at(&bytes, VERSION_AT);
+                    version = u32_at(&bytes, VERSION_OFFSET);
                 }
                 Ok(_) => {}
                 Err(error) => mismatch = error.into_torn(&path, stamp)?,
@@ -175,7 +175,7 @@ impl Slots {
         let sequence = self.sequence + 1;
         let slot = encode(self.version, self.kind, self.stamp, sequence, payload);
         let written = self.write_slot(slot, sequence);
-        with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
+        with_context("write", &self.path, written).map_err(Failure::mark_repeatable)?;
         // Advance the sequence only after a successful write. After a failed write, the next write must use the same
         // slot again, because the other slot has the newest record.
         self.sequence = sequence;
@@ -183,8 +183,8 @@ impl Slots {
     }
 
     fn write_slot(&mut self, slot: [u8; SLOT_BYTES], sequence: u64) -> io::Result<()> {
-        self.file.write_at(&slot, position(sequence))?;
-        self.written[usize::from(position(sequence) > 0)] = slot;
+        self.file.write_at(&slot, slot_position(sequence))?;
+        self.written[usize::from(slot_position(sequence) > 0)] = slot;
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl Slots {
     }
 
     /// Like [`Slots::save`], but also syncs the copy.
-    pub(crate) fn save_twice(&mut self, payload: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn save_and_sync_both(&mut self, payload: &[u8]) -> Result<(), Failure> {
         self.save(payload)?;
         self.sync()
     }
@@ -240,7 +240,7 @@ fn replace(
     Ok(file)
 }
 
-fn position(sequence: u64) -> u64 {
+fn slot_position(sequence: u64) -> u64 {
     (sequence % 2) * SLOT_SPACING_BYTES
 }
 
@@ -260,7 +260,7 @@ fn encode(version: u32, kind: SlotKind, stamp: Stamp, sequence: u64, payload: &[
     out[32..36].copy_from_slice(&stamp.group.to_le_bytes());
     out[36..40].copy_from_slice(&(kind as u32).to_le_bytes());
     out[40..44].copy_from_slice(&len.to_le_bytes());
-    out[PAYLOAD_AT..PAYLOAD_AT + payload.len()].copy_from_slice(payload);
+    out[PAYLOAD_OFFSET..PAYLOAD_OFFSET + payload.len()].copy_from_slice(payload);
     let crc = crc32c::crc32c(&out[..124]);
     out[124..128].copy_from_slice(&crc.to_le_bytes());
     out
@@ -274,7 +274,7 @@ fn decode(bytes: &[u8; SLOT_BYTES], kind: SlotKind, expected: Stamp) -> Result<(
         return Err(torn(&format!("slot magic {SLOT_MAGIC:08x}"), magic));
     }
     check_crc("slot", crc32c::crc32c(&bytes[..124]), u32_at(bytes, 124)).map_err(HeaderError::Torn)?;
-    let version = u32_at(bytes, VERSION_AT);
+    let version = u32_at(bytes, VERSION_OFFSET);
     if !(FIRST_VERSION..=NEWEST_VERSION).contains(&version) {
         return Err(HeaderError::Version(version));
     }
@@ -300,7 +300,7 @@ fn decode(bytes: &[u8; SLOT_BYTES], kind: SlotKind, expected: Stamp) -> Result<(
     }
     Ok((
         u64_at(bytes, 8),
-        Bytes::copy_from_slice(&bytes[PAYLOAD_AT..PAYLOAD_AT + len]),
+        Bytes::copy_from_slice(&bytes[PAYLOAD_OFFSET..PAYLOAD_OFFSET + len]),
     ))
 }
 

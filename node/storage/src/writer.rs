@@ -20,7 +20,7 @@ use crate::{
     lost_tail::LostTail,
     segment::{Segment, SegmentId},
     shared::{Command, DISK_SPACE_CHECK_INTERVAL, Phase, Shared, Task},
-    tail::{End, Tail},
+    tail::{LogEnd, Tail},
     terms::TermRuns,
     vote::{Committed, SLOT_BYTES, Slots, Start},
 };
@@ -45,7 +45,7 @@ pub struct Writer {
     /// All entries below this index are synced. Each frame stores this value, so that recovery can distinguish a
     /// damaged entry from an entry that a crash cut off.
     pub(crate) flushed_end: u64,
-    /// The commands that have been passed to [`Writer::turn`] and are not finished yet.
+    /// The commands that have been passed to [`Writer::run_command_batch`] and are not finished yet.
     pub(crate) waiting: VecDeque<Task>,
     /// Callbacks of appends whose frames are not synced yet.
     pub(crate) staged: VecDeque<Done>,
@@ -60,10 +60,10 @@ pub struct Writer {
 
 impl Writer {
     /// Runs all queued commands. Returns `false` if there was nothing to do.
-    pub fn take_turn(&mut self) -> bool {
+    pub fn run_queued_commands(&mut self) -> bool {
         let commands = self.shared.take();
         let busy = !commands.is_empty() || self.has_purged_files();
-        self.turn(commands);
+        self.run_command_batch(commands);
         busy
     }
 
@@ -79,26 +79,26 @@ impl Writer {
     }
 
     /// Returns whether the log has failed, or is closed and has no commands left. The caller must then call
-    /// [`Writer::finish`].
+    /// [`Writer::check_finish`].
     pub fn is_done(&self) -> bool {
         let locked = self.shared.lock();
         self.failed || (locked.phase != Phase::Open && !locked.has_work())
     }
 
     /// Runs `commands` in order and calls every callback.
-    pub fn turn(&mut self, commands: Vec<Command>) {
+    pub fn run_command_batch(&mut self, commands: Vec<Command>) {
         self.waiting
             .extend(commands.into_iter().map(|Command(task)| task));
         if self.failed {
             let error = self.shared.lock().phase.check();
             if let Err(error) = error {
-                self.refuse(error.kind(), &error.to_string());
+                self.fail_waiting_callbacks(error.kind(), &error.to_string());
             }
         } else if let Err(failure) = self.run() {
             if failure.waits_for_space() {
                 self.report_disk_space(false, 0);
             } else {
-                self.poison(failure.kind(), &failure.to_string());
+                self.fail_log(failure.kind(), &failure.to_string());
             }
         }
     }
@@ -164,11 +164,11 @@ impl Writer {
             }
             Task::Roll => {
                 if self.tail.end.index > self.tail.header.base_index {
-                    self.roll_anyhow()?;
+                    self.roll_using_reserve()?;
                 }
                 Ok(())
             }
-            Task::Lend { bytes, .. } => self.lend(*bytes),
+            Task::Lend { bytes, .. } => self.lend_reserved_space(*bytes),
             // A probe is left out of the flush statistics, which cover only the log's own writes.
             Task::Probe { .. } => self.start_slots.save(&self.start.encode(self.lost)),
             Task::Committed { term, index } => self.save_committed(*term, *index),
@@ -261,7 +261,7 @@ impl Writer {
     }
 
     /// Continues in a new segment with `reserve_bytes` of reserved disk space. All earlier entries must be flushed.
-    pub(crate) fn open_segment(&mut self, end: End, reserve_bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn open_segment(&mut self, end: LogEnd, reserve_bytes: u64) -> Result<(), Failure> {
         let id = SegmentId(self.next_segment_id);
         self.next_segment_id += 1;
         let (stamp, version) = (self.options.stamp, self.start_slots.version);
@@ -283,26 +283,26 @@ impl Writer {
             return;
         }
         if let Err(failure) = self.committed.sync() {
-            self.poison(failure.kind(), &failure.to_string());
+            self.fail_log(failure.kind(), &failure.to_string());
         }
-        self.refuse(
+        self.fail_waiting_callbacks(
             io::ErrorKind::StorageFull,
             "the log was closed while the disk was full",
         );
     }
 
     /// Ends the log after an error. All commands that are not acknowledged yet fail with this error.
-    pub(crate) fn poison(&mut self, kind: io::ErrorKind, error: &str) {
+    pub(crate) fn fail_log(&mut self, kind: io::ErrorKind, error: &str) {
         self.failed = true;
         if let Some(queued) = self.shared.fail(error) {
             self.waiting.extend(queued);
             self.observer.failed(error);
         }
-        self.refuse(kind, error);
+        self.fail_waiting_callbacks(kind, error);
     }
 
     /// Calls all waiting callbacks, in order, with an error.
-    fn refuse(&mut self, kind: io::ErrorKind, error: &str) {
+    fn fail_waiting_callbacks(&mut self, kind: io::ErrorKind, error: &str) {
         let staged = mem::take(&mut self.staged).into_iter();
         let waiting = mem::take(&mut self.waiting)
             .into_iter()

@@ -7,13 +7,13 @@ use crate::writer::Writer;
 pub(crate) fn start(writer: Writer) -> io::Result<thread::JoinHandle<()>> {
     thread::Builder::new()
         .name("log-writer".to_owned())
-        .spawn(move || run(Guard(writer)))
+        .spawn(move || run(PanicGuard(writer)))
 }
 
-fn run(mut guard: Guard) {
+fn run(mut guard: PanicGuard) {
     let writer = &mut guard.0;
     while let Some(commands) = writer.shared.wait_and_take(writer.has_purged_files()) {
-        writer.turn(commands);
+        writer.run_command_batch(commands);
         if writer.failed {
             break;
         }
@@ -22,13 +22,13 @@ fn run(mut guard: Guard) {
 }
 
 /// Marks the log as failed if the writer's thread panics, so that the waiting callbacks get an error.
-struct Guard(Writer);
+struct PanicGuard(Writer);
 
-impl Drop for Guard {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
             self.0
-                .poison(io::ErrorKind::Other, "the log's writer thread panicked");
+                .fail_log(io::ErrorKind::Other, "the log's writer thread panicked");
         }
     }
 }

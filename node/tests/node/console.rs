@@ -7,18 +7,18 @@ use wiber_node::logging;
 use wiber_telemetry::log::{LogFormat, colours_allowed};
 
 /// Set for the process that installs the log output.
-const ALONE: &str = "WIBER_TEST_ALONE";
+const CHILD_PROCESS_VARIABLE: &str = "WIBER_TEST_ALONE";
 
 /// The logger captures the lines and panics of all threads, so this test reruns itself in a process without other
 /// tests.
 #[test]
 fn log_lines_and_panics_are_written_to_the_file() {
-    if env::var_os(ALONE).is_some() {
+    if env::var_os(CHILD_PROCESS_VARIABLE).is_some() {
         return check_log_output();
     }
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", "console::log_lines_and_panics_are_written_to_the_file"])
-        .env(ALONE, "1")
+        .env(CHILD_PROCESS_VARIABLE, "1")
         .output()
         .unwrap();
     let report = String::from_utf8_lossy(&output.stdout);

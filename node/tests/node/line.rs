@@ -25,6 +25,6 @@ mod writes;
 use crate::support::cluster::Cluster;
 
 /// Starts a cluster of one node, which is enough for most tests of the line protocol.
-fn one() -> Cluster {
+fn start_single_node() -> Cluster {
     Cluster::start(1)
 }

@@ -7,7 +7,7 @@
 use crate::support::{cluster::Cluster, conn::Conn};
 
 const DOCUMENT: &str = include_str!("../../../docs/protocol.md");
-const FENCE: &str = "```";
+const CODE_FENCE: &str = "```";
 
 /// Returns whether `line` matches `pattern`, in which each `…` stands for any text.
 fn matches_pattern(pattern: &str, line: &str) -> bool {
@@ -33,7 +33,7 @@ fn matches_pattern(pattern: &str, line: &str) -> bool {
 
 /// Sends the commands of an example and checks the answers of the node.
 #[track_caller]
-fn run(block: &[&str], conn: &mut Conn) {
+fn run_example(block: &[&str], conn: &mut Conn) {
     let mut rest = block;
     while !rest.is_empty() {
         let sent = rest.iter().take_while(|line| line.starts_with("> ")).count();
@@ -72,8 +72,8 @@ fn the_examples_of_the_protocol_documentation_are_correct() {
         if line != "```wiber" {
             continue;
         }
-        let block: Vec<&str> = lines.by_ref().take_while(|line| *line != FENCE).collect();
-        run(&block, &mut cluster.conn(0));
+        let block: Vec<&str> = lines.by_ref().take_while(|line| *line != CODE_FENCE).collect();
+        run_example(&block, &mut cluster.conn(0));
         blocks += 1;
     }
     assert!(blocks > 5, "the document has only {blocks} examples");

@@ -14,7 +14,7 @@ use serde_json::Value;
 use wiber_folder::restore;
 use wiber_protocol::config::ClusterConfig;
 
-use crate::support::{backup::Backup, cluster::Cluster, conn::Conn, rows::record};
+use crate::support::{backup::Backup, cluster::Cluster, conn::Conn, rows::parse_record};
 
 /// Makes a backup of a cluster, ends the cluster, and restores the backup as a new cluster of `count` nodes.
 fn restored_from(released: Cluster, count: usize) -> Cluster {
@@ -26,7 +26,7 @@ fn restored_from(released: Cluster, count: usize) -> Cluster {
 }
 
 fn restored_from_file(backup: &Path, count: usize) -> Cluster {
-    let mut cluster = Cluster::of(count);
+    let mut cluster = Cluster::with_nodes(count);
     cluster.open_nats_ports();
     let config = fs::read(cluster.config()).expect("a configuration");
     let config = ClusterConfig::parse_bytes(&config, "cluster.yaml").expect("a configuration");
@@ -37,7 +37,7 @@ fn restored_from_file(backup: &Path, count: usize) -> Cluster {
         &config.nodes[0],
         &config,
         &cluster.data_root(),
-        restore::Existing::Refuse,
+        restore::ExistingDataPolicy::Refuse,
         0,
     )
     .expect("a backup");
@@ -54,7 +54,7 @@ fn read_topic(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
     loop {
         let mut line = conn.ask(&format!("READ {topic} --from {next} --limit 10000"));
         while line.starts_with("RECORD ") {
-            records.push(record(&line));
+            records.push(parse_record(&line));
             line = conn.line();
         }
         let end = line.strip_prefix("OK read_end ").expect(&line);
@@ -89,15 +89,15 @@ pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
 /// Joins a group of a topic with the texts `job <offset>`, and waits for `count` records.
 /// Returns the offset and the delivery attempt of each record.
 #[track_caller]
-fn deliveries(cluster: &Cluster, topic: &str, group: &str, count: usize) -> Vec<(u64, u64)> {
+fn receive_deliveries(cluster: &Cluster, topic: &str, group: &str, count: usize) -> Vec<(u64, u64)> {
     let mut member = cluster.conn(cluster.wait_for_leader());
-    member.check(
+    member.check_answer(
         &format!("SUBSCRIBE {topic} --group {group} --max-in-flight {count} --ack-timeout 60000"),
         &format!("OK subscribed {topic} group {group}"),
     );
     (0..count)
         .map(|_| {
-            let record = record(&member.line());
+            let record = parse_record(&member.line());
             let number = |key: &str| record[key].as_u64().expect("a number");
             assert_eq!(record["text"], format!("job {}", number("offset")));
             (number("offset"), number("delivery"))

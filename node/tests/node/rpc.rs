@@ -48,7 +48,7 @@ fn call(port: u16, from: RaftId, request: Request) -> Response {
 /// deleted. The cluster must not make it a voter, and must still accept a new node with the same name.
 #[test]
 fn a_learner_that_disappeared_gets_no_vote_and_does_not_block_the_next_one() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     // Start in log format 1, because the disappearing node reports no version and so counts as a node of the first
     // release.
     for at in 0..3 {

@@ -29,19 +29,19 @@ fn assert_refused(command: &mut Command, words: &[&str]) {
     }
 }
 
-fn node(id: &str, config: &Path, data_root: &Path) -> Command {
+fn real_node_command(id: &str, config: &Path, data_root: &Path) -> Command {
     node_command(Path::new(NODE), id, config, data_root)
 }
 
 #[test]
 fn an_unknown_id_is_refused() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with_nodes(3);
     assert_refused(
-        &mut node("n9", &cluster.config(), &cluster.data_root()),
+        &mut real_node_command("n9", &cluster.config(), &cluster.data_root()),
         &["n9", "n1, n2, n3"],
     );
     assert_refused(
-        &mut node("../n1", &cluster.config(), &cluster.data_root()),
+        &mut real_node_command("../n1", &cluster.config(), &cluster.data_root()),
         &["../n1"],
     );
     assert!(!cluster.data_root().exists());
@@ -49,14 +49,14 @@ fn an_unknown_id_is_refused() {
 
 #[test]
 fn a_missing_option_or_file_is_refused() {
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::with_nodes(1);
     assert_refused(&mut Command::new(NODE), &["--id"]);
     assert_refused(
-        node("n1", &cluster.config(), &cluster.data_root()).arg("--nonsense"),
+        real_node_command("n1", &cluster.config(), &cluster.data_root()).arg("--nonsense"),
         &["--nonsense"],
     );
     assert_refused(
-        &mut node("n1", Path::new("no/such.yaml"), &cluster.data_root()),
+        &mut real_node_command("n1", Path::new("no/such.yaml"), &cluster.data_root()),
         &["no/such.yaml"],
     );
     assert!(!cluster.data_root().exists());
@@ -97,7 +97,7 @@ fn a_bad_configuration_is_refused_with_file_and_line() {
     for (text, line) in cases {
         fs::write(&config, text).expect("a configuration");
         assert_refused(
-            &mut node("n1", &config, &data_root),
+            &mut real_node_command("n1", &config, &data_root),
             &[&format!("{}:{line}: ", config.display())],
         );
         assert!(
@@ -109,7 +109,7 @@ fn a_bad_configuration_is_refused_with_file_and_line() {
 
 #[test]
 fn a_port_in_use_is_refused() {
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::with_nodes(1);
     for port in [
         cluster.port(0),
         cluster.port(0) + 100,
@@ -118,7 +118,7 @@ fn a_port_in_use_is_refused() {
     ] {
         let _taken = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         assert_refused(
-            &mut node("n1", &cluster.config(), &cluster.data_root()),
+            &mut real_node_command("n1", &cluster.config(), &cluster.data_root()),
             &[&port.to_string()],
         );
         assert!(!cluster.data_root().exists(), "the node created files");
@@ -129,9 +129,9 @@ fn a_port_in_use_is_refused() {
 fn a_second_process_on_a_data_directory_is_refused_and_the_first_continues() {
     let cluster = Cluster::start(1);
     // The second process gets other ports, so that only its data directory is in use.
-    let elsewhere = Cluster::of(1);
+    let elsewhere = Cluster::with_nodes(1);
     assert_refused(
-        &mut node("n1", &elsewhere.config(), &cluster.data_root()),
+        &mut real_node_command("n1", &elsewhere.config(), &cluster.data_root()),
         &[&cluster.node_folder(0).display().to_string()],
     );
     let answer = cluster.conn(0).ask("PUB t a");
@@ -155,8 +155,8 @@ fn a_node_creates_files_only_in_its_own_directory() {
 
 #[test]
 fn nats_settings_that_cannot_work_are_refused() {
-    let cluster = Cluster::of(1);
-    let command = || node("n1", &cluster.config(), &cluster.data_root());
+    let cluster = Cluster::with_nodes(1);
+    let command = || real_node_command("n1", &cluster.config(), &cluster.data_root());
     assert_refused(
         command().env("WIBER_NATS_LISTEN", "127.0.0.1:4222"),
         &["without a port"],

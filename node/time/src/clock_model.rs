@@ -1,22 +1,22 @@
 //! A clock model is a straight line that converts a node's monotonic clock to cluster time.
 //!
-//! Each node sends its model to its peers. The model's rate changes only slowly ([`BEND_PPB_PER_S`]), so the peers can
+//! Each node sends its model to its peers. The model's rate changes only slowly ([`MAX_RATE_CHANGE_PPB_PER_S`]), so the peers can
 //! use their copy for a while.
 
-use crate::{Interval, MS, Now, SECOND, drifted};
+use crate::{Interval, MS, Now, SECOND, drift_offset_ns};
 
 /// Maximum change of a clock model's rate within one second, in parts per 10⁹.
-pub const BEND_PPB_PER_S: i64 = 20_000;
+pub const MAX_RATE_CHANGE_PPB_PER_S: i64 = 20_000;
 /// An update may change the rate in proportion to the time since the previous update. That time is capped at this
 /// value, so that a long pause does not allow a large sudden change.
-const BEND_AT_ONCE_NS: i64 = 250 * MS;
+const MAX_STEERING_INTERVAL_NS: i64 = 250 * MS;
 /// Cluster time runs at most this much faster or slower than a node's monotonic clock, in parts per 10⁹.
 pub const MAX_MODEL_RATE_PPB: i64 = 2_000_000;
 /// The approximate time in which a clock model corrects a small error, in seconds.
-const HORIZON_S: i64 = 2;
+const CORRECTION_TIME_S: i64 = 2;
 /// How fast the error bound grows while there are no clock updates, in parts per 10⁹. The cluster times of two nodes
 /// drift apart more slowly than this.
-const UNWATCHED_PPB: i64 = 8_000_000;
+const BOUND_GROWTH_PPB: i64 = 8_000_000;
 
 /// A straight line that converts a node's monotonic clock to cluster time, from `at_ns` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl ClockModel {
     /// Returns cluster time minus the monotonic clock, at monotonic time `mono_ns`.
     pub fn ahead_at(&self, mono_ns: i64) -> i64 {
         self.ahead_ns
-            .saturating_add(drifted(mono_ns - self.at_ns, self.rate_ppb))
+            .saturating_add(drift_offset_ns(mono_ns - self.at_ns, self.rate_ppb))
     }
 
     pub fn cluster_at(&self, mono_ns: i64) -> i64 {
@@ -44,33 +44,36 @@ impl ClockModel {
     /// Changes the model's rate so that it gradually corrects `error_ns`, which is positive if the model is behind.
     /// `rate_ppb` is the rate to use when there is no error.
     pub fn steer(&mut self, now_ns: i64, error_ns: i64, rate_ppb: i64) {
-        let span_ns = (now_ns - self.at_ns).clamp(0, BEND_AT_ONCE_NS);
+        let span_ns = (now_ns - self.at_ns).clamp(0, MAX_STEERING_INTERVAL_NS);
         *self = Self {
             at_ns: now_ns,
             ahead_ns: self.ahead_at(now_ns),
             rate_ppb: self.rate_ppb,
         };
         let wanted_ppb = rate_ppb
-            .saturating_add(approach_ppb(error_ns))
+            .saturating_add(correction_rate_ppb(error_ns))
             .clamp(-MAX_MODEL_RATE_PPB, MAX_MODEL_RATE_PPB);
-        let most_ppb = drifted(span_ns, BEND_PPB_PER_S);
+        let most_ppb = drift_offset_ns(span_ns, MAX_RATE_CHANGE_PPB_PER_S);
         self.rate_ppb += (wanted_ppb - self.rate_ppb).clamp(-most_ppb, most_ppb);
     }
 }
 
 /// Returns the maximum difference, in nanoseconds, between a node's clock model and a copy that was sent `age_ns` ago.
-pub fn bend_ns(age_ns: i64) -> i64 {
-    let rate_ppb = drifted(age_ns.saturating_add(BEND_AT_ONCE_NS), BEND_PPB_PER_S);
-    drifted(age_ns, rate_ppb)
+pub fn max_divergence_ns(age_ns: i64) -> i64 {
+    let rate_ppb = drift_offset_ns(
+        age_ns.saturating_add(MAX_STEERING_INTERVAL_NS),
+        MAX_RATE_CHANGE_PPB_PER_S,
+    );
+    drift_offset_ns(age_ns, rate_ppb)
 }
 
 /// Returns how much faster a model must run to correct an error without overshoot, in parts per 10⁹.
-fn approach_ppb(error_ns: i64) -> i64 {
-    let proportional = error_ns.saturating_abs() / HORIZON_S;
+fn correction_rate_ppb(error_ns: i64) -> i64 {
+    let proportional = error_ns.saturating_abs() / CORRECTION_TIME_S;
     // The rate can change only slowly, so a fast correction would overshoot. Limit the speed `v` like that of a car
     // that must stop within the distance `s`: v² = 2·a·s. Here `s` is the error, and the deceleration `a` is half of
-    // [`BEND_PPB_PER_S`].
-    let braking = (i128::from(error_ns.saturating_abs()) * i128::from(BEND_PPB_PER_S)).isqrt();
+    // [`MAX_RATE_CHANGE_PPB_PER_S`].
+    let braking = (i128::from(error_ns.saturating_abs()) * i128::from(MAX_RATE_CHANGE_PPB_PER_S)).isqrt();
     let speed = proportional.min(i64::try_from(braking).unwrap_or(MAX_MODEL_RATE_PPB));
     speed.min(MAX_MODEL_RATE_PPB) * error_ns.signum()
 }
@@ -126,7 +129,9 @@ impl Reading {
             cluster_ns: model.cluster_at(mono_ns),
             bound_ns: standing.map(|bound| {
                 let unwatched_ns = (mono_ns - bound.until_ns).max(0);
-                bound.ns.saturating_add(drifted(unwatched_ns, UNWATCHED_PPB))
+                bound
+                    .ns
+                    .saturating_add(drift_offset_ns(unwatched_ns, BOUND_GROWTH_PPB))
             }),
         }
     }
@@ -136,21 +141,24 @@ impl Reading {
 ///
 /// `offset` is how far the peer's monotonic clock is ahead of this node's. `ahead_ns` and `rate_ppb` are the clock
 /// model that the peer sent, and `age` is the time since then.
-pub fn announced(offset: Interval, ahead_ns: i64, rate_ppb: i64, age: Interval) -> Interval {
-    let moved = [drifted(age.lo, rate_ppb), drifted(age.hi, rate_ppb)];
+pub fn peer_cluster_offset(offset: Interval, ahead_ns: i64, rate_ppb: i64, age: Interval) -> Interval {
+    let moved = [
+        drift_offset_ns(age.lo, rate_ppb),
+        drift_offset_ns(age.hi, rate_ppb),
+    ];
     let run = Interval::new(moved[0].min(moved[1]), moved[0].max(moved[1]));
     Interval::new(
         offset.lo.saturating_add(ahead_ns).saturating_add(run.lo),
         offset.hi.saturating_add(ahead_ns).saturating_add(run.hi),
     )
-    .widened(bend_ns(age.hi))
+    .widened(max_divergence_ns(age.hi))
 }
 
 /// How long a peer may use a clock model after it was sent. The sender changes its own model only slowly.
 pub const LEASE_NS: i64 = wiber_protocol::probe::LEASE_MS * MS;
 /// The sender of a clock model waits this long before it switches to a very different one, so that no peer still uses
 /// the old one. The time is 1 % longer than [`LEASE_NS`], because a peer's clock may be slower.
-pub const LEASE_OVER_NS: i64 = LEASE_NS + LEASE_NS / 100;
+pub const LEASE_EXPIRY_WAIT_NS: i64 = LEASE_NS + LEASE_NS / 100;
 const _: () = assert!(LEASE_NS < 60 * SECOND);
 
 #[cfg(test)]
@@ -159,8 +167,13 @@ mod tests {
     use crate::US;
 
     /// Simulates how a model corrects an error. Returns the error that remains after every 0.1 s.
-    fn steered(mut model: ClockModel, start_error_ns: i64, rate_ppb: i64, seconds: i64) -> Vec<i64> {
-        let target_at = |mono_ns: i64| model.ahead_ns + start_error_ns + drifted(mono_ns, rate_ppb);
+    fn simulate_correction(
+        mut model: ClockModel,
+        start_error_ns: i64,
+        rate_ppb: i64,
+        seconds: i64,
+    ) -> Vec<i64> {
+        let target_at = |mono_ns: i64| model.ahead_ns + start_error_ns + drift_offset_ns(mono_ns, rate_ppb);
         let ahead = |mono_ns: i64| target_at(mono_ns);
         let mut errors = Vec::new();
         let targets: Vec<i64> = (1..=seconds * 10).map(|k| ahead(k * SECOND / 10)).collect();
@@ -173,7 +186,7 @@ mod tests {
         errors
     }
 
-    const FLAT: ClockModel = ClockModel {
+    const FLAT_MODEL: ClockModel = ClockModel {
         at_ns: 0,
         ahead_ns: 0,
         rate_ppb: 0,
@@ -182,7 +195,7 @@ mod tests {
     #[test]
     fn an_error_is_corrected_without_overshoot() {
         for start_ns in [10 * US, 300 * US, 10 * MS, -10 * MS] {
-            let errors = steered(FLAT, start_ns, 0, 120);
+            let errors = simulate_correction(FLAT_MODEL, start_ns, 0, 120);
             let past = errors
                 .iter()
                 .map(|error| -error * start_ns.signum())
@@ -199,14 +212,14 @@ mod tests {
 
     #[test]
     fn a_drift_is_followed() {
-        let errors = steered(FLAT, 0, 30_000, 20);
+        let errors = simulate_correction(FLAT_MODEL, 0, 30_000, 20);
         assert!(errors.iter().all(|error| error.abs() < 100 * US), "{errors:?}");
         assert!(errors.last().unwrap().abs() < US);
     }
 
     #[test]
     fn a_model_stays_within_the_bend_bound_of_its_announced_line() {
-        let mut model = FLAT;
+        let mut model = FLAT_MODEL;
         let mut wild = 1;
         let mut announced = (0, model);
         for k in 1..2_000_i64 {
@@ -216,7 +229,7 @@ mod tests {
             let (at_ns, line) = announced;
             let off_ns = model.ahead_at(now_ns) - line.ahead_at(now_ns);
             assert!(
-                off_ns.abs() <= bend_ns(now_ns - at_ns),
+                off_ns.abs() <= max_divergence_ns(now_ns - at_ns),
                 "{off_ns} after {}",
                 now_ns - at_ns
             );
@@ -229,7 +242,7 @@ mod tests {
     #[test]
     fn a_bound_that_is_not_renewed_grows_and_ends() {
         let reading = Reading {
-            model: Some(FLAT),
+            model: Some(FLAT_MODEL),
             bound: Some(Bound {
                 ns: 10 * US,
                 until_ns: SECOND,

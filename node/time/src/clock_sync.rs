@@ -20,8 +20,8 @@
 //! - Cluster time goes back only if a majority of nodes finds that it is ahead of the wall clocks.
 
 use crate::{
-    Interval, MS, Now, SECOND, Votes,
-    clock_model::{Bound, ClockModel, LEASE_OVER_NS, Reading},
+    Interval, MS, Now, SECOND, VoterSets,
+    clock_model::{Bound, ClockModel, LEASE_EXPIRY_WAIT_NS, Reading},
     peer::{Outcome, Peer},
 };
 
@@ -31,27 +31,27 @@ mod phase;
 mod votes;
 mod wall_clocks;
 
-pub use self::news::{SyncEvent, span};
+pub use self::news::{SyncEvent, format_duration};
 use self::phase::Phase;
 use wiber_protocol::probe::{AnnouncedCourse, ClockAnswer};
 
 /// Maximum error of a correct wall clock. Two correct wall clocks differ by at most twice this value.
 pub const TOLERANCE_NS: i64 = 500 * MS;
 /// A node is synchronised only if its error bound is at most this value.
-pub const SYNCHRONISED_NS: i64 = 250 * MS;
+pub const MAX_SYNCHRONISED_BOUND_NS: i64 = 250 * MS;
 /// Cluster time is set if it differs from the agreeing wall clocks by more than this value. Smaller differences are
 /// corrected slowly.
-pub(crate) const STEP_NS: i64 = SECOND;
+pub(crate) const STEP_THRESHOLD_NS: i64 = SECOND;
 /// A node gives up its clock model only after the reason for giving it up has lasted this long.
 const LEAVE_DELAY_NS: i64 = SECOND;
 /// How long a new cluster waits for the clocks of all nodes. Then cluster time starts without the missing ones.
 const BOOTSTRAP_WAIT_NS: i64 = SECOND;
 /// Maximum speed at which cluster time is moved towards the agreeing wall clocks, in nanoseconds per second.
-const FOLLOW_PPB: i64 = 10_000;
+const MAX_SLEW_PPB: i64 = 10_000;
 /// The approximate time in which a small difference from the agreeing wall clocks is corrected, in seconds.
-const FOLLOW_S: i64 = 100;
+const SLEW_TIME_S: i64 = 100;
 /// Each update computes an error bound that is valid for this long. After that, the bound grows until the next update.
-pub const AHEAD_NS: i64 = 300 * MS;
+pub const BOUND_VALIDITY_NS: i64 = 300 * MS;
 /// If two updates are further apart than this, the process was paused.
 const PAUSE_THRESHOLD_NS: i64 = 3 * UPDATE_INTERVAL_NS;
 /// Maximum time between two updates of cluster time.
@@ -70,7 +70,7 @@ pub struct ClockIdentity {
 
 /// The state of the cluster's wall clocks at the last update.
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct WallClockView {
     /// The number of voters. 0 until the members are known.
     pub voters: usize,
     /// The number of voters whose clock has answered recently, this node included.
@@ -86,10 +86,10 @@ pub struct View {
 #[derive(Clone, Debug)]
 pub struct ClockSync {
     own: ClockIdentity,
-    votes: Votes,
+    votes: VoterSets,
     peers: Vec<Peer>,
     phase: Phase,
-    view: View,
+    view: WallClockView,
     reading: Reading,
     /// The latest clock model. It is kept after the node has given it up, to detect whether cluster time jumps with the
     /// next model.
@@ -109,10 +109,10 @@ impl ClockSync {
     pub fn new(own: ClockIdentity) -> Self {
         Self {
             own,
-            votes: Votes::default(),
+            votes: VoterSets::default(),
             peers: Vec::new(),
             phase: Phase::Waiting { agreed_ns: None },
-            view: View::default(),
+            view: WallClockView::default(),
             reading: Reading::default(),
             last_model: None,
             reason: None,
@@ -126,7 +126,7 @@ impl ClockSync {
 
     /// Sets the members of the cluster: the voter sets of this node, and the name and the voter sets of each peer.
     /// Keeps the measurements of peers that were members before.
-    pub fn set_peers(&mut self, votes: Votes, peers: impl IntoIterator<Item = (String, Votes)>) {
+    pub fn set_peers(&mut self, votes: VoterSets, peers: impl IntoIterator<Item = (String, VoterSets)>) {
         let named: Vec<(Option<String>, i64)> = std::mem::take(&mut self.view.falsetickers)
             .into_iter()
             .map(|(of, off_ns)| (of.map(|place| self.peers[place].name.clone()), off_ns))
@@ -154,19 +154,19 @@ impl ClockSync {
     }
 
     /// Returns the peer to which the probe with this nonce was sent.
-    pub fn asked(&self, nonce: u64) -> Option<usize> {
-        self.peers.iter().position(|peer| peer.has_asked(nonce))
+    pub fn peer_by_nonce(&self, nonce: u64) -> Option<usize> {
+        self.peers.iter().position(|peer| peer.is_probe_pending(nonce))
     }
 
     pub fn peers(&self) -> &[Peer] {
         &self.peers
     }
 
-    pub fn own(&self) -> &ClockIdentity {
+    pub fn identity(&self) -> &ClockIdentity {
         &self.own
     }
 
-    pub fn view(&self) -> &View {
+    pub fn view(&self) -> &WallClockView {
         &self.view
     }
 
@@ -175,7 +175,7 @@ impl ClockSync {
         self.reading
     }
 
-    pub fn reason(&self) -> Option<&str> {
+    pub fn last_unsynchronised_reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
 
@@ -188,30 +188,30 @@ impl ClockSync {
     }
 
     /// Returns the clock events since the last call.
-    pub fn take_news(&mut self) -> Vec<SyncEvent> {
+    pub fn take_events(&mut self) -> Vec<SyncEvent> {
         std::mem::take(&mut self.news)
     }
 
-    /// Returns when the caller must next probe a peer or call [`Self::looks`].
+    /// Returns when the caller must next probe a peer or call [`Self::update_cluster_time`].
     pub fn due_ns(&self, now_ns: i64) -> i64 {
         let probe_ns = self.peers.iter().map(Peer::due_ns).min().unwrap_or(i64::MAX);
         probe_ns.clamp(now_ns, now_ns.saturating_add(UPDATE_INTERVAL_NS))
     }
 
-    /// Returns the peers to probe now. The caller reports each probe to [`Self::sends`].
-    pub fn due(&self, now_ns: i64) -> Vec<usize> {
+    /// Returns the peers to probe now. The caller reports each probe to [`Self::on_probe_sent`].
+    pub fn peers_to_probe(&self, now_ns: i64) -> Vec<usize> {
         (0..self.peers.len())
             .filter(|place| self.peers[*place].due_ns() <= now_ns)
             .collect()
     }
 
     /// Must be called when a probe is sent to `peer`.
-    pub fn sends(&mut self, peer: usize, nonce: u64, now_ns: i64) {
-        self.peers[peer].sends(nonce, now_ns);
+    pub fn on_probe_sent(&mut self, peer: usize, nonce: u64, now_ns: i64) {
+        self.peers[peer].on_probe_sent(nonce, now_ns);
     }
 
     /// Returns the answer to a probe that arrived at `received_ns`.
-    pub fn answers(&self, received_ns: i64, now: &Now) -> ClockAnswer {
+    pub fn answer_probe(&self, received_ns: i64, now: &Now) -> ClockAnswer {
         ClockAnswer {
             machine: self.own.machine,
             run: self.own.run,
@@ -228,13 +228,13 @@ impl ClockSync {
                 .reading
                 .bound
                 .is_some_and(|bound| now.mono_ns <= bound.ends_ns),
-            may_found: self.may_found(now.mono_ns),
+            may_found: self.would_start_cluster_time(now.mono_ns),
             injected_ns: Some(now.injected_ns),
         }
     }
 
     /// Processes an answer from `peer`. The answer arrived at `received_ns`, shortly before `now`.
-    pub fn hears(
+    pub fn handle_answer(
         &mut self,
         peer: usize,
         nonce: u64,
@@ -244,7 +244,7 @@ impl ClockSync {
     ) -> Outcome {
         let machine = self.own.machine;
         let peer = &mut self.peers[peer];
-        let outcome = peer.hears(nonce, answer, received_ns);
+        let outcome = peer.handle_answer(nonce, answer, received_ns);
         if let Outcome::Discarded(restart) = outcome
             && peer.should_log(now.mono_ns)
         {
@@ -252,23 +252,23 @@ impl ClockSync {
             self.news.push(SyncEvent::Discarded(name, restart));
         }
         if outcome != Outcome::Refused {
-            peer.check_truth(now, machine);
+            peer.check_against_true_offset(now, machine);
         }
         outcome
     }
 
     /// Discards all measurements, because fault injection changed the rate of this node's clock. The peers discard
     /// theirs when they see the new `run`.
-    pub fn changes_rate(&mut self, run: u64) {
+    pub fn on_rate_changed(&mut self, run: u64) {
         self.own.run = run;
         // Clear the error bound, because it is not valid at the new rate.
         self.reading.bound = None;
-        self.peers.iter_mut().for_each(Peer::forget);
+        self.peers.iter_mut().for_each(Peer::discard_measurements);
     }
 
     /// Compares all clocks and updates cluster time. The caller runs this at least every [`UPDATE_INTERVAL_NS`] and
     /// after each answer.
-    pub fn looks(&mut self, now: &Now) {
+    pub fn update_cluster_time(&mut self, now: &Now) {
         self.started_ns.get_or_insert(now.mono_ns);
         self.detect_clock_step(now);
         let before = self.view.falsetickers.clone();
@@ -292,7 +292,7 @@ impl ClockSync {
         if now.mono_ns - last.mono_ns > PAUSE_THRESHOLD_NS {
             self.peers
                 .iter_mut()
-                .for_each(|peer| peer.note_pause(now.mono_ns));
+                .for_each(|peer| peer.on_process_resumed(now.mono_ns));
         }
         let by_ns = now.wall_ahead_ns() - last.wall_ahead_ns();
         if !now.is_in_step_with(&last) {
@@ -316,6 +316,6 @@ impl ClockSync {
     /// Returns whether peers may still rely on a clock model that this node announced before its restart.
     fn may_have_promised(&self, now_ns: i64) -> bool {
         let since_ns = self.started_ns.map_or(0, |started_ns| now_ns - started_ns);
-        since_ns < LEASE_OVER_NS
+        since_ns < LEASE_EXPIRY_WAIT_NS
     }
 }

@@ -3,17 +3,17 @@
 
 use std::collections::VecDeque;
 
-use crate::{Interval, MAX_RATE_PPB, SECOND, WANDER_PPB, filter::Sample};
+use crate::{Interval, MAX_RATE_PPB, MAX_WANDER_PPB, SECOND, filter::Sample};
 
 /// Maximum number of samples kept.
-pub const KEPT: usize = 64;
+pub const MAX_SAMPLES: usize = 64;
 /// The age at which a sample is dropped.
-const OLDEST_NS: i64 = 64 * SECOND;
+const MAX_SAMPLE_AGE_NS: i64 = 64 * SECOND;
 /// The minimum time between two samples.
-pub const SPACING_NS: i64 = SECOND;
+pub const MIN_SAMPLE_SPACING_NS: i64 = SECOND;
 /// The minimum number of samples for a least-squares line.
-const FEWEST: usize = 4;
-const ALL: Interval = Interval {
+const MIN_SAMPLES: usize = 4;
+const ALL_RATES_PPB: Interval = Interval {
     lo: -MAX_RATE_PPB,
     hi: MAX_RATE_PPB,
 };
@@ -30,28 +30,28 @@ impl Default for Drift {
     fn default() -> Self {
         Self {
             samples: VecDeque::new(),
-            mean_ppb: ALL,
+            mean_ppb: ALL_RATES_PPB,
         }
     }
 }
 
 impl Drift {
-    /// Adds a sample, unless the last one is less than [`SPACING_NS`] old. If the sample shows that the clock's rate
+    /// Adds a sample, unless the last one is less than [`MIN_SAMPLE_SPACING_NS`] old. If the sample shows that the clock's rate
     /// has changed, drops all older samples and returns `false`.
     pub fn push(&mut self, sample: Sample) -> bool {
         if self
             .samples
             .back()
-            .is_some_and(|last| sample.at_ns - last.at_ns < SPACING_NS)
+            .is_some_and(|last| sample.at_ns - last.at_ns < MIN_SAMPLE_SPACING_NS)
         {
             return true;
         }
         self.drop_samples_before(sample.at_ns);
-        if self.samples.len() == KEPT {
+        if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
-        if let Some(mean_ppb) = bounds(&self.samples) {
+        if let Some(mean_ppb) = rate_bounds(&self.samples) {
             self.mean_ppb = mean_ppb;
             return true;
         }
@@ -60,31 +60,34 @@ impl Drift {
         false
     }
 
-    /// Drops samples that are more than `OLDEST_NS` older than `now_ns`, because the clock's rate may have changed
+    /// Drops samples that are more than `MAX_SAMPLE_AGE_NS` older than `now_ns`, because the clock's rate may have changed
     /// since.
     pub fn drop_samples_before(&mut self, now_ns: i64) {
         let before = self.samples.len();
         while self
             .samples
             .front()
-            .is_some_and(|old| now_ns - old.at_ns > OLDEST_NS)
+            .is_some_and(|old| now_ns - old.at_ns > MAX_SAMPLE_AGE_NS)
         {
             self.samples.pop_front();
         }
         if self.samples.len() < before {
-            self.mean_ppb = bounds(&self.samples).unwrap_or(ALL);
+            self.mean_ppb = rate_bounds(&self.samples).unwrap_or(ALL_RATES_PPB);
         }
     }
 
     /// Returns an interval that contains the current rate, in parts per 10⁹.
     pub fn rate_ppb(&self) -> Interval {
-        let wide = self.mean_ppb.widened(WANDER_PPB);
-        Interval::new(wide.lo.clamp(ALL.lo, ALL.hi), wide.hi.clamp(ALL.lo, ALL.hi))
+        let wide = self.mean_ppb.widened(MAX_WANDER_PPB);
+        Interval::new(
+            wide.lo.clamp(ALL_RATES_PPB.lo, ALL_RATES_PPB.hi),
+            wide.hi.clamp(ALL_RATES_PPB.lo, ALL_RATES_PPB.hi),
+        )
     }
 
     /// Returns the least-squares estimate of the rate, once there are enough samples.
     pub fn slope_ppb(&self) -> Option<i64> {
-        if self.samples.len() < FEWEST {
+        if self.samples.len() < MIN_SAMPLES {
             return None;
         }
         let slope = least_squares(&self.samples)?;
@@ -96,8 +99,8 @@ impl Drift {
     }
 }
 
-fn bounds(samples: &VecDeque<Sample>) -> Option<Interval> {
-    let (mut lo, mut hi) = (ALL.lo, ALL.hi);
+fn rate_bounds(samples: &VecDeque<Sample>) -> Option<Interval> {
+    let (mut lo, mut hi) = (ALL_RATES_PPB.lo, ALL_RATES_PPB.hi);
     for (place, later) in samples.iter().enumerate() {
         for earlier in samples.iter().take(place) {
             let span_ns = later.at_ns - earlier.at_ns;
@@ -109,12 +112,12 @@ fn bounds(samples: &VecDeque<Sample>) -> Option<Interval> {
         }
     }
     // Tolerate `lo` slightly above `hi`, which rounding or a slow change of the rate can cause.
-    (lo - hi <= 2 * WANDER_PPB).then(|| Interval::new(lo.min(hi), hi.max(lo)))
+    (lo - hi <= 2 * MAX_WANDER_PPB).then(|| Interval::new(lo.min(hi), hi.max(lo)))
 }
 
 fn rate_ppb(moved_ns: i64, span_ns: i64) -> i64 {
     let rate = i128::from(moved_ns) * 1_000_000_000 / i128::from(span_ns.max(1));
-    i64::try_from(rate.clamp(i128::from(ALL.lo), i128::from(ALL.hi))).unwrap_or(0)
+    i64::try_from(rate.clamp(i128::from(ALL_RATES_PPB.lo), i128::from(ALL_RATES_PPB.hi))).unwrap_or(0)
 }
 
 #[allow(
@@ -145,13 +148,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{US, drifted};
+    use crate::{US, drift_offset_ns};
 
     fn sample(second: i64, rate_ppb: i64, error_ns: i64) -> Sample {
         let at_ns = second * SECOND;
         Sample {
             at_ns,
-            offset: Interval::around(7 * SECOND + drifted(at_ns, rate_ppb) + error_ns, 20 * US),
+            offset: Interval::around(7 * SECOND + drift_offset_ns(at_ns, rate_ppb) + error_ns, 20 * US),
             delay_ns: 40 * US,
         }
     }
@@ -159,9 +162,9 @@ mod tests {
     #[test]
     fn the_rate_is_unknown_before_the_first_samples() {
         let mut drift = Drift::default();
-        assert_eq!((drift.slope_ppb(), drift.rate_ppb()), (None, ALL));
+        assert_eq!((drift.slope_ppb(), drift.rate_ppb()), (None, ALL_RATES_PPB));
         drift.push(sample(0, 0, 0));
-        assert_eq!((drift.slope_ppb(), drift.rate_ppb()), (None, ALL));
+        assert_eq!((drift.slope_ppb(), drift.rate_ppb()), (None, ALL_RATES_PPB));
     }
 
     #[test]
@@ -175,7 +178,7 @@ mod tests {
         // 20 µs.
         let mut bent = sample(61, 30_000, 400 * US);
         assert!(!drift.push(bent));
-        assert_eq!(drift.rate_ppb(), ALL);
+        assert_eq!(drift.rate_ppb(), ALL_RATES_PPB);
         for s in 62..70 {
             bent = sample(s, 430_000, -24_000 * US);
             drift.push(bent);
@@ -191,8 +194,8 @@ mod tests {
             one.at_ns = k * SECOND / 10;
             drift.push(one);
         }
-        assert!(drift.samples.len() <= KEPT);
-        assert!(drift.samples.len() > KEPT - 4);
+        assert!(drift.samples.len() <= MAX_SAMPLES);
+        assert!(drift.samples.len() > MAX_SAMPLES - 4);
     }
 
     /// Regression: after an hour without answers, the mean rate over that hour was used as the current rate.
@@ -203,9 +206,9 @@ mod tests {
             drift.push(sample(s, 0, 0));
         }
         drift.drop_samples_before(4_000 * SECOND);
-        assert_eq!(drift.rate_ppb(), ALL);
+        assert_eq!(drift.rate_ppb(), ALL_RATES_PPB);
         drift.push(sample(4_000, 3_000, 0));
-        assert_eq!(drift.rate_ppb(), ALL);
+        assert_eq!(drift.rate_ppb(), ALL_RATES_PPB);
     }
 
     proptest! {
@@ -218,9 +221,9 @@ mod tests {
             for (s, error_ns) in errors.iter().enumerate() {
                 prop_assert!(drift.push(sample(i64::try_from(s).unwrap(), rate_ppb, *error_ns)));
             }
-            prop_assert!(drift.rate_ppb().holds(rate_ppb), "{:?} does not contain {rate_ppb}", drift.rate_ppb());
+            prop_assert!(drift.rate_ppb().contains(rate_ppb), "{:?} does not contain {rate_ppb}", drift.rate_ppb());
             if errors.len() > 30 {
-                prop_assert!(drift.rate_ppb().radius() <= WANDER_PPB + 2_000);
+                prop_assert!(drift.rate_ppb().radius() <= MAX_WANDER_PPB + 2_000);
                 prop_assert!((drift.slope_ppb().unwrap() - rate_ppb).abs() <= 2_000);
             }
         }

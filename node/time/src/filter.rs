@@ -12,13 +12,13 @@
 
 use std::collections::VecDeque;
 
-use crate::{Interval, MAX_RATE_PPB, SECOND, drifted};
+use crate::{Interval, MAX_RATE_PPB, SECOND, drift_offset_ns};
 
 /// Maximum number of probes kept (RFC 5905: NSTAGE).
-pub const STAGES: usize = 8;
+pub const MAX_PROBES: usize = 8;
 
 /// Samples older than this are dropped, because the clocks may have drifted too far apart since.
-const OLDEST_NS: i64 = 30 * SECOND;
+const MAX_SAMPLE_AGE_NS: i64 = 30 * SECOND;
 
 /// The clock offset measured by one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,10 +38,10 @@ pub struct ImpossibleTimestamps;
 impl Sample {
     /// Computes a sample from the four timestamps of a probe. Fails if they contradict each other, for example if the
     /// answer arrived before the probe was sent.
-    pub fn of(t1: i64, t2: i64, t3: i64, t4: i64) -> Result<Self, ImpossibleTimestamps> {
+    pub fn from_timestamps(t1: i64, t2: i64, t3: i64, t4: i64) -> Result<Self, ImpossibleTimestamps> {
         let (took, elsewhere) = (t4.saturating_sub(t1), t3.saturating_sub(t2));
         // Allow a small contradiction, because the clocks may run at different rates or count only whole microseconds.
-        let slack = 1_000 + drifted(took, MAX_RATE_PPB);
+        let slack = 1_000 + drift_offset_ns(took, MAX_RATE_PPB);
         if took < 0 || elsewhere < 0 || elsewhere > took.saturating_add(slack) {
             return Err(ImpossibleTimestamps);
         }
@@ -55,11 +55,12 @@ impl Sample {
 
     /// Returns the offset interval at the later time `now_ns`. It is wider, because the clocks may have drifted apart.
     pub fn offset_at(&self, now_ns: i64, rate_ppb: Interval) -> Interval {
-        self.offset.aged((now_ns - self.at_ns).max(0), rate_ppb)
+        self.offset
+            .widened_by_drift((now_ns - self.at_ns).max(0), rate_ppb)
     }
 }
 
-/// The last [`STAGES`] probes of one peer.
+/// The last [`MAX_PROBES`] probes of one peer.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     samples: VecDeque<Sample>,
@@ -72,18 +73,18 @@ impl Filter {
         while self
             .samples
             .front()
-            .is_some_and(|old| sample.at_ns - old.at_ns > OLDEST_NS)
+            .is_some_and(|old| sample.at_ns - old.at_ns > MAX_SAMPLE_AGE_NS)
         {
             self.samples.pop_front();
         }
         let fits = self
             .samples
             .iter()
-            .all(|old| old.offset_at(sample.at_ns, rate_ppb).touches(sample.offset));
+            .all(|old| old.offset_at(sample.at_ns, rate_ppb).overlaps(sample.offset));
         if !fits {
             self.samples.clear();
         }
-        if self.samples.len() == STAGES {
+        if self.samples.len() == MAX_PROBES {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
@@ -129,8 +130,8 @@ mod tests {
             let t2 = t1 + (there_us + 500) * US;
             let t3 = t2 + 7 * US;
             let t4 = t1 + 107 * US;
-            let sample = Sample::of(t1, t2, t3, t4).unwrap();
-            assert!(sample.offset.holds(500 * US), "{there_us}: {sample:?}");
+            let sample = Sample::from_timestamps(t1, t2, t3, t4).unwrap();
+            assert!(sample.offset.contains(500 * US), "{there_us}: {sample:?}");
             assert_eq!(sample.delay_ns, 100 * US);
             assert!(sample.offset.radius() <= 53 * US);
         }
@@ -138,11 +139,17 @@ mod tests {
 
     #[test]
     fn impossible_timestamps_are_refused() {
-        assert_eq!(Sample::of(100, 0, 0, 99), Err(ImpossibleTimestamps));
-        assert_eq!(Sample::of(0, 9_000, 8_000, 100 * US), Err(ImpossibleTimestamps));
-        assert_eq!(Sample::of(0, 0, 5 * MS, MS), Err(ImpossibleTimestamps));
+        assert_eq!(Sample::from_timestamps(100, 0, 0, 99), Err(ImpossibleTimestamps));
         assert_eq!(
-            Sample::of(i64::MIN, i64::MAX, i64::MIN, i64::MAX),
+            Sample::from_timestamps(0, 9_000, 8_000, 100 * US),
+            Err(ImpossibleTimestamps)
+        );
+        assert_eq!(
+            Sample::from_timestamps(0, 0, 5 * MS, MS),
+            Err(ImpossibleTimestamps)
+        );
+        assert_eq!(
+            Sample::from_timestamps(i64::MIN, i64::MAX, i64::MIN, i64::MAX),
             Err(ImpossibleTimestamps)
         );
     }
@@ -150,14 +157,18 @@ mod tests {
     #[test]
     fn an_outlier_changes_nothing_while_a_fast_sample_is_young() {
         let mut filter = Filter::default();
-        assert!(filter.push(Sample::of(0, 10 * US, 10 * US, 20 * US).unwrap(), RATE));
+        assert!(filter.push(
+            Sample::from_timestamps(0, 10 * US, 10 * US, 20 * US).unwrap(),
+            RATE
+        ));
         // The answer took 80 ms, so this sample is imprecise.
-        let late = Sample::of(200 * MS, 200 * MS + 10 * US, 200 * MS + 10 * US, 280 * MS).unwrap();
+        let late =
+            Sample::from_timestamps(200 * MS, 200 * MS + 10 * US, 200 * MS + 10 * US, 280 * MS).unwrap();
         assert!(filter.push(late, RATE));
         let best = filter.best(280 * MS, RATE).unwrap();
         assert_eq!(best.delay_ns, 20 * US);
         // This sample is newer, but its delay is twice that of the first one. So the first one is still the best.
-        let fresh = Sample::of(
+        let fresh = Sample::from_timestamps(
             400 * MS,
             400 * MS + 20 * US,
             400 * MS + 20 * US,
@@ -175,12 +186,12 @@ mod tests {
         for k in 0..5 {
             let t1 = k * 100 * MS;
             assert!(filter.push(
-                Sample::of(t1, t1 + 10 * US, t1 + 10 * US, t1 + 20 * US).unwrap(),
+                Sample::from_timestamps(t1, t1 + 10 * US, t1 + 10 * US, t1 + 20 * US).unwrap(),
                 RATE
             ));
         }
         let t1 = 600 * MS;
-        let jumped = Sample::of(t1, t1 + 3 * MS, t1 + 3 * MS, t1 + 20 * US).unwrap();
+        let jumped = Sample::from_timestamps(t1, t1 + 3 * MS, t1 + 3 * MS, t1 + 20 * US).unwrap();
         assert!(!filter.push(jumped, RATE));
         assert_eq!(filter.len(), 1);
     }
@@ -191,10 +202,10 @@ mod tests {
         for k in 0..50 {
             let t1 = k * 100 * MS;
             filter.push(
-                Sample::of(t1, t1 + 10 * US, t1 + 10 * US, t1 + 20 * US).unwrap(),
+                Sample::from_timestamps(t1, t1 + 10 * US, t1 + 10 * US, t1 + 20 * US).unwrap(),
                 RATE,
             );
         }
-        assert_eq!(filter.len(), STAGES);
+        assert_eq!(filter.len(), MAX_PROBES);
     }
 }

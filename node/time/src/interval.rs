@@ -1,7 +1,7 @@
 //! A value that is not known exactly, but lies between two bounds. It is a time in nanoseconds or a rate in parts per
 //! 10⁹.
 
-use crate::drifted;
+use crate::drift_offset_ns;
 
 /// The closed interval from `lo` to `hi`. `lo ≤ hi`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,15 +35,15 @@ impl Interval {
     }
 
     /// Returns the largest absolute value in the interval.
-    pub fn reach(self) -> i64 {
+    pub fn max_abs(self) -> i64 {
         self.hi.saturating_abs().max(self.lo.saturating_abs())
     }
 
-    pub fn holds(self, value: i64) -> bool {
+    pub fn contains(self, value: i64) -> bool {
         self.lo <= value && value <= self.hi
     }
 
-    pub fn touches(self, other: Self) -> bool {
+    pub fn overlaps(self, other: Self) -> bool {
         self.lo <= other.hi && other.lo <= self.hi
     }
 
@@ -59,10 +59,10 @@ impl Interval {
 
     /// Widens the interval for a value that has drifted for `age_ns`, at an unknown rate within `rate_ppb`.
     #[must_use]
-    pub fn aged(self, age_ns: i64, rate_ppb: Self) -> Self {
+    pub fn widened_by_drift(self, age_ns: i64, rate_ppb: Self) -> Self {
         Self::new(
-            self.lo.saturating_add(drifted(age_ns, rate_ppb.lo)),
-            self.hi.saturating_add(drifted(age_ns, rate_ppb.hi)),
+            self.lo.saturating_add(drift_offset_ns(age_ns, rate_ppb.lo)),
+            self.hi.saturating_add(drift_offset_ns(age_ns, rate_ppb.hi)),
         )
     }
 }
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn an_interval_grows_with_age_by_the_uncertainty_of_the_rate() {
         let rate = Interval::new(-1_000, 3_000);
-        let aged = Interval::new(-10, 10).aged(1_000_000_000, rate);
+        let aged = Interval::new(-10, 10).widened_by_drift(1_000_000_000, rate);
         assert_eq!(aged, Interval::new(-1_010, 3_010));
         assert_eq!(
-            (aged.middle(), aged.radius(), aged.reach()),
+            (aged.middle(), aged.radius(), aged.max_abs()),
             (1_000, 2_010, 3_010)
         );
     }

@@ -30,10 +30,10 @@ mod report;
 
 pub use self::{
     clock_model::{ClockModel, Stamp},
-    clock_sync::{ClockSync, SyncEvent, span},
+    clock_sync::{ClockSync, SyncEvent, format_duration},
     interval::Interval,
     now::Now,
-    peer::Votes,
+    peer::VoterSets,
 };
 
 /// One microsecond in nanoseconds.
@@ -46,10 +46,10 @@ pub const SECOND: i64 = 1_000 * MS;
 pub const MAX_RATE_PPB: i64 = 2_500_000;
 /// Maximum change of a clock's rate during the minute over which the rate is measured, in parts per 10⁹. This is an
 /// assumption, too.
-pub const WANDER_PPB: i64 = 5_000;
+pub const MAX_WANDER_PPB: i64 = 5_000;
 
 /// Returns the offset that accumulates in `span_ns` at a rate difference of `rate_ppb`.
-pub fn drifted(span_ns: i64, rate_ppb: i64) -> i64 {
+pub fn drift_offset_ns(span_ns: i64, rate_ppb: i64) -> i64 {
     let ns = i128::from(span_ns) * i128::from(rate_ppb) / 1_000_000_000;
     i64::try_from(ns).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX })
 }

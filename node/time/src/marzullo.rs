@@ -36,7 +36,7 @@ mod tests {
 
     use super::*;
 
-    fn check(intervals: &[(i64, i64)], expected: Option<(i64, i64, usize)>) {
+    fn assert_agreement(intervals: &[(i64, i64)], expected: Option<(i64, i64, usize)>) {
         let intervals: Vec<_> = intervals.iter().map(|(lo, hi)| Interval::new(*lo, *hi)).collect();
         let expected = expected.map(|(lo, hi, count)| (Interval::new(lo, hi), count));
         assert_eq!(agreement(&intervals), expected);
@@ -44,17 +44,17 @@ mod tests {
 
     #[test]
     fn the_published_examples_give_the_published_results() {
-        check(&[], None);
-        check(&[(3, 7)], Some((3, 7, 1)));
-        check(&[(8, 12), (11, 13), (10, 12)], Some((11, 12, 3)));
-        check(&[(8, 12), (11, 13), (14, 15)], Some((11, 12, 2)));
-        check(&[(8, 9), (8, 12), (10, 12)], Some((8, 9, 2)));
-        check(&[(0, 5), (5, 9)], Some((5, 5, 2)));
+        assert_agreement(&[], None);
+        assert_agreement(&[(3, 7)], Some((3, 7, 1)));
+        assert_agreement(&[(8, 12), (11, 13), (10, 12)], Some((11, 12, 3)));
+        assert_agreement(&[(8, 12), (11, 13), (14, 15)], Some((11, 12, 2)));
+        assert_agreement(&[(8, 9), (8, 12), (10, 12)], Some((8, 9, 2)));
+        assert_agreement(&[(0, 5), (5, 9)], Some((5, 5, 2)));
     }
 
     #[test]
     fn one_wrong_clock_of_three_is_outvoted() {
-        check(&[(-500, 500), (-520, 480), (4_500, 5_500)], Some((-500, 480, 2)));
+        assert_agreement(&[(-500, 500), (-520, 480), (4_500, 5_500)], Some((-500, 480, 2)));
     }
 
     proptest! {
@@ -62,7 +62,7 @@ mod tests {
         fn no_point_lies_in_more_intervals_than_the_result(edges in proptest::collection::vec((-50_i64..50, 0_i64..30), 1..9)) {
             let intervals: Vec<_> = edges.iter().map(|(lo, len)| Interval::new(*lo, lo + len)).collect();
             let (found, count) = agreement(&intervals).unwrap();
-            let at = |place: i64| intervals.iter().filter(|interval| interval.holds(place)).count();
+            let at = |place: i64| intervals.iter().filter(|interval| interval.contains(place)).count();
             for place in -50..=80 {
                 prop_assert!(at(place) <= count);
             }

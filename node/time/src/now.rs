@@ -4,7 +4,7 @@ use crate::MS;
 
 /// The tolerance for detecting that somebody has set the wall clock. The clock counts as set if the wall clock and the
 /// monotonic clock drift apart by more than this value plus a tenth of the elapsed time.
-const SET_NS: i64 = MS;
+const CLOCK_STEP_THRESHOLD_NS: i64 = MS;
 
 /// A reading of both clocks of this machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +28,6 @@ impl Now {
         let moved_ns = self.wall_ahead_ns().saturating_sub(before.wall_ahead_ns());
         let passed_ns = self.mono_ns.saturating_sub(before.mono_ns).max(0);
         let read_ns = self.reading_ns.saturating_add(before.reading_ns);
-        moved_ns.saturating_abs() <= (SET_NS + passed_ns / 10).saturating_add(read_ns)
+        moved_ns.saturating_abs() <= (CLOCK_STEP_THRESHOLD_NS + passed_ns / 10).saturating_add(read_ns)
     }
 }

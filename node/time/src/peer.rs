@@ -8,18 +8,18 @@ use crate::{
     Interval, MAX_RATE_PPB, MS, Now, SECOND,
     clock_model::{self, LEASE_NS},
     drift::Drift,
-    drifted,
+    drift_offset_ns,
     filter::{Filter, Sample},
     phi::Phi,
 };
 
 /// The time between probes at the start and after a clock jump, when a new measurement is needed soon.
-const QUICK_NS: i64 = 25 * MS;
-/// At the start and after a clock jump, this many probes are sent [`QUICK_NS`] apart. Then the interval doubles with
-/// each probe, up to [`SLOW_NS`].
+const QUICK_PROBE_INTERVAL_NS: i64 = 25 * MS;
+/// At the start and after a clock jump, this many probes are sent [`QUICK_PROBE_INTERVAL_NS`] apart. Then the interval doubles with
+/// each probe, up to [`MAX_PROBE_INTERVAL_NS`].
 const QUICK_PROBES: u32 = 16;
 /// Maximum time between two probes.
-pub const SLOW_NS: i64 = 200 * MS;
+pub const MAX_PROBE_INTERVAL_NS: i64 = 200 * MS;
 /// Minimum time between two log messages about the discarded measurements of the same peer.
 const LOG_INTERVAL_NS: i64 = 10 * SECOND;
 /// Maximum number of unanswered probes that are stored for a peer. The oldest ones are dropped first.
@@ -27,7 +27,7 @@ const MAX_PENDING: usize = 32;
 
 /// A probe without an answer.
 #[derive(Clone, Copy, Debug)]
-struct Pending {
+struct PendingProbe {
     nonce: u64,
     sent_ns: i64,
     /// The time between this probe and the next one.
@@ -47,7 +47,7 @@ pub struct NewestAnswer {
 
 /// Why all measurements of a peer were discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restart {
+pub enum DiscardReason {
     /// The peer's process restarted, or fault injection changed its clock rate.
     NewRun,
     /// The answer contradicts the earlier ones: one of the two monotonic clocks jumped or stopped.
@@ -60,7 +60,7 @@ pub enum Restart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Taken,
-    Discarded(Restart),
+    Discarded(DiscardReason),
     /// The answer belongs to no probe, or its timestamps are impossible.
     Refused,
 }
@@ -70,8 +70,8 @@ pub enum Outcome {
 pub struct Peer {
     pub name: String,
     /// The voter sets that contain the peer. There are two sets during a membership change.
-    pub votes: Votes,
-    pending: VecDeque<Pending>,
+    pub votes: VoterSets,
+    pending: VecDeque<PendingProbe>,
     sent_ns: i64,
     /// Answers to probes sent before this time are ignored.
     ignored_before_ns: i64,
@@ -102,13 +102,13 @@ impl Peer {
     pub fn new(name: String) -> Self {
         Self {
             name,
-            votes: Votes::default(),
+            votes: VoterSets::default(),
             sent_ns: i64::MIN,
             ignored_before_ns: i64::MIN,
             logged_ns: None,
             pending: VecDeque::new(),
             due_ns: i64::MIN,
-            interval_ns: QUICK_NS,
+            interval_ns: QUICK_PROBE_INTERVAL_NS,
             quick_probes_left: QUICK_PROBES,
             filter: Filter::default(),
             drift: Drift::default(),
@@ -127,24 +127,24 @@ impl Peer {
         self.interval_ns
     }
 
-    pub fn heard(&self) -> Option<&NewestAnswer> {
+    pub fn newest_answer(&self) -> Option<&NewestAnswer> {
         self.heard.as_ref()
     }
 
     /// Stores a probe that is sent now, and sets the time of the next one.
-    pub fn sends(&mut self, nonce: u64, now_ns: i64) {
+    pub fn on_probe_sent(&mut self, nonce: u64, now_ns: i64) {
         if self.quick_probes_left > 0 {
             self.quick_probes_left -= 1;
-            self.interval_ns = QUICK_NS;
+            self.interval_ns = QUICK_PROBE_INTERVAL_NS;
         } else {
-            self.interval_ns = (self.interval_ns * 2).min(SLOW_NS);
+            self.interval_ns = (self.interval_ns * 2).min(MAX_PROBE_INTERVAL_NS);
         }
         self.sent_ns = now_ns;
         self.due_ns = now_ns.saturating_add(self.interval_ns);
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
         }
-        self.pending.push_back(Pending {
+        self.pending.push_back(PendingProbe {
             nonce,
             sent_ns: now_ns,
             next_after_ns: self.interval_ns,
@@ -153,7 +153,7 @@ impl Peer {
     }
 
     /// Processes an answer that arrived at `received_ns`.
-    pub fn hears(&mut self, nonce: u64, answer: ClockAnswer, received_ns: i64) -> Outcome {
+    pub fn handle_answer(&mut self, nonce: u64, answer: ClockAnswer, received_ns: i64) -> Outcome {
         let Some(place) = self.pending.iter().position(|pending| pending.nonce == nonce) else {
             self.counted.refused += 1;
             return Outcome::Refused;
@@ -161,19 +161,21 @@ impl Peer {
         let asked = self.pending[place];
         // Remove this probe and all older ones. Answers to the older ones would be out of date.
         self.pending.drain(..=place);
-        let Ok(sample) = Sample::of(asked.sent_ns, answer.received_ns, answer.sent_ns, received_ns) else {
+        let Ok(sample) =
+            Sample::from_timestamps(asked.sent_ns, answer.received_ns, answer.sent_ns, received_ns)
+        else {
             self.counted.refused += 1;
             return Outcome::Refused;
         };
         self.counted.answered += 1;
         let is_new_run = self.heard.is_some_and(|heard| heard.answer.run != answer.run);
         if is_new_run {
-            self.forget();
+            self.discard_measurements();
         }
         let planned_ns = self
             .heard
             .map_or(asked.next_after_ns, |heard| heard.next_after_ns);
-        self.phi.heard(received_ns, planned_ns);
+        self.phi.record_answer(received_ns, planned_ns);
         self.heard = Some(NewestAnswer {
             answer,
             asked_ns: asked.sent_ns,
@@ -182,7 +184,7 @@ impl Peer {
         });
         let restart = if is_new_run {
             self.filter.push(sample, self.drift.rate_ppb());
-            Some(Restart::NewRun)
+            Some(DiscardReason::NewRun)
         } else {
             self.add_sample(sample)
         };
@@ -195,12 +197,12 @@ impl Peer {
         }
     }
 
-    fn add_sample(&mut self, sample: Sample) -> Option<Restart> {
+    fn add_sample(&mut self, sample: Sample) -> Option<DiscardReason> {
         self.drift.drop_samples_before(sample.at_ns);
         if !self.filter.push(sample, self.drift.rate_ppb()) {
             self.drift.clear();
             self.probe_quickly();
-            return Some(Restart::Jump);
+            return Some(DiscardReason::Jump);
         }
         let best = *self.filter.best(sample.at_ns, self.drift.rate_ppb())?;
         if self.drift.push(best) {
@@ -212,11 +214,11 @@ impl Peer {
         self.filter.clear();
         self.filter.push(sample, self.drift.rate_ppb());
         self.probe_quickly();
-        Some(Restart::NewRate)
+        Some(DiscardReason::NewRate)
     }
 
     /// Discards all measurements of the peer's clock.
-    pub fn forget(&mut self) {
+    pub fn discard_measurements(&mut self) {
         self.filter.clear();
         self.drift.clear();
         self.phi.clear();
@@ -226,8 +228,10 @@ impl Peer {
 
     fn probe_quickly(&mut self) {
         self.quick_probes_left = QUICK_PROBES;
-        // Keep at least `QUICK_NS` between two probes, even if clocks jump repeatedly.
-        self.due_ns = self.due_ns.min(self.sent_ns.saturating_add(QUICK_NS));
+        // Keep at least `QUICK_PROBE_INTERVAL_NS` between two probes, even if clocks jump repeatedly.
+        self.due_ns = self
+            .due_ns
+            .min(self.sent_ns.saturating_add(QUICK_PROBE_INTERVAL_NS));
     }
 
     /// Ignores the answers to all earlier probes. Needed after one of this machine's clocks was set or stopped.
@@ -248,7 +252,7 @@ impl Peer {
     }
 
     /// Returns whether the probe with this nonce is still without an answer.
-    pub fn has_asked(&self, nonce: u64) -> bool {
+    pub fn is_probe_pending(&self, nonce: u64) -> bool {
         self.pending.iter().any(|pending| pending.nonce == nonce)
     }
 
@@ -293,8 +297,11 @@ impl Peer {
         let age = Interval::new((now_ns - heard.at_ns).max(0), (now_ns - heard.asked_ns).max(0));
         // The age of the peer's answer was measured with this node's clock, which may run faster or slower than the
         // peer's. So the age may be slightly wrong. Widen the result by the error that this can cause.
-        let mistaken_ns = drifted(drifted(age.hi, MAX_RATE_PPB), rate_ppb).abs();
-        Some(clock_model::announced(self.offset(now_ns)?, ahead_ns, rate_ppb, age).widened(mistaken_ns + 1))
+        let mistaken_ns = drift_offset_ns(drift_offset_ns(age.hi, MAX_RATE_PPB), rate_ppb).abs();
+        Some(
+            clock_model::peer_cluster_offset(self.offset(now_ns)?, ahead_ns, rate_ppb, age)
+                .widened(mistaken_ns + 1),
+        )
     }
 
     /// Returns how much faster the peer's cluster time runs than this node's monotonic clock, in parts per 10⁹.
@@ -319,23 +326,24 @@ impl Peer {
 
     /// Tells the failure detector that a pause of this process has ended. This process received no answers during the
     /// pause, so without this call the detector would suspect the peer.
-    pub fn note_pause(&mut self, now_ns: i64) {
-        self.phi.note_pause(now_ns);
+    pub fn on_process_resumed(&mut self, now_ns: i64) {
+        self.phi.on_process_resumed(now_ns);
     }
 
     /// Returns φ, the suspicion that the peer has failed.
     pub fn suspicion(&self, now_ns: i64) -> Option<f64> {
-        self.phi.at(now_ns, self.heard?.next_after_ns)
+        self.phi.phi_at(now_ns, self.heard?.next_after_ns)
     }
 
     /// Returns φ, given that this process did not run for `starved_ns` since the peer's last message.
-    pub fn suspicion_without(&self, now_ns: i64, starved_ns: i64) -> Option<f64> {
-        self.phi.at_without(now_ns, self.heard?.next_after_ns, starved_ns)
+    pub fn suspicion_excluding_pause(&self, now_ns: i64, starved_ns: i64) -> Option<f64> {
+        self.phi
+            .phi_excluding_pause(now_ns, self.heard?.next_after_ns, starved_ns)
     }
 
     /// Returns the true value of the peer's wall clock minus this node's. It is known only if both nodes run on the
     /// same machine, because then only injected faults make their clocks differ.
-    pub fn truth_ns(&self, now: &Now, machine: u64) -> Option<i64> {
+    pub fn true_offset_ns(&self, now: &Now, machine: u64) -> Option<i64> {
         let answer = self.heard?.answer;
         let same = machine != 0 && machine == answer.machine;
         Some(
@@ -350,29 +358,31 @@ impl Peer {
     /// correct. Does nothing if the true offset is unknown.
     ///
     /// A small error is allowed, because injected drift may have changed the true offset since the measurement.
-    pub fn check_truth(&mut self, now: &Now, machine: u64) {
-        let (Some(truth_ns), Some(offset), Some(heard)) =
-            (self.truth_ns(now, machine), self.wall_offset(now), self.heard)
-        else {
+    pub fn check_against_true_offset(&mut self, now: &Now, machine: u64) {
+        let (Some(truth_ns), Some(offset), Some(heard)) = (
+            self.true_offset_ns(now, machine),
+            self.wall_offset(now),
+            self.heard,
+        ) else {
             return;
         };
-        let slack_ns = drifted(now.mono_ns - heard.asked_ns, MAX_RATE_PPB) + 1;
+        let slack_ns = drift_offset_ns(now.mono_ns - heard.asked_ns, MAX_RATE_PPB) + 1;
         self.counted.truth_checked += 1;
-        self.counted.truth_inside += u64::from(offset.widened(slack_ns).holds(truth_ns));
+        self.counted.truth_inside += u64::from(offset.widened(slack_ns).contains(truth_ns));
     }
 }
 
 /// The voter sets that contain a node, one bit for each set. During a membership change there are two sets: the old
 /// voters and the new voters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Votes(u8);
+pub struct VoterSets(u8);
 
 /// Maximum number of voter sets.
 pub(crate) const MAX_SETS: usize = 8;
 
-impl Votes {
+impl VoterSets {
     /// `is_in` says for each voter set whether it contains the node.
-    pub fn of(is_in: impl IntoIterator<Item = bool>) -> Self {
+    pub fn from_memberships(is_in: impl IntoIterator<Item = bool>) -> Self {
         let flags = is_in.into_iter().take(MAX_SETS).enumerate();
         Self(flags.fold(0, |votes, (set, is_in)| votes | (u8::from(is_in) << set)))
     }
@@ -387,8 +397,8 @@ impl Votes {
 }
 
 /// Creates the membership in a single voter set, which is all there is outside a membership change.
-impl From<bool> for Votes {
+impl From<bool> for VoterSets {
     fn from(is_voter: bool) -> Self {
-        Self::of([is_voter])
+        Self::from_memberships([is_voter])
     }
 }

@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 use crate::MS;
 
 /// Maximum number of answers whose delays are stored.
-pub const WINDOW: usize = 128;
+pub const MAX_STORED_DELAYS: usize = 128;
 /// The minimum number of answers for computing φ.
-const FEWEST: usize = 8;
+const MIN_ANSWERS: usize = 8;
 /// The minimum standard deviation. Without it, a short load peak on an idle machine would look like a failure.
-const LEAST_SPREAD_NS: i64 = 20 * MS;
+const MIN_STD_DEV_NS: i64 = 20 * MS;
 /// Maximum delay that is stored, in standard deviations. Longer delays are cut to this value. Otherwise, one long pause
 /// of the peer would make the detector notice the next pause too late.
-const MOST_SPREADS: f64 = 4.0;
+const MAX_DELAY_STD_DEVS: f64 = 4.0;
 /// Maximum value of φ.
-pub const MOST: f64 = 99.0;
+pub const MAX_PHI: f64 = 99.0;
 
 /// The delays of one peer's last answers.
 #[derive(Clone, Debug, Default)]
@@ -31,11 +31,11 @@ pub struct Phi {
 
 impl Phi {
     /// Stores the delay of an answer that arrives at `now_ns`. It was expected `planned_ns` after the previous answer.
-    pub fn heard(&mut self, now_ns: i64, planned_ns: i64) {
+    pub fn record_answer(&mut self, now_ns: i64, planned_ns: i64) {
         let was_paused = self.paused_until.take().is_some();
         if let Some(last_ns) = self.last_ns.filter(|_| !was_paused) {
-            let most_ns = rounded(MOST_SPREADS * self.mean_and_spread().1);
-            if self.late_ns.len() == WINDOW {
+            let most_ns = round_ns(MAX_DELAY_STD_DEVS * self.mean_and_spread().1);
+            if self.late_ns.len() == MAX_STORED_DELAYS {
                 self.late_ns.pop_front();
             }
             let late_ns = now_ns - last_ns - planned_ns;
@@ -46,7 +46,7 @@ impl Phi {
 
     /// Must be called after a pause of this process, which ended at `now_ns`. The peer's silence then counts from that
     /// time. The delay of its next answer is ignored, because the peer did not cause it.
-    pub fn note_pause(&mut self, now_ns: i64) {
+    pub fn on_process_resumed(&mut self, now_ns: i64) {
         self.paused_until = Some(now_ns);
     }
 
@@ -61,24 +61,24 @@ impl Phi {
             .map(|late| (*late as f64 - mean).powi(2))
             .sum::<f64>()
             / count;
-        (mean, variance.sqrt().max(LEAST_SPREAD_NS as f64))
+        (mean, variance.sqrt().max(MIN_STD_DEV_NS as f64))
     }
 
     /// Returns φ at `now_ns`. The next answer is expected `planned_ns` after the last one.
     ///
     /// Returns `None` until enough delays are stored.
-    pub fn at(&self, now_ns: i64, planned_ns: i64) -> Option<f64> {
-        self.at_without(now_ns, planned_ns, 0)
+    pub fn phi_at(&self, now_ns: i64, planned_ns: i64) -> Option<f64> {
+        self.phi_excluding_pause(now_ns, planned_ns, 0)
     }
 
-    /// Like [`Self::at`], but does not count `starved_ns` as silence. `starved_ns` is how long this process did not run
+    /// Like [`Self::phi_at`], but does not count `starved_ns` as silence. `starved_ns` is how long this process did not run
     /// since the last answer, including the noted pauses.
     #[allow(
         clippy::cast_precision_loss,
         reason = "a deviation of less than a microsecond does not matter"
     )]
-    pub fn at_without(&self, now_ns: i64, planned_ns: i64, starved_ns: i64) -> Option<f64> {
-        let last_ns = self.last_ns.filter(|_| self.late_ns.len() >= FEWEST)?;
+    pub fn phi_excluding_pause(&self, now_ns: i64, planned_ns: i64, starved_ns: i64) -> Option<f64> {
+        let last_ns = self.last_ns.filter(|_| self.late_ns.len() >= MIN_ANSWERS)?;
         let since_ns = last_ns
             .saturating_add(starved_ns)
             .max(self.paused_until.unwrap_or(last_ns));
@@ -93,7 +93,7 @@ impl Phi {
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "the value is far below 2^63 ns")]
-fn rounded(ns: f64) -> i64 {
+fn round_ns(ns: f64) -> i64 {
     ns.round() as i64
 }
 
@@ -108,69 +108,76 @@ fn negative_log_of_tail(z: f64) -> f64 {
     // because the probability itself could be too small for an `f64`.
     let ratio = (1..=200).rev().fold(z, |rest, k| z + f64::from(k) / rest);
     let density = z * z / 2.0 + (2.0 * std::f64::consts::PI).sqrt().ln();
-    ((density + ratio.ln()) / std::f64::consts::LN_10).clamp(0.0, MOST)
+    ((density + ratio.ln()) / std::f64::consts::LN_10).clamp(0.0, MAX_PHI)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn regular(every_ns: i64, count: i64) -> Phi {
+    fn with_regular_answers(every_ns: i64, count: i64) -> Phi {
         let mut phi = Phi::default();
         for k in 0..count {
-            phi.heard(k * every_ns, every_ns);
+            phi.record_answer(k * every_ns, every_ns);
         }
         phi
     }
 
     #[test]
     fn phi_is_unknown_after_a_few_answers() {
-        assert_eq!(regular(200 * MS, 5).at(9_000 * MS, 200 * MS), None);
+        assert_eq!(
+            with_regular_answers(200 * MS, 5).phi_at(9_000 * MS, 200 * MS),
+            None
+        );
     }
 
     #[test]
     fn phi_grows_with_silence_and_falls_with_an_answer() {
-        let mut phi = regular(200 * MS, 50);
+        let mut phi = with_regular_answers(200 * MS, 50);
         let last = 49 * 200 * MS;
-        let at = |phi: &Phi, silent_ms: i64| phi.at(last + silent_ms * MS, 200 * MS).unwrap();
+        let at = |phi: &Phi, silent_ms: i64| phi.phi_at(last + silent_ms * MS, 200 * MS).unwrap();
         assert!(at(&phi, 150) < 0.01);
         assert!(at(&phi, 215) < 1.0);
         assert!((1.0..4.0).contains(&at(&phi, 260)), "{}", at(&phi, 260));
         assert!(at(&phi, 340) > 8.0, "{}", at(&phi, 340));
-        assert!((at(&phi, 60_000) - MOST).abs() < 1e-9);
-        phi.heard(last + 5_000 * MS, 200 * MS);
-        assert!(phi.at(last + 5_100 * MS, 200 * MS).unwrap() < 0.01);
+        assert!((at(&phi, 60_000) - MAX_PHI).abs() < 1e-9);
+        phi.record_answer(last + 5_000 * MS, 200 * MS);
+        assert!(phi.phi_at(last + 5_100 * MS, 200 * MS).unwrap() < 0.01);
     }
 
     /// Regression: after one pause of the peer, the detector noticed the next pause half a second too late.
     #[test]
     fn one_pause_does_not_hide_the_next() {
-        let mut phi = regular(200 * MS, 30);
+        let mut phi = with_regular_answers(200 * MS, 30);
         let thawed = 29 * 200 * MS + 2_000 * MS;
-        phi.heard(thawed, 200 * MS);
+        phi.record_answer(thawed, 200 * MS);
         for k in 1..=10 {
-            phi.heard(thawed + k * 200 * MS, 200 * MS);
+            phi.record_answer(thawed + k * 200 * MS, 200 * MS);
         }
         let last = thawed + 10 * 200 * MS;
-        assert!(phi.at(last + 370 * MS, 200 * MS).unwrap() > 8.0);
+        assert!(phi.phi_at(last + 370 * MS, 200 * MS).unwrap() > 8.0);
     }
 
     #[test]
     fn after_a_pause_of_this_process_silence_counts_from_its_end() {
-        let mut phi = regular(200 * MS, 30);
+        let mut phi = with_regular_answers(200 * MS, 30);
         let thawed = 60_000 * MS;
-        phi.note_pause(thawed);
-        assert!(phi.at(thawed + 150 * MS, 200 * MS).unwrap() < 0.01);
-        assert!(phi.at(thawed + 340 * MS, 200 * MS).unwrap() > 8.0);
+        phi.on_process_resumed(thawed);
+        assert!(phi.phi_at(thawed + 150 * MS, 200 * MS).unwrap() < 0.01);
+        assert!(phi.phi_at(thawed + 340 * MS, 200 * MS).unwrap() > 8.0);
         let paused = thawed - 29 * 200 * MS;
-        assert!(phi.at_without(thawed + 340 * MS, 200 * MS, paused).unwrap() > 8.0);
         assert!(
-            phi.at_without(thawed + 340 * MS, 200 * MS, paused + 200 * MS)
+            phi.phi_excluding_pause(thawed + 340 * MS, 200 * MS, paused)
+                .unwrap()
+                > 8.0
+        );
+        assert!(
+            phi.phi_excluding_pause(thawed + 340 * MS, 200 * MS, paused + 200 * MS)
                 .unwrap()
                 < 0.01
         );
-        phi.heard(thawed + 10 * MS, 200 * MS);
-        phi.heard(thawed + 210 * MS, 200 * MS);
+        phi.record_answer(thawed + 10 * MS, 200 * MS);
+        phi.record_answer(thawed + 210 * MS, 200 * MS);
         assert_eq!(phi.late_ns, [0; 30]);
     }
 
@@ -178,14 +185,14 @@ mod tests {
     fn a_peer_that_is_often_late_is_suspected_later() {
         let mut late = Phi::default();
         for k in 0..100 {
-            late.heard(k * 200 * MS + (k % 4) * 60 * MS, 200 * MS);
+            late.record_answer(k * 200 * MS + (k % 4) * 60 * MS, 200 * MS);
         }
         let last = 99 * 200 * MS + 3 * 60 * MS;
         let silent = last + 340 * MS;
-        assert!(late.at(silent, 200 * MS).unwrap() < 4.0);
+        assert!(late.phi_at(silent, 200 * MS).unwrap() < 4.0);
         assert!(
-            regular(200 * MS, 50)
-                .at(49 * 200 * MS + 340 * MS, 200 * MS)
+            with_regular_answers(200 * MS, 50)
+                .phi_at(49 * 200 * MS + 340 * MS, 200 * MS)
                 .unwrap()
                 > 8.0
         );

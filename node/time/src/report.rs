@@ -4,7 +4,7 @@ use wiber_protocol::status::{ClockPeer, ClockState, ClockStatus, Falseticker, Of
 
 use crate::{
     ClockSync, Interval, Now,
-    clock_sync::{STEP_NS, TOLERANCE_NS, span},
+    clock_sync::{STEP_THRESHOLD_NS, TOLERANCE_NS, format_duration},
     peer::Peer,
 };
 
@@ -15,21 +15,21 @@ impl ClockSync {
         let own_ns = now.wall_ns.saturating_sub(stamp.cluster_ns);
         let is_synchronised = stamp.bound_ns.is_some();
         ClockStatus {
-            offset_ms: is_synchronised.then(|| millis(own_ns)),
-            error_bound_ms: stamp.bound_ns.map(millis),
-            drift_ppm: self.drift_ppb(now.mono_ns).map(ppm),
+            offset_ms: is_synchronised.then(|| ns_to_ms(own_ns)),
+            error_bound_ms: stamp.bound_ns.map(ns_to_ms),
+            drift_ppm: self.drift_ppb(now.mono_ns).map(ppb_to_ppm),
             state: if is_synchronised {
                 ClockState::Synchronised
             } else {
                 ClockState::Unsynchronised
             },
-            reason: self.why(now, is_synchronised, own_ns),
+            reason: self.status_reason(now, is_synchronised, own_ns),
             cluster_us: self.reading().model.map(|_| stamp.cluster_ns / 1_000),
             falsetickers: self.falsetickers(),
-            tolerance_ms: millis(TOLERANCE_NS),
+            tolerance_ms: ns_to_ms(TOLERANCE_NS),
             agreement: self.view().agreement.map(|agreed| OffsetRange {
-                from_ms: millis(agreed.lo),
-                to_ms: millis(agreed.hi),
+                from_ms: ns_to_ms(agreed.lo),
+                to_ms: ns_to_ms(agreed.hi),
             }),
             peers: (0..self.peers().len())
                 .map(|place| self.peer_status(place, now))
@@ -44,20 +44,20 @@ impl ClockSync {
         let view = self.view();
         let named = view.falsetickers.iter().map(|(place, off_ns)| Falseticker {
             id: self.name_of(*place),
-            off_ms: millis(*off_ns),
+            off_ms: ns_to_ms(*off_ns),
             reason: format!(
                 "{} {} the clocks of the majority, which agree to ± {}",
-                span(off_ns.saturating_abs()),
+                format_duration(off_ns.saturating_abs()),
                 if *off_ns < 0 { "behind" } else { "ahead of" },
-                span(TOLERANCE_NS)
+                format_duration(TOLERANCE_NS)
             ),
         });
         named.collect()
     }
 
     /// Returns why cluster time is not synchronised, or why it is ahead of the wall clocks.
-    fn why(&self, now: &Now, is_synchronised: bool, own_ns: i64) -> Option<String> {
-        if let Some(reason) = self.reason() {
+    fn status_reason(&self, now: &Now, is_synchronised: bool, own_ns: i64) -> Option<String> {
+        if let Some(reason) = self.last_unsynchronised_reason() {
             return Some(reason.to_owned());
         }
         if !now.is_in_step_with(&self.reading().updated) {
@@ -71,17 +71,17 @@ impl ClockSync {
         if !is_synchronised {
             return Some("has not heard a majority for a moment".to_owned());
         }
-        self.oddity(own_ns)
+        self.ahead_warning(own_ns)
     }
 
     /// Returns a warning if cluster time is far ahead of the wall clocks. Cluster time is set back once a majority of
     /// the nodes has detected this. Nodes of older releases never detect it.
-    fn oddity(&self, own_ns: i64) -> Option<String> {
+    fn ahead_warning(&self, own_ns: i64) -> Option<String> {
         let wall_lead_ns = own_ns.saturating_add(self.view().agreement?.middle());
-        (wall_lead_ns < -STEP_NS).then(|| {
+        (wall_lead_ns < -STEP_THRESHOLD_NS).then(|| {
             format!(
                 "cluster time is {} ahead of the clocks that agree; it is set back when a majority of the nodes finds this",
-                span(wall_lead_ns.saturating_abs())
+                format_duration(wall_lead_ns.saturating_abs())
             )
         })
     }
@@ -93,13 +93,13 @@ impl ClockSync {
         ClockPeer {
             id: peer.name.clone(),
             state: self.probe_state(place, now),
-            offset_ms: offset.map(|offset| millis(offset.middle())),
-            error_bound_ms: offset.map(|offset| millis(offset.radius())),
-            cluster_offset_ms: self.cluster_offset(peer, now).map(|away| millis(away.middle())),
-            delay_ms: peer.delay_ns(now.mono_ns).map(millis),
-            drift_ppm: peer.slope_ppb().map(ppm),
-            drift_bound_ppm: peer.slope_ppb().map(|_| ppm(peer.rate_ppb().radius())),
-            age_ms: peer.heard().map(|heard| {
+            offset_ms: offset.map(|offset| ns_to_ms(offset.middle())),
+            error_bound_ms: offset.map(|offset| ns_to_ms(offset.radius())),
+            cluster_offset_ms: self.cluster_offset(peer, now).map(|away| ns_to_ms(away.middle())),
+            delay_ms: peer.delay_ns(now.mono_ns).map(ns_to_ms),
+            drift_ppm: peer.slope_ppb().map(ppb_to_ppm),
+            drift_bound_ppm: peer.slope_ppb().map(|_| ppb_to_ppm(peer.rate_ppb().radius())),
+            age_ms: peer.newest_answer().map(|heard| {
                 let age_ns = now.mono_ns - heard.at_ns;
                 u64::try_from(age_ns / crate::MS).unwrap_or(0)
             }),
@@ -109,7 +109,7 @@ impl ClockSync {
             refused: counted.refused,
             restarts: counted.restarts,
             suspicion: peer.suspicion(now.mono_ns),
-            truth_ms: peer.truth_ns(now, self.own().machine).map(millis),
+            truth_ms: peer.true_offset_ns(now, self.identity().machine).map(ns_to_ms),
             truth_checked: counted.truth_checked,
             truth_inside: counted.truth_inside,
         }
@@ -125,7 +125,7 @@ impl ClockSync {
 
     fn probe_state(&self, place: usize, now: &Now) -> ProbeState {
         let peer = &self.peers()[place];
-        if peer.heard().is_none() {
+        if peer.newest_answer().is_none() {
             ProbeState::Unknown
         } else if !peer.is_fresh(now.mono_ns) {
             ProbeState::Silent
@@ -146,11 +146,11 @@ impl ClockSync {
     clippy::cast_precision_loss,
     reason = "the value is displayed, so lost nanoseconds do not matter"
 )]
-fn millis(ns: i64) -> f64 {
+fn ns_to_ms(ns: i64) -> f64 {
     ns as f64 / 1e6
 }
 
 #[allow(clippy::cast_precision_loss, reason = "rates are far below 2^53")]
-fn ppm(ppb: i64) -> f64 {
+fn ppb_to_ppm(ppb: i64) -> f64 {
     ppb as f64 / 1e3
 }

@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::{
     Credentials, Expiry, Stream, TlsError,
-    failure::{denied, explain, is_denied, is_plain_port, needs_tls},
+    failure::{denied_error, explain, is_denied, is_plain_port, needs_tls_error},
     files, plain,
 };
 
@@ -37,10 +37,10 @@ pub struct Connector {
 impl Connector {
     /// Connects with TLS, and trusts only the certificate authorities in the PEM file `ca`. Reads the file at once.
     pub fn tls(ca: impl AsRef<Path>) -> Result<Self, TlsError> {
-        let (roots, expiry) = files::roots(ca.as_ref())?;
+        let (roots, expiry) = files::read_root_store(ca.as_ref())?;
         Ok(Self {
             ca_expiry: expiry.map(Arc::new),
-            ..Self::with_config(client(roots).with_no_client_auth())
+            ..Self::with_config(client_config_builder(roots).with_no_client_auth())
         })
     }
 
@@ -135,7 +135,7 @@ impl Connector {
 
     /// Connects to any port of a node, without a login and without a timeout.
     pub async fn open(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let socket = tcp(host, port).await?;
+        let socket = connect_tcp(host, port).await?;
         let current = self.current();
         let Some(config) = &current.tls else {
             return Ok(Stream::Plain(socket));
@@ -144,7 +144,7 @@ impl Connector {
         match Box::pin(TlsConnector::from(config.clone()).connect(name, socket)).await {
             Ok(tls) => Ok(Stream::Tls(Box::new(tls.into()))),
             Err(error) if current.is_tls_optional && is_plain_port(&error) => {
-                tcp(host, port).await.map(Stream::Plain)
+                connect_tcp(host, port).await.map(Stream::Plain)
             }
             Err(error) => Err(explain(error)),
         }
@@ -154,7 +154,7 @@ impl Connector {
     pub fn credentials_for(&self, stream: &Stream) -> io::Result<Option<&Credentials>> {
         match (stream, &self.credentials) {
             (Stream::Plain(_), _) if self.is_tls_optional => Ok(None),
-            (Stream::Plain(tcp), Some(_)) if !is_loopback(tcp)? => Err(needs_tls()),
+            (Stream::Plain(tcp), Some(_)) if !is_loopback(tcp)? => Err(needs_tls_error()),
             (_, credentials) => Ok(credentials.as_ref()),
         }
     }
@@ -198,17 +198,19 @@ impl Connector {
                 .split(|c: char| !c.is_ascii_alphabetic())
                 .any(|word| word.eq_ignore_ascii_case("AUTH")) =>
             {
-                Err(plain::no_node())
+                Err(plain::not_a_node_error())
             }
             line => Err(match line.strip_prefix("ERR ") {
-                Some(text) if text.starts_with("unauthorized:") => denied(text.to_owned()),
+                Some(text) if text.starts_with("unauthorized:") => denied_error(text.to_owned()),
                 _ => io::Error::other(format!("the node answered the login with `{line}`")),
             }),
         }
     }
 }
 
-pub(crate) fn client(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+pub(crate) fn client_config_builder(
+    roots: Arc<RootCertStore>,
+) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_provider(files::provider())
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
@@ -219,7 +221,7 @@ fn is_loopback(socket: &TcpStream) -> io::Result<bool> {
     Ok(socket.peer_addr()?.ip().to_canonical().is_loopback())
 }
 
-async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let socket = wiber_names::connect(host, port).await?;
     // Send small requests at once, because a caller waits for each answer.
     socket.set_nodelay(true)?;

@@ -15,7 +15,7 @@ use ring::{
 };
 
 /// The number of PBKDF2 iterations that OWASP recommends for SHA-256.
-const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("the number is not 0");
+const PBKDF2_ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("the number is not 0");
 
 /// The name and the password of a user in `cluster.yaml`.
 #[derive(Clone)]
@@ -65,10 +65,10 @@ impl Credentials {
 
     /// Returns the value of `password_hash` for any password. `salt` must be random. Takes a fraction of a second.
     pub fn slow_password_hash(&self, salt: [u8; 16]) -> String {
-        self.stretched(ROUNDS, &hex(&salt))
+        self.pbkdf2_hash(PBKDF2_ROUNDS, &hex(&salt))
     }
 
-    fn stretched(&self, rounds: NonZeroU32, salt: &str) -> String {
+    fn pbkdf2_hash(&self, rounds: NonZeroU32, salt: &str) -> String {
         let mut hash = [0; 32];
         pbkdf2::derive(
             pbkdf2::PBKDF2_HMAC_SHA256,
@@ -88,7 +88,7 @@ impl Credentials {
         match hash.split(':').collect::<Vec<_>>()[..] {
             ["pbkdf2-sha256", rounds, salt, _] => rounds
                 .parse()
-                .is_ok_and(|rounds| self.stretched(rounds, salt) == hash),
+                .is_ok_and(|rounds| self.pbkdf2_hash(rounds, salt) == hash),
             _ => self.password_hash() == hash,
         }
     }

@@ -10,12 +10,14 @@ pub fn is_denied(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
 }
 
-pub(crate) fn denied(text: String) -> io::Error {
+pub(crate) fn denied_error(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 
-pub(crate) fn needs_tls() -> io::Error {
-    denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem (--tls-ca)".to_owned())
+pub(crate) fn needs_tls_error() -> io::Error {
+    denied_error(
+        "untrusted: a password is not sent without TLS; name the cluster's ca.pem (--tls-ca)".to_owned(),
+    )
 }
 
 /// Replaces a TLS error by an error that names the cause and the fix. Returns other errors unchanged.
@@ -27,7 +29,7 @@ pub fn explain(error: io::Error) -> io::Error {
         Some(Error::InvalidMessage(_)) => io::Error::other(
             "the answer is not TLS: the node runs without `tls:`, or has too many connections",
         ),
-        Some(error) => denied(format!("untrusted: {}", in_words(error))),
+        Some(error) => denied_error(format!("untrusted: {}", describe_error(error))),
     }
 }
 
@@ -43,7 +45,7 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-pub(crate) fn in_words(error: &Error) -> String {
+pub(crate) fn describe_error(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => match error {
             CertificateError::ExpiredContext { .. } => {

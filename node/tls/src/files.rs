@@ -38,10 +38,13 @@ impl TlsError {
 pub fn server_config(cert: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Vec<Expiry>), TlsError> {
     let own = certified_key(cert, key)?;
     let expiries = Expiry::of_chain(&own.cert, cert, "renew it");
-    Ok((server(own, Arc::new(NoClientAuth)), expiries))
+    Ok((build_server_config(own, Arc::new(NoClientAuth)), expiries))
 }
 
-pub(crate) fn server(own: Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
+pub(crate) fn build_server_config(
+    own: Arc<CertifiedKey>,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Arc<ServerConfig> {
     let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
@@ -92,7 +95,7 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<Arc<CertifiedKey>
 }
 
 /// Reads the certificates of one or more certificate authorities. Also returns when the first one expires.
-pub(crate) fn roots(ca: &Path) -> Result<(Arc<RootCertStore>, Option<Expiry>), TlsError> {
+pub(crate) fn read_root_store(ca: &Path) -> Result<(Arc<RootCertStore>, Option<Expiry>), TlsError> {
     let (mut roots, all) = (RootCertStore::empty(), certificates(ca)?);
     let expiry = Expiry::of_authorities(&all, ca);
     for certificate in all {

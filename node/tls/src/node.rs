@@ -28,7 +28,7 @@ pub struct NodeTls {
 impl NodeTls {
     /// Reads the three PEM files. Fails if others who connect to `host` would refuse the certificate. Blocks the thread.
     pub fn load(ca: &Path, cert: &Path, key: &Path, host: &str) -> Result<Self, TlsError> {
-        let ((roots, ca_expiry), own) = (files::roots(ca)?, files::certified_key(cert, key)?);
+        let ((roots, ca_expiry), own) = (files::read_root_store(ca)?, files::certified_key(cert, key)?);
         let of_servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), files::provider())
             .build()
             .map_err(|error| TlsError::new(ca, error))?;
@@ -42,14 +42,16 @@ impl NodeTls {
         of_servers
             .verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now())
             .and_then(|_| of_clients.verify_client_cert(leaf, intermediates, UnixTime::now()))
-            .map_err(|error| TlsError::new(cert, failure::in_words(&error)))?;
+            .map_err(|error| TlsError::new(cert, failure::describe_error(&error)))?;
         let mut expiries = Expiry::of_chain(&own.cert, cert, "renew it, for example with `wiber certs`");
         expiries.extend(ca_expiry);
         let resolver = Arc::new(SingleCertAndKey::from(own.clone()));
         Ok(Self {
-            server: files::server(own, of_clients.clone()),
+            server: files::build_server_config(own, of_clients.clone()),
             of_clients,
-            connector: Connector::with_config(connector::client(roots).with_client_cert_resolver(resolver)),
+            connector: Connector::with_config(
+                connector::client_config_builder(roots).with_client_cert_resolver(resolver),
+            ),
             expiries,
         })
     }

@@ -8,7 +8,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::failure::{denied, needs_tls};
+use crate::failure::{denied_error, needs_tls_error};
 
 /// Maximum number of bytes that are read from an answer.
 const MAX_ANSWER_BYTES: u64 = 256;
@@ -28,12 +28,12 @@ pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpSt
     static WARNED: [Once; 2] = [const { Once::new() }; 2];
     // Reconnect by address, because the host name may resolve to another machine the next time.
     let peer = socket.peer_addr()?;
-    let ask = async |question: &[u8]| answer(TcpStream::connect(peer).await?, question).await;
-    let first = answer(socket, b"NODES\n").await?;
+    let ask = async |question: &[u8]| send_and_read_answer(TcpStream::connect(peer).await?, question).await;
+    let first = send_and_read_answer(socket, b"NODES\n").await?;
     let takes_password = if first.starts_with(b"ERR unauthorized: this node requires a user") {
         true
     } else if first.starts_with(b"ERR unauthorized") {
-        return Err(needs_tls());
+        return Err(needs_tls_error());
     } else {
         // The node accepts this machine without a login. Still check whether it has users, because a login would limit
         // the client to its user's rights.
@@ -43,9 +43,9 @@ pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpSt
             }
             line if line.starts_with(b"OK authenticated") => false,
             line if line.starts_with(b"ERR unknown") => {
-                return Err(denied("unauthorized: this node has no users".to_owned()));
+                return Err(denied_error("unauthorized: this node has no users".to_owned()));
             }
-            _ => return Err(no_node()),
+            _ => return Err(not_a_node_error()),
         }
     };
     WARNED[usize::from(takes_password)].call_once(|| {
@@ -61,11 +61,11 @@ pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpSt
 }
 
 /// Returns the error for an answer that must not be quoted, because it may repeat the login.
-pub(crate) fn no_node() -> io::Error {
+pub(crate) fn not_a_node_error() -> io::Error {
     io::Error::other("the answer is not that of a node; is this the client port?")
 }
 
-async fn answer(mut socket: TcpStream, question: &[u8]) -> io::Result<Vec<u8>> {
+async fn send_and_read_answer(mut socket: TcpStream, question: &[u8]) -> io::Result<Vec<u8>> {
     socket.write_all(question).await?;
     let (mut reader, mut line) = (BufReader::new(socket.take(MAX_ANSWER_BYTES)), Vec::new());
     if reader.read_until(b'\n', &mut line).await? == 0 {

@@ -14,8 +14,8 @@ use wiber_protocol::{
 };
 
 use crate::{
-    bidi::isolated,
-    words::{counted, encoded, group_name, grouped, roughly},
+    bidi::isolate_bidi,
+    words::{count_with_noun, group_digits, group_name, percent_encode, rough_duration},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ pub type JobIds = BTreeMap<(String, u64), String>;
 impl Attention {
     /// Lists the topics that are full and the groups that have problems. Both reports must be unfiltered and sorted
     /// worst first.
-    pub fn of(topics: &Overview, groups: &GroupList, ids: &JobIds) -> Self {
+    pub fn from_reports(topics: &Overview, groups: &GroupList, ids: &JobIds) -> Self {
         let rows = topics.families.iter().flat_map(|family| &family.rows);
         let full: Vec<_> = rows
             .filter(|row| row.is_full)
@@ -84,23 +84,27 @@ impl Attention {
             .collect();
         let rest = |all: u64, listed: usize, [one, many]: [&str; 2], path: &str| {
             let more = all.saturating_sub(listed as u64);
-            (more > 0).then(|| AttentionItem::new(counted(more, one, many), path))
+            (more > 0).then(|| AttentionItem::new(count_with_noun(more, one, many), path))
         };
         let of_topics = full.iter().map(|name| {
             AttentionItem::new(
-                format!("{} is full", isolated(name)),
-                format!("/topics/{}", encoded(name)),
+                format!("{} is full", isolate_bidi(name)),
+                format!("/topics/{}", percent_encode(name)),
             )
         });
         let of_groups = harmed.iter().map(|of| AttentionItem {
             text: format!(
                 "{}: {}",
                 group_name(&of.topic, &of.group),
-                harms_with_ids(&of.group, &of.progress(), &|offset| ids
+                describe_harms_with_ids(&of.group, &of.progress(), &|offset| ids
                     .get(&(of.topic.clone(), offset))
                     .cloned())
             ),
-            path: format!("/topics/{}/groups/{}", encoded(&of.topic), encoded(&of.group)),
+            path: format!(
+                "/topics/{}/groups/{}",
+                percent_encode(&of.topic),
+                percent_encode(&of.group)
+            ),
             harms: of
                 .progress()
                 .harms
@@ -135,7 +139,7 @@ impl Attention {
 }
 
 /// Returns why the cluster can neither store nor deliver messages, or `None` if there is no outage.
-pub fn outage(verdict: &Verdict) -> Option<&'static str> {
+pub fn outage_reason(verdict: &Verdict) -> Option<&'static str> {
     match verdict.outlook {
         Outlook::NoMajority => Some("the cluster is out: no majority of its nodes answers"),
         Outlook::Electing | Outlook::LeaderCutOff => Some("the cluster is out: it has no leader"),
@@ -143,25 +147,29 @@ pub fn outage(verdict: &Verdict) -> Option<&'static str> {
     }
 }
 
-pub fn jobs(count: u64) -> String {
-    counted(count, "job", "jobs")
+pub fn format_job_count(count: u64) -> String {
+    count_with_noun(count, "job", "jobs")
 }
 
 /// Describes all problems (harms) of a group. Empty if the group has none.
-pub fn harms(group: &str, progress: &Progress) -> String {
-    harms_with_ids(group, progress, &|_| None)
+pub fn describe_harms(group: &str, progress: &Progress) -> String {
+    describe_harms_with_ids(group, progress, &|_| None)
 }
 
-fn harms_with_ids(group: &str, progress: &Progress, id_at: &dyn Fn(u64) -> Option<String>) -> String {
+fn describe_harms_with_ids(
+    group: &str,
+    progress: &Progress,
+    id_at: &dyn Fn(u64) -> Option<String>,
+) -> String {
     let clauses: Vec<_> = progress
         .harms
         .iter()
         .map(|harm| {
-            clause(
+            describe_harm(
                 group,
                 *harm,
                 progress,
-                named_job(*harm, progress).and_then(id_at).as_deref(),
+                mentioned_job_offset(*harm, progress).and_then(id_at).as_deref(),
             )
         })
         .collect();
@@ -169,7 +177,7 @@ fn harms_with_ids(group: &str, progress: &Progress, id_at: &dyn Fn(u64) -> Optio
 }
 
 /// Returns the offset of the job that the description of `harm` mentions, if any.
-pub fn named_job(harm: Harm, of: &Progress) -> Option<u64> {
+pub fn mentioned_job_offset(harm: Harm, of: &Progress) -> Option<u64> {
     match harm {
         Harm::Hung if of.timeouts == 0 => of.longest_job,
         Harm::Poison => of.most_failed_job,
@@ -178,46 +186,52 @@ pub fn named_job(harm: Harm, of: &Progress) -> Option<u64> {
 }
 
 /// Describes one problem (harm) of a group. For a queue, the text mentions neither offsets nor dead letters. `id` is
-/// the id of the [`named_job`].
-pub fn clause(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> String {
+/// the id of the [`mentioned_job_offset`].
+pub fn describe_harm(group: &str, harm: Harm, of: &Progress, id: Option<&str>) -> String {
     let (counts, is_queue) = (of.awake(), group == QUEUE_GROUP);
-    let job = match (named_job(harm, of), id) {
-        (Some(offset), _) if !is_queue => format!("job {}", grouped(offset)),
-        (_, Some(id)) if !id.is_empty() => format!("job {}", isolated(id)),
+    let job = match (mentioned_job_offset(harm, of), id) {
+        (Some(offset), _) if !is_queue => format!("job {}", group_digits(offset)),
+        (_, Some(id)) if !id.is_empty() => format!("job {}", isolate_bidi(id)),
         _ => "a job".to_owned(),
     };
     match harm {
-        Harm::Lost => counted(counts.lost, "lost job", "lost jobs"),
-        Harm::Failing => format!("every job has failed for {}", roughly(of.failing_ms)),
+        Harm::Lost => count_with_noun(counts.lost, "lost job", "lost jobs"),
+        Harm::Failing => format!("every job has failed for {}", rough_duration(of.failing_ms)),
         Harm::Hung if of.timeouts > 0 => format!(
             "a worker hangs: no job done for {}, and {} timed out",
-            roughly(of.stalled_ms),
-            counted(of.timeouts, "attempt", "attempts")
+            rough_duration(of.stalled_ms),
+            count_with_noun(of.timeouts, "attempt", "attempts")
         ),
-        Harm::Hung => format!("a worker may hang: {job} has run for {}", roughly(of.longest_ms)),
+        Harm::Hung => format!(
+            "a worker may hang: {job} has run for {}",
+            rough_duration(of.longest_ms)
+        ),
         Harm::NoWorker if of.lacks_worker_for_steps => "no worker that knows steps".to_owned(),
-        Harm::NoWorker => format!("no worker for {}", jobs(counts.waiting + counts.retrying)),
-        Harm::Parked => counted(of.parked_keys, "parked key", "parked keys"),
+        Harm::NoWorker => format!(
+            "no worker for {}",
+            format_job_count(counts.waiting + counts.retrying)
+        ),
+        Harm::Parked => count_with_noun(of.parked_keys, "parked key", "parked keys"),
         Harm::Unreliable => format!("{:.0}\u{a0}% of the attempts fail", 100.0 * of.failed_share),
-        Harm::Poison => format!("{job} has failed {} times", grouped(of.most_failures)),
+        Harm::Poison => format!("{job} has failed {} times", group_digits(of.most_failures)),
         Harm::Stalled => format!(
             "no job done for {}, with {} waiting",
-            roughly(of.stalled_ms),
-            grouped(counts.waiting)
+            rough_duration(of.stalled_ms),
+            group_digits(counts.waiting)
         ),
         Harm::Behind => format!(
             "{}, the oldest for {}",
-            backlog(group, of),
-            roughly(of.oldest_ms.unwrap_or(0))
+            describe_backlog(group, of),
+            rough_duration(of.oldest_ms.unwrap_or(0))
         ),
-        Harm::Dead if is_queue => counted(counts.dead, "dead job", "dead jobs"),
-        Harm::Dead => counted(counts.dead, "dead letter", "dead letters"),
+        Harm::Dead if is_queue => count_with_noun(counts.dead, "dead job", "dead jobs"),
+        Harm::Dead => count_with_noun(counts.dead, "dead letter", "dead letters"),
         _ => harm.word().to_owned(),
     }
 }
 
 /// Says why the jobs of a lane do not start.
-pub fn obstacle(group: &str, why: LaneWait) -> String {
+pub fn describe_lane_wait(group: &str, why: LaneWait) -> String {
     match why {
         _ if group != QUEUE_GROUP => why.text().to_owned(),
         // Name both causes, because a lane counts its sleeping and retrying jobs together.
@@ -227,11 +241,11 @@ pub fn obstacle(group: &str, why: LaneWait) -> String {
 }
 
 /// Says how many jobs wait, and for which limit.
-pub fn backlog(group: &str, of: &Progress) -> String {
+pub fn describe_backlog(group: &str, of: &Progress) -> String {
     let limit = of
         .held_by
-        .map(|why| format!(" ({})", obstacle(group, why).replace('\'', "’")));
-    counted(of.awake().waiting, "job waits", "jobs wait") + &limit.unwrap_or_default()
+        .map(|why| format!(" ({})", describe_lane_wait(group, why).replace('\'', "’")));
+    count_with_noun(of.awake().waiting, "job waits", "jobs wait") + &limit.unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -250,7 +264,7 @@ mod tests {
             let mut groups = GroupList::default();
             let line = &mut groups.groups.push_mut(ListedGroup::default()).summary.line;
             (line.topic, line.group, line.dead_letters) = (topic.into(), name.into(), 2);
-            let text = &Attention::of(&Overview::default(), &groups, &JobIds::new()).items[0].text;
+            let text = &Attention::from_reports(&Overview::default(), &groups, &JobIds::new()).items[0].text;
             assert!(text.starts_with(expected), "{text}");
         }
     }
@@ -265,8 +279,8 @@ mod tests {
             ..Progress::default()
         };
         for word in ["77", "letter", "group"] {
-            assert!(harms("audit", &progress).contains(word), "{word}");
-            assert!(!harms(QUEUE_GROUP, &progress).contains(word), "{word}");
+            assert!(describe_harms("audit", &progress).contains(word), "{word}");
+            assert!(!describe_harms(QUEUE_GROUP, &progress).contains(word), "{word}");
         }
     }
 
@@ -283,7 +297,7 @@ mod tests {
             groups: vec![group, ListedGroup::default()],
             ..GroupList::default()
         };
-        let attention = Attention::of(
+        let attention = Attention::from_reports(
             &Overview {
                 full_count: 1,
                 ..Overview::default()

@@ -8,7 +8,7 @@ const END_OF_ISOLATE: char = '\u{2069}';
 /// Returns `text` in a form that is safe to insert into any sentence. Characters that force a direction become `�`, and each
 /// line with right-to-left letters is isolated. All other text is unchanged. The input may contain the result of an earlier
 /// call.
-pub fn isolated(text: &str) -> String {
+pub fn isolate_bidi(text: &str) -> String {
     let lines: Vec<_> = text.split('\n').map(isolated_line).collect();
     lines.join("\n")
 }
@@ -55,8 +55,8 @@ mod tests {
             ("\u{2068}a", "\u{2068}a\u{2069}"),
             ("a\nא\u{2069}\u{2029}", "a\n\u{2068}א��\u{2069}"),
         ] {
-            assert_eq!(isolated(text), expected);
+            assert_eq!(isolate_bidi(text), expected);
         }
-        assert!(!isolated(&isolated("א")).contains('�'));
+        assert!(!isolate_bidi(&isolate_bidi("א")).contains('�'));
     }
 }

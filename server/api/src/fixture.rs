@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 use crate::view::{ClusterView, NodeView, ProcessState, newest_members};
 
-pub fn live(id: &str, role: Role, term: u64) -> NodeView {
+pub fn live_node(id: &str, role: Role, term: u64) -> NodeView {
     NodeView {
         id: id.into(),
         host: "127.0.0.1".into(),
@@ -29,7 +29,7 @@ pub fn live(id: &str, role: Role, term: u64) -> NodeView {
 }
 
 /// Returns a node whose process was killed. `expected` is true if the gateway was asked to kill it.
-pub fn gone(id: &str, expected: bool) -> NodeView {
+pub fn killed_node(id: &str, expected: bool) -> NodeView {
     NodeView {
         process: ProcessState::Exited {
             how: "killed (SIGKILL)".into(),
@@ -37,12 +37,12 @@ pub fn gone(id: &str, expected: bool) -> NodeView {
             expected,
         },
         live: false,
-        ..live(id, Role::Follower, 7)
+        ..live_node(id, Role::Follower, 7)
     }
 }
 
 /// Returns a node that was never started.
-pub fn blank(id: &str) -> NodeView {
+pub fn unstarted_node(id: &str) -> NodeView {
     NodeView {
         id: id.into(),
         host: "127.0.0.1".into(),
@@ -104,7 +104,7 @@ pub fn with_members(nodes: &mut [NodeView], ids: &[&str], voters: usize) {
 }
 
 /// Makes the requests of the node at `from` to the node `to` go unanswered, although the connection stays open.
-pub fn cut(nodes: &mut [NodeView], from: usize, to: &str) {
+pub fn cut_link(nodes: &mut [NodeView], from: usize, to: &str) {
     let peers = nodes[from].status.iter_mut().flat_map(|status| &mut status.peers);
     for peer in peers.filter(|peer| peer.id == to) {
         (peer.last_ack_ms, peer.suspicion) = (peer.last_ack_ms.map(|_| 9_000), Some(20.0));
@@ -153,12 +153,12 @@ pub fn cluster(nodes: &[NodeView]) -> ClusterView {
 
 /// Returns three nodes on one machine whose clocks agree within microseconds. The leader is n2.
 pub fn clocks_agree() -> Vec<NodeView> {
-    clocks([0.0; 3])
+    nodes_with_clock_offsets([0.0; 3])
 }
 
 /// Returns the nodes of [`clocks_agree`], but with n3's clock set five seconds ahead.
-pub fn one_outvoted() -> Vec<NodeView> {
-    let mut nodes = clocks([0.0, 0.0, 5_000.0]);
+pub fn one_wrong_clock() -> Vec<NodeView> {
+    let mut nodes = nodes_with_clock_offsets([0.0, 0.0, 5_000.0]);
     for node in &mut nodes {
         if let Some(status) = &mut node.status {
             status.clock.falsetickers = vec![Falseticker {
@@ -185,7 +185,7 @@ pub fn one_outvoted() -> Vec<NodeView> {
 
 /// Returns three nodes of which only n1 runs, so that there is no majority of clocks.
 pub fn unsynchronised() -> Vec<NodeView> {
-    let mut n1 = live("n1", Role::Candidate, 8);
+    let mut n1 = live_node("n1", Role::Candidate, 8);
     if let Some(status) = &mut n1.status {
         status.uptime_ms = 60_000;
         status.clock.reason = Some("Too few clocks answer".into());
@@ -197,7 +197,7 @@ pub fn unsynchronised() -> Vec<NodeView> {
             })
             .into();
     }
-    vec![n1, gone("n2", true), gone("n3", true)]
+    vec![n1, killed_node("n2", true), killed_node("n3", true)]
 }
 
 /// The errors of the clock measurements, in milliseconds. `[a][b]` is the error when node `a` measures the clock of
@@ -206,12 +206,12 @@ const MEASUREMENT_ERRORS_MS: [[f64; 3]; 3] =
     [[0.0, 0.004, -0.006], [0.003, 0.0, 0.002], [-0.005, 0.001, 0.0]];
 
 /// Returns three nodes whose clocks are ahead by the values in `injected_ms`.
-fn clocks(injected_ms: [f64; 3]) -> Vec<NodeView> {
+fn nodes_with_clock_offsets(injected_ms: [f64; 3]) -> Vec<NodeView> {
     let ids = ["n1", "n2", "n3"];
     let roles = [Role::Follower, Role::Leader, Role::Follower];
     (0..3)
         .map(|own| {
-            let mut node = live(ids[own], roles[own], 7);
+            let mut node = live_node(ids[own], roles[own], 7);
             let peers = (0..3).filter(|other| *other != own).map(|other| {
                 let truth_ms = injected_ms[other] - injected_ms[own];
                 ClockPeer {

@@ -5,7 +5,7 @@ mod cast;
 use serde::{Deserialize, Serialize};
 use wiber_protocol::status::EntryMark;
 
-pub use self::cast::Cast;
+pub use self::cast::SceneNodes;
 
 /// A demonstration that the gateway plays on its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub enum Scene {
 
 impl Scene {
     /// The names in addresses, requests and topics, in the order of the variants.
-    pub const NAMED: [(&str, Self); 5] = [
+    pub const ALL_WITH_NAMES: [(&str, Self); 5] = [
         ("detection", Self::Detection),
         ("recovery", Self::Recovery),
         ("dedup", Self::Dedup),
@@ -30,7 +30,7 @@ impl Scene {
     ];
 
     pub fn name(self) -> &'static str {
-        Self::NAMED[self as usize].0
+        Self::ALL_WITH_NAMES[self as usize].0
     }
 
     /// Returns whether the user chooses the node that the scene disturbs.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Returns whether the node's last status says that it accepts faults of links and disk.
-pub fn is_allowed(node: &NodeView) -> bool {
+pub fn accepts_faults(node: &NodeView) -> bool {
     node.status.as_ref().is_some_and(|status| status.faults.is_some())
 }
 

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use wiber_protocol::job::JobRecord;
 
 /// Maximum number of bytes of a text that the page gets. The page cannot edit a longer text.
-const TEXT_BYTES: usize = 128 << 10;
-const BINARY_BYTES: usize = 512;
+const MAX_TEXT_BYTES: usize = 128 << 10;
+const MAX_BINARY_BYTES: usize = 512;
 
 /// A short summary of a job's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -42,11 +42,11 @@ pub struct Content {
 }
 
 impl Content {
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn from_bytes(bytes: &[u8]) -> Self {
         let text = str::from_utf8(bytes).ok();
-        let binary_bytes = if text.is_some() { 0 } else { BINARY_BYTES };
+        let binary_bytes = if text.is_some() { 0 } else { MAX_BINARY_BYTES };
         Self {
-            text: text.map(|text| text[..text.floor_char_boundary(TEXT_BYTES)].to_owned()),
+            text: text.map(|text| text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()),
             binary: bytes[..bytes.len().min(binary_bytes)].to_vec(),
             size_bytes: bytes.len() as u64,
         }

@@ -39,7 +39,7 @@ fn last_term(status: &NodeStatus) -> u64 {
 }
 
 /// Returns the index of the last entry that both logs have, or `None` if they have no known term in common.
-fn last_shared(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
+fn last_shared_index(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
     one.iter().rev().find_map(|own| {
         let same = other.iter().find(|run| run.term == own.term)?;
         Some(own.last_index.min(same.last_index))
@@ -47,8 +47,8 @@ fn last_shared(one: &[TermRun], other: &[TermRun]) -> Option<u64> {
 }
 
 /// Returns the uncommitted entries of `status` that are missing from `log`. `term` is the term of the node that has `log`.
-fn lacking_in(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
-    let shared = last_shared(&terms(status), log)?.max(status.commit_index);
+fn entries_missing_from(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries> {
+    let shared = last_shared_index(&terms(status), log)?.max(status.commit_index);
     // Entries count as missing only if the log of `status` ends in a term before `term`. If it ends in the same term
     // and is longer than `log`, its report is just the newer one.
     (shared < status.last_log_index && last_term(status) < term).then(|| Entries {
@@ -58,27 +58,27 @@ fn lacking_in(log: &[TermRun], term: u64, status: &NodeStatus) -> Option<Entries
 }
 
 /// Returns the uncommitted entries that a node has deleted between two of its reports.
-pub fn discarded(before: &NodeStatus, after: &NodeStatus) -> Option<Entries> {
+pub fn discarded_entries(before: &NodeStatus, after: &NodeStatus) -> Option<Entries> {
     if before.last_log_index <= before.commit_index
         || (before.raft_id, before.cluster_id) != (after.raft_id, after.cluster_id)
     {
         return None;
     }
-    lacking_in(&terms(after), after.term, before)
+    entries_missing_from(&terms(after), after.term, before)
 }
 
 /// The log with which the others are compared: the leader's, or else the most up-to-date one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reference {
+pub struct ReferenceLog {
     terms: Vec<TermRun>,
     pub last_index: u64,
     /// The term of this log's node, if that node is the leader.
     pub led_term: Option<u64>,
 }
 
-impl Reference {
+impl ReferenceLog {
     /// Returns `None` if no member has reported yet.
-    pub fn of(nodes: &[NodeView]) -> Option<Self> {
+    pub fn from_nodes(nodes: &[NodeView]) -> Option<Self> {
         let members = nodes.iter().filter(|node| node.standing.takes_part());
         let logs = members.filter_map(|node| {
             let status = node.status.as_ref()?;
@@ -98,26 +98,26 @@ impl Reference {
 
     /// Returns how many entries of this log the node lacks. If the logs have no term in common, only the node's committed
     /// entries count as present.
-    pub fn behind(&self, status: &NodeStatus) -> u64 {
-        let shared = last_shared(&terms(status), &self.terms).unwrap_or(0);
+    pub fn entries_behind(&self, status: &NodeStatus) -> u64 {
+        let shared = last_shared_index(&terms(status), &self.terms).unwrap_or(0);
         self.last_index.saturating_sub(shared.max(status.commit_index))
     }
 
     /// Returns the node's entries that the leader will replace. Returns `None` without a leader, because any entry may
     /// then still be committed.
-    pub fn doomed(&self, status: &NodeStatus) -> Option<Entries> {
-        lacking_in(&self.terms, self.led_term?, status)
+    pub fn entries_to_be_replaced(&self, status: &NodeStatus) -> Option<Entries> {
+        entries_missing_from(&self.terms, self.led_term?, status)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{at_positions, live};
+    use crate::fixture::{at_positions, live_node};
 
     /// Returns a node whose entries from 1 on have the terms `digits`. Like an older version, it reports only its tail.
     fn node(role: Role, term: u64, digits: &str) -> NodeView {
-        let mut node = at_positions(live("n1", role, term), [1, 1, 1, digits.len() as u64]);
+        let mut node = at_positions(live_node("n1", role, term), [1, 1, 1, digits.len() as u64]);
         let tail = &mut node.status.as_mut().unwrap().tail;
         tail.remove(0);
         for (entry, digit) in tail.iter_mut().zip(digits.bytes()) {
@@ -131,9 +131,15 @@ mod tests {
     }
 
     fn check(reference: &[NodeView], digits: &str, behind: u64, doomed: u64) {
-        let (reference, status) = (Reference::of(reference).unwrap(), follower(7, digits));
-        let count = reference.doomed(&status).map_or(0, |entries| entries.count);
-        assert_eq!((reference.behind(&status), count), (behind, doomed), "{digits}");
+        let (reference, status) = (ReferenceLog::from_nodes(reference).unwrap(), follower(7, digits));
+        let count = reference
+            .entries_to_be_replaced(&status)
+            .map_or(0, |entries| entries.count);
+        assert_eq!(
+            (reference.entries_behind(&status), count),
+            (behind, doomed),
+            "{digits}"
+        );
     }
 
     #[test]
@@ -160,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_divergence_far_before_the_leaders_tail_is_found() {
-        let mut leader = at_positions(live("n2", Role::Leader, 2), [9_000; 4]);
+        let mut leader = at_positions(live_node("n2", Role::Leader, 2), [9_000; 4]);
         let run = |term, first_index, last_index| TermRun {
             term,
             first_index,
@@ -179,8 +185,8 @@ mod tests {
                 count: 3,
             }),
         );
-        assert_eq!(discarded(&before, &follower(2, "11")), three);
-        assert_eq!(discarded(&before, &follower(2, "1122222")), three);
-        assert_eq!(discarded(&before, &follower(2, "1111122")), None);
+        assert_eq!(discarded_entries(&before, &follower(2, "11")), three);
+        assert_eq!(discarded_entries(&before, &follower(2, "1122222")), three);
+        assert_eq!(discarded_entries(&before, &follower(2, "1111122")), None);
     }
 }

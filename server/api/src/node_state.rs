@@ -95,7 +95,7 @@ impl NodeState {
 
     /// Returns the word that the page shows for this state. Browser tests look for this word in the `data-role`
     /// attribute.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Leader => "leader",
             Self::Follower => "follower",
@@ -133,7 +133,7 @@ impl NodeState {
 }
 
 /// Returns the names of the nodes that are in this state.
-pub fn in_state(nodes: &[NodeView], state: NodeState) -> Vec<&str> {
+pub fn node_names_in_state(nodes: &[NodeView], state: NodeState) -> Vec<&str> {
     let nodes = nodes.iter().filter(|node| NodeState::of(node) == state);
     nodes.map(|node| node.id.as_str()).collect()
 }
@@ -191,8 +191,8 @@ impl ClusterSummary {
             alive,
             lost,
             live: names(|node| node.live),
-            running: names(NodeView::runs),
-            startable: names(|node| !node.runs() && node.start_refusal.is_none()),
+            running: names(NodeView::is_up),
+            startable: names(|node| !node.is_up() && node.start_refusal.is_none()),
             leader: leader.map(|leader| leader.id.clone()),
             term: leader
                 .or_else(|| taking_part().max_by_key(|status| status.term))
@@ -229,7 +229,7 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
         // A live process that is deposed or takes no part in the cluster counts as down. This also holds for a process
         // with a member's name but another data folder, because the real member cannot be running then.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
-        if node.frozen || node.repair.is_some() || takes_no_part || !node.runs() {
+        if node.frozen || node.repair.is_some() || takes_no_part || !node.is_up() {
             down.push(node.id.as_str());
         } else if node.live {
             statuses.extend(&node.status);
@@ -241,21 +241,24 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{blank, cluster, gone, live, with_members, with_other_folder};
+    use crate::fixture::{cluster, killed_node, live_node, unstarted_node, with_members, with_other_folder};
 
     #[test]
     fn a_live_node_has_the_state_of_its_status_and_any_other_that_of_its_process() {
-        assert_eq!(NodeState::of(&live("n1", Role::Leader, 7)), NodeState::Leader);
-        assert_eq!(NodeState::of(&gone("n1", true)), NodeState::Stopped);
-        assert_eq!(NodeState::of(&gone("n1", false)), NodeState::Failed);
-        let mut unresponsive = live("n1", Role::Leader, 7);
+        assert_eq!(
+            NodeState::of(&live_node("n1", Role::Leader, 7)),
+            NodeState::Leader
+        );
+        assert_eq!(NodeState::of(&killed_node("n1", true)), NodeState::Stopped);
+        assert_eq!(NodeState::of(&killed_node("n1", false)), NodeState::Failed);
+        let mut unresponsive = live_node("n1", Role::Leader, 7);
         unresponsive.live = false;
         assert_eq!(NodeState::of(&unresponsive), NodeState::Unresponsive);
     }
 
     #[test]
     fn a_node_without_data_never_has_a_raft_role() {
-        let mut blank = live("n1", Role::Learner, 0);
+        let mut blank = live_node("n1", Role::Learner, 0);
         if let Some(status) = &mut blank.status {
             status.formation = Formation::Waiting {
                 missing: vec!["n3".into()],
@@ -268,9 +271,9 @@ mod tests {
     fn the_majority_counts_voters_and_not_live_nodes() {
         let summary = ClusterSummary::of_nodes(
             &cluster(&[
-                live("n1", Role::Follower, 7),
-                live("n2", Role::Leader, 7),
-                gone("n3", false),
+                live_node("n1", Role::Follower, 7),
+                live_node("n2", Role::Leader, 7),
+                killed_node("n3", false),
             ])
             .nodes,
         );
@@ -285,9 +288,9 @@ mod tests {
 
         let alone = ClusterSummary::of_nodes(
             &cluster(&[
-                live("n1", Role::Candidate, 8),
-                gone("n2", false),
-                gone("n3", false),
+                live_node("n1", Role::Candidate, 8),
+                killed_node("n2", false),
+                killed_node("n3", false),
             ])
             .nodes,
         );
@@ -298,9 +301,9 @@ mod tests {
     fn of_two_leaders_the_one_with_the_higher_term_counts() {
         let summary = ClusterSummary::of_nodes(
             &cluster(&[
-                live("n1", Role::Leader, 6),
-                live("n2", Role::Leader, 7),
-                gone("n3", true),
+                live_node("n1", Role::Leader, 6),
+                live_node("n2", Role::Leader, 7),
+                killed_node("n3", true),
             ])
             .nodes,
         );
@@ -314,7 +317,7 @@ mod tests {
     }
 
     /// Returns the numbers of voters, of live ones, and of those that may fail.
-    fn counted(nodes: &[NodeView]) -> (usize, usize, usize) {
+    fn voter_counts(nodes: &[NodeView]) -> (usize, usize, usize) {
         let summary = ClusterSummary::of_nodes(nodes);
         (summary.voters, summary.alive.len(), summary.verdict.may_fail)
     }
@@ -322,26 +325,26 @@ mod tests {
     #[test]
     fn a_process_with_another_data_folder_is_not_the_member_of_its_name() {
         let mut nodes = [
-            with_other_folder(live("n1", Role::Learner, 7)),
-            live("n2", Role::Leader, 7),
-            live("n3", Role::Follower, 7),
+            with_other_folder(live_node("n1", Role::Learner, 7)),
+            live_node("n2", Role::Leader, 7),
+            live_node("n3", Role::Follower, 7),
         ];
         with_members(&mut nodes, &["n1", "n2", "n3"], 3);
         assert_eq!(NodeState::of(&nodes[0]), NodeState::NotMember);
-        assert_eq!(counted(&nodes), (3, 2, 0));
+        assert_eq!(voter_counts(&nodes), (3, 2, 0));
         assert_eq!(ClusterSummary::of_nodes(&nodes).lost, ["n1"]);
     }
 
     #[test]
     fn only_voters_that_take_part_are_counted() {
-        let four = || ["n1", "n2", "n3", "n4"].map(|id| live(id, Role::Follower, 7));
+        let four = || ["n1", "n2", "n3", "n4"].map(|id| live_node(id, Role::Follower, 7));
         let mut nodes = four();
         with_members(&mut nodes, &["n1", "n2", "n3", "n4"], 4);
-        assert_eq!(counted(&nodes), (4, 4, 1), "an even number of voters");
+        assert_eq!(voter_counts(&nodes), (4, 4, 1), "an even number of voters");
 
         let mut nodes = four();
         with_members(&mut nodes, &["n1", "n2", "n3", "n4"], 3);
-        assert_eq!(counted(&nodes), (3, 3, 1), "a learner has no vote");
+        assert_eq!(voter_counts(&nodes), (3, 3, 1), "a learner has no vote");
 
         let mut nodes = four();
         if let Some(status) = &mut nodes[0].status {
@@ -354,17 +357,17 @@ mod tests {
             NodeState::NotMember,
             "a removed node that still runs"
         );
-        assert_eq!(counted(&nodes), (3, 2, 0));
+        assert_eq!(voter_counts(&nodes), (3, 2, 0));
     }
 
     #[test]
     fn a_configured_node_that_is_no_member_does_not_count() {
         let mut nodes = [
-            live("n1", Role::Leader, 7),
-            live("n2", Role::Follower, 7),
-            blank("n3"),
+            live_node("n1", Role::Leader, 7),
+            live_node("n2", Role::Follower, 7),
+            unstarted_node("n3"),
         ];
         with_members(&mut nodes, &["n1", "n2"], 2);
-        assert_eq!(counted(&nodes), (2, 2, 0));
+        assert_eq!(voter_counts(&nodes), (2, 2, 0));
     }
 }

@@ -11,7 +11,7 @@ pub const PREVIEW_BYTES: usize = 400;
 /// `VISIBLE_BYTES / 2` bytes before the match.
 const VISIBLE_BYTES: usize = 40;
 /// The preview of a binary body shows this many bytes.
-const BINARY_BYTES: usize = 16;
+const BINARY_PREVIEW_BYTES: usize = 16;
 /// Maximum number of levels of JSON escaping through which a search finds text.
 const MAX_NESTING: usize = 3;
 
@@ -84,7 +84,7 @@ impl Preview {
             at_us: record.corrected_us,
             key: record.key.clone(),
             text: if binary {
-                hex_bytes(&body[..body.len().min(BINARY_BYTES)])
+                hex_bytes(&body[..body.len().min(BINARY_PREVIEW_BYTES)])
             } else {
                 excerpt(&text, in_text)
             },
@@ -132,7 +132,7 @@ pub struct Needle(String);
 
 impl Needle {
     pub fn new(text: &str) -> Self {
-        Self(folded(text))
+        Self(fold_case(text))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -164,7 +164,7 @@ impl Needle {
         let start = if self.is_empty() {
             0
         } else {
-            folded(text).find(&self.0)?
+            fold_case(text).find(&self.0)?
         };
         Some(start..start + self.0.len())
     }
@@ -174,7 +174,7 @@ impl Needle {
 fn unescaped(mut text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     while let Some((before, after)) = text.split_once('\\') {
-        let (sign, bytes) = escaped_sign(after).unwrap_or(('\\', 0));
+        let (sign, bytes) = decode_escape(after).unwrap_or(('\\', 0));
         plain.push_str(before);
         plain.push(sign);
         text = &after[bytes..];
@@ -183,7 +183,7 @@ fn unescaped(mut text: &str) -> String {
 }
 
 /// Decodes the escape sequence after a backslash. Returns `(character, length of the sequence in bytes)`.
-fn escaped_sign(text: &str) -> Option<(char, usize)> {
+fn decode_escape(text: &str) -> Option<(char, usize)> {
     if let Some(at) = r#""\/bfnrt"#.find(text.get(..1)?) {
         return Some((b"\"\\/\x08\x0c\n\r\t"[at].into(), 1));
     }
@@ -196,7 +196,7 @@ fn escaped_sign(text: &str) -> Option<(char, usize)> {
 }
 
 /// Converts to lower case, except for the few letters whose length would change. So positions stay valid.
-fn folded(text: &str) -> String {
+fn fold_case(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
     }

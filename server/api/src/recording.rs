@@ -23,7 +23,7 @@ use crate::election::{ElectionStory, ElectionTrace};
 
 pub use self::{
     cursor::{Cursor, Frame},
-    file::Saved,
+    file::SavedRecording,
     lesson::*,
     moments::{Moment, MomentKind},
     recorder::Recorder,
@@ -42,7 +42,7 @@ pub const KEPT_MS: i64 = 600_000;
 
 /// Why a file cannot be shown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum RecordingError {
     #[error("This file is not a Wiber recording. Choose a .wiber file that a dashboard has saved.")]
     NotARecording,
     #[error(
@@ -53,7 +53,7 @@ pub enum Refusal {
     TooLarge,
     #[error(
         "This recording has more than {} nodes, which the player cannot show.",
-        limits::NODES
+        limits::MAX_NODES
     )]
     TooManyNodes,
     #[error("This recording is damaged: {0}. Copy or save it again.")]
@@ -62,7 +62,7 @@ pub enum Refusal {
 
 /// What a file holds besides its frames.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct About {
+pub struct RecordingMetadata {
     /// Empty if the recording has no title.
     pub title: String,
     /// The elections, oldest first.
@@ -73,7 +73,7 @@ pub struct About {
 /// A period for which the recording holds less data than the live feed had. Its times use the same clock as
 /// [`Recording::times_ms`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct IncompletePeriod {
     pub kind: MarkKind,
     pub from_ms: i64,
     pub to_ms: i64,
@@ -92,7 +92,7 @@ pub enum MarkKind {
 }
 
 impl MarkKind {
-    pub fn sentence(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Shortened => {
                 "Load has shortened this recording: its oldest part was dropped to save memory."
@@ -120,7 +120,7 @@ impl Recording {
         &self.bytes
     }
 
-    pub fn about(&self) -> &About {
+    pub fn metadata(&self) -> &RecordingMetadata {
         &self.head.about
     }
 
@@ -143,13 +143,13 @@ impl Recording {
         &self.head.moments
     }
 
-    pub fn marks(&self) -> &[Mark] {
+    pub fn marks(&self) -> &[IncompletePeriod] {
         &self.head.marks
     }
 
     /// Answers like `GET /api/trace/election`: with the election of `term`, or the newest one.
     pub fn election(&self, term: Option<u64>) -> ElectionTrace {
-        let stories = || self.about().elections.iter().rev();
+        let stories = || self.metadata().elections.iter().rev();
         ElectionTrace {
             story: stories()
                 .find(|story| term.is_none_or(|term| story.result.term == term))

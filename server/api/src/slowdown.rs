@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use wiber_protocol::job::{Figures, NameFigures, VersionMark};
 
 use self::levels::{Level, MIN_ATTEMPTS, Period, Sample};
-use crate::words::real;
+use crate::words::as_float;
 
 const MIN_FACTOR: f64 = 2.0;
 const MIN_INCREASE_MS: f64 = 100.0;
@@ -39,8 +39,8 @@ const SETTLED_MS: i64 = 3_600_000;
 /// A name has recovered when this many of its newest attempts were fast.
 const RECOVERY_ATTEMPTS: u64 = 10;
 /// Maximum number of slow names that are listed. Further slow names are only counted.
-const MAX_SLOWER: usize = 20;
-const MAX_LONGEST: usize = 3;
+const MAX_SLOW_NAMES: usize = 20;
+const MAX_LONGEST_NAMES: usize = 3;
 
 /// The slow jobs of all queues. Dates are milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,17 +86,17 @@ pub struct Slowdown {
 }
 
 impl Slowdowns {
-    pub fn of(figures: &Figures) -> Self {
+    pub fn from_figures(figures: &Figures) -> Self {
         let times = figures.queues.iter().flat_map(|of| {
             let names = of.names.iter();
-            names.filter_map(|name| RunningTime::of(&of.queue, name, &of.marks, figures.at_ms))
+            names.filter_map(|name| RunningTime::from_figures(&of.queue, name, &of.marks, figures.at_ms))
         });
         let (mut slower, mut longest): (Vec<_>, Vec<_>) = times.partition(|time| time.slowdown.is_some());
         let slower_count = slower.len() as u64;
         slower.sort_by(|a, b| b.factor().total_cmp(&a.factor()));
-        slower.truncate(MAX_SLOWER);
+        slower.truncate(MAX_SLOW_NAMES);
         longest.sort_by_key(|time| Reverse(time.mean_ms));
-        longest.truncate(MAX_LONGEST);
+        longest.truncate(MAX_LONGEST_NAMES);
         Self {
             at_ms: figures.at_ms,
             stale: figures.stale,
@@ -110,9 +110,9 @@ impl Slowdowns {
 
 impl RunningTime {
     /// Returns `None` if no attempt has ended.
-    pub fn of(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
+    pub fn from_figures(queue: &str, name: &NameFigures, marks: &[VersionMark], now_ms: i64) -> Option<Self> {
         let periods = levels::periods(name, now_ms);
-        let levels = levels::divide(&periods);
+        let levels = levels::divide_into_levels(&periods);
         // If no slowdown leads to the newest level, drop the newest rising levels one by one and search again.
         // Otherwise a short spike on top of a slowdown would hide the slowdown.
         let rises = levels
@@ -120,12 +120,12 @@ impl RunningTime {
             .rev()
             .take_while(|pair| pair[0].mean() < pair[1].mean());
         let slowdown =
-            (0..=rises.count()).find_map(|spikes| slowdown(&levels[..levels.len() - spikes], marks));
+            (0..=rises.count()).find_map(|spikes| find_slowdown(&levels[..levels.len() - spikes], marks));
         Some(Self {
             queue: queue.to_owned(),
             name: name.name.clone(),
             others: name.others,
-            mean_ms: levels.last()?.core().ran.mean_ms()?,
+            mean_ms: levels.last()?.sample_without_outliers().ran.mean_ms()?,
             slowdown: slowdown.filter(|found| !has_recovered(&periods, found)),
         })
     }
@@ -133,24 +133,24 @@ impl RunningTime {
     /// Returns the ratio of the current running time to the running time before the rise.
     pub fn factor(&self) -> f64 {
         let before_ms = self.slowdown.as_ref().map_or(self.mean_ms, |of| of.before_ms);
-        real(self.mean_ms) / real(before_ms.max(1))
+        as_float(self.mean_ms) / as_float(before_ms.max(1))
     }
 }
 
 /// Finds the rise that has led to the last of `levels`.
-fn slowdown(levels: &[Level], marks: &[VersionMark]) -> Option<Slowdown> {
+fn find_slowdown(levels: &[Level], marks: &[VersionMark]) -> Option<Slowdown> {
     let now = levels.last()?;
     let rise_after = |at: usize| Rise::between(&levels[at], &levels[at + 1..]);
     let mut at = (0..levels.len() - 1).rfind(|at| ends_with_baseline(&levels[..=*at], now))?;
     while at > 0 && levels[at - 1].mean() < levels[at].mean() && ends_with_baseline(&levels[..at], now) {
-        let is_ramp = levels[at].lasted_ms() < MAX_RAMP_MS && rise_after(at).deploy(marks).is_none();
+        let is_ramp = levels[at].lasted_ms() < MAX_RAMP_MS && rise_after(at).matching_deploy(marks).is_none();
         if !levels[at].is_one_period() && !is_ramp {
             break;
         }
         at -= 1;
     }
     let (rise, slow) = (rise_after(at), &levels[at + 1..]);
-    let deploy = rise.deploy(marks);
+    let deploy = rise.matching_deploy(marks);
     let lasted_ms = now.last.start_ms - slow[0].first.start_ms;
     let is_clear = if deploy.is_some() {
         lasted_ms >= MIN_LASTING_AFTER_DEPLOY_MS
@@ -158,14 +158,18 @@ fn slowdown(levels: &[Level], marks: &[VersionMark]) -> Option<Slowdown> {
         let known_ms = levels[at].last.start_ms - levels[0].first.start_ms;
         lasted_ms.min(known_ms) >= MIN_LASTING_MS && now.mean() >= levels[at].mean() + BUSY_MACHINE_MS
     };
-    (is_clear && pooled(slow).ran.count >= MIN_ATTEMPTS).then(|| Slowdown {
-        before_ms: levels[at].core().ran.mean_ms().unwrap_or_default(),
+    (is_clear && pooled_sample(slow).ran.count >= MIN_ATTEMPTS).then(|| Slowdown {
+        before_ms: levels[at]
+            .sample_without_outliers()
+            .ran
+            .mean_ms()
+            .unwrap_or_default(),
         since_ms: deploy.map_or(rise.likely_ms, |mark| mark.at_ms),
         version: deploy.map(|mark| mark.version.clone()),
     })
 }
 
-fn pooled(levels: &[Level]) -> Sample {
+fn pooled_sample(levels: &[Level]) -> Sample {
     levels.iter().map(|level| level.all).sum()
 }
 
@@ -187,12 +191,14 @@ fn ends_with_baseline(levels: &[Level], now: &Level) -> bool {
         let is_usual = if attempts >= SETTLED_ATTEMPTS {
             level.lasted_ms() >= SETTLED_MS || lead.sum::<i64>() > 0
         } else {
-            lead.sum::<i64>() > 0 && attempts >= MIN_ATTEMPTS && pooled(levels).differs_from(now.all)
+            lead.sum::<i64>() > 0 && attempts >= MIN_ATTEMPTS && pooled_sample(levels).differs_from(now.all)
         };
         is_fast(level)
             && is_usual
             && level.all.failed * 2 <= attempts
-            && level.core().differs_from(now.core())
+            && level
+                .sample_without_outliers()
+                .differs_from(now.sample_without_outliers())
     })
 }
 
@@ -205,7 +211,7 @@ fn has_recovered(periods: &[Period], slowdown: &Slowdown) -> bool {
             break;
         }
     }
-    newest.mean() < real(slowdown.before_ms) * levels::MIN_STEP
+    newest.mean() < as_float(slowdown.before_ms) * levels::MIN_LEVEL_RATIO
 }
 
 /// When the running time rose.
@@ -225,8 +231,9 @@ impl Rise {
         let risen = after.iter().take(1 + usize::from(after[0].is_one_period()));
         let slow_ms = risen.map(Level::mean).fold(fast_ms + 1.0, f64::max);
         let slow_share = |of: Period| ((of.sample.mean() - fast_ms) / (slow_ms - fast_ms)).clamp(0.0, 1.0);
-        let doubt = |of: Period| 0.25 + 1.0 / real(of.sample.ran.count);
-        let part_ms = |of: Period, share: f64| (real(of.end_ms - of.start_ms) * share.clamp(0.0, 1.0)) as i64;
+        let doubt = |of: Period| 0.25 + 1.0 / as_float(of.sample.ran.count);
+        let part_ms =
+            |of: Period, share: f64| (as_float(of.end_ms - of.start_ms) * share.clamp(0.0, 1.0)) as i64;
         let (fast, slow) = (before.last, after[0].first);
         Self {
             // Also subtract the running time (`slow_ms`). An attempt is counted when it ends, so the first slow attempt
@@ -239,7 +246,7 @@ impl Rise {
         }
     }
 
-    fn deploy<'a>(&self, marks: &'a [VersionMark]) -> Option<&'a VersionMark> {
+    fn matching_deploy<'a>(&self, marks: &'a [VersionMark]) -> Option<&'a VersionMark> {
         marks
             .iter()
             .filter(|mark| {

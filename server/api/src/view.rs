@@ -20,11 +20,11 @@ use crate::sort::sort_by_key;
 
 /// Maximum number of trace events that are kept for the timeline, for all nodes together. Beyond that, old events are
 /// dropped.
-pub const TRACE_EVENTS: usize = 2_000;
-/// Maximum number of repeated requests among the [`TRACE_EVENTS`], so that they leave room for other events. Repeated
+pub const MAX_TRACE_EVENTS: usize = 2_000;
+/// Maximum number of repeated requests among the [`MAX_TRACE_EVENTS`], so that they leave room for other events. Repeated
 /// requests are heartbeats, discovery probes, and requests to join, which a removed node sends twice a second.
 /// The same limit applies separately to the requests of reads, which every open page causes.
-pub const TRACE_BEATS: usize = 240;
+pub const MAX_REPEATED_TRACE_EVENTS: usize = 240;
 /// Maximum number of events in the list *What happened*. Beyond that, the oldest event is dropped.
 pub const MAX_CLUSTER_EVENTS: usize = 100;
 /// The gateway sends a frame at this interval, in milliseconds, even if nothing has changed. So browsers notice when
@@ -116,12 +116,12 @@ impl NodeView {
     }
 
     /// Returns whether the node reports, or at least has a process.
-    pub fn runs(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         self.live || self.process.is_running()
     }
 
     /// Drops the topics and groups of the status. The pages get them from the REST API.
-    pub fn drop_lists(&mut self) {
+    pub fn drop_topics_and_groups(&mut self) {
         if let Some(status) = &mut self.status {
             status.topics.clear();
             status.groups.clear();
@@ -142,13 +142,13 @@ impl NodeView {
     }
 
     /// Returns the node's address and its current status, for a [`Census`].
-    pub fn answer(&self) -> (NodeSpec, Option<&NodeStatus>) {
+    pub fn census_entry(&self) -> (NodeSpec, Option<&NodeStatus>) {
         (self.spec(), self.live_status())
     }
 }
 
 /// A node that runs this long without committing an entry has failed to form a cluster.
-const FIRST_START_MS: u64 = 10_000;
+const FIRST_START_TIMEOUT_MS: u64 = 10_000;
 
 /// Returns whether the cluster has never started, or is starting for the first time. Neither case is an outage.
 pub fn is_unstarted(nodes: &[NodeView]) -> bool {
@@ -158,7 +158,7 @@ pub fn is_unstarted(nodes: &[NodeView]) -> bool {
             && node
                 .status
                 .as_ref()
-                .is_none_or(|status| status.commit_index == 0 && status.uptime_ms < FIRST_START_MS)
+                .is_none_or(|status| status.commit_index == 0 && status.uptime_ms < FIRST_START_TIMEOUT_MS)
     })
 }
 
@@ -175,7 +175,7 @@ pub fn newest_members<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> Option<M
     for node in nodes {
         let statuses = if node.live { &mut live } else { &mut earlier };
         statuses.extend(&node.status);
-        answers.push(node.answer());
+        answers.push(node.census_entry());
     }
     // Use only the live statuses that the census trusts. If the nodes report several clusters and the right one is
     // unclear, it trusts none. The members then come from the last statuses of the nodes that are not live.
@@ -219,8 +219,8 @@ pub struct ClusterView {
     /// The entries of the list *What happened*, in the order of their arrival, at most [`MAX_CLUSTER_EVENTS`].
     #[serde(rename = "happenings")]
     pub cluster_events: VecDeque<ClusterEvent>,
-    /// The trace events, in the order in which they arrived at the gateway. There are at most [`TRACE_EVENTS`], and
-    /// among them at most [`TRACE_BEATS`] repeated requests.
+    /// The trace events, in the order in which they arrived at the gateway. There are at most [`MAX_TRACE_EVENTS`], and
+    /// among them at most [`MAX_REPEATED_TRACE_EVENTS`] repeated requests.
     pub trace: VecDeque<TraceEvent>,
 }
 
@@ -282,7 +282,7 @@ impl ClusterView {
             MAX_CLUSTER_EVENTS,
         );
         self.trace.extend(change.trace);
-        self.keep_newest_trace(TRACE_EVENTS, TRACE_BEATS);
+        self.keep_newest_trace(MAX_TRACE_EVENTS, MAX_REPEATED_TRACE_EVENTS);
         Ok(())
     }
 
@@ -308,7 +308,7 @@ impl ClusterView {
 
 /// Does the work of [`ClusterView::keep_newest_trace`], on events or on references to them.
 pub(crate) fn keep_newest<E: Borrow<TraceEvent>>(trace: &mut VecDeque<E>, events: usize, beats: usize) {
-    for is_limited in [is_repeated, is_read] {
+    for is_limited in [is_repeated, is_read_index_event] {
         let count = trace.iter().filter(|event| is_limited((*event).borrow())).count();
         let mut excess = count.saturating_sub(beats);
         if excess > 0 {
@@ -355,7 +355,7 @@ fn excess_per_node<'a>(trace: impl Iterator<Item = &'a TraceEvent>, bound: usize
 }
 
 /// Returns true for the events of heartbeats and discovery probes, which nodes send all the time.
-pub fn is_beat(event: &TraceEvent) -> bool {
+pub fn is_heartbeat_or_probe(event: &TraceEvent) -> bool {
     event
         .rpc
         .as_ref()
@@ -363,16 +363,16 @@ pub fn is_beat(event: &TraceEvent) -> bool {
 }
 
 /// Returns true for the events in which a follower asks the leader for a read index.
-pub fn is_read(event: &TraceEvent) -> bool {
+pub fn is_read_index_event(event: &TraceEvent) -> bool {
     event
         .rpc
         .as_ref()
         .is_some_and(|rpc| rpc.kind == RpcKind::ReadIndex)
 }
 
-/// Returns true for the events that the limit [`TRACE_BEATS`] counts.
+/// Returns true for the events that the limit [`MAX_REPEATED_TRACE_EVENTS`] counts.
 fn is_repeated(event: &TraceEvent) -> bool {
-    is_beat(event) || event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::Join)
+    is_heartbeat_or_probe(event) || event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::Join)
 }
 
 fn extend_bounded<T>(into: &mut VecDeque<T>, new: Vec<T>, bound: usize) {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use wiber_protocol::jobs::QUEUE_GROUP;
 
-use crate::bidi::isolated;
+use crate::bidi::isolate_bidi;
 
 /// The no-break space, which keeps a number and its unit on the same line.
 pub const NBSP: char = '\u{a0}';
@@ -12,14 +12,14 @@ pub const NBSP: char = '\u{a0}';
 /// Names a queue as `mails`, and any other group as `audit on orders`.
 pub fn group_name(topic: &str, group: &str) -> String {
     if group == QUEUE_GROUP {
-        isolated(topic)
+        isolate_bidi(topic)
     } else {
-        format!("{} on {}", isolated(group), isolated(topic))
+        format!("{} on {}", isolate_bidi(group), isolate_bidi(topic))
     }
 }
 
 /// Groups the digits by thousands: `4818286` becomes `4,818,286`.
-pub fn grouped(number: u64) -> String {
+pub fn group_digits(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (place, digit) in digits.chars().enumerate() {
@@ -33,8 +33,8 @@ pub fn grouped(number: u64) -> String {
 
 /// Splits a number before its last three digits: `4,818,` and `286`. The page emphasises the last digits, because they
 /// change most often.
-pub fn head_and_tail(number: u64) -> (String, String) {
-    let text = grouped(number);
+pub fn split_last_digits(number: u64) -> (String, String) {
+    let text = group_digits(number);
     let split = text.len().saturating_sub(3);
     (text[..split].to_owned(), text[split..].to_owned())
 }
@@ -57,7 +57,7 @@ pub fn duration(ms: u64) -> String {
 }
 
 /// Formats a duration in its largest unit: `40 s`, `3 min`.
-pub fn roughly(ms: u64) -> String {
+pub fn rough_duration(ms: u64) -> String {
     let mut text = duration(ms);
     text.truncate(text.find(' ').unwrap_or(text.len()));
     text
@@ -94,7 +94,7 @@ pub fn bytes(count: u64) -> String {
 /// Shortens a number for narrow places: `4.8 M`, `120 k`, `59`.
 pub fn compact(number: u64) -> String {
     let (scaled, unit) = match number {
-        0..10_000 => return grouped(number),
+        0..10_000 => return group_digits(number),
         10_000..1_000_000 => (number / 100, 'k'),
         1_000_000..1_000_000_000 => (number / 100_000, 'M'),
         _ => (number / 100_000_000, 'G'),
@@ -130,10 +130,10 @@ pub fn offset_and_bound(offset_ms: f64, bound_ms: f64) -> String {
 /// and `± 0.014`.
 pub fn offset_parts(offset_ms: f64, bound_ms: f64) -> (String, String) {
     let decimals = offset_decimals(offset_ms, bound_ms);
-    let bound = up_to(bound_ms, decimals);
+    let bound = round_up(bound_ms, decimals);
     (
         signed(offset_ms, decimals),
-        format!("±{NBSP}{}", fixed(bound, decimals)),
+        format!("±{NBSP}{}", fixed_decimals(bound, decimals)),
     )
 }
 
@@ -149,23 +149,23 @@ fn offset_decimals(offset_ms: f64, bound_ms: f64) -> usize {
 
 /// Formats a number with its sign: `+4.93` or `−0.04`. A number that rounds to zero is written as `+0.00`.
 pub fn signed(number: f64, decimals: usize) -> String {
-    let digits = fixed(number.abs(), decimals);
+    let digits = fixed_decimals(number.abs(), decimals);
     let is_nothing = digits.bytes().all(|digit| matches!(digit, b'0' | b'.'));
     format!("{}{digits}", if number < 0.0 && !is_nothing { '−' } else { '+' })
 }
 
 /// Formats a number with its thousands grouped. A positive number gets no plus sign.
-fn fixed(number: f64, decimals: usize) -> String {
+fn fixed_decimals(number: f64, decimals: usize) -> String {
     let text = format!("{number:.decimals$}");
     let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
     match whole.parse() {
-        Ok(whole) => format!("{}{rest}", grouped(whole)),
+        Ok(whole) => format!("{}{rest}", group_digits(whole)),
         Err(_) => text,
     }
 }
 
 /// Rounds a number up to `decimals` decimal places, but ignores tiny floating-point errors.
-fn up_to(number: f64, decimals: usize) -> f64 {
+fn round_up(number: f64, decimals: usize) -> f64 {
     let scale = [1.0, 10.0, 100.0, 1_000.0][decimals.min(3)];
     // Adding `0.0` turns a negative zero into a positive zero.
     ((number * scale - 1e-6).ceil() + 0.0) / scale
@@ -173,7 +173,7 @@ fn up_to(number: f64, decimals: usize) -> f64 {
 
 /// Formats the difference between two clocks in the unit that suits its size: `8.4 µs`, `14 µs`, `4.93 ms`, `250.0 ms`,
 /// `5.000 s`.
-pub fn apart(ms: f64) -> String {
+pub fn clock_difference(ms: f64) -> String {
     let ms = ms.abs();
     match ms {
         ..0.00995 => format!("{:.1}{NBSP}µs", ms * 1_000.0),
@@ -194,24 +194,32 @@ pub fn apart(ms: f64) -> String {
 }
 
 /// Formats an error bound in the unit that suits its size: `± 14 µs`. A bound below 100 ms is rounded up.
-pub fn within(bound_ms: f64) -> String {
-    let whole_us = up_to(bound_ms * 1_000.0, 0) / 1_000.0;
+pub fn error_bound(bound_ms: f64) -> String {
+    let whole_us = round_up(bound_ms * 1_000.0, 0) / 1_000.0;
     let bound_ms = if bound_ms < 1.0 {
         whole_us
     } else {
-        up_to(bound_ms, 2)
+        round_up(bound_ms, 2)
     };
-    format!("±{NBSP}{}", apart(bound_ms))
+    format!("±{NBSP}{}", clock_difference(bound_ms))
 }
 
 /// Formats a clock offset, to be followed by the other clock's name: `5.000 s ahead of`, `12 µs behind`.
 pub fn ahead_of_or_behind(ms: f64) -> String {
-    format!("{} {}", apart(ms), if ms < 0.0 { "behind" } else { "ahead of" })
+    format!(
+        "{} {}",
+        clock_difference(ms),
+        if ms < 0.0 { "behind" } else { "ahead of" }
+    )
 }
 
 /// Formats a clock offset: `5.000 s ahead`, `12 µs behind`.
 pub fn ahead_or_behind(ms: f64) -> String {
-    format!("{} {}", apart(ms), if ms < 0.0 { "behind" } else { "ahead" })
+    format!(
+        "{} {}",
+        clock_difference(ms),
+        if ms < 0.0 { "behind" } else { "ahead" }
+    )
 }
 
 /// Formats a rate per second: `12,480/s`. Rates below ten have one decimal, except zero: `0.4/s`, `0/s`.
@@ -225,11 +233,11 @@ pub fn per_second(rate: f64) -> String {
         reason = "a rate of records, rounded"
     )]
     let whole = rate.max(0.0).round() as u64;
-    format!("{}/s", grouped(whole))
+    format!("{}/s", group_digits(whole))
 }
 
 /// Joins names for a sentence: `n1`, `n1 and n2`, `n1, n2 and n3`.
-pub fn list<S: AsRef<str>>(names: &[S]) -> String {
+pub fn join_with_and<S: AsRef<str>>(names: &[S]) -> String {
     match names {
         [] => String::new(),
         [one] => one.as_ref().to_owned(),
@@ -247,8 +255,12 @@ pub fn address(host: &str, port: u16) -> String {
 }
 
 /// Formats a count with the singular or plural of its noun: `1 entry`, `11 entries`.
-pub fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{}{NBSP}{}", grouped(count), if count == 1 { one } else { many })
+pub fn count_with_noun(count: u64, one: &str, many: &str) -> String {
+    format!(
+        "{}{NBSP}{}",
+        group_digits(count),
+        if count == 1 { one } else { many }
+    )
 }
 
 /// Formats a count below ten as a word: `two`. Larger counts are written in digits.
@@ -293,30 +305,30 @@ pub fn broken_rule(error: wiber_protocol::line::LineError) -> String {
     clippy::cast_precision_loss,
     reason = "durations and counts are far below 2^52"
 )]
-pub fn real(number: impl TryInto<i64>) -> f64 {
+pub fn as_float(number: impl TryInto<i64>) -> f64 {
     number.try_into().unwrap_or(i64::MAX) as f64
 }
 
 /// Formats microseconds as milliseconds, without the unit.
-pub fn ms(us: i64) -> String {
+pub fn us_as_millis(us: i64) -> String {
     if us <= 0 {
         "0".to_owned()
     } else {
-        millis(real(us) / 1e3)
+        millis(as_float(us) / 1e3)
     }
 }
 
 /// Formats a duration: `1.48 ms`, `2.4 s`, `3 min 5 s`.
-pub fn lasting(us: i64) -> String {
+pub fn duration_from_us(us: i64) -> String {
     match us {
-        ..1_000_000 => format!("{} ms", ms(us)),
-        1_000_000..60_000_000 => format!("{:.1} s", real(us) / 1e6),
+        ..1_000_000 => format!("{} ms", us_as_millis(us)),
+        1_000_000..60_000_000 => format!("{:.1} s", as_float(us) / 1e6),
         _ => duration(us.unsigned_abs() / 1_000),
     }
 }
 
 /// Percent-encodes `text` for a path segment or a query value.
-pub fn encoded(text: &str) -> String {
+pub fn percent_encode(text: &str) -> String {
     let mut encoded = String::new();
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
@@ -335,14 +347,17 @@ mod tests {
 
     #[test]
     fn positions_are_grouped_and_split_before_the_last_three_digits() {
-        assert_eq!(grouped(0), "0");
-        assert_eq!(grouped(999), "999");
-        assert_eq!(grouped(4_818_286), "4,818,286");
+        assert_eq!(group_digits(0), "0");
+        assert_eq!(group_digits(999), "999");
+        assert_eq!(group_digits(4_818_286), "4,818,286");
         assert_eq!(compact(4_818_286), "4.8\u{a0}M");
         assert_eq!(compact(12_345), "12\u{a0}k");
         assert_eq!(compact(9_999), "9,999");
-        assert_eq!(head_and_tail(4_818_286), ("4,818,".to_owned(), "286".to_owned()));
-        assert_eq!(head_and_tail(42), (String::new(), "42".to_owned()));
+        assert_eq!(
+            split_last_digits(4_818_286),
+            ("4,818,".to_owned(), "286".to_owned())
+        );
+        assert_eq!(split_last_digits(42), (String::new(), "42".to_owned()));
     }
 
     #[test]
@@ -392,16 +407,16 @@ mod tests {
 
     #[test]
     fn a_distance_has_a_fitting_unit() {
-        let written = |ms| apart(ms).replace(NBSP, " ");
+        let written = |ms| clock_difference(ms).replace(NBSP, " ");
         assert_eq!(written(0.008_4), "8.4 µs");
         assert_eq!(written(-0.014), "14 µs");
         assert_eq!(written(4.93), "4.93 ms");
         assert_eq!(written(250.0), "250.0 ms");
         assert_eq!(written(5_000.0), "5.000 s");
         assert_eq!(written(864_000_000.0), "10 d");
-        assert_eq!(within(0.013_2).replace(NBSP, " "), "± 14 µs");
-        assert_eq!(within(0.014).replace(NBSP, " "), "± 14 µs");
-        assert_eq!(within(2.001).replace(NBSP, " "), "± 2.01 ms");
+        assert_eq!(error_bound(0.013_2).replace(NBSP, " "), "± 14 µs");
+        assert_eq!(error_bound(0.014).replace(NBSP, " "), "± 14 µs");
+        assert_eq!(error_bound(2.001).replace(NBSP, " "), "± 2.01 ms");
         assert_eq!(ahead_of_or_behind(-0.25).replace(NBSP, " "), "250 µs behind");
         assert_eq!(ahead_of_or_behind(0.25).replace(NBSP, " "), "250 µs ahead of");
         assert_eq!(ahead_or_behind(-5_000.0).replace(NBSP, " "), "5.000 s behind");
@@ -409,10 +424,10 @@ mod tests {
 
     #[test]
     fn names_and_counts_fit_into_a_sentence() {
-        assert_eq!(list(&["n1"]), "n1");
-        assert_eq!(list(&["n1", "n2", "n3"]), "n1, n2 and n3");
-        assert_eq!(counted(1, "entry", "entries"), "1\u{a0}entry");
-        assert_eq!(counted(1_200, "entry", "entries"), "1,200\u{a0}entries");
+        assert_eq!(join_with_and(&["n1"]), "n1");
+        assert_eq!(join_with_and(&["n1", "n2", "n3"]), "n1, n2 and n3");
+        assert_eq!(count_with_noun(1, "entry", "entries"), "1\u{a0}entry");
+        assert_eq!(count_with_noun(1_200, "entry", "entries"), "1,200\u{a0}entries");
         assert_eq!(count_word_capital(2), "Two");
         assert_eq!(count_word(12), "12");
     }

@@ -29,7 +29,7 @@ fn main() -> anyhow::Result<()> {
     table.add_hashed("css", style::bundle(&workspace.join("style"))?.as_bytes())?;
 
     if wants_wasm()? {
-        for source in wasm::SOURCES {
+        for source in wasm::WASM_SOURCES {
             println!("cargo::rerun-if-changed=../../{source}");
         }
         table.add_hashed_folder(&wasm::build(workspace, &out_dir)?)?;

@@ -50,11 +50,14 @@ impl Table {
                 env::var("PROFILE")? == "release" || !url.ends_with("wasm") || url.ends_with("/main.wasm");
             let quality = if is_best { 11 } else { 5 };
             for (encoding, bytes) in [("br", brotli(bytes, quality)?), ("gzip", gzip(bytes)?)] {
-                compressed.push(format!("({encoding:?}, {})", self.include(encoding, &bytes)?));
+                compressed.push(format!(
+                    "({encoding:?}, {})",
+                    self.embed_encoding(encoding, &bytes)?
+                ));
             }
         }
         let plain = if compressed.is_empty() {
-            format!("Some({})", self.include("plain", bytes)?)
+            format!("Some({})", self.embed_encoding("plain", bytes)?)
         } else {
             "None".to_owned()
         };
@@ -72,7 +75,7 @@ impl Table {
     }
 
     /// Stores one encoding of the next row's file. Returns the Rust expression for the bytes.
-    fn include(&self, encoding: &str, bytes: &[u8]) -> anyhow::Result<String> {
+    fn embed_encoding(&self, encoding: &str, bytes: &[u8]) -> anyhow::Result<String> {
         let name = format!("{}.{encoding}", self.rows.len());
         self.store(&name, bytes)?;
         Ok(format!("include_bytes!({name:?})"))

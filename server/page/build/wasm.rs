@@ -12,7 +12,7 @@ use wasm_bindgen_cli_support::Bindgen;
 use wasm_split_cli_support::{Options, transform};
 
 /// The files and folders of the workspace that the wasm module is built from.
-pub(crate) const SOURCES: [&str; 6] = [
+pub(crate) const WASM_SOURCES: [&str; 6] = [
     "app",
     "frontend",
     "node/protocol",
@@ -25,7 +25,7 @@ const TARGET: &str = "wasm32-unknown-unknown";
 const PROFILE: &str = "wasm-release";
 
 /// The script that downloads the parts.
-const LOADER: &str = "parts.js";
+const LOADER_SCRIPT: &str = "parts.js";
 
 /// Returns the name and the content of each file that runs in the browser. The main script and module come first.
 pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
@@ -37,7 +37,7 @@ pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(Str
     let compiled = compile(workspace, &target_dir(out_dir)).context("cannot compile the web page")?;
     let compiled = fs::read(compiled)?;
     let folder = out_dir.join("split");
-    let (main, loader) = (folder.join("main.wasm"), format!("./{LOADER}"));
+    let (main, loader) = (folder.join("main.wasm"), format!("./{LOADER_SCRIPT}"));
     let mut options = Options::new(&compiled);
     options.output_dir = &folder;
     options.main_out_path = &main;
@@ -54,11 +54,11 @@ pub(crate) fn build(workspace: &Path, out_dir: &Path) -> anyhow::Result<Vec<(Str
         .remove_producers_section(true)
         .generate_output()?;
     let mut files = vec![
-        ("main.js".to_owned(), shorten(output.js()).into_bytes()),
+        ("main.js".to_owned(), minify_script(output.js()).into_bytes()),
         ("main.wasm".to_owned(), output.wasm_mut().emit_wasm()),
         (
-            LOADER.to_owned(),
-            shorten(&fs::read_to_string(folder.join(LOADER))?).into_bytes(),
+            LOADER_SCRIPT.to_owned(),
+            minify_script(&fs::read_to_string(folder.join(LOADER_SCRIPT))?).into_bytes(),
         ),
     ];
     for part in split.split_modules {
@@ -89,7 +89,7 @@ fn without_custom_sections(module: &[u8]) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Removes indentation, blank lines and comment lines. The generated script has no string that spans several lines.
-fn shorten(script: &str) -> String {
+fn minify_script(script: &str) -> String {
     let lines = script
         .lines()
         .map(str::trim)

@@ -18,7 +18,7 @@ use super::{
     store::{Following, size_of_body},
     wire::{
         Codec,
-        reply::{Pushed, Reply},
+        reply::{PushEvent, Reply},
     },
 };
 use crate::feeds::{Encoding, Event};
@@ -29,7 +29,7 @@ const PAUSE_STEP: Duration = Duration::from_millis(5);
 
 /// Why a cursor delivers nothing more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(super) enum StopReason {
     /// The topic has just received its first record, which changes its epoch. The client must learn the new epoch
     /// before it saves an offset.
     FirstRecord,
@@ -56,7 +56,7 @@ impl Cursor {
         context: &mut Context<'_>,
         codec: Codec,
         account: &Account,
-    ) -> Poll<Result<Bytes, Stop>> {
+    ) -> Poll<Result<Bytes, StopReason>> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
@@ -67,12 +67,12 @@ impl Cursor {
                 Some(Event::Notice(notice))
                     if !matches!(notice.event, SubscriptionEvent::Skipped { .. }) && !self.is_replaced() => {}
                 Some(Event::Live) => {}
-                Some(Event::Notice(_)) | None => return Poll::Ready(Err(Stop::Loss)),
+                Some(Event::Notice(_)) | None => return Poll::Ready(Err(StopReason::Loss)),
             }
         };
         match self.following.epoch.origin {
-            None => return Poll::Ready(Err(Stop::FirstRecord)),
-            Some(origin) if record.line.log_index < origin => return Poll::Ready(Err(Stop::Loss)),
+            None => return Poll::Ready(Err(StopReason::FirstRecord)),
+            Some(origin) if record.line.log_index < origin => return Poll::Ready(Err(StopReason::Loss)),
             Some(_) => {}
         }
         if record.line.offset <= self.following.end {
@@ -90,7 +90,7 @@ impl Cursor {
         Poll::Ready(Ok(record.encoded(encoding, |record| {
             codec.encode(&Reply::push(
                 &record.line.topic,
-                Pushed::Pub(publication(codec, &record.line)),
+                PushEvent::Pub(publication(codec, &record.line)),
             ))
         })))
     }

@@ -20,10 +20,10 @@ use super::refusal::Refusal;
 /// could use that token to guess a shorter secret.
 const MIN_SECRET_BYTES: usize = 32;
 /// How far the signer's clock may be ahead when it sets `nbf`.
-const LEEWAY_S: u64 = 10;
+const CLOCK_LEEWAY_S: u64 = 10;
 /// Prefixes that show that a line is a public key and so must not be used as an HMAC secret: JSON web keys, SSH keys,
 /// and public keys in bare base64.
-const NO_SECRETS: [&str; 8] = [
+const PUBLIC_KEY_PREFIXES: [&str; 8] = [
     "{", "ssh-", "ecdsa-", "MIIB", "MIIC", "MFkwEw", "MHYwEA", "MCowBQ",
 ];
 
@@ -35,8 +35,8 @@ pub(super) struct Keys {
 
 impl Keys {
     /// Reads the file now, and reloads it whenever it changes.
-    pub(super) fn follow(path: PathBuf, audience: Option<String>) -> io::Result<Self> {
-        signatures::install();
+    pub(super) fn load_and_watch(path: PathBuf, audience: Option<String>) -> io::Result<Self> {
+        signatures::install_provider();
         let paths = vec![path.clone()];
         let read = move || {
             let text = fs::read_to_string(&path).map_err(|error| error.to_string());
@@ -46,7 +46,7 @@ impl Keys {
         let all = Arc::new(RwLock::new(read().map_err(io::Error::other)?));
         let shared = all.clone();
         let apply = move || read().map(|new| *shared.write() = new);
-        wiber_net::files::follow(move || paths.clone(), apply, |text| tracing::warn!("{text}"))?;
+        wiber_net::files::watch_files(move || paths.clone(), apply, |text| tracing::warn!("{text}"))?;
         Ok(Self { all, audience })
     }
 
@@ -59,7 +59,7 @@ impl Keys {
             validation.validate_exp,
             validation.validate_nbf,
             validation.leeway,
-        ) = (false, true, LEEWAY_S);
+        ) = (false, true, CLOCK_LEEWAY_S);
         validation.required_spec_claims.clear();
         if let Some(audience) = &self.audience {
             validation.set_audience(&[audience]);
@@ -99,7 +99,7 @@ fn parse(text: &str) -> Result<Vec<DecodingKey>, String> {
                 }
             }
             public_key(&block.join("\n")).ok_or("begins no public key for RSA, P-256, P-384 or Ed25519")
-        } else if line.contains("-----") || NO_SECRETS.iter().any(|start| line.starts_with(start)) {
+        } else if line.contains("-----") || PUBLIC_KEY_PREFIXES.iter().any(|start| line.starts_with(start)) {
             Err("looks like a key: write a secret, or a key as `openssl pkey -pubout` prints it")
         } else {
             let secret = DecodingKey::from_secret(line.as_bytes())

@@ -16,7 +16,7 @@ use super::refusal::Refusal;
 use crate::app_figures::Cause;
 
 /// The burst size: a user may use the allowance of this much time at once.
-const BURST: Duration = Duration::from_secs(5);
+const BURST_WINDOW: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 /// For each allowed read, a user gets this many stored records of up to 1 KiB.
@@ -25,7 +25,7 @@ const RECORDS_PER_READ: u32 = 100;
 /// down, so that it gets about as many refusals as answers.
 const REFUSAL_UNITS: u32 = 16;
 /// A frame may be this many bytes larger than a message, because an SDK sends all its subscriptions in one frame.
-const COMMANDS_BYTES: usize = 256 << 10;
+const FRAME_EXTRA_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -39,7 +39,7 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Returns the defaults with these changes, each of the form `NAME=NUMBER`.
-    pub(super) fn with(changes: &[String]) -> Result<Self, String> {
+    pub(super) fn from_overrides(changes: &[String]) -> Result<Self, String> {
         let mut limits = Self {
             sockets: 20,
             subscriptions: 500,
@@ -71,14 +71,14 @@ impl Limits {
     }
 
     /// Returns the size of the largest frame. A larger one closes the socket.
-    pub(super) fn frame_bytes(&self) -> usize {
-        2 * self.size_bytes as usize + COMMANDS_BYTES
+    pub(super) fn max_frame_bytes(&self) -> usize {
+        2 * self.size_bytes as usize + FRAME_EXTRA_BYTES
     }
 }
 
 /// A rate limit that refuses requests when it is exceeded.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Rate {
+pub(super) enum RefusingRateLimit {
     Messages,
     Typing,
     Reads,
@@ -95,7 +95,7 @@ pub(super) enum WaitingRateLimit {
 }
 
 /// One user's usage of the limits. The account is kept after the user's sockets close, until it [is
-/// settled](Self::is_settled).
+/// settled](Self::is_fully_replenished).
 pub(super) struct Account {
     pub limits: Limits,
     pub sockets: AtomicU32,
@@ -116,17 +116,17 @@ impl Account {
     }
 
     /// Counts one use, or refuses it.
-    pub(super) fn take(&self, rate: Rate, now: Instant) -> Result<(), Refusal> {
+    pub(super) fn try_consume(&self, rate: RefusingRateLimit, now: Instant) -> Result<(), Refusal> {
         let limits = &self.limits;
         let (count, period, cause, unit) = match rate {
-            Rate::Messages | Rate::Typing => (
+            RefusingRateLimit::Messages | RefusingRateLimit::Typing => (
                 limits.messages_per_s,
                 SECOND,
                 Cause::Messages,
                 "messages a second",
             ),
-            Rate::Reads => (limits.reads_per_s, SECOND, Cause::Reads, "reads a second"),
-            Rate::Conversations => (
+            RefusingRateLimit::Reads => (limits.reads_per_s, SECOND, Cause::Reads, "reads a second"),
+            RefusingRateLimit::Conversations => (
                 limits.conversations_per_h,
                 HOUR,
                 Cause::Conversations,
@@ -135,7 +135,7 @@ impl Account {
         };
         let paid_at = &mut self.rates.lock()[rate as usize];
         let later = now.max(*paid_at) + period / count;
-        if later > now + period.max(BURST) {
+        if later > now + period.max(BURST_WINDOW) {
             self.spend_units(WaitingRateLimit::Input, |_| REFUSAL_UNITS, now);
             return Err(Refusal::too_fast(cause, &format!("a user has {count} {unit}")));
         }
@@ -145,7 +145,8 @@ impl Account {
 
     /// Refunds the allowance for a new conversation, because its first message was not stored.
     pub(super) fn refund_conversation(&self) {
-        self.rates.lock()[Rate::Conversations as usize] -= HOUR / self.limits.conversations_per_h;
+        self.rates.lock()[RefusingRateLimit::Conversations as usize] -=
+            HOUR / self.limits.conversations_per_h;
     }
 
     /// Counts one item of `bytes` bytes. Returns the time until which the user must wait, or `None` if there is no wait.
@@ -176,11 +177,11 @@ impl Account {
         };
         let paid_at = &mut self.paces.lock()[pace as usize];
         *paid_at = now.max(*paid_at) + SECOND * units(unit_bytes) / per_s;
-        (*paid_at > now + BURST).then(|| *paid_at - BURST)
+        (*paid_at > now + BURST_WINDOW).then(|| *paid_at - BURST_WINDOW)
     }
 
     /// Returns whether the account is equivalent to a new one, so that it can be dropped.
-    pub(super) fn is_settled(&self, now: Instant) -> bool {
+    pub(super) fn is_fully_replenished(&self, now: Instant) -> bool {
         self.sockets.load(Relaxed) == 0
             && self
                 .rates
@@ -198,18 +199,25 @@ mod tests {
     #[test]
     fn a_burst_is_followed_by_the_rate_and_refusals_slow_the_input() {
         let now = Instant::now();
-        let account = Account::new(Limits::with(&[]).unwrap(), now);
-        let taken = |rate, at| (0..1_000).filter(|_| account.take(rate, at).is_ok()).count();
-        assert_eq!([now, now + SECOND].map(|at| taken(Rate::Messages, at)), [100, 20]);
+        let account = Account::new(Limits::from_overrides(&[]).unwrap(), now);
+        let taken = |rate, at| {
+            (0..1_000)
+                .filter(|_| account.try_consume(rate, at).is_ok())
+                .count()
+        };
+        assert_eq!(
+            [now, now + SECOND].map(|at| taken(RefusingRateLimit::Messages, at)),
+            [100, 20]
+        );
         assert!(account.spend(WaitingRateLimit::Input, 0, now).is_some());
-        assert_eq!(taken(Rate::Conversations, now), 60);
-        assert!(!account.is_settled(now + HOUR / 2) && account.is_settled(now + HOUR));
+        assert_eq!(taken(RefusingRateLimit::Conversations, now), 60);
+        assert!(!account.is_fully_replenished(now + HOUR / 2) && account.is_fully_replenished(now + HOUR));
     }
 
     #[test]
     fn large_records_count_by_their_size() {
         let now = Instant::now();
-        let account = Account::new(Limits::with(&["reads=1".to_owned()]).unwrap(), now);
+        let account = Account::new(Limits::from_overrides(&["reads=1".to_owned()]).unwrap(), now);
         assert_eq!(account.spend(WaitingRateLimit::Records, 499 << 10, now), None);
         assert_eq!(
             account.spend(WaitingRateLimit::Records, 99 << 10, now),

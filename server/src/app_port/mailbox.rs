@@ -70,7 +70,7 @@ impl Mailbox {
             };
         let mut contents = self.contents.lock();
         if contents.event_bytes > MAX_EVENT_BYTES {
-            contents.closed.get_or_insert(Refusal::SLOW);
+            contents.closed.get_or_insert(Refusal::SLOW_CLIENT);
         } else {
             contents.event_bytes += bytes;
             contents.letters.push((letter, self.connection.charge(bytes)));

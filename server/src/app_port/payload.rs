@@ -33,7 +33,7 @@ pub(super) enum Payload<'a> {
 }
 
 /// Parses JSON, but only if every SDK can read it. Huge numbers and unpaired surrogates are also rejected.
-pub(super) fn safe_json(text: &[u8]) -> Option<Value> {
+pub(super) fn parse_portable_json(text: &[u8]) -> Option<Value> {
     fn depth(value: &Value) -> usize {
         match value {
             Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
@@ -48,8 +48,8 @@ pub(super) fn safe_json(text: &[u8]) -> Option<Value> {
 
 impl<'a> Payload<'a> {
     /// Reads the `data` of a client.
-    pub(super) fn received(codec: Codec, data: &'a [u8]) -> Result<Self, Refusal> {
-        Ok(match (codec, str::from_utf8(data), safe_json(data)) {
+    pub(super) fn from_client_data(codec: Codec, data: &'a [u8]) -> Result<Self, Refusal> {
+        Ok(match (codec, str::from_utf8(data), parse_portable_json(data)) {
             _ if data.is_empty() => return Err(Refusal::bad_request("`data` is missing")),
             (Codec::Json, _, Some(Value::String(text))) => Self::Text(text.into()),
             (_, Ok(json), Some(_)) => Self::Json(json),
@@ -64,10 +64,14 @@ impl<'a> Payload<'a> {
     }
 
     /// Decodes the body of a record. `header` is the value of the record's header `sender`. Returns `(sender, payload)`.
-    pub(super) fn stored(body: &'a [u8], topic: &str, header: Option<&'a str>) -> (Option<&'a str>, Self) {
+    pub(super) fn from_record_body(
+        body: &'a [u8],
+        topic: &str,
+        header: Option<&'a str>,
+    ) -> (Option<&'a str>, Self) {
         match str::from_utf8(body) {
             Err(_) => (header, Self::Binary(body)),
-            Ok(json) if safe_json(body).is_some() => (header, Self::Json(json)),
+            Ok(json) if parse_portable_json(body).is_some() => (header, Self::Json(json)),
             Ok(text) => {
                 let (sender, text) = split_sender(text, topic, header);
                 (sender, Self::Text(text.into()))
@@ -86,7 +90,7 @@ impl<'a> Payload<'a> {
     /// Returns the body to store. Outside conversations, a text gets the prefix `<sender>: ` only if it would otherwise be
     /// misread. For example, `42` would be read as JSON.
     pub(super) fn body(&self, sender: &str, topic: &str) -> Vec<u8> {
-        let is_misread = || Payload::stored(self.bytes(), topic, Some(sender)).1 != *self;
+        let is_misread = || Payload::from_record_body(self.bytes(), topic, Some(sender)).1 != *self;
         match self {
             Self::Text(text) if topic.starts_with(CONVERSATION_PREFIX) || is_misread() => {
                 format!("{sender}: {text}").into()
@@ -126,7 +130,7 @@ pub(super) fn publication(codec: Codec, record: &RecordLine) -> Publication {
         record.text.clone().into()
     });
     let header = record.headers.get(HEADER_SENDER).map(String::as_str);
-    let (sender, payload) = Payload::stored(&body, &record.topic, header);
+    let (sender, payload) = Payload::from_record_body(&body, &record.topic, header);
     let given_id = header.and_then(|user| record.id.strip_prefix(&id_prefix(user)));
     let mut tags = BTreeMap::from([
         ("id".to_owned(), given_id.unwrap_or(&record.id).to_owned()),

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use wiber_net::pending::Pending;
+use wiber_net::pending::PendingLogins;
 
 use super::{keys::Keys, refusal::Refusal, roster::Roster, store::Store};
 
@@ -16,26 +16,26 @@ pub(super) struct Port {
     pub store: Store,
     pub roster: Arc<Roster>,
     /// The sockets that have not shown a token yet.
-    pub strangers: Pending,
+    pub strangers: PendingLogins,
     pub ping_s: u32,
     pub closing: CancellationToken,
 }
 
 impl Port {
-    pub(super) fn count(&self, refusal: &Refusal) {
+    pub(super) fn count_refusal(&self, refusal: &Refusal) {
         if let Some(cause) = refusal.cause {
-            self.roster.figures.count(cause);
+            self.roster.figures.count_refusal(cause);
         }
     }
 
     /// Periodically forgets disconnected users, and ends subscriptions to topics that have become queues. Never
     /// returns.
-    pub(super) async fn keep_up(self: Arc<Self>) {
+    pub(super) async fn run_maintenance(self: Arc<Self>) {
         loop {
             sleep(REVIEW_INTERVAL).await;
-            self.roster.forget_settled();
+            self.roster.forget_idle_users();
             let queues = self.store.review_queues(self.roster.figures.sockets() > 0).await;
-            self.roster.deny(&queues);
+            self.roster.deny_channels(&queues);
         }
     }
 }

@@ -45,7 +45,7 @@ impl From<&TopicEnd> for StoredOffsets {
 impl StoredOffsets {
     /// Returns whether a client that has all records up to `offset` can get all later records. At offset 0 the client has no
     /// records, so any epoch is accepted.
-    pub(super) fn continues(&self, offset: u64, epoch: &str) -> bool {
+    pub(super) fn can_resume_from(&self, offset: u64, epoch: &str) -> bool {
         (offset == 0 || epoch == self.epoch.to_string())
             && (self.log_start_offset.saturating_sub(1)..=self.high_watermark).contains(&offset)
     }
@@ -66,11 +66,11 @@ mod tests {
             high_watermark: 9,
         };
         assert_eq!(
-            [0, 3, 4, 9, 10].map(|offset| extent(5).continues(offset, "c-7")),
+            [0, 3, 4, 9, 10].map(|offset| extent(5).can_resume_from(offset, "c-7")),
             [false, false, true, true, false]
         );
         for epoch in ["", "c", "c-3", "d-7"] {
-            assert!(extent(1).continues(0, epoch) && !extent(1).continues(1, epoch));
+            assert!(extent(1).can_resume_from(0, epoch) && !extent(1).can_resume_from(1, epoch));
         }
     }
 }

@@ -27,36 +27,36 @@ impl Refusal {
         Cause::Unavailable,
         "the message may have been stored: send it again with the same id",
     );
-    pub(super) const NO_DISK: Self = Self::new(
+    pub(super) const DISK_FULL: Self = Self::new(
         100,
         Cause::Disk,
         "the cluster is short of disk space: try again later",
     );
-    pub(super) const NO_TOPICS: Self = Self::new(
+    pub(super) const TOO_MANY_TOPICS: Self = Self::new(
         100,
         Cause::Topics,
         "the cluster has no room for a new channel: try again later",
     );
     pub(super) const DENIED: Self = Self::new(103, Cause::Permission, "permission denied");
-    pub(super) const UNSORTED: Self = Self::new(
+    pub(super) const UNSORTED_CONVERSATION: Self = Self::new(
         103,
         Cause::Permission,
         "permission denied: the two names of a conversation are sorted and percent-encoded",
     );
     pub(super) const ALREADY_SUBSCRIBED: Self = Self::new(105, Cause::BadRequest, "already subscribed");
     pub(super) const EXPIRED_TOKEN: Self = Self::new(109, Cause::ExpiredToken, "token expired");
-    pub(super) const UNRECOVERABLE: Self = Self::ordinary(112, "unrecoverable position");
+    pub(super) const UNRECOVERABLE: Self = Self::uncounted(112, "unrecoverable position");
 
-    pub(super) const SHUTDOWN: Self = Self::ordinary(3001, "shutdown");
+    pub(super) const SHUTDOWN: Self = Self::uncounted(3001, "shutdown");
     pub(super) const EXPIRED: Self = Self::new(3005, Cause::ExpiredToken, "connection expired");
-    pub(super) const SLOW: Self = Self::new(3008, Cause::Slow, "slow");
-    pub(super) const RECONNECT: Self = Self::ordinary(3010, "insufficient state");
-    pub(super) const NO_PONG: Self = Self::ordinary(3012, "no pong");
+    pub(super) const SLOW_CLIENT: Self = Self::new(3008, Cause::Slow, "slow");
+    pub(super) const RECONNECT: Self = Self::uncounted(3010, "insufficient state");
+    pub(super) const NO_PONG: Self = Self::uncounted(3012, "no pong");
     /// The close code for a user with too many sockets. It lets the client reconnect, because some of the counted
     /// sockets may already be dead. After the protocol's own code 3504, the client would never reconnect.
     pub(super) const TOO_MANY_SOCKETS: Self =
         Self::new(3013, Cause::Sockets, "this user has too many sockets: close one");
-    pub(super) const CROWDED: Self = Self::new(
+    pub(super) const TOO_MANY_UNAUTHENTICATED: Self = Self::new(
         3013,
         Cause::Connections,
         "too many sockets have sent no token yet",
@@ -66,13 +66,14 @@ impl Refusal {
         Cause::BadRequest,
         "bad request: this is no command of the protocol",
     );
-    pub(super) const OUT_OF_TURN: Self = Self::new(
+    pub(super) const CONNECT_OUT_OF_ORDER: Self = Self::new(
         3501,
         Cause::BadRequest,
         "bad request: send `connect` first, and only once",
     );
-    pub(super) const STALE: Self = Self::new(3502, Cause::InvalidToken, "stale: no valid token in time");
-    pub(super) const REMOVED: Self = Self::new(3503, Cause::RemovedUser, "this user was removed");
+    pub(super) const TOKEN_TIMEOUT: Self =
+        Self::new(3502, Cause::InvalidToken, "stale: no valid token in time");
+    pub(super) const USER_REMOVED: Self = Self::new(3503, Cause::RemovedUser, "this user was removed");
     pub(super) const LARGE_FRAME: Self = Self::new(1009, Cause::Size, "the frame is too large");
 
     const fn new(code: u16, cause: Cause, text: &'static str) -> Self {
@@ -83,7 +84,7 @@ impl Refusal {
         }
     }
 
-    pub(super) const fn ordinary(code: u16, text: &'static str) -> Self {
+    pub(super) const fn uncounted(code: u16, text: &'static str) -> Self {
         Self {
             code,
             cause: None,
@@ -91,7 +92,7 @@ impl Refusal {
         }
     }
 
-    fn worded(code: u16, cause: Cause, kind: &str, detail: &str) -> Self {
+    fn with_detail(code: u16, cause: Cause, kind: &str, detail: &str) -> Self {
         Self {
             code,
             cause: Some(cause),
@@ -100,26 +101,26 @@ impl Refusal {
     }
 
     pub(super) fn over_limit(cause: Cause, detail: &str) -> Self {
-        Self::worded(106, cause, "limit exceeded", detail)
+        Self::with_detail(106, cause, "limit exceeded", detail)
     }
 
     pub(super) fn bad_request(detail: &str) -> Self {
-        Self::worded(107, Cause::BadRequest, "bad request", detail)
+        Self::with_detail(107, Cause::BadRequest, "bad request", detail)
     }
 
     pub(super) fn not_available(detail: &str) -> Self {
-        Self::worded(108, Cause::BadRequest, "not available", detail)
+        Self::with_detail(108, Cause::BadRequest, "not available", detail)
     }
 
     pub(super) fn too_fast(cause: Cause, detail: &str) -> Self {
-        Self::worded(111, cause, "too many requests", detail)
+        Self::with_detail(111, cause, "too many requests", detail)
     }
 
     pub(super) fn invalid_token(detail: &'static str) -> Self {
-        Self::worded(3500, Cause::InvalidToken, "invalid token", detail)
+        Self::with_detail(3500, Cause::InvalidToken, "invalid token", detail)
     }
 
-    pub(super) fn closes(&self) -> bool {
+    pub(super) fn closes_socket(&self) -> bool {
         self.code >= FIRST_CLOSE_CODE
     }
 
@@ -130,7 +131,7 @@ impl Refusal {
     /// Turns a code that would close the socket into an error for one subscription. The socket stays open, because only
     /// that subscription's token is wrong.
     pub(super) fn for_subscription(mut self) -> Self {
-        if self.closes() {
+        if self.closes_socket() {
             self.code = Self::DENIED.code;
         }
         self

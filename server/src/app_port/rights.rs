@@ -16,7 +16,7 @@ use wiber_protocol::{
 pub(super) const PERSONAL_PREFIX: &str = "#";
 /// The prefixes of the topics that Wiber creates itself. Hidden topics need no entry here, because their names are
 /// rejected as invalid anyway.
-const OWN_PREFIXES: [&str; 6] = ["dead.", RESULTS_PREFIX, "_inbox.", "_INBOX.", "sample.", "scene."];
+const SYSTEM_TOPIC_PREFIXES: [&str; 6] = ["dead.", RESULTS_PREFIX, "_inbox.", "_INBOX.", "sample.", "scene."];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum Right {
@@ -33,15 +33,15 @@ pub(super) enum Right {
 /// A set of rights.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(from = "Vec<Right>")]
-pub(super) struct Allowed(u8);
+pub(super) struct RightSet(u8);
 
-impl From<Vec<Right>> for Allowed {
+impl From<Vec<Right>> for RightSet {
     fn from(rights: Vec<Right>) -> Self {
         Self(rights.into_iter().fold(0, |set, right| set | right as u8))
     }
 }
 
-impl Allowed {
+impl RightSet {
     fn has(self, right: Right) -> bool {
         self.0 & right as u8 != 0
     }
@@ -49,11 +49,11 @@ impl Allowed {
 
 /// One item of the claim `caps`.
 #[derive(Debug, Deserialize)]
-pub(super) struct Cap {
+pub(super) struct Capability {
     channels: Vec<String>,
     #[serde(rename = "match")]
     matching: Option<Matching>,
-    allow: Allowed,
+    allow: RightSet,
 }
 
 #[derive(Debug, Deserialize)]
@@ -63,8 +63,8 @@ enum Matching {
     Wildcard,
 }
 
-impl Cap {
-    fn names(&self, channel: &str) -> bool {
+impl Capability {
+    fn covers_channel(&self, channel: &str) -> bool {
         self.channels.iter().any(|name| match self.matching {
             Some(Matching::Wildcard) => matches_wildcard(name, channel),
             None => name == channel,
@@ -90,20 +90,20 @@ fn matches_wildcard(pattern: &str, channel: &str) -> bool {
 pub(super) struct Rights {
     pub has_conversations: bool,
     /// The capabilities from the token's claim `caps`. The first one that matches a channel decides, as in Centrifugo.
-    pub caps: Vec<Cap>,
+    pub caps: Vec<Capability>,
     /// The channels in the claim `channels`, which grants only the right to subscribe.
     pub claimed: Vec<String>,
     /// The claim `allow` of each subscription with a token, while that subscription lasts.
-    pub by_token: HashMap<String, Allowed>,
+    pub by_token: HashMap<String, RightSet>,
 }
 
 impl Rights {
-    pub(super) fn allow(&self, user: &str, right: Right, channel: &str) -> bool {
+    pub(super) fn permits(&self, user: &str, right: Right, channel: &str) -> bool {
         let subscribes = right == Right::Subscribe;
         if let Some(owner) = channel.strip_prefix(PERSONAL_PREFIX) {
             return subscribes && owner == user;
         }
-        let cap = self.caps.iter().find(|cap| cap.names(channel));
+        let cap = self.caps.iter().find(|cap| cap.covers_channel(channel));
         is_open_to_users(channel)
             && (self.has_conversations && is_conversation_of(user, channel)
                 || cap.is_some_and(|cap| cap.allow.has(right))
@@ -125,7 +125,7 @@ pub(super) fn is_conversation_of(user: &str, channel: &str) -> bool {
 fn is_open_to_users(channel: &str) -> bool {
     check_topic(channel).is_ok()
         && Pattern::new(channel).is_ok_and(|pattern| pattern.is_literal())
-        && !OWN_PREFIXES.iter().any(|prefix| channel.starts_with(prefix))
+        && !SYSTEM_TOPIC_PREFIXES.iter().any(|prefix| channel.starts_with(prefix))
         // Refuse names that start with `--`, because a node would parse them as options.
         && !channel.starts_with("--")
         && channel != wiber_api::faults::TOPIC
@@ -159,7 +159,7 @@ mod tests {
             ..Rights::default()
         };
         assert_eq!(
-            ["a.x", "a.y", "bc"].map(|channel| rights.allow("ada", Right::Subscribe, channel)),
+            ["a.x", "a.y", "bc"].map(|channel| rights.permits("ada", Right::Subscribe, channel)),
             [false, true, true]
         );
     }

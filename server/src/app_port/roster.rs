@@ -23,12 +23,12 @@ use super::{
     user::User,
     wire::{
         Codec,
-        reply::{ClientInfo, Publication, Pushed, Reply, Visitor},
+        reply::{ClientInfo, JoinOrLeave, Publication, PushEvent, Reply},
     },
 };
 use crate::{
     app_figures::{AppFigures, Cause},
-    people::{Admission, Event, Who},
+    people::{Admission, Event, SocketIdentity},
 };
 
 /// Which events a subscription gets. Each variant includes the earlier ones.
@@ -41,7 +41,7 @@ pub(super) enum WantedEvents {
 
 /// The subscriptions to one channel. They are sorted by `WantedEvents`, so that an event can skip all subscriptions that do
 /// not want it.
-type Listeners = BTreeMap<(WantedEvents, u64), (Arc<Who>, Arc<Mailbox>)>;
+type Listeners = BTreeMap<(WantedEvents, u64), (Arc<SocketIdentity>, Arc<Mailbox>)>;
 
 pub(super) struct Roster {
     pub limits: Limits,
@@ -80,7 +80,7 @@ impl Roster {
     }
 
     /// Registers a socket of `user`, or refuses it if the user has too many.
-    pub(super) fn seat(self: &Arc<Self>, user: &str) -> Result<RegisteredSocket, Refusal> {
+    pub(super) fn register_socket(self: &Arc<Self>, user: &str) -> Result<RegisteredSocket, Refusal> {
         let mut accounts = self.accounts.lock();
         let account = accounts
             .entry(user.to_owned())
@@ -101,7 +101,7 @@ impl Roster {
 
     /// Registers a subscription of `user`, or refuses it if the user has too many. The subscription gets events once
     /// [`Listener::start`] is called.
-    pub(super) fn listener(
+    pub(super) fn register_listener(
         self: &Arc<Self>,
         user: &User,
         channel: &str,
@@ -127,36 +127,38 @@ impl Roster {
     }
 
     /// Forgets the users who have disconnected and whose rate limits have fully recovered.
-    pub(super) fn forget_settled(&self) {
+    pub(super) fn forget_idle_users(&self) {
         let now = Instant::now();
-        self.accounts.lock().retain(|_, account| !account.is_settled(now));
+        self.accounts
+            .lock()
+            .retain(|_, account| !account.is_fully_replenished(now));
     }
 
     /// Ends all subscriptions to these channels.
-    pub(super) fn deny(&self, denied: &HashSet<String>) {
+    pub(super) fn deny_channels(&self, denied: &HashSet<String>) {
         let channels = self.channels.lock();
         for (channel, listeners) in denied
             .iter()
             .filter_map(|name| channels.get_key_value(name.as_str()))
         {
-            end(channel, listeners, UnsubscribeReason::Denied);
+            end_subscriptions(channel, listeners, UnsubscribeReason::Denied);
         }
     }
 
     /// Passes an event of any gateway on to the sockets that it concerns.
-    pub(super) fn tell(&self, store: &Store, event: &Event<'_>) {
-        let visitor = |who| Visitor {
+    pub(super) fn dispatch_event(&self, store: &Store, event: &Event<'_>) {
+        let visitor = |who| JoinOrLeave {
             info: Some(client_info(who)),
         };
         match *event {
             Event::Join { channel, who } => {
                 self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
-                    Pushed::Join(visitor(who))
+                    PushEvent::Join(visitor(who))
                 });
             }
             Event::Leave { channel, who } => {
                 self.push(channel, WantedEvents::Joins, None, MailboxItem::Frame, || {
-                    Pushed::Leave(visitor(who))
+                    PushEvent::Leave(visitor(who))
                 });
             }
             Event::Typing { channel, who, data } => {
@@ -166,8 +168,8 @@ impl Roster {
                     Some(who),
                     MailboxItem::Frame,
                     || {
-                        Pushed::Pub(Publication {
-                            data: embeddable(data),
+                        PushEvent::Pub(Publication {
+                            data: to_embeddable_json(data),
                             info: Some(client_info(who)),
                             offset: 0,
                             tags: [("event".to_owned(), "typing".to_owned())].into(),
@@ -184,7 +186,7 @@ impl Roster {
                     letter,
                     || {
                         let data = serde_json::to_vec(news).expect("news have only strings and numbers");
-                        Pushed::Pub(Publication {
+                        PushEvent::Pub(Publication {
                             data,
                             ..Publication::default()
                         })
@@ -197,13 +199,13 @@ impl Roster {
                     .iter()
                     .filter(|(name, _)| name.starts_with(PERSONAL_PREFIX))
                 {
-                    end(channel, listeners, UnsubscribeReason::Resubscribe);
+                    end_subscriptions(channel, listeners, UnsubscribeReason::Resubscribe);
                 }
             }
             Event::Removal => {
                 for (admission, mailbox) in self.sockets.lock().values() {
                     if store.is_removed(admission) {
-                        mailbox.close(Refusal::REMOVED);
+                        mailbox.close(Refusal::USER_REMOVED);
                     }
                 }
             }
@@ -215,9 +217,9 @@ impl Roster {
         &self,
         channel: &str,
         hears: WantedEvents,
-        except: Option<&Who>,
+        except: Option<&SocketIdentity>,
         letter: impl Fn(Bytes) -> MailboxItem,
-        event: impl Fn() -> Pushed,
+        event: impl Fn() -> PushEvent,
     ) {
         let (channels, mut frames) = (self.channels.lock(), [None, None]);
         let Some(listeners) = channels.get(channel) else {
@@ -234,34 +236,36 @@ impl Roster {
     }
 }
 
-fn end(channel: &Arc<str>, listeners: &Listeners, ending: UnsubscribeReason) {
+fn end_subscriptions(channel: &Arc<str>, listeners: &Listeners, ending: UnsubscribeReason) {
     for (_, mailbox) in listeners.values() {
         mailbox.post(MailboxItem::End(channel.clone(), ending));
     }
 }
 
 /// Prepares JSON from another process for embedding in a frame. Any other text becomes a JSON string.
-fn embeddable(json: &str) -> Vec<u8> {
-    Payload::stored(json.as_bytes(), "", None).1.data(Codec::Json)
+fn to_embeddable_json(json: &str) -> Vec<u8> {
+    Payload::from_record_body(json.as_bytes(), "", None)
+        .1
+        .data(Codec::Json)
 }
 
-pub(super) fn client_info(who: &Who) -> ClientInfo {
+pub(super) fn client_info(who: &SocketIdentity) -> ClientInfo {
     ClientInfo {
         user: who.user.clone(),
         client: who.client.clone(),
-        conn_info: who.info.as_deref().map(embeddable).unwrap_or_default(),
+        conn_info: who.info.as_deref().map(to_embeddable_json).unwrap_or_default(),
     }
 }
 
 impl RegisteredSocket {
     /// Closes the socket when its user is removed. This includes a removal between `admission` and this call.
-    pub(super) fn watch(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
+    pub(super) fn watch_user_removal(&self, store: &Store, admission: Admission, mailbox: &Arc<Mailbox>) {
         self.roster
             .sockets
             .lock()
             .insert(self.id, (admission, mailbox.clone()));
         if store.is_removed(&admission) {
-            mailbox.close(Refusal::REMOVED);
+            mailbox.close(Refusal::USER_REMOVED);
         }
     }
 }
@@ -277,7 +281,7 @@ impl Drop for RegisteredSocket {
 }
 
 impl Listener {
-    pub(super) fn hears(&self) -> WantedEvents {
+    pub(super) fn wanted_events(&self) -> WantedEvents {
         self.key.0
     }
 

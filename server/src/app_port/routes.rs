@@ -21,7 +21,7 @@ use super::{
     port::Port,
     refusal::Refusal,
     session::Session,
-    socket::{STRANGER_FRAME_BYTES, UserSocket},
+    socket::{UNAUTHENTICATED_FRAME_BYTES, UserSocket},
     wire::{Codec, JSON_PROTOCOL, PROTOBUF_PROTOCOL},
 };
 use crate::{
@@ -68,9 +68,9 @@ async fn open(
     let eviction = eviction
         .map(move |()| {
             if Instant::now() < stale_at {
-                Refusal::CROWDED
+                Refusal::TOO_MANY_UNAUTHENTICATED
             } else {
-                Refusal::STALE
+                Refusal::TOKEN_TIMEOUT
             }
         })
         .boxed();
@@ -83,8 +83,8 @@ async fn open(
         let mut socket = UserSocket::new(socket, session, eviction);
         async move { socket.run().await }
     };
-    let answer = sockets.run(upgrade, Waiting::Socket, STRANGER_FRAME_BYTES, serve);
-    let answer = answer.inspect_err(|_| port.roster.figures.count(Cause::Connections))?;
+    let answer = sockets.run(upgrade, Waiting::Socket, UNAUTHENTICATED_FRAME_BYTES, serve);
+    let answer = answer.inspect_err(|_| port.roster.figures.count_refusal(Cause::Connections))?;
     // Lift the HTTP server's limits for connections without a token. From here on, only `eviction` limits this
     // unauthenticated socket, whatever its address.
     upgraded.0.cancel();

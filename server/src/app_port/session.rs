@@ -24,7 +24,7 @@ use super::{
     user::User,
     wire::{
         command::{History, Request},
-        reply::{Answer, Empty, Failure, HistoryPage, Presence, PresenceStats, Reply, Returned},
+        reply::{Answer, Empty, Failure, HistoryPage, Presence, PresenceStats, Reply, RpcResult},
     },
 };
 
@@ -70,8 +70,8 @@ impl Session {
             (_, Request::Connect(connect)) => Box::pin(self.connect(id, connect))
                 .await
                 .map_err(Refusal::for_connection),
-            (Some((user, seat)), request) => self.serve(user, seat, id, request).await,
-            (None, _) if self.state.lock().verified.is_some() => Err(Refusal::OUT_OF_TURN),
+            (Some((user, seat)), request) => self.serve_request(user, seat, id, request).await,
+            (None, _) if self.state.lock().verified.is_some() => Err(Refusal::CONNECT_OUT_OF_ORDER),
             // `connect` has failed, and this command was sent after it: some SDKs subscribe before `connect` is
             // answered. Answer with an error and keep the socket open, because closing it would keep these SDKs from
             // fetching a new token.
@@ -79,9 +79,9 @@ impl Session {
         };
         match done {
             Ok(()) => {}
-            Err(refusal) if refusal.closes() => self.mailbox.close(refusal),
+            Err(refusal) if refusal.closes_socket() => self.mailbox.close(refusal),
             Err(refusal) => {
-                self.port.count(&refusal);
+                self.port.count_refusal(&refusal);
                 let failure = Failure {
                     code: refusal.code.into(),
                     temporary: refusal.is_temporary(),
@@ -92,7 +92,7 @@ impl Session {
         }
     }
 
-    async fn serve(
+    async fn serve_request(
         &self,
         user: &User,
         seat: &RegisteredSocket,
@@ -101,7 +101,7 @@ impl Session {
     ) -> Result<(), Refusal> {
         let store = &self.port.store;
         let answer = match request {
-            Request::Connect(_) => return Err(Refusal::OUT_OF_TURN),
+            Request::Connect(_) => return Err(Refusal::CONNECT_OUT_OF_ORDER),
             Request::Subscribe(subscribe) => return self.subscribe(user, id, &subscribe).await,
             Request::Unsubscribe(asked) => {
                 self.state.lock().remove(user, &asked.channel);
@@ -121,7 +121,7 @@ impl Session {
                     user,
                     &publish.channel,
                     None,
-                    &Payload::received(self.mailbox.codec, &publish.data)?,
+                    &Payload::from_client_data(self.mailbox.codec, &publish.data)?,
                 )
                 .await?;
                 Answer::Publish(Empty {})
@@ -144,7 +144,7 @@ impl Session {
                 })
             }
             Request::History(history) => Answer::History(self.history(user, history).await?),
-            Request::Rpc(call) => Answer::Rpc(Returned {
+            Request::Rpc(call) => Answer::Rpc(RpcResult {
                 data: self.call(user, &call).await?,
             }),
             Request::Ping => Answer::Ping(Empty {}),
@@ -184,6 +184,6 @@ impl Session {
     }
 
     fn answer(&self, id: u32, answer: Answer) {
-        self.mailbox.reply(&Reply::to(id, answer));
+        self.mailbox.reply(&Reply::for_command(id, answer));
     }
 }

@@ -21,17 +21,17 @@ use super::{
     session::Session,
     wire::{Codec, command::Request, reply::Reply},
 };
-use crate::ws::{Received, Socket, Violation, on_grid};
+use crate::ws::{Received, Socket, Violation, round_deadline};
 
 /// Maximum size of a frame before `connect` has succeeded.
-pub(super) const STRANGER_FRAME_BYTES: usize = 64 << 10;
+pub(super) const UNAUTHENTICATED_FRAME_BYTES: usize = 64 << 10;
 /// The delay for each frame and command of an unauthenticated socket, after the first few. Such a socket has no account with
 /// rate limits.
-const STRANGER_PAUSE: Duration = Duration::from_millis(100);
-const STRANGER_INPUTS: u8 = 16;
+const UNAUTHENTICATED_INPUT_DELAY: Duration = Duration::from_millis(100);
+const UNAUTHENTICATED_FREE_INPUTS: u8 = 16;
 
 /// Why a socket ends. `None` if its connection is lost.
-type End = Option<Refusal>;
+type CloseReason = Option<Refusal>;
 
 pub(super) struct UserSocket {
     socket: Socket,
@@ -55,7 +55,7 @@ impl UserSocket {
             ping_at: next_ping(&session),
             session,
             eviction: Some(eviction),
-            free_inputs: STRANGER_INPUTS,
+            free_inputs: UNAUTHENTICATED_FREE_INPUTS,
             commands: Bytes::new(),
             running: None,
             unanswered_since: None,
@@ -63,15 +63,15 @@ impl UserSocket {
     }
 
     pub(super) async fn run(&mut self) {
-        let Err(end) = self.exchange().await;
+        let Err(end) = self.run_until_closed().await;
         self.running = None;
         if let Some(reason) = end {
-            self.session.port.count(&reason);
+            self.session.port.count_refusal(&reason);
             Box::pin(self.socket.close(reason.code, &reason.text)).await;
         }
     }
 
-    async fn exchange(&mut self) -> Result<std::convert::Infallible, End> {
+    async fn run_until_closed(&mut self) -> Result<std::convert::Infallible, CloseReason> {
         let session = self.session.clone();
         let (mut closing, mut timer) = (
             pin!(session.port.closing.cancelled()),
@@ -82,22 +82,22 @@ impl UserSocket {
             tokio::select! {
                 biased;
                 () = &mut closing => return Err(Some(Refusal::SHUTDOWN)),
-                reason = or_never(self.eviction.as_mut()) => return Err(Some(reason)),
-                () = &mut timer => timer.as_mut().reset(self.keep_time()?),
-                done = or_never(self.running.as_mut()) => {
+                reason = await_or_pend(self.eviction.as_mut()) => return Err(Some(reason)),
+                () = &mut timer => timer.as_mut().reset(self.handle_timers()?),
+                done = await_or_pend(self.running.as_mut()) => {
                     // The panic of a command is logged, and ends only its socket.
                     done.map_err(|_| Refusal::UNAVAILABLE.for_connection())?;
                     self.running = None;
                     if session.user().is_some() && self.eviction.take().is_some() {
-                        self.socket.set_max_bytes(session.port.roster.limits.frame_bytes());
+                        self.socket.set_max_bytes(session.port.roster.limits.max_frame_bytes());
                     }
-                    timer.as_mut().reset(self.keep_time()?);
+                    timer.as_mut().reset(self.handle_timers()?);
                     if let Poll::Ready(frames) = poll_fn(|context| Poll::Ready(session.poll_frames(context))).await {
                         self.queue(frames?);
                     }
                 }
-                () = async {}, if is_idle && !self.commands.is_empty() => self.take_command()?,
-                received = self.socket.receive(), if is_idle => self.take_frame(received.ok_or(None)?)?,
+                () = async {}, if is_idle && !self.commands.is_empty() => self.start_next_command()?,
+                received = self.socket.receive(), if is_idle => self.handle_frame(received.ok_or(None)?)?,
                 frames = poll_fn(|context| session.poll_frames(context)) => self.queue(frames?),
             }
             if self.socket.queued_bytes() > 0 {
@@ -106,43 +106,43 @@ impl UserSocket {
         }
     }
 
-    fn take_frame(&mut self, received: Result<Received, Violation>) -> Result<(), Refusal> {
+    fn handle_frame(&mut self, received: Result<Received, Violation>) -> Result<(), Refusal> {
         self.unanswered_since = None;
         match received {
             Ok(Received::Text(text)) => self.commands = text.into(),
             Ok(Received::Binary(bytes)) => self.commands = bytes.into(),
             Ok(Received::Ping(data)) => self.socket.queue_pong(&data),
-            Ok(Received::Close(code)) => return Err(Refusal::ordinary(code.into(), "")),
+            Ok(Received::Close(code)) => return Err(Refusal::uncounted(code.into(), "")),
             Ok(Received::Other) => {}
             Err(Violation::TooLarge) => return Err(Refusal::LARGE_FRAME),
             Err(Violation::NotUtf8 | Violation::Malformed) => return Err(Refusal::BAD_FRAME),
         }
-        self.start(self.commands.len(), None);
+        self.run_rate_limited(self.commands.len(), None);
         Ok(())
     }
 
-    fn take_command(&mut self) -> Result<(), Refusal> {
+    fn start_next_command(&mut self) -> Result<(), Refusal> {
         self.session.mailbox.check_open()?;
-        let command = self.session.mailbox.codec.take(&mut self.commands)?;
+        let command = self.session.mailbox.codec.take_command(&mut self.commands)?;
         if self.commands.is_empty() {
             // Release the frame, because even an empty slice of it would keep the whole frame in memory.
             self.commands = Bytes::new();
         }
         match (command.id, command.into_request()) {
-            (0, None) => self.start(0, None),
-            (id @ 1.., Some(request)) => self.start(0, Some((id, request))),
+            (0, None) => self.run_rate_limited(0, None),
+            (id @ 1.., Some(request)) => self.run_rate_limited(0, Some((id, request))),
             _ => return Err(Refusal::BAD_FRAME),
         }
         Ok(())
     }
 
     /// Charges `bytes` to the user's input limit, and runs the command as soon as that limit allows it.
-    fn start(&mut self, bytes: usize, command: Option<(u32, Request)>) {
+    fn run_rate_limited(&mut self, bytes: usize, command: Option<(u32, Request)>) {
         let now = Instant::now();
         self.free_inputs = self.free_inputs.saturating_sub(1);
         let pause = match self.session.user() {
             Some(user) => user.account.spend(WaitingRateLimit::Input, bytes, now),
-            None => (self.free_inputs == 0).then(|| now + STRANGER_PAUSE),
+            None => (self.free_inputs == 0).then(|| now + UNAUTHENTICATED_INPUT_DELAY),
         };
         if pause.is_some() || command.is_some() {
             let session = self.session.clone();
@@ -159,7 +159,7 @@ impl UserSocket {
 
     /// Ends the connection or subscriptions whose tokens have expired, and sends a ping if one is due. Returns when to
     /// call this again.
-    fn keep_time(&mut self) -> Result<Instant, Refusal> {
+    fn handle_timers(&mut self) -> Result<Instant, Refusal> {
         let (now, valid_ms) = (Instant::now(), self.session.expire()?);
         if now >= self.ping_at {
             // Do not close the socket for a missing pong if the delay has a harmless cause: the ping may be queued
@@ -190,10 +190,10 @@ impl UserSocket {
 }
 
 fn next_ping(session: &Session) -> Instant {
-    on_grid(Instant::now() + Duration::from_secs(session.port.ping_s.into()))
+    round_deadline(Instant::now() + Duration::from_secs(session.port.ping_s.into()))
 }
 
-async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+async fn await_or_pend<F: Future>(future: Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,
         None => pending().await,

@@ -20,7 +20,7 @@ use wiber_protocol::{conversation::sorted_topic, jobs::QUEUE_GROUP};
 pub(super) use self::reading::{Following, Start, size_of_body};
 use self::{headroom::Headroom, queue_check::QueueCheck};
 use super::{
-    limits::Rate,
+    limits::RefusingRateLimit,
     refusal::Refusal,
     rights::{PERSONAL_PREFIX, Right},
     user::User,
@@ -29,7 +29,7 @@ use crate::{
     app_figures::Cause,
     cluster::Cluster,
     messages::Messages,
-    people::{Admission, NotAdmitted, People, PresenceGuard, Who},
+    people::{Admission, NotAdmitted, People, PresenceGuard, SocketIdentity},
 };
 
 /// Maximum number of topics that are cached in one period. For further topics, the gateway asks the cluster at each use.
@@ -37,10 +37,10 @@ const MAX_KNOWN_TOPICS: usize = 20_000;
 /// Maximum number of concurrent strong reads for users. A node answers the reads of a connection one after the other,
 /// even if their callers have given up. So a read of the backend may have to wait behind users' reads, and this limit
 /// bounds their number.
-const STRONG_TURNS: usize = 4;
-const LOCAL_TURNS: usize = 16;
+const MAX_STRONG_READS: usize = 4;
+const MAX_LOCAL_READS: usize = 16;
 /// A read that gets no concurrency permit within this time is refused, because its SDK would give up before the answer.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+const READ_PERMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a list of present clients. A larger list is refused, because Python's SDK would close the socket.
 const MAX_PRESENCE_BYTES: usize = 512 << 10;
 /// The size of one client in the list of present clients, without its name and `info`.
@@ -71,8 +71,8 @@ impl Store {
             client,
             people,
             cluster,
-            strong_turns: Semaphore::new(STRONG_TURNS),
-            local_turns: Semaphore::new(LOCAL_TURNS),
+            strong_turns: Semaphore::new(MAX_STRONG_READS),
+            local_turns: Semaphore::new(MAX_LOCAL_READS),
             headroom: Mutex::default(),
             plain_topics: Mutex::default(),
             queues: Mutex::default(),
@@ -86,7 +86,7 @@ impl Store {
             .admit(user.name(), issued_s)
             .await
             .map_err(|why| match why {
-                NotAdmitted::Removed => Refusal::REMOVED,
+                NotAdmitted::Removed => Refusal::USER_REMOVED,
                 NotAdmitted::Unavailable => Refusal::UNAVAILABLE,
             })
     }
@@ -105,41 +105,47 @@ impl Store {
     }
 
     /// Adds a subscriber to the channel's presence list, but only if that user has the right to see the list.
-    pub(super) fn join(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
+    pub(super) fn join_presence(&self, user: &User, channel: &str) -> Option<PresenceGuard> {
         user.may(Right::Presence, channel)
             .then(|| self.people.join(channel, &user.who))
     }
 
-    pub(super) async fn presence(&self, user: &User, channel: &str) -> Result<Vec<Arc<Who>>, Refusal> {
-        self.authorize(user, Rate::Reads, Right::Presence, channel)
+    pub(super) async fn presence(
+        &self,
+        user: &User,
+        channel: &str,
+    ) -> Result<Vec<Arc<SocketIdentity>>, Refusal> {
+        self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
             .await?;
         let present = self.people.presence(channel);
-        let size = |who: &Arc<Who>| CLIENT_BYTES + who.user.len() + who.info.as_ref().map_or(0, String::len);
+        let size = |who: &Arc<SocketIdentity>| {
+            CLIENT_BYTES + who.user.len() + who.info.as_ref().map_or(0, String::len)
+        };
         let sizes: Vec<_> = present.iter().map(size).collect();
         let bytes = sizes.iter().sum();
         if bytes > MAX_PRESENCE_BYTES {
-            reading::pace(user, vec![bytes]).await;
+            reading::throttle_records(user, vec![bytes]).await;
             return Err(Refusal::over_limit(
                 Cause::Size,
                 "too many clients are present to list them: use presence_stats",
             ));
         }
-        reading::pace(user, sizes).await;
+        reading::throttle_records(user, sizes).await;
         Ok(present)
     }
 
     /// Returns the numbers of present clients and users.
     pub(super) async fn presence_stats(&self, user: &User, channel: &str) -> Result<[usize; 2], Refusal> {
-        self.authorize(user, Rate::Reads, Right::Presence, channel)
+        self.authorize(user, RefusingRateLimit::Reads, Right::Presence, channel)
             .await?;
         let present = self.people.presence(channel);
         let users = present.iter().map(|who| &who.user).collect::<HashSet<_>>().len();
-        reading::pace(user, vec![size_of_val(&present[..])]).await;
+        reading::throttle_records(user, vec![size_of_val(&present[..])]).await;
         Ok([present.len(), users])
     }
 
     pub(super) async fn typing(&self, user: &User, channel: &str, json: &str) -> Result<(), Refusal> {
-        self.authorize(user, Rate::Typing, Right::Publish, channel)
+        self.authorize(user, RefusingRateLimit::Typing, Right::Publish, channel)
             .await?;
         self.people.typing(channel, &user.who, json);
         Ok(())
@@ -157,40 +163,48 @@ impl Store {
         Arc::default()
     }
 
-    async fn authorize(&self, user: &User, rate: Rate, right: Right, channel: &str) -> Result<(), Refusal> {
-        user.take(rate)?;
+    async fn authorize(
+        &self,
+        user: &User,
+        rate: RefusingRateLimit,
+        right: Right,
+        channel: &str,
+    ) -> Result<(), Refusal> {
+        user.try_consume(rate)?;
         if !user.may(right, channel) {
-            return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED));
+            return Err(sorted_topic(channel).map_or(Refusal::DENIED, |_| Refusal::UNSORTED_CONVERSATION));
         }
         let is_allowed = channel.starts_with(PERSONAL_PREFIX)
                 // For a history request, skip the cache and always run the queue check. That check is a strong read, so
                 // it fails without a majority. History relies on this, because a topic's offset range can be outdated
                 // without a majority.
-                || right != Right::History && self.is_plain(channel)
+                || right != Right::History && self.is_cached_non_queue(channel)
                 || !self
                     .queue_check
                     .is_queue(channel)
                     .await
-                    .map_err(|error| self.unread(&error))?;
+                    .map_err(|error| self.read_error_refusal(&error))?;
         is_allowed.then_some(()).ok_or(Refusal::DENIED)
     }
 
-    async fn turn(&self, consistency: Consistency) -> Result<SemaphorePermit<'_>, Refusal> {
+    async fn acquire_read_permit(&self, consistency: Consistency) -> Result<SemaphorePermit<'_>, Refusal> {
         let turns = match consistency {
             Consistency::Strong => &self.strong_turns,
             Consistency::Local => &self.local_turns,
         };
-        let turn = timeout(TURN_TIMEOUT, turns.acquire())
+        let turn = timeout(READ_PERMIT_TIMEOUT, turns.acquire())
             .await
             .ok()
             .and_then(Result::ok);
-        turn.ok_or_else(|| self.logged(&"users read faster than the nodes answer", Refusal::UNAVAILABLE))
+        turn.ok_or_else(|| {
+            self.log_and_refuse(&"users read faster than the nodes answer", Refusal::UNAVAILABLE)
+        })
     }
 
     async fn list_queues(&self) -> Result<HashSet<String>, Refusal> {
         let groups = Box::pin(self.client.groups(None))
             .await
-            .map_err(|error| self.unread(&error))?;
+            .map_err(|error| self.read_error_refusal(&error))?;
         Ok(groups
             .into_iter()
             .filter(|line| line.group == QUEUE_GROUP)
@@ -198,29 +212,29 @@ impl Store {
             .collect())
     }
 
-    fn is_plain(&self, topic: &str) -> bool {
+    fn is_cached_non_queue(&self, topic: &str) -> bool {
         self.plain_topics.lock().contains(topic)
     }
 
     /// Caches that `topic` is not a queue. Call this only after the cluster has confirmed it. A cache hit must not renew the
     /// entry.
-    fn note_plain(&self, topic: &str) {
+    fn cache_non_queue(&self, topic: &str) {
         let mut topics = self.plain_topics.lock();
         if topics.len() < MAX_KNOWN_TOPICS {
             topics.insert(topic.to_owned());
         }
     }
 
-    fn unread(&self, error: &ReadError) -> Refusal {
+    fn read_error_refusal(&self, error: &ReadError) -> Refusal {
         match error {
-            ReadError::Rejected(_) => self.rejected(error),
+            ReadError::Rejected(_) => self.rejection_refusal(error),
             ReadError::OffsetOutOfRange { .. } => Refusal::UNRECOVERABLE,
-            ReadError::Unavailable(_) => self.logged(error, Refusal::UNAVAILABLE),
+            ReadError::Unavailable(_) => self.log_and_refuse(error, Refusal::UNAVAILABLE),
         }
     }
 
-    fn rejected(&self, error: &dyn Display) -> Refusal {
-        self.logged(
+    fn rejection_refusal(&self, error: &dyn Display) -> Refusal {
+        self.log_and_refuse(
             error,
             Refusal::not_available("the cluster refuses this; the gateway's log says why"),
         )
@@ -228,7 +242,7 @@ impl Store {
 
     /// Logs `error` for the operator, and returns `refusal`. The error may contain details that a user must not see, such as
     /// the addresses of nodes.
-    fn logged(&self, error: &dyn Display, refusal: Refusal) -> Refusal {
+    fn log_and_refuse(&self, error: &dyn Display, refusal: Refusal) -> Refusal {
         if self.logged.lock().has_passed(Instant::now()) {
             tracing::warn!("a request on the port for applications' users failed: {error}");
         }

@@ -7,14 +7,14 @@ use wiber_protocol::conversation::check_person;
 use super::{
     keys::Keys,
     refusal::Refusal,
-    rights::{Allowed, Cap},
+    rights::{Capability, RightSet},
 };
 
 /// Maximum size of the claim `info`. The limit exists because every gateway keeps the `info` of each present client.
 const MAX_INFO_BYTES: usize = 1 << 10;
 /// How far a token's issue time (`iat`) may be in the future. Removing a user revokes only the tokens issued before the
 /// removal, so a token with a future `iat` would stay valid.
-const MAX_AHEAD_MS: i64 = 10_000;
+const MAX_IAT_AHEAD_MS: i64 = 10_000;
 /// The latest accepted `exp`: the year 10000. A later value must have been given in milliseconds by mistake, and would never
 /// expire.
 const LATEST_EXP_MS: i64 = 253_402_300_800_000;
@@ -43,16 +43,16 @@ pub(super) struct Claims {
     info: Option<Value>,
     /// `false` takes away the rights in the user's own conversations.
     pub conversations: Option<bool>,
-    pub caps: Option<Vec<Cap>>,
+    pub caps: Option<Vec<Capability>>,
     /// The gateway subscribes the socket to these channels.
     pub channels: Option<Vec<String>>,
     /// Only a subscription token has this claim.
     channel: Option<String>,
-    pub allow: Option<Allowed>,
+    pub allow: Option<RightSet>,
 }
 
 /// Finds the first malformed claim, and returns the rule that it breaks.
-fn malformed(given: &Value) -> &'static str {
+fn broken_claim_rule(given: &Value) -> &'static str {
     let rules = [
         ("exp", "`exp` must be a number"),
         ("iat", "`iat` must be a number"),
@@ -83,7 +83,8 @@ impl Claims {
         now_ms: i64,
     ) -> Result<Self, Refusal> {
         let given: Value = keys.verify(token)?;
-        let claims = Self::deserialize(&given).map_err(|_| Refusal::invalid_token(malformed(&given)))?;
+        let claims =
+            Self::deserialize(&given).map_err(|_| Refusal::invalid_token(broken_claim_rule(&given)))?;
         let fault = if claims.channel.as_deref() != channel {
             match channel {
                 Some(_) => "the claim `channel` must name this channel",
@@ -91,7 +92,10 @@ impl Claims {
             }
         } else if check_person(&claims.sub).is_err() {
             "`sub` has 1 to 244 bytes and no control characters"
-        } else if claims.iat.is_some_and(|issued| issued.0 > now_ms + MAX_AHEAD_MS) {
+        } else if claims
+            .iat
+            .is_some_and(|issued| issued.0 > now_ms + MAX_IAT_AHEAD_MS)
+        {
             "`iat` is in the future; it counts seconds"
         } else if claims.info().is_some_and(|info| info.len() > MAX_INFO_BYTES) {
             "`info` has at most 1024 bytes"

@@ -6,15 +6,15 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use super::{
-    limits::{Account, Rate},
+    limits::{Account, RefusingRateLimit},
     refusal::Refusal,
     rights::{Right, Rights},
     token::Claims,
 };
-use crate::{connections::Connection, people::Who};
+use crate::{connections::Connection, people::SocketIdentity};
 
 pub(super) struct User {
-    pub who: Arc<Who>,
+    pub who: Arc<SocketIdentity>,
     pub account: Arc<Account>,
     pub rights: RwLock<Rights>,
     /// Records that are read for the user count towards this connection's memory budget.
@@ -24,7 +24,7 @@ pub(super) struct User {
 impl User {
     /// Returns a user without rights.
     pub(super) fn new(claims: &Claims, account: Arc<Account>, connection: Arc<Connection>) -> Self {
-        let who = Who {
+        let who = SocketIdentity {
             user: claims.sub.clone(),
             client: format!("{:032x}", rand::random::<u128>()),
             info: claims.info(),
@@ -38,7 +38,7 @@ impl User {
     }
 
     /// Replaces the rights of the connection token.
-    pub(super) fn adopt(&self, claims: Claims) {
+    pub(super) fn apply_claims(&self, claims: Claims) {
         let mut rights = self.rights.write();
         rights.has_conversations = claims.conversations.unwrap_or(true);
         rights.caps = claims.caps.unwrap_or_default();
@@ -50,11 +50,11 @@ impl User {
     }
 
     pub(super) fn may(&self, right: Right, channel: &str) -> bool {
-        self.rights.read().allow(self.name(), right, channel)
+        self.rights.read().permits(self.name(), right, channel)
     }
 
     /// Counts one request against a rate limit, or refuses it if the limit is reached.
-    pub(super) fn take(&self, rate: Rate) -> Result<(), Refusal> {
-        self.account.take(rate, Instant::now())
+    pub(super) fn try_consume(&self, rate: RefusingRateLimit) -> Result<(), Refusal> {
+        self.account.try_consume(rate, Instant::now())
     }
 }

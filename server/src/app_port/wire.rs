@@ -27,7 +27,7 @@ pub(super) enum Codec {
 
 impl Codec {
     /// Takes the first command off `frame`. After the last one, `frame` is empty.
-    pub(super) fn take(self, frame: &mut Bytes) -> Result<Command, Refusal> {
+    pub(super) fn take_command(self, frame: &mut Bytes) -> Result<Command, Refusal> {
         let command = match self {
             Self::Protobuf => Command::decode_length_delimited(frame).ok(),
             // Require a JSON object, because Serde would also accept an array for a struct.

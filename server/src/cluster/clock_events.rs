@@ -11,7 +11,7 @@
 
 use wiber_api::{
     injected::clock_fault as injected,
-    words::{ahead_of_or_behind, ahead_or_behind, grouped, within},
+    words::{ahead_of_or_behind, ahead_or_behind, error_bound, group_digits},
 };
 use wiber_protocol::status::{ClockState, InjectedFault, NodeStatus};
 
@@ -25,7 +25,7 @@ pub(super) type ClockEvent = (String, EventText);
 
 /// Compares two successive statuses of a node, and returns the clock events that happened between them. `others` are
 /// the newest statuses of the other connected nodes.
-pub(super) fn of_clock(
+pub(super) fn clock_events_between(
     before: Option<&NodeStatus>,
     after: &NodeStatus,
     others: &[&NodeStatus],
@@ -62,7 +62,7 @@ pub(super) fn of_clock(
             let bound = after
                 .clock
                 .error_bound_ms
-                .map_or_else(String::new, |ms| format!(" to {}", within(ms)));
+                .map_or_else(String::new, |ms| format!(" to {}", error_bound(ms)));
             say(id, format!("{id} knows cluster time{bound}."), false);
         }
         (Some(ClockState::Synchronised), ClockState::Unsynchronised) if after.uptime_ms >= USUAL_START_MS => {
@@ -110,7 +110,7 @@ pub(super) fn of_clock(
 
 /// Returns the event that explains the jump of a restarted node's Lamport clock, once for each process. The event gets
 /// term 0, because the jump happened at the start of the process, and the term at that time is unknown.
-pub(super) fn of_lamport_start(before: Option<&NodeStatus>, after: &NodeStatus) -> Option<EventText> {
+pub(super) fn lamport_jump_event(before: Option<&NodeStatus>, after: &NodeStatus) -> Option<EventText> {
     let start = after.clock.lamport_start.filter(|start| *start > 0)?;
     let is_new = before.is_none_or(|before| before.clock.lamport_start != Some(start));
     is_new.then(|| EventText {
@@ -118,7 +118,7 @@ pub(super) fn of_lamport_start(before: Option<&NodeStatus>, after: &NodeStatus) 
         text: format!(
             "{}’s Lamport clock jumped to {}: a restart skips all values that it may have used.",
             after.id,
-            grouped(start)
+            group_digits(start)
         ),
         alarm: false,
     })
@@ -159,7 +159,7 @@ mod tests {
         }
     }
 
-    fn synchronised(false_ones: &[&str]) -> ClockStatus {
+    fn synchronised_clock(false_ones: &[&str]) -> ClockStatus {
         let falsetickers = false_ones.iter().map(|id| Falseticker {
             id: (*id).into(),
             off_ms: 5_000.0,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     fn events(before: &NodeStatus, after: &NodeStatus, others: &[&NodeStatus]) -> Vec<(String, bool)> {
-        of_clock(Some(before), after, others)
+        clock_events_between(Some(before), after, others)
             .into_iter()
             .map(|(_, sentence)| (sentence.text.replace('\u{a0}', " "), sentence.alarm))
             .collect()
@@ -186,7 +186,7 @@ mod tests {
             reason: Some("it hears 1 of 3 clocks.".into()),
             ..ClockStatus::default()
         };
-        let (without, with) = (status("n1", lost), status("n1", synchronised(&[])));
+        let (without, with) = (status("n1", lost), status("n1", synchronised_clock(&[])));
         assert_eq!(
             events(&without, &with, &[]),
             [("n1 knows cluster time to ± 14 µs.".to_owned(), false)]
@@ -204,7 +204,7 @@ mod tests {
             "a restarted node starts without cluster time"
         );
         assert!(
-            of_clock(None, &with, &[]).is_empty(),
+            clock_events_between(None, &with, &[]).is_empty(),
             "the first status is no change"
         );
     }
@@ -212,8 +212,8 @@ mod tests {
     #[test]
     fn an_outvoted_clock_is_reported_once_and_cleared_once() {
         let (clean, names) = (
-            |id| status(id, synchronised(&[])),
-            |id| status(id, synchronised(&["n3"])),
+            |id| status(id, synchronised_clock(&[])),
+            |id| status(id, synchronised_clock(&["n3"])),
         );
         let texts = events(&clean("n1"), &names("n1"), &[&clean("n2")]);
         assert_eq!(
@@ -224,7 +224,10 @@ mod tests {
                 true
             )]
         );
-        assert_eq!(of_clock(Some(&clean("n1")), &names("n1"), &[])[0].0, "n3");
+        assert_eq!(
+            clock_events_between(Some(&clean("n1")), &names("n1"), &[])[0].0,
+            "n3"
+        );
         assert!(events(&clean("n2"), &names("n2"), &[&names("n1")]).is_empty());
         assert!(events(&names("n1"), &clean("n1"), &[&names("n2")]).is_empty());
         assert_eq!(

@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 use wiber_api::{
     node_state::NodeState,
     view::{NodeView, newest_members},
-    words::{age, list},
+    words::{age, join_with_and},
 };
 use wiber_protocol::members::tolerated_failures;
 
-pub(super) use self::reports::{of_event, of_standing, of_status};
+pub(super) use self::reports::{event_from_trace, events_from_status, non_participation_event};
 
 /// An action of the gateway on a node, or a change that the gateway noticed in the node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,21 +86,21 @@ impl EventContext<'_> {
                 false,
             ),
             GatewayAction::Ended { how, expected } => {
-                let leading = while_leading(led_term);
+                let leading = while_leading_suffix(led_term);
                 let text = if *expected {
                     format!("{id} was {how}{leading}")
                 } else {
                     format!("{id} exited unexpectedly{leading}: {how}")
                 };
-                let (left, no_majority) = self.left_without(node);
+                let (left, no_majority) = self.describe_remaining_voters(node);
                 say(format!("{text}. {left}"), !expected || no_majority)
             }
             GatewayAction::Silent { host } => {
-                let (left, _) = self.left_without(node);
+                let (left, _) = self.describe_remaining_voters(node);
                 say(
                     format!(
                         "{id} no longer answers on {host}{}. {left}",
-                        while_leading(led_term)
+                        while_leading_suffix(led_term)
                     ),
                     true,
                 )
@@ -112,10 +112,10 @@ impl EventContext<'_> {
     /// term of the last status.
     pub(super) fn describe_silence(&self, node: usize, led_term: Option<u64>) -> EventText {
         let NodeView { id, status, .. } = self.nodes[node];
-        let (left, _) = self.left_without(node);
+        let (left, _) = self.describe_remaining_voters(node);
         EventText {
             term: status.as_ref().map_or(0, |status| status.term),
-            text: format!("{id} fell silent{}. {left}", while_leading(led_term)),
+            text: format!("{id} fell silent{}. {left}", while_leading_suffix(led_term)),
             alarm: true,
         }
     }
@@ -133,7 +133,7 @@ impl EventContext<'_> {
 
     /// Writes the text of the cluster event for a change of the voters. `before` and `after` are their names.
     pub(super) fn describe_voters(&self, before: &BTreeSet<String>, after: &BTreeSet<String>) -> EventText {
-        let names = |names: Vec<&String>| list(&names);
+        let names = |names: Vec<&String>| join_with_and(&names);
         let (gained, lost): (Vec<_>, Vec<_>) = (
             after.difference(before).collect(),
             before.difference(after).collect(),
@@ -163,7 +163,7 @@ impl EventContext<'_> {
     }
 
     /// Writes how many voters still run without the node `gone`. Also returns whether the majority is lost.
-    fn left_without(&self, gone: usize) -> (String, bool) {
+    fn describe_remaining_voters(&self, gone: usize) -> (String, bool) {
         let others = self.nodes.iter().enumerate().filter(|(index, _)| *index != gone);
         let running: Vec<&NodeView> = others
             .filter_map(|(_, node)| node.process.is_running().then_some(*node))
@@ -193,6 +193,6 @@ impl EventContext<'_> {
     }
 }
 
-fn while_leading(led_term: Option<u64>) -> String {
+fn while_leading_suffix(led_term: Option<u64>) -> String {
     led_term.map_or_else(String::new, |term| format!(" while leading term {term}"))
 }

@@ -8,15 +8,15 @@ use super::Cluster;
 use crate::{activity::History, invariants::Checker};
 
 #[derive(Default)]
-pub(super) struct Evidence {
+pub(super) struct ReportAnalysis {
     checker: Checker,
     history: History,
 }
 
-impl Evidence {
-    pub(super) fn disconnected(&mut self, node: usize) {
-        self.checker.disconnected(node);
-        self.history.disconnected(node);
+impl ReportAnalysis {
+    pub(super) fn on_disconnect(&mut self, node: usize) {
+        self.checker.on_disconnect(node);
+        self.history.on_disconnect(node);
     }
 
     pub(super) fn remove(&mut self, node: usize) {
@@ -38,10 +38,10 @@ impl Cluster {
     pub(super) fn examine_status(&self, node: usize, mut status: NodeStatus) -> NodeStatus {
         let at_ms = self.now_ms();
         let (alarms, slow_flush_us) = {
-            let Evidence { checker, history } = &mut *self.inner.evidence.lock();
-            history.status(node, &status, at_ms);
+            let ReportAnalysis { checker, history } = &mut *self.inner.evidence.lock();
+            history.record_status(node, &status, at_ms);
             (
-                checker.status(node, &status, at_ms),
+                checker.check_status(node, &status, at_ms),
                 history.slow_flush_us(node, at_ms),
             )
         };
@@ -58,7 +58,7 @@ impl Cluster {
 
     pub(super) fn examine_trace(&self, node: usize, batch: &TraceBatch) {
         for event in &batch.events {
-            let alarm = self.inner.evidence.lock().checker.event(node, event);
+            let alarm = self.inner.evidence.lock().checker.check_event(node, event);
             if let Some(text) = alarm {
                 self.raise_alarm(event.term, text);
             }

@@ -6,8 +6,8 @@ use wiber_protocol::status::{Fault, NodeStatus};
 use super::event_texts::EventText;
 
 /// Compares two successive statuses of a node.
-pub(super) fn of_status(before: Option<&NodeStatus>, after: &NodeStatus) -> Vec<EventText> {
-    let (was, is) = (before.map_or(&[][..], injected), injected(after));
+pub(super) fn fault_events_between(before: Option<&NodeStatus>, after: &NodeStatus) -> Vec<EventText> {
+    let (was, is) = (before.map_or(&[][..], injected_faults), injected_faults(after));
     let began = if before.is_some() {
         "Fault injected"
     } else {
@@ -32,6 +32,6 @@ pub(super) fn of_status(before: Option<&NodeStatus>, after: &NodeStatus) -> Vec<
         .collect()
 }
 
-fn injected(status: &NodeStatus) -> &[Fault] {
+fn injected_faults(status: &NodeStatus) -> &[Fault] {
     status.faults.as_ref().map_or(&[], |faults| &faults.injected)
 }

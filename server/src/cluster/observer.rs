@@ -28,15 +28,15 @@ impl Observer {
         Self { cluster, changes }
     }
 
-    pub fn started(&self, node: usize, pid: u32) {
+    pub fn on_node_started(&self, node: usize, pid: u32) {
         let by_gateway = true;
         self.cluster
-            .process(node, ProcessState::Running { pid, by_gateway });
+            .set_process_state(node, ProcessState::Running { pid, by_gateway });
         self.cluster.record_action(node, &GatewayAction::Started { pid });
     }
 
     /// Records that a node's process has ended unexpectedly.
-    pub fn ended(&self, node: usize, how: &str) {
+    pub fn on_node_ended(&self, node: usize, how: &str) {
         let (how, at_ms, expected) = (how.to_owned(), self.cluster.now_ms(), false);
         let action = GatewayAction::Ended {
             how: how.clone(),
@@ -44,16 +44,16 @@ impl Observer {
         };
         self.cluster.record_action(node, &action);
         self.cluster
-            .process(node, ProcessState::Exited { how, at_ms, expected });
-        self.cluster.disconnected(node);
+            .set_process_state(node, ProcessState::Exited { how, at_ms, expected });
+        self.cluster.mark_disconnected(node);
     }
 
-    pub fn status(&self, node: usize, status: NodeStatus) {
-        self.cluster.status(node, status);
+    pub fn update_status(&self, node: usize, status: NodeStatus) {
+        self.cluster.update_status(node, status);
     }
 
-    pub fn trace(&self, node: usize, batch: TraceBatch) {
-        self.cluster.trace(node, batch);
+    pub fn add_trace_batch(&self, node: usize, batch: TraceBatch) {
+        self.cluster.add_trace_batch(node, batch);
     }
 
     /// Makes a frame of the newest statuses, which must all be of the same instant.
@@ -77,14 +77,16 @@ impl Observer {
             };
             if let LiveFrame::Change { seq, at_ms, change } = &*frame {
                 recorder.set_checks(self.cluster.invariants());
-                let added = recorder.change(*seq, *at_ms, change.clone());
+                let added = recorder.record_change(*seq, *at_ms, change.clone());
                 anyhow::ensure!(added.is_ok(), "a frame before {seq} is missing");
             }
         }
     }
 
     pub fn elections(&self) -> Vec<ElectionStory> {
-        let excerpt = self.cluster.archive(|archive, _| archive.for_elections());
+        let excerpt = self
+            .cluster
+            .with_archive(|archive, _| archive.excerpt_for_elections());
         excerpt.stories(&(i64::MIN..=i64::MAX))
     }
 }

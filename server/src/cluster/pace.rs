@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wiber_api::{live::pace::clocks_stand_alike, view::HEARTBEAT_MS};
+use wiber_api::{live::pace::have_same_clock_state, view::HEARTBEAT_MS};
 use wiber_protocol::{
     event::{RpcKind, TraceEvent},
     status::{NodeStatus, PeerStatus},
@@ -60,7 +60,7 @@ impl Throttle {
     }
 
     /// Adds a waiting change of this urgency.
-    pub(super) fn raise(&mut self, urgency: Urgency) {
+    pub(super) fn raise_urgency(&mut self, urgency: Urgency) {
         self.urgency = self.urgency.max(urgency);
     }
 
@@ -69,7 +69,7 @@ impl Throttle {
     }
 
     /// Returns when the waiting change must be sent, or `None` if no change is waiting.
-    pub(super) fn due(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn next_send_time(&self, now: Instant) -> Option<Instant> {
         let interval = match self.urgency {
             Urgency::None => return None,
             Urgency::Idle => IDLE_INTERVAL,
@@ -80,13 +80,13 @@ impl Throttle {
     }
 
     /// Marks the waiting change as sent, even if it was not due yet.
-    pub(super) fn sent(&mut self, now: Instant) {
+    pub(super) fn mark_sent(&mut self, now: Instant) {
         (self.urgency, self.sent_at) = (Urgency::None, Some(now));
     }
 }
 
 /// Returns how urgently a node's new status must be sent.
-pub(super) fn of_status(before: Option<&NodeStatus>, after: &NodeStatus) -> Urgency {
+pub(super) fn status_urgency(before: Option<&NodeStatus>, after: &NodeStatus) -> Urgency {
     let Some(before) = before else {
         return Urgency::Immediate;
     };
@@ -101,7 +101,7 @@ pub(super) fn of_status(before: Option<&NodeStatus>, after: &NodeStatus) -> Urge
     if standing(before) != standing(after)
         || leadership(before) != leadership(after)
         || before.faults != after.faults
-        || !clocks_stand_alike(&before.clock, &after.clock)
+        || !have_same_clock_state(&before.clock, &after.clock)
     {
         return Urgency::Immediate;
     }
@@ -129,7 +129,7 @@ pub(super) fn of_status(before: Option<&NodeStatus>, after: &NodeStatus) -> Urge
 }
 
 /// Returns how urgently a trace event must be sent.
-pub(super) fn of_event(event: &TraceEvent) -> Urgency {
+pub(super) fn event_urgency(event: &TraceEvent) -> Urgency {
     match &event.rpc {
         Some(rpc) if rpc.kind == RpcKind::Heartbeat => Urgency::Idle,
         _ => Urgency::Progress,
@@ -145,22 +145,22 @@ mod tests {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut throttle = Throttle::new(STATUS_INTERVAL);
-        assert_eq!(throttle.due(at(0)), None);
-        throttle.raise(Urgency::Idle);
+        assert_eq!(throttle.next_send_time(at(0)), None);
+        throttle.raise_urgency(Urgency::Idle);
         assert_eq!(
-            throttle.due(at(0)),
+            throttle.next_send_time(at(0)),
             Some(at(0)),
             "the first change is sent at once"
         );
-        throttle.sent(at(0));
-        throttle.raise(Urgency::Idle);
-        assert_eq!(throttle.due(at(10)), Some(at(250)));
-        throttle.raise(Urgency::Progress);
-        throttle.raise(Urgency::Idle);
-        assert_eq!(throttle.due(at(10)), Some(at(100)));
-        throttle.raise(Urgency::Immediate);
+        throttle.mark_sent(at(0));
+        throttle.raise_urgency(Urgency::Idle);
+        assert_eq!(throttle.next_send_time(at(10)), Some(at(250)));
+        throttle.raise_urgency(Urgency::Progress);
+        throttle.raise_urgency(Urgency::Idle);
+        assert_eq!(throttle.next_send_time(at(10)), Some(at(100)));
+        throttle.raise_urgency(Urgency::Immediate);
         assert!(throttle.is_urgent());
-        throttle.sent(at(99));
-        assert_eq!(throttle.due(at(500)), None, "no change is waiting");
+        throttle.mark_sent(at(99));
+        assert_eq!(throttle.next_send_time(at(500)), None, "no change is waiting");
     }
 }

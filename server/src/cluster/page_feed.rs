@@ -19,16 +19,16 @@ use wiber_api::{
         codec::PageFrame,
         pace::{IDLE_FRAME_MS, node_state_changed},
     },
-    view::{Change, ClusterView, LiveFrame, NodeView, is_beat},
+    view::{Change, ClusterView, LiveFrame, NodeView, is_heartbeat_or_probe},
 };
 
-use super::pace::{Urgency, of_status};
+use super::pace::{Urgency, status_urgency};
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(IDLE_FRAME_MS as u64);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// The burst size for frames with log positions. This many extra frames may be sent at once before the limit of one
 /// frame per [`BUSY_INTERVAL`] applies.
-const BURST: u32 = 6;
+const BURST_FRAMES: u32 = 6;
 
 /// The frames for one page.
 pub(crate) struct PageFeed {
@@ -50,7 +50,7 @@ impl PageFeed {
         if !with_trace {
             view.trace.clear();
         }
-        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        view.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
         let feed = Self {
             with_trace,
             seq: view.seq,
@@ -85,7 +85,7 @@ impl PageFeed {
         for node in nodes {
             let sent = self.sent.iter().find(|sent| sent.id == node.id);
             self.urgency = self.urgency.max(urgency(sent, node));
-            put(&mut waiting.nodes, node.clone());
+            upsert_node(&mut waiting.nodes, node.clone());
         }
         if !removed.is_empty() || !cluster_events.is_empty() {
             self.urgency = Urgency::Immediate;
@@ -99,32 +99,32 @@ impl PageFeed {
     }
 
     /// Returns when the next frame must be sent. That time may have passed.
-    pub(crate) fn due(&self) -> Instant {
-        if self.waiting.trace.iter().all(is_beat) {
-            return self.nodes_due();
+    pub(crate) fn next_frame_time(&self) -> Instant {
+        if self.waiting.trace.iter().all(is_heartbeat_or_probe) {
+            return self.next_nodes_time();
         }
         let interval = match self.waiting.trace.len() {
             ..64 => BUSY_INTERVAL / 10,
             64..600 => BUSY_INTERVAL / 2,
             _ => BUSY_INTERVAL,
         };
-        self.nodes_due().min(self.trace_sent_at + interval)
+        self.next_nodes_time().min(self.trace_sent_at + interval)
     }
 
-    fn nodes_due(&self) -> Instant {
+    fn next_nodes_time(&self) -> Instant {
         self.nodes_sent_at
             + match self.urgency {
                 Urgency::Immediate => Duration::ZERO,
                 Urgency::Progress => {
-                    (self.rested_at - self.nodes_sent_at).saturating_sub(BURST * BUSY_INTERVAL)
+                    (self.rested_at - self.nodes_sent_at).saturating_sub(BURST_FRAMES * BUSY_INTERVAL)
                 }
                 Urgency::Idle | Urgency::None => IDLE_INTERVAL,
             }
     }
 
     /// Returns the frame that is due.
-    pub(crate) fn take(&mut self, now: Instant, at_ms: i64) -> PageFrame {
-        let mut change = if self.nodes_due() <= now {
+    pub(crate) fn take_frame(&mut self, now: Instant, at_ms: i64) -> PageFrame {
+        let mut change = if self.next_nodes_time() <= now {
             if take(&mut self.urgency) == Urgency::Progress {
                 self.rested_at = self.rested_at.max(now) + BUSY_INTERVAL;
             }
@@ -138,8 +138,8 @@ impl PageFeed {
         };
         let mut same_tail = Vec::new();
         for node in &mut change.nodes {
-            node.drop_lists();
-            let old = put(&mut self.sent, node.clone()).and_then(|old| old.status);
+            node.drop_topics_and_groups();
+            let old = upsert_node(&mut self.sent, node.clone()).and_then(|old| old.status);
             if let (Some(old), Some(new)) = (old, &mut node.status)
                 && old.tail == new.tail
             {
@@ -163,14 +163,14 @@ impl PageFeed {
 fn urgency(sent: Option<&NodeView>, node: &NodeView) -> Urgency {
     match (sent, &node.status) {
         (Some(sent), Some(status)) if !node_state_changed(sent, node) => {
-            of_status(sent.status.as_ref(), status)
+            status_urgency(sent.status.as_ref(), status)
         }
         _ => Urgency::Immediate,
     }
 }
 
 /// Adds `node`, or replaces and returns the node of that name.
-fn put(nodes: &mut Vec<NodeView>, node: NodeView) -> Option<NodeView> {
+fn upsert_node(nodes: &mut Vec<NodeView>, node: NodeView) -> Option<NodeView> {
     if let Some(known) = nodes.iter_mut().find(|known| known.id == node.id) {
         return Some(std::mem::replace(known, node));
     }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     /// Changes a node ten times a second for four seconds. Returns the tenths at which the page got a frame.
-    fn frames(node_at: fn(u64) -> NodeView) -> Vec<u64> {
+    fn frame_times(node_at: fn(u64) -> NodeView) -> Vec<u64> {
         let start = Instant::now();
         let mut page = ClusterView {
             nodes: vec![node_at(0)],
@@ -217,8 +217,9 @@ mod tests {
                 nodes: vec![node_at(tenth)],
                 ..Change::default()
             });
-            if feed.due() <= now
-                && let LiveFrame::Change { seq, at_ms, change } = feed.take(now, 0).completed(&page)
+            if feed.next_frame_time() <= now
+                && let LiveFrame::Change { seq, at_ms, change } =
+                    feed.take_frame(now, 0).into_full_frame(&page)
             {
                 page.apply(seq, at_ms, change).unwrap();
                 assert_eq!(page.nodes, [node_at(tenth)]);
@@ -230,19 +231,19 @@ mod tests {
 
     #[test]
     fn an_idle_cluster_causes_a_frame_every_two_seconds() {
-        assert_eq!(frames(|tenth| node(1, 1, tenth)), [20, 40]);
+        assert_eq!(frame_times(|tenth| node(1, 1, tenth)), [20, 40]);
     }
 
     #[test]
     fn positions_are_sent_at_once_until_they_keep_changing() {
         assert_eq!(
-            frames(|tenth| node(1, tenth, 0)),
+            frame_times(|tenth| node(1, tenth, 0)),
             [1, 2, 3, 4, 5, 6, 7, 11, 21, 31]
         );
     }
 
     #[test]
     fn a_new_term_does_not_wait_under_load() {
-        assert!(frames(|tenth| node(tenth / 25, tenth, 0)).contains(&25));
+        assert!(frame_times(|tenth| node(tenth / 25, tenth, 0)).contains(&25));
     }
 }

@@ -11,14 +11,14 @@ const MAX_COUNTS: usize = 64;
 
 /// The newest record counts of one node, each with its time.
 #[derive(Debug, Default)]
-pub(super) struct Rate {
+pub(super) struct RecordRate {
     counts: VecDeque<(Instant, u64)>,
 }
 
-impl Rate {
+impl RecordRate {
     /// Adds the current record count of the node. If the count has decreased, the node has a new data directory, so all
     /// earlier counts are discarded.
-    pub(super) fn note(&mut self, now: Instant, count: u64) {
+    pub(super) fn add_sample(&mut self, now: Instant, count: u64) {
         if self.counts.back().is_some_and(|(_, last)| count < *last) {
             self.counts.clear();
         }
@@ -58,16 +58,16 @@ mod tests {
     fn the_rate_is_that_of_the_last_second_and_falls_to_zero() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        let mut rate = Rate::default();
+        let mut rate = RecordRate::default();
         assert!(rate.per_second(at(0)).abs() < 1e-9, "no count");
-        rate.note(at(0), 1_000);
+        rate.add_sample(at(0), 1_000);
         assert!(rate.per_second(at(500)).abs() < 1e-9, "a single count");
         for ms in 1..=20 {
-            rate.note(at(ms * 100), 1_000 + ms * 50);
+            rate.add_sample(at(ms * 100), 1_000 + ms * 50);
         }
         assert!((rate.per_second(at(2_000)) - 500.0).abs() < 1.0);
         assert!(rate.per_second(at(3_100)).abs() < 1e-9, "no new count");
-        rate.note(at(3_200), 3);
+        rate.add_sample(at(3_200), 3);
         assert!(rate.per_second(at(3_300)).abs() < 1e-9, "a new data directory");
     }
 }

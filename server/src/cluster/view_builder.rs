@@ -15,7 +15,7 @@ mod tests;
 use std::collections::{BTreeSet, VecDeque};
 
 use tokio::time::Instant;
-use wiber_api::view::{Change, ClusterEvent, ClusterView, NodeView, ProcessState, TRACE_EVENTS};
+use wiber_api::view::{Change, ClusterEvent, ClusterView, MAX_TRACE_EVENTS, NodeView, ProcessState};
 use wiber_protocol::{
     config::NodeSpec,
     event::{TraceBatch, TraceEvent},
@@ -27,7 +27,7 @@ use self::{causal_order::CausalOrder, consistent_cut::Reports, liveness::Livenes
 use super::{
     event_texts::EventText,
     pace::{self, FRAME_INTERVAL, HEARTBEAT_INTERVAL, STATUS_INTERVAL, Throttle, Urgency},
-    rate::Rate,
+    rate::RecordRate,
 };
 
 pub(super) use self::liveness::SILENCE_TICK;
@@ -47,7 +47,7 @@ struct TrackedNode {
     /// The epoch and the sequence number of the node's last trace event. After a reconnect, the node sends its old
     /// events again. This field tells which of them to skip.
     last_trace: (i64, u64),
-    rate: Rate,
+    rate: RecordRate,
     /// False for a member that the gateway's `cluster.yaml` lacks.
     is_configured: bool,
     /// Whether the node was removed from the page. It stays in the list, so that the positions of the other nodes do
@@ -73,7 +73,7 @@ impl TrackedNode {
             liveness: Liveness::default(),
             listed: None,
             last_trace: (0, 0),
-            rate: Rate::default(),
+            rate: RecordRate::default(),
             is_configured,
             is_removed: false,
             explained: None,
@@ -151,37 +151,37 @@ impl ViewBuilder {
             .collect()
     }
 
-    pub(super) fn any_runs(&self) -> bool {
+    pub(super) fn is_any_node_running(&self) -> bool {
         self.nodes.iter().any(|node| node.view.process.is_running())
     }
 
-    pub(super) fn status(&mut self, node: usize, status: NodeStatus, at_ms: i64, now: Instant) {
-        self.note_answer(node, status.pid, at_ms, now);
+    pub(super) fn update_status(&mut self, node: usize, status: NodeStatus, at_ms: i64, now: Instant) {
+        self.record_status_arrival(node, status.pid, at_ms, now);
         self.nodes[node].set_repair(status.storage.damage.clone().filter(|_| status.is_opening()));
         if status.is_opening() {
             return;
         }
-        self.list_status(node, status.clone(), at_ms, now);
+        self.add_status_events(node, status.clone(), at_ms, now);
         self.suspect_earlier_leaders(node, &status, now);
         let tracked = &mut self.nodes[node];
-        tracked.rate.note(now, status.record_count);
+        tracked.rate.add_sample(now, status.record_count);
         tracked.reports.add(status.clone(), at_ms, now, tracked.view.live);
         tracked.set_live(tracked.view.process.is_running() && !tracked.view.frozen);
         tracked.view.status = Some(status);
         tracked.view.status_at_ms = Some(at_ms);
         self.update_standings(at_ms);
         self.update_cut();
-        self.nodes[node].note_leadership();
+        self.nodes[node].remember_led_term();
     }
 
-    pub(super) fn trace(&mut self, node: usize, batch: TraceBatch) {
+    pub(super) fn add_trace_batch(&mut self, node: usize, batch: TraceBatch) {
         for event in batch.events {
             if !self.nodes[node].advance_trace(&event) {
                 continue;
             }
             self.list_trace_event(node, &event);
-            self.trace_throttle.raise(pace::of_event(&event));
-            if self.trace.len() == TRACE_EVENTS {
+            self.trace_throttle.raise_urgency(pace::event_urgency(&event));
+            if self.trace.len() == MAX_TRACE_EVENTS {
                 self.trace.pop_front();
             }
             self.trace.push_back(event);
@@ -189,11 +189,11 @@ impl ViewBuilder {
         let tracked = &mut self.nodes[node];
         if tracked.view.rpcs_left_out != batch.rpcs_left_out {
             tracked.view.rpcs_left_out = batch.rpcs_left_out;
-            tracked.throttle.raise(Urgency::Idle);
+            tracked.throttle.raise_urgency(Urgency::Idle);
         }
     }
 
-    pub(super) fn denial(&self) -> Option<String> {
+    pub(super) fn denial_reason(&self) -> Option<String> {
         self.nodes.iter().find_map(|node| node.view.denial.clone())
     }
 
@@ -218,11 +218,11 @@ impl ViewBuilder {
         let tracked = &mut self.nodes[node];
         if tracked.view.denial != denial {
             tracked.view.denial = denial;
-            tracked.throttle.raise(Urgency::Immediate);
+            tracked.throttle.raise_urgency(Urgency::Immediate);
         }
     }
 
-    pub(super) fn disconnected(&mut self, node: usize) {
+    pub(super) fn mark_disconnected(&mut self, node: usize) {
         let tracked = &mut self.nodes[node];
         tracked.liveness.disconnect();
         tracked.set_repair(None);
@@ -230,7 +230,7 @@ impl ViewBuilder {
         self.update_cut();
     }
 
-    pub(super) fn process(&mut self, node: usize, state: ProcessState) {
+    pub(super) fn set_process_state(&mut self, node: usize, state: ProcessState) {
         let tracked = &mut self.nodes[node];
         if tracked.view.process == state {
             return;
@@ -239,18 +239,21 @@ impl ViewBuilder {
         tracked.view.live &= state.is_running();
         tracked.view.frozen &= state.is_running();
         tracked.view.process = state;
-        tracked.throttle.raise(Urgency::Immediate);
+        tracked.throttle.raise_urgency(Urgency::Immediate);
         self.update_cut();
     }
 
     /// Returns when the next frame must be sent to the browsers: when a change is due, or at the next heartbeat.
-    pub(super) fn due(&self, now: Instant) -> Instant {
+    pub(super) fn next_frame_time(&self, now: Instant) -> Instant {
         if self.is_urgent() {
             return now;
         }
         let Some(sent_at) = self.sent_at else { return now };
         let heartbeat = sent_at + HEARTBEAT_INTERVAL;
-        let change = self.throttles().filter_map(|throttle| throttle.due(now)).min();
+        let change = self
+            .throttles()
+            .filter_map(|throttle| throttle.next_send_time(now))
+            .min();
         change
             .map_or(heartbeat, |change| {
                 change.max(sent_at + FRAME_INTERVAL).min(heartbeat)
@@ -266,7 +269,7 @@ impl ViewBuilder {
     /// Returns the next change to send to the browsers, with its sequence number and its time. Returns `None` if
     /// nothing is due yet.
     pub(super) fn take_due(&mut self, now: Instant, at_ms: i64) -> Option<(u64, i64, Change)> {
-        if self.due(now) > now {
+        if self.next_frame_time(now) > now {
             return None;
         }
         let mut change = Change {
@@ -274,21 +277,26 @@ impl ViewBuilder {
             ..Change::default()
         };
         // The nodes' reports belong together, so all changed nodes are sent when any of them is due.
-        let is_due = |node: &TrackedNode| node.throttle.due(now).is_some_and(|due| due <= now);
+        let is_due = |node: &TrackedNode| node.throttle.next_send_time(now).is_some_and(|due| due <= now);
         if self.nodes.iter().any(is_due) {
             for node in self
                 .nodes
                 .iter_mut()
-                .filter(|node| node.throttle.due(now).is_some())
+                .filter(|node| node.throttle.next_send_time(now).is_some())
             {
-                node.throttle.sent(now);
+                node.throttle.mark_sent(now);
                 if !node.is_removed {
-                    change.nodes.push(node.shown());
+                    change.nodes.push(node.shown_view());
                 }
             }
         }
-        if !change.nodes.is_empty() || self.trace_throttle.due(now).is_some_and(|due| due <= now) {
-            self.trace_throttle.sent(now);
+        if !change.nodes.is_empty()
+            || self
+                .trace_throttle
+                .next_send_time(now)
+                .is_some_and(|due| due <= now)
+        {
+            self.trace_throttle.mark_sent(now);
             change.cluster_events = std::mem::take(&mut self.cluster_events);
             change.trace = std::mem::take(&mut self.trace).into();
         }

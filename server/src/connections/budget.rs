@@ -17,12 +17,12 @@ use wiber_protocol::record::MAX_BODY_BYTES;
 pub(super) const MAX_BYTES: usize = 128 << 20;
 /// Above this total, no subscription reads far ahead of its client. The same limit applies to the records that are held back
 /// for reordering.
-const SCARCE_BYTES: usize = 24 << 20;
+const SCARCITY_THRESHOLD_BYTES: usize = 24 << 20;
 /// While a reservation waits for memory, clients are disconnected until the total is down to this value. The largest
 /// page then fits.
-const RELIEVED_BYTES: usize = 2 * SCARCE_BYTES;
+const EVICTION_TARGET_BYTES: usize = 2 * SCARCITY_THRESHOLD_BYTES;
 /// Large pages must leave this much of the budget free for everything else.
-const SPARED_BYTES: usize = 8 << 20;
+const LARGE_PAGE_HEADROOM_BYTES: usize = 8 << 20;
 
 #[derive(Default)]
 pub(super) struct Budget {
@@ -48,7 +48,7 @@ pub(super) struct Reservation(Arc<Budget>, usize);
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.0.reserved.fetch_sub(self.1, SeqCst);
-        self.0.wake();
+        self.0.wake_waiters();
     }
 }
 
@@ -93,10 +93,10 @@ impl Budget {
         for counter in self.counters(holding) {
             counter.fetch_sub(bytes, SeqCst);
         }
-        self.wake();
+        self.wake_waiters();
     }
 
-    fn wake(&self) {
+    fn wake_waiters(&self) {
         if self.awaited.load(SeqCst) > 0 {
             self.released.notify_waiters();
         }
@@ -104,16 +104,16 @@ impl Budget {
 
     pub(super) fn is_scarce(&self, holding: Holding) -> bool {
         match holding {
-            Holding::Queued | Holding::Receiving => self.bytes() > SCARCE_BYTES,
-            Holding::HeldBack => self.held_back.load(SeqCst) > SCARCE_BYTES,
+            Holding::Queued | Holding::Receiving => self.bytes() > SCARCITY_THRESHOLD_BYTES,
+            Holding::HeldBack => self.held_back.load(SeqCst) > SCARCITY_THRESHOLD_BYTES,
         }
     }
 
     /// Returns how much memory the clients that do not read must give up.
-    pub(super) fn excess(&self) -> usize {
+    pub(super) fn excess_bytes(&self) -> usize {
         let total = self.bytes();
         if self.awaited.load(SeqCst) > 0 || total > MAX_BYTES {
-            total.saturating_sub(RELIEVED_BYTES)
+            total.saturating_sub(EVICTION_TARGET_BYTES)
         } else {
             0
         }
@@ -128,7 +128,11 @@ impl Budget {
             Need::Record => (usize::from(is_first), (4 << 20) + self.extra_bytes, MAX_BYTES),
             Need::Jobs => (2, (8 << 20) + self.extra_bytes, MAX_BYTES),
             Need::Page => (3, (2 << 20) + self.extra_bytes, MAX_BYTES),
-            Need::LargePage(bytes) => (4, (2 * bytes).max(self.extra_bytes), MAX_BYTES - SPARED_BYTES),
+            Need::LargePage(bytes) => (
+                4,
+                (2 * bytes).max(self.extra_bytes),
+                MAX_BYTES - LARGE_PAGE_HEADROOM_BYTES,
+            ),
         };
         let _first = self.queues[queue].lock().await;
         // A large page does not take the turn that the other queues share. It may wait long for slow readers to free
@@ -171,14 +175,14 @@ mod tests {
     fn a_page_overtakes_a_crowd_of_streams_and_stalled_clients_give_way_only_while_room_is_awaited() {
         let budget = Arc::<Budget>::default();
         budget.add(Holding::Queued, MAX_BYTES);
-        assert_eq!(budget.excess(), 0);
+        assert_eq!(budget.excess_bytes(), 0);
         let mut crowd: Vec<_> = (0..9)
             .map(|_| budget.reserve(Need::Record, true).boxed())
             .collect();
         let mut page = pin!(budget.reserve(Need::Page, true));
         assert!(crowd.iter_mut().all(|room| room.now_or_never().is_none()));
         assert!(page.as_mut().now_or_never().is_none());
-        assert_eq!(budget.excess(), MAX_BYTES - RELIEVED_BYTES);
+        assert_eq!(budget.excess_bytes(), MAX_BYTES - EVICTION_TARGET_BYTES);
         budget.release(Holding::Queued, 8 << 20);
         let granted: Vec<_> = crowd
             .iter_mut()

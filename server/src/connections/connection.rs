@@ -24,19 +24,19 @@ use wiber_client::{Holding, Meter, Need, Room};
 use super::{Connections, Waiting};
 
 /// A connection receives no further record while this many bytes wait for its client.
-const AHEAD_BYTES: usize = 2 << 20;
-/// Used instead of `AHEAD_BYTES` while memory is scarce.
-const SCARCE_AHEAD_BYTES: usize = 8 << 10;
+const READ_AHEAD_BYTES: usize = 2 << 20;
+/// Used instead of `READ_AHEAD_BYTES` while memory is scarce.
+const SCARCE_READ_AHEAD_BYTES: usize = 8 << 10;
 /// A client that has read nothing for this long is disconnected if other clients need its memory or its connection.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALL_GRACE: Duration = Duration::from_secs(2);
 /// Used instead of `PATIENCE` for a client that has resumed reading after a pause. It is longer, because TCP shows a
 /// slow reader's progress only in large steps, and the reader looks stalled in between.
-const SLOW_PATIENCE: Duration = Duration::from_secs(8);
+const SLOW_READER_STALL_GRACE: Duration = Duration::from_secs(8);
 /// The wait before a reader reconnects to a node grows by one step for every `CROWD` open connections.
-const CROWD: usize = 1_000;
+const CONNECTIONS_PER_BACKOFF_STEP: usize = 1_000;
 /// The wait before reconnecting grows by at most this many steps. Further clients share their subscriptions, and do not
 /// reconnect one by one.
-const MAX_CROWDS: usize = 12;
+const MAX_BACKOFF_STEPS: usize = 12;
 
 /// The state of one client's connection. Each request carries it as an extension.
 pub(crate) struct Connection {
@@ -106,7 +106,7 @@ impl Connection {
     }
 
     /// Closes the connection within seconds if the client's machine does not answer.
-    pub(crate) fn suspect(&self) {
+    pub(crate) fn probe_peer(&self) {
         if let Some(peer) = self.peer {
             self.all.machines.suspect(peer);
         }
@@ -118,16 +118,16 @@ impl Connection {
     }
 
     /// Counts a request as in progress until the returned guard is dropped.
-    pub(crate) fn serve(self: &Arc<Self>) -> RequestGuard {
+    pub(crate) fn begin_request(self: &Arc<Self>) -> RequestGuard {
         self.state.lock().requests += 1;
         RequestGuard(self.clone())
     }
 
     /// Takes a slot in the limit of waiting clients, or returns an error if none is free.
-    pub(crate) fn wait_for(self: &Arc<Self>, kind: Waiting) -> Result<Place, ServiceError> {
+    pub(crate) fn acquire_waiting_slot(self: &Arc<Self>, kind: Waiting) -> Result<WaitingSlot, ServiceError> {
         let permits = self.all.places.take(kind)?;
         self.state.lock().places += 1;
-        Ok(Place {
+        Ok(WaitingSlot {
             connection: self.clone(),
             _permits: permits,
         })
@@ -135,7 +135,7 @@ impl Connection {
 
     /// Waits for a permit to read a page of missed records. Takes the connection's own permit first and the shared one
     /// second. So a client with many subscriptions has only one entry in the shared queue.
-    pub(crate) async fn catch_up_turn(&self) -> impl Send {
+    pub(crate) async fn acquire_catch_up_permit(&self) -> impl Send {
         (
             self.catching_up.acquire().await,
             self.all.catching_up.acquire().await,
@@ -154,14 +154,14 @@ impl Connection {
     }
 
     /// Sets whether the client may have a legitimate reason not to read. While it has, the send timeout does not apply.
-    pub(crate) fn set_excused(&self, is_excused: bool) {
+    pub(crate) fn set_send_timeout_exempt(&self, is_excused: bool) {
         self.state.lock().is_excused = is_excused;
     }
 
     pub(super) fn set_blocked(&self, is_blocked: bool) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if let Some(since) = state.blocked_since {
-            state.is_slow_reader |= now - since >= PATIENCE / 2;
+            state.is_slow_reader |= now - since >= STALL_GRACE / 2;
             state.resumed_at = Some(now);
         }
         state.blocked_since = is_blocked.then_some(now);
@@ -176,9 +176,9 @@ impl Connection {
             is_excused: state.is_excused,
             is_long: now - since
                 >= if state.is_slow_reader {
-                    SLOW_PATIENCE
+                    SLOW_READER_STALL_GRACE
                 } else {
-                    PATIENCE
+                    STALL_GRACE
                 },
         })
     }
@@ -198,7 +198,7 @@ impl Connection {
 
     fn may_read_ahead(&self) -> bool {
         let queued = self.queued_bytes.load(Relaxed);
-        queued < SCARCE_AHEAD_BYTES || queued < AHEAD_BYTES && !self.is_scarce(Holding::Queued)
+        queued < SCARCE_READ_AHEAD_BYTES || queued < READ_AHEAD_BYTES && !self.is_scarce(Holding::Queued)
     }
 }
 
@@ -224,7 +224,9 @@ impl Meter for Connection {
     fn release(&self, holding: Holding, bytes: usize) {
         self.held_bytes.fetch_sub(bytes, Relaxed);
         self.all.budget.release(holding, bytes);
-        if holding == Holding::Queued && self.queued_bytes.fetch_sub(bytes, Relaxed) >= SCARCE_AHEAD_BYTES {
+        if holding == Holding::Queued
+            && self.queued_bytes.fetch_sub(bytes, Relaxed) >= SCARCE_READ_AHEAD_BYTES
+        {
             self.released.notify_waiters();
         }
     }
@@ -254,7 +256,7 @@ impl Meter for Connection {
 
     fn backoff_factor(&self) -> u32 {
         let open = self.all.limits.connections() - self.all.slots.available_permits();
-        u32::try_from(1 + (open / CROWD).min(MAX_CROWDS)).unwrap_or(1)
+        u32::try_from(1 + (open / CONNECTIONS_PER_BACKOFF_STEP).min(MAX_BACKOFF_STEPS)).unwrap_or(1)
     }
 }
 
@@ -263,7 +265,7 @@ pub(crate) struct RequestGuard(Arc<Connection>);
 
 impl RequestGuard {
     /// Returns a part of the answer that counts towards the budget until it is sent.
-    pub(crate) fn counted(&self, part: Bytes) -> Bytes {
+    pub(crate) fn charge_until_sent(&self, part: Bytes) -> Bytes {
         Bytes::from_owner(CountedBytes {
             _charge: self.0.charge(part.len()),
             part,
@@ -280,12 +282,12 @@ impl Drop for RequestGuard {
 }
 
 /// A slot in the limit of waiting (long-lived) clients. Dropping it frees the slot.
-pub(crate) struct Place {
+pub(crate) struct WaitingSlot {
     connection: Arc<Connection>,
     _permits: [OwnedSemaphorePermit; 2],
 }
 
-impl Drop for Place {
+impl Drop for WaitingSlot {
     fn drop(&mut self) {
         self.connection.state.lock().places -= 1;
     }

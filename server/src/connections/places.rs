@@ -11,9 +11,9 @@ use wiber_api::service::ServiceError;
 use wiber_telemetry::metrics::{Kind, Page};
 
 /// The limit for each kind of waiting client that uses memory or processor time outside the budget.
-const MAX_COSTLY: usize = 512;
+const MAX_COSTLY_CLIENTS: usize = 512;
 /// The limit for each kind of waiting client that needs its own channel to a node. A node allows 16,384 channels per user.
-const MAX_AT_NODES: usize = 12_000;
+const MAX_CLIENTS_WITH_CHANNELS: usize = 12_000;
 
 /// What a client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Waiting {
     ];
 
     /// Returns the label in metrics, and the name in errors.
-    fn names(self) -> (&'static str, &'static str) {
+    fn label_and_name(self) -> (&'static str, &'static str) {
         match self {
             Self::Stream => ("stream", "event streams"),
             Self::Socket => ("socket", "WebSockets"),
@@ -84,8 +84,10 @@ impl WaitingPlaces {
             all: Pool::new(limit),
             by_kind: Waiting::ALL.map(|kind| match kind {
                 Waiting::Stream | Waiting::Socket => Pool::new(limit),
-                Waiting::Pull | Waiting::JobResult => Pool::new(limit.min(MAX_AT_NODES)),
-                Waiting::Dashboard | Waiting::Download | Waiting::Reply => Pool::new(limit.min(MAX_COSTLY)),
+                Waiting::Pull | Waiting::JobResult => Pool::new(limit.min(MAX_CLIENTS_WITH_CHANNELS)),
+                Waiting::Dashboard | Waiting::Download | Waiting::Reply => {
+                    Pool::new(limit.min(MAX_COSTLY_CLIENTS))
+                }
             }),
             refused: AtomicU64::new(0),
         }
@@ -106,16 +108,18 @@ impl WaitingPlaces {
         let all = "event streams, WebSockets, waiting pulls and downloads";
         Ok([
             self.all.take().ok_or_else(|| refusal(all, &self.all))?,
-            of_kind.take().ok_or_else(|| refusal(kind.names().1, of_kind))?,
+            of_kind
+                .take()
+                .ok_or_else(|| refusal(kind.label_and_name().1, of_kind))?,
         ])
     }
 
-    pub(super) fn render(&self, page: &mut Page) {
+    pub(super) fn render_metrics(&self, page: &mut Page) {
         let used = |kind: Waiting| self.by_kind[kind as usize].used();
         let name = "wiber_gateway_waiting_clients";
         page.gauge(name, "Clients that keep their connection, by what they wait for.");
         for kind in Waiting::ALL {
-            page.sample(name, &[("kind", kind.names().0)], used(kind));
+            page.sample(name, &[("kind", kind.label_and_name().0)], used(kind));
         }
         for (name, help, value) in [
             (
@@ -135,10 +139,10 @@ impl WaitingPlaces {
             ),
             ("websockets_max", "Limit of open WebSockets.", self.all.0),
         ] {
-            page.single(Kind::Gauge, &format!("wiber_gateway_{name}"), help, value);
+            page.write_single_metric(Kind::Gauge, &format!("wiber_gateway_{name}"), help, value);
         }
         let help = "Clients that were refused a place to wait.";
-        page.single(
+        page.write_single_metric(
             Kind::Counter,
             "wiber_gateway_waiting_refused_total",
             help,

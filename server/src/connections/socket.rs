@@ -77,7 +77,7 @@ impl Drop for CountedSocket {
             // The reset frees the kernel's buffer at once. An error is ignored, because the socket is closed anyway.
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         }
-        wiber_net::probes::restore(&self.stream);
+        wiber_net::probes::restore_probe_pause(&self.stream);
         self.set_blocked(false);
         self.connection.all.open.lock().remove(&self.id);
         self.connection.close();

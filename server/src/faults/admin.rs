@@ -60,7 +60,7 @@ async fn post<T: DeserializeOwned>(
         .map_err(|error| ServiceError::Invalid(format!("The {what} cannot be sent: {error}.")))?;
     let (status, body) = admin::fetch(spec, admin::post(path, fault), RESPONSE_TIMEOUT)
         .await
-        .map_err(|error| crate::node_login::unanswered(id, &error))?;
+        .map_err(|error| crate::node_login::admin_request_error(id, &error))?;
     let text = String::from_utf8_lossy(&body);
     match status {
         StatusCode::OK => serde_json::from_str(&text).map_err(|error| {

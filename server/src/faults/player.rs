@@ -25,7 +25,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type SharedPlayback = Arc<Mutex<Playback>>;
 
-pub(crate) struct Player {
+pub(crate) struct ScenarioPlayer {
     pub(crate) faults: Faults,
     client: Client,
     /// The task that heals the current scenario, and the token that makes it heal early.
@@ -34,7 +34,7 @@ pub(crate) struct Player {
     newest: Mutex<Option<(SharedPlayback, AbortOnDropHandle<()>)>>,
 }
 
-impl Player {
+impl ScenarioPlayer {
     pub(crate) fn new(faults: Faults, client: Client) -> Arc<Self> {
         Arc::new(Self {
             faults,
@@ -53,17 +53,24 @@ impl Player {
 
     /// Ends the current scenario and begins `scenario`. If one of its faults is refused, heals the others.
     pub(crate) async fn play(self: Arc<Self>, scenario: Scenario) -> Result<Playback, ServiceError> {
-        if !self.faults.cluster.view().nodes.iter().any(injected::is_allowed) {
+        if !self
+            .faults
+            .cluster
+            .view()
+            .nodes
+            .iter()
+            .any(injected::accepts_faults)
+        {
             return Err(ServiceError::Forbidden(
                 "No node runs with --allow-faults.".to_owned(),
             ));
         }
-        completed(async move { self.begin(scenario).await }).await?
+        run_to_completion(async move { self.begin(scenario).await }).await?
     }
 
     /// Ends the current scenario and heals every fault. Returns a sentence for each node that may still have faults.
     pub(crate) async fn heal_everything(self: Arc<Self>) -> Result<Vec<String>, ServiceError> {
-        completed(async move {
+        run_to_completion(async move {
             self.end().await;
             self.faults.heal_all().await
         })
@@ -98,7 +105,7 @@ impl Player {
             ..Playback::default()
         };
         let playback = Arc::new(Mutex::new(begun.clone()));
-        let publisher = tokio::spawn(publish(
+        let publisher = tokio::spawn(publish_periodically(
             self.client.clone(),
             playback.clone(),
             length + RECOVERY_TIMEOUT,
@@ -120,7 +127,7 @@ impl Player {
 }
 
 /// Runs `work` to its end, even if the caller is dropped.
-async fn completed<T: Send + 'static>(
+async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, ServiceError> {
     tokio::spawn(work)
@@ -161,7 +168,7 @@ async fn publish_at(leader: NodeSpec) {
 }
 
 /// Publishes at a fixed interval until shortly after the healing. No publish waits for an earlier one.
-async fn publish(client: Client, playback: SharedPlayback, longest: Duration) {
+async fn publish_periodically(client: Client, playback: SharedPlayback, longest: Duration) {
     let mut running = JoinSet::new();
     for number in 0.. {
         {

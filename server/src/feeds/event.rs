@@ -12,7 +12,7 @@ use bytes::Bytes;
 use wiber_client::{RecordDetails, Restart, SubscriptionEvent};
 
 /// The approximate memory of a record without its content.
-const RECORD_BYTES: usize = 768;
+const RECORD_OVERHEAD_BYTES: usize = 768;
 
 pub(crate) enum Event {
     Record(Arc<Record>),
@@ -67,14 +67,14 @@ impl Record {
         let texts = optional
             .chain(headers)
             .chain([&details.text, &details.topic, &details.id]);
-        let bytes = RECORD_BYTES + texts.map(String::len).sum::<usize>();
+        let bytes = RECORD_OVERHEAD_BYTES + texts.map(String::len).sum::<usize>();
         let record = Self {
             details,
             encoded: Default::default(),
             bytes,
             total,
         };
-        record.count(bytes);
+        record.count_bytes(bytes);
         Arc::new(record)
     }
 
@@ -82,13 +82,13 @@ impl Record {
     pub(crate) fn encoded(&self, encoding: Encoding, encode: impl FnOnce(&RecordDetails) -> Bytes) -> Bytes {
         let encoded = self.encoded[encoding as usize].get_or_init(|| {
             let encoded = encode(&self.details);
-            self.count(encoded.len());
+            self.count_bytes(encoded.len());
             encoded
         });
         encoded.clone()
     }
 
-    fn count(&self, bytes: usize) {
+    fn count_bytes(&self, bytes: usize) {
         if let Some(total) = &self.total {
             total.fetch_add(bytes, Relaxed);
         }

@@ -25,7 +25,7 @@ use super::event::Record;
 
 /// Why a feed gets no further records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum EndReason {
     ClusterReplaced,
     /// The topic began at offset 1 again.
     Restarted,
@@ -33,8 +33,8 @@ pub(super) enum Ending {
     Dissolved,
 }
 
-impl Ending {
-    pub(super) fn of(restart: Option<&Restart>) -> Self {
+impl EndReason {
+    pub(super) fn from_restart(restart: Option<&Restart>) -> Self {
         match restart {
             Some(Restart::Cluster { .. }) => Self::ClusterReplaced,
             Some(_) => Self::Restarted,
@@ -45,15 +45,15 @@ impl Ending {
 
 /// Distinguishes a feed's topic from earlier and later topics of the same name.
 #[derive(Clone)]
-pub(super) struct Numbering {
+pub(super) struct TopicIncarnation {
     pub cluster: Arc<str>,
     /// The lowest and the highest log index at which the topic can have been created, if it has records.
     earliest: u64,
     latest: u64,
 }
 
-impl Numbering {
-    pub(super) fn of(end: &TopicEnd) -> Self {
+impl TopicIncarnation {
+    pub(super) fn from_topic_end(end: &TopicEnd) -> Self {
         Self {
             cluster: end.cluster.clone(),
             earliest: end.origin.created_index.unwrap_or(end.origin.applied_index),
@@ -76,7 +76,7 @@ impl Numbering {
     }
 
     /// Returns whether a node's offsets refer to the same records as the feed's offsets.
-    pub(super) fn holds_at(&self, cluster: &str, origin: OriginLine) -> bool {
+    pub(super) fn matches_node(&self, cluster: &str, origin: OriginLine) -> bool {
         *self.cluster == *cluster
             && !self.is_later_than(origin)
             && origin.created_index.is_some_and(|created| created <= self.latest)
@@ -90,13 +90,13 @@ struct State {
     records: VecDeque<(u64, Arc<Record>)>,
     first: u64,
     next: u64,
-    numbering: Numbering,
+    numbering: TopicIncarnation,
     /// The node that the feed is connected to, if any.
     node: Option<Arc<str>>,
     /// How often the connection has failed. `failure` describes the last failure.
     failures: u32,
     failure: Arc<str>,
-    ending: Option<Ending>,
+    ending: Option<EndReason>,
     /// How often a pattern has lost records before the feed got them.
     deletions: u32,
     /// The readers that wait for a record, sorted by the hash of their key. So a record wakes only the readers of its
@@ -134,7 +134,7 @@ fn wake(state: MutexGuard<'_, State>, wakers: Vec<Waker>) {
 }
 
 impl Feed {
-    pub(super) fn new(numbering: Numbering, next: u64, node: Option<Arc<str>>) -> Arc<Self> {
+    pub(super) fn new(numbering: TopicIncarnation, next: u64, node: Option<Arc<str>>) -> Arc<Self> {
         Arc::new(Self(Mutex::new(State {
             records: VecDeque::new(),
             first: next,
@@ -174,7 +174,7 @@ impl Feed {
     /// Records that `node` delivers records from the position `next` on, and that the topic's offsets had not restarted
     /// as of `log_index`.
     pub(super) fn connect(&self, node: Arc<str>, next: u64, log_index: u64) {
-        self.change(|state| {
+        self.update_and_wake(|state| {
             state.node = Some(node);
             state.numbering.latest = state.numbering.latest.max(log_index);
             if next > state.next {
@@ -184,20 +184,20 @@ impl Feed {
     }
 
     pub(super) fn disconnect(&self, reason: Arc<str>) {
-        self.change(|state| {
+        self.update_and_wake(|state| {
             (state.node, state.failure, state.failures) = (None, reason, state.failures.wrapping_add(1));
         });
     }
 
-    pub(super) fn note_deletion(&self) {
-        self.change(|state| state.deletions = state.deletions.wrapping_add(1));
+    pub(super) fn record_deletion(&self) {
+        self.update_and_wake(|state| state.deletions = state.deletions.wrapping_add(1));
     }
 
-    pub(super) fn end(&self, ending: Ending) {
-        self.change(|state| state.ending = state.ending.or(Some(ending)));
+    pub(super) fn end(&self, ending: EndReason) {
+        self.update_and_wake(|state| state.ending = state.ending.or(Some(ending)));
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update_and_wake(&self, change: impl FnOnce(&mut State)) {
         let (mut state, mut wakers) = (self.0.lock(), Vec::new());
         state.take_sleepers(.., &mut wakers);
         change(&mut state);
@@ -208,12 +208,12 @@ impl Feed {
         self.0.lock().ending.is_some()
     }
 
-    pub(super) fn numbering(&self) -> Numbering {
+    pub(super) fn incarnation(&self) -> TopicIncarnation {
         self.0.lock().numbering.clone()
     }
 
     /// Returns whether the feed is connected in `cluster`, and has nothing yet for a reader at `position`.
-    pub(super) fn is_reached_by(&self, cluster: Option<&str>, position: u64) -> bool {
+    pub(super) fn is_caught_up_at(&self, cluster: Option<&str>, position: u64) -> bool {
         let state = self.0.lock();
         state.ending.is_none()
             && state.node.is_some()
@@ -223,18 +223,18 @@ impl Feed {
 
     /// Returns why the feed must end, if the topic's `end` shows that the cluster was replaced or the offsets
     /// restarted. `end` may show this before the feed's own node reports it.
-    pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<Ending> {
+    pub(super) fn outdated_by(&self, end: &TopicEnd) -> Option<EndReason> {
         let (state, origin) = (self.0.lock(), end.origin);
         if state.numbering.cluster != end.cluster {
-            return Some(Ending::ClusterReplaced);
+            return Some(EndReason::ClusterReplaced);
         }
         let is_later = origin.created_index.unwrap_or(origin.applied_index) > state.numbering.latest;
-        (is_later && state.next > 1).then_some(Ending::Restarted)
+        (is_later && state.next > 1).then_some(EndReason::Restarted)
     }
 }
 
 /// What a reader must do next.
-pub(super) enum Turn {
+pub(super) enum NextStep {
     Connected(Arc<str>),
     Disconnected(Arc<str>),
     /// The record at the seat's position, and the number of records after it. The reader must advance the position.
@@ -243,11 +243,11 @@ pub(super) enum Turn {
     Behind(u64),
     /// A pattern has lost some records after the position.
     Deleted,
-    Ended(Ending),
+    Ended(EndReason),
 }
 
 /// One reader's position and registration in a feed.
-pub(super) struct Seat {
+pub(super) struct FeedCursor {
     feed: Arc<Feed>,
     id: SeatId,
     pub position: u64,
@@ -262,7 +262,7 @@ pub(super) struct Seat {
     failures: u32,
 }
 
-impl Seat {
+impl FeedCursor {
     pub(super) fn new(feed: Arc<Feed>, position: u64, floor: u64, key: Option<Arc<str>>) -> Self {
         let mut state = feed.0.lock();
         state.last_seat += 1;
@@ -282,7 +282,7 @@ impl Seat {
         }
     }
 
-    pub(super) fn poll_turn(&mut self, waker: &Waker) -> Poll<Turn> {
+    pub(super) fn poll_next_step(&mut self, waker: &Waker) -> Poll<NextStep> {
         let mut state = self.feed.0.lock();
         if let Some((_, woken_at)) = &self.key {
             let is_asleep = matches!(state.sleepers.get(&self.id), Some((_, Some(_))));
@@ -293,7 +293,7 @@ impl Seat {
             });
         }
         if std::mem::replace(&mut self.deletions, state.deletions) != state.deletions {
-            return Poll::Ready(Turn::Deleted);
+            return Poll::Ready(NextStep::Deleted);
         }
         let first = state.first.max(self.floor);
         if self.is_connected && self.position >= first {
@@ -306,24 +306,24 @@ impl Seat {
                 rest.find(|(_, record)| key.is_none() || record.key.as_deref() == key)
             {
                 self.position = *position;
-                return Poll::Ready(Turn::Record(record.clone(), rest.len() as u64));
+                return Poll::Ready(NextStep::Record(record.clone(), rest.len() as u64));
             }
             self.position = self.position.max(state.next);
         }
         if let Some(ending) = state.ending {
-            return Poll::Ready(Turn::Ended(ending));
+            return Poll::Ready(NextStep::Ended(ending));
         }
         let has_failed = std::mem::replace(&mut self.failures, state.failures) != state.failures;
         Poll::Ready(match &state.node {
             Some(node) if !self.is_connected => {
                 self.is_connected = true;
-                Turn::Connected(node.clone())
+                NextStep::Connected(node.clone())
             }
             _ if has_failed => {
                 self.is_connected = false;
-                Turn::Disconnected(state.failure.clone())
+                NextStep::Disconnected(state.failure.clone())
             }
-            Some(_) if self.position < first.min(state.next) => Turn::Behind(first.min(state.next)),
+            Some(_) if self.position < first.min(state.next) => NextStep::Behind(first.min(state.next)),
             _ => {
                 let is_at_end = self.is_connected && self.position >= state.next;
                 let woken_at = self.key.as_ref().filter(|_| is_at_end).map(|(_, at)| at.clone());
@@ -334,7 +334,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for FeedCursor {
     fn drop(&mut self) {
         self.feed.0.lock().sleepers.remove(&self.id);
     }

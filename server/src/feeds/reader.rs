@@ -22,14 +22,14 @@ use wiber_client::{
 };
 
 use self::{
-    alone::Alone,
-    seated::Seated,
-    wanted::{Sharing, Wanted},
+    alone::UnsharedReader,
+    seated::FeedReader,
+    wanted::{ReaderSpec, Sharing},
 };
 use super::{
     Feeds,
     event::{Event, Notice},
-    feed::Ending,
+    feed::EndReason,
 };
 use crate::connections::Connection;
 
@@ -39,7 +39,7 @@ const LONGEST_RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The events of a subscription. They end only when the cluster is replaced. A reader that is not polled delays no other.
 pub(crate) struct Reader {
-    wanted: Wanted,
+    wanted: ReaderSpec,
     phase: Phase,
     cluster: Option<Arc<str>>,
     end: Option<TopicEnd>,
@@ -51,8 +51,8 @@ enum Phase {
         SubscribeStart,
         BoxFuture<'static, Option<Result<TopicEnd, EndError>>>,
     ),
-    Seated(Seated),
-    Alone(Box<Alone>),
+    Seated(FeedReader),
+    Alone(Box<UnsharedReader>),
     Ended,
 }
 
@@ -64,12 +64,16 @@ impl Reader {
         connection: Arc<Connection>,
         subscribe: &Subscribe,
     ) -> Result<Self, LineError> {
-        let (wanted, start) = Wanted::new(feeds, connection, subscribe)?;
+        let (wanted, start) = ReaderSpec::new(feeds, connection, subscribe)?;
         let phase = match (wanted.sharing, start) {
             (Sharing::Topic, SubscribeStart::New | SubscribeStart::Beginning | SubscribeStart::From(_)) => {
-                opening(&wanted, start, false)
+                opening_phase(&wanted, start, false)
             }
-            _ => Phase::Alone(Alone::new(&wanted, subscribe, start == SubscribeStart::New)?),
+            _ => Phase::Alone(UnsharedReader::new(
+                &wanted,
+                subscribe,
+                start == SubscribeStart::New,
+            )?),
         };
         Ok(Self {
             wanted,
@@ -90,11 +94,11 @@ impl Reader {
         self.end.as_ref()
     }
 
-    fn go_alone(&mut self, start: SubscribeStart, is_connected: bool) {
+    fn use_own_subscription(&mut self, start: SubscribeStart, is_connected: bool) {
         if self.wanted.sharing == Sharing::Topic {
             (self.wanted.sharing, self.end) = (Sharing::Never, None);
         }
-        let alone = Alone::new(&self.wanted, &self.wanted.subscribe(start), false);
+        let alone = UnsharedReader::new(&self.wanted, &self.wanted.subscribe(start), false);
         let mut alone = alone.expect("the subscription was checked, and the start fits its kind");
         alone.hides_connection = is_connected;
         self.phase = Phase::Alone(alone);
@@ -102,7 +106,7 @@ impl Reader {
 
     /// Remembers which cluster the client library is connected to. If the cluster has changed, ends the reader and
     /// returns false.
-    fn stays_in_cluster(&mut self) -> bool {
+    fn check_same_cluster(&mut self) -> bool {
         let now = self.wanted.feeds.tails.cluster();
         if self.cluster.is_some() && self.cluster != now {
             self.phase = Phase::Ended;
@@ -113,13 +117,13 @@ impl Reader {
     }
 
     fn open(&mut self, start: SubscribeStart, end: TopicEnd) -> Option<Event> {
-        if !self.stays_in_cluster() {
+        if !self.check_same_cluster() {
             return None;
         }
-        let Wanted { feeds, name, .. } = &self.wanted;
+        let ReaderSpec { feeds, name, .. } = &self.wanted;
         let is_current = self.cluster() == Some(&end.cluster);
-        let Some(subscribed) = is_current.then(|| feeds.of_topic(&name.0, &end)).flatten() else {
-            self.phase = opening(&self.wanted, start, true);
+        let Some(subscribed) = is_current.then(|| feeds.topic_feed(&name.0, &end)).flatten() else {
+            self.phase = opening_phase(&self.wanted, start, true);
             return None;
         };
         let (from, to) = match start {
@@ -127,20 +131,20 @@ impl Reader {
             SubscribeStart::New => (end.next_offset, end.next_offset),
             _ => (end.log_start_offset, end.log_start_offset),
         };
-        self.phase = Phase::Seated(Seated::new(subscribed, &self.wanted, to, end.next_offset));
+        self.phase = Phase::Seated(FeedReader::new(subscribed, &self.wanted, to, end.next_offset));
         self.end = Some(end);
         (from < to).then(|| SubscriptionEvent::Skipped { from: Some(from), to }.into())
     }
 
-    fn leave(&mut self, ending: Ending, position: u64, is_connected: bool) -> Option<Event> {
+    fn leave_feed(&mut self, ending: EndReason, position: u64, is_connected: bool) -> Option<Event> {
         match ending {
-            Ending::ClusterReplaced => self.phase = Phase::Ended,
-            Ending::Dissolved => self.go_alone(self.wanted.start_at(position), is_connected),
-            Ending::Restarted => {
+            EndReason::ClusterReplaced => self.phase = Phase::Ended,
+            EndReason::Dissolved => self.use_own_subscription(self.wanted.start_at(position), is_connected),
+            EndReason::Restarted => {
                 if self.wanted.sharing == Sharing::Topic {
-                    self.phase = opening(&self.wanted, SubscribeStart::From(1), false);
+                    self.phase = opening_phase(&self.wanted, SubscribeStart::From(1), false);
                 } else {
-                    self.go_alone(SubscribeStart::From(1), false);
+                    self.use_own_subscription(SubscribeStart::From(1), false);
                 }
                 let (event, restart) = (
                     SubscriptionEvent::Skipped { from: None, to: 1 },
@@ -154,16 +158,16 @@ impl Reader {
 
     /// Handles an event of the reader's own subscription. Returns the event if the client must see it, or `None` if it
     /// only changes the reader's state.
-    fn pass(&mut self, event: Event, is_hidden: bool) -> Option<Event> {
+    fn handle_own_event(&mut self, event: Event, is_hidden: bool) -> Option<Event> {
         let Event::Notice(notice) = &event else {
             return Some(event);
         };
         match notice.event {
             SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => Some(event),
-            _ if !self.stays_in_cluster() => None,
+            _ if !self.check_same_cluster() => None,
             // The node has resolved the start time to an offset, so the reader can now join the topic's shared feed.
             SubscriptionEvent::Connected { next_offset, .. } if self.wanted.sharing == Sharing::Topic => {
-                self.phase = opening(&self.wanted, SubscribeStart::From(next_offset), false);
+                self.phase = opening_phase(&self.wanted, SubscribeStart::From(next_offset), false);
                 None
             }
             SubscriptionEvent::Connected { .. } | SubscriptionEvent::ConnectedAfter { .. } if is_hidden => {
@@ -179,26 +183,26 @@ impl Reader {
             Phase::Opening(start, asking) => match (*start, ready!(asking.poll_unpin(context))) {
                 (start, Some(Ok(end))) => return Poll::Ready(self.open(start, end)),
                 (start, Some(Err(EndError::Unavailable(reason)))) => {
-                    self.phase = opening(&self.wanted, start, true);
+                    self.phase = opening_phase(&self.wanted, start, true);
                     return Poll::Ready(Some(SubscriptionEvent::Disconnected { reason }.into()));
                 }
-                (start, Some(Err(EndError::Refused(_)))) => self.go_alone(start, false),
+                (start, Some(Err(EndError::Refused(_)))) => self.use_own_subscription(start, false),
                 (_, None) => self.phase = Phase::Ended,
             },
             Phase::Seated(seated) => {
                 let next = ready!(seated.poll_next(&self.wanted, context));
                 let (position, is_connected) = (seated.seat.position, seated.seat.is_connected);
                 return Poll::Ready(
-                    next.map_or_else(|ending| self.leave(ending, position, is_connected), Some),
+                    next.map_or_else(|ending| self.leave_feed(ending, position, is_connected), Some),
                 );
             }
             Phase::Alone(alone) => match alone.poll_next(&self.wanted, context) {
                 Poll::Ready(Some(event)) => {
                     let is_hidden = std::mem::take(&mut alone.hides_connection);
-                    return Poll::Ready(self.pass(event, is_hidden));
+                    return Poll::Ready(self.handle_own_event(event, is_hidden));
                 }
                 Poll::Ready(None) => self.phase = Phase::Ended,
-                Poll::Pending => match alone.seat(&self.wanted, self.cluster.as_deref()) {
+                Poll::Pending => match alone.try_join_feed(&self.wanted, self.cluster.as_deref()) {
                     Some(seated) => self.phase = Phase::Seated(seated),
                     None => return Poll::Pending,
                 },
@@ -222,11 +226,11 @@ impl Stream for Reader {
     }
 }
 
-fn opening(wanted: &Wanted, start: SubscribeStart, is_retry: bool) -> Phase {
+fn opening_phase(wanted: &ReaderSpec, start: SubscribeStart, is_retry: bool) -> Phase {
     let (feeds, topic) = (wanted.feeds.clone(), wanted.name.0.clone());
     let pause =
         is_retry.then(|| LONGEST_RETRY_INTERVAL.min(RETRY_INTERVAL * wanted.connection.backoff_factor()));
-    let recreated = feeds.cluster.recreated();
+    let recreated = feeds.cluster.wait_until_recreated();
     let asking = async move {
         if let Some(pause) = pause {
             sleep(pause).await;

@@ -21,13 +21,13 @@ const MAX_BYTES: usize = 32 << 20;
 const MAX_AGE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct Recent {
+pub(super) struct RecentRecords {
     /// The feed of each record, and when the record arrived.
     arrivals: Mutex<VecDeque<(Arc<Feed>, Instant)>>,
     bytes: Arc<AtomicUsize>,
 }
 
-impl Recent {
+impl RecentRecords {
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }

@@ -2,23 +2,23 @@
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneReading},
-    words::counted,
+    words::count_with_noun,
 };
 
 use super::{line::Exchange, stage::Stage};
 
-const ID: &str = "payment-1";
+const MESSAGE_ID: &str = "payment-1";
 const TEXT: &str = "Pay Bob 10 euros";
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let old = &stage.cast.target;
     stage.create_topic().await?;
-    let first = stage.publish(old, ID, TEXT).await?;
-    stage.tell(&format!("Sent the message to the leader {old}."), &[&first]);
+    let first = stage.publish(old, MESSAGE_ID, TEXT).await?;
+    stage.add_step(&format!("Sent the message to the leader {old}."), &[&first]);
     stage.kill().await?;
-    let new = stage.other_leader().await?;
-    let second = stage.publish(&new, ID, TEXT).await?;
-    stage.tell(
+    let new = stage.await_other_leader().await?;
+    let second = stage.publish(&new, MESSAGE_ID, TEXT).await?;
+    stage.add_step(
         &format!("Sent it again to {new}, like a sender that missed the answer."),
         &[&second],
     );
@@ -29,10 +29,11 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
         most = most.max(records);
         let note = if node == old { "after its restart" } else { "" };
         copies.push(
-            SceneReading::new(node, &counted(records, "message", "messages"), note).alarm_if(records != 1),
+            SceneReading::new(node, &count_with_noun(records, "message", "messages"), note)
+                .alarm_if(records != 1),
         );
     }
-    stage.tell("Read the topic on every node.", &[]);
+    stage.add_step("Read the topic on every node.", &[]);
     let times = if most == 1 {
         "once".to_owned()
     } else {
@@ -44,8 +45,8 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
             ReadingRow {
                 title: format!("The answers to “{TEXT}”"),
                 readings: vec![
-                    answer(&format!("{old}, the old leader"), &first),
-                    answer(&format!("{new}, the new leader"), &second),
+                    publish_reading(&format!("{old}, the old leader"), &first),
+                    publish_reading(&format!("{new}, the new leader"), &second),
                 ],
             },
             ReadingRow {
@@ -57,7 +58,7 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     })
 }
 
-fn answer(label: &str, publish: &Exchange) -> SceneReading {
+fn publish_reading(label: &str, publish: &Exchange) -> SceneReading {
     match publish.answer.split(' ').collect::<Vec<_>>()[..] {
         [_, outcome, id, offset, ..] => {
             SceneReading::new(label, outcome, &format!("{id} is at offset {offset}"))

@@ -10,7 +10,7 @@ use wiber_client::{Incoming, NodeSpec, Outgoing, Outside};
 /// Maximum length of a line. A longer line fails the scene. The scene's own messages have only a few bytes.
 const MAX_LINE_BYTES: usize = 16 << 10;
 
-pub(super) struct Line {
+pub(super) struct LineConnection {
     node: String,
     incoming: FramedRead<Incoming, LinesCodec>,
     outgoing: Outgoing,
@@ -31,7 +31,7 @@ impl Exchange {
         self.answer.starts_with("OK ")
     }
 
-    pub(super) fn successful(self) -> anyhow::Result<Self> {
+    pub(super) fn require_ok(self) -> anyhow::Result<Self> {
         anyhow::ensure!(
             self.is_ok(),
             "the answer to `{}` was `{}`",
@@ -46,7 +46,7 @@ pub(super) fn ms_since(start: Instant) -> f64 {
     start.elapsed().as_secs_f64() * 1e3
 }
 
-impl Line {
+impl LineConnection {
     pub(super) async fn open(node: &NodeSpec) -> anyhow::Result<Self> {
         let opened = Outside::connect(&wiber_net::login::connector(), node).await;
         let (incoming, outgoing) = opened.with_context(|| format!("cannot connect to {}", node.id))?;

@@ -2,7 +2,7 @@
 
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneReading},
-    words::{counted, list, millis},
+    words::{count_with_noun, join_with_and, millis},
 };
 use wiber_protocol::status::{Fault, FaultKind};
 
@@ -11,17 +11,17 @@ use super::{line::Exchange, stage::Stage};
 /// A successful read is timed this many times, because a single measurement below a millisecond is mostly noise.
 const ROUNDS: usize = 31;
 /// The number of earlier rounds, which warm the connection up and do not count.
-const WARM_UP: usize = 4;
+const WARM_UP_ROUNDS: usize = 4;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
-    let (node, others) = (&stage.cast.target, stage.cast.others());
+    let (node, others) = (&stage.cast.target, stage.cast.other_voters());
     stage.create_topic().await?;
     stage
         .publish(&stage.cast.leader, "first", "The door is open")
         .await?;
-    stage.tell("Stored the first message.", &[]);
+    stage.add_step("Stored the first message.", &[]);
     stage.read_current(node).await?;
-    let connected = compare(stage, "is connected", 1).await?;
+    let connected = compare_reads(stage, "is connected", 1).await?;
     for other in &others {
         stage
             .inject(Fault::new(FaultKind::Cut, node, Some(other), 1))
@@ -30,14 +30,14 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
             .inject(Fault::new(FaultKind::Cut, other, Some(node), 1))
             .await?;
     }
-    stage.tell(&format!("Cut {node} off from {}.", list(&others)), &[]);
-    let leader = stage.other_leader().await?;
+    stage.add_step(&format!("Cut {node} off from {}.", join_with_and(&others)), &[]);
+    let leader = stage.await_other_leader().await?;
     stage.publish(&leader, "second", "The door is closed").await?;
-    stage.tell(&format!("Stored a second message through {leader}."), &[]);
-    let cut_off = compare(stage, "is cut off", 2).await?;
+    stage.add_step(&format!("Stored a second message through {leader}."), &[]);
+    let cut_off = compare_reads(stage, "is cut off", 2).await?;
     stage.heal().await?;
     stage.read_current(node).await?;
-    let healed = compare(stage, "is back", 2).await?;
+    let healed = compare_reads(stage, "is back", 2).await?;
     Ok(SceneFindings {
         summary: format!(
             "While {node} was cut off, a local read got {}, and a strong read got {}.",
@@ -49,10 +49,10 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
 }
 
 /// Does a local and a strong read. `stored` is the number of messages that the cluster has acknowledged.
-async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<ReadingRow> {
+async fn compare_reads(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<ReadingRow> {
     let node = &stage.cast.target;
-    let [local, strong] = medians(stage).await?;
-    stage.tell(
+    let [local, strong] = median_reads(stage).await?;
+    stage.add_step(
         &format!("Read from {node} in both ways, in turns on one warm connection."),
         &[&local, &strong],
     );
@@ -67,10 +67,10 @@ async fn compare(stage: &Stage, phase: &str, stored: u64) -> anyhow::Result<Read
 
 /// Returns the local and the strong read with the median duration. The two kinds alternate, so that a busy moment slows
 /// both. If a read is refused, returns the refusal in its place and does not repeat that read.
-async fn medians(stage: &Stage) -> anyhow::Result<[Exchange; 2]> {
+async fn median_reads(stage: &Stage) -> anyhow::Result<[Exchange; 2]> {
     let mut line = stage.connect(&stage.cast.target).await?;
     let mut kinds = [("local", Vec::new()), ("strong", Vec::new())];
-    for _ in 0..WARM_UP + ROUNDS {
+    for _ in 0..WARM_UP_ROUNDS + ROUNDS {
         for (consistency, reads) in &mut kinds {
             if reads.last().is_none_or(Exchange::is_ok) {
                 reads.push(line.ask(&format!("READ {} --{consistency}", stage.topic)).await?);
@@ -82,8 +82,8 @@ async fn medians(stage: &Stage) -> anyhow::Result<[Exchange; 2]> {
 
 fn median(mut reads: Vec<Exchange>) -> Exchange {
     reads.pop_if(|read| !read.is_ok()).unwrap_or_else(|| {
-        reads[WARM_UP..].sort_by(|one, other| one.took_ms.total_cmp(&other.took_ms));
-        reads.swap_remove(WARM_UP + ROUNDS / 2)
+        reads[WARM_UP_ROUNDS..].sort_by(|one, other| one.took_ms.total_cmp(&other.took_ms));
+        reads.swap_remove(WARM_UP_ROUNDS + ROUNDS / 2)
     })
 }
 
@@ -92,7 +92,11 @@ fn reading(label: &str, read: &Exchange, stored: u64) -> SceneReading {
     if !read.is_ok() {
         return SceneReading::new(label, "a refusal", &format!("after {took} ms")).alarm_if(true);
     }
-    let value = format!("{} of {}", read.records, counted(stored, "message", "messages"));
+    let value = format!(
+        "{} of {}",
+        read.records,
+        count_with_noun(stored, "message", "messages")
+    );
     let age = if is_stale { "out of date" } else { "current" };
     SceneReading::new(
         label,

@@ -7,37 +7,39 @@ use anyhow::Context as _;
 use wiber_api::{
     goals::{ReadingRow, SceneFindings, SceneReading},
     view::ClusterView,
-    words::{bytes, counted, grouped},
+    words::{bytes, count_with_noun, group_digits},
 };
 use wiber_protocol::status::{EntryMark, NodeStatus, RecoveredLog};
 
 use super::stage::Stage;
 
 /// The number of messages before the kill. `ALL` is the total number.
-const EARLY: u64 = 3;
-const ALL: u64 = 8;
+const MESSAGES_BEFORE_KILL: u64 = 3;
+const TOTAL_MESSAGES: u64 = 8;
 /// The figure gets at most this many found entries, and as many fetched ones.
-const DRAWN: usize = 6;
+const MAX_DRAWN_ENTRIES: usize = 6;
 
 pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let node = &stage.cast.target;
     stage.create_topic().await?;
-    publish(stage, &stage.cast.leader, 1..=EARLY).await?;
+    publish(stage, &stage.cast.leader, 1..=MESSAGES_BEFORE_KILL).await?;
     let before = stage.read_current(node).await?;
-    stage.tell(&format!("{node} has {} messages.", before.records), &[&before]);
+    stage.add_step(&format!("{node} has {} messages.", before.records), &[&before]);
     stage.kill().await?;
-    let leader = stage.other_leader().await?;
-    publish(stage, &leader, EARLY + 1..=ALL).await?;
+    let leader = stage.await_other_leader().await?;
+    publish(stage, &leader, MESSAGES_BEFORE_KILL + 1..=TOTAL_MESSAGES).await?;
     stage.revive().await?;
     let after = stage.read_current(node).await?;
-    stage.tell(&format!("{node} has {} messages.", after.records), &[&after]);
+    stage.add_step(&format!("{node} has {} messages.", after.records), &[&after]);
     // The view lags behind the node, so wait for a status from after the read.
     let read_at_ms = crate::cluster::now_ms();
     let current = |view: &ClusterView| {
         let status = view.node(node)?.live_status()?;
         (status.at_us / 1_000 > read_at_ms).then(|| status.clone())
     };
-    let status = stage.until("the status of the restarted node", current).await?;
+    let status = stage
+        .wait_for_view("the status of the restarted node", current)
+        .await?;
     let disk = status
         .recovered
         .with_context(|| format!("{node} runs an older version, which does not report what it found"))?;
@@ -50,7 +52,7 @@ async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> a
             .publish(leader, &format!("m-{number}"), "Remember me")
             .await?;
     }
-    stage.tell(
+    stage.add_step(
         &format!(
             "Stored the messages {} to {} through {leader}.",
             numbers.start(),
@@ -64,7 +66,7 @@ async fn publish(stage: &Stage, leader: &str, numbers: RangeInclusive<u64>) -> a
 /// Splits the end of the log into the entries that the node found on its disk and those that it fetched. An entry with
 /// a newer term than the disk's last one counts as fetched even at an index that the disk had, because it has replaced
 /// the entry there.
-fn split(tail: &[EntryMark], disk: RecoveredLog) -> (&[EntryMark], &[EntryMark]) {
+fn split_found_and_fetched(tail: &[EntryMark], disk: RecoveredLog) -> (&[EntryMark], &[EntryMark]) {
     tail.split_at(
         tail.partition_point(|entry| entry.index <= disk.last_index && entry.term <= disk.last_term),
     )
@@ -76,19 +78,23 @@ fn findings(
     leader: &str,
     [before, after]: [u64; 2],
 ) -> SceneFindings {
-    let (node, (found, fetched)) = (&status.id, split(&status.tail, disk));
+    let (node, (found, fetched)) = (&status.id, split_found_and_fetched(&status.tail, disk));
     let kept = found.last().map_or(disk.last_index, |entry| entry.index);
-    let count = counted(status.last_log_index.saturating_sub(kept), "entry", "entries");
-    let range = format!("{} to {}", grouped(kept + 1), grouped(status.last_log_index));
+    let count = count_with_noun(status.last_log_index.saturating_sub(kept), "entry", "entries");
+    let range = format!(
+        "{} to {}",
+        group_digits(kept + 1),
+        group_digits(status.last_log_index)
+    );
     SceneFindings {
         summary: format!(
             "{node} found its log up to entry {} on its disk, and fetched {count} from {leader}.",
-            grouped(disk.last_index)
+            group_digits(disk.last_index)
         ),
         rows: vec![
             ReadingRow {
                 title: format!("Found on {node}’s disk"),
-                readings: on_disk(disk),
+                readings: disk_readings(disk),
             },
             ReadingRow {
                 title: format!("Fetched from {leader}"),
@@ -96,25 +102,25 @@ fn findings(
                     SceneReading::new("log", &count, &range),
                     SceneReading::new(
                         "the scene’s topic",
-                        &counted(after.saturating_sub(before), "message", "messages"),
-                        &format!("{node} now has {after} of {ALL}"),
+                        &count_with_noun(after.saturating_sub(before), "message", "messages"),
+                        &format!("{node} now has {after} of {TOTAL_MESSAGES}"),
                     )
-                    .alarm_if(after != ALL),
+                    .alarm_if(after != TOTAL_MESSAGES),
                 ],
             },
         ],
-        found: found[found.len().saturating_sub(DRAWN)..].to_vec(),
-        fetched: fetched.iter().take(DRAWN).copied().collect(),
+        found: found[found.len().saturating_sub(MAX_DRAWN_ENTRIES)..].to_vec(),
+        fetched: fetched.iter().take(MAX_DRAWN_ENTRIES).copied().collect(),
         ..SceneFindings::default()
     }
 }
 
-fn on_disk(disk: RecoveredLog) -> Vec<SceneReading> {
-    let up_to = |index| format!("to entry {}", grouped(index));
+fn disk_readings(disk: RecoveredLog) -> Vec<SceneReading> {
+    let up_to = |index| format!("to entry {}", group_digits(index));
     let size = format!(
         "{} in {}",
         bytes(disk.bytes),
-        counted(disk.segments, "segment", "segments")
+        count_with_noun(disk.segments, "segment", "segments")
     );
     let mut readings = vec![
         SceneReading::new("log", &up_to(disk.last_index), &size),
@@ -150,7 +156,7 @@ mod tests {
             ..EntryMark::default()
         });
         let fetched = |last_index, last_term| {
-            split(
+            split_found_and_fetched(
                 &tail,
                 RecoveredLog {
                     last_index,

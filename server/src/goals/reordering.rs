@@ -9,19 +9,19 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 use wiber_api::{
     goals::{SceneFindings, SeenMessage, WINDOWS_MS},
-    words::list,
+    words::join_with_and,
 };
 use wiber_protocol::status::{Fault, FaultKind};
 
 use super::{
-    line::{Line, ms_since},
+    line::{LineConnection, ms_since},
     stage::Stage,
 };
 
 /// The link's delay in milliseconds, and the ids of the messages. The first message of each round takes that link.
 const ROUNDS: [(i32, [&str; 3]); 2] = [(300, ["A", "B", "C"]), (800, ["D", "E", "F"])];
 /// The time between two messages of a round.
-const GAP: Duration = Duration::from_millis(100);
+const MESSAGE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 struct Record {
@@ -37,7 +37,7 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     let began = Instant::now();
     let receiving = try_join_all(subscribers.into_iter().map(|line| receive(line, began)));
     let (mut sent, received) = tokio::try_join!(send(stage, began), receiving)?;
-    stage.tell("Every subscriber has received all messages.", &[]);
+    stage.add_step("Every subscriber has received all messages.", &[]);
     let origin = |message: &SeenMessage| {
         let arrived = received[0].iter().find(|(arrived, _)| arrived.id == message.id);
         arrived.map_or(f64::MAX, |(_, origin)| *origin)
@@ -55,7 +55,7 @@ pub(super) async fn play(stage: &Stage) -> anyhow::Result<SceneFindings> {
     })
 }
 
-async fn subscribe(stage: &Stage) -> anyhow::Result<Vec<Line>> {
+async fn subscribe(stage: &Stage) -> anyhow::Result<Vec<LineConnection>> {
     let (leader, mut lines, mut last) = (&stage.cast.leader, Vec::new(), None);
     for window_ms in WINDOWS_MS {
         let order = if window_ms == 0 {
@@ -67,7 +67,7 @@ async fn subscribe(stage: &Stage) -> anyhow::Result<Vec<Line>> {
         last = Some(
             line.ask(&format!("SUBSCRIBE {} --start{order}", stage.topic))
                 .await?
-                .successful()?,
+                .require_ok()?,
         );
         lines.push(line);
     }
@@ -75,11 +75,11 @@ async fn subscribe(stage: &Stage) -> anyhow::Result<Vec<Line>> {
         "Subscribed {} times on {leader}, each time with another window.",
         lines.len()
     );
-    stage.tell(&text, last.as_ref().as_slice());
+    stage.add_step(&text, last.as_ref().as_slice());
     Ok(lines)
 }
 
-fn seen(id: &str, began: Instant, is_late: bool) -> SeenMessage {
+fn seen_message(id: &str, began: Instant, is_late: bool) -> SeenMessage {
     SeenMessage {
         id: id.to_owned(),
         at_ms: ms_since(began),
@@ -94,23 +94,23 @@ async fn send(stage: &Stage, began: Instant) -> anyhow::Result<Vec<SeenMessage>>
         stage
             .inject(Fault::new(FaultKind::Delay, follower, Some(leader), delay_ms))
             .await?;
-        stage.tell(
+        stage.add_step(
             &format!("Delayed the link from {follower} to {leader} by {delay_ms} ms."),
             &[],
         );
         let publish = |place: u32| async move {
-            sleep(GAP * place).await;
-            let message = seen(ids[place as usize], began, false);
+            sleep(MESSAGE_INTERVAL * place).await;
+            let message = seen_message(ids[place as usize], began, false);
             let node = if message.is_delayed { follower } else { leader };
             stage.publish(node, &message.id, &message.id).await?;
             anyhow::Ok(message)
         };
         sent.extend(try_join_all([0, 1, 2].map(publish)).await?);
-        stage.tell(
+        stage.add_step(
             &format!(
                 "Published {} on {follower}, and then {} on {leader}.",
                 ids[0],
-                list(&ids[1..])
+                join_with_and(&ids[1..])
             ),
             &[],
         );
@@ -120,7 +120,7 @@ async fn send(stage: &Stage, began: Instant) -> anyhow::Result<Vec<SeenMessage>>
 }
 
 /// Returns the scene's messages in the order of their delivery, each with its time of origin.
-async fn receive(mut line: Line, began: Instant) -> anyhow::Result<Vec<(SeenMessage, f64)>> {
+async fn receive(mut line: LineConnection, began: Instant) -> anyhow::Result<Vec<(SeenMessage, f64)>> {
     let (ids, mut received) = (ROUNDS.map(|(_, ids)| ids).concat(), Vec::new());
     while received.len() < ids.len() {
         let text = line.next().await?;
@@ -131,7 +131,7 @@ async fn receive(mut line: Line, began: Instant) -> anyhow::Result<Vec<(SeenMess
         // Keep only the scene's own messages. The role `look` can see the run, and must not see what somebody else has
         // published.
         if ids.contains(&record.id.as_str()) {
-            received.push((seen(&record.id, began, record.late), record.corrected_ts));
+            received.push((seen_message(&record.id, began, record.late), record.corrected_ts));
         }
     }
     Ok(received)
@@ -167,7 +167,7 @@ mod tests {
     fn the_summary_names_the_narrowest_window_that_restored_the_order() {
         let of = |ids: &str| {
             ids.split(' ')
-                .map(|id| seen(id, Instant::now(), false))
+                .map(|id| seen_message(id, Instant::now(), false))
                 .collect::<Vec<_>>()
         };
         let told = |orders: [&str; 3]| summary(&of("A B"), &orders.map(of));

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_api::{
-    goals::{Cast, SceneStep},
+    goals::{SceneNodes, SceneStep},
     service::{NodeAction, ServiceError},
     view::ClusterView,
 };
@@ -17,19 +17,19 @@ use wiber_protocol::{status::Fault, topic_op::TopicSettings};
 
 use super::{
     SharedRun,
-    line::{Exchange, Line, ms_since},
+    line::{Exchange, LineConnection, ms_since},
 };
 use crate::{cluster::now_ms, faults::Faults, own_cluster::OwnCluster};
 
 /// The description that marks a scene's topic. Only topics with this description are deleted.
-const MARK: &str = "a scene of the Goals page";
+const SCENE_TOPIC_DESCRIPTION: &str = "a scene of the Goals page";
 /// A scene deletes at most this many topics that crashed gateways left behind.
-const LEFTOVERS: u64 = 100;
+const MAX_LEFTOVER_TOPICS: u64 = 100;
 /// The minimum age of a leftover topic. A younger topic may belong to a scene that another gateway is still playing. The
 /// value includes a margin for clock differences.
 const LEFTOVER_AGE_S: i64 = 600;
 /// How long a scene waits for a condition. It checks the condition every `POLL_INTERVAL`.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -41,7 +41,7 @@ struct Changes {
 }
 
 pub(super) struct Stage {
-    pub cast: Cast,
+    pub cast: SceneNodes,
     /// The name of the scene's topic, which has the Unix time and a random part.
     pub topic: String,
     faults: Faults,
@@ -60,7 +60,7 @@ fn is_left_over(topic: &str) -> bool {
 }
 
 impl Stage {
-    pub(super) fn new(faults: Faults, client: Client, cast: Cast, run: SharedRun) -> Self {
+    pub(super) fn new(faults: Faults, client: Client, cast: SceneNodes, run: SharedRun) -> Self {
         Self {
             cast,
             topic: format!("scene.{}-{:08x}", now_ms() / 1_000, rand::random::<u32>()),
@@ -73,7 +73,7 @@ impl Stage {
     }
 
     /// Adds a finished step to the run.
-    pub(super) fn tell(&self, text: &str, exchanges: &[&Exchange]) {
+    pub(super) fn add_step(&self, text: &str, exchanges: &[&Exchange]) {
         let mut lines = Vec::new();
         for exchange in exchanges {
             lines.extend(exchange.command.lines().map(|line| format!("> {line}")));
@@ -87,7 +87,7 @@ impl Stage {
     }
 
     /// If `result` is an error, adds it to the run, prefixed with the text `failure`.
-    pub(super) fn report(&self, failure: &str, result: anyhow::Result<()>) {
+    pub(super) fn record_if_error(&self, failure: &str, result: anyhow::Result<()>) {
         if let Err(error) = result {
             let problem = format!("{failure}: {}.", format!("{error:#}").trim_end_matches('.'));
             tracing::warn!("Goals page: {problem}");
@@ -98,10 +98,12 @@ impl Stage {
     pub(super) async fn create_topic(&self) -> anyhow::Result<()> {
         let (client, topic) = (&self.client, &self.topic);
         for old in client
-            .topics_page_detailed(Some("scene.*"), None, LEFTOVERS)
+            .topics_page_detailed(Some("scene.*"), None, MAX_LEFTOVER_TOPICS)
             .await?
         {
-            if old.settings.is_some_and(|settings| settings.description == MARK)
+            if old
+                .settings
+                .is_some_and(|settings| settings.description == SCENE_TOPIC_DESCRIPTION)
                 && is_left_over(&old.line.topic)
             {
                 client.delete_topic(&old.line.topic).await?;
@@ -113,34 +115,34 @@ impl Stage {
         );
         self.changes.lock().has_topic = true;
         let settings = TopicSettings {
-            description: MARK.to_owned(),
+            description: SCENE_TOPIC_DESCRIPTION.to_owned(),
             ..TopicSettings::default()
         };
         client.create_topic(topic, settings).await?;
-        self.tell(&format!("Created the topic {topic}."), &[]);
+        self.add_step(&format!("Created the topic {topic}."), &[]);
         Ok(())
     }
 
-    pub(super) async fn connect(&self, node: &str) -> anyhow::Result<Line> {
+    pub(super) async fn connect(&self, node: &str) -> anyhow::Result<LineConnection> {
         let spec = self.faults.supervisor.running_spec(node)?;
-        OwnCluster::of(&self.faults.cluster.view()).check(&spec)?;
-        Line::open(&spec).await
+        OwnCluster::from_view(&self.faults.cluster.view()).check(&spec)?;
+        LineConnection::open(&spec).await
     }
 
     /// Repeats a command until the node accepts it, as a client does during an election.
-    async fn insist(&self, node: &str, command: &str) -> anyhow::Result<Exchange> {
+    async fn ask_until_accepted(&self, node: &str, command: &str) -> anyhow::Result<Exchange> {
         let (mut line, began) = (self.connect(node).await?, Instant::now());
         loop {
             let exchange = line.ask(command).await?;
-            if exchange.is_ok() || began.elapsed() > PATIENCE {
-                return exchange.successful();
+            if exchange.is_ok() || began.elapsed() > WAIT_TIMEOUT {
+                return exchange.require_ok();
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
     pub(super) async fn publish(&self, node: &str, id: &str, text: &str) -> anyhow::Result<Exchange> {
-        self.insist(
+        self.ask_until_accepted(
             node,
             &format!("PUBLISH {} {} --id {id}\n{text}", self.topic, text.len()),
         )
@@ -149,11 +151,12 @@ impl Stage {
 
     /// Reads the node's own copy of the topic as soon as that copy is current.
     pub(super) async fn read_current(&self, node: &str) -> anyhow::Result<Exchange> {
-        self.insist(node, &format!("READ {} --strong", self.topic)).await
+        self.ask_until_accepted(node, &format!("READ {} --strong", self.topic))
+            .await
     }
 
     /// Waits until `find` finds something in the gateway's view. `what` names it in the error.
-    pub(super) async fn until<T>(
+    pub(super) async fn wait_for_view<T>(
         &self,
         what: &str,
         find: impl Fn(&ClusterView) -> Option<T>,
@@ -164,22 +167,22 @@ impl Stage {
                 return Ok(found);
             }
             ensure!(
-                began.elapsed() < PATIENCE,
-                "timed out after {PATIENCE:?} waiting for {what}"
+                began.elapsed() < WAIT_TIMEOUT,
+                "timed out after {WAIT_TIMEOUT:?} waiting for {what}"
             );
             sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits until a node other than the target leads, and returns its name.
-    pub(super) async fn other_leader(&self) -> anyhow::Result<String> {
+    pub(super) async fn await_other_leader(&self) -> anyhow::Result<String> {
         let find = |view: &ClusterView| {
             let leader = view.leader().filter(|leader| leader.id != self.cast.target)?;
             Some((leader.id.clone(), leader.status.as_ref()?.term))
         };
-        let (leader, term) = self.until("a new leader", find).await?;
+        let (leader, term) = self.wait_for_view("a new leader", find).await?;
         if leader != self.cast.leader {
-            self.tell(&format!("{leader} won the election of term {term}."), &[]);
+            self.add_step(&format!("{leader} won the election of term {term}."), &[]);
         }
         Ok(leader)
     }
@@ -196,7 +199,7 @@ impl Stage {
             let problems = self.faults.heal(&faults).await;
             ensure!(problems.is_empty(), problems.join(" "));
             self.changes.lock().faults.clear();
-            self.tell(&format!("Healed the links of {}.", self.cast.target), &[]);
+            self.add_step(&format!("Healed the links of {}.", self.cast.target), &[]);
         }
         Ok(())
     }
@@ -232,27 +235,27 @@ impl Stage {
     async fn act(&self, action: NodeAction, done: &str) -> Result<(), ServiceError> {
         let target = &self.cast.target;
         self.faults.supervisor.act(target.clone(), action).await?;
-        self.tell(&format!("{target} {done}."), &[]);
+        self.add_step(&format!("{target} {done}."), &[]);
         Ok(())
     }
 
     async fn delete_topic(&self) -> anyhow::Result<()> {
         if self.changes.lock().has_topic {
-            let deleted = timeout(PATIENCE, self.client.delete_topic(&self.topic)).await;
+            let deleted = timeout(WAIT_TIMEOUT, self.client.delete_topic(&self.topic)).await;
             deleted.context("the cluster does not answer")??;
-            self.tell(&format!("Deleted the topic {}.", self.topic), &[]);
+            self.add_step(&format!("Deleted the topic {}.", self.topic), &[]);
         }
         Ok(())
     }
 
     /// Undoes all changes. During a shutdown, the target node is not revived, because the gateway then stops its nodes
     /// anyway and starts none.
-    pub(super) async fn clear(&self, closing: &CancellationToken) {
-        self.report("A fault is not healed", self.heal().await);
+    pub(super) async fn undo_changes(&self, closing: &CancellationToken) {
+        self.record_if_error("A fault is not healed", self.heal().await);
         if !closing.is_cancelled() {
-            self.report("A node does not run again", self.revive().await);
+            self.record_if_error("A node does not run again", self.revive().await);
         }
-        self.report(
+        self.record_if_error(
             "The scene’s topic stays until a later scene deletes it",
             self.delete_topic().await,
         );

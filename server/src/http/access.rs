@@ -30,9 +30,9 @@ use wiber_api::role::UserRole;
 
 use self::{
     credentials::Cookie,
-    denied::{Denied, require},
+    denied::{Denied, require_role},
     login::Login,
-    source::{RequestOrigin, Source},
+    source::{RequestOrigin, RequestSource},
 };
 use crate::{
     connections::Connection,
@@ -73,7 +73,7 @@ impl Access {
 }
 
 /// Answers a method that a path of the login does not support.
-async fn only(methods: &'static str) -> Response {
+async fn method_not_allowed(methods: &'static str) -> Response {
     ([(header::ALLOW, methods)], super::rest::wrong_method().await).into_response()
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn check(
     next: Next,
 ) -> Response {
     let ticket = tickets::grant(&access.keyring, &mut request).await;
-    let source = Source {
+    let source = RequestSource {
         allowed_origins: &access.reach.allow_origin,
         peer: peer.ip(),
         method: request.method(),
@@ -117,7 +117,7 @@ pub(super) async fn check(
     let grant = match grant.map(Ok).or(ticket).transpose() {
         Ok(grant) => grant,
         Err(denied) => {
-            super::audit::note_role(&request, None);
+            super::audit::record_role(&request, None);
             return with_challenge(refusal(&request, &denied).into_response());
         }
     };
@@ -130,7 +130,7 @@ pub(super) async fn check(
         cookie,
         role: grant.as_ref().map(|grant| grant.role),
     };
-    if let Some((token, next)) = Login::link(&request)
+    if let Some((token, next)) = Login::parse_token_link(&request)
         && let Some(redirect) = login.log_in(&token, &next).await
     {
         return redirect;
@@ -139,13 +139,13 @@ pub(super) async fn check(
         (&Method::GET, "/login") => return login.page(StatusCode::OK, None, "/"),
         (&Method::POST, "/login") => return login.submit(request).await,
         (&Method::POST, "/logout") => return login.log_out().await,
-        (_, "/login") => return only("GET,POST").await,
-        (_, "/logout") => return only("POST").await,
+        (_, "/login") => return method_not_allowed("GET,POST").await,
+        (_, "/logout") => return method_not_allowed("POST").await,
         _ => {}
     }
     let role = role_of(&place, grant.as_ref(), has_token);
-    super::audit::note_role(&request, role.as_ref().ok().copied());
-    match role.and_then(|role| require(role, needed_role(&routes, &request)).map(|()| role)) {
+    super::audit::record_role(&request, role.as_ref().ok().copied());
+    match role.and_then(|role| require_role(role, needed_role(&routes, &request)).map(|()| role)) {
         Ok(role) => {
             request.extensions_mut().insert(role);
             request
@@ -193,7 +193,7 @@ pub(super) async fn check_role(
     request: Request,
     next: Next,
 ) -> Response {
-    match require(role, needed_role(&routes, &request)) {
+    match require_role(role, needed_role(&routes, &request)) {
         Ok(()) => next.run(request).await,
         Err(denied) => refusal(&request, &denied).into_response(),
     }

@@ -24,7 +24,7 @@ impl HttpBody for AnswerBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        Poll::Ready(frame.map(|frame| Ok(frame?.map_data(|part| self.serving.counted(part)))))
+        Poll::Ready(frame.map(|frame| Ok(frame?.map_data(|part| self.serving.charge_until_sent(part)))))
     }
 
     fn is_end_stream(&self) -> bool {

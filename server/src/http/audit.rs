@@ -1,7 +1,7 @@
 //! Gives each request that deletes or reconfigures something a line in the audit log. The nodes see only the gateway's own
 //! login, so this line names the client.
 //!
-//! Every route with a method other than GET gets a line, unless [`ROUTINE`] lists it. This middleware runs before the access
+//! Every route with a method other than GET gets a line, unless [`UNAUDITED_PATHS`] lists it. This middleware runs before the access
 //! check, so that it also sees refusals.
 
 use std::{net::SocketAddr, sync::Arc};
@@ -18,12 +18,12 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use url::form_urlencoded;
 use wiber_api::role::UserRole;
-use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, listed, listed_json};
+use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, format_fields, format_json_fields};
 
 use crate::openapi::Route;
 
 /// The paths to which a POST only publishes, reads, answers or signals a job, or logs in.
-const ROUTINE: &[&str] = &[
+const UNAUDITED_PATHS: &[&str] = &[
     "/api/batch",
     "/api/conversations/messages",
     "/api/conversations/read",
@@ -69,7 +69,7 @@ const ROUTINE: &[&str] = &[
 ];
 /// The suffixes of the paths whose argument `id` is a job's id. That id is part of a message, so audit lines must not
 /// show it.
-const JOB_REQUESTS: [&str; 4] = [
+const JOB_PATH_SUFFIXES: [&str; 4] = [
     "/job/cancel",
     "/job/retry",
     "/api/fn/cancel_job",
@@ -83,17 +83,17 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 const MAX_FORWARDED_BYTES: usize = 200;
 
 /// The audit log, and the methods and paths that are audited.
-pub(super) struct Audited {
+pub(super) struct AuditConfig {
     audit: Arc<Audit>,
     routes: Vec<(Method, String)>,
 }
 
-impl Audited {
+impl AuditConfig {
     pub(super) fn new(audit: Arc<Audit>, all: &[Route]) -> Arc<Self> {
         let changes = |route: &&Route| {
             let (method, path) =
                 (route.rest.as_ref()).map_or((&route.method, &route.path), |rest| (&rest.0, &rest.1));
-            !(method.is_safe() || method == Method::POST && ROUTINE.contains(&path.as_str()))
+            !(method.is_safe() || method == Method::POST && UNAUDITED_PATHS.contains(&path.as_str()))
         };
         let routes = all.iter().filter(changes);
         let routes = routes
@@ -121,7 +121,7 @@ impl Audited {
 }
 
 /// Periodically reports how many refusals were left out of the audit log. Never returns.
-pub(crate) async fn end_periods(audit: Arc<Audit>) {
+pub(crate) async fn report_suppressed_refusals(audit: Arc<Audit>) {
     loop {
         tokio::time::sleep(PERIOD).await;
         audit.end_period();
@@ -141,14 +141,14 @@ impl AuditLine {
 }
 
 /// Adds the role of a request's sender to its audit line.
-pub(super) fn note_role(request: &Request, role: Option<UserRole>) {
+pub(super) fn record_role(request: &Request, role: Option<UserRole>) {
     if let Some((line, role)) = request.extensions().get::<AuditLine>().zip(role) {
         line.edit(|entry| entry.actor.role = Some(role.name()));
     }
 }
 
 pub(super) async fn log(
-    State(audited): State<Arc<Audited>>,
+    State(audited): State<Arc<AuditConfig>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     mut request: Request,
     next: Next,
@@ -177,7 +177,7 @@ pub(super) async fn log(
         _ => path.to_owned(),
     };
     let mut entry = audited.audit.begin(actor, action, &object);
-    entry.describe(&listed_query(&request));
+    entry.describe(&format_query_arguments(&request));
     let line = AuditLine(Arc::new(Mutex::new(Some(entry))));
     request.extensions_mut().insert(line.clone());
     let response = next.run(request).await;
@@ -200,19 +200,22 @@ pub(super) async fn log(
 
 /// If the request is audited, wraps its body so that the audit line shows the arguments in it. The wrapper hides the body's
 /// size, so `body::limit` calls this function after its own checks.
-pub(super) fn note_arguments(request: Request) -> Request {
+pub(super) fn capture_arguments(request: Request) -> Request {
     let Some(line) = request.extensions().get::<AuditLine>() else {
         return request;
     };
-    // A group's route is not one of the `JOB_REQUESTS`, but can look like one: for a group named `job`, the path also
+    // A group's route is not one of the `JOB_PATH_SUFFIXES`, but can look like one: for a group named `job`, the path also
     // ends in `/job/cancel`. So exclude these routes.
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let is_of_group = route.is_some_and(|route| route.contains("/api/groups/"));
     let mut arguments = Arguments {
         line: line.clone(),
-        query: listed_query(&request),
+        query: format_query_arguments(&request),
         body: Vec::new(),
-        names_job: !is_of_group && JOB_REQUESTS.iter().any(|end| request.uri().path().ends_with(end)),
+        names_job: !is_of_group
+            && JOB_PATH_SUFFIXES
+                .iter()
+                .any(|end| request.uri().path().ends_with(end)),
     };
     request.map(|body| {
         Body::new(body.map_frame(move |frame| {
@@ -242,26 +245,27 @@ impl Drop for Arguments {
         if self.names_job {
             let arguments: Value = serde_json::from_slice(&self.body).unwrap_or_default();
             let queue = arguments.get("queue").map(|name| ("queue", name));
-            return self.line.edit(|entry| entry.describe(&listed(queue)));
+            return self.line.edit(|entry| entry.describe(&format_fields(queue)));
         }
         // Log the body only if it is JSON or a form, which the page's server functions also accept. Any other body may
         // be a message, and must not be logged.
         let is_form = self.body.contains(&b'=') && !self.body.contains(&b'"');
-        let body = listed_json(&self.body).or_else(|| is_form.then(|| listed_form(&self.body)));
+        let body =
+            format_json_fields(&self.body).or_else(|| is_form.then(|| format_form_arguments(&self.body)));
         let details = format!("{} {}", self.query, body.unwrap_or_default());
         self.line.edit(|entry| entry.describe(details.trim()));
     }
 }
 
-fn listed_query(request: &Request) -> String {
-    listed_form(request.uri().query().unwrap_or_default().as_bytes())
+fn format_query_arguments(request: &Request) -> String {
+    format_form_arguments(request.uri().query().unwrap_or_default().as_bytes())
 }
 
-fn listed_form(form: &[u8]) -> String {
+fn format_form_arguments(form: &[u8]) -> String {
     let pairs: Vec<_> = form_urlencoded::parse(form)
         .map(|(name, value)| (name, Value::from(value)))
         .collect();
-    listed(pairs.iter().map(|(name, value)| (&**name, value)))
+    format_fields(pairs.iter().map(|(name, value)| (&**name, value)))
 }
 
 /// Returns the client's address as reported in the proxies' headers.

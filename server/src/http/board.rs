@@ -31,10 +31,10 @@ use crate::{
 
 /// The time budget of a search for matching jobs. After it, the request reads no further page, and the client continues
 /// with another request.
-pub(super) const SEARCH_TIME: Duration = Duration::from_millis(700);
+pub(super) const SEARCH_TIME_BUDGET: Duration = Duration::from_millis(700);
 /// NATS requires an end time for every pause, so an indefinite pause uses this date.
 const FAR_FUTURE: &str = "2200-01-01T00:00:00Z";
-pub(super) const FIND: TextRule = ("a text of 1 to 256 bytes", |text| {
+pub(super) const FIND_RULE: TextRule = ("a text of 1 to 256 bytes", |text| {
     (1..=MAX_FIND_BYTES).contains(&text.len())
 });
 
@@ -74,7 +74,10 @@ pub(super) async fn search(
     mut query: JobQuery,
     wanted: Option<&str>,
 ) -> Result<JobList, WorkError> {
-    let (limit, until) = (query.limit.unwrap_or(LISTED_JOBS), Instant::now() + SEARCH_TIME);
+    let (limit, until) = (
+        query.limit.unwrap_or(LISTED_JOBS),
+        Instant::now() + SEARCH_TIME_BUDGET,
+    );
     let (limit, mut found) = (usize::try_from(limit).unwrap_or(usize::MAX), Vec::new());
     if wanted.is_some() && limit > 0 {
         query.limit = Some(MAX_LISTED_JOBS);
@@ -121,7 +124,7 @@ async fn list_errors(
     _: QueryOf<NoParams>,
 ) -> Result<Json<Errors>, ApiError> {
     let group = gateway.messages.group(&names.0, &names.1)?;
-    Ok(Json(tallies.of(names, group).await?))
+    Ok(Json(tallies.errors_of(names, group).await?))
 }
 
 async fn charts(
@@ -164,7 +167,7 @@ from_params!(Matching {
     action: one_of(&[("run", Action::Run), ("cancel", Action::Cancel), ("redrive", Action::Redrive), ("count", Action::Count)]) => given,
     state: one_of(&JobState::ALL.map(|state| (state.word(), state))[..4]) => given,
     kind: text(),
-    find: text_that(FIND),
+    find: text_that(FIND_RULE),
     lane: checked(check_key),
     until_ms: number(),
     after: number(),
@@ -294,7 +297,7 @@ struct Dismiss {
     harms: Option<String>,
 }
 
-const HARMS: TextRule = (
+const HARMS_RULE: TextRule = (
     "a list with commas of lost, failing, hung, no_worker, parked, unreliable, poison, stalled, behind and dead",
     |words| {
         words
@@ -303,7 +306,7 @@ const HARMS: TextRule = (
     },
 );
 
-from_params!(Dismiss { harms: text_that(HARMS) } with IS_OPTIONAL);
+from_params!(Dismiss { harms: text_that(HARMS_RULE) } with IS_OPTIONAL);
 
 async fn dismiss(
     State(gateway): State<GatewayState>,

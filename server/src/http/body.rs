@@ -73,7 +73,9 @@ pub(super) async fn limit(
     };
     let room = permit.map(|permit| Arc::new(Mutex::new(permit)));
     let request = match &room {
-        Some(room) if size.is_none() => request.map(|body| measured(body, Arc::clone(room))),
+        Some(room) if size.is_none() => {
+            request.map(|body| with_shrinking_reservation(body, Arc::clone(room)))
+        }
         _ => request,
     };
     let was_too_large = Arc::new(AtomicBool::new(false));
@@ -85,7 +87,7 @@ pub(super) async fn limit(
             error
         }))
     });
-    let response = next.run(super::audit::note_arguments(request)).await;
+    let response = next.run(super::audit::capture_arguments(request)).await;
     // If the body was too large, replace the handler's answer, so that all routes report this in the same way. Each
     // handler has its own error for a failed read: server functions, for example, report invalid arguments.
     if was_too_large.load(Ordering::Relaxed) {
@@ -97,8 +99,8 @@ pub(super) async fn limit(
 
 /// Wraps `body`, so that dropping it shrinks the reservation `room` to the bytes that were read. This matters because a pull
 /// can wait for a long time after its body is read.
-fn measured(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
-    let mut received = Received { room, bytes: 0 };
+fn with_shrinking_reservation(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
+    let mut received = BodyReservation { room, bytes: 0 };
     Body::new(body.map_frame(move |frame| {
         received.count(frame.data_ref().map_or(0, Bytes::len));
         frame
@@ -106,18 +108,18 @@ fn measured(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
 }
 
 /// The memory reservation for a body of unknown size, and how much of the body has arrived.
-struct Received {
+struct BodyReservation {
     room: Arc<Mutex<OwnedSemaphorePermit>>,
     bytes: usize,
 }
 
-impl Received {
+impl BodyReservation {
     fn count(&mut self, bytes: usize) {
         self.bytes += bytes;
     }
 }
 
-impl Drop for Received {
+impl Drop for BodyReservation {
     fn drop(&mut self) {
         let is_small = self.bytes <= SMALL_BODY_BYTES as usize;
         let kept = if is_small { 0 } else { self.bytes };
@@ -167,7 +169,7 @@ impl<T: FromParams, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 
 impl Describe for RawBody {
     fn describe(operation: &mut Operation<'_>) {
-        operation.body(
+        operation.set_body(
             "application/octet-stream",
             &json!({"type": "string", "format": "binary"}),
         );
@@ -177,7 +179,7 @@ impl Describe for RawBody {
 impl<T: FromParams + JsonSchema> Describe for JsonBody<T> {
     fn describe(operation: &mut Operation<'_>) {
         let schema = operation.params::<T>();
-        operation.body("application/json", &schema);
+        operation.set_body("application/json", &schema);
     }
 }
 
@@ -191,7 +193,7 @@ mod tests {
             let budget = Bodies::new(0).budget;
             let permit = budget.clone().try_acquire_many_owned(4 << 20).unwrap();
             let room = Arc::new(Mutex::new(permit));
-            let body = measured(Body::from("x".repeat(bytes)), room.clone());
+            let body = with_shrinking_reservation(Body::from("x".repeat(bytes)), room.clone());
             assert_eq!(body.collect().await.unwrap().to_bytes().len(), bytes);
             assert_eq!(budget.available_permits(), ALL_BODIES_BYTES - kept);
         }

@@ -19,7 +19,7 @@ use wiber_protocol::{
 use super::body::JsonBody;
 use crate::{
     app_figures::AppFigures,
-    node_login::unanswered,
+    node_login::admin_request_error,
     openapi::{Routes, Section},
     own_cluster::members_from_leader,
     request::{ApiError, GatewayState, NoParams, QueryOf, from_params},
@@ -42,7 +42,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[404, 504])
 }
 
-async fn ask<T: DeserializeOwned>(
+async fn call_admin_port<T: DeserializeOwned>(
     node: &NodeSpec,
     request: AdminRequest,
     timeout: Duration,
@@ -50,7 +50,7 @@ async fn ask<T: DeserializeOwned>(
     let id = &node.id;
     let reason = match admin::fetch(node, request, timeout)
         .await
-        .map_err(|error| unanswered(id, &error))?
+        .map_err(|error| admin_request_error(id, &error))?
     {
         (StatusCode::OK, body) => match serde_json::from_slice(&body) {
             Ok(answer) => return Ok(answer),
@@ -78,7 +78,7 @@ async fn list(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json
     let answers = join_all(
         nodes
             .iter()
-            .map(|node| ask(node, admin::get("/clients"), LIST_TIMEOUT)),
+            .map(|node| call_admin_port(node, admin::get("/clients"), LIST_TIMEOUT)),
     )
     .await;
     for (node, answer) in nodes.into_iter().zip(answers) {
@@ -108,7 +108,7 @@ fn app_users(figures: &AppFigures) -> AppUsers {
 }
 
 /// Asks a node with a NATS port, or else the leader.
-async fn as_nats_client<T: DeserializeOwned>(
+async fn call_as_nats_client<T: DeserializeOwned>(
     gateway: &GatewayState,
     path: &'static str,
     body: impl Serialize,
@@ -124,7 +124,7 @@ async fn as_nats_client<T: DeserializeOwned>(
         .into_iter()
         .min_by_key(lacks_port)
         .ok_or_else(|| ServiceError::Unavailable("No node of the cluster is running.".to_owned()))?;
-    ask(
+    call_admin_port(
         &node,
         admin::post(path, serde_json::json!(body).to_string()),
         NATS_TIMEOUT,
@@ -146,7 +146,7 @@ async fn tail(
     _: QueryOf<NoParams>,
     JsonBody(tail): JsonBody<NatsTail>,
 ) -> Result<Json<NatsMessages>, ApiError> {
-    as_nats_client(&gateway, "/nats/tail", tail).await.map(Json)
+    call_as_nats_client(&gateway, "/nats/tail", tail).await.map(Json)
 }
 
 async fn request(
@@ -154,7 +154,9 @@ async fn request(
     _: QueryOf<NoParams>,
     JsonBody(request): JsonBody<NatsRequest>,
 ) -> Result<Json<NatsMessage>, ApiError> {
-    as_nats_client(&gateway, "/nats/request", request).await.map(Json)
+    call_as_nats_client(&gateway, "/nats/request", request)
+        .await
+        .map(Json)
 }
 
 /// Calls `$JS.API.CONSUMER.<verb>`, so that the same rules hold as for NATS clients.
@@ -168,7 +170,7 @@ pub(super) async fn change_consumer(
     if [stream, name].iter().any(|part| part.contains('.')) {
         return Err(missing());
     }
-    let reply: NatsMessage = as_nats_client(
+    let reply: NatsMessage = call_as_nats_client(
         gateway,
         "/nats/request",
         NatsRequest {

@@ -21,7 +21,7 @@ use crate::{
     openapi::{Routes, Section},
     request::{
         ApiError, GatewayState, QueryOf,
-        conversations::{ConversationsQuery, shown_to},
+        conversations::{ConversationsQuery, redact_for_role},
         from_params, publish_error,
     },
 };
@@ -49,7 +49,7 @@ async fn list(
     Extension(role): Extension<UserRole>,
     QueryOf(query): QueryOf<ConversationsQuery>,
 ) -> Result<Json<ConversationPage>, ApiError> {
-    Ok(Json(shown_to(
+    Ok(Json(redact_for_role(
         role,
         gateway.messages.conversations(query.into()).await?,
     )))
@@ -103,7 +103,11 @@ async fn send(
 }
 
 /// Returns the conversation's topic. A request names either the topic or the two people.
-fn named(topic: Option<String>, person: Option<&str>, with: Option<&str>) -> Result<String, ApiError> {
+fn conversation_topic(
+    topic: Option<String>,
+    person: Option<&str>,
+    with: Option<&str>,
+) -> Result<String, ApiError> {
     match (topic, person, with) {
         (Some(topic), _, None) => Ok(topic),
         (None, Some(person), Some(with)) => Ok(topic_of(person, with)?),
@@ -141,7 +145,7 @@ async fn messages(
     Extension(connection): Extension<Arc<Connection>>,
     QueryOf(query): QueryOf<DirectMessagesQuery>,
 ) -> Result<Json<HistoryPage>, ApiError> {
-    let topic = named(query.topic, query.person.as_deref(), query.with.as_deref())?;
+    let topic = conversation_topic(query.topic, query.person.as_deref(), query.with.as_deref())?;
     let messages = gateway.messages.metered(connection);
     Ok(Json(
         messages.history_before(&topic, query.before, query.limit).await?,
@@ -178,7 +182,7 @@ async fn mark(
     State(gateway): State<GatewayState>,
     JsonBody(new): JsonBody<NewReadMarker>,
 ) -> Result<Json<ReadMarker>, ApiError> {
-    let topic = named(new.topic, Some(&new.person), new.with.as_deref())?;
+    let topic = conversation_topic(new.topic, Some(&new.person), new.with.as_deref())?;
     let client = gateway.messages.running_client()?;
     match client
         .mark_read(&topic, &new.person, new.offset.unwrap_or(u64::MAX))

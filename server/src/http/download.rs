@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{Stream, StreamExt as _};
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 
 use crate::{
     connections::{Connection, Waiting},
@@ -29,7 +29,7 @@ impl Download {
         name: String,
         parts: impl Stream<Item = anyhow::Result<Vec<u8>>> + Send + 'static,
     ) -> Result<Self, ApiError> {
-        let place = connection.wait_for(Waiting::Download)?;
+        let place = connection.acquire_waiting_slot(Waiting::Download)?;
         let parts = parts.inspect(move |_| {
             let _kept_to_the_end = &place;
         });
@@ -42,7 +42,7 @@ impl Download {
 
 impl IntoResponse for Download {
     fn into_response(self) -> Response {
-        let disposition = format!("attachment; filename*=UTF-8''{}", encoded(&self.name));
+        let disposition = format!("attachment; filename*=UTF-8''{}", percent_encode(&self.name));
         (
             [
                 (header::CONTENT_TYPE, "application/octet-stream"),
@@ -56,7 +56,7 @@ impl IntoResponse for Download {
 
 impl Describe for Download {
     fn describe(operation: &mut Operation<'_>) {
-        operation.answer(
+        operation.add_answer(
             "application/octet-stream",
             &serde_json::json!({"type": "string", "format": "binary"}),
         );

@@ -13,7 +13,7 @@ use axum::{
 
 use crate::request::{ErrorCode, ErrorKind};
 
-pub(super) async fn add(request: Request, next: Next) -> Response {
+pub(super) async fn add_error_code(request: Request, next: Next) -> Response {
     let is_api = request.uri().path().starts_with("/api/");
     let response = next.run(request).await;
     let status = response.status().as_u16();
@@ -28,7 +28,7 @@ pub(super) async fn add(request: Request, next: Next) -> Response {
     let code = head
         .extensions
         .get()
-        .map_or(ErrorKind::of(status).code, |ErrorCode(code)| code);
+        .map_or(ErrorKind::from_status(status).code, |ErrorCode(code)| code);
     // The body of an error is already in memory, so reading it needs no limit and cannot fail.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
     // Append `code` as text, which keeps the order of the other keys. The comma is safe, because there is always a

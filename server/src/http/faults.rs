@@ -60,7 +60,7 @@ async fn list(
             .flat_map(injected::faults_of)
             .collect(),
         playback: gateway.player.playback(),
-        can_allow: key_for(&request).is_some(),
+        can_allow: fault_key_for(&request).is_some(),
     })
 }
 
@@ -74,7 +74,7 @@ async fn set(
 }
 
 /// Returns the key that switches faults on, if the request may use it.
-fn key_for(request: &Parts) -> Option<String> {
+fn fault_key_for(request: &Parts) -> Option<String> {
     request
         .extensions
         .get::<super::access::IsLocal>()
@@ -100,7 +100,7 @@ async fn allow(
     gateway
         .player
         .faults
-        .allow(&key_for(&request).ok_or_else(refusal)?)
+        .allow(&fault_key_for(&request).ok_or_else(refusal)?)
         .await?;
     Ok(list(State(gateway), request, query).await)
 }
@@ -132,18 +132,18 @@ fn check_fault(fault: &Fault) -> Result<(), ApiError> {
     fault.check().map_err(|why| ApiError::invalid(format!("{why}.")))
 }
 
-const SHORT: TextRule = ("a string of at most 1,000 characters", |text| {
+const SHORT_TEXT_RULE: TextRule = ("a string of at most 1,000 characters", |text| {
     text.chars().count() <= MAX_TEXT_CHARS
 });
 
 from_params!(Scenario {
-    title: text_that(SHORT) => given,
-    watch: text_that(SHORT),
+    title: text_that(SHORT_TEXT_RULE) => given,
+    watch: text_that(SHORT_TEXT_RULE),
     seconds: number_in(1..=MAX_SECONDS) => given,
     faults: objects(),
-} then has_few_faults);
+} then check_fault_count);
 
-fn has_few_faults(scenario: &Scenario) -> Result<(), ApiError> {
+fn check_fault_count(scenario: &Scenario) -> Result<(), ApiError> {
     if scenario.faults.len() > MAX_FAULTS {
         return Err(ApiError::invalid(format!(
             "A scenario has at most {MAX_FAULTS} faults."

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::{Router, body::Body, extract::State, http::request::Parts, response::Response, routing::post};
 use tower::ServiceExt as _;
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 
 use super::{access::inner_request, body::RawBody};
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The rule for a name that must fit into a path. Each route checks its own, lower limit.
-const NAME: TextRule = ("a name", |text| (1..=4_096).contains(&text.len()));
+const PATH_NAME_RULE: TextRule = ("a name", |text| (1..=4_096).contains(&text.len()));
 
 pub(super) fn routes(functions: Vec<Function>, rest: &Router) -> Router<GatewayState> {
     functions
@@ -41,10 +41,12 @@ async fn call(
         ));
     }
     let keys: Vec<&str> = function.keys.iter().map(String::as_str).collect();
-    let arguments = Params::of_json(if body.is_empty() { b"{}" } else { &body }, &keys)?;
+    let arguments = Params::from_json(if body.is_empty() { b"{}" } else { &body }, &keys)?;
     arguments.check_names(&keys, false)?;
     let fill = |part: &str| match part.strip_prefix('{').and_then(|part| part.strip_suffix('}')) {
-        Some(name) => Params::given(name, arguments.text_that(name, NAME)?).map(|text| encoded(&text)),
+        Some(name) => {
+            Params::given(name, arguments.text_that(name, PATH_NAME_RULE)?).map(|text| percent_encode(&text))
+        }
         None => Ok(part.to_owned()),
     };
     let path = function

@@ -35,7 +35,7 @@ async fn play(
 }
 
 from_params!(SceneRequest {
-    scene: one_of(&Scene::NAMED) => given,
+    scene: one_of(&Scene::ALL_WITH_NAMES) => given,
     node: text(),
 } then check_node);
 

@@ -124,7 +124,7 @@ fn changes_schema(generator: &mut SchemaGenerator) -> Schema {
 }
 
 impl FromParams for Settings {
-    const NAMES: &'static [&'static str] = &settings::names::<{ 3 + GroupPolicy::FIELDS.len() }>(
+    const NAMES: &'static [&'static str] = &settings::body_keys::<{ 3 + GroupPolicy::FIELDS.len() }>(
         &["start", "from", "since"],
         GroupPolicy::FIELDS,
     );
@@ -285,7 +285,7 @@ from_params!(DeadLetters {
 });
 
 impl DeadLetters {
-    fn chosen(self) -> Result<Letters, ApiError> {
+    fn into_letters(self) -> Result<Letters, ApiError> {
         match (self.offsets, self.all) {
             (Some(offsets), false) => Ok(Letters::Offsets(offsets)),
             (None, true) => Ok(Letters::All),
@@ -317,7 +317,7 @@ async fn redrive(
     _: QueryOf<NoParams>,
     JsonBody(letters): JsonBody<DeadLetters>,
 ) -> Result<Json<RedriveResult>, ApiError> {
-    let letters = letters.chosen()?;
+    let letters = letters.into_letters()?;
     let settled = gateway.messages.group(&topic, &group)?.redrive(letters).await?;
     Ok(Json(RedriveResult {
         redriven: settled.count,
@@ -339,7 +339,7 @@ async fn drop_letters(
     _: QueryOf<NoParams>,
     JsonBody(letters): JsonBody<DeadLetters>,
 ) -> Result<Json<Dropped>, ApiError> {
-    let letters = letters.chosen()?;
+    let letters = letters.into_letters()?;
     let settled = gateway
         .messages
         .group(&topic, &group)?

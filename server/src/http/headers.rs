@@ -26,7 +26,7 @@ const SET_ON_EVERY_ANSWER: [(HeaderName, &str); 5] = [
     ),
 ];
 
-const NOTHING_ALLOWED: HeaderValue = HeaderValue::from_static(
+const DENY_ALL_POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 );
 
@@ -36,13 +36,13 @@ const RELOAD_SOURCES: &str = " ws://127.0.0.1:* ws://localhost:*";
 
 /// Adds the security headers to a response. A content security policy or `Cache-Control` that the response already has
 /// stays.
-pub(super) async fn set(request: Request, next: Next) -> Response {
+pub(super) async fn set_security_headers(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     for (name, value) in SET_ON_EVERY_ANSWER {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    set_default(headers, header::CONTENT_SECURITY_POLICY, NOTHING_ALLOWED);
+    set_default(headers, header::CONTENT_SECURITY_POLICY, DENY_ALL_POLICY);
     set_default(
         headers,
         header::CACHE_CONTROL,

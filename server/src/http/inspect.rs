@@ -9,7 +9,7 @@ use wiber_net::admin;
 use wiber_protocol::log_page::LogPage;
 
 use crate::{
-    node_login::unanswered,
+    node_login::admin_request_error,
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
@@ -52,7 +52,7 @@ async fn log(
     }
     let (status, body) = admin::fetch(&spec, request, LOG_TIMEOUT)
         .await
-        .map_err(|error| unanswered(&id, &error))?;
+        .map_err(|error| admin_request_error(&id, &error))?;
     let page = match status {
         StatusCode::OK => serde_json::from_slice(&body)
             .map_err(|error| format!("The answer of {id} cannot be read: {error}.")),
@@ -95,6 +95,6 @@ async fn trend(
     Json(
         gateway
             .trends
-            .of(&(query.topic.unwrap_or_default(), query.group.unwrap_or_default())),
+            .trend_of(&(query.topic.unwrap_or_default(), query.group.unwrap_or_default())),
     )
 }

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use wiber_api::{role::UserRole, search::JobSearch};
 use wiber_client::{Client, JobFilter, WorkError, WorkRefusal};
 
-use self::{cursors::Cursors, merge::Merge};
+use self::{cursors::Cursors, merge::MergedSearch};
 use super::{
-    board::{FIND, SEARCH_TIME},
+    board::{FIND_RULE, SEARCH_TIME_BUDGET},
     looking,
-    outage::unless_out,
+    outage::fail_fast_on_outage,
 };
 use crate::{
     connections::Connection,
@@ -28,7 +28,7 @@ use crate::{
 
 const DEFAULT_LIMIT: u64 = 50;
 const MAX_LIMIT: u64 = 200;
-const OLDER_FORMAT: &str = "A search in all queues needs log format 5. Search in a single queue, or upgrade all nodes and run \
+const OLDER_FORMAT_ERROR: &str = "A search in all queues needs log format 5. Search in a single queue, or upgrade all nodes and run \
                             `wiber switch-format`.";
 
 pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
@@ -55,7 +55,7 @@ struct Finding {
 }
 
 from_params!(Finding {
-    find: text_that(FIND),
+    find: text_that(FIND_RULE),
     limit: number_in(1..=u64::MAX).unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT),
     next: text(),
 });
@@ -83,15 +83,15 @@ async fn search(
                 .get(&next)
                 .filter(|merge| merge.filter == filter)
                 .ok_or_else(unknown_cursor)?,
-            None => Merge::new(filter, client.queues().await?.into_iter().map(|queue| queue.name)),
+            None => MergedSearch::new(filter, client.queues().await?.into_iter().map(|queue| queue.name)),
         };
         let mut answer = advance(client, &mut merge, limit).await?;
         answer.next = (merge.open_queues() > 0).then(|| cursors.put(merge));
         Ok(answer)
     };
-    let mut answer = unless_out(&gateway, searching).await?;
+    let mut answer = fail_fast_on_outage(&gateway, searching).await?;
     for found in answer.exact.iter_mut().chain(&mut answer.jobs) {
-        found.job = looking::job(role, std::mem::take(&mut found.job));
+        found.job = looking::redact_job(role, std::mem::take(&mut found.job));
     }
     Ok(Json(answer))
 }
@@ -104,8 +104,8 @@ fn unknown_cursor() -> ApiError {
 }
 
 /// Searches until it has `limit` jobs, or its time is over. It takes at least one step.
-async fn advance(client: &Client, merge: &mut Merge, limit: u64) -> Result<JobSearch, ApiError> {
-    let (until, mut answer) = (Instant::now() + SEARCH_TIME, JobSearch::default());
+async fn advance(client: &Client, merge: &mut MergedSearch, limit: u64) -> Result<JobSearch, ApiError> {
+    let (until, mut answer) = (Instant::now() + SEARCH_TIME_BUDGET, JobSearch::default());
     while let Some((queue, filter, most)) = merge.next_step(&answer, limit) {
         match client.search_jobs(&queue, &filter, most).await {
             Ok(page) => merge.add(page, &mut answer),
@@ -113,7 +113,7 @@ async fn advance(client: &Client, merge: &mut Merge, limit: u64) -> Result<JobSe
             Err(WorkError::NoSuchGroup) => merge.skip(None),
             Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => {
                 while merge.open_queues() > 0 {
-                    merge.skip(Some(OLDER_FORMAT));
+                    merge.skip(Some(OLDER_FORMAT_ERROR));
                 }
             }
             Err(error) => {

@@ -108,9 +108,10 @@ async fn pull(
     }): JsonBody<Pull>,
 ) -> Result<Json<Pulled>, ApiError> {
     let messages = gateway.messages.metered(connection.clone());
-    let group = worker::named(messages, worker, worker_version, worker_host, steps)?.group(&topic, &group)?;
+    let group = worker::messages_for_worker(messages, worker, worker_version, worker_host, steps)?
+        .group(&topic, &group)?;
     let place = (wait_ms > 0)
-        .then(|| connection.wait_for(Waiting::Pull))
+        .then(|| connection.acquire_waiting_slot(Waiting::Pull))
         .transpose();
     // If the limit of waiting clients is reached, pull without waiting. The worker then still gets the records that are
     // available now.
@@ -164,7 +165,7 @@ async fn ack(
     JsonBody(mut ack): JsonBody<Ack>,
 ) -> Result<Json<Changed>, ApiError> {
     let (topic, group) = &names;
-    let value = worker::value(
+    let value = worker::parse_job_result(
         ack.result.take(),
         ack.result_base64.take(),
         ack.result_type.take(),
@@ -252,7 +253,7 @@ async fn nack(
     }): JsonBody<Nack>,
 ) -> Result<Json<Changed>, ApiError> {
     let group = gateway.messages.group(&names.0, &names.1)?;
-    let failure = worker::failure(error, error_kind.as_deref(), join.as_deref())
+    let failure = worker::parse_job_failure(error, error_kind.as_deref(), join.as_deref())
         .delay(delay_ms.map(Duration::from_millis));
     group.fail(&receipt, &failure).await?;
     Ok(Changed::new(names, "nacked", receipt_offset(&receipt)))
@@ -349,7 +350,7 @@ async fn reject(
         .group(&names.0, &names.1)?
         .fail(
             &receipt,
-            &worker::failure(error, error_kind.as_deref(), join.as_deref()).reject(),
+            &worker::parse_job_failure(error, error_kind.as_deref(), join.as_deref()).reject(),
         )
         .await?;
     Ok(Changed::new(names, "rejected", receipt_offset(&receipt)))

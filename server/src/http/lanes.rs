@@ -101,7 +101,7 @@ fn changes_schema(generator: &mut SchemaGenerator) -> Schema {
 
 impl FromParams for LaneSettings {
     const NAMES: &'static [&'static str] =
-        &settings::names::<{ LanePolicy::FIELDS.len() }>(&[], LanePolicy::FIELDS);
+        &settings::body_keys::<{ LanePolicy::FIELDS.len() }>(&[], LanePolicy::FIELDS);
     const IS_OPTIONAL: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {

@@ -36,7 +36,7 @@ impl<S> ExplainLargeHead<S> {
 }
 
 fn refusal() -> Bytes {
-    let ErrorKind { code, meaning, .. } = ErrorKind::of(431);
+    let ErrorKind { code, meaning, .. } = ErrorKind::from_status(431);
     let body = serde_json::json!({"detail": meaning, "code": code}).to_string();
     let length = body.len();
     format!("{STATUS_LINE}content-type: application/json\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}").into()

@@ -9,7 +9,7 @@ use wiber_protocol::{
     schedule::ScheduleDetails,
 };
 
-pub(super) fn job(role: UserRole, job: JobRecord) -> JobRecord {
+pub(super) fn redact_job(role: UserRole, job: JobRecord) -> JobRecord {
     if role > UserRole::Look {
         return job;
     }
@@ -28,11 +28,11 @@ pub(super) fn job(role: UserRole, job: JobRecord) -> JobRecord {
         .steps
         .iter()
         .enumerate()
-        .map(|(place, of)| step(Some(place), of))
+        .map(|(place, of)| redact_step(Some(place), of))
         .collect();
     shown.sleeps_in = job.sleeps_in.map(|open| {
         let is_open = |of: &JobStep| of.kind == open.kind && of.name == open.name;
-        step(job.steps.iter().position(is_open), &open)
+        redact_step(job.steps.iter().position(is_open), &open)
     });
     shown.parent = job.parent.map(|parent| {
         let mut shown = ParentJob::default();
@@ -51,7 +51,7 @@ pub(super) fn job(role: UserRole, job: JobRecord) -> JobRecord {
 }
 
 /// Names a step by its kind and its place among the job's steps, as in `wait 2`.
-fn step(place: Option<usize>, step: &JobStep) -> JobStep {
+fn redact_step(place: Option<usize>, step: &JobStep) -> JobStep {
     let word = match step.kind {
         StepKind::Wait => "wait",
         StepKind::Join => "join",
@@ -64,7 +64,7 @@ fn step(place: Option<usize>, step: &JobStep) -> JobStep {
     shown
 }
 
-pub(super) fn running_job(role: UserRole, job: RunningJob) -> RunningJob {
+pub(super) fn redact_running_job(role: UserRole, job: RunningJob) -> RunningJob {
     if role > UserRole::Look {
         return job;
     }
@@ -75,7 +75,7 @@ pub(super) fn running_job(role: UserRole, job: RunningJob) -> RunningJob {
 }
 
 /// The errors of runs are not hidden, because they only contain the cluster's own text for a refusal.
-pub(super) fn schedule(role: UserRole, of: ScheduleDetails) -> ScheduleDetails {
+pub(super) fn redact_schedule(role: UserRole, of: ScheduleDetails) -> ScheduleDetails {
     if role > UserRole::Look {
         return of;
     }

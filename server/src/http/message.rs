@@ -21,7 +21,7 @@ use crate::{
     request::{ApiError, Arguments, FromParams as _, from_params},
 };
 
-const PREFIX: &str = "wiber-header-";
+const HEADER_PREFIX: &str = "wiber-header-";
 
 pub(super) struct Message {
     pub(super) body: Bytes,
@@ -50,7 +50,7 @@ impl<S: Send + Sync> FromRequest<S> for Message {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
-        let mut headers = of_http_headers(request.headers())?;
+        let mut headers = decode_message_headers(request.headers())?;
         let body = if let Some(Arguments(arguments)) = request.extensions().get() {
             let content = Content::from_params(arguments)?;
             check_one_body(content.text.as_deref(), content.data.as_deref())?;
@@ -79,7 +79,7 @@ impl Describe for Message {
 }
 
 /// Returns the decoded headers of the message. The nodes check whether they are valid.
-fn of_http_headers(request: &HeaderMap) -> Result<Vec<(String, String)>, ApiError> {
+fn decode_message_headers(request: &HeaderMap) -> Result<Vec<(String, String)>, ApiError> {
     let mut headers = Vec::new();
     for (name, value) in request {
         let Some(key) = key(name) else { continue };
@@ -94,7 +94,7 @@ fn of_http_headers(request: &HeaderMap) -> Result<Vec<(String, String)>, ApiErro
 }
 
 fn key(name: &HeaderName) -> Option<&str> {
-    name.as_str().strip_prefix(PREFIX)
+    name.as_str().strip_prefix(HEADER_PREFIX)
 }
 
 #[cfg(test)]
@@ -111,7 +111,7 @@ mod tests {
             HeaderValue::from_bytes(value).unwrap(),
         );
         let expected = expected.map(|(key, value)| vec![(key.to_owned(), value.to_owned())]);
-        assert_eq!(of_http_headers(&request).ok(), expected, "{name}");
+        assert_eq!(decode_message_headers(&request).ok(), expected, "{name}");
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The label for all unknown paths and methods, so that clients cannot create new series.
-const OTHER: &str = "other";
+const OTHER_LABEL: &str = "other";
 
 /// The sources of the gateway's metrics.
 pub(super) struct Metrics {
@@ -53,7 +53,7 @@ pub(super) fn routes<S>(metrics: Arc<Metrics>) -> Routes<S> {
         .for_look("GET /api/metrics", prometheus)
         .summary("get_metrics", "Get the metrics")
         .details("The gateway's own metrics, for Prometheus. Each node has its own `/metrics`.")
-        .with(|operation| operation.answer("text/plain", &json!({"type": "string"})))
+        .with_description_part(|operation| operation.add_answer("text/plain", &json!({"type": "string"})))
         .with_state(metrics)
 }
 
@@ -81,11 +81,15 @@ async fn prometheus(State(metrics): State<Arc<Metrics>>) -> Result<Response, Api
 }
 
 /// Counts a request, and measures the time until the head of its answer is ready.
-pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request, next: Next) -> Response {
+pub(super) async fn count_request(
+    State(metrics): State<Arc<Metrics>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let route = request
         .extensions()
         .get()
-        .map_or(OTHER, MatchedPath::as_str)
+        .map_or(OTHER_LABEL, MatchedPath::as_str)
         .to_owned();
     let method = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"]
         .into_iter()
@@ -93,7 +97,7 @@ pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request,
     let started = Instant::now();
     let response = next.run(request).await;
     let mut all = metrics.requests.lock();
-    let requests = all.entry((route, method.unwrap_or(OTHER))).or_default();
+    let requests = all.entry((route, method.unwrap_or(OTHER_LABEL))).or_default();
     *requests.by_status.entry(response.status()).or_default() += 1;
     requests.times.record(started.elapsed());
     response
@@ -141,16 +145,16 @@ impl Metrics {
                 u8::from(node.live),
             );
         }
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_gateway_has_leader",
             "1 if the gateway sees a leader.",
             u8::from(view.leader().is_some()),
         );
-        self.connections.render(&mut page);
-        self.feeds.render(&mut page);
+        self.connections.render_metrics(&mut page);
+        self.feeds.render_metrics(&mut page);
         if let Some(figures) = &self.app_figures {
-            figures.render(&mut page);
+            figures.render_metrics(&mut page);
         }
         self.render_requests(&mut page);
         render_process(&mut page);
@@ -171,7 +175,7 @@ impl Metrics {
             }
         }
         let name = "wiber_gateway_request_duration_seconds";
-        page.head(
+        page.write_metric_header(
             Kind::Histogram,
             name,
             "Time until the answer to an HTTP request begins.",

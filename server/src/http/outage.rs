@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use wiber_api::{attention::outage, node_state::ClusterSummary};
+use wiber_api::{attention::outage_reason, node_state::ClusterSummary};
 
 use crate::request::{ApiError, GatewayState};
 
@@ -12,7 +12,7 @@ use crate::request::{ApiError, GatewayState};
 /// for an election.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn unless_out<T>(
+pub(super) fn fail_fast_on_outage<T>(
     gateway: &GatewayState,
     read: impl Future<Output = Result<T, ApiError>>,
 ) -> impl Future<Output = Result<T, ApiError>> {
@@ -25,7 +25,7 @@ pub(super) fn unless_out<T>(
                 Ok(answer) => return answer,
                 Err(_) => None,
             };
-            let why = outage(&ClusterSummary::of_nodes(&gateway.cluster.view().nodes).verdict);
+            let why = outage_reason(&ClusterSummary::of_nodes(&gateway.cluster.view().nodes).verdict);
             if let Some(why) = why.filter(|_| was_out || refusal.is_some()) {
                 return Err(ApiError::new(unavailable, format!("Not read, because {why}.")));
             }

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State};
 use tokio::{sync::Semaphore, time::Instant};
-use wiber_api::words::encoded;
+use wiber_api::words::percent_encode;
 use wiber_protocol::{
     group_report::DeadLetter,
     overview::{Overview, OverviewQuery, Scan, TopicOrder},
@@ -24,7 +24,7 @@ use wiber_protocol::{
 use self::cache::Cache;
 use crate::{
     openapi::{Routes, Section},
-    reports::ask,
+    reports::fetch_report,
     request::{ApiError, GatewayState, QueryOf, TextRule, from_params},
 };
 
@@ -33,7 +33,7 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an overview is cached, per topic that it covers: one second for 20,000 topics. A scan of more topics takes
 /// longer and is repeated less often. So open dashboard pages take the same share of a node's time, whatever the number
 /// of topics.
-const REUSE_US_PER_TOPIC: u64 = 50;
+const CACHE_US_PER_TOPIC: u64 = 50;
 /// An overview that was built from listings is cached for its build time multiplied by this factor.
 const LISTED_REUSE_FACTOR: u32 = 20;
 /// An overview from listings ends after this many pages of 1,000 topics.
@@ -41,7 +41,7 @@ const MAX_LISTED_PAGES: usize = 20;
 /// Maximum length of `filter` and `after`, in bytes. Every name is shorter.
 const MAX_QUERY_BYTES: usize = 1_024;
 /// Maximum number of scans of all topics at once, and of reads of dead letters. Further requests wait.
-const MAX_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_SCANS: usize = 2;
 
 #[derive(Clone)]
 struct Reports {
@@ -65,16 +65,16 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
     let reports = Reports {
         gateway,
         overviews: Arc::default(),
-        attention_tasks: Semaphore::new(32 * MAX_AT_ONCE).into(),
+        attention_tasks: Semaphore::new(32 * MAX_CONCURRENT_SCANS).into(),
         last_attention: Arc::default(),
         group_lists: Arc::default(),
         queue_lists: Arc::default(),
-        queue_scans: Semaphore::new(MAX_AT_ONCE).into(),
+        queue_scans: Semaphore::new(MAX_CONCURRENT_SCANS).into(),
         slowdowns: Arc::default(),
         figure_scans: Semaphore::new(1).into(),
         dead_letters: Arc::default(),
-        scans: Semaphore::new(MAX_AT_ONCE).into(),
-        reads: Semaphore::new(MAX_AT_ONCE).into(),
+        scans: Semaphore::new(MAX_CONCURRENT_SCANS).into(),
+        reads: Semaphore::new(MAX_CONCURRENT_SCANS).into(),
     };
     Routes::new(Section::Topics)
         .for_look("GET /api/overview", overview)
@@ -119,14 +119,14 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .errors(&[409, 410, 504, 507])
 }
 
-const SHORT: TextRule = ("a text of at most 1,024 bytes", |text| {
+const SHORT_TEXT_RULE: TextRule = ("a text of at most 1,024 bytes", |text| {
     text.len() <= MAX_QUERY_BYTES
 });
 
 from_params!(OverviewQuery {
-    filter: text_that(SHORT).unwrap_or_default(),
+    filter: text_that(SHORT_TEXT_RULE).unwrap_or_default(),
     sort: one_of(&TopicOrder::ALL.map(|order| (order.name(), order))).unwrap_or_default(),
-    after: text_that(SHORT).unwrap_or_default(),
+    after: text_that(SHORT_TEXT_RULE).unwrap_or_default(),
 });
 
 async fn overview(
@@ -136,25 +136,26 @@ async fn overview(
     let sort = query.sort.name();
     let path = format!(
         "/topics?sort={sort}&filter={}&after={}",
-        encoded(&query.filter),
-        encoded(&query.after)
+        percent_encode(&query.filter),
+        percent_encode(&query.after)
     );
     let _turn = reports.scans.acquire().await;
     if let Some((overview, age)) = reports.overviews.get(&path) {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         return Ok(Json(Overview { age_ms, ..overview }));
     }
-    let (reuse, overview) =
-        if let Some(overview) = ask::<Overview>(&reports.gateway.cluster, &path, SCAN_TIMEOUT).await? {
-            (
-                Duration::from_micros(overview.all.topics * REUSE_US_PER_TOPIC),
-                overview,
-            )
-        } else {
-            let began = Instant::now();
-            let overview = from_listings(&reports.gateway, query).await?;
-            (began.elapsed() * LISTED_REUSE_FACTOR, overview)
-        };
+    let (reuse, overview) = if let Some(overview) =
+        fetch_report::<Overview>(&reports.gateway.cluster, &path, SCAN_TIMEOUT).await?
+    {
+        (
+            Duration::from_micros(overview.all.topics * CACHE_US_PER_TOPIC),
+            overview,
+        )
+    } else {
+        let began = Instant::now();
+        let overview = from_listings(&reports.gateway, query).await?;
+        (began.elapsed() * LISTED_REUSE_FACTOR, overview)
+    };
     reports.overviews.put(path, overview.clone(), reuse);
     Ok(Json(overview))
 }

@@ -51,7 +51,7 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
             move || provide_page_contexts(&state),
             move || shell(options.clone(), &files),
         )
-        .route_layer(from_fn_with_state(api, super::page_data::complete))
+        .route_layer(from_fn_with_state(api, super::page_data::render_with_data))
         .route_layer(axum::middleware::from_fn(super::functions::released::check))
         .route("/player.html", get(static_player))
         .fallback_service(site::service(no_file))

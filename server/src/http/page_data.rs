@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Maximum size of an answer that is embedded in the page. The browser requests a larger answer itself.
 const MAX_ANSWER_BYTES: usize = 2 << 20;
 
-pub(super) async fn complete(State(api): State<Router>, request: Request, next: Next) -> Response {
+pub(super) async fn render_with_data(State(api): State<Router>, request: Request, next: Next) -> Response {
     if request.method() != Method::GET {
         return next.run(request).await;
     }
@@ -44,7 +44,7 @@ pub(super) async fn complete(State(api): State<Router>, request: Request, next: 
         let missing = answers.missing.clone();
         let mut request = Request::from_parts(parts.clone(), Body::empty());
         request.extensions_mut().insert(answers);
-        let page = rendered(next.clone().run(request).await).await;
+        let page = await_full_render(next.clone().run(request).await).await;
         if rounds.next().is_none() {
             return page;
         }
@@ -59,7 +59,7 @@ pub(super) async fn complete(State(api): State<Router>, request: Request, next: 
 }
 
 /// Waits until the whole page is rendered.
-async fn rendered(page: Response) -> Response {
+async fn await_full_render(page: Response) -> Response {
     let (head, body) = page.into_parts();
     match to_bytes(body, usize::MAX).await {
         Ok(html) => Response::from_parts(head, html.into()),

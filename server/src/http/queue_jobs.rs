@@ -88,7 +88,7 @@ async fn show(
     let messages = gateway.messages.metered(connection.clone());
     let job = messages.running_client()?.job(&queue, &id).ahead();
     let place = (wait_ms > 0)
-        .then(|| connection.wait_for(Waiting::JobResult))
+        .then(|| connection.acquire_waiting_slot(Waiting::JobResult))
         .transpose();
     let mut ended = None;
     if matches!(place, Ok(Some(_)))
@@ -129,7 +129,7 @@ async fn retry(
     _: QueryOf<NoParams>,
     _: JsonBody<NoKeys>,
 ) -> Result<Json<Steered>, ApiError> {
-    answer(handle(&gateway, &names)?.retry().await)
+    steered_response(job_handle(&gateway, &names)?.retry().await)
 }
 
 /// How to cancel a job.
@@ -157,15 +157,15 @@ async fn cancel(
     _: QueryOf<NoParams>,
     JsonBody(CancelOptions { kill }): JsonBody<CancelOptions>,
 ) -> Result<Json<Steered>, ApiError> {
-    let job = handle(&gateway, &names)?;
-    answer(if kill {
+    let job = job_handle(&gateway, &names)?;
+    steered_response(if kill {
         job.kill().await
     } else {
         job.cancel().await
     })
 }
 
-fn handle(gateway: &GatewayState, (queue, id): &(String, String)) -> Result<JobHandle, ApiError> {
+fn job_handle(gateway: &GatewayState, (queue, id): &(String, String)) -> Result<JobHandle, ApiError> {
     Ok(gateway
         .messages
         .running_client()?
@@ -173,7 +173,7 @@ fn handle(gateway: &GatewayState, (queue, id): &(String, String)) -> Result<JobH
         .deadline(CHANGE_TIMEOUT))
 }
 
-fn answer(steered: Result<Steered, WorkError>) -> Result<Json<Steered>, ApiError> {
+fn steered_response(steered: Result<Steered, WorkError>) -> Result<Json<Steered>, ApiError> {
     let steered = steered.map_err(queue_error)?;
     steered.state.map(|_| Json(steered)).ok_or_else(no_job)
 }

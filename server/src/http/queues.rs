@@ -56,7 +56,7 @@ fn changes_schema(generator: &mut SchemaGenerator) -> Schema {
 
 impl FromParams for Declaration {
     const NAMES: &'static [&'static str] =
-        &settings::names::<{ 1 + GroupPolicy::FIELDS.len() }>(&["keep_done_ms"], GroupPolicy::FIELDS);
+        &settings::body_keys::<{ 1 + GroupPolicy::FIELDS.len() }>(&["keep_done_ms"], GroupPolicy::FIELDS);
     const IS_OPTIONAL: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
@@ -100,7 +100,7 @@ async fn declare(
 }
 
 /// Returns the queue as `role` may see it. The setting `keys` can name a key, which the role `look` may not see.
-fn shown(role: UserRole, mut queue: Queue) -> Queue {
+fn redact_for_role(role: UserRole, mut queue: Queue) -> Queue {
     if role == UserRole::Look {
         wiber_protocol::text::hide(&mut queue.settings.keys);
     }
@@ -116,7 +116,7 @@ async fn show(
     check_topic(&name)?;
     let queue = gateway.messages.running_client()?.find_queue(&name).await?;
     queue
-        .map(|queue| Json(shown(role, queue)))
+        .map(|queue| Json(redact_for_role(role, queue)))
         .ok_or_else(ApiError::no_queue)
 }
 
@@ -154,7 +154,10 @@ async fn list(
         .last()
         .filter(|_| queues.len() as u64 >= limit)
         .map(|last| last.name.clone());
-    let queues = queues.into_iter().map(|queue| shown(role, queue)).collect();
+    let queues = queues
+        .into_iter()
+        .map(|queue| redact_for_role(role, queue))
+        .collect();
     Ok(Json(Queues { queues, next_after }))
 }
 

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use axum::{Extension, extract::State, http::StatusCode};
 use futures_util::stream;
 use schemars::JsonSchema;
-use wiber_api::recording::{EXTENSION, KEPT_MS, Saved};
+use wiber_api::recording::{EXTENSION, KEPT_MS, SavedRecording};
 
 use super::download::Download;
 use crate::{
@@ -74,12 +74,18 @@ async fn save(
         )
     })?;
     let name = format!("recording-{}.{EXTENSION}", end_ms / 1_000);
-    Download::new(&connection, name, stream::iter(parts(saved.ok_or_else(missing)?)))
+    Download::new(
+        &connection,
+        name,
+        stream::iter(file_chunks(saved.ok_or_else(missing)?)),
+    )
 }
 
 /// Returns the parts of a recording file. Holds only weak references to the recorder's blocks, so that a slow client
 /// cannot keep them in memory. If a block is dropped before it is sent, the download fails.
-fn parts(Saved { head, mut blocks }: Saved) -> impl Iterator<Item = anyhow::Result<Vec<u8>>> {
+fn file_chunks(
+    SavedRecording { head, mut blocks }: SavedRecording,
+) -> impl Iterator<Item = anyhow::Result<Vec<u8>>> {
     // Copy the newest block now, because the recorder's ring does not hold it yet, so a weak reference would not work.
     let newest = blocks.pop().map(|block| Ok(block.to_vec()));
     let older: Vec<_> = blocks.iter().map(Arc::downgrade).collect();

@@ -189,7 +189,7 @@ from_params!(ReadQuery {
 });
 
 impl ReadQuery {
-    fn read(self, topic: &str) -> Result<Read, ApiError> {
+    fn into_read(self, topic: &str) -> Result<Read, ApiError> {
         let limit = self.limit.unwrap_or(u64::MAX);
         let (from, limit) = match (self.last, self.from, self.since) {
             (None, Some(offset), None) => (ReadFrom::Offset(offset), limit),
@@ -237,7 +237,7 @@ async fn read(
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<ReadQuery>,
 ) -> Result<Json<Page>, ApiError> {
-    read_page(&gateway, &topic, &query.read(&topic)?).await
+    read_page(&gateway, &topic, &query.into_read(&topic)?).await
 }
 
 /// Returns one page of `read`, which reads `topic`.
@@ -300,7 +300,7 @@ async fn request(
         ));
     }
     let client = gateway.messages.running_client()?;
-    let _place = connection.wait_for(Waiting::Reply)?;
+    let _place = connection.acquire_waiting_slot(Waiting::Reply)?;
     let reply = client.request(&topic, body, Duration::from_millis(timeout_ms));
     Ok(Json(reply.await?))
 }

@@ -71,7 +71,7 @@ async fn publish(
     Client::check_result_topic(&topic)?;
     let messages = gateway.messages.metered(connection.clone());
     let client = messages.running_client()?;
-    let _place = connection.wait_for(Waiting::JobResult)?;
+    let _place = connection.acquire_waiting_slot(Waiting::JobResult)?;
     let id = query.id.unwrap_or_else(|| client.make_id());
     // Publish in a block of its own, so that the job's body is freed before the wait for its result.
     let published = {
@@ -124,7 +124,7 @@ async fn wait(
 ) -> Result<Json<RecordDetails>, ApiError> {
     let messages = gateway.messages.metered(connection.clone());
     let client = messages.running_client()?;
-    let _place = connection.wait_for(Waiting::JobResult)?;
+    let _place = connection.acquire_waiting_slot(Waiting::JobResult)?;
     result(client, &topic, &id, query).await
 }
 

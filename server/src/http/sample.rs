@@ -24,7 +24,10 @@ struct SampleState {
     running: bool,
 }
 
-fn answer(gateway: &GatewayState, result: anyhow::Result<()>) -> Result<Json<SampleState>, ApiError> {
+fn sample_state_response(
+    gateway: &GatewayState,
+    result: anyhow::Result<()>,
+) -> Result<Json<SampleState>, ApiError> {
     result.map_err(|error| {
         ApiError::new(
             StatusCode::CONFLICT,
@@ -52,14 +55,14 @@ async fn start(
             "The sample needs log format 4, which older versions cannot read. See `wiber switch-format`.",
         ));
     }
-    answer(&gateway, gateway.sample.start(client).await)
+    sample_state_response(&gateway, gateway.sample.start(client).await)
 }
 
 async fn remove(
     State(gateway): State<GatewayState>,
     _: QueryOf<NoParams>,
 ) -> Result<Json<SampleState>, ApiError> {
-    answer(
+    sample_state_response(
         &gateway,
         gateway.sample.remove(gateway.messages.running_client()?).await,
     )

@@ -118,7 +118,7 @@ async fn set_for_topic(
     _: QueryOf<NoParams>,
     JsonBody(ForTopic { topic, runs }): JsonBody<ForTopic>,
 ) -> Result<Json<ScheduleDetails>, ApiError> {
-    let schedule = runs.schedule(&topic)?;
+    let schedule = runs.into_schedule(&topic)?;
     Ok(Json(at.schedules(&gateway)?.set(&at.name, &schedule).await?))
 }
 
@@ -128,7 +128,7 @@ async fn set_for_queue(
     _: QueryOf<NoParams>,
     JsonBody(ForQueue { job_name, runs }): JsonBody<ForQueue>,
 ) -> Result<Json<ScheduleDetails>, ApiError> {
-    let mut schedule = runs.schedule(at.queue.as_deref().expect("the path has a queue"))?;
+    let mut schedule = runs.into_schedule(at.queue.as_deref().expect("the path has a queue"))?;
     if let Some(job_name) = job_name {
         schedule = schedule.job_name(job_name);
     }

@@ -100,7 +100,7 @@ async fn search(
 ) -> Result<Json<SearchPage>, ApiError> {
     let fields = fields::Fields::parse(query.fields.as_deref(), query.having.as_deref())?;
     let client = gateway.messages.running_client()?;
-    let ends = read_ends(client, &topic, query.since).await?;
+    let ends = read_topic_bounds(client, &topic, query.since).await?;
     let end = ends.high_watermark + 1;
     let start = ends.log_start_offset.clamp(1, end);
     let before = query.before.unwrap_or(end).clamp(start, end);
@@ -116,7 +116,7 @@ async fn search(
         read = read.key(key);
     }
     let needle = Needle::new(&query.q.unwrap_or_default());
-    let scan = Scan::new(Nodes { client, read, end }, needle, query.limit).with(fields);
+    let scan = Scan::new(ClusterSource { client, read, end }, needle, query.limit).with_fields(fields);
     let (records, covered) = match query.order {
         SearchOrder::Newest => scan.backward(range).await?,
         SearchOrder::Oldest => scan.forward(range).await?,
@@ -132,7 +132,7 @@ async fn search(
 }
 
 /// Reads a page without records. With `since`, its `next_offset` is the first offset at or after that time.
-async fn read_ends(client: &Client, topic: &str, since: Option<i64>) -> Result<ReadPage, ReadError> {
+async fn read_topic_bounds(client: &Client, topic: &str, since: Option<i64>) -> Result<ReadPage, ReadError> {
     let read = |consistency| {
         client.read(
             topic,
@@ -147,14 +147,14 @@ async fn read_ends(client: &Client, topic: &str, since: Option<i64>) -> Result<R
     }
 }
 
-struct Nodes<'a> {
+struct ClusterSource<'a> {
     client: &'a Client,
     read: Read,
     /// The offset after the topic's newest record when the search began.
     end: u64,
 }
 
-impl Source for Nodes<'_> {
+impl Source for ClusterSource<'_> {
     async fn read(&self, mut from: u64, limit: u64) -> Result<Chunk, ReadError> {
         while from < self.end {
             let read = self.read.clone().from(ReadFrom::Offset(from)).limit(limit);

@@ -24,9 +24,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt as _;
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit, LogInterval, Refuser},
+    accept::{Accepted, Acceptor, LogInterval, RefusalAnswer, Refuser},
     http::{self, HeadLimits},
-    pending::Pending,
+    pending::PendingLogins,
 };
 
 use super::{
@@ -74,16 +74,21 @@ pub(crate) async fn serve(
 ) {
     // Give the acceptor no limit of its own. It would refuse a new connection at the limit, but the code below can
     // still admit that connection by closing an idle one.
-    let mut acceptor = Acceptor::new(listener, Semaphore::MAX_PERMITS, AtLimit::Close, closing.clone())
-        .allowing_pauses(all.machines.clone());
+    let mut acceptor = Acceptor::new(
+        listener,
+        Semaphore::MAX_PERMITS,
+        RefusalAnswer::Close,
+        closing.clone(),
+    )
+    .allowing_pauses(all.machines.clone());
     let limit = all.limits.connections();
-    let (refuser, mut refusal_logged) = (Refuser::new(AtLimit::Http), LogInterval::default());
+    let (refuser, mut refusal_logged) = (Refuser::new(RefusalAnswer::Http), LogInterval::default());
     let tls_refusals = Arc::new(Semaphore::new(MAX_TLS_REFUSALS));
-    let too_many = refusing(ApiError::new(
+    let too_many = refusal_router(ApiError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         format!("Too many connections: {limit} are open. Try again later."),
     ));
-    let strangers = Pending::new(limit.div_ceil(2));
+    let strangers = PendingLogins::new(limit.div_ceil(2));
     let connections = TaskTracker::new();
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
         let admitted = all.admit().await;
@@ -166,7 +171,7 @@ impl Server {
             request.extensions_mut().insert(ConnectInfo(self.peer));
             request.extensions_mut().insert(self.authenticated.clone());
             request.extensions_mut().insert(self.connection.clone());
-            let serving = self.connection.serve();
+            let serving = self.connection.begin_request();
             let answering = self.router.clone().oneshot(request);
             answering.map_ok(|answer| answer.map(|body| AnswerBody { body, serving }))
         });
@@ -179,7 +184,7 @@ impl Server {
         let mut first = [0];
         timeout(HEAD_LIMITS.timeout, stream.stream.peek(&mut first)).await??;
         if first != [TLS_HANDSHAKE] {
-            self.router = refusing(ApiError::new(
+            self.router = refusal_router(ApiError::new(
                 StatusCode::BAD_REQUEST,
                 "This port serves HTTPS: use https:// instead of http://.",
             ));
@@ -192,8 +197,8 @@ impl Server {
 }
 
 /// Returns a router that answers any request with `error` and closes the connection.
-fn refusing(error: ApiError) -> Router {
+fn refusal_router(error: ApiError) -> Router {
     Router::new()
         .fallback(([(header::CONNECTION, "close")], error))
-        .layer(from_fn(error_codes::add))
+        .layer(from_fn(error_codes::add_error_code))
 }

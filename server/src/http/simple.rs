@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The response header that says whether a conversation's history comes from a `strong` or a `local` read.
-const CONSISTENCY: HeaderName = HeaderName::from_static("wiber-consistency");
+const CONSISTENCY_HEADER: HeaderName = HeaderName::from_static("wiber-consistency");
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Simple)
@@ -23,7 +23,9 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_publish("GET /dm/{convo}/history", history)
         .summary("read_lines", "Read the last lines")
         .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
-        .with(|operation| operation.answer_header::<Consistency>(CONSISTENCY.as_str()))
+        .with_description_part(|operation| {
+            operation.add_answer_header::<Consistency>(CONSISTENCY_HEADER.as_str())
+        })
         .for_publish("GET /api/history/{convo}", history_page::<true>)
         .summary("read_history", "Read a conversation")
         .other_way_of("GET /api/topics/{topic}/records")
@@ -93,7 +95,10 @@ async fn history(
     query: QueryOf<HistoryQuery<false>>,
 ) -> Result<([(HeaderName, &'static str); 1], Json<Vec<MessageView>>), ApiError> {
     let Json(page) = history_page(gateway, convo, query).await?;
-    Ok(([(CONSISTENCY, page.consistency.as_str())], Json(page.messages)))
+    Ok((
+        [(CONSISTENCY_HEADER, page.consistency.as_str())],
+        Json(page.messages),
+    ))
 }
 
 async fn history_page<const STRICT: bool>(

@@ -24,7 +24,7 @@ const CACHE_FOREVER: HeaderValue = HeaderValue::from_static("public, max-age=315
 const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// The start of the URL paths of wasm, script and stylesheet. An optional hash and the extension follow.
-const BUILT: &str = "/pkg/wiber.";
+const BUILT_FILES_PREFIX: &str = "/pkg/wiber.";
 
 fn folder() -> Option<PathBuf> {
     let folder = std::env::var_os("LEPTOS_SITE_ROOT")?;
@@ -50,11 +50,11 @@ pub(crate) fn page_files() -> PageFiles {
         ),
     };
     let find = |extension: &str| {
-        let is_wanted = |path: &&String| path.starts_with(BUILT) && path.ends_with(extension);
+        let is_wanted = |path: &&String| path.starts_with(BUILT_FILES_PREFIX) && path.ends_with(extension);
         paths.iter().find(is_wanted).cloned()
     };
     let files = PageFiles {
-        stylesheet: find(".css").unwrap_or_else(|| format!("{BUILT}css")),
+        stylesheet: find(".css").unwrap_or_else(|| format!("{BUILT_FILES_PREFIX}css")),
         script_and_wasm: find(".js").zip(find(".wasm")),
     };
     if files.script_and_wasm.is_none() {
@@ -80,7 +80,7 @@ pub(super) fn service(no_file: Router) -> Router {
 }
 
 async fn set_caching(request: Request, next: Next) -> Response {
-    let after_name = request.uri().path().strip_prefix(BUILT);
+    let after_name = request.uri().path().strip_prefix(BUILT_FILES_PREFIX);
     let is_hashed = after_name.is_some_and(|rest| rest.contains('.'));
     let mut response = next.run(request).await;
     let status = response.status();

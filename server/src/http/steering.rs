@@ -56,7 +56,7 @@ struct JobsQuery {
 from_params!(JobsQuery {
     state: one_of(&JobState::ALL.map(|state| (state.word(), state))),
     lane: checked(check_key),
-    find: text_that(board::FIND),
+    find: text_that(board::FIND_RULE),
     kind: text(),
     after_letter: number(),
     after: number(),

@@ -48,7 +48,7 @@ fn settings_schema(generator: &mut SchemaGenerator) -> Schema {
 
 impl FromParams for Settings {
     const NAMES: &'static [&'static str] =
-        &settings::names::<{ TopicPolicy::FIELDS.len() }>(&[], TopicPolicy::FIELDS);
+        &settings::body_keys::<{ TopicPolicy::FIELDS.len() }>(&[], TopicPolicy::FIELDS);
     const IS_OPTIONAL: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {

@@ -62,16 +62,16 @@ pub(super) async fn find(gateway: &GatewayState, name: &str) -> Result<TopicDeta
 }
 
 /// Applies a change to a topic. A repeated request with the same `id` has no further effect.
-pub(super) async fn change(
+pub(super) async fn change_topic(
     gateway: &GatewayState,
     topic: String,
     op: TopicAction,
     id: Option<String>,
 ) -> Result<TopicChanged, ApiError> {
-    change_as(UserRole::Operate, gateway, topic, op, id).await
+    change_topic_as_role(UserRole::Operate, gateway, topic, op, id).await
 }
 
-async fn change_as(
+async fn change_topic_as_role(
     role: UserRole,
     gateway: &GatewayState,
     topic: String,
@@ -111,7 +111,7 @@ async fn create(
         settings: TopicPolicy::DEFAULT.with(&named),
         from_one: query.from_one,
     };
-    change(&gateway, topic, op, query.id).await.map(Json)
+    change_topic(&gateway, topic, op, query.id).await.map(Json)
 }
 
 async fn set(
@@ -125,7 +125,7 @@ async fn set(
             r#"The body needs at least one setting, such as {"max_records":1000}."#,
         ));
     }
-    change(&gateway, topic, TopicAction::Set(named), id)
+    change_topic(&gateway, topic, TopicAction::Set(named), id)
         .await
         .map(Json)
 }
@@ -135,7 +135,9 @@ async fn delete(
     PathOf(topic): PathOf<String>,
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change(&gateway, topic, TopicAction::Delete, id).await.map(Json)
+    change_topic(&gateway, topic, TopicAction::Delete, id)
+        .await
+        .map(Json)
 }
 
 async fn purge(
@@ -144,7 +146,7 @@ async fn purge(
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
     JsonBody(Purge { before, key }): JsonBody<Purge>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change(&gateway, topic, TopicAction::Purge { before, key }, id)
+    change_topic(&gateway, topic, TopicAction::Purge { before, key }, id)
         .await
         .map(Json)
 }
@@ -155,7 +157,7 @@ async fn cancel(
     PathOf((topic, message_id)): PathOf<(String, String)>,
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change_as(role, &gateway, topic, TopicAction::Cancel { id: message_id }, id)
+    change_topic_as_role(role, &gateway, topic, TopicAction::Cancel { id: message_id }, id)
         .await
         .map(Json)
 }

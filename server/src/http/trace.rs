@@ -6,7 +6,7 @@ use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use wiber_api::{
     election::ElectionTrace,
-    node_state::{NodeState, in_state},
+    node_state::{NodeState, node_names_in_state},
 };
 use wiber_app::timeline::{filter::Filter, history};
 
@@ -83,9 +83,9 @@ async fn events(
         .around_us
         .map(|us| (time(us), Filter::parse(&hide, &without, &topic)));
     let page = move || {
-        gateway.cluster.archive(|archive, now_us| match &around {
-            Some((at_us, filter)) => archive.page_of(&period, now_us, |events| {
-                history::around(events, *at_us, filter, limit)
+        gateway.cluster.with_archive(|archive, now_us| match &around {
+            Some((at_us, filter)) => archive.select_page(&period, now_us, |events| {
+                history::events_around(events, *at_us, filter, limit)
             }),
             None => archive.page(&period, limit, now_us),
         })
@@ -106,9 +106,9 @@ async fn election(
     QueryOf(ElectionQuery { term }): QueryOf<ElectionQuery>,
 ) -> Result<Json<ElectionTrace>, ApiError> {
     let story = move || {
-        let has_leader = !in_state(&cluster.view().nodes, NodeState::Leader).is_empty();
+        let has_leader = !node_names_in_state(&cluster.view().nodes, NodeState::Leader).is_empty();
         cluster
-            .archive(|archive, _| archive.for_elections())
+            .with_archive(|archive, _| archive.excerpt_for_elections())
             .election(term, has_leader)
     };
     search(story).await.map(Json)

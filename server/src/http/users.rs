@@ -10,7 +10,7 @@ use wiber_protocol::conversation::check_person;
 
 use super::body::JsonBody;
 use crate::{
-    node_login::denied,
+    node_login::access_denied_error,
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, from_params},
 };
@@ -54,7 +54,7 @@ impl From<UserError> for ApiError {
         let detail = format!("Not done: {error}.");
         match error {
             UserError::Rejected(line) => {
-                denied(&line).map_or_else(|| Self::new(StatusCode::CONFLICT, detail), Self::from)
+                access_denied_error(&line).map_or_else(|| Self::new(StatusCode::CONFLICT, detail), Self::from)
             }
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }

@@ -21,7 +21,7 @@ use crate::{
 
 const PAGE_ROWS: usize = 100;
 const READ_BYTES: usize = 1 << 20;
-const MAX_TIME: Duration = Duration::from_millis(500);
+const MAX_SCAN_TIME: Duration = Duration::from_millis(500);
 
 pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Messages)
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
 /// The description of an object. Its chunks have the key `$O.<store>.C.<nuid>`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Object {
+struct ObjectInfo {
     name: String,
     nuid: String,
     size: u64,
@@ -47,7 +47,7 @@ struct Object {
 }
 
 /// Returns what follows `$O.<store>.` in the key of a record of an object store.
-fn in_store(record: &RecordDetails) -> Option<&str> {
+fn key_within_store(record: &RecordDetails) -> Option<&str> {
     record
         .key
         .as_ref()?
@@ -57,11 +57,11 @@ fn in_store(record: &RecordDetails) -> Option<&str> {
 }
 
 /// Returns `None` for a chunk, a link and a deleted object.
-fn object_of(record: &RecordDetails) -> Option<Object> {
-    in_store(record)?.strip_prefix("M.")?;
+fn object_of(record: &RecordDetails) -> Option<ObjectInfo> {
+    key_within_store(record)?.strip_prefix("M.")?;
     serde_json::from_str(&record.text)
         .ok()
-        .filter(|object: &Object| !object.deleted && object.options["link"].is_null())
+        .filter(|object: &ObjectInfo| !object.deleted && object.options["link"].is_null())
 }
 
 #[derive(JsonSchema)]
@@ -119,7 +119,7 @@ async fn values(
                 name: object.name,
                 bytes: object.size,
             });
-            if file.is_some() || in_store(record).is_none() {
+            if file.is_some() || key_within_store(record).is_none() {
                 found.rows.retain(|older| older.record.key != record.key);
                 found
                     .rows
@@ -127,7 +127,7 @@ async fn values(
             }
         }
         found.next = Some(page.next_offset).filter(|next| *next <= page.high_watermark);
-        if found.next.is_none() || began.elapsed() > MAX_TIME {
+        if found.next.is_none() || began.elapsed() > MAX_SCAN_TIME {
             return Ok(Json(found));
         }
     }
@@ -158,7 +158,7 @@ async fn file(
         .first()
         .filter(|record| record.offset == offset)
         .and_then(object_of);
-    let Object { name, nuid, size, .. } = object.ok_or_else(|| {
+    let ObjectInfo { name, nuid, size, .. } = object.ok_or_else(|| {
         ApiError::new(
             StatusCode::NOT_FOUND,
             "There is no such file. It may have been replaced or deleted.",

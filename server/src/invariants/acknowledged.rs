@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use wiber_api::words::{grouped, list};
+use wiber_api::words::{group_digits, join_with_and};
 use wiber_protocol::{
     ids::RaftId,
     status::{NodeStatus, Role},
@@ -16,7 +16,7 @@ use wiber_protocol::{
 use super::{Outcome, has_entry, violation};
 
 /// Beyond this number of undecided claims, the oldest one is dropped without being counted.
-const OPEN_CLAIMS: usize = 64;
+const MAX_OPEN_CLAIMS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct CommitClaims {
@@ -37,11 +37,11 @@ struct CommitClaim {
 struct Voter {
     id: String,
     raft_id: RaftId,
-    disk: Disk,
+    disk: FlushState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Disk {
+enum FlushState {
     Unknown,
     /// The voter itself has reported that the entry is flushed.
     Flushed,
@@ -60,14 +60,14 @@ impl CommitClaims {
         {
             let facts = format!(
                 "{leader} committed entry {} in term {term}, but {} leads term {} with a log that ends at {}.",
-                grouped(*index),
+                group_digits(*index),
                 status.id,
                 status.term,
-                grouped(status.last_log_index)
+                group_digits(status.last_log_index)
             );
             return Err(violation(facts, &[leader, &status.id], Some(*index)));
         }
-        if let Some(claim) = before.and_then(|before| CommitClaim::of(before, status)) {
+        if let Some(claim) = before.and_then(|before| CommitClaim::from_reports(before, status)) {
             if self
                 .highest
                 .as_ref()
@@ -75,14 +75,14 @@ impl CommitClaims {
             {
                 self.highest = Some(claim.clone());
             }
-            if self.open.len() == OPEN_CLAIMS {
+            if self.open.len() == MAX_OPEN_CLAIMS {
                 self.open.pop_front();
             }
             self.open.push_back(claim);
         }
         let mut passed = 0;
         for mut claim in std::mem::take(&mut self.open) {
-            claim.learn(status);
+            claim.apply_voter_report(status);
             match claim.outcome()? {
                 0 => self.open.push_back(claim),
                 checks => passed += checks,
@@ -95,7 +95,7 @@ impl CommitClaims {
 impl CommitClaim {
     /// Returns a claim if the node has committed an entry of its own term since `before`. The claim refers to the voters
     /// that the node lists.
-    fn of(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
+    fn from_reports(before: &NodeStatus, status: &NodeStatus) -> Option<Self> {
         let audit = status.audit.filter(|audit| audit.voters_settled)?;
         let index = audit.commit_index;
         let has_led = (before.role, status.role, before.term) == (Role::Leader, Role::Leader, status.term);
@@ -110,7 +110,11 @@ impl CommitClaim {
             Voter {
                 id: member.id.clone(),
                 raft_id: member.raft_id,
-                disk: if is_late { Disk::Late } else { Disk::Unknown },
+                disk: if is_late {
+                    FlushState::Late
+                } else {
+                    FlushState::Unknown
+                },
             }
         });
         Some(Self {
@@ -121,34 +125,34 @@ impl CommitClaim {
         })
     }
 
-    fn learn(&mut self, status: &NodeStatus) {
+    fn apply_voter_report(&mut self, status: &NodeStatus) {
         let voter = self
             .voters
             .iter_mut()
-            .find(|voter| voter.raft_id == status.raft_id && voter.disk == Disk::Unknown);
+            .find(|voter| voter.raft_id == status.raft_id && voter.disk == FlushState::Unknown);
         let knows_commit = status.audit.is_some_and(|audit| audit.commit_index >= self.index);
         let Some(voter) = voter.filter(|_| knows_commit) else {
             return;
         };
         if status.flushed_index >= self.index {
-            voter.disk = Disk::Flushed;
+            voter.disk = FlushState::Flushed;
         } else if has_entry(status, self.index, self.term) {
-            voter.disk = Disk::Late;
+            voter.disk = FlushState::Late;
         }
     }
 
     fn outcome(&self) -> Outcome {
         let with = |disk| self.voters.iter().filter(move |voter| voter.disk == disk);
         let (voters, majority) = (self.voters.len(), self.voters.len() / 2 + 1);
-        if voters - with(Disk::Late).count() >= majority {
-            return Ok((with(Disk::Flushed).count() >= majority).into());
+        if voters - with(FlushState::Late).count() >= majority {
+            return Ok((with(FlushState::Flushed).count() >= majority).into());
         }
-        let late: Vec<&str> = with(Disk::Late).map(|voter| voter.id.as_str()).collect();
+        let late: Vec<&str> = with(FlushState::Late).map(|voter| voter.id.as_str()).collect();
         let facts = format!(
             "{} committed entry {} before {} had confirmed it on disk; {majority} of {voters} disks are needed.",
             self.leader,
-            grouped(self.index),
-            list(&late)
+            group_digits(self.index),
+            join_with_and(&late)
         );
         Err(violation(facts, &late, Some(self.index)))
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use wiber_api::words::grouped;
+use wiber_api::words::group_digits;
 use wiber_protocol::status::{EntryMark, NodeStatus};
 
 use super::{Outcome, has_entry, violation};
@@ -13,9 +13,9 @@ const ENTRIES_KEPT: usize = 4_096;
 
 /// The first report of each committed entry, and the nodes that have reported the entry.
 #[derive(Default)]
-pub(super) struct Committed(BTreeMap<u64, (EntryMark, Vec<String>)>);
+pub(super) struct CommittedEntries(BTreeMap<u64, (EntryMark, Vec<String>)>);
 
-impl Committed {
+impl CommittedEntries {
     pub(super) fn check(&mut self, status: &NodeStatus) -> Outcome {
         while self.0.len() > ENTRIES_KEPT {
             self.0.pop_first();
@@ -42,10 +42,10 @@ impl Committed {
             if first != mark {
                 let facts = format!(
                     "The committed entry {} has {} on {}, but {} on {}.",
-                    grouped(mark.index),
-                    described(first),
+                    group_digits(mark.index),
+                    describe_entry(first),
                     nodes[0],
-                    described(mark),
+                    describe_entry(mark),
                     status.id
                 );
                 return Err(violation(facts, &[&nodes[0], &status.id], Some(mark.index)));
@@ -59,7 +59,7 @@ impl Committed {
     }
 }
 
-fn described(mark: &EntryMark) -> String {
+fn describe_entry(mark: &EntryMark) -> String {
     format!(
         "term {} and checksum {:08x}",
         mark.term,

@@ -4,21 +4,21 @@
 
 use wiber_api::{
     invariants::Violation,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 use wiber_protocol::status::NodeStatus;
 
 use super::{Outcome, violation};
 
-pub(super) fn commit(before: &NodeStatus, now: &NodeStatus) -> Outcome {
+pub(super) fn check_commit_index(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     if now.commit_index >= before.commit_index {
         return Ok(1);
     }
     let facts = format!(
         "The commit index of {} fell from {} to {} without a restart.",
         now.id,
-        grouped(before.commit_index),
-        grouped(now.commit_index)
+        group_digits(before.commit_index),
+        group_digits(now.commit_index)
     );
     Err(violation(facts, &[&now.id], Some(before.commit_index)))
 }
@@ -26,7 +26,7 @@ pub(super) fn commit(before: &NodeStatus, now: &NodeStatus) -> Outcome {
 /// Checks that offsets have no gaps. Each stored record takes one offset. So the topics' newest offsets, added up,
 /// cannot rise by more than the number of new records. A smaller rise is no violation and does not count as a passed
 /// check: the other records may be in topics that are deleted or not listed.
-pub(super) fn offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
+pub(super) fn check_gapless_offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     let stored = now.record_count.saturating_sub(before.record_count);
     let (mut rise, mut in_new_topics, mut largest) = (0, 0, (0, ""));
     for topic in &now.topics {
@@ -48,15 +48,15 @@ pub(super) fn offsets(before: &NodeStatus, now: &NodeStatus) -> Outcome {
     let facts = format!(
         "{} stored {}, but its offsets rose by {}, most of all in the topic {}.",
         now.id,
-        counted(stored, "message", "messages"),
-        grouped(rise),
+        count_with_noun(stored, "message", "messages"),
+        group_digits(rise),
         largest.1
     );
     Err(violation(facts, &[&now.id], Some(now.applied_index)))
 }
 
 /// Two nodes that have applied the same entries must have given the same offsets.
-pub(super) fn same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), Violation> {
+pub(super) fn check_same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), Violation> {
     if (one.cluster_id, one.applied_index) != (other.cluster_id, other.applied_index) {
         return Ok(());
     }
@@ -66,11 +66,11 @@ pub(super) fn same_offsets(one: &NodeStatus, other: &NodeStatus) -> Result<(), V
         {
             let facts = format!(
                 "After entry {}, the topic {} ends at offset {} on {}, but at {} on {}.",
-                grouped(one.applied_index),
-                wiber_api::bidi::isolated(&topic.name),
-                grouped(topic.high_watermark),
+                group_digits(one.applied_index),
+                wiber_api::bidi::isolate_bidi(&topic.name),
+                group_digits(topic.high_watermark),
                 one.id,
-                grouped(offset),
+                group_digits(offset),
                 other.id
             );
             return Err(violation(facts, &[&one.id, &other.id], Some(one.applied_index)));

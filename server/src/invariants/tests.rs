@@ -10,7 +10,7 @@ use wiber_protocol::{
 use super::*;
 
 /// The report of a node with `index` committed entries of one record each. n1 leads term 1.
-fn at(node: u64, index: u64) -> NodeStatus {
+fn status_at(node: u64, index: u64) -> NodeStatus {
     let member = |id| MemberStatus {
         id: format!("n{id}"),
         raft_id: RaftId(id),
@@ -56,26 +56,26 @@ fn at(node: u64, index: u64) -> NodeStatus {
     }
 }
 
-fn but(mut status: NodeStatus, change: impl FnOnce(&mut NodeStatus)) -> NodeStatus {
+fn modified(mut status: NodeStatus, change: impl FnOnce(&mut NodeStatus)) -> NodeStatus {
     change(&mut status);
     status
 }
 
 fn feed(checker: &mut Checker, reports: &[NodeStatus]) -> Vec<String> {
-    let check = |status: &NodeStatus| checker.status(status.raft_id.0.try_into().unwrap(), status, 0);
+    let check = |status: &NodeStatus| checker.check_status(status.raft_id.0.try_into().unwrap(), status, 0);
     reports.iter().flat_map(check).collect()
 }
 
 /// Returns a checker that has seen all nodes at entry 5.
-fn running() -> Checker {
+fn running_checker() -> Checker {
     let mut checker = Checker::default();
-    feed(&mut checker, &[1, 2, 3, 1, 2, 3].map(|node| at(node, 5)));
+    feed(&mut checker, &[1, 2, 3, 1, 2, 3].map(|node| status_at(node, 5)));
     checker
 }
 
 #[track_caller]
-fn check(reports: &[NodeStatus], expected: &[Invariant]) {
-    let mut checker = running();
+fn check_violations(reports: &[NodeStatus], expected: &[Invariant]) {
+    let mut checker = running_checker();
     let alarms = feed(&mut checker, reports);
     let red = checker
         .report()
@@ -90,7 +90,7 @@ fn check(reports: &[NodeStatus], expected: &[Invariant]) {
     assert_eq!(alarms.len(), expected.len());
 }
 
-fn leads(status: NodeStatus, term: u64) -> NodeStatus {
+fn as_leader_of(status: NodeStatus, term: u64) -> NodeStatus {
     NodeStatus {
         role: Role::Leader,
         term,
@@ -109,87 +109,111 @@ fn only_what_was_compared_is_counted() {
             .collect::<Vec<_>>()
     };
     assert_eq!(counts(&Checker::default()), [0; 5]);
-    let mut checker = running();
-    feed(&mut checker, &[at(1, 8)]);
+    let mut checker = running_checker();
+    feed(&mut checker, &[status_at(1, 8)]);
     assert_eq!(counts(&checker), [3, 10, 1, 0, 3]);
-    feed(&mut checker, &[at(2, 8)]);
+    feed(&mut checker, &[status_at(2, 8)]);
     assert_eq!(counts(&checker), [3, 13, 2, 1, 6]);
 }
 
 #[test]
 fn two_leaders_contradict_each_other_only_in_one_term() {
-    check(&[leads(at(2, 5), 1), leads(at(2, 5), 1)], &[OneLeader]);
-    check(&[leads(at(2, 5), 2), at(1, 5)], &[]);
+    check_violations(
+        &[as_leader_of(status_at(2, 5), 1), as_leader_of(status_at(2, 5), 1)],
+        &[OneLeader],
+    );
+    check_violations(&[as_leader_of(status_at(2, 5), 2), status_at(1, 5)], &[]);
 }
 
 #[test]
 fn a_role_event_reveals_a_second_leader() {
     let json = r#"{"node":"n2","seq":1,"epoch":1,"lamport":1,"ts_us":1,"corrected_us":1,"kind":"role","term":1,"detail":"leads term 1"}"#;
-    let (mut checker, event) = (running(), serde_json::from_str(json).unwrap());
-    assert!(running().event(2, &event).is_some());
-    checker.disconnected(2);
-    assert_eq!(checker.event(2, &event), None);
+    let (mut checker, event) = (running_checker(), serde_json::from_str(json).unwrap());
+    assert!(running_checker().check_event(2, &event).is_some());
+    checker.on_disconnect(2);
+    assert_eq!(checker.check_event(2, &event), None);
 }
 
 #[test]
 fn only_committed_entries_must_be_equal() {
-    check(&[but(at(2, 5), |s| s.tail[2].checksum = Some(8))], &[EqualLogs]);
+    check_violations(
+        &[modified(status_at(2, 5), |s| s.tail[2].checksum = Some(8))],
+        &[EqualLogs],
+    );
     let stale = EntryMark {
         index: 6,
         ..EntryMark::default()
     };
-    let uncommitted = but(at(2, 5), |s| s.tail.push(stale));
-    let after_snapshot = but(at(2, 9), |s| (s.tail, s.flushed_index) = (vec![stale], 6));
-    let older_version = but(at(3, 9), |s| (s.audit, s.tail[0].checksum) = (None, None));
-    check(&[at(1, 9), uncommitted, after_snapshot, older_version], &[]);
+    let uncommitted = modified(status_at(2, 5), |s| s.tail.push(stale));
+    let after_snapshot = modified(status_at(2, 9), |s| (s.tail, s.flushed_index) = (vec![stale], 6));
+    let older_version = modified(status_at(3, 9), |s| (s.audit, s.tail[0].checksum) = (None, None));
+    check_violations(
+        &[status_at(1, 9), uncommitted, after_snapshot, older_version],
+        &[],
+    );
 }
 
 #[test]
 fn the_commit_index_may_fall_only_with_a_restart() {
-    check(&[at(2, 4)], &[CommitNeverBack]);
-    check(&[but(at(2, 4), |s| s.pid = 2)], &[]);
-    let mut checker = running();
-    checker.disconnected(2);
-    assert!(feed(&mut checker, &[at(2, 4), at(2, 3)]).is_empty());
+    check_violations(&[status_at(2, 4)], &[CommitNeverBack]);
+    check_violations(&[modified(status_at(2, 4), |s| s.pid = 2)], &[]);
+    let mut checker = running_checker();
+    checker.on_disconnect(2);
+    assert!(feed(&mut checker, &[status_at(2, 4), status_at(2, 3)]).is_empty());
 }
 
 #[test]
 fn a_commit_needs_a_majority_of_disks() {
-    let unflushed = |node| but(at(node, 9), |s| s.flushed_index = 5);
-    let alone = but(at(1, 9), |s| s.peers = at(1, 5).peers);
-    check(std::slice::from_ref(&alone), &[OnMajority]);
-    check(&[at(1, 9), unflushed(2), unflushed(3)], &[OnMajority]);
-    check(&[at(1, 9), leads(at(2, 5), 2)], &[OnMajority]);
+    let unflushed = |node| modified(status_at(node, 9), |s| s.flushed_index = 5);
+    let alone = modified(status_at(1, 9), |s| s.peers = status_at(1, 5).peers);
+    check_violations(std::slice::from_ref(&alone), &[OnMajority]);
+    check_violations(&[status_at(1, 9), unflushed(2), unflushed(3)], &[OnMajority]);
+    check_violations(
+        &[status_at(1, 9), as_leader_of(status_at(2, 5), 2)],
+        &[OnMajority],
+    );
     // These are no violations: a slow disk, outdated reports, and new voters.
-    check(&[unflushed(1), at(2, 9), at(3, 9)], &[]);
-    check(&[at(1, 9), at(2, 5), at(3, 6)], &[]);
-    check(
-        &[but(alone, |s| s.audit.as_mut().unwrap().voters_settled = false)],
+    check_violations(&[unflushed(1), status_at(2, 9), status_at(3, 9)], &[]);
+    check_violations(&[status_at(1, 9), status_at(2, 5), status_at(3, 6)], &[]);
+    check_violations(
+        &[modified(alone, |s| {
+            s.audit.as_mut().unwrap().voters_settled = false
+        })],
         &[],
     );
 }
 
 #[test]
 fn skipped_offsets_are_gaps_and_deleted_ones_are_not() {
-    let ends_at = |status, offset| but(status, |s| s.topics[0].high_watermark = offset);
-    check(&[ends_at(at(2, 6), 7)], &[GaplessOffsets]);
-    check(&[at(1, 7), ends_at(at(2, 7), 6)], &[GaplessOffsets]);
-    let purged = but(at(2, 6), |s| s.topics[0].log_start_offset = 7);
-    let deleted = but(at(2, 7), |s| s.topics.clear());
-    check(&[purged, deleted, at(2, 8), ends_at(at(2, 9), 1)], &[]);
+    let ends_at = |status, offset| modified(status, |s| s.topics[0].high_watermark = offset);
+    check_violations(&[ends_at(status_at(2, 6), 7)], &[GaplessOffsets]);
+    check_violations(&[status_at(1, 7), ends_at(status_at(2, 7), 6)], &[GaplessOffsets]);
+    let purged = modified(status_at(2, 6), |s| s.topics[0].log_start_offset = 7);
+    let deleted = modified(status_at(2, 7), |s| s.topics.clear());
+    check_violations(
+        &[purged, deleted, status_at(2, 8), ends_at(status_at(2, 9), 1)],
+        &[],
+    );
 }
 
 #[test]
 fn a_new_cluster_starts_without_the_facts_of_the_old_one() {
     let new = |status| {
-        but(status, |s| {
+        modified(status, |s| {
             (s.cluster_id, s.tail[0].checksum) = (Some(ClusterId(2)), Some(9));
         })
     };
-    check(&[new(leads(at(2, 1), 1)), at(1, 6), new(at(3, 1))], &[]);
-    let mut checker = running();
-    assert_eq!(feed(&mut checker, &[at(2, 4)]).len(), 1);
-    feed(&mut checker, &[1, 2, 3].map(|node| new(at(node, 1))));
+    check_violations(
+        &[
+            new(as_leader_of(status_at(2, 1), 1)),
+            status_at(1, 6),
+            new(status_at(3, 1)),
+        ],
+        &[],
+    );
+    let mut checker = running_checker();
+    assert_eq!(feed(&mut checker, &[status_at(2, 4)]).len(), 1);
+    feed(&mut checker, &[1, 2, 3].map(|node| new(status_at(node, 1))));
     assert!(
         checker
             .report()
@@ -205,7 +229,7 @@ async fn a_violation_becomes_an_alarm_in_the_view() {
     let config = wiber_protocol::config::ConfigFile::parse_bytes(yaml, "cluster.yaml").unwrap();
     let cluster = crate::cluster::Cluster::new(&config.cluster());
     for index in [5, 5, 4] {
-        cluster.status(0, at(1, index));
+        cluster.update_status(0, status_at(1, index));
     }
     let is_listed = || {
         cluster

@@ -53,7 +53,7 @@ impl Write for LineWriter<'_> {
 pub(super) fn start() -> io::Result<(Writers, Output<Vec<u8>>)> {
     let output = Output::start("log", |lines: Vec<Vec<u8>>, dropped| {
         // The queue has just been emptied, so it has room for the report.
-        report(dropped);
+        report_dropped_lines(dropped);
         for line in lines {
             // Ignore a write error, because logging it would go to the same closed output, and fail again.
             drop(io::stderr().write_all(&line));
@@ -63,7 +63,7 @@ pub(super) fn start() -> io::Result<(Writers, Output<Vec<u8>>)> {
     Ok((Writers(output.queue()), output))
 }
 
-fn report(LineCount { lines, audit_lines }: LineCount) {
+fn report_dropped_lines(LineCount { lines, audit_lines }: LineCount) {
     if lines > 0 {
         tracing::warn!(lines, "log lines were dropped because this output was too slow");
     }

@@ -19,7 +19,7 @@ macro_rules! arguments {
             let arguments = json!({
                 $(stringify!($argument): argument(operation, |all: api::$name| all.$argument, $text)),+
             });
-            operation.body("application/json", &object_of(&arguments));
+            operation.set_body("application/json", &object_schema(&arguments));
         }
     };
 }
@@ -28,7 +28,7 @@ impl Routes<GatewayState> {
     fn server_fn<F: ServerFn<Output: JsonSchema>>(self, role: UserRole, summary: &'static str) -> Self {
         self.declare(role, &format!("POST {}", F::PATH))
             .summary(&F::PATH.trim_start_matches("/api/").replace('/', "_"), summary)
-            .with(Json::<F::Output>::describe)
+            .with_description_part(Json::<F::Output>::describe)
     }
 }
 
@@ -38,7 +38,7 @@ fn argument<F, T: JsonSchema>(operation: &mut Operation<'_>, _: fn(F) -> T, text
     schema
 }
 
-fn object_of(arguments: &Value) -> Value {
+fn object_schema(arguments: &Value) -> Value {
     let required = schemas::entries(arguments).filter(|(_, schema)| schema["type"][1] != "null");
     let required: Vec<_> = required.map(|(name, _)| name).collect();
     json!({"type": "object", "properties": arguments, "required": required})
@@ -50,19 +50,19 @@ pub(super) fn functions() -> Routes<GatewayState> {
         .details("Nodes that the gateway could not start again keep running.")
         .errors(&[400, 422])
         .server_fn::<api::AddMember>(Operate, "Add a member")
-        .with(arguments!(AddMember {
+        .with_description_part(arguments!(AddMember {
             id: "The name of the new member.",
             replaces: "A member to remove in the same step.",
         }))
         .details("Answers when the new member has copied the log.")
         .errors(&[404, 409])
         .server_fn::<api::RemoveMember>(Operate, "Remove a member")
-        .with(arguments!(RemoveMember {
+        .with_description_part(arguments!(RemoveMember {
             id: "The name of the member. Its process keeps running."
         }))
         .errors(&[404, 409])
         .server_fn::<api::InjectClockFault>(Operate, "Inject a clock fault")
-        .with(arguments!(InjectClockFault {
+        .with_description_part(arguments!(InjectClockFault {
             node: "The name of a node that runs with `--allow-faults`.",
             skew_ms: "How far the clock is ahead, in milliseconds. At most ten days in either direction.",
             drift_ppm: "How much faster the clock runs, from -1,000 to 1,000 parts per million.",
@@ -73,13 +73,13 @@ pub(super) fn functions() -> Routes<GatewayState> {
         .server_fn::<api::StartCluster>(Operate, "Start all nodes")
         .errors(&[422])
         .server_fn::<api::ActOnNode>(Operate, "Start or stop a node")
-        .with(arguments!(ActOnNode {
+        .with_description_part(arguments!(ActOnNode {
             node: "The name of the node.",
             action: "What to do with the node."
         }))
         .errors(&[404])
         .server_fn::<api::Publish>(Publish, "Publish a line")
-        .with(arguments!(Publish {
+        .with_description_part(arguments!(Publish {
             convo: "The topic of the conversation.",
             message: "One line of text.",
             sender: "A name to put before the text.",
@@ -88,7 +88,7 @@ pub(super) fn functions() -> Routes<GatewayState> {
         }))
         .errors(&[409, 507])
         .server_fn::<api::ReadHistory>(Publish, "Read a conversation")
-        .with(arguments!(ReadHistory {
+        .with_description_part(arguments!(ReadHistory {
             convo: "The topic of the conversation.",
             count: "How many of the newest messages to return.",
         }))
@@ -110,7 +110,7 @@ pub(super) fn pages() -> Routes<GatewayState> {
             .declare(Look, &format!("GET {}", page.path()))
             .summary(&format!("page_{}", name.unwrap_or("cluster")), "Show a page")
             .errors(&[404])
-            .with(describe_page);
+            .with_description_part(describe_page);
     }
     routes
 }

@@ -13,12 +13,12 @@ const INTRODUCTION: &str = "Publish and read messages, and control the nodes of 
     A name is one part of a path, so write `/` as `%2F`. The length of a name is counted in bytes of UTF-8.";
 
 /// The constants that the comments of described types link to. The document shows their values instead.
-const CONSTANTS: [(&str, usize); 8] = [
+const LINKED_CONSTANTS: [(&str, usize); 8] = [
     ("crate::tail::MAX_TAIL_LINES", crate::tail::MAX_TAIL_LINES),
     ("wiber_api::service::HISTORY_LIMIT", HISTORY_LIMIT),
     ("MAX_CLUSTER_EVENTS", view::MAX_CLUSTER_EVENTS),
-    ("TRACE_EVENTS", view::TRACE_EVENTS),
-    ("TRACE_BEATS", view::TRACE_BEATS),
+    ("TRACE_EVENTS", view::MAX_TRACE_EVENTS),
+    ("TRACE_BEATS", view::MAX_REPEATED_TRACE_EVENTS),
     ("TAIL_ENTRIES", status::TAIL_ENTRIES),
     ("STATUS_TOPICS", status::STATUS_TOPICS),
     ("STATUS_GROUPS", status::STATUS_GROUPS),
@@ -27,7 +27,7 @@ const CONSTANTS: [(&str, usize); 8] = [
 /// Returns the document for `routes`.
 pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
     let mut settings = SchemaSettings::draft2019_09();
-    schemas::LOCATION.clone_into(&mut settings.definitions_path);
+    schemas::SCHEMAS_PATH.clone_into(&mut settings.definitions_path);
     let mut generator = settings.into_generator();
     let mut paths = json!({});
     for route in routes {
@@ -56,7 +56,7 @@ pub(super) fn document(routes: &[Route], security: &Security<'_>) -> Value {
 fn resolve_links(value: &mut Value) {
     match value {
         Value::String(text) if text.contains("[`") => {
-            for (name, number) in CONSTANTS {
+            for (name, number) in LINKED_CONSTANTS {
                 *text = text.replace(&format!("[`{name}`]"), &number.to_string());
             }
             *text = text

@@ -53,8 +53,8 @@ impl<'a> Operation<'a> {
         } else if !route.details.is_empty() {
             operation.json["description"] = route.details.into();
         }
-        operation.errors(&COMMON_ERRORS);
-        operation.errors(route.errors);
+        operation.add_errors(&COMMON_ERRORS);
+        operation.add_errors(route.errors);
         for part in &route.parts {
             part(&mut operation);
         }
@@ -93,10 +93,10 @@ impl<'a> Operation<'a> {
         if !required.is_empty() {
             object["required"] = required.into();
         }
-        self.body("application/json", &object);
+        self.set_body("application/json", &object);
     }
 
-    pub(crate) fn errors(&mut self, statuses: &[u16]) {
+    pub(crate) fn add_errors(&mut self, statuses: &[u16]) {
         let name = if self.route.path.starts_with("/api/") {
             "Error"
         } else {
@@ -104,8 +104,8 @@ impl<'a> Operation<'a> {
         };
         for status in statuses {
             self.json["responses"][status.to_string()] = json!({
-                "description": ErrorKind::of(*status).meaning,
-                "content": {"application/json": {"schema": {"$ref": format!("{}{name}", schemas::LOCATION)}}},
+                "description": ErrorKind::from_status(*status).meaning,
+                "content": {"application/json": {"schema": {"$ref": format!("{}{name}", schemas::SCHEMAS_PATH)}}},
             });
         }
     }
@@ -129,30 +129,30 @@ impl<'a> Operation<'a> {
         schema
     }
 
-    pub(crate) fn body(&mut self, media_type: &str, schema: &Value) {
+    pub(crate) fn set_body(&mut self, media_type: &str, schema: &Value) {
         let required = schema.get("required").is_some();
         self.json["requestBody"] = json!({"required": required, "content": {media_type: {"schema": schema}}});
-        self.errors(&[400, 413, 422]);
+        self.add_errors(&[400, 413, 422]);
     }
 
-    pub(crate) fn answer(&mut self, media_type: &str, schema: &Value) {
+    pub(crate) fn add_answer(&mut self, media_type: &str, schema: &Value) {
         let answer = &mut self.json["responses"]["200"];
         answer["description"] = "Success.".into();
         answer["content"] = json!({media_type: {"schema": schema}});
     }
 
     /// Describes an answer whose body is not meant for programs.
-    pub(crate) fn status(&mut self, status: u16, description: &str) {
+    pub(crate) fn add_status(&mut self, status: u16, description: &str) {
         self.json["responses"][status.to_string()] = json!({"description": description});
     }
 
-    pub(crate) fn answer_header<T: JsonSchema>(&mut self, name: &str) {
+    pub(crate) fn add_answer_header<T: JsonSchema>(&mut self, name: &str) {
         self.json["responses"]["200"]["headers"][name] =
             json!({"required": true, "schema": self.schema::<T>()});
     }
 
     /// Describes the frames of a WebSocket. They go into an extension field, because OpenAPI has no field for them.
-    pub(super) fn frames(&mut self, schema: &Value) {
+    pub(super) fn set_frame_schema(&mut self, schema: &Value) {
         self.json["responses"]["101"] = json!({"description": "The WebSocket is open.", "x-frames": schema});
     }
 }
@@ -170,27 +170,27 @@ impl<T: FromParams + JsonSchema> Describe for QueryOf<T> {
                 .parameters
                 .push(json!({"name": name, "in": "query", "description": description, "schema": schema}));
         }
-        operation.errors(&[422]);
+        operation.add_errors(&[422]);
     }
 }
 
 impl<T> Describe for PathOf<T> {
     fn describe(operation: &mut Operation<'_>) {
         // A path with an empty variable matches no route, and gets 404.
-        operation.errors(&[404, 422]);
+        operation.add_errors(&[404, 422]);
     }
 }
 
 impl<T: JsonSchema> Describe for Json<T> {
     fn describe(operation: &mut Operation<'_>) {
         let schema = operation.schema::<T>();
-        operation.answer("application/json", &schema);
+        operation.add_answer("application/json", &schema);
     }
 }
 
 impl Describe for Html<String> {
     fn describe(operation: &mut Operation<'_>) {
-        operation.answer("text/html", &json!({"type": "string"}));
+        operation.add_answer("text/html", &json!({"type": "string"}));
     }
 }
 

@@ -5,7 +5,7 @@ use wiber_app::theme::BEFORE_PAINT;
 
 use super::{
     Route, Section,
-    schemas::{LOCATION, entries},
+    schemas::{SCHEMAS_PATH, entries},
 };
 use crate::request::ErrorKind;
 
@@ -31,8 +31,8 @@ pub(super) fn page(content: &str, nonce: &str) -> String {
 /// Returns the table of contents, the routes in the order of their registration, the errors and the types.
 pub(super) fn content(routes: &[Route], document: &Value) -> String {
     let of = |section| routes.iter().filter(move |route| route.section == section);
-    let contents = each(Section::ALL, |section| {
-        let links = each(of(section), |route| {
+    let contents = render_each(Section::ALL, |section| {
+        let links = render_each(of(section), |route| {
             let label = match section {
                 Section::Dashboard => &route.path,
                 Section::Functions => route.id.trim_start_matches("fn_"),
@@ -42,15 +42,15 @@ pub(super) fn content(routes: &[Route], document: &Value) -> String {
         });
         format!("<b>{}</b>{links}", section.title())
     });
-    let sections = each(Section::ALL, |section| {
-        let articles = each(of(section), |route| operation(route, document));
+    let sections = render_each(Section::ALL, |section| {
+        let articles = render_each(of(section), |route| render_operation(route, document));
         format!(
             "<section><h2>{}</h2><p>{}</p>{articles}</section>",
             section.title(),
-            prose(section.purpose())
+            text_to_html(section.purpose())
         )
     });
-    let errors = each(
+    let errors = render_each(
         ErrorKind::ALL,
         |ErrorKind {
              status,
@@ -59,15 +59,15 @@ pub(super) fn content(routes: &[Route], document: &Value) -> String {
          }| {
             format!(
                 "<tr id='status-{status}'><th>{status}</th><td><code>{code}</code></td><td>{}</td></tr>",
-                prose(meaning)
+                text_to_html(meaning)
             )
         },
     );
-    let types = each(entries(&document["components"]["schemas"]), |(name, schema)| {
+    let types = render_each(entries(&document["components"]["schemas"]), |(name, schema)| {
         format!(
             "<article id='{name}'><h3>{name}</h3><p>{}</p>{}</article>",
             description(schema),
-            fields(schema)
+            render_fields(schema)
         )
     });
     format!(
@@ -81,9 +81,9 @@ pub(super) fn content(routes: &[Route], document: &Value) -> String {
     )
 }
 
-fn operation(route: &Route, document: &Value) -> String {
+fn render_operation(route: &Route, document: &Value) -> String {
     let operation = &document["paths"][&route.path][route.method.as_str().to_lowercase()];
-    let parameters = table(&each(items(&operation["parameters"]), |parameter| {
+    let parameters = table(&render_each(items(&operation["parameters"]), |parameter| {
         row(
             text(&parameter["name"]),
             parameter["required"] == true,
@@ -96,16 +96,16 @@ fn operation(route: &Route, document: &Value) -> String {
     let parts = [
         ("Role", escape(text(&operation["security"][0]["bearer"][0]))),
         ("Parameters", parameters),
-        ("Body", body(&operation["requestBody"], document)),
+        ("Body", render_body(&operation["requestBody"], document)),
         ("Answer", description(&answers["303"])),
-        ("Answer", body(&answers["200"], document)),
+        ("Answer", render_body(&answers["200"], document)),
         (
             "Frames",
             answers["101"].get("x-frames").map(type_name).unwrap_or_default(),
         ),
         (
             "Errors",
-            each(errors, |(status, _)| {
+            render_each(errors, |(status, _)| {
                 format!("<a class='num' href='#status-{status}'>{status}</a> ")
             }),
         ),
@@ -118,19 +118,19 @@ fn operation(route: &Route, document: &Value) -> String {
         route.method,
         escape(&route.path),
         description(operation),
-        each(parts, |(title, html)| format!("<dt>{title}</dt><dd>{html}</dd>"))
+        render_each(parts, |(title, html)| format!("<dt>{title}</dt><dd>{html}</dd>"))
     )
 }
 
 /// Renders the body of a request or of an answer.
-fn body(body: &Value, document: &Value) -> String {
-    each(entries(&body["content"]), |(media_type, content)| {
+fn render_body(body: &Value, document: &Value) -> String {
+    render_each(entries(&body["content"]), |(media_type, content)| {
         let schema = &content["schema"];
         let named = text(&schema["$ref"])
             .strip_prefix('#')
             .and_then(|pointer| document.pointer(pointer));
         match named.unwrap_or(schema) {
-            object if object["type"] == "object" => fields(object),
+            object if object["type"] == "object" => render_fields(object),
             list if list["type"] == "array" => type_name(list),
             _ => format!("<code>{media_type}</code>"),
         }
@@ -138,12 +138,12 @@ fn body(body: &Value, document: &Value) -> String {
 }
 
 /// Renders the keys of an object, or the variants of an enum.
-fn fields(schema: &Value) -> String {
+fn render_fields(schema: &Value) -> String {
     if let Some(variants) = schema.get("oneOf") {
-        return each(items(variants), |variant| {
+        return render_each(items(variants), |variant| {
             format!(
                 "<div class='variant'>{} <span class='q'>{}</span></div>",
-                fields(variant),
+                render_fields(variant),
                 description(variant)
             )
         });
@@ -154,7 +154,7 @@ fn fields(schema: &Value) -> String {
     let mut keys: Vec<_> = entries(&schema["properties"]).collect();
     // The tag of a variant comes first.
     keys.sort_by_key(|(_, field)| field.get("enum").is_none());
-    table(&each(keys, |(name, field)| {
+    table(&render_each(keys, |(name, field)| {
         let is_required = items(&schema["required"]).any(|required| required == name);
         row(name, is_required, field, &description(field))
     }))
@@ -179,7 +179,7 @@ fn row(name: &str, is_required: bool, schema: &Value, description: &str) -> Stri
 
 fn type_name(schema: &Value) -> String {
     let either = |list, name: fn(&Value) -> String| items(list).map(name).collect::<Vec<_>>().join(" or ");
-    if let Some(name) = text(&schema["$ref"]).strip_prefix(LOCATION) {
+    if let Some(name) = text(&schema["$ref"]).strip_prefix(SCHEMAS_PATH) {
         format!("<a href='#{name}'>{name}</a>")
     } else if let Some(choices) = schema.get("anyOf") {
         either(choices, type_name)
@@ -199,12 +199,12 @@ fn type_name(schema: &Value) -> String {
 }
 
 fn description(of: &Value) -> String {
-    prose(text(&of["description"]))
+    text_to_html(text(&of["description"]))
 }
 
 /// Converts a text with code between backticks to HTML.
-fn prose(text: &str) -> String {
-    each(text.split('`').enumerate(), |(at, part)| match at % 2 {
+fn text_to_html(text: &str) -> String {
+    render_each(text.split('`').enumerate(), |(at, part)| match at % 2 {
         0 => escape(part),
         _ => format!("<code>{}</code>", escape(part)),
     })
@@ -216,7 +216,7 @@ fn escape(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-fn each<T>(values: impl IntoIterator<Item = T>, render: impl FnMut(T) -> String) -> String {
+fn render_each<T>(values: impl IntoIterator<Item = T>, render: impl FnMut(T) -> String) -> String {
     values.into_iter().map(render).collect()
 }
 

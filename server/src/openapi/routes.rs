@@ -51,7 +51,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     }
 
     fn add<H: Endpoint<T, A, S>, T: 'static, A>(self, role: UserRole, request: &str, handler: H) -> Self {
-        let mut routes = self.declare(role, request).with(H::describe);
+        let mut routes = self.declare(role, request).with_description_part(H::describe);
         let Route { method, path, .. } = routes.last().clone();
         let method = MethodFilter::try_from(method).expect("routes have standard methods");
         routes.router = routes.router.route(&path, on(method, handler));
@@ -124,14 +124,14 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 
     /// Describes a WebSocket that sends frames of type `T`.
     pub(crate) fn frames<T: JsonSchema>(self) -> Self {
-        self.with(|operation| {
+        self.with_description_part(|operation| {
             let schema = operation.schema::<T>();
-            operation.frames(&schema);
+            operation.set_frame_schema(&schema);
         })
     }
 
     /// Adds a part of the description that the handler's signature does not show.
-    pub(crate) fn with(mut self, part: fn(&mut Operation<'_>)) -> Self {
+    pub(crate) fn with_description_part(mut self, part: fn(&mut Operation<'_>)) -> Self {
         self.last().parts.push(part);
         self
     }

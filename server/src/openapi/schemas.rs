@@ -9,17 +9,17 @@ use wiber_protocol::{
 };
 
 /// The place of named schemas in the document.
-pub(super) const LOCATION: &str = "#/components/schemas/";
+pub(super) const SCHEMAS_PATH: &str = "#/components/schemas/";
 
 /// The schema of a name of at most `MAX_BYTES`, without white space and control characters.
-pub(crate) struct Word<const MAX_BYTES: usize>;
-pub(crate) type TopicName = Word<MAX_TOPIC_BYTES>;
-pub(crate) type GroupName = Word<MAX_GROUP_BYTES>;
-pub(crate) type MessageId = Word<MAX_ID_BYTES>;
+pub(crate) struct NameSchema<const MAX_BYTES: usize>;
+pub(crate) type TopicName = NameSchema<MAX_TOPIC_BYTES>;
+pub(crate) type GroupName = NameSchema<MAX_GROUP_BYTES>;
+pub(crate) type MessageId = NameSchema<MAX_ID_BYTES>;
 /// In the list of all schedules, a name can be `<queue>/<name>`.
-pub(crate) type ScheduleName = Word<{ MAX_TOPIC_BYTES + 1 + wiber_protocol::schedule::MAX_NAME_BYTES }>;
+pub(crate) type ScheduleName = NameSchema<{ MAX_TOPIC_BYTES + 1 + wiber_protocol::schedule::MAX_NAME_BYTES }>;
 
-impl<const MAX_BYTES: usize> JsonSchema for Word<MAX_BYTES> {
+impl<const MAX_BYTES: usize> JsonSchema for NameSchema<MAX_BYTES> {
     fn is_referenceable() -> bool {
         false
     }

@@ -46,22 +46,24 @@ pub(super) fn login_routes() -> Routes<GatewayState> {
     Routes::new(Section::Login)
         .declare(UserRole::Look, "GET /login")
         .summary("page_login", "Show the login page")
-        .with(Html::<String>::describe)
+        .with_description_part(Html::<String>::describe)
         .declare(UserRole::Look, "POST /login")
         .summary("log_in", "Log in")
-        .with(|operation| {
+        .with_description_part(|operation| {
             let fields = json!({
                 "token": {"type": "string", "description": "A token, or a link that contains one."},
                 "next": {"type": "string", "description": "The path to open afterwards."},
             });
             let form = json!({"type": "object", "required": ["token"], "properties": fields});
-            operation.body("application/x-www-form-urlencoded", &form);
-            operation.status(303, "Sets the cookie and redirects to `next`.");
+            operation.set_body("application/x-www-form-urlencoded", &form);
+            operation.add_status(303, "Sets the cookie and redirects to `next`.");
             for status in [401, 413] {
-                operation.status(status, "The login page, with the reason.");
+                operation.add_status(status, "The login page, with the reason.");
             }
         })
         .declare(UserRole::Look, "POST /logout")
         .summary("log_out", "Log out")
-        .with(|operation| operation.status(303, "Deletes the cookie and redirects to the dashboard."))
+        .with_description_part(|operation| {
+            operation.add_status(303, "Deletes the cookie and redirects to the dashboard.")
+        })
 }

@@ -18,19 +18,19 @@ use tokio::time::Instant;
 use wiber_protocol::people::MAX_RELAYED_BYTES;
 
 /// An idle gateway sends an empty frame after this time.
-pub(super) const BEAT: Duration = Duration::from_secs(1);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Another gateway's presence entries (seats) expire when it has been silent for this long.
-const SILENCE: Duration = Duration::from_secs(8);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 /// No further change is added to a frame of this size. The other half of `MAX_RELAYED_BYTES` leaves room for the frame's
 /// last change and its header.
 const FRAME_BYTES: usize = MAX_RELAYED_BYTES / 2;
 /// Maximum number of gateways that one frame asks for a full list of their presence entries. Further gateways are asked
 /// later.
-const MAX_WANTED: usize = 64;
+const MAX_LISTING_REQUESTS: usize = 64;
 /// Maximum size of the unsent changes. Beyond it they are dropped, and the other gateways ask for a listing.
 const MAX_UNSENT_BYTES: usize = 8 << 20;
 /// Typing events are dropped while this many bytes of changes or notices wait, because they would arrive too late.
-const BUSY_BYTES: usize = 1 << 20;
+const TYPING_DROP_THRESHOLD_BYTES: usize = 1 << 20;
 /// Maximum size of the waiting notices, and of the seats of one other gateway. Further ones are left out, with a warning.
 const MAX_KEPT_BYTES: usize = 128 << 20;
 /// The estimated size of a seat in the maps, without its texts.
@@ -38,7 +38,7 @@ const SEAT_BYTES: usize = 300;
 
 /// One socket of a user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Who {
+pub(crate) struct SocketIdentity {
     pub user: String,
     pub client: String,
     /// The token's claim `info`, as JSON.
@@ -50,11 +50,11 @@ pub(crate) struct Who {
 #[derive(Clone)]
 pub(super) struct Seat {
     pub channel: Arc<str>,
-    pub who: Arc<Who>,
+    pub who: Arc<SocketIdentity>,
 }
 
 impl Seat {
-    fn new(channel: &str, who: impl Into<Arc<Who>>) -> Self {
+    fn new(channel: &str, who: impl Into<Arc<SocketIdentity>>) -> Self {
         Self {
             channel: channel.into(),
             who: who.into(),
@@ -62,12 +62,12 @@ impl Seat {
     }
 
     fn bytes(&self) -> usize {
-        let Who { user, client, info } = &*self.who;
+        let SocketIdentity { user, client, info } = &*self.who;
         SEAT_BYTES + self.channel.len() + user.len() + client.len() + info.as_ref().map_or(0, String::len)
     }
 
-    fn joining(&self, number: u64) -> Change {
-        Change::Join(number, self.channel.to_string(), Who::clone(&self.who))
+    fn to_join_change(&self, number: u64) -> Change {
+        Change::Join(number, self.channel.to_string(), SocketIdentity::clone(&self.who))
     }
 }
 
@@ -91,10 +91,10 @@ pub(super) struct Frame {
 #[serde(rename_all = "snake_case")]
 enum Change {
     /// The number of a seat, its channel and its socket.
-    Join(u64, String, Who),
+    Join(u64, String, SocketIdentity),
     Leave(u64),
     /// The channel, the socket and its data.
-    Typing(String, Who, String),
+    Typing(String, SocketIdentity, String),
     /// Begins a listing. A `Join` for each of the sender's seats follows before the listing ends.
     BeginListing,
     EndListing,
@@ -132,7 +132,7 @@ struct Peer {
 #[derive(Default)]
 struct Channels {
     /// The key is the channel, the gateway and the number of the seat.
-    seats: BTreeMap<(Arc<str>, u64, u64), Arc<Who>>,
+    seats: BTreeMap<(Arc<str>, u64, u64), Arc<SocketIdentity>>,
     notices: Vec<(Seat, NoticeKind)>,
     notice_bytes: usize,
     has_warned: bool,
@@ -142,22 +142,22 @@ impl Channels {
     fn add(&mut self, gateway: u64, number: u64, seat: Seat) {
         self.seats
             .insert((seat.channel.clone(), gateway, number), seat.who.clone());
-        self.tell(seat, NoticeKind::Join);
+        self.queue_notice(seat, NoticeKind::Join);
     }
 
     fn remove(&mut self, gateway: u64, number: u64, seat: Seat) {
         self.seats.remove(&(seat.channel.clone(), gateway, number));
-        self.tell(seat, NoticeKind::Leave);
+        self.queue_notice(seat, NoticeKind::Leave);
     }
 
     fn typing(&mut self, seat: Seat, data: String) {
-        if self.notice_bytes < BUSY_BYTES {
+        if self.notice_bytes < TYPING_DROP_THRESHOLD_BYTES {
             self.notice_bytes += data.len();
-            self.tell(seat, NoticeKind::Typing(data));
+            self.queue_notice(seat, NoticeKind::Typing(data));
         }
     }
 
-    fn tell(&mut self, seat: Seat, kind: NoticeKind) {
+    fn queue_notice(&mut self, seat: Seat, kind: NoticeKind) {
         if self.has_room(self.notice_bytes) {
             self.notice_bytes += seat.bytes();
             self.notices.push((seat, kind));
@@ -236,10 +236,10 @@ impl Presence {
     }
 
     /// Adds a seat, and returns its number.
-    pub(super) fn join(&mut self, channel: &str, who: &Arc<Who>) -> u64 {
+    pub(super) fn join(&mut self, channel: &str, who: &Arc<SocketIdentity>) -> u64 {
         self.last_seat += 1;
         let (number, seat) = (self.last_seat, Seat::new(channel, who.clone()));
-        self.send(|| seat.joining(number));
+        self.send(|| seat.to_join_change(number));
         self.own.insert(number, seat.clone());
         self.channels.add(self.gateway, number, seat);
         number
@@ -252,15 +252,15 @@ impl Presence {
         }
     }
 
-    pub(super) fn typing(&mut self, channel: &str, who: &Arc<Who>, data: &str) {
-        if self.unsent_bytes < BUSY_BYTES {
-            self.send(|| Change::Typing(channel.to_owned(), Who::clone(who), data.to_owned()));
+    pub(super) fn typing(&mut self, channel: &str, who: &Arc<SocketIdentity>, data: &str) {
+        if self.unsent_bytes < TYPING_DROP_THRESHOLD_BYTES {
+            self.send(|| Change::Typing(channel.to_owned(), SocketIdentity::clone(who), data.to_owned()));
         }
         self.channels
             .typing(Seat::new(channel, who.clone()), data.to_owned());
     }
 
-    pub(super) fn of(&self, channel: &str) -> Vec<Arc<Who>> {
+    pub(super) fn present_in(&self, channel: &str) -> Vec<Arc<SocketIdentity>> {
         let channel = Arc::<str>::from(channel);
         let seats = self
             .channels
@@ -295,7 +295,7 @@ impl Presence {
         let next = self.own.range(self.listed? + 1..).next();
         self.listed = next.map(|(number, _)| *number);
         Some(
-            next.map_or(Change::EndListing, |(number, seat)| seat.joining(*number))
+            next.map_or(Change::EndListing, |(number, seat)| seat.to_join_change(*number))
                 .json(),
         )
     }
@@ -311,12 +311,15 @@ impl Presence {
         if changes.is_empty() && self.next_beat.is_some_and(|due| now < due) {
             return None;
         }
-        (self.next_beat, self.last_frame) = (Some(now + BEAT), self.last_frame + 1);
+        (self.next_beat, self.last_frame) = (Some(now + HEARTBEAT_INTERVAL), self.last_frame + 1);
         let incomplete = self
             .peers
             .iter()
             .filter(|(_, peer)| peer.knowledge == Completeness::Incomplete);
-        let wants: serde_json::Value = incomplete.map(|(gateway, _)| *gateway).take(MAX_WANTED).collect();
+        let wants: serde_json::Value = incomplete
+            .map(|(gateway, _)| *gateway)
+            .take(MAX_LISTING_REQUESTS)
+            .collect();
         Some(format!(
             r#"{{"gateway":{},"number":{},"wants":{wants},"changes":[{changes}]}}"#,
             self.gateway, self.last_frame
@@ -356,7 +359,10 @@ impl Presence {
     }
 
     pub(super) fn forget_silent(&mut self, now: Instant) {
-        for (gateway, peer) in self.peers.extract_if(.., |_, peer| now > peer.heard + SILENCE) {
+        for (gateway, peer) in self
+            .peers
+            .extract_if(.., |_, peer| now > peer.heard + SILENCE_TIMEOUT)
+        {
             for (number, (seat, _)) in peer.seats {
                 self.channels.remove(gateway, number, seat);
             }

@@ -21,7 +21,7 @@ impl Https {
                 .map(|new| *shared.write() = new)
                 .map_err(|error| error.to_string())
         };
-        wiber_net::files::follow(move || paths.clone(), apply, |text| tracing::warn!("{text}"))?;
+        wiber_net::files::watch_files(move || paths.clone(), apply, |text| tracing::warn!("{text}"))?;
         Ok(https)
     }
 

@@ -10,7 +10,7 @@ use wiber_api::role::UserRole;
 use wiber_telemetry::audit::{Actor, Audit, Outcome};
 
 use super::{
-    sessions::{Sessions, name_of},
+    sessions::{Sessions, session_name},
     token_file::{TokenError, TokenFile},
 };
 
@@ -91,7 +91,7 @@ impl Keyring {
         self.keys.read().iter().find_map(|(&role, key)| {
             let revoked = self
                 .sessions
-                .find(&name_of(cookie, role, &key.token), &key.grant.revoked)?;
+                .find(&session_name(cookie, role, &key.token), &key.grant.revoked)?;
             Some(Grant { role, revoked })
         })
     }
@@ -103,7 +103,11 @@ impl Keyring {
             .keys
             .read()
             .iter()
-            .flat_map(|(role, key)| cookies.iter().map(|cookie| name_of(cookie, *role, &key.token)))
+            .flat_map(|(role, key)| {
+                cookies
+                    .iter()
+                    .map(|cookie| session_name(cookie, *role, &key.token))
+            })
             .collect();
         for name in names {
             self.sessions.end(&name);
@@ -124,7 +128,7 @@ impl Keyring {
 
     /// Reads the files again. A role whose file is missing or invalid has no token.
     fn reload(&self) {
-        self.sessions.review();
+        self.sessions.end_expired_sessions();
         for role in UserRole::ALL {
             let read = TokenFile::new(&self.data_root, role).read();
             // Keep the old token after an I/O error, which may be temporary. The exception is a denied permission: the

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_api::role::UserRole;
 
 /// How long a browser stays logged in.
-pub(crate) const SESSION_TIME: Duration = Duration::from_hours(30 * 24);
+pub(crate) const SESSION_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// At this number of sessions of one role, a login ends the oldest.
 const MAX_SESSIONS: usize = 1_000;
 
@@ -37,7 +37,7 @@ fn now_s() -> u64 {
 }
 
 /// Returns the name of the session with this cookie.
-pub(super) fn name_of(cookie: &str, role: UserRole, token: &str) -> String {
+pub(super) fn session_name(cookie: &str, role: UserRole, token: &str) -> String {
     let end_s = cookie.split('.').next().unwrap_or_default();
     format!(
         "{}.{end_s}.{}",
@@ -67,7 +67,7 @@ impl Sessions {
                 sessions.folder.display()
             ),
         }
-        sessions.review();
+        sessions.end_expired_sessions();
         sessions
     }
 
@@ -94,10 +94,10 @@ impl Sessions {
         }
         let cookie = format!(
             "{}.{:032x}",
-            now_s() + SESSION_TIME.as_secs(),
+            now_s() + SESSION_LIFETIME.as_secs(),
             rand::random::<u128>()
         );
-        let name = name_of(&cookie, role, token);
+        let name = session_name(&cookie, role, token);
         let saved = fs::create_dir_all(&self.folder).and_then(|()| fs::write(self.folder.join(&name), ""));
         let saved = saved.inspect_err(|error| {
             tracing::warn!("cannot save a session, so it ends with this gateway: {error}");
@@ -143,7 +143,7 @@ impl Sessions {
     }
 
     /// Ends the sessions whose time is over, or whose file is deleted.
-    pub(super) fn review(&self) {
+    pub(super) fn end_expired_sessions(&self) {
         let open: Vec<_> = self
             .open
             .lock()

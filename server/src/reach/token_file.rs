@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use wiber_api::role::UserRole;
 
 /// The allowed lengths of a token. Users may write their own token into a file.
-const LENGTHS: std::ops::RangeInclusive<usize> = 32..=256;
+const TOKEN_LENGTH_RANGE: std::ops::RangeInclusive<usize> = 32..=256;
 
 /// An error of a token's file. Its text never contains the token.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ impl<'a> TokenFile<'a> {
         })?;
         let token = String::from_utf8_lossy(bytes.trim_ascii());
         let is_plain = |sign: char| sign.is_ascii_alphanumeric() || matches!(sign, '-' | '_');
-        if !LENGTHS.contains(&token.len()) || !token.chars().all(is_plain) {
+        if !TOKEN_LENGTH_RANGE.contains(&token.len()) || !token.chars().all(is_plain) {
             return Err(TokenError::Invalid(self.path.clone()));
         }
         Ok(token.into_owned())

@@ -39,7 +39,7 @@ impl From<ConversationsQuery> for ConversationQuery {
 }
 
 /// Removes the last messages for the role `look`, which sees no contents.
-pub(crate) fn shown_to(role: UserRole, mut page: ConversationPage) -> ConversationPage {
+pub(crate) fn redact_for_role(role: UserRole, mut page: ConversationPage) -> ConversationPage {
     for conversation in &mut page.conversations {
         conversation.last.take_if(|_| role == UserRole::Look);
     }

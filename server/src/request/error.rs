@@ -65,8 +65,10 @@ impl ApiError {
 
     /// Returns the specific `code`, or else the status's default code.
     pub(crate) fn code_word(&self) -> &'static str {
-        self.code
-            .map_or(ErrorKind::of(self.status.as_u16()).code, |ErrorCode(code)| code)
+        self.code.map_or(
+            ErrorKind::from_status(self.status.as_u16()).code,
+            |ErrorCode(code)| code,
+        )
     }
 
     pub(crate) fn status(&self) -> StatusCode {
@@ -123,14 +125,14 @@ pub(crate) fn publish_error(error: PublishError, id: &str) -> ApiError {
         PublishError::TooManyTopics { max } => at_limit("too_many_topics", max, detail),
         PublishError::Rejected(reason) => rejected(&reason),
         PublishError::Unavailable(_) => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail),
-        PublishError::Unknown(reason) => unknown(outcome_unknown(&reason, id)).with("id", id),
+        PublishError::Unknown(reason) => outcome_unknown_error(outcome_unknown(&reason, id)).with("id", id),
     }
 }
 
 /// Returns the error answer for a failed batch. `ids` are the ids of its messages.
 pub(crate) fn batch_error(failure: BatchError, ids: &[String]) -> ApiError {
     let error = match failure.error {
-        PublishError::Unknown(reason) => unknown(format!(
+        PublishError::Unknown(reason) => outcome_unknown_error(format!(
             "It is unknown whether the batch was published: {reason}. Send it again with the ids of this answer."
         )).with("ids", ids),
         // Nothing was stored, so the answer needs no id.
@@ -158,7 +160,7 @@ pub(crate) fn topic_error(error: TopicError, id: &str) -> ApiError {
             let detail = format!(
                 "It is unknown whether the topic was changed: {reason}. Repeat the request with the id {id}."
             );
-            return unknown(detail).with("id", id);
+            return outcome_unknown_error(detail).with("id", id);
         }
         _ => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
     };
@@ -206,7 +208,7 @@ impl From<PublishFailure> for ApiError {
 }
 
 /// Returns the error answer for a change that the cluster may or may not have made.
-fn unknown(detail: String) -> ApiError {
+fn outcome_unknown_error(detail: String) -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, detail).with("unknown", true)
 }
 
@@ -221,7 +223,7 @@ fn rejected(reason: &str) -> ApiError {
     if let Some(cause) = reason.strip_prefix("ERR bad_priority ") {
         return ApiError::invalid(format!("`priority`: {cause}."));
     }
-    crate::node_login::denied(reason)
+    crate::node_login::access_denied_error(reason)
         .map_or_else(|| ApiError::invalid(with_parameter_names(reason)), ApiError::from)
 }
 
@@ -277,7 +279,7 @@ impl From<AckError> for ApiError {
             AckError::Rejected(reason) => rejected(&reason),
             AckError::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
             AckError::Unknown(reason) => {
-                unknown(format!("It is unknown whether the change was made: {reason}."))
+                outcome_unknown_error(format!("It is unknown whether the change was made: {reason}."))
             }
         }
     }
@@ -316,7 +318,7 @@ impl From<ScheduleError> for ApiError {
             ScheduleError::Invalid(_) => return Self::invalid(detail),
             ScheduleError::Rejected(reason) => return rejected(&reason),
             ScheduleError::Unknown(reason) => {
-                return unknown(format!(
+                return outcome_unknown_error(format!(
                     "It is unknown whether the schedule was changed: {reason}. Repeat the request."
                 ));
             }

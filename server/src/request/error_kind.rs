@@ -69,7 +69,7 @@ impl ErrorKind {
         ),
     ];
 
-    pub(crate) fn of(status: u16) -> Self {
+    pub(crate) fn from_status(status: u16) -> Self {
         let known = Self::ALL.into_iter().find(|kind| kind.status == status);
         known.unwrap_or(match status {
             ..500 => kind(status, "bad_request", "The request cannot be served."),

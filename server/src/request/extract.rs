@@ -55,6 +55,6 @@ impl<T: FromParams, S: Send + Sync> FromRequestParts<S> for QueryOf<T> {
         let pairs = Query::from_request_parts(parts, state).await;
         let Query(pairs) =
             pairs.map_err(|_| ApiError::invalid("The query is not a list of `name=value`."))?;
-        Params::of_query(pairs).read().map(Self)
+        Params::from_query(pairs).read().map(Self)
     }
 }

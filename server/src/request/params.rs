@@ -93,7 +93,7 @@ pub(crate) struct Params {
 }
 
 impl Params {
-    pub(super) fn of_query(pairs: Vec<(String, String)>) -> Self {
+    pub(super) fn from_query(pairs: Vec<(String, String)>) -> Self {
         let value = |(name, text)| (name, Value::String(text));
         Self {
             values: pairs.into_iter().map(value).collect(),
@@ -108,11 +108,11 @@ impl Params {
         } else {
             json
         };
-        Self::of_json(json, T::NAMES)?.read()
+        Self::from_json(json, T::NAMES)?.read()
     }
 
     /// Parses a JSON object, which may have a byte order mark. An error lists the expected `names`.
-    pub(crate) fn of_json(json: &[u8], names: &[&str]) -> Result<Self, ApiError> {
+    pub(crate) fn from_json(json: &[u8], names: &[&str]) -> Result<Self, ApiError> {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let read = serde_json::from_slice(json).map(|Pairs(values)| values);
         let values = read.or_else(|error| {
@@ -124,7 +124,7 @@ impl Params {
                 serde_json::error::Category::Data => String::new(),
                 _ => format!(" ({error})"),
             };
-            let known = listed(names, "and");
+            let known = join_names(names, "and");
             Err(ApiError::invalid(format!(
                 "Expected a JSON object with {known}{reason}."
             )))
@@ -186,10 +186,10 @@ impl Params {
                 if ignores_unknown {
                     continue;
                 }
-                let (noun, name) = (self.noun, shown(name));
+                let (noun, name) = (self.noun, truncate_for_error(name));
                 let known = match names {
                     [] => format!("no {noun} is allowed here"),
-                    names => format!("expected {}", listed(names, "or")),
+                    names => format!("expected {}", join_names(names, "or")),
                 };
                 return Err(ApiError::invalid(format!("Unknown {noun} `{name}`: {known}.")));
             }
@@ -226,7 +226,10 @@ impl Params {
         // If a JSON string looks like another JSON value, such as `"5"`, say in the error that it is a string.
         // Otherwise the error would seem to refuse a valid number.
         let is_quoted = self.noun == "key" && value.is_string() && text.parse::<Value>().is_ok();
-        let (kind, text) = (if is_quoted { "the string " } else { "" }, shown(&text));
+        let (kind, text) = (
+            if is_quoted { "the string " } else { "" },
+            truncate_for_error(&text),
+        );
         Err(ApiError::invalid(format!(
             "`{name}` must be {accepted}, not {kind}`{text}`."
         )))
@@ -307,7 +310,7 @@ impl Params {
     fn number_of(&self, name: &str, value: &Value) -> Option<u64> {
         match (value, name.ends_with("_ms")) {
             (Value::String(text), true) if self.noun == "parameter" => rounded_up(text),
-            (Value::String(text), false) if self.noun == "parameter" => whole(text),
+            (Value::String(text), false) if self.noun == "parameter" => parse_whole_number(text),
             (_, true) => json_rounded_up(value),
             (_, false) => value.as_u64(),
         }
@@ -326,7 +329,7 @@ impl Params {
     /// of them.
     pub(crate) fn one_of<T: Copy>(&self, name: &str, words: &[(&str, T)]) -> Result<Option<T>, ApiError> {
         let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-        self.parsed(name, &listed(&names, "or"), |value| {
+        self.parsed(name, &join_names(&names, "or"), |value| {
             let given = value.as_str()?;
             words
                 .iter()
@@ -363,13 +366,13 @@ impl Params {
     }
 }
 
-fn whole(text: &str) -> Option<u64> {
+fn parse_whole_number(text: &str) -> Option<u64> {
     let is_whole = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     is_whole.then(|| text.parse().unwrap_or(u64::MAX))
 }
 
 /// Joins names into a list, such as `a, b and c`.
-fn listed(names: &[&str], before_last: &str) -> String {
+fn join_names(names: &[&str], before_last: &str) -> String {
     let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     match &quoted[..] {
         [] => "no keys".to_owned(),
@@ -379,7 +382,7 @@ fn listed(names: &[&str], before_last: &str) -> String {
 }
 
 /// Truncates a long value for an error message.
-fn shown(text: &str) -> String {
+fn truncate_for_error(text: &str) -> String {
     match text.char_indices().nth(MAX_SHOWN_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

@@ -6,11 +6,11 @@ use wiber_protocol::settings::{Field, Kind, Value, Values};
 
 use super::{ApiError, Params};
 
-const RATE: &str =
+const RATE_DESCRIPTION: &str =
     r#"an object such as {"count":10,"per_ms":1000}, with 1 to 1000000000 jobs in 1 ms to 30 days"#;
 
 /// Returns the keys of a body: first `own`, and then the keys of the settings. `N` is the total number of keys.
-pub(crate) const fn names<const N: usize>(own: &[&'static str], fields: &[Field]) -> [&'static str; N] {
+pub(crate) const fn body_keys<const N: usize>(own: &[&'static str], fields: &[Field]) -> [&'static str; N] {
     let (mut names, mut at) = ([""; N], 0);
     while at < N {
         names[at] = if at < own.len() {
@@ -40,7 +40,7 @@ pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError
             }
             Kind::Rate => {
                 let rate = |value: &Value| field.kind.accepts(value).then(|| value.clone());
-                params.parsed(name, RATE, rate)?
+                params.parsed(name, RATE_DESCRIPTION, rate)?
             }
             Kind::Flag => params
                 .parsed(name, "`true` or `false`", Value::as_bool)?

@@ -21,7 +21,7 @@ use wiber_protocol::{
     topic_op::Setting,
 };
 
-use super::{FAILING_ORDER, MARK};
+use super::{FAILING_ORDER, SAMPLE_TOPIC_DESCRIPTION};
 
 const INVOICES: &str = "sample.invoices";
 const MAILS: &str = "sample.mails";
@@ -29,15 +29,15 @@ pub(super) const QUEUES: [&str; 2] = [INVOICES, MAILS];
 const JSON: &str = "application/json";
 const INVOICE_INTERVAL: Duration = Duration::from_secs(3);
 /// An invoice is paid when this many later ones have been enqueued.
-const UNPAID: usize = 5;
+const MAX_UNPAID_INVOICES: usize = 5;
 const ADDING_TIME: Duration = Duration::from_millis(600);
 /// The mailer's versions, with the milliseconds that a mail takes.
 const VERSIONS: [(&str, u64); 2] = [("1.4.0", 150), ("1.5.0", 900)];
 const DEPLOY_AFTER: Duration = Duration::from_secs(90);
-const DIGEST: &str = "digest";
+const DIGEST_SCHEDULE: &str = "digest";
 
 /// Returns the names of the queue's dead-letter topic and results topic, which the cluster may create by itself.
-pub(super) fn companions(queue: &str) -> [String; 2] {
+pub(super) fn companion_topics(queue: &str) -> [String; 2] {
     [
         format!("dead.{queue}.{QUEUE_GROUP}"),
         format!("{RESULTS_PREFIX}{queue}"),
@@ -55,16 +55,19 @@ pub(super) async fn prepare(client: &Client) -> anyhow::Result<bool> {
     for name in QUEUES {
         client.declare_queue(name, QueueChanges::default()).await?;
         client
-            .set_topic(name, &[Setting::Description(MARK.to_owned())])
+            .set_topic(name, &[Setting::Description(SAMPLE_TOPIC_DESCRIPTION.to_owned())])
             .await?;
     }
     // Skip overlapping runs, because the schedule keeps running after the gateway and its workers have ended, and must
     // not pile up jobs.
     let digest = Schedule::every(MAILS, Duration::from_mins(1))
-        .job_name(DIGEST)
+        .job_name(DIGEST_SCHEDULE)
         .overlap(Overlap::Skip);
-    client.queue_schedules(MAILS).set(DIGEST, &digest).await?;
-    client.queue_schedules(MAILS).run_now(DIGEST).await?;
+    client
+        .queue_schedules(MAILS)
+        .set(DIGEST_SCHEDULE, &digest)
+        .await?;
+    client.queue_schedules(MAILS).run_now(DIGEST_SCHEDULE).await?;
     Ok(true)
 }
 
@@ -86,13 +89,16 @@ async fn bill_and_pay(client: &Client, stop: &CancellationToken) {
         let round = async {
             let job = job_with("invoice", &json!({"order": order})).id(id(order));
             client.enqueue(INVOICES, job).await?;
-            if order > FAILING_ORDER + UNPAID {
+            if order > FAILING_ORDER + MAX_UNPAID_INVOICES {
                 let payment = JobSignal {
                     name: "paid".to_owned(),
                     data: "by card".into(),
                     content_type: None,
                 };
-                client.job(INVOICES, &id(order - UNPAID)).signal(&payment).await?;
+                client
+                    .job(INVOICES, &id(order - MAX_UNPAID_INVOICES))
+                    .signal(&payment)
+                    .await?;
             }
             anyhow::Ok(())
         };
@@ -120,7 +126,7 @@ async fn work_on_invoices(client: &Client, stop: &CancellationToken) -> anyhow::
     let mut member = client.join(INVOICES, QUEUE_GROUP, GroupOptions::new().max_in_flight(1))?;
     while let Some(Some(event)) = stop.run_until_cancelled(member.next_detailed()).await {
         if let Detailed::Record(job) = event
-            && let Err(error) = Box::pin(invoice(&group, &job)).await
+            && let Err(error) = Box::pin(process_invoice(&group, &job)).await
         {
             tracing::debug!("an attempt of a sample invoice has failed: {error}");
         }
@@ -128,7 +134,7 @@ async fn work_on_invoices(client: &Client, stop: &CancellationToken) -> anyhow::
     Ok(())
 }
 
-async fn invoice(group: &Group, job: &RecordDetails) -> Result<(), WorkError> {
+async fn process_invoice(group: &Group, job: &RecordDetails) -> Result<(), WorkError> {
     let receipt = job.receipt.as_deref().unwrap_or_default();
     let Some(order) = serde_json::from_str::<Value>(&job.text)
         .ok()
@@ -190,7 +196,7 @@ async fn work_on_mails(client: &Client, stop: &CancellationToken) -> anyhow::Res
             let is_digest = job
                 .headers
                 .get(HEADER_JOB_NAME)
-                .is_some_and(|name| name == DIGEST);
+                .is_some_and(|name| name == DIGEST_SCHEDULE);
             let dies = is_digest && digests.fetch_add(1, Ordering::Relaxed) == 3;
             async move {
                 sleep(Duration::from_millis(mail_ms)).await;

@@ -17,7 +17,7 @@ use super::{
     LaunchError, Supervisor, identify,
     launch::START_TIMEOUT,
     process::Process,
-    slot::{Slot, StopRequest},
+    slot::{NodeSlot, StopRequest},
 };
 use crate::cluster::GatewayAction;
 
@@ -39,7 +39,7 @@ impl Supervisor {
         self.start_among(self.slots()).await
     }
 
-    pub(super) async fn start_among(&self, mut slots: Vec<(usize, std::sync::Arc<Slot>)>) -> StartReport {
+    pub(super) async fn start_among(&self, mut slots: Vec<(usize, std::sync::Arc<NodeSlot>)>) -> StartReport {
         let members = self.inner.cluster.members();
         slots.retain(|(_, slot)| match &members {
             Some(members) if members.has_name(&slot.id) => true,
@@ -148,7 +148,7 @@ impl Supervisor {
         let slot = &*self.slot(index);
         let id = &slot.id;
         self.adopt_by_lock(index);
-        if self.hold_down(slot, action) {
+        if self.suppress_restart(slot, action) {
             return Ok(ActionDone::Stopped);
         }
         match action {
@@ -160,31 +160,33 @@ impl Supervisor {
                 Err(error) => Err(ServiceError::Unavailable(format!("{id} did not start: {error}"))),
             },
             NodeAction::Kill => {
-                kill(slot, &self.running(index)?, StopRequest::Kill).await?;
+                kill(slot, &self.running_process(index)?, StopRequest::Kill).await?;
                 Ok(ActionDone::Killed)
             }
             NodeAction::Freeze => {
-                self.set_frozen(index, &self.running(index)?, true).await?;
+                self.set_frozen(index, &self.running_process(index)?, true)
+                    .await?;
                 Ok(ActionDone::Frozen)
             }
             NodeAction::Resume => {
-                self.set_frozen(index, &self.running(index)?, false).await?;
+                self.set_frozen(index, &self.running_process(index)?, false)
+                    .await?;
                 Ok(ActionDone::Resumed)
             }
             NodeAction::Stop => {
                 self.resume_if_frozen(index).await?;
-                stop(slot, &self.running(index)?, StopRequest::Stop).await?;
+                stop(slot, &self.running_process(index)?, StopRequest::Stop).await?;
                 Ok(ActionDone::Stopped)
             }
             NodeAction::Restart => {
                 if let Some(refusal) = slot.start_refusal() {
                     return Err(ServiceError::WrongState(format!("{refusal}.")));
                 }
-                let was_running = self.running(index).ok();
+                let was_running = self.running_process(index).ok();
                 if let Some(process) = &was_running {
                     kill(slot, process, StopRequest::Kill).await?;
                 } else if slot.state.borrow().is_running() {
-                    return Err(remote(slot));
+                    return Err(remote_node_error(slot));
                 }
                 match self.start_locked(index).await {
                     Ok(_) if was_running.is_some() => Ok(ActionDone::Restarted),
@@ -196,12 +198,12 @@ impl Supervisor {
     }
 
     /// Returns the running process of a node. Fails if no such process is known on this machine.
-    fn running(&self, index: usize) -> Result<Process, ServiceError> {
+    fn running_process(&self, index: usize) -> Result<Process, ServiceError> {
         let slot = &*self.slot(index);
         self.adopt_by_lock(index);
         match slot.process() {
             Some(process) => Ok(process),
-            None if slot.state.borrow().is_running() => Err(remote(slot)),
+            None if slot.state.borrow().is_running() => Err(remote_node_error(slot)),
             None => Err(ServiceError::WrongState(format!("{} is not running.", slot.id))),
         }
     }
@@ -228,7 +230,7 @@ impl Supervisor {
         }
         let launcher = &self.inner.launcher;
         let child = launcher.spawn(&slot.id);
-        let started = child.and_then(|child| Process::of_child(child).map_err(LaunchError::Watch));
+        let started = child.and_then(|child| Process::from_child(child).map_err(LaunchError::Watch));
         let process = started.inspect_err(|error| {
             let action = GatewayAction::StartFailed {
                 why: error.to_string(),
@@ -265,7 +267,7 @@ impl Supervisor {
 }
 
 /// Returns the error for a running node that the gateway cannot stop.
-fn remote(slot: &Slot) -> ServiceError {
+fn remote_node_error(slot: &NodeSlot) -> ServiceError {
     let NodeSpec { id, host, .. } = &slot.spec();
     ServiceError::WrongState(if slot.is_local() {
         format!(
@@ -277,9 +279,9 @@ fn remote(slot: &Slot) -> ServiceError {
 }
 
 /// Sends SIGKILL to the process and waits until it has ended.
-async fn kill(slot: &Slot, process: &Process, requested: StopRequest) -> Result<(), ServiceError> {
+async fn kill(slot: &NodeSlot, process: &Process, requested: StopRequest) -> Result<(), ServiceError> {
     signal(slot, process, Signal::KILL, requested)?;
-    if has_ended(slot, process, KILL_TIMEOUT).await {
+    if ends_within(slot, process, KILL_TIMEOUT).await {
         return Ok(());
     }
     let id = &slot.id;
@@ -291,9 +293,9 @@ async fn kill(slot: &Slot, process: &Process, requested: StopRequest) -> Result<
 
 /// Sends SIGTERM to the process and waits until it has ended. If that takes longer than [`STOP_TIMEOUT`], sends
 /// SIGKILL.
-async fn stop(slot: &Slot, process: &Process, requested: StopRequest) -> Result<(), ServiceError> {
+async fn stop(slot: &NodeSlot, process: &Process, requested: StopRequest) -> Result<(), ServiceError> {
     signal(slot, process, Signal::TERM, requested)?;
-    if has_ended(slot, process, STOP_TIMEOUT).await {
+    if ends_within(slot, process, STOP_TIMEOUT).await {
         return Ok(());
     }
     tracing::warn!(
@@ -305,7 +307,7 @@ async fn stop(slot: &Slot, process: &Process, requested: StopRequest) -> Result<
 }
 
 fn signal(
-    slot: &Slot,
+    slot: &NodeSlot,
     process: &Process,
     signal: Signal,
     requested: StopRequest,
@@ -323,10 +325,10 @@ fn signal(
 
 /// Waits until the process has ended and the supervisor has noticed the end. Returns false if this takes longer than
 /// `within`.
-async fn has_ended(slot: &Slot, process: &Process, within: Duration) -> bool {
+async fn ends_within(slot: &NodeSlot, process: &Process, within: Duration) -> bool {
     let mut state = slot.state.subscribe();
     let ended = async {
-        process.ended().await;
+        process.wait_for_exit().await;
         // An error is impossible, because the slot keeps the sender of the state.
         let _ = state.wait_for(|state| pid_of(state) != Some(process.pid)).await;
     };

@@ -13,7 +13,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The first and the longest pause between two checks of a node's host. Each pause is a quarter longer than the previous
 /// one.
-const HOST_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
+const HOST_CHECK_PAUSE_RANGE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
 
 /// The running nodes of this machine, or the first failure if none of them started.
 pub(crate) type NodesStarted = Result<Vec<NodeSpec>, StartError>;
@@ -29,7 +29,7 @@ impl Supervisor {
     }
 
     async fn watch_host(self, index: usize, starts_node: bool) {
-        let (slot, [mut pause, longest]) = (self.slot(index), HOST_PAUSES);
+        let (slot, [mut pause, longest]) = (self.slot(index), HOST_CHECK_PAUSE_RANGE);
         loop {
             sleep(pause).await;
             pause = longest.min(pause + pause / 4);
@@ -44,7 +44,7 @@ impl Supervisor {
             slot.id
         );
         slot.local.store(true, Ordering::Relaxed);
-        self.inner.cluster.refuse_start(index, None);
+        self.inner.cluster.set_start_refusal(index, None);
         if starts_node {
             for error in self.start_among(vec![(index, slot)]).await.errors {
                 tracing::error!("{} did not start: {}", error.node, error.error);

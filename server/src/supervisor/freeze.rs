@@ -27,7 +27,7 @@ impl Supervisor {
                 let id = self.spec(index).id;
                 ServiceError::WrongState(format!("Cannot send a signal to {id} (process {pid}): {error}."))
             })?;
-        self.note_frozen(index, pid, frozen);
+        self.record_frozen(index, pid, frozen);
         let until = Instant::now() + FREEZE_TIMEOUT;
         while frozen && is_stopped(pid) == Some(false) && Instant::now() < until {
             sleep(FREEZE_POLL_INTERVAL).await;
@@ -54,11 +54,11 @@ impl Supervisor {
             && let Some(process) = slot.process()
             && let Some(frozen) = is_stopped(process.pid)
         {
-            self.note_frozen(index, process.pid, frozen);
+            self.record_frozen(index, process.pid, frozen);
         }
     }
 
-    fn note_frozen(&self, index: usize, pid: u32, frozen: bool) {
+    fn record_frozen(&self, index: usize, pid: u32, frozen: bool) {
         let slot = self.slot(index);
         let mut current = slot.current.lock();
         if current.is_frozen != frozen && current.process.as_ref().is_some_and(|process| process.pid == pid) {

@@ -61,7 +61,7 @@ pub(super) struct Process {
 impl Process {
     /// Creates a `Process` for a child process of this gateway. Fails if the exit status of the child was already read,
     /// or if the system cannot open a handle to the child, for example because too many files are open.
-    pub(super) fn of_child(mut child: Child) -> io::Result<Self> {
+    pub(super) fn from_child(mut child: Child) -> io::Result<Self> {
         let pid = child
             .id()
             .ok_or_else(|| io::Error::other("the child process was already waited for"))?;
@@ -101,7 +101,7 @@ impl Process {
     }
 
     /// Waits until the process has ended.
-    pub(super) async fn ended(&self) -> Exit {
+    pub(super) async fn wait_for_exit(&self) -> Exit {
         let mut exit = self.exit.clone();
         match exit.wait_for(Option::is_some).await {
             Ok(exit) => exit.unwrap_or(Exit::Unknown),

@@ -5,11 +5,11 @@ use std::{fs, time::Duration};
 use tokio::time::{Instant, sleep};
 use wiber_api::service::NodeAction;
 
-use super::{Supervisor, slot::Slot};
+use super::{Supervisor, slot::NodeSlot};
 
 /// The first and the longest pause before a restart. The pause doubles with each restart. It is reset once the node has run
 /// for as long as the longest pause.
-const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(1)];
+const RESTART_PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_mins(1)];
 
 impl Supervisor {
     /// Plans the next start of a node that has failed.
@@ -17,7 +17,7 @@ impl Supervisor {
         if !self.inner.launcher.restart_nodes {
             return;
         }
-        let (supervisor, slot, [first, longest]) = (self.clone(), self.slot(index), PAUSES);
+        let (supervisor, slot, [first, longest]) = (self.clone(), self.slot(index), RESTART_PAUSE_RANGE);
         let pause = {
             let mut restarts = slot.restarts.lock();
             let recent = restarts.last.filter(|(at, _)| at.elapsed() < longest);
@@ -50,7 +50,7 @@ impl Supervisor {
 
     /// Prevents the automatic restart of a node that a user stops or kills. Returns whether a planned restart was
     /// cancelled.
-    pub(super) fn hold_down(&self, slot: &Slot, action: NodeAction) -> bool {
+    pub(super) fn suppress_restart(&self, slot: &NodeSlot, action: NodeAction) -> bool {
         let launcher = &self.inner.launcher;
         if !launcher.restart_nodes || !matches!(action, NodeAction::Stop | NodeAction::Kill) {
             return false;

@@ -72,7 +72,7 @@ pub(super) struct Restarts {
 
 /// A node and its process.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct NodeSlot {
     pub(super) id: String,
     spec: Mutex<NodeSpec>,
     /// Whether the node is configured to run on this machine. The gateway can start and signal only such nodes.
@@ -88,7 +88,7 @@ pub(super) struct Slot {
     pub(super) state: watch::Sender<ProcessState>,
 }
 
-impl Slot {
+impl NodeSlot {
     pub(super) fn new(spec: NodeSpec, lock: LockFile, is_configured: bool) -> Self {
         Self {
             local: is_this_machine(&spec.host).into(),

@@ -22,19 +22,19 @@ use wiber_protocol::{
     status::NodeStatus,
 };
 
-use super::{Excerpt, roster::Roster};
+use super::{TraceExcerpt, roster::Roster};
 
-const KEEP_US: i64 = 600_000_000;
+const RETENTION_US: i64 = 600_000_000;
 /// Maximum number of the newest events. Older ones are thinned.
-const RECENT_EVENTS: usize = 40_000;
+const MAX_RECENT_EVENTS: usize = 40_000;
 const WINDOW_US: i64 = 5_000_000;
 /// Maximum number of events that thinning keeps per window, for all nodes together.
-const WINDOW_EVENTS: usize = 330;
+const MAX_EVENTS_PER_WINDOW: usize = 330;
 /// Maximum number of thinned events: enough for ten minutes. Beyond it, the oldest are dropped.
-const THINNED_EVENTS: usize = 40_000;
+const MAX_THINNED_EVENTS: usize = 40_000;
 /// Maximum number of older events of [`EventClass::Change`], and of [`EventClass::Ballot`]. Beyond it, the oldest are dropped.
 /// These events do not expire, so that the election of a leader can be replayed for as long as it leads.
-const RARE_EVENTS: usize = 6_000;
+const MAX_RARE_EVENTS: usize = 6_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventClass {
@@ -57,7 +57,7 @@ struct ArchivedEvent {
 
 /// The archive's bookkeeping for the events of one node.
 #[derive(Default)]
-struct Source {
+struct EventSource {
     /// The epoch and the sequence number of the newest event. Used to skip the old events that a node sends again after
     /// a reconnect.
     newest: (i64, u64),
@@ -69,7 +69,7 @@ struct Source {
     window: (i64, usize),
 }
 
-impl Source {
+impl EventSource {
     fn classify(&mut self, event: &TraceEvent) -> EventClass {
         let is_first = |term: &mut u64| std::mem::replace(term, event.term) != event.term;
         match (event.kind, event.rpc.as_ref().map(|rpc| rpc.kind)) {
@@ -103,7 +103,7 @@ pub(crate) struct Archive {
     roster: Roster,
     /// The cluster that each node last belonged to.
     clusters: BTreeMap<String, ClusterId>,
-    sources: BTreeMap<String, Source>,
+    sources: BTreeMap<String, EventSource>,
     recent: VecDeque<ArchivedEvent>,
     thinned: VecDeque<ArchivedEvent>,
     changes: VecDeque<ArchivedEvent>,
@@ -123,7 +123,7 @@ impl Archive {
             if event.epoch != source.newest.0 {
                 (source.append_term, source.commit_term) = (0, 0);
             }
-            self.roster.note_event(event);
+            self.roster.record_event(event);
             source.newest = (event.epoch, event.seq);
             source.ahead_us = event.corrected_us.saturating_sub(now_us);
             self.recent.push_back(ArchivedEvent {
@@ -134,9 +134,9 @@ impl Archive {
             });
         }
         let expired = |queue: &VecDeque<ArchivedEvent>| {
-            queue.partition_point(|kept| kept.arrived_us < now_us - KEEP_US)
+            queue.partition_point(|kept| kept.arrived_us < now_us - RETENTION_US)
         };
-        for _ in 0..expired(&self.recent).max(self.recent.len().saturating_sub(RECENT_EVENTS)) {
+        for _ in 0..expired(&self.recent).max(self.recent.len().saturating_sub(MAX_RECENT_EVENTS)) {
             self.thin_oldest();
         }
         self.thinned.drain(..expired(&self.thinned));
@@ -144,7 +144,7 @@ impl Archive {
 
     /// Records the members and the leader from a status. If a new cluster has replaced the old one, forgets the old cluster,
     /// because terms and indexes start again.
-    pub(crate) fn note_status(&mut self, status: &NodeStatus, now_us: i64) {
+    pub(crate) fn record_status(&mut self, status: &NodeStatus, now_us: i64) {
         if let Some(id) = status.cluster_id {
             let is_new = self.clusters.values().all(|known| *known != id);
             if self.clusters.insert(status.id.clone(), id).is_some() && is_new {
@@ -160,22 +160,22 @@ impl Archive {
                 self.roster = Roster::default();
             }
         }
-        self.roster.note_status(status);
+        self.roster.record_status(status);
     }
 
-    pub(crate) fn for_messages(&self) -> Excerpt {
+    pub(crate) fn excerpt_for_messages(&self) -> TraceExcerpt {
         self.excerpt(EventClass::Traffic)
     }
 
-    pub(crate) fn for_elections(&self) -> Excerpt {
+    pub(crate) fn excerpt_for_elections(&self) -> TraceExcerpt {
         self.excerpt(EventClass::Ballot)
     }
 
-    fn excerpt(&self, class: EventClass) -> Excerpt {
+    fn excerpt(&self, class: EventClass) -> TraceExcerpt {
         let wanted = self
             .all()
             .filter(|kept| kept.class == class || kept.class == EventClass::Change);
-        Excerpt {
+        TraceExcerpt {
             events: wanted.map(|kept| Arc::clone(&kept.event)).collect(),
             roster: self.roster.clone(),
         }
@@ -186,9 +186,9 @@ impl Archive {
             return;
         };
         let (queue, bound) = match kept.class {
-            EventClass::Change => (&mut self.changes, RARE_EVENTS),
-            EventClass::Ballot => (&mut self.ballots, RARE_EVENTS),
-            EventClass::Traffic if self.fits_window(&kept) => (&mut self.thinned, THINNED_EVENTS),
+            EventClass::Change => (&mut self.changes, MAX_RARE_EVENTS),
+            EventClass::Ballot => (&mut self.ballots, MAX_RARE_EVENTS),
+            EventClass::Traffic if self.admit_to_window(&kept) => (&mut self.thinned, MAX_THINNED_EVENTS),
             EventClass::Traffic | EventClass::Routine => {
                 self.thinned_before_us = Some(kept.at_us);
                 return;
@@ -201,8 +201,8 @@ impl Archive {
     }
 
     /// Counts an event towards its node's share of its window. Returns `false` if the share is used up.
-    fn fits_window(&mut self, kept: &ArchivedEvent) -> bool {
-        let share = WINDOW_EVENTS / self.sources.len();
+    fn admit_to_window(&mut self, kept: &ArchivedEvent) -> bool {
+        let share = MAX_EVENTS_PER_WINDOW / self.sources.len();
         let window = kept.at_us.div_euclid(WINDOW_US);
         self.sources.get_mut(&kept.event.node).is_some_and(|source| {
             let before = if source.window.0 == window {
@@ -222,33 +222,33 @@ impl Archive {
     }
 
     /// Returns the cluster time, by the median of the nodes' clocks.
-    pub(crate) fn cluster_us(&self, now_us: i64) -> i64 {
+    pub(crate) fn cluster_time_us(&self, now_us: i64) -> i64 {
         let mut ahead: Vec<i64> = self.sources.values().map(|source| source.ahead_us).collect();
         ahead.sort_unstable();
         now_us + ahead.get(ahead.len() / 2).unwrap_or(&0)
     }
 
     fn last_ten_minutes(&self, now_us: i64) -> RangeInclusive<i64> {
-        let cluster_us = self.cluster_us(now_us);
-        cluster_us - KEEP_US..=cluster_us + WINDOW_US
+        let cluster_us = self.cluster_time_us(now_us);
+        cluster_us - RETENTION_US..=cluster_us + WINDOW_US
     }
 
     /// Returns the newest `limit` events of `period`.
     pub(crate) fn page(&self, period: &RangeInclusive<i64>, limit: usize, now_us: i64) -> TracePage {
-        self.page_of(period, now_us, |events| {
+        self.select_page(period, now_us, |events| {
             events[events.len().saturating_sub(limit)..].to_vec()
         })
     }
 
     /// Returns the events that `choose` selects. `choose` gets all events of `period`, oldest first.
-    pub(crate) fn page_of<'a>(
+    pub(crate) fn select_page<'a>(
         &'a self,
         period: &RangeInclusive<i64>,
         now_us: i64,
         choose: impl FnOnce(&[&'a TraceEvent]) -> Vec<&'a TraceEvent>,
     ) -> TracePage {
         let plausible = self.last_ten_minutes(now_us);
-        let current = || self.all().filter(|kept| kept.arrived_us >= now_us - KEEP_US);
+        let current = || self.all().filter(|kept| kept.arrived_us >= now_us - RETENTION_US);
         let times = || {
             current()
                 .map(|kept| kept.at_us)

@@ -14,12 +14,12 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use wiber_api::{
     election::{ElectionNode, ElectionResult, ElectionRole, ElectionStory, ElectionTrace},
     recording::MAX_ELECTIONS,
-    words::list,
+    words::join_with_and,
 };
 use wiber_protocol::event::{EventKind, RpcKind};
 
 use self::facts::{Cause, ElectionFacts, ballot};
-use super::Excerpt;
+use super::TraceExcerpt;
 
 /// Maximum number of elections in the list. Those closest to the shown one are listed.
 const MAX_LISTED: usize = 24;
@@ -27,7 +27,7 @@ const MAX_LISTED: usize = 24;
 /// cluster time.
 const MARGIN_US: i64 = 5_000_000;
 
-impl Excerpt {
+impl TraceExcerpt {
     /// Returns two maps from a term to the time of its election. The first has the terms with a vote. The second also
     /// includes the terms with only failed pre-votes.
     fn election_times(&self) -> [BTreeMap<u64, i64>; 2] {
@@ -75,8 +75,9 @@ impl Excerpt {
         let shown = term.and_then(|term| known.get_key_value(&term)).map(result);
         let later = term.map_or(0, |term| known.range(term..).count());
         ElectionTrace {
-            story: shown
-                .and_then(|shown| story(&ElectionFacts::find(&events, &self.roster, shown.term), shown)),
+            story: shown.and_then(|shown| {
+                build_story(&ElectionFacts::find(&events, &self.roster, shown.term), shown)
+            }),
             elections: known
                 .iter()
                 .rev()
@@ -88,22 +89,22 @@ impl Excerpt {
     }
 }
 
-fn story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<ElectionStory> {
+fn build_story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<ElectionStory> {
     let mut voting = voting::steps(facts);
     voting.sort_by_key(|draft| draft.step.at_us);
     let (asked_us, voted_us) = (voting.first()?.step.at_us, voting.last()?.step.at_us);
     let acted_us = facts
         .transfer
-        .map_or(asked_us, |event| facts.shifts.time(event).min(asked_us));
+        .map_or(asked_us, |event| facts.shifts.corrected_time(event).min(asked_us));
     let mut drafts = opening::steps(facts, acted_us);
     drafts.extend(voting);
     drafts.extend(ending::steps(facts, voted_us));
     let (start_us, over_us) = (drafts.first()?.step.at_us, drafts.last()?.step.at_us);
-    drafts.extend(ending::comeback(facts, over_us));
+    drafts.extend(ending::old_leader_return_step(facts, over_us));
     let mut nodes: Vec<_> = facts
         .voters
         .iter()
-        .map(|id| at_start(facts, id, over_us))
+        .map(|id| initial_voter_state(facts, id, over_us))
         .collect();
     let steps = drafts
         .into_iter()
@@ -119,7 +120,7 @@ fn story(facts: &ElectionFacts<'_>, result: ElectionResult) -> Option<ElectionSt
 }
 
 /// Returns a voter's state before the first step. A voter that showed no sign of life until `over_us` is drawn as silent.
-fn at_start(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
+fn initial_voter_state(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
     let asks = facts.rounds.iter().any(|round| round.asker == id) || facts.vote_of(id) == Some(id);
     let rpcs = || {
         facts
@@ -130,8 +131,8 @@ fn at_start(facts: &ElectionFacts<'_>, id: &str, over_us: i64) -> ElectionNode {
     };
     let mut signs = rpcs()
         .filter_map(|rpc| rpc.received.or(rpc.returned))
-        .chain(facts.own(id, EventKind::Append));
-    let is_heard = asks || signs.any(|event| facts.shifts.time(event) <= over_us);
+        .chain(facts.events_of_node(id, EventKind::Append));
+    let is_heard = asks || signs.any(|event| facts.shifts.corrected_time(event) <= over_us);
     // Decide whether the node was running at the election's first step. The node that first asked for votes was. Any
     // other node is assumed to have been running, unless there was an outage or it started after the leader was last
     // heard.
@@ -166,7 +167,10 @@ fn headline(facts: &ElectionFacts<'_>, nodes: &[ElectionNode]) -> String {
                 facts.first_actor().unwrap_or_default()
             ),
             [only] => format!("Nobody won term {term}: {only} got no majority"),
-            _ => format!("Nobody won term {term}: {} split the vote", list(&candidates)),
+            _ => format!(
+                "Nobody won term {term}: {} split the vote",
+                join_with_and(&candidates)
+            ),
         };
     };
     let cause = match facts.cause {
@@ -186,7 +190,7 @@ fn headline(facts: &ElectionFacts<'_>, nodes: &[ElectionNode]) -> String {
         [] if nodes.len() == 1 => " and it is the only voter".to_owned(),
         [] => String::new(),
         [one] => format!(" and {one} said yes"),
-        many => format!(", and {} said yes", list(many)),
+        many => format!(", and {} said yes", join_with_and(many)),
     };
     format!("{winner} won term {term} because {cause}{support}")
 }

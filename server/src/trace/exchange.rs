@@ -11,7 +11,7 @@ use wiber_protocol::event::{EventKind, Leg, RpcKind, TraceEvent};
 
 /// One RPC. Any of its events can be missing.
 #[derive(Clone, Copy)]
-pub(super) struct Exchange<'a> {
+pub(super) struct RpcExchange<'a> {
     pub(super) kind: RpcKind,
     pub(super) from: &'a str,
     pub(super) to: &'a str,
@@ -21,7 +21,7 @@ pub(super) struct Exchange<'a> {
     pub(super) returned: Option<&'a TraceEvent>,
 }
 
-impl<'a> Exchange<'a> {
+impl<'a> RpcExchange<'a> {
     /// Returns each RPC that has an event which `is_wanted` accepts. The RPCs of one process are in the order in which they
     /// were sent.
     pub(super) fn find(
@@ -82,7 +82,7 @@ pub(super) struct TimeCorrections<'a>(pub(super) BTreeMap<&'a str, i64>);
 
 impl<'a> TimeCorrections<'a> {
     /// Aligns every node that has exchanged messages with the node `reference`.
-    pub(super) fn to(reference: &str, exchanges: &[Exchange<'a>]) -> Self {
+    pub(super) fn relative_to(reference: &str, exchanges: &[RpcExchange<'a>]) -> Self {
         // For each node, the shortest apparent time of a hop: `[from the reference to the node, from the node to the
         // reference]`.
         let mut shortest: BTreeMap<&str, [Option<i64>; 2]> = BTreeMap::new();
@@ -108,11 +108,11 @@ impl<'a> TimeCorrections<'a> {
         Self(shifts.collect())
     }
 
-    pub(super) fn of(&self, node: &str) -> i64 {
+    pub(super) fn correction_us(&self, node: &str) -> i64 {
         self.0.get(node).copied().unwrap_or(0)
     }
 
-    pub(super) fn time(&self, event: &TraceEvent) -> i64 {
-        event.corrected_us + self.of(&event.node)
+    pub(super) fn corrected_time(&self, event: &TraceEvent) -> i64 {
+        event.corrected_us + self.correction_us(&event.node)
     }
 }

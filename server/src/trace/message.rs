@@ -13,7 +13,7 @@ use self::{
     facts::{MessageFacts, has_record, is_acknowledgement},
     spans::Spans,
 };
-use super::{Excerpt, exchange::TimeCorrections, roster::Roster};
+use super::{TraceExcerpt, exchange::TimeCorrections, roster::Roster};
 
 /// Maximum number of acknowledged messages that one search examines.
 const MAX_CANDIDATES: usize = 300;
@@ -24,7 +24,7 @@ const MAX_SAMPLES: usize = 20;
 const MIN_SAMPLES: usize = 3;
 
 /// What identifies a message in the trace.
-pub(crate) struct Subject {
+pub(crate) struct TracedMessage {
     pub(crate) place: MessagePlace,
     /// The node that received the message.
     pub(crate) node: String,
@@ -33,13 +33,13 @@ pub(crate) struct Subject {
     pub(crate) received_us: i64,
 }
 
-impl Excerpt {
+impl TraceExcerpt {
     /// Returns the path of a message through the cluster. If steps are missing, also returns the nearest message whose
     /// trace is complete.
-    pub(crate) fn follow(&self, subject: &Subject) -> (MessageWay, Option<MessagePlace>) {
+    pub(crate) fn trace_message(&self, subject: &TracedMessage) -> (MessageWay, Option<MessagePlace>) {
         let events = self.events();
-        let mut way = way(&events, &self.roster, subject);
-        let others: Vec<_> = complete(&events, &self.roster, subject.lamport)
+        let mut way = build_message_way(&events, &self.roster, subject);
+        let others: Vec<_> = fully_traced_messages(&events, &self.roster, subject.lamport)
             .take(MAX_SAMPLES)
             .collect();
         // Skip the first two steps. The second one has no usual duration, because its start time is stored only in the
@@ -60,7 +60,7 @@ impl Excerpt {
 
     /// Returns up to `count` messages that are traced in every step, newest first.
     pub(crate) fn newest_complete(&self, count: usize) -> Vec<MessagePlace> {
-        complete(&self.events(), &self.roster, u64::MAX)
+        fully_traced_messages(&self.events(), &self.roster, u64::MAX)
             .map(|(place, _)| place)
             .take(count)
             .collect()
@@ -68,7 +68,7 @@ impl Excerpt {
 }
 
 /// Returns the messages that are traced in every step, sorted by their distance from the Lamport time `near`.
-fn complete(
+fn fully_traced_messages(
     events: &[&TraceEvent],
     roster: &Roster,
     near: u64,
@@ -90,7 +90,7 @@ fn complete(
             let apply = around
                 .iter()
                 .find(|event| event.kind == EventKind::Apply && has_record(event, lamport))?;
-            let subject = Subject {
+            let subject = TracedMessage {
                 place: MessagePlace {
                     topic: events[at].topic.clone()?,
                     offset: events[at].offset?,
@@ -100,12 +100,12 @@ fn complete(
                 lamport,
                 received_us: 0,
             };
-            let way = way(around, roster, &subject);
+            let way = build_message_way(around, roster, &subject);
             way.missing.is_empty().then_some((subject.place, way))
         })
 }
 
-fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay {
+fn build_message_way(events: &[&TraceEvent], roster: &Roster, subject: &TracedMessage) -> MessageWay {
     let facts = MessageFacts::find(events, roster, subject);
     let rpcs: Vec<_> = facts
         .replicas
@@ -113,7 +113,7 @@ fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay
         .filter_map(|replica| replica.rpc)
         .chain(facts.forward)
         .collect();
-    let shifts = TimeCorrections::to(facts.leader.unwrap_or(&subject.node), &rpcs);
+    let shifts = TimeCorrections::relative_to(facts.leader.unwrap_or(&subject.node), &rpcs);
     let spans = Spans {
         subject,
         facts: &facts,
@@ -138,16 +138,17 @@ fn way(events: &[&TraceEvent], roster: &Roster, subject: &Subject) -> MessageWay
         notes: texts::notes(&facts, &shifts),
         ..MessageWay::default()
     };
-    way.missing = missing(&facts, &way.spans);
+    way.missing = missing_steps(&facts, &way.spans);
     way.explanation = texts::explanation(subject, &facts, &way);
     way
 }
 
 /// Returns the steps that must have happened but were not recorded. A message need not have been delivered, and only a
 /// majority must have stored it.
-fn missing(facts: &MessageFacts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
-    let lacks_answers =
-        facts.commit.is_some() && facts.inherited_commit().is_none() && facts.decisive().is_none();
+fn missing_steps(facts: &MessageFacts<'_>, spans: &[MessageSpan]) -> Vec<Step> {
+    let lacks_answers = facts.commit.is_some()
+        && facts.inherited_commit().is_none()
+        && facts.majority_completing_replica().is_none();
     let is_missing = |spans: &&[MessageSpan]| {
         let needed = match spans[0].step {
             Step::Delivered => return false,

@@ -28,7 +28,7 @@ fn remember<T>(map: &mut BTreeMap<u64, T>, key: u64, value: impl FnOnce() -> T) 
 }
 
 impl Roster {
-    pub(super) fn note_status(&mut self, status: &NodeStatus) {
+    pub(super) fn record_status(&mut self, status: &NodeStatus) {
         if status.role == Role::Leader {
             remember(&mut self.leaders, status.term, || status.id.clone());
         }
@@ -44,7 +44,7 @@ impl Roster {
     }
 
     /// Records the leader of a term from its appends and heartbeats, which only the leader sends.
-    pub(super) fn note_event(&mut self, event: &TraceEvent) {
+    pub(super) fn record_event(&mut self, event: &TraceEvent) {
         if let (Some(rpc), Some(peer)) = (&event.rpc, &event.peer)
             && rpc.leg == Leg::Request
             && matches!(rpc.kind, RpcKind::Append | RpcKind::Heartbeat)

@@ -2,14 +2,14 @@
 
 use wiber_protocol::event::{EventKind, Leg, RpcKind, RpcMessage, TraceEvent};
 
-use super::{Excerpt, roster::Roster};
+use super::{TraceExcerpt, roster::Roster};
 
 #[derive(Default)]
-pub(super) struct Script {
+pub(super) struct TraceScript {
     pub(super) events: Vec<TraceEvent>,
 }
 
-impl Script {
+impl TraceScript {
     /// Adds an event of term 2.
     pub(super) fn add(&mut self, node: &str, at_us: i64, kind: EventKind) -> &mut TraceEvent {
         self.events.push(TraceEvent {
@@ -51,12 +51,12 @@ impl Script {
     }
 
     /// Returns the trace of a cluster with the voters n1, n2 and so on.
-    pub(super) fn excerpt(&self, voters: usize, leaders: &[(u64, &str)]) -> Excerpt {
+    pub(super) fn excerpt(&self, voters: usize, leaders: &[(u64, &str)]) -> TraceExcerpt {
         let roster = Roster {
             leaders: leaders.iter().map(|&(term, node)| (term, node.into())).collect(),
             memberships: [(0, (1..=voters).map(|n| (format!("n{n}"), true)).collect())].into(),
         };
-        Excerpt {
+        TraceExcerpt {
             events: self.events.iter().cloned().map(Into::into).collect(),
             roster,
         }

@@ -32,5 +32,7 @@ pub(super) async fn open(
             }
         }
     };
-    heartbeat.on(sockets).accept(upgrade, Waiting::Dashboard, frames)
+    heartbeat
+        .apply_to(sockets)
+        .accept(upgrade, Waiting::Dashboard, frames)
 }

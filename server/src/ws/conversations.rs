@@ -12,7 +12,7 @@ use crate::{
     connections::Waiting,
     request::{
         ApiError, QueryOf,
-        conversations::{ConversationsQuery, shown_to},
+        conversations::{ConversationsQuery, redact_for_role},
     },
 };
 
@@ -44,7 +44,7 @@ pub(super) async fn open(
     let frames = stream! {
         loop {
             match watch.next().await {
-                Ok(page) => yield json(&Frame::Page { payload: shown_to(role, page) }),
+                Ok(page) => yield json(&Frame::Page { payload: redact_for_role(role, page) }),
                 Err(ReadError::Unavailable(detail)) => yield json(&Frame::Disconnected { detail }),
                 Err(error) => {
                     yield json(&Frame::Error { detail: error.to_string() });
@@ -53,5 +53,7 @@ pub(super) async fn open(
             }
         }
     };
-    heartbeat.on(sockets).accept(upgrade, Waiting::Socket, frames)
+    heartbeat
+        .apply_to(sockets)
+        .accept(upgrade, Waiting::Socket, frames)
 }

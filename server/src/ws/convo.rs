@@ -52,7 +52,7 @@ pub(super) async fn open(
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
     let messages = gateway.messages.metered(upgrade.connection.clone());
-    let resumption = Resumption::of_all(messages, convo, SubscribeStart::New, Origin::default());
+    let resumption = Resumption::unfiltered(messages, convo, SubscribeStart::New, Origin::default());
     let mut events = resumption.follow()?.boxed();
     let frames = stream! {
         let mut is_new = true;
@@ -100,5 +100,7 @@ pub(super) async fn open(
         }
         yield json(&Frame::BrokerClosed);
     };
-    heartbeat.on(sockets).accept(upgrade, Waiting::Socket, frames)
+    heartbeat
+        .apply_to(sockets)
+        .accept(upgrade, Waiting::Socket, frames)
 }

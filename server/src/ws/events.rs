@@ -22,9 +22,10 @@ use super::{
     LiveState,
     frame::Frame,
     heartbeat::Heartbeat,
-    json, on_grid,
-    records::{check_keys, start_of, subscription},
-    resume::{CLUSTER_ID, Item, Origin, Resumption},
+    json,
+    records::{check_keys, parse_start, subscription},
+    resume::{CLUSTER_ID_RULE, Item, Origin, Resumption},
+    round_deadline,
 };
 use crate::{
     connections::{Connection, Waiting},
@@ -67,7 +68,7 @@ from_params!(EventsQuery {
     start: flag(),
     since: seconds(),
     after: number(),
-    cluster: text_that(CLUSTER_ID),
+    cluster: text_that(CLUSTER_ID_RULE),
     log_index: number(),
     key: checked(check_key),
     keys: checked(check_keys),
@@ -82,7 +83,7 @@ pub(super) async fn open(
     QueryOf(query): QueryOf<EventsQuery>,
     request: Parts,
 ) -> Result<Response, ApiError> {
-    let mut start = start_of(query.from, query.start, query.since, query.after)?;
+    let mut start = parse_start(query.from, query.start, query.since, query.after)?;
     let subscribe = subscription(&pattern, query.key.as_deref(), query.keys.as_deref())?;
     let mut origin = Origin::new(query.cluster, query.log_index)?;
     if let Some(id) = request.headers.get("last-event-id").filter(|id| !id.is_empty()) {
@@ -94,7 +95,7 @@ pub(super) async fn open(
             return Err(ApiError::new(StatusCode::GONE, CLUSTER_REPLACED));
         }
     }
-    let place = connection.wait_for(Waiting::Stream)?;
+    let place = connection.acquire_waiting_slot(Waiting::Stream)?;
     let mut writer = Writer {
         cluster: origin.cluster.clone().unwrap_or_default(),
         by_offset: None,
@@ -112,7 +113,7 @@ pub(super) async fn open(
     let interval = sockets.ping_interval;
     let events = async_stream::stream! {
         let _place = place;
-        let mut beat = pin!(sleep_until(on_grid(Instant::now() + interval)));
+        let mut beat = pin!(sleep_until(round_deadline(Instant::now() + interval)));
         loop {
             let event = tokio::select! {
                 biased;
@@ -121,13 +122,13 @@ pub(super) async fn open(
                     None => break,
                 },
                 () = &mut beat => {
-                    beat.as_mut().reset(on_grid(Instant::now() + interval));
-                    if heartbeat { named(&Frame::Heartbeat, "") } else { Bytes::from(":\n\n") }
+                    beat.as_mut().reset(round_deadline(Instant::now() + interval));
+                    if heartbeat { encode_named_event(&Frame::Heartbeat, "") } else { Bytes::from(":\n\n") }
                 }
             };
             yield event;
         }
-        yield writer.ended();
+        yield writer.ended_event();
     };
     let revoked = request
         .extensions
@@ -161,7 +162,7 @@ fn parse_id(id: &str) -> Option<(SubscribeStart, Origin)> {
 }
 
 /// Encodes a frame as a server-sent event that is named after the frame. `fields` contains additional lines for the event.
-fn named(frame: &Frame, fields: &str) -> Bytes {
+fn encode_named_event(frame: &Frame, fields: &str) -> Bytes {
     let data = serde_json::json!(frame);
     let name = data["event"].as_str().unwrap_or_default();
     format!("event: {name}\ndata: {data}\n{fields}\n").into()
@@ -196,7 +197,7 @@ impl Writer {
             ..
         } = &*frame
         else {
-            return named(&frame, "");
+            return encode_named_event(&frame, "");
         };
         (self.cluster, self.by_offset) = (cluster.clone().unwrap_or_default(), Some(next_offset.is_some()));
         let id = self.id(
@@ -204,14 +205,14 @@ impl Writer {
             log_index.unwrap_or(0),
             logical_time.unwrap_or(0),
         );
-        named(&frame, &format!("retry: {RETRY_MS}\n{id}"))
+        encode_named_event(&frame, &format!("retry: {RETRY_MS}\n{id}"))
     }
 
     /// Returns the last event, which says that the cluster was replaced. If the stream has not sent an id yet, this
     /// event gets an id of the old cluster. An `EventSource` sends that id when it reconnects, gets 410, and gives up.
-    fn ended(&self) -> Bytes {
+    fn ended_event(&self) -> Bytes {
         let id = self.by_offset.is_none().then(|| self.id(0, 0, 0));
-        named(&Frame::cluster_replaced(), &id.unwrap_or_default())
+        encode_named_event(&Frame::cluster_replaced(), &id.unwrap_or_default())
     }
 
     fn id(&self, next_offset: u64, log_index: u64, logical_time: u64) -> String {

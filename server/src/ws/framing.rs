@@ -65,7 +65,7 @@ impl Decoder {
     }
 
     /// Takes the next frame. Returns `None` if more bytes are needed.
-    pub(super) fn take(&mut self) -> Result<Option<Received>, Violation> {
+    pub(super) fn take_frame(&mut self) -> Result<Option<Received>, Violation> {
         let mut cursor = Cursor::new(&self.buffer);
         let Some((header, length)) = FrameHeader::parse(&mut cursor).map_err(|_| Violation::Malformed)?
         else {
@@ -149,7 +149,11 @@ mod tests {
         let (mut decoder, mut all) = (Decoder::new(5), Vec::new());
         for byte in bytes {
             decoder.buffer().push(*byte);
-            all.extend(decoder.take()?.filter(|received| *received != Received::Other));
+            all.extend(
+                decoder
+                    .take_frame()?
+                    .filter(|received| *received != Received::Other),
+            );
         }
         Ok(all)
     }
@@ -192,7 +196,7 @@ mod tests {
         decoder
             .buffer()
             .extend([&b"\x82\xfe\xea\x60\0\0\0\0"[..], &vec![0; 60_000]].concat());
-        assert_eq!(decoder.take(), Ok(Some(Received::Binary(vec![0; 60_000]))));
+        assert_eq!(decoder.take_frame(), Ok(Some(Received::Binary(vec![0; 60_000]))));
         assert_eq!(decoder.buffer().capacity(), 0);
     }
 }

@@ -21,9 +21,9 @@ pub(super) struct Heartbeat {
 from_params!(Heartbeat { heartbeat: flag() } with IGNORES_UNKNOWN);
 
 impl Heartbeat {
-    pub(super) fn on(self, sockets: Sockets) -> Sockets {
+    pub(super) fn apply_to(self, sockets: Sockets) -> Sockets {
         if self.heartbeat {
-            sockets.beating(json(&Frame::Heartbeat))
+            sockets.with_heartbeat(json(&Frame::Heartbeat))
         } else {
             sockets
         }

@@ -63,7 +63,7 @@ pub(super) enum Frame {
 
 impl LogsQuery {
     fn frames(&self, lines: Vec<String>) -> Vec<Frame> {
-        let lines = lines.into_iter().map(readable);
+        let lines = lines.into_iter().map(json_line_to_text);
         if self.batch {
             vec![Frame::Lines {
                 lines: lines.collect(),
@@ -108,14 +108,14 @@ pub(super) async fn open(
             yield json(&query.unavailable(format!("{id} runs on {host}, so its log can only be read there.")));
             return;
         }
-        let Some(_descriptor) = connection.all.descriptor().await else {
+        let Some(_descriptor) = connection.all.acquire_descriptor().await else {
             yield json(&Frame::Error { detail: "Too many files and connections are open. Try again later.".to_owned() });
             return;
         };
         let charge = |lines: &[String]| connection.charge(lines.iter().map(String::len).sum());
         let opened = {
             let path = path.clone();
-            blocking(move || Tail::open(&path, query.tail)).await
+            run_blocking(move || Tail::open(&path, query.tail)).await
         };
         let (mut tail, last) = match opened {
             Ok(opened) => opened,
@@ -133,7 +133,7 @@ pub(super) async fn open(
         }
         drop(waiting);
         loop {
-            let polled = blocking(move || tail.poll().map(|new| (tail, new))).await;
+            let polled = run_blocking(move || tail.poll().map(|new| (tail, new))).await;
             let NewLines { lines, has_more } = match polled {
                 Ok((same, new)) => {
                     tail = same;
@@ -155,11 +155,13 @@ pub(super) async fn open(
             }
         }
     };
-    heartbeat.on(sockets).accept(upgrade, Waiting::Dashboard, frames)
+    heartbeat
+        .apply_to(sockets)
+        .accept(upgrade, Waiting::Dashboard, frames)
 }
 
 /// Converts a line of `--log-format json` to text. Returns other lines unchanged.
-fn readable(line: String) -> String {
+fn json_line_to_text(line: String) -> String {
     let Some(parsed) = Line::parse_json(&line) else {
         return line;
     };
@@ -168,6 +170,8 @@ fn readable(line: String) -> String {
     text.trim_end().to_owned()
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     spawn_blocking(work).await.map_err(io::Error::other)?
 }

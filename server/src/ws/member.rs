@@ -27,8 +27,8 @@ use wiber_protocol::{line::WorkRefusal, work::receipt_offset};
 use self::{
     command::{Answer, MemberCommand, Target},
     in_flight::InFlight,
-    running::{About, Running},
-    seat::Seat,
+    running::{AffectedRecords, RunningCommands},
+    seat::MembershipGuard,
 };
 use super::{
     Sockets,
@@ -58,7 +58,7 @@ pub(super) fn frames(
 ) -> Result<(Input, impl Stream<Item = Utf8Bytes> + Send + use<>), LineError> {
     let (commands, mut received) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_MESSAGES);
     let (member, recreated) = messages.join(topic, group, options)?;
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedMemberState {
         messages: messages.clone(),
         topic: topic.to_owned(),
         group: group.to_owned(),
@@ -66,18 +66,18 @@ pub(super) fn frames(
     });
     let mut socket = Socket {
         handle: member.handle(),
-        seat: Seat::new(member, sockets),
+        seat: MembershipGuard::new(member, sockets),
         is_draining: false,
         connection,
         shared: shared.clone(),
-        running: Running::new(),
+        running: RunningCommands::new(),
         next: None,
     };
     let frames = stream! {
         tokio::pin!(recreated);
         let mut has_input = true;
         loop {
-            if let Some(command) = socket.next.take_if(|command| socket.running.admits(&command.about()))
+            if let Some(command) = socket.next.take_if(|command| socket.running.can_start(&command.affected_records()))
                 && let Some(frame) = socket.execute(command).unwrap_or_else(Some)
             {
                 yield json(&frame);
@@ -128,14 +128,14 @@ pub(super) fn frames(
 }
 
 /// What a socket shares with its running commands.
-struct Shared {
+struct SharedMemberState {
     messages: Messages,
     topic: String,
     group: String,
     in_flight: Mutex<InFlight>,
 }
 
-impl Shared {
+impl SharedMemberState {
     fn group(&self) -> Result<Group, ServiceError> {
         self.messages.group(&self.topic, &self.group)
     }
@@ -160,12 +160,12 @@ impl Shared {
 
 struct Socket {
     handle: MemberHandle,
-    seat: Seat,
+    seat: MembershipGuard,
     is_draining: bool,
     connection: Arc<Connection>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedMemberState>,
     /// The running commands of the client. A result is `None` if its command was confirmed at the start.
-    running: Running<Option<Frame>>,
+    running: RunningCommands<Option<Frame>>,
     /// The command that waits for running ones.
     next: Option<MemberCommand>,
 }
@@ -196,12 +196,12 @@ impl Socket {
                 // A redelivery may mean that the client's machine has vanished, so check that it still answers.
                 // Otherwise jobs would keep going to this member until their attempts are used up.
                 if payload.delivery > Some(1) {
-                    self.connection.suspect();
+                    self.connection.probe_peer();
                 }
                 self.shared
                     .in_flight
                     .lock()
-                    .delivered(payload.offset, payload.receipt.clone());
+                    .record_delivery(payload.offset, payload.receipt.clone());
                 self.seat.last_receipt.clone_from(&payload.receipt);
                 return Frame::Record { payload };
             }
@@ -229,7 +229,7 @@ impl Socket {
                 self.shared
                     .in_flight
                     .lock()
-                    .answered(0..=u64::MAX, Instant::now());
+                    .mark_answered(0..=u64::MAX, Instant::now());
                 Frame::Disconnected { detail: reason }
             }
             MemberEvent::Ended { reason } => Frame::Ended { detail: reason },
@@ -239,7 +239,7 @@ impl Socket {
     /// Starts a command. Returns its confirmation if the command is confirmed immediately. The error is the frame that
     /// refuses the command.
     fn execute(&mut self, command: MemberCommand) -> Result<Option<Frame>, Frame> {
-        let (handle, about) = (self.handle.clone(), command.about());
+        let (handle, about) = (self.handle.clone(), command.affected_records());
         match command {
             MemberCommand::Ack { first, last } => self.start(about, true, Some(last), async move {
                 handle.ack_offsets(first..=last, CHANGE_TIMEOUT).await?;
@@ -248,7 +248,7 @@ impl Socket {
                     messages: None,
                 })
             }),
-            MemberCommand::Nack { offset } if self.shared.in_flight.lock().take(offset) => {
+            MemberCommand::Nack { offset } if self.shared.in_flight.lock().take_unanswered(offset) => {
                 let receipt = self.shared.in_flight.lock().receipt(offset);
                 let by_receipt = self.shared.group().ok().zip(receipt);
                 self.running
@@ -281,7 +281,7 @@ impl Socket {
                 };
                 let (offset, group) = (receipt_offset(&receipt), self.shared.group());
                 self.start(about, answer != Answer::Extend, offset, async move {
-                    Ok(send(&group?, &receipt, offset.unwrap_or(0), answer).await?)
+                    Ok(send_answer(&group?, &receipt, offset.unwrap_or(0), answer).await?)
                 });
             }
         }
@@ -292,7 +292,7 @@ impl Socket {
     /// count as answered. An error frame contains `offset`.
     fn start(
         &mut self,
-        about: About,
+        about: AffectedRecords,
         is_answer: bool,
         offset: Option<u64>,
         command: impl Future<Output = Result<Frame, ApiError>> + Send + 'static,
@@ -308,7 +308,7 @@ impl Socket {
                     .err()
                     .is_none_or(|error| error.code_word() == "cancelled")
             {
-                shared.in_flight.lock().answered(about.offsets, sent);
+                shared.in_flight.lock().mark_answered(about.offsets, sent);
             }
             Some(result.unwrap_or_else(|error| error_frame(error, offset)))
         });
@@ -326,7 +326,7 @@ async fn nack(handle: MemberHandle, by_receipt: Option<(Group, String)>, offset:
     }
 }
 
-async fn send(group: &Group, receipt: &str, offset: u64, answer: Answer) -> Result<Frame, WorkError> {
+async fn send_answer(group: &Group, receipt: &str, offset: u64, answer: Answer) -> Result<Frame, WorkError> {
     Ok(match answer {
         Answer::Finish(results, value) => {
             let stored =

@@ -41,7 +41,7 @@ pub(super) async fn open(
             let (mut feed, snapshot) = PageFeed::new(view, trace, Instant::now());
             yield Message::binary(encoder.encode(&json(&snapshot)));
             loop {
-                match timeout_at(feed.due(), changes.recv()).await {
+                match timeout_at(feed.next_frame_time(), changes.recv()).await {
                     Ok(Ok(frame)) => {
                         if let LiveFrame::Change { change, .. } = &*frame {
                             feed.add(change);
@@ -49,7 +49,7 @@ pub(super) async fn open(
                     }
                     Ok(Err(RecvError::Lagged(_))) => break,
                     Ok(Err(RecvError::Closed)) => return,
-                    Err(_due) => yield Message::binary(encoder.encode(&json(&feed.take(Instant::now(), now_ms())))),
+                    Err(_due) => yield Message::binary(encoder.encode(&json(&feed.take_frame(Instant::now(), now_ms())))),
                 }
             }
         }

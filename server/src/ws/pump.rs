@@ -32,8 +32,8 @@ use super::{
 use crate::messages::CHANGE_TIMEOUT;
 
 /// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
-const IDLE_PINGS: u32 = 3;
-const GRID_MS: u64 = 250;
+const MAX_IDLE_PINGS: u32 = 3;
+const DEADLINE_ROUNDING_MS: u64 = 250;
 /// At a shutdown, the commands that a worker has already sent get this long to finish.
 const LAST_COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Frames that are ready are written to the socket together, up to this size.
@@ -64,7 +64,7 @@ impl Pump {
     /// Sends `frames` until they end, the connection is lost, the gateway shuts down or the token is revoked.
     pub(super) async fn run(&mut self, frames: BoxStream<'static, Message>) {
         let mut frames = frames.fuse();
-        let closed = self.exchange(&mut frames).await;
+        let closed = self.run_until_closed(&mut frames).await;
         // A worker may close its socket right after sending its last commands. Let these commands finish: drop the
         // input, and wait for the stream of frames, which ends when they are done.
         if self.input.take().is_some() && !self.revoked.is_cancelled() {
@@ -91,7 +91,7 @@ impl Pump {
     }
 
     /// Returns the code and the reason of the close frame, or `None` if none can be sent.
-    async fn exchange(
+    async fn run_until_closed(
         &mut self,
         frames: &mut Fuse<BoxStream<'static, Message>>,
     ) -> Option<(CloseCode, &'static str)> {
@@ -105,7 +105,7 @@ impl Pump {
             tokio::select! {
                 () = &mut closing => return Some((CloseCode::Away, "the gateway is shutting down")),
                 () = &mut revoked => return Some((CloseCode::Policy, "the token is no longer valid")),
-                () = pass_on(self.input.as_ref(), &mut pending), if pending.is_some() => continue,
+                () = forward_pending_message(self.input.as_ref(), &mut pending), if pending.is_some() => continue,
                 traffic = poll_fn(|context| poll_traffic(&mut self.socket, frames, listens, context)) => if let Some(received) = traffic {
                     self.last_received = Instant::now();
                     match received? {
@@ -120,7 +120,7 @@ impl Pump {
                     }
                 },
                 () = &mut ping => {
-                    let idle_at = self.idle_at();
+                    let idle_at = self.idle_deadline();
                     if Instant::now() > idle_at && !is_busy(self.input.as_ref(), idle_at).await {
                         return None;
                     }
@@ -149,22 +149,22 @@ impl Pump {
         if self.ping_interval < Duration::from_secs(1) {
             due
         } else {
-            on_grid(due)
+            round_deadline(due)
         }
     }
 
     /// Returns when the browser counts as gone. A slow reader gets its pings late, so reading is a sign of life, too.
-    fn idle_at(&self) -> Instant {
+    fn idle_deadline(&self) -> Instant {
         let resumed_at = self.socket.connection.resumed_at().unwrap_or(self.last_received);
-        self.last_received.max(resumed_at) + self.ping_interval * IDLE_PINGS
+        self.last_received.max(resumed_at) + self.ping_interval * MAX_IDLE_PINGS
     }
 
     /// Sends the frames that the socket did not accept at once. If the browser does not read, the connection's timeout ends
     /// the wait. The timeout does not apply to a busy worker.
     async fn await_reader(&mut self) -> Option<()> {
-        let (connection, idle_at) = (self.socket.connection.clone(), self.idle_at());
+        let (connection, idle_at) = (self.socket.connection.clone(), self.idle_deadline());
         // A worker counts as busy until the cluster has said otherwise.
-        connection.set_excused(self.input.is_some());
+        connection.set_send_timeout_exempt(self.input.is_some());
         let mut sending = pin!(self.socket.flush());
         loop {
             tokio::select! {
@@ -176,17 +176,17 @@ impl Pump {
             if self.revoked.is_cancelled() {
                 return None;
             }
-            connection.set_excused(is_busy(self.input.as_ref(), idle_at).await);
+            connection.set_send_timeout_exempt(is_busy(self.input.as_ref(), idle_at).await);
         }
     }
 }
 
 /// Rounds a deadline down to a multiple of 250 ms. Idle sockets then wake up together, which matters because a wake-up costs
 /// more than a ping.
-pub(crate) fn on_grid(due: Instant) -> Instant {
+pub(crate) fn round_deadline(due: Instant) -> Instant {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let ms = u64::try_from((due - *START).as_millis()).unwrap_or_default();
-    *START + Duration::from_millis(ms - ms % GRID_MS)
+    *START + Duration::from_millis(ms - ms % DEADLINE_ROUNDING_MS)
 }
 
 /// What [`Socket::receive`] returns.
@@ -238,7 +238,7 @@ async fn is_busy(input: Option<&Input>, until: Instant) -> bool {
 }
 
 /// Waits for free space in `input`, and moves the `pending` message there. Drops it if nothing takes messages.
-async fn pass_on(input: Option<&Input>, pending: &mut Option<Vec<u8>>) {
+async fn forward_pending_message(input: Option<&Input>, pending: &mut Option<Vec<u8>>) {
     let permit = match input {
         Some(input) => input.commands.reserve().await.ok(),
         None => None,

@@ -19,7 +19,7 @@ use super::{
     frame::Frame,
     heartbeat::Heartbeat,
     json, member,
-    resume::{CLUSTER_ID, Item, Origin, Resumption},
+    resume::{CLUSTER_ID_RULE, Item, Origin, Resumption},
     shared_json,
 };
 use crate::{
@@ -95,7 +95,7 @@ from_params!(RecordsQuery {
     start: flag(),
     since: seconds(),
     after: number(),
-    cluster: text_that(CLUSTER_ID),
+    cluster: text_that(CLUSTER_ID_RULE),
     log_index: number(),
     order: number_in(1..=MAX_ORDER_MS.try_into().unwrap_or(u64::MAX)),
     table: flag(),
@@ -113,7 +113,7 @@ from_params!(RecordsQuery {
     ticket: checked(check_key),
 });
 
-pub(super) fn start_of(
+pub(super) fn parse_start(
     from: Option<u64>,
     start: bool,
     since: Option<i64>,
@@ -153,7 +153,7 @@ pub(crate) fn subscription(
 
 impl RecordsQuery {
     fn start(&self) -> Result<SubscribeStart, ApiError> {
-        start_of(self.from, self.start, self.since, self.after)
+        parse_start(self.from, self.start, self.since, self.after)
     }
 
     /// Removes the settings of the group from the request if the group exists, so that joining does not change them.
@@ -173,7 +173,7 @@ impl RecordsQuery {
     }
 
     /// Returns whether joining is known to change no setting of an existing group.
-    async fn keeps_group(&self, messages: &Messages, topic: &str) -> bool {
+    async fn leaves_group_unchanged(&self, messages: &Messages, topic: &str) -> bool {
         if self.ack_timeout.is_none() && self.max_deliveries.is_none() {
             return true;
         }
@@ -250,7 +250,7 @@ pub(super) async fn open(
         query.start()?,
         gateway.messages.metered(upgrade.connection.clone()),
     );
-    let messages = worker::named(
+    let messages = worker::messages_for_worker(
         messages,
         query.worker.clone(),
         query.worker_version.clone(),
@@ -258,7 +258,7 @@ pub(super) async fn open(
         query.steps,
     )?;
     let (sockets, origin) = (
-        heartbeat.on(sockets),
+        heartbeat.apply_to(sockets),
         Origin::new(query.cluster.take(), query.log_index)?,
     );
     let ended = stream::once(async { json(&Frame::cluster_replaced()) });
@@ -279,7 +279,8 @@ pub(super) async fn open(
         } else {
             options
         };
-        let is_routine = role < UserRole::Operate || query.keeps_group(&gateway.messages, &pattern).await;
+        let is_routine =
+            role < UserRole::Operate || query.leaves_group_unchanged(&gateway.messages, &pattern).await;
         let (input, frames) = member::frames(
             &messages,
             (&pattern, group),

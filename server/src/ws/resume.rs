@@ -25,7 +25,7 @@ use crate::{
 /// The wait before the gateway asks the nodes about a topic again.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) const CLUSTER_ID: TextRule = ("the id from the event `connected`", |id| {
+pub(super) const CLUSTER_ID_RULE: TextRule = ("the id from the event `connected`", |id| {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 });
 
@@ -86,7 +86,12 @@ pub(super) struct Resumption {
 
 impl Resumption {
     /// Returns all records of `pattern`, without a filter.
-    pub(super) fn of_all(messages: Messages, pattern: String, start: SubscribeStart, origin: Origin) -> Self {
+    pub(super) fn unfiltered(
+        messages: Messages,
+        pattern: String,
+        start: SubscribeStart,
+        origin: Origin,
+    ) -> Self {
         Self {
             messages,
             subscribe: Subscribe::new(&pattern),
@@ -112,7 +117,7 @@ impl Resumption {
                     Event::Notice(notice) => Box::new(Frame::from(*notice)),
                 };
                 // Notices are rare, so their future is boxed to save memory in idle sockets.
-                let Some(frames) = Box::pin(self.review(frame, &mut reader, &mut is_checked)).await else { return };
+                let Some(frames) = Box::pin(self.process_notice(frame, &mut reader, &mut is_checked)).await else { return };
                 for frame in frames.into_iter().map(Box::new) {
                     yield Item::Other(frame);
                 }
@@ -126,7 +131,7 @@ impl Resumption {
 
     /// Returns the frames to send for `frame`, or `None` if the cluster was replaced. Once `is_checked` is true, the reader
     /// itself detects when the topic's offsets restart.
-    async fn review(
+    async fn process_notice(
         &mut self,
         mut frame: Box<Frame>,
         reader: &mut Reader,
@@ -169,7 +174,7 @@ impl Resumption {
                             detail,
                         })]);
                     }
-                    frames.extend(self.accept(&end, next_offset).map(Frame::Skipped));
+                    frames.extend(self.adopt_topic(&end, next_offset).map(Frame::Skipped));
                 }
                 *is_checked = true;
                 *cluster = self.origin.cluster.clone().or_else(|| self.messages.cluster_id());
@@ -185,7 +190,7 @@ impl Resumption {
     ///
     /// If the client resumed by Lamport time and delivery starts right after deleted records, returns these records as
     /// a gap. The client may or may not have missed them: nodes do not keep the Lamport times of deleted records.
-    fn accept(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
+    fn adopt_topic(&mut self, end: &TopicEnd, next_offset: u64) -> Option<Gap> {
         if end.origin.created_index.is_some() {
             self.origin.log_index = self.origin.log_index.max(end.origin.applied_index);
         }

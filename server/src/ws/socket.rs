@@ -62,7 +62,7 @@ impl Socket {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Received, Violation>>> {
         loop {
-            if let Some(received) = self.decoder.take().transpose() {
+            if let Some(received) = self.decoder.take_frame().transpose() {
                 return Poll::Ready(Some(received));
             }
             let mut bytes = [MaybeUninit::uninit(); READ_BYTES];

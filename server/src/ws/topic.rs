@@ -19,7 +19,7 @@ use super::{
     frame::{self, Gap},
     heartbeat::Heartbeat,
     json,
-    resume::{CLUSTER_ID, Item, Origin, RETRY_INTERVAL, Resumption},
+    resume::{CLUSTER_ID_RULE, Item, Origin, RETRY_INTERVAL, Resumption},
     shared_json,
 };
 use crate::{
@@ -43,7 +43,7 @@ pub(super) struct TopicQuery {
 
 from_params!(TopicQuery {
     from: number(),
-    cluster: text_that(CLUSTER_ID),
+    cluster: text_that(CLUSTER_ID_RULE),
     log_index: number(),
 });
 
@@ -88,20 +88,22 @@ pub(super) async fn open(
             if let (Some(from), 1..) = (from, origin.log_index) {
                 break from;
             }
-            match Box::pin(messages.first_followed(&convo, from)).await {
+            match Box::pin(messages.socket_start_offset(&convo, from)).await {
                 Ok(first) => break first,
                 Err(error) => yield json(&Frame::Disconnected { detail: error.detail().to_owned() }),
             }
             sleep(RETRY_INTERVAL).await;
         };
-        let resumption = Resumption::of_all(messages, convo, SubscribeStart::From(first), origin);
+        let resumption = Resumption::unfiltered(messages, convo, SubscribeStart::From(first), origin);
         // This fails if the name is a pattern, because a pattern cannot start at an offset.
         let Ok(items) = resumption.follow().map(futures_util::StreamExt::boxed) else { return };
         for await frame in frames_of(items) {
             yield frame;
         }
     };
-    heartbeat.on(sockets).accept(upgrade, Waiting::Socket, frames)
+    heartbeat
+        .apply_to(sockets)
+        .accept(upgrade, Waiting::Socket, frames)
 }
 
 /// Converts the items to this socket's frames. A new cluster or a new topic is first announced with `disconnected`,

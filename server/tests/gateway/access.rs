@@ -7,12 +7,12 @@ use std::{
 };
 
 use crate::{
-    home::Home,
-    http::{Answer, ask, connect, is_closed_within, read_answer},
+    home::TestGateway,
+    http::{Answer, connect, is_closed_within, read_answer, send_request},
     socket::upgrade,
 };
 
-const CHANGES: [(&str, &str); 11] = [
+const MUTATING_REQUESTS: [(&str, &str); 11] = [
     ("/cluster/start", ""),
     ("/cluster/node/n1/kill", ""),
     ("/cluster/node/n1/restart", ""),
@@ -25,7 +25,7 @@ const CHANGES: [(&str, &str); 11] = [
     ("/api/groups/orders/billing/seek", r#"{"next_offset":1}"#),
     ("/api/groups/orders/billing/ack", r#"{"offset":1}"#),
 ];
-const SOCKETS: [&str; 6] = [
+const SOCKET_PATHS: [&str; 6] = [
     "/ws/dm:a:b",
     "/ws/node/n1/logs",
     "/live/cluster",
@@ -39,7 +39,7 @@ const GROUP: &str = "/api/groups/orders/billing";
 
 #[test]
 fn a_foreign_page_cannot_change_anything_or_open_a_socket() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let port = home.port.to_string();
     let foreign = [
         "http://evil.example",
@@ -48,19 +48,19 @@ fn a_foreign_page_cannot_change_anything_or_open_a_socket() {
         &format!("https://localhost:{port}"),
     ];
     for origin in foreign {
-        for (path, body) in CHANGES {
-            let why = ask(home.port, "POST", path, &[("origin", origin)], body).refusal(403);
+        for (path, body) in MUTATING_REQUESTS {
+            let why = send_request(home.port, "POST", path, &[("origin", origin)], body).error_detail(403);
             assert!(why.contains(origin), "{why}");
         }
-        ask(home.port, "DELETE", GROUP, &[("origin", origin)], "").refusal(403);
-        let read = ask(home.port, "GET", "/api/cluster", &[("origin", origin)], "");
+        send_request(home.port, "DELETE", GROUP, &[("origin", origin)], "").error_detail(403);
+        let read = send_request(home.port, "GET", "/api/cluster", &[("origin", origin)], "");
         assert_eq!(read.status, 200);
         let allowed = read.header("access-control-allow-origin");
         assert_eq!(
             allowed, None,
             "without this header, no browser shows the answer to {origin}"
         );
-        for path in SOCKETS {
+        for path in SOCKET_PATHS {
             assert_eq!(
                 upgrade(home.port, path, &[("origin", origin)]).0,
                 403,
@@ -68,19 +68,19 @@ fn a_foreign_page_cannot_change_anything_or_open_a_socket() {
             );
         }
     }
-    for (path, body) in CHANGES {
+    for (path, body) in MUTATING_REQUESTS {
         let lines = [("sec-fetch-site", "cross-site"), ("content-type", "text/plain")];
-        ask(home.port, "POST", path, &lines, body).refusal(403);
+        send_request(home.port, "POST", path, &lines, body).error_detail(403);
     }
     for path in ["/api/topics", "/api/groups", "/api/topics/orders/records"] {
-        ask(home.port, "GET", path, &[("sec-fetch-site", "cross-site")], "").refusal(403);
+        send_request(home.port, "GET", path, &[("sec-fetch-site", "cross-site")], "").error_detail(403);
     }
     assert_eq!(home.process("n1")["state"], "stopped", "nothing was started");
 }
 
 #[test]
 fn the_own_page_and_scripts_are_accepted() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for name in ["localhost", "127.0.0.1", "0.0.0.0"] {
         let own = format!("{name}:{}", home.port);
         let origin = format!("http://{own}");
@@ -89,11 +89,11 @@ fn the_own_page_and_scripts_are_accepted() {
             vec![("host", &own), ("origin", &origin)],
             vec![("host", name)],
         ] {
-            let answer = ask(home.port, "POST", "/cluster/node/n1/kill", &lines, "");
-            assert_eq!(answer.refusal(400), "n1 is not running.");
-            let ended = ask(home.port, "DELETE", GROUP, &lines, "");
-            assert_eq!(ended.refusal(503), "No node of the cluster is running.");
-            for path in SOCKETS {
+            let answer = send_request(home.port, "POST", "/cluster/node/n1/kill", &lines, "");
+            assert_eq!(answer.error_detail(400), "n1 is not running.");
+            let ended = send_request(home.port, "DELETE", GROUP, &lines, "");
+            assert_eq!(ended.error_detail(503), "No node of the cluster is running.");
+            for path in SOCKET_PATHS {
                 assert_eq!(upgrade(home.port, path, &lines).0, 101, "{path} {lines:?}");
             }
         }
@@ -102,7 +102,7 @@ fn the_own_page_and_scripts_are_accepted() {
 
 #[test]
 fn a_foreign_host_name_that_resolves_to_the_gateway_is_rejected() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let rebound = [("host", "evil.example"), ("origin", "http://evil.example")];
     for path in [
         "/",
@@ -111,19 +111,19 @@ fn a_foreign_host_name_that_resolves_to_the_gateway_is_rejected() {
         "/api/topics",
         "/pkg/wiber.js",
     ] {
-        ask(home.port, "GET", path, &rebound, "").refusal(403);
+        send_request(home.port, "GET", path, &rebound, "").error_detail(403);
     }
-    for path in SOCKETS {
+    for path in SOCKET_PATHS {
         assert_eq!(upgrade(home.port, path, &rebound).0, 403, "{path}");
     }
     for (method, path) in [("POST", "/cluster/start"), ("DELETE", GROUP)] {
-        ask(home.port, method, path, &[("host", "evil.example")], "").refusal(403);
+        send_request(home.port, method, path, &[("host", "evil.example")], "").error_detail(403);
     }
 }
 
 #[test]
 fn every_answer_has_the_security_headers() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let is_guarded = |answer: &Answer| {
         assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
         assert_eq!(answer.header("cross-origin-resource-policy"), Some("same-origin"));
@@ -160,7 +160,13 @@ fn every_answer_has_the_security_headers() {
     ] {
         is_guarded(&answer);
     }
-    is_guarded(&ask(home.port, "GET", "/", &[("host", "evil.example")], ""));
+    is_guarded(&send_request(
+        home.port,
+        "GET",
+        "/",
+        &[("host", "evil.example")],
+        "",
+    ));
 }
 
 /// Waits for the answer to an incomplete request. Then stops sending, so that the gateway closes the connection at once.
@@ -172,7 +178,7 @@ fn early_answer(stream: &mut TcpStream) -> Answer {
 
 #[test]
 fn the_size_of_a_body_is_limited() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for path in ["/dm/dm:a:b", "/api/fn/publish", "/api/topics/t/records"] {
         let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n");
         let mut announced = connect(home.port);
@@ -180,7 +186,7 @@ fn the_size_of_a_body_is_limited() {
             .write_all(format!("{head}content-length: 5000000\r\n\r\n").as_bytes())
             .unwrap();
         assert_eq!(
-            early_answer(&mut announced).refusal(413),
+            early_answer(&mut announced).error_detail(413),
             "The request body is larger than 4194304 bytes."
         );
 
@@ -200,7 +206,7 @@ fn the_size_of_a_body_is_limited() {
 
 #[test]
 fn a_request_head_that_never_ends_is_rejected() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let mut endless = connect(home.port);
     endless
         .write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n")

@@ -4,21 +4,21 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node, without_majority},
-    http::ask,
+    home::{TestGateway, real_node, without_majority},
+    http::send_request,
     reach::bearer,
-    steps::Run,
+    steps::JobAttempt,
     topics::call,
 };
 
 #[track_caller]
-fn get(home: &Home, path: &str) -> Value {
+fn get(home: &TestGateway, path: &str) -> Value {
     call(home, &format!("GET /api/{path}"), "", 200)
 }
 
-fn look(home: &Home, path: &str) -> Value {
+fn get_as_look_role(home: &TestGateway, path: &str) -> Value {
     let login = bearer(home, "look");
-    ask(
+    send_request(
         home.port,
         "GET",
         &format!("/api/{path}"),
@@ -29,7 +29,7 @@ fn look(home: &Home, path: &str) -> Value {
 }
 
 #[track_caller]
-fn enqueue(home: &Home, queue: &str, jobs: &Value) {
+fn enqueue(home: &TestGateway, queue: &str, jobs: &Value) {
     call(
         home,
         &format!("POST /api/queues/{queue}/jobs"),
@@ -39,7 +39,7 @@ fn enqueue(home: &Home, queue: &str, jobs: &Value) {
 }
 
 /// Returns the value at `pointer` in each item of a list.
-fn each(list: &Value, pointer: &str) -> Vec<Value> {
+fn pluck(list: &Value, pointer: &str) -> Vec<Value> {
     let items = list.as_array().unwrap().iter();
     items.map(|item| item.pointer(pointer).unwrap().clone()).collect()
 }
@@ -51,7 +51,7 @@ fn search(ask: impl Fn(&str) -> Value, query: &str) -> Value {
         let mut step = ask(&format!("jobs?{query}&next={next}"));
         assert!(step["looked"].as_u64() >= whole["looked"].as_u64());
         for list in ["exact", "jobs"] {
-            step[list] = [each(&whole[list], ""), each(&step[list], "")].concat().into();
+            step[list] = [pluck(&whole[list], ""), pluck(&step[list], "")].concat().into();
         }
         whole = step;
     }
@@ -79,9 +79,9 @@ fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
     let all = |query: &str| search(|path| get(&home, path), query);
     for limit in [1, 5, 50] {
         let found = all(&format!("find=order%204711&limit={limit}"));
-        let times = each(&found["jobs"], "/at_ms");
+        let times = pluck(&found["jobs"], "/at_ms");
         assert!(times.iter().rev().map(Value::as_i64).is_sorted(), "{times:?}");
-        let ids: std::collections::HashSet<_> = each(&found["jobs"], "/job/id").into_iter().collect();
+        let ids: std::collections::HashSet<_> = pluck(&found["jobs"], "/job/id").into_iter().collect();
         assert_eq!((times.len(), ids.len()), (24, 24));
         assert_eq!(
             [&found["looked"], &found["stored"], &found["queues"]],
@@ -100,16 +100,21 @@ fn a_search_finds_each_job_of_all_queues_once_and_newest_first() {
         "at 908150, order "
     );
     let by_id = all("find=j-0-1");
-    assert_eq!(each(&by_id["exact"], "/job/id"), ["j-0-1"]);
-    assert_eq!(each(&by_id["jobs"], "").len(), 10);
+    assert_eq!(pluck(&by_id["exact"], "/job/id"), ["j-0-1"]);
+    assert_eq!(pluck(&by_id["jobs"], "").len(), 10);
 
-    let as_look = |query| each(&search(|path| look(&home, path), query)["jobs"], "/job/text");
+    let as_look = |query| {
+        pluck(
+            &search(|path| get_as_look_role(&home, path), query)["jobs"],
+            "/job/text",
+        )
+    };
     assert!(as_look("find=4711").is_empty() && as_look("find=j-0-1").is_empty());
     assert_eq!(as_look("find=c"), vec![Value::Null; 100]);
     let begun = get(&home, "jobs?find=4711&limit=1");
     let rest = format!("jobs?find=4711&next={}", begun["next"].as_str().unwrap());
     assert!(
-        look(&home, &rest)["detail"]
+        get_as_look_role(&home, &rest)["detail"]
             .as_str()
             .unwrap()
             .contains("Search again")
@@ -125,7 +130,7 @@ fn the_id_of_a_duplicate_finds_the_stored_job() {
         enqueue(&home, "q", &json!({"id": id, "unique": "u", "text": "x"}));
     }
     let found = search(|path| get(&home, path), "find=second");
-    assert_eq!(each(&found["exact"], "/job/id"), ["first"]);
+    assert_eq!(pluck(&found["exact"], "/job/id"), ["first"]);
 }
 
 #[test]
@@ -157,10 +162,10 @@ fn the_lists_have_each_state_and_the_raised_error() {
         ),
         ("extend", json!({})),
     ] {
-        Run::pull(&home, "q").send(verb, body, 200);
+        JobAttempt::pull(&home, "q").send(verb, body, 200);
     }
     wait_for("each state has one job", TIMEOUT, || {
-        let list = look(&home, "overview/queues");
+        let list = get_as_look_role(&home, "overview/queues");
         states
             .iter()
             .all(|state| list["queues"][0]["counts"][state] == 1)
@@ -168,7 +173,7 @@ fn the_lists_have_each_state_and_the_raised_error() {
     });
     for state in states {
         assert_eq!(
-            each(
+            pluck(
                 &get(&home, &format!("queues/q/jobs?state={state}"))["jobs"],
                 "/id"
             ),
@@ -178,8 +183,12 @@ fn the_lists_have_each_state_and_the_raised_error() {
     let errors = wait_for("the errors are counted", TIMEOUT, || {
         Some(get(&home, "groups/q/workers/errors")).filter(|errors| errors["is_complete"] == true)
     });
-    assert_eq!(each(&errors["kinds"], "/text"), ["shop.Gone: no order"]);
-    assert!(!look(&home, "groups/q/workers/jobs").to_string().contains("Gone"));
+    assert_eq!(pluck(&errors["kinds"], "/text"), ["shop.Gone: no order"]);
+    assert!(
+        !get_as_look_role(&home, "groups/q/workers/jobs")
+            .to_string()
+            .contains("Gone")
+    );
     let died_ms = get(&home, "queues/q/jobs/dead")["ended_ms"].as_u64().unwrap();
     for (until_ms, count) in [(died_ms - 1, 0), (died_ms, 1)] {
         let filter = json!({"state": "dead", "until_ms": until_ms}).to_string();
@@ -189,18 +198,24 @@ fn the_lists_have_each_state_and_the_raised_error() {
         );
     }
     assert_eq!(
-        each(&get(&home, "workers?queue=q")["workers"], "/jobs/0/id"),
+        pluck(&get(&home, "workers?queue=q")["workers"], "/jobs/0/id"),
         ["running"]
     );
     assert_eq!(
-        each(&look(&home, "workers")["workers"], "/jobs/0/id"),
+        pluck(&get_as_look_role(&home, "workers")["workers"], "/jobs/0/id"),
         [Value::Null]
     );
     assert_eq!(
-        each(&look(&home, "queues/q/figures")["queues"], "/names/0/name"),
+        pluck(
+            &get_as_look_role(&home, "queues/q/figures")["queues"],
+            "/names/0/name"
+        ),
         ["bill"]
     );
-    assert_eq!(each(&look(&home, "slowdowns")["longest"], "/name"), ["bill"]);
+    assert_eq!(
+        pluck(&get_as_look_role(&home, "slowdowns")["longest"], "/name"),
+        ["bill"]
+    );
 
     assert_eq!(get(&home, "overview/schedules?queue=r")["schedules"], json!([]));
     call(&home, "PUT /api/queues/r", "", 200);
@@ -218,13 +233,13 @@ fn the_lists_have_each_state_and_the_raised_error() {
     }
     call(&home, "POST /api/queues/q/schedules/nightly/run", "", 200);
     let listed = wait_for("the gateway knows the log format", TIMEOUT, || {
-        Some(look(&home, "overview/schedules")["schedules"].take())
+        Some(get_as_look_role(&home, "overview/schedules")["schedules"].take())
             .filter(|all| all[0]["name"] != "q/nightly")
     });
-    assert_eq!(each(&listed, "/name"), ["nightly", "nightly", "r/own"]);
+    assert_eq!(pluck(&listed, "/name"), ["nightly", "nightly", "r/own"]);
     assert!(listed[0]["runs"][0]["state"] == "waiting" && !listed.to_string().contains("secret"));
     assert_eq!(
-        each(&get(&home, "overview/queues?filter=R")["queues"], "/name"),
+        pluck(&get(&home, "overview/queues?filter=R")["queues"], "/name"),
         ["r"]
     );
 }
@@ -251,7 +266,7 @@ fn the_sample_has_a_job_with_steps_and_leaves_nothing() {
         Some(home.get("/api/queues/sample.invoices/jobs/invoice-4711").json())
             .filter(|job| job["sleeps_in"]["name"] == "paid")
     });
-    assert_eq!(each(&job["steps"], "/kind"), ["step", "join", "wait"]);
+    assert_eq!(pluck(&job["steps"], "/kind"), ["step", "join", "wait"]);
     assert!(job["steps"][1]["children"]["done"] == 3 && job["progress"]["fraction"] == 0.7);
     assert_eq!(job["attempts"][0]["worker_version"], "2.0.1");
     call(&home, "DELETE /api/sample", "", 200);
@@ -262,7 +277,7 @@ fn the_sample_has_a_job_with_steps_and_leaves_nothing() {
 
 #[test]
 fn below_format_5_the_sample_has_no_queues_and_a_search_says_what_it_lacks() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.use_real_nodes();
     let mut command = home.command();
     command.env("WIBER_MAX_LOG_FORMAT", "4");
@@ -275,6 +290,6 @@ fn below_format_5_the_sample_has_no_queues_and_a_search_says_what_it_lacks() {
         list["has_records"] == false && list["all"]["count"] == 1,
         "{list}"
     );
-    assert_eq!(each(&get(&home, "jobs?find=x")["unsearched"], "/queue"), ["q"]);
+    assert_eq!(pluck(&get(&home, "jobs?find=x")["unsearched"], "/queue"), ["q"]);
     assert_eq!(get(&home, "overview/schedules?queue=q")["schedules"], json!([]));
 }

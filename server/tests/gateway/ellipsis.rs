@@ -1,7 +1,7 @@
 //! Compares texts in which some parts, such as times, differ from run to run.
 
 /// Returns whether `text` matches `pattern`, in which each `…` stands for any text.
-pub(crate) fn fits(pattern: &str, text: &str) -> bool {
+pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let mut parts: Vec<&str> = pattern.split('…').collect();
     let last = parts.pop().unwrap();
     let Some(first) = parts.first() else {
@@ -20,12 +20,21 @@ pub(crate) fn fits(pattern: &str, text: &str) -> bool {
 }
 
 #[track_caller]
-pub(crate) fn assert_fits(text: &str, pattern: &str) {
-    assert!(fits(pattern, text), "expected {pattern}\ngot      {text}");
+pub(crate) fn assert_matches_pattern(text: &str, pattern: &str) {
+    assert!(
+        matches_pattern(pattern, text),
+        "expected {pattern}\ngot      {text}"
+    );
 }
 
 #[test]
 fn a_pattern_matches_any_text_for_an_ellipsis() {
-    assert!(fits("a…c", "abc") && fits("a…c…e", "abcde") && fits("same", "same"));
-    assert!(!fits("a…c", "abd") && !fits("same", "same too") && !fits("a…c…e", "abde"));
+    assert!(
+        matches_pattern("a…c", "abc") && matches_pattern("a…c…e", "abcde") && matches_pattern("same", "same")
+    );
+    assert!(
+        !matches_pattern("a…c", "abd")
+            && !matches_pattern("same", "same too")
+            && !matches_pattern("a…c…e", "abde")
+    );
 }

@@ -3,13 +3,13 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 
 use crate::{
-    home::{Home, real_node},
+    home::{TestGateway, real_node},
     http::connect,
     topics::call,
 };
 
 /// Returns what the stream has up to the record with the text `last`, and that record's id.
-fn follow(home: &Home, id: &str, last: &str) -> (String, String) {
+fn read_stream_until(home: &TestGateway, id: &str, last: &str) -> (String, String) {
     let (mut stream, mut seen) = (connect(home.port), String::new());
     write!(
         stream,
@@ -30,11 +30,11 @@ fn an_id_continues_its_topic_and_does_not_skip_a_new_one() {
     let home = real_node("");
     let publish = |texts: [&str; 2]| texts.map(|text| call(&home, "POST t/records", text, 200));
     publish(["old-1", "old-2"]);
-    let (_, id) = follow(&home, "", "old-1");
-    assert!(!follow(&home, &id, "old-2").0.contains("old-1"));
+    let (_, id) = read_stream_until(&home, "", "old-1");
+    assert!(!read_stream_until(&home, &id, "old-2").0.contains("old-1"));
     call(&home, "DELETE t", "", 200);
     call(&home, "PUT t?from_one=true", "", 200);
     publish(["new-1", "new-2"]);
-    let (seen, _) = follow(&home, &id, "new-2");
+    let (seen, _) = read_stream_until(&home, &id, "new-2");
     assert!(seen.contains("skipped") && seen.contains("new-1"), "{seen}");
 }

@@ -42,12 +42,12 @@ use wiber_protocol::{
 };
 
 /// The environment variable that contains the node's command-line arguments.
-pub(crate) const ARGUMENTS: &str = "WIBER_FAKE_NODE_ARGUMENTS";
+pub(crate) const ARGUMENTS_VARIABLE: &str = "WIBER_FAKE_NODE_ARGUMENTS";
 
 #[test]
 #[ignore = "not a test: the process that other tests start as a node"]
 fn fake_node() {
-    let Ok(arguments) = std::env::var(ARGUMENTS) else {
+    let Ok(arguments) = std::env::var(ARGUMENTS_VARIABLE) else {
         return;
     };
     let words: Vec<&str> = arguments.split(' ').collect();
@@ -134,7 +134,7 @@ impl Node {
         }
     }
 
-    fn has(&self, file: &str) -> bool {
+    fn has_control_file(&self, file: &str) -> bool {
         self.folder.join(file).exists()
     }
 
@@ -143,7 +143,7 @@ impl Node {
         let Ok(lines) = TcpListener::bind((self.spec.host.as_str(), self.spec.port)).await else {
             refuse("the port is in use")
         };
-        if !self.has("mute") {
+        if !self.has_control_file("mute") {
             let Ok(admin) = TcpListener::bind((self.spec.host.as_str(), self.spec.admin_port())).await else {
                 refuse("the admin port is in use")
             };
@@ -159,12 +159,12 @@ impl Node {
         tokio::spawn(async move {
             loop {
                 let (stream, _) = lines.accept().await.unwrap();
-                tokio::spawn(node.clone().line(stream));
+                tokio::spawn(node.clone().serve_line_protocol(stream));
             }
         });
         loop {
             terminate.recv().await;
-            if !self.has("deaf") {
+            if !self.has_control_file("deaf") {
                 return;
             }
         }
@@ -221,7 +221,7 @@ impl Node {
     /// Injects a clock fault and returns the HTTP response. `request` is the whole HTTP request, which ends with the
     /// JSON body.
     fn inject_fault(&self, request: &[u8]) -> String {
-        if !self.has("faults") {
+        if !self.has_control_file("faults") {
             return answer("403 Forbidden", "not allowed");
         }
         let text = std::str::from_utf8(request).unwrap().to_lowercase();
@@ -253,7 +253,7 @@ impl Node {
             term: 1,
 
             clock: ClockStatus {
-                faults_allowed: self.has("faults"),
+                faults_allowed: self.has_control_file("faults"),
                 injected: *self.injected.lock().unwrap_or_else(PoisonError::into_inner),
                 ..ClockStatus::default()
             },

@@ -4,13 +4,13 @@ use serde_json::Value;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
-    http::{Answer, ask},
+    home::TestGateway,
+    http::{Answer, send_request},
     reach::bearer,
 };
 
-fn inject_fault(home: &Home, body: &str) -> Answer {
-    ask(
+fn inject_fault(home: &TestGateway, body: &str) -> Answer {
+    send_request(
         home.port,
         "POST",
         "/api/fn/clock_fault",
@@ -19,7 +19,7 @@ fn inject_fault(home: &Home, body: &str) -> Answer {
     )
 }
 
-fn clock(home: &Home, id: &str) -> Value {
+fn clock(home: &TestGateway, id: &str) -> Value {
     let view = home.get("/api/cluster").json();
     let nodes = view["nodes"].as_array().unwrap();
     let node = nodes.iter().find(|node| node["id"] == id).unwrap();
@@ -28,7 +28,7 @@ fn clock(home: &Home, id: &str) -> Value {
 
 #[test]
 fn a_clock_fault_can_be_injected_and_removed_if_the_gateway_allows_faults() {
-    let mut home = Home::without_gateway(2);
+    let mut home = TestGateway::without_gateway(2);
     home.start_gateway_with(&["--allow-faults"]);
     home.post("/cluster/start", "");
     let answer = inject_fault(&home, r#"{"node":"n2","skew_ms":5000,"drift_ppm":20.5}"#);
@@ -55,10 +55,10 @@ fn a_clock_fault_can_be_injected_and_removed_if_the_gateway_allows_faults() {
 
 #[test]
 fn a_form_injects_a_fault_and_redirects_to_the_page() {
-    let home = Home::new(1);
-    home.tell("n1", "faults");
+    let home = TestGateway::new(1);
+    home.set_fake_behaviour("n1", "faults");
     home.post("/cluster/start", "");
-    let answer = ask(
+    let answer = send_request(
         home.port,
         "POST",
         "/api/fn/clock_fault",
@@ -78,7 +78,7 @@ fn a_form_injects_a_fault_and_redirects_to_the_page() {
 
 #[test]
 fn a_rejected_fault_is_answered_with_the_reason() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     home.post("/api/nodes/n1/start", "");
     let refused = |body: &str, status: u16| {
         let answer = inject_fault(&home, body);
@@ -95,7 +95,7 @@ fn a_rejected_fault_is_answered_with_the_reason() {
         refused(r#"{"node":"n1","drift_ppm":1001}"#, 422),
         "drift_ppm must be from -1000 to 1000, not 1001."
     );
-    home.tell("n1", "faults");
+    home.set_fake_behaviour("n1", "faults");
     assert_eq!(
         refused(r#"{"node":"n1","skew_ms":13}"#, 422),
         "n1 rejected the clock fault: an unlucky number"
@@ -105,7 +105,7 @@ fn a_rejected_fault_is_answered_with_the_reason() {
 /// Regression test: a server function did not tell its route that the request is local, so it was always refused.
 #[test]
 fn a_local_operator_may_switch_faults_on_by_the_server_function() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let mut command = home.command();
     command.env(wiber_protocol::status::FAULTS_KEY_VARIABLE, "the key of wiber up");
     home.launch(command);
@@ -115,5 +115,5 @@ fn a_local_operator_may_switch_faults_on_by_the_server_function() {
         ("x-real-ip", "192.0.2.1"),
         ("authorization", &bearer(&home, "operate")),
     ];
-    ask(home.port, "POST", "/api/fn/allow_faults", &proxied, "").refusal(403);
+    send_request(home.port, "POST", "/api/fn/allow_faults", &proxied, "").error_detail(403);
 }

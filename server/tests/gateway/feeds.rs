@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
+    home::{TestGateway, real_node},
     http::connect,
     monitoring::gateway_metric,
     socket::Socket,
     topics::{batch, call},
 };
 
-fn open(home: &Home, path: &str) -> Socket {
+fn open(home: &TestGateway, path: &str) -> Socket {
     let mut socket = Socket::open(home.port, &format!("/live/records/{path}"));
     socket.json_where(|frame| frame["event"] == "connected");
     socket
@@ -31,7 +31,7 @@ fn expect(socket: &mut Socket, offsets: impl IntoIterator<Item = u64>) {
 }
 
 /// Returns the node and the number of subscriptions of each connection that has some.
-fn subscribers(home: &Home) -> Vec<(Value, u64)> {
+fn subscribers(home: &TestGateway) -> Vec<(Value, u64)> {
     let (listed, mut found) = (home.get("/api/clients").json(), Vec::new());
     for node in listed["nodes"].as_array().unwrap() {
         let counts = node["clients"].as_array().unwrap().iter();
@@ -42,14 +42,14 @@ fn subscribers(home: &Home) -> Vec<(Value, u64)> {
     found
 }
 
-fn await_subscriptions(home: &Home, count: u64) {
+fn await_subscriptions(home: &TestGateway, count: u64) {
     wait_for(&format!("{count} subscriptions at the nodes"), TIMEOUT, || {
         (subscribers(home).iter().map(|(_, count)| count).sum::<u64>() == count).then_some(())
     });
 }
 
 /// Publishes to `t`. The key is `k.0` at even offsets, and `k.1` at odd ones.
-fn publish(home: &Home, offsets: RangeInclusive<u64>, bytes: usize) {
+fn publish(home: &TestGateway, offsets: RangeInclusive<u64>, bytes: usize) {
     for offset in offsets {
         let path = format!("/api/topics/t/records?id=m{offset}&key=k.{}", offset % 2);
         wait_for("a publish", TIMEOUT, || {
@@ -60,7 +60,7 @@ fn publish(home: &Home, offsets: RangeInclusive<u64>, bytes: usize) {
 
 #[test]
 fn topics_are_read_once_over_a_few_connections_and_outlive_their_node() {
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     home.start_real_nodes(&[]);
     publish(&home, 1..=1, 1);
     let mut sockets: Vec<_> = (0..60)
@@ -156,7 +156,7 @@ fn the_copies_of_a_large_record_for_stalled_readers_stay_within_the_budget() {
 
 #[test]
 fn a_node_that_is_cut_off_does_not_say_where_a_topic_ends() {
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     home.start_real_nodes(&["--allow-faults"]);
     // Find out which node the gateway asks first: a table subscription connects to that node.
     let first = Socket::open(home.port, "/live/records/t?table=true")

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use crate::{home::Home, http::ask};
+use crate::{home::TestGateway, http::send_request};
 
-fn with_site() -> Home {
-    let mut home = Home::without_gateway(1);
+fn with_site() -> TestGateway {
+    let mut home = TestGateway::without_gateway(1);
     let pkg = home.path("site").join("pkg");
     fs::create_dir_all(&pkg).unwrap();
     fs::write(pkg.join("wiber.js"), "plain").unwrap();
@@ -21,7 +21,7 @@ fn with_site() -> Home {
 
 #[test]
 fn the_files_of_the_page_are_inside_the_gateway() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let mut command = home.command();
     command.current_dir("/");
     home.launch(command);
@@ -36,7 +36,7 @@ fn the_files_of_the_page_are_inside_the_gateway() {
         ("br; q=0, GZIP;q=0.5", Some("gzip")),
         ("zstd", None),
     ] {
-        let answer = ask(home.port, "GET", path, &[("accept-encoding", accepted)], "");
+        let answer = send_request(home.port, "GET", path, &[("accept-encoding", accepted)], "");
         assert_eq!(answer.header("content-encoding"), encoding);
         assert_eq!(answer.body.len() < plain.body.len(), encoding.is_some());
     }
@@ -45,7 +45,7 @@ fn the_files_of_the_page_are_inside_the_gateway() {
     let font = home.get(path);
     assert!(font.body.starts_with(b"wOF2"));
     assert_eq!(font.header("cache-control"), Some("no-cache"));
-    let status = |tag| ask(home.port, "GET", path, &[("if-none-match", tag)], "").status;
+    let status = |tag| send_request(home.port, "GET", path, &[("if-none-match", tag)], "").status;
     assert_eq!(status(font.header("etag").unwrap()), 304);
     assert_eq!(status(plain.header("etag").unwrap()), 200);
     assert_eq!(home.get("/pkg/wiber.0.css").status, 404);
@@ -57,7 +57,7 @@ fn files_are_compressed_if_the_browser_accepts_it() {
     let plain = home.get("/pkg/wiber.js");
     assert_eq!((plain.status, plain.text()), (200, "plain"));
     assert_eq!(plain.header("content-type"), Some("text/javascript"));
-    let packed = ask(
+    let packed = send_request(
         home.port,
         "GET",
         "/pkg/wiber.js",
@@ -69,7 +69,7 @@ fn files_are_compressed_if_the_browser_accepts_it() {
         ("brotli", Some("br"))
     );
     assert_eq!(packed.header("content-type"), Some("text/javascript"));
-    let wasm = ask(
+    let wasm = send_request(
         home.port,
         "GET",
         "/pkg/wiber.wasm",
@@ -90,7 +90,7 @@ fn files_are_compressed_if_the_browser_accepts_it() {
         "a file name without a hash must be revalidated"
     );
     let since = plain.header("last-modified").unwrap();
-    let unchanged = ask(
+    let unchanged = send_request(
         home.port,
         "GET",
         "/pkg/wiber.js",
@@ -118,7 +118,7 @@ fn nothing_outside_the_site_is_served() {
 #[test]
 fn a_browser_gets_a_not_found_page() {
     let home = with_site();
-    let page = ask(home.port, "GET", "/nowhere", &[("accept", "text/html")], "");
+    let page = send_request(home.port, "GET", "/nowhere", &[("accept", "text/html")], "");
     assert_eq!(page.status, 404);
     assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
     assert!(page.text().starts_with("<!DOCTYPE html>"));

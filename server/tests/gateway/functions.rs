@@ -5,21 +5,22 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::{
-    home::{Home, real_node},
-    http::ask,
+    home::{TestGateway, real_node},
+    http::send_request,
     tools,
     topics::call,
 };
 
 const MANUAL: &str = include_str!("../../../docs/http.md");
-const JAVA: [(&str, &str); 1] = [("accept", "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2")];
+const JAVA_ACCEPT_HEADER: [(&str, &str); 1] =
+    [("accept", "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2")];
 
 #[test]
 fn the_script_of_the_manual_outlives_its_leader() {
     if !tools::is_installed("python3") {
         return;
     }
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     home.use_real_nodes();
     home.start_gateway();
     let script = MANUAL
@@ -44,7 +45,7 @@ fn the_script_of_the_manual_outlives_its_leader() {
 
 #[test]
 fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let document = home.get("/api/openapi.json").json();
     let mut count = 0;
     for (path, methods) in document["paths"].as_object().unwrap() {
@@ -78,8 +79,17 @@ fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
                 format!("Does what `{} {path}` does.", method.to_uppercase())
             );
             assert_eq!(described["responses"]["200"], operation["responses"]["200"]);
-            let answer = ask(home.port, "POST", &function, &JAVA, r#"{"dry_run":true}"#);
-            assert!(answer.refusal(422).starts_with("Unknown key `dry_run`"), "{name}");
+            let answer = send_request(
+                home.port,
+                "POST",
+                &function,
+                &JAVA_ACCEPT_HEADER,
+                r#"{"dry_run":true}"#,
+            );
+            assert!(
+                answer.error_detail(422).starts_with("Unknown key `dry_run`"),
+                "{name}"
+            );
             count += 1;
         }
     }
@@ -158,14 +168,14 @@ fn a_function_answers_byte_for_byte_as_its_route() {
         ),
     ] {
         arguments["topic"] = message["topic"].clone();
-        let function = ask(
+        let function = send_request(
             home.port,
             "POST",
             &format!("/api/fn/{name}"),
-            &JAVA,
+            &JAVA_ACCEPT_HEADER,
             arguments.to_string(),
         );
-        let route = ask(
+        let route = send_request(
             home.port,
             method,
             &format!("/api/topics/a%2F%25%3F{rest}"),
@@ -182,7 +192,7 @@ fn a_function_answers_byte_for_byte_as_its_route() {
 
 #[test]
 fn wrong_arguments_are_named() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for (path, body, expected) in [
         ("delete_topic", "", "`topic` is missing"),
         ("get_topic", r#"{"topic":""}"#, "`topic` must be a name"),
@@ -202,7 +212,13 @@ fn wrong_arguments_are_named() {
         ("stop_cluster", r#"{"node":"n1"}"#, "act_on_node"),
         ("history", "convo=t", "`count`"),
     ] {
-        let answer = ask(home.port, "POST", &format!("/api/fn/{path}"), &JAVA, body);
+        let answer = send_request(
+            home.port,
+            "POST",
+            &format!("/api/fn/{path}"),
+            &JAVA_ACCEPT_HEADER,
+            body,
+        );
         assert!(
             answer.status == 422 && answer.text().contains(expected),
             "{path}: {}",

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::{
-    ellipsis::assert_fits,
-    home::{Home, real_node},
-    http::ask,
+    ellipsis::assert_matches_pattern,
+    home::{TestGateway, real_node},
+    http::send_request,
     socket::Socket,
 };
 
@@ -18,8 +18,8 @@ fn names(list: &Value, key: &str) -> Vec<String> {
 
 #[test]
 fn topics_are_listed_by_name_in_pages() {
-    let home = Home::new(1);
-    home.get("/api/topics").refusal(503);
+    let home = TestGateway::new(1);
+    home.get("/api/topics").error_detail(503);
     home.use_real_nodes();
     home.start_cluster();
     assert_eq!(
@@ -34,7 +34,7 @@ fn topics_are_listed_by_name_in_pages() {
         names(&all["topics"], "topic"),
         ["lobby", "orders.eu", "orders.eu.new", "orders.us"]
     );
-    assert_fits(
+    assert_matches_pattern(
         home.get("/api/topics?pattern=lobby").text(),
         concat!(
             r#"{"topics":[{"topic":"lobby","high_watermark":1,"log_start_offset":1,"bytes":4,"#,
@@ -58,7 +58,7 @@ fn topics_are_listed_by_name_in_pages() {
         "?after=two%20words",
         "?patern=x",
     ] {
-        home.get(&format!("/api/topics{query}")).refusal(422);
+        home.get(&format!("/api/topics{query}")).error_detail(422);
     }
 }
 
@@ -98,7 +98,7 @@ fn a_group_can_be_listed_acknowledged_moved_and_deleted() {
     );
     let (_, more) = home
         .post(&format!("{path}/ack"), r#"{"offset":9}"#)
-        .refusal_with_more(409);
+        .error_detail_and_fields(409);
     assert_eq!(more, json!({"offset": 9}));
 
     let moved = home.post(&format!("{path}/seek"), r#"{"next_offset":2}"#);
@@ -108,7 +108,7 @@ fn a_group_can_be_listed_acknowledged_moved_and_deleted() {
     );
     assert_eq!(member.json()["payload"]["offset"], 2);
 
-    let ended = ask(home.port, "DELETE", path, &[], "");
+    let ended = send_request(home.port, "DELETE", path, &[], "");
     assert_eq!(
         ended.text(),
         r#"{"topic":"a/b","group":"bill/ing","action":"deleted"}"#
@@ -117,10 +117,11 @@ fn a_group_can_be_listed_acknowledged_moved_and_deleted() {
     assert_eq!(last["event"], "ended");
     assert_eq!(member.close_code(), 1000);
 
-    ask(home.port, "DELETE", path, &[], "").refusal(404);
+    send_request(home.port, "DELETE", path, &[], "").error_detail(404);
     home.post(&format!("{path}/seek"), r#"{"next_offset":2}"#)
-        .refusal(404);
-    home.post(&format!("{path}/ack"), r#"{"offset":1}"#).refusal(404);
+        .error_detail(404);
+    home.post(&format!("{path}/ack"), r#"{"offset":1}"#)
+        .error_detail(404);
 }
 
 /// The gateway has no parameter `dry_run`. If it ignored the parameter, a caller's dry run would change the group.
@@ -138,7 +139,7 @@ fn a_change_with_an_unknown_parameter_is_rejected_and_not_made() {
             ("POST", "/api/groups/t/g/ack", r#"{"offset":1}"#),
         ] {
             let path = format!("{path}{query}");
-            let why = ask(home.port, method, &path, &[], body).refusal(422);
+            let why = send_request(home.port, method, &path, &[], body).error_detail(422);
             assert_eq!(
                 why, "Unknown parameter `dry_run`: no parameter is allowed here.",
                 "{path}"
@@ -160,11 +161,11 @@ fn an_invalid_change_of_a_group_is_answered_with_422() {
         ("/api/groups/t/two%20words/seek", r#"{"next_offset":1}"#),
         ("/api/groups/two%20words/g/seek", r#"{"next_offset":1}"#),
     ] {
-        home.post(path, body).refusal(422);
+        home.post(path, body).error_detail(422);
     }
-    ask(home.port, "DELETE", "/api/groups/t/two%20words", &[], "").refusal(422);
-    home.get("/api/groups?pattern=%3E.a").refusal(422);
-    home.get("/api/groups/t/g").refusal(405);
+    send_request(home.port, "DELETE", "/api/groups/t/two%20words", &[], "").error_detail(422);
+    home.get("/api/groups?pattern=%3E.a").error_detail(422);
+    home.get("/api/groups/t/g").error_detail(405);
 }
 
 #[test]

@@ -14,21 +14,21 @@ use serde_json::Value;
 use wiber_testkit::{Cluster, Process, TIMEOUT, node_command, node_id, wait_for, with_open_files};
 
 use crate::{
-    fake_node::ARGUMENTS,
-    http::{Answer, ask},
+    fake_node::ARGUMENTS_VARIABLE,
+    http::{Answer, send_request},
 };
 
 /// Starts a gateway and one real node, with this addition to `cluster.yaml`.
-pub(crate) fn real_node(config: &str) -> Home {
-    let mut home = Home::without_gateway(1);
-    home.cluster.configure(config);
+pub(crate) fn real_node(config: &str) -> TestGateway {
+    let mut home = TestGateway::without_gateway(1);
+    home.cluster.append_config(config);
     home.start_real_nodes(&[]);
     home
 }
 
 /// Returns a cluster that has lost its majority after it stored the message `hi` in the topic `t`.
-pub(crate) fn without_majority() -> Home {
-    let mut home = Home::without_gateway(2);
+pub(crate) fn without_majority() -> TestGateway {
+    let mut home = TestGateway::without_gateway(2);
     home.start_real_nodes(&[]);
     wait_for("the message is stored", TIMEOUT, || {
         (home.post("/dm/t", r#"{"message":"hi","message_id":"m"}"#).status == 200).then_some(())
@@ -41,7 +41,7 @@ pub(crate) fn without_majority() -> Home {
 }
 
 /// A gateway and its nodes, which are fakes unless the test asks for real ones.
-pub(crate) struct Home {
+pub(crate) struct TestGateway {
     gateway: Option<Process>,
     stdout: Option<BufReader<ChildStdout>>,
     pub(crate) port: u16,
@@ -51,7 +51,7 @@ pub(crate) struct Home {
     pub(crate) cluster: Cluster,
 }
 
-impl Home {
+impl TestGateway {
     /// Starts a gateway with this many configured nodes, none of which is running.
     pub(crate) fn new(nodes: usize) -> Self {
         let mut home = Self::without_gateway(nodes);
@@ -64,7 +64,7 @@ impl Home {
         let cluster = Cluster::new("node.sh", nodes);
         let own = std::env::current_exe().unwrap();
         let script = format!(
-            "#!/bin/sh\n{ARGUMENTS}=\"$*\" exec '{}' fake_node::fake_node --exact --ignored --nocapture\n",
+            "#!/bin/sh\n{ARGUMENTS_VARIABLE}=\"$*\" exec '{}' fake_node::fake_node --exact --ignored --nocapture\n",
             own.display()
         );
         write_script(&cluster.path("node.sh"), &script);
@@ -114,7 +114,7 @@ impl Home {
     }
 
     /// Creates a file that makes a fake node misbehave (see [`crate::fake_node`]).
-    pub(crate) fn tell(&self, id: &str, what: &str) {
+    pub(crate) fn set_fake_behaviour(&self, id: &str, what: &str) {
         fs::create_dir_all(self.node_folder(id)).unwrap();
         fs::write(self.node_folder(id).join(what), "").unwrap();
     }
@@ -222,11 +222,11 @@ impl Home {
     }
 
     pub(crate) fn get(&self, path: &str) -> Answer {
-        ask(self.port, "GET", path, &[], "")
+        send_request(self.port, "GET", path, &[], "")
     }
 
     pub(crate) fn post(&self, path: &str, body: &str) -> Answer {
-        ask(self.port, "POST", path, &[], body)
+        send_request(self.port, "POST", path, &[], body)
     }
 
     /// Sends a message for the topic `t` to the only node, which stores it only after the gateway has given up.
@@ -284,7 +284,7 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for TestGateway {
     fn drop(&mut self) {
         self.gateway = None;
         if std::thread::panicking() {
@@ -296,7 +296,7 @@ impl Drop for Home {
             );
         }
         for pid in self.leftover_pids() {
-            send(Signal::KILL, pid);
+            send_signal(Signal::KILL, pid);
         }
     }
 }
@@ -305,11 +305,11 @@ impl Drop for Home {
 /// inherit the descriptor for a moment, and running the script would fail with "Text file busy".
 fn write_script(path: &Path, script: &str) {
     let write = r#"printf %s "$0" > "$1" && chmod 755 "$1""#;
-    crate::tools::succeeds(Command::new("sh").args(["-c", write, script]).arg(path));
+    crate::tools::assert_succeeds(Command::new("sh").args(["-c", write, script]).arg(path));
 }
 
 /// Sends a signal to a process, which may have ended.
-pub(crate) fn send(signal: Signal, pid: u32) {
+pub(crate) fn send_signal(signal: Signal, pid: u32) {
     let pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
     let _ = kill_process(pid, signal);
 }

@@ -34,14 +34,14 @@ impl Answer {
     }
 
     /// Returns the `detail` of an error answer. Panics if the answer has another status or further keys.
-    pub(crate) fn refusal(&self, status: u16) -> String {
-        let (detail, more) = self.refusal_with_more(status);
+    pub(crate) fn error_detail(&self, status: u16) -> String {
+        let (detail, more) = self.error_detail_and_fields(status);
         assert_eq!(more, Value::Object(serde_json::Map::new()));
         detail
     }
 
     /// Returns the `detail` of an error answer, and its other keys but `code`. Panics if the answer has another status.
-    pub(crate) fn refusal_with_more(&self, status: u16) -> (String, Value) {
+    pub(crate) fn error_detail_and_fields(&self, status: u16) -> (String, Value) {
         assert_eq!(self.status, status, "{}", self.text());
         assert_eq!(self.header("content-type"), Some("application/json"));
         let mut body = self.json();
@@ -60,7 +60,7 @@ pub(crate) fn connect(port: u16) -> TcpStream {
 
 /// Sends a request with the headers in `lines`. Adds a `Host` header if `lines` has none, but no headers that only
 /// browsers send.
-pub(crate) fn ask(
+pub(crate) fn send_request(
     port: u16,
     method: &str,
     path: &str,

@@ -4,9 +4,9 @@
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    ellipsis::{assert_fits, fits},
-    home::{Home, real_node},
-    http::ask,
+    ellipsis::{assert_matches_pattern, matches_pattern},
+    home::{TestGateway, real_node},
+    http::send_request,
 };
 
 const DOCUMENT: &str = include_str!("../../../docs/http.md");
@@ -27,7 +27,7 @@ fn words(command: &str) -> Vec<String> {
 
 /// Sends the request of a curl command and returns the body of the answer. Supports only the options that
 /// `docs/http.md` uses.
-fn run(home: &Home, command: &str) -> String {
+fn run(home: &TestGateway, command: &str) -> String {
     let mut words = words(command).into_iter();
     assert_eq!(words.next().as_deref(), Some("curl"));
     let (mut method, mut body, mut lines, mut url) = (None, None, Vec::new(), None);
@@ -51,7 +51,7 @@ fn run(home: &Home, command: &str) -> String {
         .map(|(name, value)| (name.as_str(), value.as_str()))
         .collect();
     let method = method.as_deref().unwrap_or(default);
-    let answer = ask(home.port, method, path, &lines, body.unwrap_or_default());
+    let answer = send_request(home.port, method, path, &lines, body.unwrap_or_default());
     answer.text().to_owned()
 }
 
@@ -68,11 +68,11 @@ fn the_documented_examples_are_correct() {
                 // Use a separate cluster, so that the retries do not affect the later examples.
                 let other = real_node("");
                 wait_for(expected, TIMEOUT, || {
-                    fits(expected, &run(&other, command)).then_some(())
+                    matches_pattern(expected, &run(&other, command)).then_some(())
                 });
             } else {
                 let answer = run(&home, &command.replace("$R", &receipt));
-                assert_fits(&answer, expected);
+                assert_matches_pattern(&answer, expected);
                 if let Some((_, rest)) = answer.split_once(r#""receipt":""#) {
                     rest.split('"').next().unwrap().clone_into(&mut receipt);
                 }

@@ -7,20 +7,20 @@ use serde_json::{Value, json};
 use wiber_testkit::{Process, TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
+    home::TestGateway,
     socket::{Frame, Socket},
     tools::has_python_module,
     topics::{batch, call},
 };
 
 /// Starts a node with the jobs `1`, `2`, … in the topic `t`, and their group `g`.
-fn with_jobs(count: u64) -> Home {
+fn with_jobs(count: u64) -> TestGateway {
     with_jobs_and_options(count, &[])
 }
 
 /// Like [`with_jobs`], with these options for the gateway.
-fn with_jobs_and_options(count: u64, options: &[&str]) -> Home {
-    let mut home = Home::without_gateway(1);
+fn with_jobs_and_options(count: u64, options: &[&str]) -> TestGateway {
+    let mut home = TestGateway::without_gateway(1);
     home.start_real_nodes(options);
     batch(
         &home,
@@ -37,7 +37,7 @@ fn with_jobs_and_options(count: u64, options: &[&str]) -> Home {
 }
 
 #[track_caller]
-fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
+fn post(home: &TestGateway, verb: &str, body: &Value, status: u16) -> Value {
     call(
         home,
         &format!("POST /api/groups/t/g/{verb}"),
@@ -47,11 +47,11 @@ fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
 }
 
 #[track_caller]
-fn pull(home: &Home) -> Value {
+fn pull(home: &TestGateway) -> Value {
     post(home, "pull", &json!({"wait_ms": 20_000}), 200)["records"][0].take()
 }
 
-fn records(home: &Home, topic: &str) -> Value {
+fn records(home: &TestGateway, topic: &str) -> Value {
     call(home, &format!("GET {topic}/records"), "", 200)["records"].take()
 }
 
@@ -325,7 +325,7 @@ fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
 
 /// Runs the code below a heading of the guide, with a job from before its start and one from after it.
 fn check_worker(heading: &str, interpreter: &str) {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.cluster.open_nats_ports();
     home.start_real_nodes(&[]);
     let (_, section) = include_str!("../../../docs/work.md")

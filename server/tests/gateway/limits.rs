@@ -1,12 +1,12 @@
 //! Tests the limits of a request.
 
-use crate::{home::Home, http::ask};
+use crate::{home::TestGateway, http::send_request};
 
 #[test]
 fn a_head_beyond_its_limits_is_refused_in_json() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let with = |count, bytes| {
-        ask(
+        send_request(
             home.port,
             "GET",
             "/api/cluster",
@@ -20,6 +20,6 @@ fn a_head_beyond_its_limits_is_refused_in_json() {
         with(99, 1),
         home.get(&format!("/api/{}", "x".repeat(200_000))),
     ] {
-        assert!(answer.refusal(431).contains("32 KiB"));
+        assert!(answer.error_detail(431).contains("32 KiB"));
     }
 }

@@ -8,12 +8,12 @@ use wiber_protocol::line::Reply;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
-    http::ask,
+    home::{TestGateway, real_node},
+    http::send_request,
     socket::{Socket, upgrade},
 };
 
-fn with_records(topic: &str, count: u64) -> Home {
+fn with_records(topic: &str, count: u64) -> TestGateway {
     let home = real_node("");
     for number in 1..=count {
         publish(&home, topic, &number.to_string());
@@ -21,7 +21,7 @@ fn with_records(topic: &str, count: u64) -> Home {
     home
 }
 
-fn publish(home: &Home, topic: &str, body: &str) {
+fn publish(home: &TestGateway, topic: &str, body: &str) {
     let stored = home.post(&format!("/api/topics/{topic}/records"), body);
     assert_eq!(stored.status, 200, "{}", stored.text());
 }
@@ -98,8 +98,8 @@ fn a_pattern_delivers_in_log_order_and_resumes_after_a_lamport_time() {
 }
 
 /// Starts a fake node that answers a subscription with these lines.
-fn with_script(lines: &str) -> Home {
-    let home = Home::new(1);
+fn with_script(lines: &str) -> TestGateway {
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     std::fs::write(home.node_folder("n1").join("subscribed"), lines).unwrap();
     home
@@ -194,7 +194,7 @@ fn the_loss_and_the_return_of_a_node_are_reported() {
 
 #[test]
 fn an_invalid_subscription_is_rejected_before_the_upgrade() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for path in [
         "/live/records/two%20words",
         "/live/records/%3E.a",
@@ -219,14 +219,14 @@ fn an_invalid_subscription_is_rejected_before_the_upgrade() {
     ] {
         assert_eq!(upgrade(home.port, path, &[]).0, 422, "{path}");
     }
-    let plain = ask(home.port, "GET", "/live/records/t", &[], "");
-    assert!(plain.refusal(plain.status).contains("WebSocket"));
+    let plain = send_request(home.port, "GET", "/live/records/t", &[], "");
+    assert!(plain.error_detail(plain.status).contains("WebSocket"));
 }
 
-const MEMBER: &str = "/live/records/t?group=g&start=true&max_in_flight=2";
+const MEMBER_SOCKET_PATH: &str = "/live/records/t?group=g&start=true&max_in_flight=2";
 
-fn join(home: &Home) -> Socket {
-    let mut member = Socket::open(home.port, MEMBER);
+fn join(home: &TestGateway) -> Socket {
+    let mut member = Socket::open(home.port, MEMBER_SOCKET_PATH);
     assert_eq!(
         member.greeting(),
         r#"{"event":"connected","node":"n1","group":"g"}"#
@@ -356,7 +356,7 @@ fn two_sockets_of_a_group_share_its_records() {
 #[test]
 fn record_sockets_get_a_close_frame_when_the_gateway_shuts_down() {
     let mut home = with_records("t", 0);
-    let mut sockets = ["/live/records/t", MEMBER].map(|path| Socket::open(home.port, path));
+    let mut sockets = ["/live/records/t", MEMBER_SOCKET_PATH].map(|path| Socket::open(home.port, path));
     assert_eq!(home.end_gateway(Signal::TERM).code(), Some(0));
     for socket in &mut sockets {
         assert_eq!(socket.close_code(), 1001, "going away");

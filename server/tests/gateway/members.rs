@@ -8,11 +8,11 @@ use wiber_testkit::{Process, TIMEOUT, node_command, wait_for};
 
 use crate::{
     fake_node::member,
-    home::Home,
-    http::{Answer, ask},
+    home::TestGateway,
+    http::{Answer, send_request},
 };
 
-fn wait_for_standing(home: &Home, id: &str, standing: &str) -> Value {
+fn wait_for_standing(home: &TestGateway, id: &str, standing: &str) -> Value {
     wait_for(&format!("{id} is shown as {standing}"), TIMEOUT, || {
         Some(home.node(id)).filter(|node| node["live"] == true && node["standing"] == standing)
     })
@@ -20,7 +20,7 @@ fn wait_for_standing(home: &Home, id: &str, standing: &str) -> Value {
 
 #[test]
 fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     home.use_real_nodes();
     home.start_gateway();
     home.start_cluster();
@@ -33,7 +33,7 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
         wait_for_standing(&home, id, "voter");
     }
     home.post("/api/nodes/n1/stop", "");
-    let mut twin = Process::spawn(&mut home.cluster.twin_command(0));
+    let mut twin = Process::spawn(&mut home.cluster.duplicate_node_command(0));
     wait_for("n1 has joined with its new data directory", TIMEOUT, || {
         let status = home.cluster.status(1)?;
         let members = status["members"].as_array()?;
@@ -72,7 +72,7 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
 }
 
 /// Writes the members that the nodes n1 and n2 report.
-fn set_members(home: &Home, members: &[MemberStatus]) {
+fn set_members(home: &TestGateway, members: &[MemberStatus]) {
     for id in ["n1", "n2"] {
         let text = serde_json::to_string(members).unwrap();
         fs::write(home.node_folder(id).join("members"), text).unwrap();
@@ -81,7 +81,7 @@ fn set_members(home: &Home, members: &[MemberStatus]) {
 
 #[test]
 fn a_member_outside_of_the_gateways_configuration_appears_and_disappears() {
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     let (own, all) = (home.path("cluster.yaml"), home.path("all.yaml"));
     let lines = fs::read_to_string(&own).unwrap();
     fs::write(&all, &lines).unwrap();
@@ -110,7 +110,7 @@ fn a_member_outside_of_the_gateways_configuration_appears_and_disappears() {
         (&start["status"], &start["errors"][0]["node"]),
         (&json!("partial"), &json!("n3"))
     );
-    let why = home.post("/api/nodes/n3/start", "").refusal(503);
+    let why = home.post("/api/nodes/n3/start", "").error_detail(503);
     assert!(
         why.contains("n3 is not in the cluster.yaml of this gateway"),
         "{why}"
@@ -120,7 +120,7 @@ fn a_member_outside_of_the_gateways_configuration_appears_and_disappears() {
     command.args(["--started-by", "hand"]);
     let mut n3 = Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()));
     wait_for_standing(&home, "n3", "voter");
-    let why = home.post("/api/nodes/n3/restart", "").refusal(400);
+    let why = home.post("/api/nodes/n3/restart", "").error_detail(400);
     assert!(why.contains("start it by hand"), "{why}");
 
     set_members(&home, &members[..2]);
@@ -135,7 +135,7 @@ fn a_member_outside_of_the_gateways_configuration_appears_and_disappears() {
 
 #[test]
 fn a_removed_node_is_started_only_by_its_own_command() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     home.post("/cluster/start", "");
     let all = wait_for_standing(&home, "n2", "voter");
     let members: Vec<MemberStatus> = serde_json::from_value(all["status"]["members"].clone()).unwrap();
@@ -150,9 +150,9 @@ fn a_removed_node_is_started_only_by_its_own_command() {
     assert_eq!(home.post("/api/nodes/n2/start", "").json()["action"], "started");
 }
 
-fn call(home: &Home, function: &str, body: &Value) -> Answer {
+fn call(home: &TestGateway, function: &str, body: &Value) -> Answer {
     let headers = [("content-type", "application/json")];
-    ask(
+    send_request(
         home.port,
         "POST",
         &format!("/api/fn/{function}"),
@@ -161,16 +161,19 @@ fn call(home: &Home, function: &str, body: &Value) -> Answer {
     )
 }
 
-fn reason(answer: &Answer, status: u16) -> String {
+fn error_detail(answer: &Answer, status: u16) -> String {
     assert_eq!(answer.status, status, "{}", answer.text());
     answer.json()["detail"].as_str().unwrap().to_owned()
 }
 
 #[test]
 fn the_page_changes_the_members_through_a_node() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     let stopped = call(&home, "remove_member", &json!({"id": "n2"}));
-    assert_eq!(reason(&stopped, 503), "No member of the cluster is running.");
+    assert_eq!(
+        error_detail(&stopped, 503),
+        "No member of the cluster is running."
+    );
 
     home.post("/cluster/start", "");
     wait_for_standing(&home, "n1", "voter");
@@ -184,5 +187,5 @@ fn the_page_changes_the_members_through_a_node() {
     call(&home, "add_member", &json!({"id": "n4", "replaces": ""}));
     assert_eq!(asked(), r#"{"action":"add","id":"n4"}"#);
     let refused = call(&home, "remove_member", &json!({"id": "n1"}));
-    assert_eq!(reason(&refused, 409), "n1 must stay");
+    assert_eq!(error_detail(&refused, 409), "n1 must stay");
 }

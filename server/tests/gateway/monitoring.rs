@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 use wiber_protocol::status::STATUS_TOPICS;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use crate::{home::Home, socket::Socket, tools};
+use crate::{home::TestGateway, socket::Socket, tools};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/monitoring");
+const MONITORING_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/monitoring");
 const ALERTS: &str = include_str!("../../../config/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../config/monitoring/grafana.json");
 
 /// Starts real nodes, with a message in the topic `lobby` and the consumer group `billing`.
-pub(crate) fn used_cluster(nodes: usize) -> Home {
-    let mut home = Home::without_gateway(nodes);
+pub(crate) fn cluster_with_traffic(nodes: usize) -> TestGateway {
+    let mut home = TestGateway::without_gateway(nodes);
     home.use_real_nodes();
     home.start_gateway();
     assert_eq!(home.post("/cluster/start", "").json()["status"], "ok");
@@ -30,14 +30,14 @@ pub(crate) fn used_cluster(nodes: usize) -> Home {
     home
 }
 
-fn publish(home: &Home, topic: &str) {
+fn publish(home: &TestGateway, topic: &str) {
     let path = format!("/api/topics/{topic}/records?id=first");
     wait_for("a publish", TIMEOUT, || {
         (home.post(&path, "hello").status == 200).then_some(())
     });
 }
 
-fn scrape(home: &Home, path: &'static str) -> String {
+fn scrape(home: &TestGateway, path: &'static str) -> String {
     let (status, text) = wait_for(path, TIMEOUT, || home.cluster.get(0, path));
     assert_eq!(status, 200, "{text}");
     text
@@ -51,12 +51,12 @@ fn value(metrics: &str, series: &str) -> Option<f64> {
 
 fn promtool() -> Command {
     let mut command = Command::new("promtool");
-    command.current_dir(FOLDER);
+    command.current_dir(MONITORING_FOLDER);
     command
 }
 
 /// Returns the value of a series, whose name is given without `wiber_gateway_`.
-pub(crate) fn gateway_metric(home: &Home, series: &str) -> usize {
+pub(crate) fn gateway_metric(home: &TestGateway, series: &str) -> usize {
     let (metrics, start) = (home.get("/api/metrics"), format!("wiber_gateway_{series} "));
     let value = metrics.text().lines().find_map(|line| line.strip_prefix(&start));
     value.unwrap().parse().unwrap()
@@ -64,7 +64,7 @@ pub(crate) fn gateway_metric(home: &Home, series: &str) -> usize {
 
 #[test]
 fn the_gateway_is_healthy_without_nodes_and_counts_requests_by_route() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     assert_eq!(home.get("/api/healthz").json(), json!({"status": "ok"}));
     for path in ["/api/history/a", "/api/history/b", "/unknown"] {
         home.get(path);
@@ -93,7 +93,7 @@ fn the_gateway_is_healthy_without_nodes_and_counts_requests_by_route() {
 
 #[test]
 fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
-    let home = used_cluster(1);
+    let home = cluster_with_traffic(1);
     for number in 0..STATUS_TOPICS {
         publish(&home, &format!("t{number}"));
     }
@@ -121,7 +121,7 @@ fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
 
 #[test]
 fn a_dead_letter_is_named_among_many_groups_with_more_lag() {
-    let home = used_cluster(1);
+    let home = cluster_with_traffic(1);
     let call = |function: &str, arguments: Value| {
         let answer = home.post(&format!("/api/fn/{function}"), &arguments.to_string());
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -165,7 +165,7 @@ fn a_dead_letter_is_named_among_many_groups_with_more_lag() {
 
 #[test]
 fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
-    let home = used_cluster(3);
+    let home = cluster_with_traffic(3);
     let node = wait_for("the group on the first node, which may lag", TIMEOUT, || {
         Some(scrape(&home, "/metrics?names=current")).filter(|metrics| metrics.contains("billing"))
     });
@@ -184,7 +184,7 @@ fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
     if tools::is_installed("promtool") {
         for page in pages {
             fs::write(home.path("metrics"), page).unwrap();
-            tools::succeeds(
+            tools::assert_succeeds(
                 promtool()
                     .args(["check", "metrics"])
                     .stdin(File::open(home.path("metrics")).unwrap()),
@@ -198,8 +198,8 @@ fn the_alerts_fire_and_the_queries_of_the_dashboard_parse() {
     if !tools::is_installed("promtool") {
         return;
     }
-    tools::succeeds(promtool().args(["check", "config", "prometheus.yml"]));
-    tools::succeeds(promtool().args(["test", "rules", "alerts.test.yml"]));
+    tools::assert_succeeds(promtool().args(["check", "config", "prometheus.yml"]));
+    tools::assert_succeeds(promtool().args(["test", "rules", "alerts.test.yml"]));
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels
@@ -217,12 +217,12 @@ fn the_alerts_fire_and_the_queries_of_the_dashboard_parse() {
         json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string(),
     )
     .unwrap();
-    tools::succeeds(promtool().args(["check", "rules"]).arg(file.path()));
+    tools::assert_succeeds(promtool().args(["check", "rules"]).arg(file.path()));
 }
 
 /// Runs a gateway with one node. Returns the gateway's log, the node's log, and the first line of the node's terminal.
 fn logs(options: &[&str], no_color: &str) -> [String; 3] {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.use_real_nodes();
     let mut command = home.command();
     command

@@ -2,10 +2,10 @@
 
 use std::{fs, process::Command};
 
-use crate::{home::Home, http::ask, monitoring::used_cluster, tools};
+use crate::{home::TestGateway, http::send_request, monitoring::cluster_with_traffic, tools};
 
 /// The operations that start or end nodes, or wait for a new member.
-const DISRUPTIVE: &str = "(start|stop)_cluster|_node$|node_action|_member";
+const DISRUPTIVE_OPERATIONS: &str = "(start|stop)_cluster|_node$|node_action|_member";
 
 /// Changes the document so that durations in milliseconds may have fractions. The real document tells clients to send
 /// whole numbers. The gateway also accepts fractions, and the test must not report that as a violation.
@@ -33,13 +33,13 @@ fn allow_fractions(value: &mut serde_json::Value, is_duration: bool) {
     }
 }
 
-/// `selection` says whether to include or to exclude the [`DISRUPTIVE`] operations.
-fn schemathesis(home: &Home, selection: &str) {
+/// `selection` says whether to include or to exclude the [`DISRUPTIVE_OPERATIONS`] operations.
+fn schemathesis(home: &TestGateway, selection: &str) {
     fs::write(home.path("schemathesis.toml"), include_str!("schemathesis.toml")).unwrap();
     let mut document = home.get("/api/openapi.json").json();
     allow_fractions(&mut document, false);
     fs::write(home.path("openapi.json"), document.to_string()).unwrap();
-    tools::succeeds(
+    tools::assert_succeeds(
         Command::new("schemathesis")
             .current_dir(home.path(""))
             .args([
@@ -47,7 +47,7 @@ fn schemathesis(home: &Home, selection: &str) {
                 "openapi.json",
                 &format!("--url=http://127.0.0.1:{}", home.port),
             ])
-            .args([selection, DISRUPTIVE])
+            .args([selection, DISRUPTIVE_OPERATIONS])
             .args([
                 "--checks=all",
                 "--phases=examples,coverage,fuzzing",
@@ -67,9 +67,9 @@ fn schemathesis(home: &Home, selection: &str) {
 fn schemathesis_finds_no_server_error_and_no_breach() {
     if tools::is_installed("schemathesis") {
         // Use a single node, so that a busy machine cannot cause a change of leader.
-        schemathesis(&used_cluster(1), "--exclude-operation-id-regex");
+        schemathesis(&cluster_with_traffic(1), "--exclude-operation-id-regex");
         // Use a fake node, because a real node waits 15 seconds for each unknown new member.
-        let home = Home::new(1);
+        let home = TestGateway::new(1);
         home.post("/cluster/start", "");
         schemathesis(&home, "--include-operation-id-regex");
     }
@@ -77,7 +77,7 @@ fn schemathesis_finds_no_server_error_and_no_breach() {
 
 #[test]
 fn the_reference_shows_every_operation_and_has_no_dead_links() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let (document, answer) = (home.get("/api/openapi.json").json(), home.get("/api/docs"));
     let page = answer.text();
     let is_anchor = |id: &str| page.matches(&format!(" id='{id}'")).count() == 1;
@@ -104,7 +104,7 @@ fn the_reference_shows_every_operation_and_has_no_dead_links() {
 
 #[test]
 fn only_errors_under_api_have_a_code() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for (method, path, code) in [
         ("GET", "/api/nothing", Some("not_found")),
         ("POST", "/api/fn/nothing", Some("not_found")),
@@ -116,11 +116,11 @@ fn only_errors_under_api_have_a_code() {
         ("GET", "/dm/a/history", None),
         ("POST", "/cluster/node/n1/kill", None),
     ] {
-        let error = ask(home.port, method, path, &[], "").json();
+        let error = send_request(home.port, method, path, &[], "").json();
         assert!(error["detail"].is_string(), "{path}");
         assert_eq!(error["code"].as_str(), code, "{path}");
     }
-    let foreign = ask(
+    let foreign = send_request(
         home.port,
         "POST",
         "/api/nodes/n1/kill",
@@ -132,7 +132,7 @@ fn only_errors_under_api_have_a_code() {
 
 #[test]
 fn a_server_function_refuses_a_malformed_body_as_invalid() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let bodies: [&[u8]; 6] = [
         b"",
         b"{",
@@ -143,7 +143,7 @@ fn a_server_function_refuses_a_malformed_body_as_invalid() {
     ];
     for function in ["node_action", "add_member", "remove_member", "publish", "history"] {
         for body in bodies {
-            let answer = ask(home.port, "POST", &format!("/api/fn/{function}"), &[], body);
+            let answer = send_request(home.port, "POST", &format!("/api/fn/{function}"), &[], body);
             assert_eq!(answer.status, 422, "{function}: {}", answer.text());
             assert_eq!(answer.json()["code"], "invalid");
         }
@@ -152,7 +152,7 @@ fn a_server_function_refuses_a_malformed_body_as_invalid() {
 
 #[test]
 fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for (path, body, expected) in [
         (
             "publish",
@@ -163,7 +163,7 @@ fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
         ("history", "convo=t&count=1&from=7", "`from`"),
         ("history", r#"{"convo":"t"}"#, "`count`"),
     ] {
-        let answer = ask(
+        let answer = send_request(
             home.port,
             "POST",
             &format!("/api/fn/{path}"),
@@ -182,7 +182,7 @@ fn a_server_function_ignores_no_key_of_rest_and_redirects_no_script() {
 /// described routes exist is tested in `reach/roles.rs`, which calls each of them.
 #[test]
 fn every_released_route_keeps_its_id_and_its_tag() {
-    let document = Home::new(1).get("/api/openapi.json").json();
+    let document = TestGateway::new(1).get("/api/openapi.json").json();
     for line in include_str!("released_routes.txt").lines() {
         let [method, path, id, tag] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
             panic!("{line}")

@@ -3,9 +3,9 @@
 use rustix::process::Signal;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use crate::home::{Home, is_alive, send};
+use crate::home::{TestGateway, is_alive, send_signal};
 
-fn texts(home: &Home) -> Vec<String> {
+fn event_texts(home: &TestGateway) -> Vec<String> {
     let view = home.get("/api/cluster").json();
     let happenings = view["happenings"].as_array().unwrap();
     happenings
@@ -14,18 +14,21 @@ fn texts(home: &Home) -> Vec<String> {
         .collect()
 }
 
-fn wait_for_text(home: &Home, part: &str) -> String {
+fn wait_for_text(home: &TestGateway, part: &str) -> String {
     wait_for(part, TIMEOUT, || {
-        texts(home).into_iter().rev().find(|text| text.contains(part))
+        event_texts(home)
+            .into_iter()
+            .rev()
+            .find(|text| text.contains(part))
     })
 }
 
 #[test]
 fn an_unexpected_exit_is_reported_with_its_cause() {
-    let home = Home::new(3);
+    let home = TestGateway::new(3);
     home.post("/cluster/start", "");
     let pid = home.pid_of("n1");
-    send(Signal::KILL, pid);
+    send_signal(Signal::KILL, pid);
     let process = home.wait_for_state("n1", "exited");
     assert_eq!(process["how"], "signal 9, SIGKILL");
     assert_eq!(process["expected"], false);
@@ -38,7 +41,7 @@ fn an_unexpected_exit_is_reported_with_its_cause() {
 
 #[test]
 fn a_requested_stop_or_kill_is_reported_as_expected() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     home.post("/cluster/node/n1/kill", "");
     let process = home.process("n1");
@@ -54,8 +57,8 @@ fn a_requested_stop_or_kill_is_reported_as_expected() {
 
 #[test]
 fn a_node_that_ignores_a_stop_is_killed_after_a_timeout() {
-    let home = Home::new(1);
-    home.tell("n1", "deaf");
+    let home = TestGateway::new(1);
+    home.set_fake_behaviour("n1", "deaf");
     home.post("/cluster/start", "");
     let pid = home.pid_of("n1");
     assert_eq!(home.post("/api/nodes/n1/stop", "").json()["action"], "stopped");
@@ -68,7 +71,7 @@ fn a_node_that_ignores_a_stop_is_killed_after_a_timeout() {
 
 #[test]
 fn actions_on_one_node_run_one_after_another() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     let answers: Vec<_> = std::thread::scope(|scope| {
         let restarts: Vec<_> = (0..6)
@@ -81,16 +84,16 @@ fn actions_on_one_node_run_one_after_another() {
     });
     assert_eq!(answers, [200; 6]);
     assert!(is_alive(home.pid_of("n1")));
-    let started = texts(&home)
+    let started = event_texts(&home)
         .iter()
         .filter(|text| text.contains("was started"))
         .count();
-    assert_eq!(started, 7, "{:?}", texts(&home));
+    assert_eq!(started, 7, "{:?}", event_texts(&home));
 }
 
 #[test]
 fn a_node_started_by_hand_is_found_and_can_be_killed() {
-    let mut home = Home::without_gateway(2);
+    let mut home = TestGateway::without_gateway(2);
     let before = home.start_by_hand(0);
     wait_for("the lock", TIMEOUT, || {
         home.node_folder("n1").join("node.lock").exists().then_some(())
@@ -121,10 +124,10 @@ fn a_node_started_by_hand_is_found_and_can_be_killed() {
 
 #[test]
 fn the_end_of_a_node_started_by_hand_is_noticed() {
-    let mut home = Home::new(1);
+    let mut home = TestGateway::new(1);
     let pid = home.start_by_hand(0);
     home.wait_for_state("n1", "running");
-    send(Signal::KILL, pid);
+    send_signal(Signal::KILL, pid);
     home.cluster.wait_for_exit(0);
     let process = home.wait_for_state("n1", "exited");
     assert_eq!(process["expected"], false);
@@ -133,7 +136,7 @@ fn the_end_of_a_node_started_by_hand_is_noticed() {
 #[test]
 fn a_shutdown_stops_only_the_nodes_that_a_gateway_started() {
     for signal in [Signal::TERM, Signal::INT] {
-        let mut home = Home::new(2);
+        let mut home = TestGateway::new(2);
         home.post("/api/nodes/n1/start", "");
         let ours = home.pid_of("n1");
         let by_hand = home.start_by_hand(1);
@@ -146,7 +149,7 @@ fn a_shutdown_stops_only_the_nodes_that_a_gateway_started() {
 
 #[test]
 fn a_crashed_gateway_leaves_its_nodes_and_the_next_one_adopts_them() {
-    let mut home = Home::new(2);
+    let mut home = TestGateway::new(2);
     home.post("/cluster/start", "");
     let pids = [home.pid_of("n1"), home.pid_of("n2")];
     home.end_gateway(Signal::KILL);
@@ -169,7 +172,7 @@ fn a_crashed_gateway_leaves_its_nodes_and_the_next_one_adopts_them() {
         );
     }
     wait_for_text(&home, "an earlier gateway had started it");
-    send(Signal::KILL, pids[0]);
+    send_signal(Signal::KILL, pids[0]);
     home.wait_for_state("n1", "exited");
     assert_eq!(home.end_gateway(Signal::TERM).code(), Some(0));
     assert!(
@@ -180,10 +183,10 @@ fn a_crashed_gateway_leaves_its_nodes_and_the_next_one_adopts_them() {
 
 #[test]
 fn the_end_of_a_second_gateway_does_not_stop_the_nodes_of_the_first() {
-    let mut first = Home::new(1);
+    let mut first = TestGateway::new(1);
     first.post("/cluster/start", "");
     let pid = first.pid_of("n1");
-    let mut second = Home::without_gateway(1);
+    let mut second = TestGateway::without_gateway(1);
     second.launch(first.command());
     assert_eq!(second.wait_for_state("n1", "running")["pid"], pid);
 
@@ -195,8 +198,8 @@ fn the_end_of_a_second_gateway_does_not_stop_the_nodes_of_the_first() {
 
 #[test]
 fn a_node_without_an_open_admin_port_is_adopted_by_its_lock_file() {
-    let mut home = Home::without_gateway(1);
-    home.tell("n1", "mute");
+    let mut home = TestGateway::without_gateway(1);
+    home.set_fake_behaviour("n1", "mute");
     let pid = home.start_by_hand(0);
     wait_for("the lock", TIMEOUT, || {
         home.node_folder("n1").join("node.lock").exists().then_some(())
@@ -210,7 +213,7 @@ fn a_node_without_an_open_admin_port_is_adopted_by_its_lock_file() {
 #[test]
 fn a_node_behind_a_tunnel_is_shown_but_no_local_process_is_signalled() {
     // This node seems to run on another machine: its admin port answers, but the gateway cannot find its process here.
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let mut node = home.start_elsewhere(0);
     let pid = node.child.id();
     let process = home.wait_for_state("n1", "running");
@@ -223,7 +226,7 @@ fn a_node_behind_a_tunnel_is_shown_but_no_local_process_is_signalled() {
         "/cluster/node/n1/restart",
         "/api/nodes/n1/stop",
     ] {
-        let why = home.post(path, "").refusal(400);
+        let why = home.post(path, "").error_detail(400);
         assert!(why.contains("its process on this machine is unknown"), "{why}");
     }
     assert!(is_alive(pid));
@@ -238,7 +241,7 @@ fn a_node_behind_a_tunnel_is_shown_but_no_local_process_is_signalled() {
 #[test]
 fn a_change_of_the_members_ends_when_its_node_no_longer_answers() {
     // Like a machine that has failed, the paused node keeps its connections.
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let node = home.start_elsewhere(0);
     wait_for("n1 is a voter", TIMEOUT, || {
         (home.node("n1")["standing"] == "voter").then_some(())
@@ -250,11 +253,11 @@ fn a_change_of_the_members_ends_when_its_node_no_longer_answers() {
 
 #[test]
 fn an_old_lock_file_does_not_count_as_a_running_node() {
-    let mut home = Home::new(1);
+    let mut home = TestGateway::new(1);
     home.post("/cluster/start", "");
     let pid = home.pid_of("n1");
     home.end_gateway(Signal::KILL);
-    send(Signal::KILL, pid);
+    send_signal(Signal::KILL, pid);
     wait_for("its end", TIMEOUT, || (!is_alive(pid)).then_some(()));
     home.start_gateway();
     assert_eq!(home.process("n1")["state"], "stopped");
@@ -272,7 +275,7 @@ fn a_gateway_serves_and_stops_although_nobody_reads_its_log() {
     full.set_nonblocking(true).unwrap();
     while full.write(&[0; 1_024]).is_ok() {}
     full.set_nonblocking(false).unwrap();
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let mut command = home.command();
     command.stderr(OwnedFd::from(full));
     home.launch(command);
@@ -282,15 +285,15 @@ fn a_gateway_serves_and_stops_although_nobody_reads_its_log() {
 
 #[test]
 fn only_a_node_that_fails_by_itself_is_started_again() {
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     home.start_gateway_with(&["--restart-nodes"]);
     home.post("/cluster/start", "");
     home.post("/api/nodes/n2/kill", "");
-    send(Signal::TERM, home.pid_of("n3"));
+    send_signal(Signal::TERM, home.pid_of("n3"));
     for pause in [1, 2, 4] {
         home.wait_for_state("n1", "running");
         let pid = home.pid_of("n1");
-        send(Signal::KILL, pid);
+        send_signal(Signal::KILL, pid);
         wait_for("a planned start", TIMEOUT, || {
             home.log()
                 .find(&format!("n1 has failed; starting it again in {pause} s"))

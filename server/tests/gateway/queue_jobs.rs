@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
-    http::ask,
+    home::{TestGateway, real_node},
+    http::send_request,
     reach::bearer,
     socket::Socket,
     topics::call,
 };
 
 #[track_caller]
-fn post(home: &Home, path: &str, body: &Value, status: u16) -> Value {
+fn post(home: &TestGateway, path: &str, body: &Value, status: u16) -> Value {
     call(
         home,
         &format!("POST /api/queues/q/jobs{path}"),
@@ -22,12 +22,12 @@ fn post(home: &Home, path: &str, body: &Value, status: u16) -> Value {
 }
 
 #[track_caller]
-fn get(home: &Home, path: &str, status: u16) -> Value {
+fn get(home: &TestGateway, path: &str, status: u16) -> Value {
     call(home, &format!("GET /api/queues/q/jobs{path}"), "", status)
 }
 
 /// Pulls a job as `worker`, and answers it.
-fn attempt(home: &Home, worker: Option<&str>, verb: &str, mut answer: Value) {
+fn attempt(home: &TestGateway, worker: Option<&str>, verb: &str, mut answer: Value) {
     let pull = json!({"wait_ms": 20_000, "worker": worker}).to_string();
     answer["receipt"] =
         call(home, "POST /api/groups/q/workers/pull", &pull, 200)["records"][0]["receipt"].take();
@@ -40,7 +40,7 @@ fn attempt(home: &Home, worker: Option<&str>, verb: &str, mut answer: Value) {
 }
 
 /// Returns the value of `key` in each object of a list.
-fn each(list: &Value, key: &str) -> Value {
+fn pluck(list: &Value, key: &str) -> Value {
     list.as_array()
         .unwrap()
         .iter()
@@ -59,7 +59,7 @@ fn a_unique_name_finds_and_cancels_a_started_job_with_its_successor() {
             200,
         )
     };
-    let found = |query: &str| each(&get(&home, &format!("?unique=r-1{query}"), 200)["jobs"], "id");
+    let found = |query: &str| pluck(&get(&home, &format!("?unique=r-1{query}"), 200)["jobs"], "id");
     for (id, verb, answer) in [
         ("done", "ack", json!({})),
         ("dead", "reject", json!({})),
@@ -132,10 +132,10 @@ fn a_wait_begins_before_its_queue_and_gets_the_whole_record() {
         ["done", "n", "k", "hi", "HI"]
     );
     assert_eq!(
-        each(&job["attempts"], "worker"),
+        pluck(&job["attempts"], "worker"),
         json!(["first one", "second", "pull"])
     );
-    assert_eq!(each(&job["attempts"], "error"), json!([error, "short", null]));
+    assert_eq!(pluck(&job["attempts"], "error"), json!([error, "short", null]));
     assert_eq!(job["attempts"][0]["error_kind"], "Bad");
     assert_eq!(call(&home, "GET q/result/j", "", 200)["text"], "HI");
     assert_eq!(get(&home, "/other?wait_ms=10", 404)["code"], "no_job");
@@ -186,8 +186,8 @@ fn a_socket_names_its_worker_and_sends_errors_and_results() {
     socket.send(r#"{"ack":1,"result":""}"#);
     let job = get(&home, "/j?wait_ms=20000", 200);
     assert_eq!(job["result"], "");
-    assert_eq!(each(&job["attempts"], "worker_version"), json!(["2", "2"]));
-    assert_eq!(each(&job["attempts"], "worker_host"), json!(["h", "h"]));
+    assert_eq!(pluck(&job["attempts"], "worker_version"), json!(["2", "2"]));
+    assert_eq!(pluck(&job["attempts"], "worker_host"), json!(["h", "h"]));
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_duplicate_does_not_refuse_a_batch_but_an_unmet_expectation_does() {
         &json!({"jobs": [{"id": "a"}, {"id": "b"}, {"id": "b"}], "messages": position}),
         200,
     );
-    assert_eq!(each(&added["jobs"], "duplicate"), json!([true, false, true]));
+    assert_eq!(pluck(&added["jobs"], "duplicate"), json!([true, false, true]));
     let refused = post(
         &home,
         "",
@@ -256,14 +256,14 @@ fn a_filter_lists_by_pages_and_cancels_only_its_jobs() {
         200,
     );
     let page = get(&home, "?name=x&limit=2", 200);
-    assert_eq!(each(&page["jobs"], "id"), json!(["d", "c"]));
+    assert_eq!(pluck(&page["jobs"], "id"), json!(["d", "c"]));
     let page = get(
         &home,
         &format!("?name=x&next={}", page["next"].as_str().unwrap()),
         200,
     );
     assert_eq!(
-        json!([each(&page["jobs"], "id"), page["next"]]),
+        json!([pluck(&page["jobs"], "id"), page["next"]]),
         json!([["a"], null])
     );
     assert_eq!(post(&home, "/cancel?name=x", &json!({}), 200)["count"], 3);
@@ -306,7 +306,7 @@ fn a_bad_request_names_its_cause_and_stores_nothing() {
 fn publish_creates_no_queue_and_look_cannot_search_contents() {
     let home = real_node("");
     let ask = |role, method, query: &str, body| {
-        ask(
+        send_request(
             home.port,
             method,
             &format!("/api/queues/q/jobs{query}"),
@@ -321,7 +321,7 @@ fn publish_creates_no_queue_and_look_cannot_search_contents() {
     }
     attempt(&home, None, "ack", json!({"result": "secret"}));
     assert_eq!(
-        each(&ask("look", "GET", "?state=done", "").json()["jobs"], "result"),
+        pluck(&ask("look", "GET", "?state=done", "").json()["jobs"], "result"),
         json!([null])
     );
     for query in ["?find=secret", "?key=k"] {
@@ -349,19 +349,19 @@ fn a_wait_by_topic_gets_the_result_of_each_kind_of_worker() {
 
 #[test]
 fn an_older_format_takes_plain_jobs_and_names_the_switch_for_the_rest() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.use_real_nodes();
     home.cluster.start_node_with(0, &["--first-log-format", "4"]);
     home.cluster.wait_for_leader();
     home.start_real_nodes(&[]);
     let publisher = [("authorization", &*bearer(&home, "publish"))];
     assert_eq!(
-        ask(home.port, "POST", "/api/queues/q/jobs", &publisher, "{}").json()["code"],
+        send_request(home.port, "POST", "/api/queues/q/jobs", &publisher, "{}").json()["code"],
         "no_queue"
     );
     post(&home, "", &json!({"id": "a", "name": "n"}), 200);
     let added = post(&home, "", &json!({"jobs": [{"id": "a", "name": "n"}, {}]}), 200);
-    assert_eq!(each(&added["jobs"], "duplicate"), json!([true, false]));
+    assert_eq!(pluck(&added["jobs"], "duplicate"), json!([true, false]));
     attempt(
         &home,
         Some("w"),
@@ -388,7 +388,7 @@ fn a_job_gets_the_trace_of_its_request_unless_it_has_its_own() {
             ("tracestate", "b=2"),
         ];
         assert_eq!(
-            ask(home.port, "POST", "/api/queues/q/jobs", &trace, job).status,
+            send_request(home.port, "POST", "/api/queues/q/jobs", &trace, job).status,
             200
         );
         let headers = &call(&home, "POST /api/groups/q/workers/pull", "{}", 200)["records"][0]["headers"];
@@ -441,7 +441,7 @@ fn a_lane_and_each_counted_kind_of_error_select_their_jobs_newest_first() {
         &json!({"id": "later", "key": "a.9", "delay_ms": 3_600_000}),
         200,
     );
-    let found = |query: &str| each(&get(&home, &format!("?{query}"), 200)["jobs"], "id");
+    let found = |query: &str| pluck(&get(&home, &format!("?{query}"), 200)["jobs"], "id");
     wait_for("five dead jobs and the silent one", TIMEOUT, || {
         found("state=dead").get(5).cloned()
     });

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
+    home::{TestGateway, real_node},
     topics::call,
 };
 
 #[track_caller]
-fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
+fn post(home: &TestGateway, verb: &str, body: &Value, status: u16) -> Value {
     call(
         home,
         &format!("POST /api/queues/q/{verb}"),
@@ -18,7 +18,7 @@ fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
     )
 }
 
-fn pull_job(home: &Home) -> Value {
+fn pull_job(home: &TestGateway) -> Value {
     post(home, "pull", &json!({"wait_ms": 20_000, "worker": "w"}), 200)["jobs"][0].take()
 }
 

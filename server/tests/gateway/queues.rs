@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
-    http::ask,
+    home::{TestGateway, real_node},
+    http::send_request,
     reach::bearer,
     socket::Socket,
     topics::{batch, call},
 };
 
 /// Starts a node with the queue `q`, whose jobs have these keys.
-fn with_queue(keys: &[&str]) -> Home {
+fn with_queue(keys: &[&str]) -> TestGateway {
     let home = real_node("");
     let settings = r#"{"ack_timeout_ms":600000,"backoff_ms":[600000]}"#;
     call(&home, "PUT /api/queues/q", settings, 200);
@@ -25,7 +25,7 @@ fn with_queue(keys: &[&str]) -> Home {
 }
 
 #[track_caller]
-fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
+fn post(home: &TestGateway, verb: &str, body: &Value, status: u16) -> Value {
     call(
         home,
         &format!("POST /api/groups/q/workers/{verb}"),
@@ -35,14 +35,14 @@ fn post(home: &Home, verb: &str, body: &Value, status: u16) -> Value {
 }
 
 #[track_caller]
-fn pull(home: &Home, wait_ms: u64) -> Value {
+fn pull(home: &TestGateway, wait_ms: u64) -> Value {
     post(home, "pull", &json!({"wait_ms": wait_ms}), 200)["records"]
         .get(0)
         .cloned()
         .unwrap_or_default()
 }
 
-fn jobs(home: &Home, query: &str) -> Value {
+fn jobs(home: &TestGateway, query: &str) -> Value {
     call(home, &format!("GET /api/groups/q/workers/jobs{query}"), "", 200)
 }
 
@@ -126,7 +126,7 @@ fn a_socket_defers_a_job_and_learns_that_it_was_cancelled() {
 fn the_role_publish_only_repeats_a_declaration_and_look_sees_nothing_of_a_message() {
     let home = with_queue(&["secret"]);
     let ask_as = |role, method, path, body: &str| {
-        ask(
+        send_request(
             home.port,
             method,
             path,
@@ -282,7 +282,7 @@ fn lanes_are_set_listed_and_deferred_and_a_wrong_setting_names_its_cause() {
     assert_eq!(call(&home, &format!("DELETE {lane}"), "", 200)["weight"], 1);
 }
 
-fn reject_all(home: &Home, count: usize) {
+fn reject_all(home: &TestGateway, count: usize) {
     for _ in 0..count {
         let receipt = pull(home, 20_000)["receipt"].take();
         post(home, "reject", &json!({"receipt": receipt, "error": "no"}), 200);

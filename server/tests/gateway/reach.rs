@@ -13,30 +13,30 @@ mod tokens;
 use std::{fs, process::Command};
 
 use crate::{
-    home::Home,
-    http::{Answer, ask},
+    home::TestGateway,
+    http::{Answer, send_request},
 };
 
 /// Starts a gateway that needs a token for every request.
-fn public(url: &str) -> Home {
-    let mut home = Home::without_gateway(1);
+fn start_public_gateway(url: &str) -> TestGateway {
+    let mut home = TestGateway::without_gateway(1);
     home.start_gateway_with(&["--public-url", url]);
     home
 }
 
-fn token(home: &Home, role: &str) -> String {
+fn token(home: &TestGateway, role: &str) -> String {
     fs::read_to_string(home.path(&format!("data/{role}.token")))
         .unwrap()
         .trim()
         .to_owned()
 }
 
-pub(crate) fn bearer(home: &Home, role: &str) -> String {
+pub(crate) fn bearer(home: &TestGateway, role: &str) -> String {
     format!("Bearer {}", token(home, role))
 }
 
-pub(crate) fn ask_as(home: &Home, role: &str, method: &str, path: &str, body: &str) -> Answer {
-    ask(
+pub(crate) fn ask_as(home: &TestGateway, role: &str, method: &str, path: &str, body: &str) -> Answer {
+    send_request(
         home.port,
         method,
         path,
@@ -53,7 +53,7 @@ fn output_of(command: &mut Command) -> String {
 }
 
 /// Returns whether a shell command works on this machine. If not, the test is skipped, or fails in CI.
-fn works(command: &str) -> bool {
+fn is_command_available(command: &str) -> bool {
     let works = Command::new("sh")
         .args(["-c", command])
         .output()

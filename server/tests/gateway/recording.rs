@@ -6,14 +6,14 @@ use wiber_api::{
 };
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use crate::{home::Home, socket::Socket, topics::call};
+use crate::{home::TestGateway, socket::Socket, topics::call};
 
 pub(crate) fn frames(recording: &Recording) -> impl Iterator<Item = Frame> {
     let mut cursor = Cursor::default();
     (0..=recording.last_frame()).map(move |frame| cursor.seek(recording, frame).unwrap().clone())
 }
 
-fn save(home: &Home, query: &str) -> Recording {
+fn save(home: &TestGateway, query: &str) -> Recording {
     let answer = home.get(&format!("/api/recording?{query}"));
     assert_eq!(answer.status, 200, "{}", answer.text());
     Recording::open(answer.body).unwrap()
@@ -27,7 +27,7 @@ fn watch(socket: &mut Socket, views: &mut Vec<ClusterView>, old: &str) -> String
             LiveFrame::Snapshot { view: whole } => view = whole,
             LiveFrame::Change { seq, at_ms, change } => view.apply(seq, at_ms, change).unwrap(),
         }
-        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        view.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
         let leader = view.leader().map(|node| node.id.clone());
         views.push(view);
         leader.filter(|leader| leader != old)
@@ -36,7 +36,7 @@ fn watch(socket: &mut Socket, views: &mut Vec<ClusterView>, old: &str) -> String
 
 #[test]
 fn a_replay_of_a_failover_equals_the_live_feed_frame_by_frame() {
-    let mut home = Home::without_gateway(3);
+    let mut home = TestGateway::without_gateway(3);
     home.start_real_nodes(&[]);
     call(&home, "POST orders/records", "before", 200);
     let (mut socket, mut live) = (Socket::open(home.port, "/live/cluster"), Vec::new());
@@ -85,7 +85,7 @@ fn a_replay_of_a_failover_equals_the_live_feed_frame_by_frame() {
 
 #[test]
 fn a_stretch_outside_the_recording_is_refused_with_the_way_out() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     assert_eq!(
         frames(&save(&home, "seconds=60"))
             .next()
@@ -98,13 +98,13 @@ fn a_stretch_outside_the_recording_is_refused_with_the_way_out() {
     for query in ["to_ms=5", "from_ms=9&to_ms=5", "from_ms=18446744073709551615"] {
         assert!(
             home.get(&format!("/api/recording?{query}"))
-                .refusal(404)
+                .error_detail(404)
                 .contains("Leave out")
         );
     }
     assert!(
         home.get("/api/recording?seconds=601")
-            .refusal(422)
+            .error_detail(422)
             .contains("600")
     );
 }

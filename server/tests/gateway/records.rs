@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    ellipsis::assert_fits,
-    home::{Home, real_node, without_majority},
-    http::{Answer, ask},
+    ellipsis::assert_matches_pattern,
+    home::{TestGateway, real_node, without_majority},
+    http::{Answer, send_request},
 };
 
-fn publish(home: &Home, path: &str, lines: &[(&str, &str)], body: impl AsRef<[u8]>) -> Answer {
-    ask(home.port, "POST", path, lines, body)
+fn publish(home: &TestGateway, path: &str, lines: &[(&str, &str)], body: impl AsRef<[u8]>) -> Answer {
+    send_request(home.port, "POST", path, lines, body)
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn a_message_may_contain_any_bytes() {
     for (body, offset) in bodies.iter().zip(1..) {
         let path = format!("/api/topics/raw/records?id=m{offset}");
         let stored = publish(&home, &path, &[("content-type", "application/json")], body);
-        assert_fits(
+        assert_matches_pattern(
             stored.text(),
             &format!(r#"{{"id":"m{offset}","offset":{offset},"logical_time":…,"duplicate":false}}"#),
         );
@@ -56,7 +56,7 @@ fn a_page_has_its_offsets_and_the_offset_of_the_next_page() {
             .map(|record| record["offset"].as_u64().unwrap())
             .collect()
     };
-    assert_fits(
+    assert_matches_pattern(
         home.get("/api/topics/t/records?from=3&limit=1").text(),
         concat!(
             r#"{"records":[{"topic":"t","id":"…","offset":3,"ts":…,"corrected_ts":…,"logical_time":…,"clock_type":"logical","#,
@@ -100,7 +100,8 @@ fn a_page_has_its_offsets_and_the_offset_of_the_next_page() {
         "?form=1",
         "?from=1&from=2",
     ] {
-        home.get(&format!("/api/topics/t/records{query}")).refusal(422);
+        home.get(&format!("/api/topics/t/records{query}"))
+            .error_detail(422);
     }
 }
 
@@ -129,7 +130,7 @@ fn message_headers_may_contain_any_characters() {
         &[("wiber-header-a", "1"), ("wiber-header-A", "2")],
         &many,
     ] {
-        publish(&home, "/api/topics/t/records", wrong, "hi").refusal(422);
+        publish(&home, "/api/topics/t/records", wrong, "hi").error_detail(422);
     }
     assert_eq!(home.get("/api/topics/t/records").json()["high_watermark"], 1);
 }
@@ -160,11 +161,11 @@ fn a_topic_name_may_contain_any_character() {
         );
     }
     for path in ["two%20words", "%0A", "%FF", &"x".repeat(250)] {
-        publish(&home, &format!("/api/topics/{path}/records"), &[], "hi").refusal(422);
-        home.get(&format!("/api/topics/{path}/records")).refusal(422);
+        publish(&home, &format!("/api/topics/{path}/records"), &[], "hi").error_detail(422);
+        home.get(&format!("/api/topics/{path}/records")).error_detail(422);
     }
     for query in ["id=M%FCller", "key=M%FCller"] {
-        publish(&home, &format!("/api/topics/t/records?{query}"), &[], "hi").refusal(422);
+        publish(&home, &format!("/api/topics/t/records?{query}"), &[], "hi").error_detail(422);
     }
 }
 
@@ -178,17 +179,18 @@ fn an_id_is_stored_once_and_only_after_the_expected_offset() {
         r#"{"id":"m1","offset":1,"logical_time":null,"duplicate":true}"#,
         "a duplicate is recognised before `expect` is checked"
     );
-    let conflict = publish(&home, path, &[], "other").refusal(409);
+    let conflict = publish(&home, path, &[], "other").error_detail(409);
     assert!(conflict.contains("id_conflict m1"), "{conflict}");
-    publish(&home, path, &[("wiber-header-a", "b")], "hi").refusal(409);
-    let (why, more) = publish(&home, "/api/topics/t/records?expect=0", &[], "new").refusal_with_more(409);
+    publish(&home, path, &[("wiber-header-a", "b")], "hi").error_detail(409);
+    let (why, more) =
+        publish(&home, "/api/topics/t/records?expect=0", &[], "new").error_detail_and_fields(409);
     assert_eq!(more, json!({"end": 1}), "{why}");
     assert_eq!(
         publish(&home, "/api/topics/t/records?expect=1", &[], "new").json()["offset"],
         2
     );
     for query in ["?id=two%20words", "?id=", "?expect=-1", "?expect=x", "?ids=x"] {
-        publish(&home, &format!("/api/topics/t/records{query}"), &[], "x").refusal(422);
+        publish(&home, &format!("/api/topics/t/records{query}"), &[], "x").error_detail(422);
     }
 }
 
@@ -201,23 +203,23 @@ fn the_largest_message_is_accepted_and_a_larger_one_is_not() {
         1
     );
     body.push(0);
-    let (_, more) = publish(&home, "/api/topics/t/records", &[], &body).refusal_with_more(413);
+    let (_, more) = publish(&home, "/api/topics/t/records", &[], &body).error_detail_and_fields(413);
     assert_eq!(more, json!({"max_bytes": 1 << 20}));
 }
 
 #[test]
 fn a_failed_publish_is_answered_with_the_reason_and_the_id() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let path = "/api/topics/t/records";
-    let stopped = publish(&home, path, &[], "hi").refusal(503);
+    let stopped = publish(&home, path, &[], "hi").error_detail(503);
     assert_eq!(stopped, "No node of the cluster is running.");
-    assert_eq!(home.get(path).refusal(503), stopped);
+    assert_eq!(home.get(path).error_detail(503), stopped);
     home.post("/cluster/start", "");
-    let refused = publish(&home, path, &[], "hi").refusal(503);
+    let refused = publish(&home, path, &[], "hi").error_detail(503);
     assert!(refused.starts_with("Not published:"), "{refused}");
 
-    home.tell("n1", "unheard");
-    let (why, more) = publish(&home, &format!("{path}?id=m7"), &[], "hi").refusal_with_more(504);
+    home.set_fake_behaviour("n1", "unheard");
+    let (why, more) = publish(&home, &format!("{path}?id=m7"), &[], "hi").error_detail_and_fields(504);
     assert!(
         why.starts_with("It is unknown whether") && why.contains("m7"),
         "{why}"
@@ -230,7 +232,7 @@ fn the_id_of_an_unknown_outcome_is_valid_for_a_retry() {
     let home = real_node("");
     let (_, more) = home
         .post_to_frozen_node("/api/topics/t/records", "hi")
-        .refusal_with_more(504);
+        .error_detail_and_fields(504);
     let id = more["id"].as_str().unwrap();
     let again = home.post(&format!("/api/topics/t/records?id={id}"), "hi").json();
     assert_eq!(
@@ -243,7 +245,9 @@ fn the_id_of_an_unknown_outcome_is_valid_for_a_retry() {
 fn the_limit_of_topics_is_named() {
     let home = real_node("limits: {max_topics: 1}\n");
     home.post("/api/topics/a/records", "hi");
-    let (_, more) = home.post("/api/topics/b/records", "hi").refusal_with_more(507);
+    let (_, more) = home
+        .post("/api/topics/b/records", "hi")
+        .error_detail_and_fields(507);
     assert_eq!(more, json!({"max": 1}));
 }
 
@@ -251,16 +255,16 @@ fn the_limit_of_topics_is_named() {
 /// explains more.
 #[test]
 fn without_a_majority_the_error_names_the_reason_of_the_running_node() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     home.post("/api/nodes/n1/start", "");
 
     let path = "/api/topics/t/records";
     assert_eq!(
-        publish(&home, path, &[], "hi").refusal(503),
+        publish(&home, path, &[], "hi").error_detail(503),
         "Not published: no node could take the message: n1: no leader is known; n2: cannot be reached."
     );
     assert_eq!(
-        home.get(path).refusal(503),
+        home.get(path).error_detail(503),
         "Not read: no node could answer the read: n1: no majority answers; n2: cannot be reached."
     );
 }
@@ -270,7 +274,9 @@ fn a_pattern_is_rejected_unless_a_topic_has_that_name() {
     let home = real_node("");
     publish(&home, "/api/topics/orders.eu/records", &[], "hi");
     for pattern in ["orders.*", "orders.%3E", "*"] {
-        let why = home.get(&format!("/api/topics/{pattern}/records")).refusal(422);
+        let why = home
+            .get(&format!("/api/topics/{pattern}/records"))
+            .error_detail(422);
         assert!(
             why.starts_with("This path reads one topic, not a pattern")
                 && why.contains("/live/records/{pattern}?start=true"),
@@ -287,7 +293,7 @@ fn a_pattern_is_rejected_unless_a_topic_has_that_name() {
 #[test]
 fn a_strong_read_fails_without_a_majority_and_a_local_read_does_not() {
     let home = without_majority();
-    let why = home.get("/api/topics/t/records").refusal(503);
+    let why = home.get("/api/topics/t/records").error_detail(503);
     assert!(
         why.starts_with("Not read: no node could answer the read: n1: "),
         "{why}"
@@ -306,7 +312,9 @@ fn deleted_offsets_are_answered_with_410_and_the_readable_range() {
         publish(&home, "/api/topics/t/records", &[], "hi");
     }
     home.post("/api/topics/t/purge", r#"{"before":3}"#);
-    let (_, more) = home.get("/api/topics/t/records?from=1").refusal_with_more(410);
+    let (_, more) = home
+        .get("/api/topics/t/records?from=1")
+        .error_detail_and_fields(410);
     assert_eq!(more, json!({"start": 3, "end": 5}));
     assert_eq!(
         home.get("/api/topics/t/records?from=3").json()["log_start_offset"],
@@ -341,8 +349,8 @@ fn a_request_returns_the_reply_or_fails_after_its_timeout() {
     });
     for query in ["?timeout_ms=0", "?timeout_ms=60001", "?timeout_ms=x"] {
         home.post(&format!("/api/topics/prices/request{query}"), "x")
-            .refusal(422);
+            .error_detail(422);
     }
     let lines = [("wiber-header-a", "b")];
-    publish(&home, "/api/topics/prices/request", &lines, "x").refusal(422);
+    publish(&home, "/api/topics/prices/request", &lines, "x").error_detail(422);
 }

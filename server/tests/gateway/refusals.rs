@@ -1,10 +1,10 @@
 //! Tests the error answers to requests with invalid parameters.
 
-use crate::home::{Home, real_node};
+use crate::home::{TestGateway, real_node};
 
 #[test]
 fn an_error_names_the_parameter_and_the_accepted_values() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     let number = "must be a whole number of at least 0, not";
     for (path, expected) in [
@@ -56,13 +56,13 @@ fn an_error_names_the_parameter_and_the_accepted_values() {
             "The %-encoded bytes in the path are not valid UTF-8.".to_owned(),
         ),
     ] {
-        assert_eq!(home.get(&format!("/api/{path}")).refusal(422), expected, "{path}");
+        assert_eq!(home.get(&format!("/api/{path}")).error_detail(422), expected, "{path}");
     }
 }
 
 #[test]
 fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     let number = "must be a whole number of at least 0, not";
     for (path, body, expected) in [
@@ -108,14 +108,14 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
         ),
     ] {
         assert_eq!(
-            home.post(&format!("/api/{path}"), body).refusal(422),
+            home.post(&format!("/api/{path}"), body).error_detail(422),
             expected,
             "{path}"
         );
     }
-    let why = home.get("/live/records/t?max_in_flight=x").refusal(422);
+    let why = home.get("/live/records/t?max_in_flight=x").error_detail(422);
     assert_eq!(why, format!("`max_in_flight` {number} `x`."));
-    let why = home.post("/dm/talk", r#"{"message":7}"#).refusal(422);
+    let why = home.post("/dm/talk", r#"{"message":7}"#).error_detail(422);
     assert_eq!(why, "`message` must be a string, not `7`.");
 }
 
@@ -123,13 +123,13 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
 fn unknown_parameters_are_rejected_except_on_the_older_paths() {
     let home = real_node("");
     for path in ["/api/cluster", "/live/cluster"] {
-        let why = home.get(&format!("{path}?form=1")).refusal(422);
+        let why = home.get(&format!("{path}?form=1")).error_detail(422);
         assert_eq!(
             why, "Unknown parameter `form`: no parameter is allowed here.",
             "{path}"
         );
     }
-    let why = home.post("/api/nodes/n1/kill?dry_run=1", "").refusal(422);
+    let why = home.post("/api/nodes/n1/kill?dry_run=1", "").error_detail(422);
     assert_eq!(why, "Unknown parameter `dry_run`: no parameter is allowed here.");
     assert_eq!(home.get("/cluster/nodes?form=1").json()[0]["running"], true);
     assert_eq!(home.get("/dm/t/history?form=1").text(), "[]");
@@ -138,7 +138,7 @@ fn unknown_parameters_are_rejected_except_on_the_older_paths() {
         ("/live/topic/t", "from`, `cluster` or `log_index"),
         ("/api/groups", "pattern"),
     ] {
-        let why = home.get(&format!("{path}?form=1")).refusal(422);
+        let why = home.get(&format!("{path}?form=1")).error_detail(422);
         assert_eq!(
             why,
             format!("Unknown parameter `form`: expected `{known}`."),
@@ -149,10 +149,12 @@ fn unknown_parameters_are_rejected_except_on_the_older_paths() {
 
 #[test]
 fn an_order_out_of_range_is_answered_with_the_range() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     for wrong in ["x", "0", "60001"] {
-        let why = home.get(&format!("/live/records/t?order={wrong}")).refusal(422);
+        let why = home
+            .get(&format!("/live/records/t?order={wrong}"))
+            .error_detail(422);
         assert_eq!(
             why,
             format!("`order` must be a whole number from 1 to 60000, not `{wrong}`.")

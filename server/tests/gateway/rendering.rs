@@ -2,13 +2,13 @@
 
 use std::thread;
 
-use crate::home::Home;
+use crate::home::TestGateway;
 
 /// Regression test: a title that was read late used the reactive signals of another request. The title was then wrong,
 /// or the request ended without an answer.
 #[test]
 fn concurrent_pages_each_get_their_own_title() {
-    let home = &Home::new(1);
+    let home = &TestGateway::new(1);
     thread::scope(|scope| {
         for user in 0..8 {
             scope.spawn(move || {

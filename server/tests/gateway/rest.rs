@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use crate::{
-    ellipsis::assert_fits,
-    home::{Home, real_node, without_majority},
-    http::ask,
+    ellipsis::assert_matches_pattern,
+    home::{TestGateway, real_node, without_majority},
+    http::send_request,
 };
 
 #[test]
 fn the_answers_to_start_kill_and_restart_are_stable() {
-    let home = Home::new(3);
+    let home = TestGateway::new(3);
     let start = home.post("/cluster/start", "");
     assert_eq!(start.status, 200);
     assert_eq!(start.header("content-type"), Some("application/json"));
@@ -30,7 +30,7 @@ fn the_answers_to_start_kill_and_restart_are_stable() {
         (200, r#"{"status":"ok","node":"n2","action":"killed"}"#)
     );
     assert_eq!(
-        home.post("/cluster/node/n2/kill", "").refusal(400),
+        home.post("/cluster/node/n2/kill", "").error_detail(400),
         "n2 is not running."
     );
     assert_eq!(
@@ -61,33 +61,33 @@ fn the_answers_to_start_kill_and_restart_are_stable() {
         (200, r#"{"status":"ok","node":"n3","action":"started"}"#)
     );
     assert_eq!(
-        home.post("/api/nodes/n3/start", "").refusal(400),
+        home.post("/api/nodes/n3/start", "").error_detail(400),
         "n3 is already running."
     );
 }
 
 #[test]
 fn a_failed_start_reports_the_last_line_that_the_node_printed() {
-    let home = Home::new(2);
-    home.tell("n2", "refuse");
+    let home = TestGateway::new(2);
+    home.set_fake_behaviour("n2", "refuse");
     let start = home.post("/cluster/start", "");
     assert_eq!(
         start.text(),
         r#"{"status":"partial","started":["n1"],"already_running":[],"errors":[{"node":"n2","error":"wiber-node: the reason stands in the last line"}]}"#
     );
-    let restart = home.post("/cluster/node/n2/restart", "").refusal(503);
+    let restart = home.post("/cluster/node/n2/restart", "").error_detail(503);
     assert!(
         restart.contains("the reason stands in the last line"),
         "{restart}"
     );
-    home.tell("n1", "refuse");
+    home.set_fake_behaviour("n1", "refuse");
     home.post("/cluster/node/n1/kill", "");
     assert_eq!(home.post("/cluster/start", "").json()["status"], "error");
 }
 
 #[test]
 fn the_list_of_nodes_has_the_fields_that_scripts_use() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     home.post("/api/nodes/n1/start", "");
     let nodes = home.get("/cluster/nodes").json();
     for (node, (id, port)) in nodes.as_array().unwrap().iter().zip(&home.nodes) {
@@ -126,7 +126,7 @@ fn publishing_and_reading_use_the_json_that_scripts_know() {
     );
     assert_eq!(again.text(), r#"{"status":"OK duplicate m1","message_id":"m1"}"#);
     let other = home.post("/dm/dm:ann:bob", r#"{"message":"other","message_id":"m1"}"#);
-    assert_eq!(other.refusal(409), "The id m1 was used for another message.");
+    assert_eq!(other.error_detail(409), "The id m1 was used for another message.");
     let unnamed = home
         .post(
             "/dm/dm:ann:bob",
@@ -154,7 +154,7 @@ fn publishing_and_reading_use_the_json_that_scripts_know() {
         ),
         format!(r#""display":"[{:.3}] ann: hi  there"}},…"#, ts.as_f64().unwrap()),
     ];
-    assert_fits(history.text(), &first.concat());
+    assert_matches_pattern(history.text(), &first.concat());
     assert_eq!(history.json()[1]["text"], "no sender, ünïcode");
     let last = home.get("/dm/dm:ann:bob/history?count=1").json();
     assert_eq!(last.as_array().unwrap().len(), 1);
@@ -194,7 +194,7 @@ fn the_largest_message_is_accepted_even_if_json_escapes_every_byte() {
         1 << 20
     );
     let body = format!(r#"{{"message":"{}"}}"#, "x".repeat((1 << 20) + 1));
-    home.post("/dm/talk", &body).refusal(422);
+    home.post("/dm/talk", &body).error_detail(422);
 }
 
 #[test]
@@ -208,19 +208,19 @@ fn a_history_without_a_majority_is_marked_as_local() {
 
 #[test]
 fn an_unavailable_cluster_is_answered_with_503_and_the_reason() {
-    let home = Home::new(1);
-    let stopped = home.post("/dm/talk", r#"{"message":"hi"}"#).refusal(503);
+    let home = TestGateway::new(1);
+    let stopped = home.post("/dm/talk", r#"{"message":"hi"}"#).error_detail(503);
     assert_eq!(stopped, "No node of the cluster is running.");
-    assert_eq!(home.get("/dm/talk/history").refusal(503), stopped);
+    assert_eq!(home.get("/dm/talk/history").error_detail(503), stopped);
     home.post("/cluster/start", "");
 
-    let refused = home.post("/dm/talk", r#"{"message":"hi"}"#).refusal(503);
+    let refused = home.post("/dm/talk", r#"{"message":"hi"}"#).error_detail(503);
     assert!(refused.starts_with("Not published:"), "{refused}");
 
-    home.tell("n1", "unheard");
+    home.set_fake_behaviour("n1", "unheard");
     let (unknown, more) = home
         .post("/dm/talk", r#"{"message":"hi","message_id":"m7"}"#)
-        .refusal_with_more(503);
+        .error_detail_and_fields(503);
     assert!(
         unknown.starts_with("It is unknown whether") && unknown.contains("m7"),
         "{unknown}"
@@ -236,7 +236,7 @@ fn a_retry_with_the_returned_id_does_not_store_a_message_twice() {
 
     let (why, more) = home
         .post_to_frozen_node("/dm/t", r#"{"message":"hi","sender":"ann"}"#)
-        .refusal_with_more(503);
+        .error_detail_and_fields(503);
     assert!(why.starts_with("It is unknown whether"), "{why}");
     assert_eq!(more["unknown"], true);
 
@@ -266,41 +266,44 @@ fn an_invalid_request_is_answered_with_422() {
         r#"{"message":"hi","message_id":"two words"}"#,
     ];
     for body in bodies {
-        home.post("/dm/talk", body).refusal(422);
+        home.post("/dm/talk", body).error_detail(422);
     }
     for path in [
         "/dm/two%20words/history",
         "/dm/talk/history?count=x",
         "/dm/talk/history?count=-1",
     ] {
-        home.get(path).refusal(422);
+        home.get(path).error_detail(422);
     }
-    home.post("/dm/two%20words", r#"{"message":"hi"}"#).refusal(422);
-    home.post("/dm/%FF", r#"{"message":"hi"}"#).refusal(422);
+    home.post("/dm/two%20words", r#"{"message":"hi"}"#)
+        .error_detail(422);
+    home.post("/dm/%FF", r#"{"message":"hi"}"#).error_detail(422);
     assert_eq!(home.get("/dm/talk/history").text(), "[]", "nothing was published");
 }
 
 #[test]
 fn an_unknown_path_is_404_and_an_unsupported_method_405() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for action in ["kill", "restart"] {
-        let why = home.post(&format!("/cluster/node/n9/{action}"), "").refusal(404);
+        let why = home
+            .post(&format!("/cluster/node/n9/{action}"), "")
+            .error_detail(404);
         assert_eq!(why, "There is no node n9; cluster.yaml names n1.");
     }
-    home.post("/api/nodes/n9/start", "").refusal(404);
-    home.post("/api/nodes/n1/dance", "").refusal(404);
+    home.post("/api/nodes/n9/start", "").error_detail(404);
+    home.post("/api/nodes/n1/dance", "").error_detail(404);
     for path in ["/api/nothing", "/cluster", "/dm", "/nowhere.js"] {
-        assert_eq!(home.get(path).refusal(404), format!("Unknown path {path}."));
+        assert_eq!(home.get(path).error_detail(404), format!("Unknown path {path}."));
     }
     let wrong = home.get("/cluster/start");
     assert_eq!(wrong.header("allow"), Some("POST"));
-    wrong.refusal(405);
-    ask(home.port, "DELETE", "/cluster/nodes", &[], "").refusal(405);
+    wrong.error_detail(405);
+    send_request(home.port, "DELETE", "/cluster/nodes", &[], "").error_detail(405);
 }
 
 #[test]
 fn the_pages_server_functions_answer_like_the_http_api() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.use_real_nodes();
     let start = home.post("/api/fn/start_cluster", "{}");
     assert_eq!(
@@ -313,7 +316,7 @@ fn the_pages_server_functions_answer_like_the_http_api() {
         "publish",
         json!({"convo": "talk", "message": "hi", "sender": "ann", "message_id": "m1"}),
     );
-    assert_fits(
+    assert_matches_pattern(
         sent.text(),
         r#"{"status":"OK published m1 1 …","message_id":"m1"}"#,
     );
@@ -338,7 +341,7 @@ fn the_pages_server_functions_answer_like_the_http_api() {
 
 #[test]
 fn the_cluster_view_is_available_as_json() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     home.post("/cluster/start", "");
     let view = home.get("/api/cluster").json();
     assert_eq!(view["nodes"][0]["id"], "n1");

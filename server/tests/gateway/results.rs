@@ -5,13 +5,13 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use serde_json::{Value, json};
 
 use crate::{
-    home::{Home, real_node},
+    home::{TestGateway, real_node},
     http::connect,
     socket::Socket,
     topics::call,
 };
 
-fn pull(home: &Home) -> Value {
+fn pull(home: &TestGateway) -> Value {
     call(home, "POST /api/groups/t/g/pull", r#"{"wait_ms":20000}"#, 200)["records"][0].take()
 }
 

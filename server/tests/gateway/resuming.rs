@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
-    http::{ask, read_answer, read_until, send},
+    home::{TestGateway, real_node},
+    http::{read_answer, read_until, send, send_request},
     socket::{Frame, Socket, upgrade},
     topics::{batch, call},
 };
 
-const SOCKETS: [&str; 6] = [
+const SOCKET_PATHS: [&str; 6] = [
     "/live/records/t?",
     "/live/records/t?key=k.1&",
     "/live/records/t?keys=k.*&",
@@ -21,7 +21,7 @@ const SOCKETS: [&str; 6] = [
     "/live/topic/t?",
 ];
 
-fn publish(home: &Home, text: &str, count: usize) {
+fn publish(home: &TestGateway, text: &str, count: usize) {
     batch(
         home,
         (1..=count).map(|key| json!({"topic": "t", "key": format!("k.{key}"), "text": text})),
@@ -29,16 +29,16 @@ fn publish(home: &Home, text: &str, count: usize) {
     );
 }
 
-fn next(socket: &mut Socket) -> Value {
+fn next_frame(socket: &mut Socket) -> Value {
     socket.json_where(|frame| frame["event"] != "disconnected")
 }
 
-fn first(home: &Home, path: &str) -> Value {
-    next(&mut Socket::open(home.port, path))
+fn first_frame(home: &TestGateway, path: &str) -> Value {
+    next_frame(&mut Socket::open(home.port, path))
 }
 
 /// Returns the parameters that resume at the position of a frame `connected`.
-fn position(connected: &Value) -> String {
+fn resume_parameters(connected: &Value) -> String {
     let cluster = connected["cluster"].as_str().unwrap();
     format!(
         "from={}&cluster={cluster}&log_index={}",
@@ -50,9 +50,12 @@ fn position(connected: &Value) -> String {
 fn another_cluster_sends_no_record() {
     let home = real_node("");
     publish(&home, "old", 1);
-    let connected = first(&home, "/live/records/t");
-    let (cluster, position) = (connected["cluster"].as_str().unwrap(), position(&connected));
-    let mut paths = SOCKETS.map(|path| format!("{path}{position}")).to_vec();
+    let connected = first_frame(&home, "/live/records/t");
+    let (cluster, position) = (
+        connected["cluster"].as_str().unwrap(),
+        resume_parameters(&connected),
+    );
+    let mut paths = SOCKET_PATHS.map(|path| format!("{path}{position}")).to_vec();
     paths.extend(
         ["t?group=g", "*?after=1", "t?after=1"].map(|rest| format!("/live/records/{rest}&cluster={cluster}")),
     );
@@ -60,7 +63,7 @@ fn another_cluster_sends_no_record() {
         home.get("/api/cluster").text().contains(cluster).then_some(())
     });
     for path in &paths {
-        assert_eq!(first(&home, path)["cluster"], cluster, "{path}");
+        assert_eq!(first_frame(&home, path)["cluster"], cluster, "{path}");
     }
 
     home.post("/cluster/node/n1/kill", "");
@@ -69,7 +72,7 @@ fn another_cluster_sends_no_record() {
     publish(&home, "fresh", 3);
     paths.insert(0, format!("/live/records/t?after=999999&cluster={cluster}"));
     for path in &paths {
-        assert_eq!(first(&home, path)["event"], "ended", "{path}");
+        assert_eq!(first_frame(&home, path)["event"], "ended", "{path}");
     }
     assert!(!home.get("/api/groups").text().contains(r#""group":"g""#));
     let request = format!("GET /api/events/t?{position}");
@@ -80,20 +83,20 @@ fn another_cluster_sends_no_record() {
         .lines()
         .find_map(|line| line.strip_prefix("id: "))
         .unwrap();
-    ask(home.port, "GET", "/api/events/t", &[("last-event-id", id)], "").refusal(410);
+    send_request(home.port, "GET", "/api/events/t", &[("last-event-id", id)], "").error_detail(410);
 }
 
 #[test]
 fn a_topic_that_began_again_is_reported_and_read_from_its_start() {
     let home = real_node("");
     publish(&home, "old", 2);
-    let positions = SOCKETS.map(|path| position(&first(&home, &format!("{path}from=3"))));
+    let positions = SOCKET_PATHS.map(|path| resume_parameters(&first_frame(&home, &format!("{path}from=3"))));
     call(&home, "DELETE t", "", 200);
     call(&home, "PUT t?from_one=true", "", 200);
     publish(&home, "fresh", 4);
-    for (path, position) in SOCKETS.iter().zip(&positions) {
+    for (path, position) in SOCKET_PATHS.iter().zip(&positions) {
         let mut socket = Socket::open(home.port, &format!("{path}{position}"));
-        let frame = next(&mut socket);
+        let frame = next_frame(&mut socket);
         let gap = frame.get("skipped").unwrap_or(&frame);
         assert!(gap["to"] == 1 && gap["detail"].is_string(), "{path}: {frame}");
         assert_eq!(
@@ -114,13 +117,13 @@ fn purged_records_are_reported() {
     publish(&home, "old", 4);
     let time = call(&home, "GET t/records?from=1", "", 200)["records"][0]["logical_time"].take();
     call(&home, "POST t/purge", r#"{"before":4}"#, 200);
-    for path in SOCKETS {
-        let frame = first(&home, &format!("{path}from=2"));
+    for path in SOCKET_PATHS {
+        let frame = first_frame(&home, &format!("{path}from=2"));
         let gap = frame.get("skipped").unwrap_or(&frame);
         assert!(gap["from"] == 2 && gap["to"] == 4, "{path}: {frame}");
     }
     assert_eq!(
-        first(&home, &format!("/live/records/t?after={time}")),
+        first_frame(&home, &format!("/live/records/t?after={time}")),
         json!({"event": "skipped", "from": null, "to": 4})
     );
     read_until(
@@ -131,10 +134,10 @@ fn purged_records_are_reported() {
 
 #[test]
 fn a_heartbeat_comes_on_request() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_real_nodes(&["--ping-interval", "1"]);
     let mut unasked = Socket::open(home.port, "/live/records/t");
-    assert_eq!(next(&mut unasked)["event"], "connected");
+    assert_eq!(next_frame(&mut unasked)["event"], "connected");
     let mut stream = send(home.port, "GET /api/events/t?heartbeat=true", "");
     let paths = [
         "/live/records/t?",
@@ -154,7 +157,7 @@ fn a_heartbeat_comes_on_request() {
 
 #[test]
 fn a_malformed_position_is_refused() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for query in [
         "log_index=1",
         "cluster=undefined",
@@ -174,7 +177,7 @@ fn a_malformed_position_is_refused() {
 #[test]
 fn a_pattern_reports_the_unread_records_of_a_purge_a_limit_and_a_deleted_topic() {
     let home = real_node("");
-    let time = || first(&home, "/live/records/*")["logical_time"].take();
+    let time = || first_frame(&home, "/live/records/*")["logical_time"].take();
     for (request, body) in [
         ("POST t/purge", "{}"),
         ("PATCH t", r#"{"max_records":1}"#),
@@ -187,17 +190,17 @@ fn a_pattern_reports_the_unread_records_of_a_purge_a_limit_and_a_deleted_topic()
         call(&home, request, body, 200);
         for options in ["", "&order=1"] {
             let mut socket = Socket::open(home.port, &format!("/live/records/*?after={before}{options}"));
-            assert_eq!(next(&mut socket)["event"], "connected");
+            assert_eq!(next_frame(&mut socket)["event"], "connected");
             assert_eq!(
-                next(&mut socket),
+                next_frame(&mut socket),
                 json!({"event": "skipped", "from": before, "to": before}),
                 "{request}"
             );
             socket.json_where(|frame| frame["payload"]["topic"] == "other");
         }
         let mut socket = Socket::open(home.port, &format!("/live/records/*?after={after}"));
-        assert_eq!(next(&mut socket)["event"], "connected");
-        assert_eq!(next(&mut socket)["payload"]["topic"], "other", "{request}");
+        assert_eq!(next_frame(&mut socket)["event"], "connected");
+        assert_eq!(next_frame(&mut socket)["payload"]["topic"], "other", "{request}");
         read_until(
             &mut send(home.port, &format!("GET /api/events/*?after={before}"), ""),
             "event: skipped",
@@ -211,15 +214,15 @@ fn the_live_readers_of_a_pattern_hear_only_of_records_that_they_missed() {
     call(&home, "PUT t", r#"{"max_records":1}"#, 200);
     let mut sockets = [(); 2].map(|()| Socket::open(home.port, "/live/records/*"));
     for socket in &mut sockets {
-        assert_eq!(next(socket)["event"], "connected");
+        assert_eq!(next_frame(socket)["event"], "connected");
     }
     for (count, offset) in [(1, 1), (1, 2), (3, 5), (1, 6)] {
         publish(&home, "new", count);
         for socket in &mut sockets {
             if count > 1 {
-                assert_eq!(next(socket)["event"], "skipped");
+                assert_eq!(next_frame(socket)["event"], "skipped");
             }
-            assert_eq!(next(socket)["payload"]["offset"], offset);
+            assert_eq!(next_frame(socket)["payload"]["offset"], offset);
         }
     }
 }

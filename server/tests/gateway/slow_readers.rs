@@ -5,7 +5,7 @@ use std::{io::Read as _, net::TcpStream, time::Duration};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
+    home::TestGateway,
     http::{read_until, send},
     monitoring::gateway_metric,
     socket::Socket,
@@ -13,8 +13,8 @@ use crate::{
 };
 
 /// Starts a node with `count` records of 1 MB and the record `the end` in the topic `t`.
-fn with_large_records(count: usize, send_timeout_s: &str) -> Home {
-    let mut home = Home::without_gateway(1);
+fn with_large_records(count: usize, send_timeout_s: &str) -> TestGateway {
+    let mut home = TestGateway::without_gateway(1);
     home.start_real_nodes(&["--send-timeout", send_timeout_s]);
     for _ in 0..count {
         call(&home, "POST t/records", &"x".repeat(1_000_000), 200);
@@ -23,7 +23,7 @@ fn with_large_records(count: usize, send_timeout_s: &str) -> Home {
     home
 }
 
-fn get(home: &Home, path: &str) -> TcpStream {
+fn get(home: &TestGateway, path: &str) -> TcpStream {
     send(home.port, &format!("GET /api/{path}"), "")
 }
 

@@ -146,7 +146,7 @@ impl Socket {
     }
 
     /// Sends only the head of a text frame of this length.
-    pub(crate) fn announce(&mut self, length: u64) {
+    pub(crate) fn send_frame_header(&mut self, length: u64) {
         self.stream
             .write_all(&[&[0x81, 0xff][..], &length.to_be_bytes(), &[0; 4]].concat())
             .unwrap();

@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    ellipsis::assert_fits,
-    home::{Home, real_node},
-    http::ask,
+    ellipsis::assert_matches_pattern,
+    home::{TestGateway, real_node},
+    http::send_request,
     socket::Socket,
 };
 
@@ -27,7 +27,7 @@ fn a_conversation_delivers_new_messages() {
         "/dm/dm:ann:bob",
         r#"{"message":"hi","sender":"ann","message_id":"m2"}"#,
     );
-    assert_fits(
+    assert_matches_pattern(
         &socket.text(),
         concat!(
             r#"{"event":"message","payload":{"kind":"MSG","topic":"dm:ann:bob","message_id":"m2","offset":2,"#,
@@ -42,7 +42,7 @@ fn a_conversation_delivers_new_messages() {
 
 #[test]
 fn a_conversation_without_a_running_node_ends_with_an_error() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let mut socket = Socket::open(home.port, "/ws/talk");
     let frame = socket.json();
     assert_eq!(frame["event"], "error");
@@ -135,7 +135,7 @@ fn sockets_close_when_the_cluster_is_recreated() {
 
 #[test]
 fn a_topic_reports_disconnects_and_reconnects() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let mut socket = Socket::open(home.port, "/live/topic/talk?from=1");
     assert_eq!(
         socket.text(),
@@ -151,7 +151,7 @@ fn a_topic_reports_disconnects_and_reconnects() {
 
 #[test]
 fn the_cluster_view_is_sent_as_a_snapshot_and_then_as_changes() {
-    let home = Home::new(2);
+    let home = TestGateway::new(2);
     let mut socket = Socket::open(home.port, "/live/cluster");
     let snapshot = socket.json();
     assert_eq!(snapshot["event"], "snapshot");
@@ -190,7 +190,7 @@ fn the_cluster_view_is_sent_as_a_snapshot_and_then_as_changes() {
 
 #[test]
 fn repeated_trace_events_are_passed_on_once() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     home.post("/cluster/start", "");
     let event = |seq: u64, kind: &str, detail: &str| {
         format!(
@@ -241,7 +241,7 @@ struct Console {
 }
 
 impl Console {
-    fn new(home: &Home) -> Self {
+    fn new(home: &TestGateway) -> Self {
         let logs = home.node_folder("n1").join("logs");
         fs::create_dir_all(&logs).unwrap();
         Self {
@@ -259,46 +259,46 @@ impl Console {
     }
 }
 
-fn line(text: &str) -> String {
+fn log_frame(text: &str) -> String {
     serde_json::json!({"event": "log", "line": text}).to_string()
 }
 
 #[test]
 fn the_log_socket_sends_the_last_lines_and_then_each_new_one() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let console = Console::new(&home);
     console.print("one\ntwo\n\u{1b}[32mthree\u{1b}[0m\n");
     let mut socket = Socket::open(home.port, "/ws/node/n1/logs?tail=2");
-    assert_eq!(socket.text(), line("two"));
-    assert_eq!(socket.text(), line("\u{1b}[32mthree\u{1b}[0m"));
+    assert_eq!(socket.text(), log_frame("two"));
+    assert_eq!(socket.text(), log_frame("\u{1b}[32mthree\u{1b}[0m"));
     console.print("four\nfive");
-    assert_eq!(socket.text(), line("four"));
+    assert_eq!(socket.text(), log_frame("four"));
     console.print(" and a half\n");
-    assert_eq!(socket.text(), line("five and a half"));
+    assert_eq!(socket.text(), log_frame("five and a half"));
     // The log file is renamed between two lines, as in a real rotation.
     console.print("before\n");
     fs::rename(&console.path, console.path.with_extension("log.1")).unwrap();
     console.print("after\n");
-    assert_eq!(socket.text(), line("before"));
-    assert_eq!(socket.text(), line("after"));
+    assert_eq!(socket.text(), log_frame("before"));
+    assert_eq!(socket.text(), log_frame("after"));
     fs::write(&console.path, "cut\n").unwrap();
-    assert_eq!(socket.text(), line("cut"));
+    assert_eq!(socket.text(), log_frame("cut"));
     let mut none = Socket::open(home.port, "/ws/node/n1/logs?tail=0");
     assert!(none.is_silent_for(Duration::from_millis(250)));
     console.print("new\n");
-    assert_eq!((socket.text(), none.text()), (line("new"), line("new")));
+    assert_eq!((socket.text(), none.text()), (log_frame("new"), log_frame("new")));
 }
 
 #[test]
 fn the_log_socket_waits_for_a_missing_file() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let mut socket = Socket::open(home.port, "/ws/node/n1/logs");
     assert_eq!(
         socket.text(),
         r#"{"event":"info","detail":"n1 has not printed anything yet."}"#
     );
     Console::new(&home).print("first\n");
-    assert_eq!(socket.text(), line("first"));
+    assert_eq!(socket.text(), log_frame("first"));
     let mut unknown = Socket::open(home.port, "/ws/node/n9/logs");
     assert_eq!(unknown.json()["event"], "error");
     assert_eq!(unknown.close_code(), 1000);
@@ -310,7 +310,7 @@ fn the_log_socket_waits_for_a_missing_file() {
 
 #[test]
 fn a_slow_reader_misses_no_line_of_a_burst() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let console = Console::new(&home);
     let mut socket = Socket::open(home.port, "/ws/node/n1/logs?tail=0");
     assert_eq!(socket.json()["event"], "info");
@@ -322,7 +322,7 @@ fn a_slow_reader_misses_no_line_of_a_burst() {
         console.print(&lines.concat());
     }
     for number in 0..20_000 {
-        assert_eq!(socket.text(), line(&text(number)));
+        assert_eq!(socket.text(), log_frame(&text(number)));
     }
 }
 
@@ -333,7 +333,7 @@ fn a_message_over_the_limit_is_refused_and_ends_the_connection() {
     for (query, limit) in [("", 16 << 10), ("?group=g", 256 << 10)] {
         let mut socket = Socket::open(home.port, &format!("/live/records/t{query}"));
         socket.json_where(|frame| frame["event"] == "connected");
-        socket.announce(limit + 1);
+        socket.send_frame_header(limit + 1);
         assert_eq!(socket.json()["code"], "too_large");
         assert_eq!(socket.close_code(), 1009);
     }
@@ -357,8 +357,8 @@ fn sockets_get_a_close_frame_when_the_gateway_shuts_down() {
 
 #[test]
 fn a_plain_request_to_a_websocket_path_is_answered_with_an_explanation() {
-    let home = Home::new(1);
-    let answer = ask(home.port, "GET", "/live/cluster", &[], "");
-    assert!(answer.refusal(answer.status).contains("WebSocket"));
+    let home = TestGateway::new(1);
+    let answer = send_request(home.port, "GET", "/live/cluster", &[], "");
+    assert!(answer.error_detail(answer.status).contains("WebSocket"));
     assert!((400..500).contains(&answer.status));
 }

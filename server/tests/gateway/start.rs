@@ -2,11 +2,11 @@
 
 use std::{fs, net::TcpListener, process::Stdio};
 
-use crate::home::Home;
+use crate::home::TestGateway;
 
 /// Starts the gateway and checks that the start fails: the exit code is 2, and no data directory was created. Returns
 /// the only line on standard error.
-pub(crate) fn start_error(home: &Home, change: impl FnOnce(&mut std::process::Command)) -> String {
+pub(crate) fn start_error(home: &TestGateway, change: impl FnOnce(&mut std::process::Command)) -> String {
     let mut command = home.command();
     change(&mut command);
     let output = command.stderr(Stdio::piped()).output().unwrap();
@@ -23,7 +23,7 @@ pub(crate) fn start_error(home: &Home, change: impl FnOnce(&mut std::process::Co
 
 #[test]
 fn an_invalid_configuration_is_reported_with_file_line_and_reason() {
-    let home = Home::without_gateway(1);
+    let home = TestGateway::without_gateway(1);
     let path = home.path("cluster.yaml");
     fs::write(&path, "nodes:\n  - { id: n1, host: 127.0.0.1, port: 70000 }\n").unwrap();
     let text = start_error(&home, |_| {});
@@ -34,7 +34,7 @@ fn an_invalid_configuration_is_reported_with_file_line_and_reason() {
 
 #[test]
 fn a_port_in_use_is_reported() {
-    let home = Home::without_gateway(1);
+    let home = TestGateway::without_gateway(1);
     let taken = TcpListener::bind("0.0.0.0:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let text = start_error(&home, |command| {
@@ -45,7 +45,7 @@ fn a_port_in_use_is_reported() {
 
 #[test]
 fn the_variable_that_allows_faults_accepts_any_boolean() {
-    let home = Home::without_gateway(1);
+    let home = TestGateway::without_gateway(1);
     // The gateway checks the variable before it reads this file. So the missing file is reported only if the variable
     // is valid.
     let path = home.path("cluster.yaml");
@@ -63,7 +63,7 @@ fn the_variable_that_allows_faults_accepts_any_boolean() {
 
 #[test]
 fn the_port_option_overrides_the_environment_variable() {
-    let home = Home::without_gateway(1);
+    let home = TestGateway::without_gateway(1);
     let taken = TcpListener::bind("0.0.0.0:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let text = start_error(&home, |command| {
@@ -74,7 +74,7 @@ fn the_port_option_overrides_the_environment_variable() {
 
 #[test]
 fn a_password_in_a_url_is_neither_in_the_error_nor_in_the_help() {
-    let (home, url) = (Home::without_gateway(1), "https://ann:s3cret@example.org");
+    let (home, url) = (TestGateway::without_gateway(1), "https://ann:s3cret@example.org");
     let error = start_error(&home, |command| {
         command.env("WIBER_PUBLIC_URL", url);
     });

@@ -4,22 +4,22 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::{Home, real_node},
-    http::ask,
+    home::{TestGateway, real_node},
+    http::send_request,
     reach::bearer,
     socket::Socket,
     topics::call,
 };
 
 /// One delivery of a job.
-pub(crate) struct Run<'a> {
-    home: &'a Home,
+pub(crate) struct JobAttempt<'a> {
+    home: &'a TestGateway,
     queue: &'a str,
     receipt: Value,
 }
 
-impl<'a> Run<'a> {
-    pub(crate) fn pull(home: &'a Home, queue: &'a str) -> Self {
+impl<'a> JobAttempt<'a> {
+    pub(crate) fn pull(home: &'a TestGateway, queue: &'a str) -> Self {
         let pull = r#"{"worker":"w","steps":true,"wait_ms":20000}"#;
         let receipt = call(home, &format!("POST /api/groups/{queue}/workers/pull"), pull, 200)["records"][0]
             ["receipt"]
@@ -44,11 +44,11 @@ fn a_worker_that_pulls_gets_through_a_step_a_join_in_pieces_and_a_wait() {
     let home = &real_node("");
     call(home, "POST /api/queues/q/jobs", r#"{"id":"a"}"#, 200);
     call(home, "POST /api/groups/q/workers/pull", r#"{"steps":true}"#, 422);
-    let run = Run::pull(home, "q");
+    let run = JobAttempt::pull(home, "q");
     let charge = |value| json!({"name": "charge", "base64": value, "jobs": [{"queue": "mails"}], "messages": [{"topic": "log"}]});
     let (mut body, publisher) = (charge("/w=="), bearer(home, "publish"));
     body["receipt"] = run.receipt.clone();
-    let refused = ask(
+    let refused = send_request(
         home.port,
         "POST",
         "/api/groups/q/workers/step",
@@ -82,10 +82,10 @@ fn a_worker_that_pulls_gets_through_a_step_a_join_in_pieces_and_a_wait() {
         "sleeping"
     );
     assert_eq!(run.send("steps", json!({}), 409)["code"], "receipt_expired");
-    Run::pull(home, "q").send("ack", json!({"result": "packed"}), 200);
-    Run::pull(home, "q").send("reject", json!({"error": "broken"}), 200);
+    JobAttempt::pull(home, "q").send("ack", json!({"result": "packed"}), 200);
+    JobAttempt::pull(home, "q").send("reject", json!({"error": "broken"}), 200);
 
-    let run = Run::pull(home, "q");
+    let run = JobAttempt::pull(home, "q");
     run.send("join", json!({"name": "a/b", "children": [tea, cups]}), 200);
     let page = run.send("children", json!({"join": "a/b", "limit": 1}), 200);
     assert_eq!(
@@ -102,7 +102,7 @@ fn a_worker_that_pulls_gets_through_a_step_a_join_in_pieces_and_a_wait() {
     );
     run.send("wait", json!({"name": "charge", "timeout_ms": 1}), 200);
     assert_eq!(
-        Run::pull(home, "q").send("wait", json!({"name": "charge"}), 200)["step"]["state"],
+        JobAttempt::pull(home, "q").send("wait", json!({"name": "charge"}), 200)["step"]["state"],
         "timed_out"
     );
     for (id, status, code) in [("a", 409, "signal_refused"), ("b", 404, "no_job")] {
@@ -144,7 +144,7 @@ fn a_sleeper_and_the_jobs_behind_its_key_need_no_worker_but_a_woken_job_needs_on
     };
     let mut socket = Socket::open(home.port, "/live/records/q?group=workers&worker=w&steps=true");
     let receipt = socket.json_where(|frame| frame["event"] == "record")["payload"]["receipt"].take();
-    Run {
+    JobAttempt {
         home,
         queue: "q",
         receipt,

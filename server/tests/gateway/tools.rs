@@ -29,7 +29,7 @@ fn require(program: &str, found: bool) -> bool {
 }
 
 /// Runs a command. Panics with its output if it fails.
-pub(crate) fn succeeds(command: &mut Command) {
+pub(crate) fn assert_succeeds(command: &mut Command) {
     let output = command.stdout(Stdio::piped()).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     assert!(

@@ -8,23 +8,23 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    home::{Home, real_node},
-    http::{ask, connect},
+    home::{TestGateway, real_node},
+    http::{connect, send_request},
     socket::Socket,
 };
 
 /// Sends a request such as `PUT t`, checks the status, and returns the answer. A relative path is below `/api/topics/`.
 #[track_caller]
-pub(crate) fn call(home: &Home, request: &str, body: &str, status: u16) -> Value {
+pub(crate) fn call(home: &TestGateway, request: &str, body: &str, status: u16) -> Value {
     let (method, path) = request.split_once(' ').unwrap();
     let base = if path.starts_with('/') { "" } else { "/api/topics/" };
-    let answer = ask(home.port, method, &format!("{base}{path}"), &[], body);
+    let answer = send_request(home.port, method, &format!("{base}{path}"), &[], body);
     assert_eq!(answer.status, status, "{request} {body:.200}: {}", answer.text());
     answer.json()
 }
 
 #[track_caller]
-pub(crate) fn batch(home: &Home, messages: impl IntoIterator<Item = Value>, status: u16) -> Value {
+pub(crate) fn batch(home: &TestGateway, messages: impl IntoIterator<Item = Value>, status: u16) -> Value {
     let body = json!({"messages": Value::from_iter(messages)});
     call(home, "POST /api/batch", &body.to_string(), status)
 }

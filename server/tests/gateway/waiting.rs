@@ -9,8 +9,8 @@ use serde_json::json;
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
-    http::{ask, connect, read_answer, read_until, send},
+    home::TestGateway,
+    http::{connect, read_answer, read_until, send, send_request},
     monitoring::gateway_metric,
     socket::{Socket, upgrade},
     topics::{batch, call},
@@ -18,40 +18,40 @@ use crate::{
 
 /// With this limit, 104 clients can wait, and 8 of them get their own connection to a node.
 const OPEN_FILES: usize = 256;
-const EACH: usize = 26;
+const CLIENTS_PER_KIND: usize = 26;
 
-fn started(nodes: usize) -> Home {
-    let mut home = Home::without_gateway(nodes);
+fn start_with_file_limit(nodes: usize) -> TestGateway {
+    let mut home = TestGateway::without_gateway(nodes);
     home.use_real_nodes();
     home.start_gateway_with_open_files(OPEN_FILES);
     home.start_cluster();
     wait_for("the group", TIMEOUT, || {
-        let answer = ask(home.port, "PUT", "/api/groups/jobs/g", &[], "{}");
+        let answer = send_request(home.port, "PUT", "/api/groups/jobs/g", &[], "{}");
         (answer.status == 200).then_some(())
     });
     home
 }
 
-fn stream(home: &Home, topic: &str) -> TcpStream {
+fn stream(home: &TestGateway, topic: &str) -> TcpStream {
     let mut stream = send(home.port, &format!("GET /api/events/{topic}"), "");
     read_until(&mut stream, "event: connected");
     stream
 }
 
-fn socket(home: &Home, path: &str) -> Socket {
+fn socket(home: &TestGateway, path: &str) -> Socket {
     let mut socket = Socket::open(home.port, &format!("/live/records/{path}"));
     socket.json_where(|frame| frame["event"] == "connected");
     socket
 }
 
-fn pulls(home: &Home, count: usize) -> Vec<TcpStream> {
+fn pulls(home: &TestGateway, count: usize) -> Vec<TcpStream> {
     let pull = |_| send(home.port, "POST /api/groups/jobs/g/pull", r#"{"wait_ms":120000}"#);
     let pulls = (0..count).map(pull).collect();
     await_pulls(home, count);
     pulls
 }
 
-fn await_pulls(home: &Home, count: usize) {
+fn await_pulls(home: &TestGateway, count: usize) {
     wait_for("the number of waiting pulls", TIMEOUT, || {
         (gateway_metric(home, r#"waiting_clients{kind="pull"}"#) == count).then_some(())
     });
@@ -59,16 +59,22 @@ fn await_pulls(home: &Home, count: usize) {
 
 #[test]
 fn waiting_and_idle_clients_keep_out_no_request_and_are_all_served() {
-    let home = started(1);
-    let mut streams: Vec<_> = (0..EACH).map(|at| stream(&home, &format!("own.{at}"))).collect();
-    let mut sockets: Vec<_> = (0..EACH).map(|_| socket(&home, "all")).collect();
-    let mut members: Vec<_> = (0..EACH)
+    let home = start_with_file_limit(1);
+    let mut streams: Vec<_> = (0..CLIENTS_PER_KIND)
+        .map(|at| stream(&home, &format!("own.{at}")))
+        .collect();
+    let mut sockets: Vec<_> = (0..CLIENTS_PER_KIND).map(|_| socket(&home, "all")).collect();
+    let mut members: Vec<_> = (0..CLIENTS_PER_KIND)
         .map(|at| socket(&home, &format!("all?group=g{at}")))
         .collect();
-    let mut pulls = pulls(&home, EACH);
+    let mut pulls = pulls(&home, CLIENTS_PER_KIND);
 
     assert_eq!(upgrade(home.port, "/live/records/all", &[]).0, 503);
-    assert!(home.get("/api/events/all").refusal(503).contains("104 are open"));
+    assert!(
+        home.get("/api/events/all")
+            .error_detail(503)
+            .contains("104 are open")
+    );
     call(&home, "POST /api/groups/jobs/g/pull", r#"{"wait_ms":1000}"#, 503);
     assert_eq!(gateway_metric(&home, "waiting_refused_total"), 3);
 
@@ -76,7 +82,7 @@ fn waiting_and_idle_clients_keep_out_no_request_and_are_all_served() {
     assert_eq!(home.get("/api/healthz").status, 200);
     let large = "x".repeat(100_000);
     call(&home, "POST all/records", &large, 200);
-    let topics = (0..EACH).flat_map(|at| [format!("own.{at}"), "jobs".to_owned()]);
+    let topics = (0..CLIENTS_PER_KIND).flat_map(|at| [format!("own.{at}"), "jobs".to_owned()]);
     batch(
         &home,
         topics.map(|topic| json!({"topic": topic, "text": format!("for {topic}.")})),
@@ -105,9 +111,9 @@ fn waiting_and_idle_clients_keep_out_no_request_and_are_all_served() {
 
 #[test]
 fn clients_on_a_shared_connection_outlive_their_node_and_a_gone_pull_costs_no_attempt() {
-    let home = started(3);
-    let mut sockets: Vec<_> = (0..EACH).map(|_| socket(&home, "all")).collect();
-    drop(pulls(&home, EACH));
+    let home = start_with_file_limit(3);
+    let mut sockets: Vec<_> = (0..CLIENTS_PER_KIND).map(|_| socket(&home, "all")).collect();
+    drop(pulls(&home, CLIENTS_PER_KIND));
     await_pulls(&home, 0);
     let mut pull = pulls(&home, 1).remove(0);
     for node in ["n1", "n2", "n3"] {
@@ -141,9 +147,9 @@ fn clients_on_a_shared_connection_outlive_their_node_and_a_gone_pull_costs_no_at
 
 #[test]
 fn a_node_without_channels_gets_a_connection_for_each_client() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_gateway_with_open_files(OPEN_FILES);
-    home.tell("n1", "subscribed");
+    home.set_fake_behaviour("n1", "subscribed");
     std::fs::write(home.node_folder("n1").join("subscribed"), "OK subscribed all 1\n").unwrap();
     home.post("/cluster/start", "");
     let _sockets: Vec<_> = (0..20).map(|_| socket(&home, "all")).collect();
@@ -152,7 +158,7 @@ fn a_node_without_channels_gets_a_connection_for_each_client() {
 
 #[test]
 fn a_connection_is_refused_only_if_all_others_are_in_a_request() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_gateway_with_open_files(OPEN_FILES);
     let mut uploads = Vec::new();
     let mut refused = wait_for("a refusal", TIMEOUT, || {

@@ -5,7 +5,7 @@ use gloo_net::websocket::futures::WebSocket;
 use gloo_timers::future::TimeoutFuture;
 use leptos::prelude::*;
 use serde::Deserialize;
-use wiber_api::{preview::excerpt, words::encoded};
+use wiber_api::{preview::excerpt, words::percent_encode};
 use wiber_protocol::{
     clients::{NatsMessages, NatsTail},
     line::RecordDetails,
@@ -40,9 +40,9 @@ pub(super) fn keep_following(tail: Tail) {
         spawn_until_cleanup(async move {
             tail.state.set("Connecting…".to_owned());
             let end = if is_nats {
-                tail.of_subjects(pattern).await
+                tail.follow_subjects(pattern).await
             } else {
-                tail.of_topics(&pattern).await
+                tail.follow_topics(&pattern).await
             };
             tail.state.set(end);
             tail.followed.set(None);
@@ -52,7 +52,7 @@ pub(super) fn keep_following(tail: Tail) {
 }
 
 impl Tail {
-    fn add(self, name: Markup, text: &str) {
+    fn prepend_row(self, name: Markup, text: &str) {
         let mut rows = self.rows.write();
         let number = rows
             .first()
@@ -61,13 +61,16 @@ impl Tail {
             + 1;
         rows.insert(
             0,
-            (number.to_string(), vec![name, Markup::of(&excerpt(text, None))]),
+            (
+                number.to_string(),
+                vec![name, Markup::from_part(&excerpt(text, None))],
+            ),
         );
         rows.truncate(KEPT_ROWS);
     }
 
     /// Follows the NATS subjects that match `pattern`. Returns the reason why the tail ended.
-    async fn of_subjects(self, pattern: String) -> String {
+    async fn follow_subjects(self, pattern: String) -> String {
         let request = NatsTail {
             session: js_sys::Math::random().to_bits() >> 16,
             pattern,
@@ -85,17 +88,20 @@ impl Tail {
             };
             self.state.set(format!("Following {}.{skips}", request.pattern));
             for message in answer.messages {
-                self.add(Markup::of(&message.subject), &message.text);
+                self.prepend_row(Markup::from_part(&message.subject), &message.text);
             }
             TimeoutFuture::new(500).await;
         }
     }
 
-    async fn of_topics(self, pattern: &str) -> String {
-        let socket = socket_url(&format!("/live/records/{}?heartbeat=true", encoded(pattern)))
-            .and_then(|url| WebSocket::open(&url).ok());
+    async fn follow_topics(self, pattern: &str) -> String {
+        let socket = socket_url(&format!(
+            "/live/records/{}?heartbeat=true",
+            percent_encode(pattern)
+        ))
+        .and_then(|url| WebSocket::open(&url).ok());
         let (mut frames, mut end) = (
-            futures_util::stream::iter(socket).flat_map(crate::reconnect::texts),
+            futures_util::stream::iter(socket).flat_map(crate::reconnect::text_frames),
             "The connection has ended.".to_owned(),
         );
         for _ in 0..MAX_FRAMES {
@@ -106,7 +112,7 @@ impl Tail {
                 Ok(Frame {
                     payload: Some(record),
                     ..
-                }) => self.add(
+                }) => self.prepend_row(
                     anchor(&pages::record(&record.topic, record.offset), &record.topic),
                     &record.text,
                 ),

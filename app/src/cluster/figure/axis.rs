@@ -1,11 +1,11 @@
 //! The horizontal scale that the log figures of all nodes share.
 //!
 //! Each figure shows up to [`WINDOW`] of the newest entries as bars (the *window*), and the whole log as a strip. The
-//! window moves [`STEP`] entries at a time, so that the bars stand still most of the time.
+//! window moves [`STEP_ENTRIES`] entries at a time, so that the bars stand still most of the time.
 //!
 //! Positions are percentages, because the server does not know the width of the figure.
 
-use wiber_api::{log_match::Reference, view::NodeView, words::real};
+use wiber_api::{log_match::ReferenceLog, view::NodeView, words::as_float};
 use wiber_protocol::status::{Formation, NodeStatus, Role};
 
 /// Maximum number of log entries that are shown as bars. It must not exceed `TAIL_ENTRIES`, the number of entries that
@@ -14,13 +14,13 @@ pub const WINDOW: i64 = 60;
 /// The number of entries in a [zoomed](Axis::zoomed) window.
 const ZOOMED_WINDOW: i64 = 12;
 /// The window of the log figure moves in steps of this number of entries. The scale has one tick for each step.
-pub const STEP: i64 = 10;
+pub const STEP_ENTRIES: i64 = 10;
 /// The scale ignores a log that is more than this many entries longer than the leader's log. Without a leader, logs are
 /// compared with the longest log of a live node.
-const MAX_DEAD_LEAD: u64 = 20;
+const MAX_ENTRIES_PAST_LEADER: u64 = 20;
 
 /// A bar of full height stands for at least this many records, so that a single record looks small.
-const MIN_FULL_BAR: u32 = 2;
+const MIN_FULL_BAR_RECORDS: u32 = 2;
 
 /// The commit index that a dotted line in the figure shows, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub struct Axis {
     pub start: u64,
     /// The log index of the last entry in the longest log, which is usually the leader's log.
     pub last: u64,
-    pub reference: Reference,
+    pub reference: ReferenceLog,
     pub commit: Option<CommitLine>,
     /// The number of records that a bar of full height stands for.
     pub full_bar_records: u32,
@@ -69,19 +69,19 @@ pub struct Axis {
 impl Axis {
     /// Returns the scale for the logs of the nodes that take part in the cluster, or `None` while none of them has a
     /// log. Other nodes are ignored, because the log of a non-member can be much longer and would stretch the scale.
-    pub fn of(nodes: &[NodeView]) -> Option<Self> {
-        let logs = || with_log(nodes);
+    pub fn from_nodes(nodes: &[NodeView]) -> Option<Self> {
+        let logs = || nodes_with_log(nodes);
         let live_last = logs()
             .filter(|(node, _)| node.live)
             .map(|(_, status)| status.last_log_index)
             .max();
-        let reference = Reference::of(nodes)?;
+        let reference = ReferenceLog::from_nodes(nodes)?;
         let live_last = reference.led_term.map(|_| reference.last_index).or(live_last);
         let last = logs()
             .map(|(_, status)| status.last_log_index)
-            .filter(|last| live_last.is_none_or(|live| *last <= live + MAX_DEAD_LEAD))
+            .filter(|last| live_last.is_none_or(|live| *last <= live + MAX_ENTRIES_PAST_LEADER))
             .max()?;
-        let lo = window_before(last);
+        let lo = index_before_window(last);
         let tallest = logs()
             .flat_map(|(_, status)| &status.tail)
             .filter(|mark| signed(mark.index) > lo)
@@ -98,7 +98,7 @@ impl Axis {
             last,
             reference,
             commit: commit_line(nodes),
-            full_bar_records: round_up(tallest.max(MIN_FULL_BAR)),
+            full_bar_records: round_up(tallest.max(MIN_FULL_BAR_RECORDS)),
         })
     }
 
@@ -112,52 +112,56 @@ impl Axis {
     }
 
     /// Returns the last log index that the window can show. The log may end before it.
-    pub fn hi(&self) -> i64 {
+    pub fn last_window_index(&self) -> i64 {
         self.lo + self.window
     }
 
     /// Returns the right edge of the bar for the entry `index`, in percent of the window's width. Returns `None` for an
     /// entry before the window.
-    pub fn x(&self, index: u64) -> Option<f64> {
+    pub fn window_x_percent(&self, index: u64) -> Option<f64> {
         let place = signed(index) - self.lo;
         (place > 0).then(|| percent(place, self.window).min(100.0))
     }
 
     /// Returns the position of the entry `index` in the strip for the whole log, in percent.
-    pub fn x_whole(&self, index: u64) -> f64 {
+    pub fn strip_x_percent(&self, index: u64) -> f64 {
         let start = signed(self.start);
-        percent((signed(index) - start).max(0), (self.hi() - start).max(1)).min(100.0)
+        percent(
+            (signed(index) - start).max(0),
+            (self.last_window_index() - start).max(1),
+        )
+        .min(100.0)
     }
 
     /// Returns the log indexes that have a tick on the window's scale.
     pub fn ticks(&self) -> impl Iterator<Item = u64> {
-        let (first, apart) = (self.lo + 1, self.window * STEP / WINDOW);
-        (0..WINDOW / STEP).map(move |step| u64::try_from(first + step * apart).unwrap_or(0))
+        let (first, apart) = (self.lo + 1, self.window * STEP_ENTRIES / WINDOW);
+        (0..WINDOW / STEP_ENTRIES).map(move |step| u64::try_from(first + step * apart).unwrap_or(0))
     }
 }
 
 /// Returns the status of `node` if the node belongs to a cluster. Only such a node has a log.
-pub fn formed(node: &NodeView) -> Option<&NodeStatus> {
+pub fn status_if_formed(node: &NodeView) -> Option<&NodeStatus> {
     node.status
         .as_ref()
         .filter(|status| status.formation == Formation::Formed)
 }
 
 /// Returns the log index just before the window. `last` is the last index of the longest log.
-fn window_before(last: u64) -> i64 {
-    let end = (signed(last) / STEP + 1) * STEP;
+fn index_before_window(last: u64) -> i64 {
+    let end = (signed(last) / STEP_ENTRIES + 1) * STEP_ENTRIES;
     (end - WINDOW).max(0) - 1
 }
 
 /// Returns the nodes that take part in the cluster and have a log, with their statuses.
-fn with_log(nodes: &[NodeView]) -> impl Iterator<Item = (&NodeView, &NodeStatus)> {
+fn nodes_with_log(nodes: &[NodeView]) -> impl Iterator<Item = (&NodeView, &NodeStatus)> {
     let members = nodes.iter().filter(|node| node.standing.takes_part());
-    members.filter_map(|node| Some((node, formed(node)?)))
+    members.filter_map(|node| Some((node, status_if_formed(node)?)))
 }
 
 fn commit_line(nodes: &[NodeView]) -> Option<CommitLine> {
     let live = || {
-        with_log(nodes)
+        nodes_with_log(nodes)
             .filter(|(node, _)| node.live && !node.deposed)
             .map(|(_, status)| status)
     };
@@ -170,7 +174,7 @@ fn commit_line(nodes: &[NodeView]) -> Option<CommitLine> {
     if let Some(knows) = live().max_by_key(|status| status.commit_index) {
         return Some(CommitLine::KnownBy(knows.id.clone(), knows.commit_index));
     }
-    with_log(nodes)
+    nodes_with_log(nodes)
         .map(|(_, status)| status.commit_index)
         .max()
         .map(CommitLine::LastKnown)
@@ -196,7 +200,7 @@ pub fn signed(index: u64) -> i64 {
 }
 
 fn percent(part: i64, whole: i64) -> f64 {
-    100.0 * real(part) / real(whole)
+    100.0 * as_float(part) / as_float(whole)
 }
 
 #[cfg(test)]
@@ -204,73 +208,78 @@ mod tests {
     use wiber_protocol::status::Standing;
 
     use super::*;
-    use wiber_api::fixture::{at_positions, blank, gone, live};
+    use wiber_api::fixture::{at_positions, killed_node, live_node, unstarted_node};
 
     #[test]
     fn a_short_log_starts_at_the_left_with_entry_zero() {
-        let axis = Axis::of(&[at_positions(live("n1", Role::Leader, 1), [3, 3, 3, 3])]).expect("one log");
-        assert_eq!((axis.lo, axis.hi()), (-1, 59));
-        assert_eq!(axis.x(0), Some(100.0 / 60.0));
+        let axis = Axis::from_nodes(&[at_positions(live_node("n1", Role::Leader, 1), [3, 3, 3, 3])])
+            .expect("one log");
+        assert_eq!((axis.lo, axis.last_window_index()), (-1, 59));
+        assert_eq!(axis.window_x_percent(0), Some(100.0 / 60.0));
         assert_eq!(axis.ticks().next(), Some(0));
     }
 
     #[test]
     fn the_window_moves_in_whole_steps_and_always_contains_the_last_entry() {
         for last in 0..500_u64 {
-            let lo = window_before(last);
+            let lo = index_before_window(last);
             assert!(
                 signed(last) > lo && signed(last) <= lo + WINDOW,
                 "{last} outside of {lo}"
             );
-            assert_eq!((lo + 1) % STEP, 0);
+            assert_eq!((lo + 1) % STEP_ENTRIES, 0);
         }
-        assert_eq!(window_before(4_818_293), window_before(4_818_299));
-        assert_ne!(window_before(4_818_299), window_before(4_818_300));
+        assert_eq!(index_before_window(4_818_293), index_before_window(4_818_299));
+        assert_ne!(index_before_window(4_818_299), index_before_window(4_818_300));
     }
 
     #[test]
     fn an_entry_left_of_the_window_has_no_position_in_it() {
         let nodes = [
-            at_positions(live("n1", Role::Leader, 1), [500, 500, 500, 500]),
-            at_positions(live("n2", Role::Follower, 1), [10, 10, 10, 10]),
+            at_positions(live_node("n1", Role::Leader, 1), [500, 500, 500, 500]),
+            at_positions(live_node("n2", Role::Follower, 1), [10, 10, 10, 10]),
         ];
-        let axis = Axis::of(&nodes).expect("logs");
-        assert_eq!(axis.x(10), None);
-        assert!(axis.x_whole(10) < 3.0);
-        assert!((axis.x(500).expect("inside") - 51.0 / 0.6).abs() < 1e-9);
+        let axis = Axis::from_nodes(&nodes).expect("logs");
+        assert_eq!(axis.window_x_percent(10), None);
+        assert!(axis.strip_x_percent(10) < 3.0);
+        assert!((axis.window_x_percent(500).expect("inside") - 51.0 / 0.6).abs() < 1e-9);
     }
 
     #[test]
     fn the_log_of_another_cluster_does_not_set_the_scale() {
         let mut nodes = [
-            at_positions(live("n1", Role::Leader, 9), [100, 100, 100, 100]),
-            at_positions(live("n2", Role::Leader, 12), [9_000, 9_000, 9_000, 9_000]),
+            at_positions(live_node("n1", Role::Leader, 9), [100, 100, 100, 100]),
+            at_positions(live_node("n2", Role::Leader, 12), [9_000, 9_000, 9_000, 9_000]),
         ];
         nodes[1].standing = Standing::NotMember;
-        let axis = Axis::of(&nodes).expect("one log");
+        let axis = Axis::from_nodes(&nodes).expect("one log");
         assert_eq!((axis.last, axis.commit), (100, Some(CommitLine::Cluster(100))));
     }
 
     #[test]
     fn a_dead_node_far_ahead_does_not_push_live_nodes_off_the_scale() {
         let nodes = [
-            at_positions(live("n1", Role::Leader, 9), [100, 100, 100, 100]),
-            at_positions(gone("n2", false), [900, 900, 900, 900]),
+            at_positions(live_node("n1", Role::Leader, 9), [100, 100, 100, 100]),
+            at_positions(killed_node("n2", false), [900, 900, 900, 900]),
         ];
-        assert_eq!(Axis::of(&nodes).expect("logs").last, 100);
+        assert_eq!(Axis::from_nodes(&nodes).expect("logs").last, 100);
         let nodes = [
-            at_positions(live("n1", Role::Candidate, 9), [100, 100, 100, 100]),
-            at_positions(gone("n2", false), [103, 103, 103, 103]),
+            at_positions(live_node("n1", Role::Candidate, 9), [100, 100, 100, 100]),
+            at_positions(killed_node("n2", false), [103, 103, 103, 103]),
         ];
-        assert_eq!(Axis::of(&nodes).expect("logs").last, 103);
+        assert_eq!(Axis::from_nodes(&nodes).expect("logs").last, 103);
     }
 
     #[test]
     fn the_commit_line_names_its_source() {
-        let n1 = at_positions(live("n1", Role::Follower, 7), [5, 5, 9, 9]);
-        let n2 = at_positions(live("n2", Role::Leader, 7), [7, 8, 9, 9]);
-        let dead = at_positions(gone("n3", false), [6, 6, 6, 6]);
-        let line = |nodes: &[NodeView]| Axis::of(nodes).and_then(|axis| axis.commit).expect("a line");
+        let n1 = at_positions(live_node("n1", Role::Follower, 7), [5, 5, 9, 9]);
+        let n2 = at_positions(live_node("n2", Role::Leader, 7), [7, 8, 9, 9]);
+        let dead = at_positions(killed_node("n3", false), [6, 6, 6, 6]);
+        let line = |nodes: &[NodeView]| {
+            Axis::from_nodes(nodes)
+                .and_then(|axis| axis.commit)
+                .expect("a line")
+        };
         assert_eq!(line(&[n1.clone(), n2, dead.clone()]), CommitLine::Cluster(8));
         assert_eq!(line(&[n1, dead.clone()]), CommitLine::KnownBy("n1".into(), 5));
         assert_eq!(line(&[dead]), CommitLine::LastKnown(6));
@@ -278,14 +287,17 @@ mod tests {
 
     #[test]
     fn without_a_log_there_is_no_scale() {
-        assert_eq!(Axis::of(&[blank("n1"), blank("n2")]), None);
-        let mut waiting = live("n1", Role::Learner, 0);
+        assert_eq!(
+            Axis::from_nodes(&[unstarted_node("n1"), unstarted_node("n2")]),
+            None
+        );
+        let mut waiting = live_node("n1", Role::Learner, 0);
         if let Some(status) = &mut waiting.status {
             status.formation = Formation::Waiting {
                 missing: vec!["n2".into()],
             };
         }
-        assert_eq!(Axis::of(&[waiting]), None);
+        assert_eq!(Axis::from_nodes(&[waiting]), None);
     }
 
     #[test]

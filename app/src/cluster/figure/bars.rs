@@ -6,10 +6,10 @@
 
 use std::fmt::Write;
 
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 use wiber_protocol::status::NodeStatus;
 
-use super::axis::{Axis, STEP, signed};
+use super::axis::{Axis, STEP_ENTRIES, signed};
 
 /// The height of the highest bar, in pixels.
 pub const BAR_HEIGHT: f64 = 40.0;
@@ -46,7 +46,7 @@ impl EntryState {
         Self::Doomed,
     ];
 
-    pub fn of(index: u64, status: &NodeStatus) -> Self {
+    pub fn for_entry(index: u64, status: &NodeStatus) -> Self {
         match (index <= status.commit_index, index <= status.flushed_index) {
             (true, true) if index <= status.applied_index => Self::Applied,
             (true, true) => Self::Committed,
@@ -75,7 +75,7 @@ pub fn origin(axis: &Axis) -> i64 {
 }
 
 /// Returns the x coordinate at which the window begins.
-pub fn shift(axis: &Axis) -> i64 {
+pub fn window_start_x(axis: &Axis) -> i64 {
     axis.lo - origin(axis)
 }
 
@@ -86,19 +86,17 @@ pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 6] {
     let origin = origin(axis);
     let doomed_from = axis
         .reference
-        .doomed(status)
+        .entries_to_be_replaced(status)
         .map_or(u64::MAX, |entries| entries.first_index);
-    for mark in status
-        .tail
-        .iter()
-        .filter(|mark| signed(mark.index) > axis.lo - STEP && signed(mark.index) <= axis.hi())
-    {
+    for mark in status.tail.iter().filter(|mark| {
+        signed(mark.index) > axis.lo - STEP_ENTRIES && signed(mark.index) <= axis.last_window_index()
+    }) {
         let height = height(mark.records, axis.full_bar_records);
-        let left = real(signed(mark.index) - 1 - origin) + GAP / 2.0;
+        let left = as_float(signed(mark.index) - 1 - origin) + GAP / 2.0;
         let state = if mark.index >= doomed_from {
             EntryState::Doomed
         } else {
-            EntryState::of(mark.index, status)
+            EntryState::for_entry(mark.index, status)
         };
         let path = &mut paths[state as usize];
         let width = 1.0 - GAP;
@@ -127,28 +125,31 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use wiber_api::fixture::{at_positions, live};
+    use wiber_api::fixture::{at_positions, live_node};
 
-    fn drawn([applied, commit, flushed, last]: [u64; 4]) -> [usize; 6] {
-        let node = at_positions(live("n1", Role::Follower, 7), [applied, commit, flushed, last]);
-        let axis = Axis::of(std::slice::from_ref(&node)).expect("a log");
+    fn bar_counts_by_state([applied, commit, flushed, last]: [u64; 4]) -> [usize; 6] {
+        let node = at_positions(
+            live_node("n1", Role::Follower, 7),
+            [applied, commit, flushed, last],
+        );
+        let axis = Axis::from_nodes(std::slice::from_ref(&node)).expect("a log");
         let status = node.status.expect("a status");
         paths(&axis, &status).map(|path| path.matches('M').count())
     }
 
     #[test]
     fn every_entry_of_the_window_and_of_the_step_before_is_drawn_once() {
-        assert_eq!(drawn([281, 286, 288, 293]), [52, 5, 0, 2, 5, 0]);
+        assert_eq!(bar_counts_by_state([281, 286, 288, 293]), [52, 5, 0, 2, 5, 0]);
     }
 
     #[test]
     fn a_committed_entry_that_is_not_flushed_here_is_green_and_hollow() {
-        assert_eq!(drawn([280, 286, 284, 286]), [58, 4, 2, 0, 0, 0]);
+        assert_eq!(bar_counts_by_state([280, 286, 284, 286]), [58, 4, 2, 0, 0, 0]);
     }
 
     #[test]
     fn entries_are_all_applied_when_all_positions_are_equal() {
-        assert_eq!(drawn([12, 12, 12, 12]), [13, 0, 0, 0, 0, 0]);
+        assert_eq!(bar_counts_by_state([12, 12, 12, 12]), [13, 0, 0, 0, 0, 0]);
     }
 
     #[test]
@@ -160,13 +161,13 @@ mod tests {
 
     #[test]
     fn moving_the_window_by_a_step_moves_the_bars_and_not_their_paths() {
-        let before = at_positions(live("n1", Role::Leader, 7), [1_299, 1_299, 1_299, 1_299]);
-        let after = at_positions(live("n1", Role::Leader, 7), [1_300, 1_300, 1_300, 1_300]);
+        let before = at_positions(live_node("n1", Role::Leader, 7), [1_299, 1_299, 1_299, 1_299]);
+        let after = at_positions(live_node("n1", Role::Leader, 7), [1_300, 1_300, 1_300, 1_300]);
         let (a, b) = (
-            Axis::of(&[before]).expect("a log"),
-            Axis::of(&[after]).expect("a log"),
+            Axis::from_nodes(&[before]).expect("a log"),
+            Axis::from_nodes(&[after]).expect("a log"),
         );
         assert_eq!(origin(&a), origin(&b));
-        assert_eq!(shift(&b) - shift(&a), 10);
+        assert_eq!(window_start_x(&b) - window_start_x(&a), 10);
     }
 }

@@ -4,7 +4,7 @@
 //! A line connects each label with its position. The labels are in several rows, so that no line crosses the text of
 //! another label.
 
-use wiber_api::{log_match::Entries, node_state::Colour, sort::sort_by_key, words::counted};
+use wiber_api::{log_match::Entries, node_state::Colour, sort::sort_by_key, words::count_with_noun};
 use wiber_protocol::status::{NodeStatus, Role};
 
 use super::axis::Axis;
@@ -77,7 +77,13 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
         } else {
             joined.join(", ")
         };
-        marks[slot] = Some(mark(axis, wiber_api::words::list(&joined), short, index, colour));
+        marks[slot] = Some(mark(
+            axis,
+            wiber_api::words::join_with_and(&joined),
+            short,
+            index,
+            colour,
+        ));
     }
     place_labels(marks.iter_mut().flatten());
     marks
@@ -87,14 +93,20 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
 /// leader's followers, or the `replaced` entries.
 pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
     let replaced = replaced.filter(|entries| {
-        status.role != Role::Leader && axis.x(entries.first_index + entries.count - 1).is_some()
+        status.role != Role::Leader
+            && axis
+                .window_x_percent(entries.first_index + entries.count - 1)
+                .is_some()
     });
-    let (entries, fate, colour) = match (axis.reference.doomed(status), replaced) {
+    let (entries, fate, colour) = match (axis.reference.entries_to_be_replaced(status), replaced) {
         (Some(entries), _) => (entries, "doomed", Colour::Alarm),
         (None, Some(entries)) => (entries, "replaced", Colour::Plain),
         (None, None) => return match_marks(axis, status),
     };
-    let long = format!("{} {fate} after", counted(entries.count, "entry", "entries"));
+    let long = format!(
+        "{} {fate} after",
+        count_with_noun(entries.count, "entry", "entries")
+    );
     let mut marks = vec![mark(
         axis,
         long,
@@ -125,7 +137,7 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     let mut marks: Vec<Mark> = matched
         .into_iter()
         .map(|(index, ids)| {
-            let whose = wiber_api::words::list(&ids);
+            let whose = wiber_api::words::join_with_and(&ids);
             mark(
                 axis,
                 format!("{whose}’s match"),
@@ -144,7 +156,7 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
             first.long = format!(
                 "{} {}, {}",
                 other.long,
-                wiber_api::words::grouped(other.index),
+                wiber_api::words::group_digits(other.index),
                 first.long
             );
         }
@@ -182,7 +194,7 @@ fn place_labels<'a>(marks: impl Iterator<Item = &'a mut Mark>) {
 }
 
 fn mark(axis: &Axis, long: String, short: String, index: u64, colour: Colour) -> Mark {
-    let x = axis.x(index);
+    let x = axis.window_x_percent(index);
     Mark {
         long,
         short,
@@ -199,13 +211,13 @@ fn mark(axis: &Axis, long: String, short: String, index: u64, colour: Colour) ->
 mod tests {
     use super::*;
     use wiber_api::{
-        fixture::{at_positions, live},
+        fixture::{at_positions, live_node},
         view::NodeView,
     };
 
     fn marks_of(node: &NodeView, last_of_all: u64) -> [Option<Mark>; 4] {
-        let furthest = at_positions(live("n9", Role::Leader, 7), [last_of_all; 4]);
-        let axis = Axis::of(&[node.clone(), furthest]).expect("logs");
+        let furthest = at_positions(live_node("n9", Role::Leader, 7), [last_of_all; 4]);
+        let axis = Axis::from_nodes(&[node.clone(), furthest]).expect("logs");
         position_marks(&axis, node.status.as_ref().expect("a status"))
     }
 
@@ -219,7 +231,7 @@ mod tests {
 
     #[test]
     fn equal_positions_share_a_label() {
-        let node = at_positions(live("n1", Role::Follower, 7), [281, 281, 288, 293]);
+        let node = at_positions(live_node("n1", Role::Follower, 7), [281, 281, 288, 293]);
         assert_eq!(
             labels(&marks_of(&node, 297)),
             [
@@ -228,7 +240,7 @@ mod tests {
                 ("last".to_owned(), 293, 2)
             ]
         );
-        let level = at_positions(live("n1", Role::Follower, 7), [293; 4]);
+        let level = at_positions(live_node("n1", Role::Follower, 7), [293; 4]);
         assert_eq!(
             labels(&marks_of(&level, 297)),
             [("applied, commit, flushed and last".to_owned(), 293, 0)]
@@ -237,7 +249,7 @@ mod tests {
 
     #[test]
     fn equal_positions_that_are_not_neighbours_still_share_a_label() {
-        let node = at_positions(live("n1", Role::Follower, 7), [280, 286, 280, 286]);
+        let node = at_positions(live_node("n1", Role::Follower, 7), [280, 286, 280, 286]);
         assert_eq!(
             labels(&marks_of(&node, 290)),
             [
@@ -249,7 +261,7 @@ mod tests {
 
     #[test]
     fn left_of_the_middle_the_rightmost_label_is_next_to_the_bars() {
-        let node = at_positions(live("n1", Role::Leader, 1), [3, 5, 8, 11]);
+        let node = at_positions(live_node("n1", Role::Leader, 1), [3, 5, 8, 11]);
         let marks = marks_of(&node, 11);
         assert!(marks.iter().flatten().all(|mark| mark.side == Side::Start));
         let rows: Vec<usize> = marks.iter().flatten().map(|mark| mark.row).collect();
@@ -258,14 +270,14 @@ mod tests {
 
     #[test]
     fn labels_of_close_positions_are_on_the_same_side() {
-        let node = at_positions(live("n3", Role::Follower, 7), [290, 290, 300, 301]);
+        let node = at_positions(live_node("n3", Role::Follower, 7), [290, 290, 300, 301]);
         assert!(
             marks_of(&node, 329)
                 .iter()
                 .flatten()
                 .all(|mark| mark.side == Side::Start)
         );
-        let spread = at_positions(live("n3", Role::Follower, 7), [275, 275, 300, 328]);
+        let spread = at_positions(live_node("n3", Role::Follower, 7), [275, 275, 300, 328]);
         let sides: Vec<Side> = marks_of(&spread, 329)
             .iter()
             .flatten()
@@ -276,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_position_left_of_the_window_is_marked_as_off() {
-        let node = at_positions(live("n1", Role::Follower, 7), [10, 10, 290, 290]);
+        let node = at_positions(live_node("n1", Role::Follower, 7), [10, 10, 290, 290]);
         let marks = marks_of(&node, 297);
         let applied = marks[0].as_ref().expect("a mark");
         assert!(applied.off && applied.x.abs() < f64::EPSILON);
@@ -285,12 +297,12 @@ mod tests {
 
     #[test]
     fn only_a_leader_has_match_labels_and_equal_matches_share_one() {
-        let mut leader = at_positions(live("n2", Role::Leader, 7), [284, 286, 291, 297]);
+        let mut leader = at_positions(live_node("n2", Role::Leader, 7), [284, 286, 291, 297]);
         if let Some(status) = &mut leader.status {
             status.peers[0].match_index = Some(286);
             status.peers[1].match_index = Some(279);
         }
-        let axis = Axis::of(std::slice::from_ref(&leader)).expect("a log");
+        let axis = Axis::from_nodes(std::slice::from_ref(&leader)).expect("a log");
         let labels = |node: &NodeView| -> Vec<(String, usize)> {
             match_marks(&axis, node.status.as_ref().expect("a status"))
                 .into_iter()
@@ -305,6 +317,6 @@ mod tests {
             status.peers[1].match_index = Some(286);
         }
         assert_eq!(labels(&leader), [("n1 and n3’s match".to_owned(), 0)]);
-        assert!(labels(&live("n1", Role::Follower, 7)).is_empty());
+        assert!(labels(&live_node("n1", Role::Follower, 7)).is_empty());
     }
 }

@@ -12,9 +12,9 @@ pub(super) fn ribbon(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>
     let mut section = |class: &str, first_index: u64, last_index: u64, text: Markup| {
         let left = first_index
             .checked_sub(1)
-            .and_then(|before| axis.x(before))
+            .and_then(|before| axis.window_x_percent(before))
             .unwrap_or(0.0);
-        let width = axis.x(last_index).unwrap_or(0.0) - left;
+        let width = axis.window_x_percent(last_index).unwrap_or(0.0) - left;
         if width > 0.0 {
             ribbon.push(&markup!("<span class=\"{class}\" style=\"left:{left:.2}%;width:{width:.2}%\">{text}</span>"; class, left, width, text));
         }
@@ -29,7 +29,7 @@ pub(super) fn ribbon(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>
     }
     let doomed_from = axis
         .reference
-        .doomed(status)
+        .entries_to_be_replaced(status)
         .map_or(u64::MAX, |entries| entries.first_index);
     for run in terms(status) {
         let text = markup!("<span title=\"term {0}\"><i>term </i>{0}</span>", run.term);

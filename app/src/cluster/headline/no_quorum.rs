@@ -1,17 +1,17 @@
 //! The headline of a cluster without a majority, and how to regain one.
 
 use wiber_api::{
-    node_state::{ClusterSummary, Colour, NodeState, in_state},
+    node_state::{ClusterSummary, Colour, NodeState, node_names_in_state},
     view::NodeView,
-    words::{count_word, list},
+    words::{count_word, join_with_and},
 };
 use wiber_protocol::status::Trouble;
 
 use super::alive_clause;
 use crate::ui::headline::{Headline, coloured, plain};
 
-pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
-    let candidates = in_state(nodes, NodeState::Candidate);
+pub(super) fn no_quorum_headline(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
+    let candidates = node_names_in_state(nodes, NodeState::Candidate);
     let mut clause = vec![coloured("No quorum.", Colour::Alarm), plain(" ")];
     if let Some(leader) = &summary.leader {
         clause.extend([
@@ -22,12 +22,12 @@ pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
         clause.push(plain("No member with a vote is running"));
     } else if candidates.is_empty() {
         clause.extend([
-            coloured(list(&summary.alive), Colour::Follower),
+            coloured(join_with_and(&summary.alive), Colour::Follower),
             plain(" cannot form a majority"),
         ]);
     } else {
         clause.extend([
-            coloured(list(&candidates), Colour::Candidate),
+            coloured(join_with_and(&candidates), Colour::Candidate),
             plain(" cannot win an election"),
         ]);
     }
@@ -40,19 +40,19 @@ pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
         vec![clause, alive_clause(summary)],
         format!(
             "{} Until then, publishes are refused{reads}.",
-            remedy(nodes, summary)
+            quorum_advice(nodes, summary)
         ),
     )
 }
 
 /// Returns advice on how to regain a majority. The warnings below the log figure explain why a running node does not count.
-fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
+fn quorum_advice(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     let needed = summary.majority().saturating_sub(summary.alive.len());
     if needed == 0 {
         let mut voters = summary.verdict.voters.iter();
         let has_doubt = voters.any(|voter| voter.trouble == Some(Trouble::TailInDoubt));
         return if has_doubt && !summary.lost.is_empty() {
-            format!("An election needs {} back.", list(&summary.lost))
+            format!("An election needs {} back.", join_with_and(&summary.lost))
         } else {
             "Enough nodes run, but they do not reach each other: repair the network.".to_owned()
         };
@@ -65,30 +65,36 @@ fn remedy(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     let mut frozen = summary.lost.clone();
     frozen.retain(|id| nodes.iter().any(|node| node.frozen && node.id == *id));
     if frozen.len() >= needed {
-        format!("Resume {} to regain a majority.", some_of(needed, &frozen))
+        format!(
+            "Resume {} to regain a majority.",
+            phrase_count_of_names(needed, &frozen)
+        )
     } else if usable.is_empty() {
         "The other nodes run, but do not answer: they are starting, or they hang. A majority must answer again.".to_owned()
     } else if stopped.len() >= needed.min(usable.len()) {
-        format!("Start {} to regain a majority.", some_of(needed, &stopped))
+        format!(
+            "Start {} to regain a majority.",
+            phrase_count_of_names(needed, &stopped)
+        )
     } else {
         format!(
             "To regain a majority, {} must take part again.",
-            some_of(needed, &usable)
+            phrase_count_of_names(needed, &usable)
         )
     }
 }
 
 /// Names `count` of the nodes for a sentence: `n1 or n2`, `two of n1, n2 and n3`, or all: `n1 and n2`.
-fn some_of(count: usize, names: &[String]) -> String {
+fn phrase_count_of_names(count: usize, names: &[String]) -> String {
     match count {
-        _ if count >= names.len() => list(names),
-        1 => either(names),
-        _ => format!("{} of {}", count_word(count), list(names)),
+        _ if count >= names.len() => join_with_and(names),
+        1 => join_with_or(names),
+        _ => format!("{} of {}", count_word(count), join_with_and(names)),
     }
 }
 
 /// Joins the names for a sentence: `n1, n2 or n3`.
-pub(super) fn either(names: &[String]) -> String {
+pub(super) fn join_with_or(names: &[String]) -> String {
     match names {
         [first @ .., last] if !first.is_empty() => format!("{} or {last}", first.join(", ")),
         _ => names.join(""),

@@ -2,7 +2,7 @@
 
 use wiber_api::{
     board::cause,
-    words::{grouped, roughly},
+    words::{group_digits, rough_duration},
 };
 use wiber_protocol::{
     group_report::GroupReport,
@@ -12,7 +12,7 @@ use wiber_protocol::{
 use crate::{
     group::{
         Group,
-        actions::{label, verbs},
+        actions::{action_verbs, label},
     },
     markup::{Markup, markup},
     ui::{
@@ -33,13 +33,13 @@ const fn columns(time: &'static str) -> [(&'static str, &'static str); 6] {
 }
 
 pub(super) fn columns_of(state: JobState) -> Columns {
-    const ALL: [[(&str, &str); 6]; 4] = [
+    const COLUMN_SETS: [[(&str, &str); 6]; 4] = [
         columns("published"),
         columns("worker"),
         columns("next attempt"),
         columns("died"),
     ];
-    ALL.get(state as usize).unwrap_or(&ALL[0])
+    COLUMN_SETS.get(state as usize).unwrap_or(&COLUMN_SETS[0])
 }
 
 fn body_and_error(job: &ListedJob) -> Markup {
@@ -61,8 +61,8 @@ pub(super) fn row(
     now_ms: i64,
     [may_publish, may_operate]: [bool; 2],
 ) -> Row {
-    let name = format!("job {}", grouped(job.offset));
-    let span = |ms: i64| roughly(ms.max(0).cast_unsigned());
+    let name = format!("job {}", group_digits(job.offset));
+    let span = |ms: i64| rough_duration(ms.max(0).cast_unsigned());
     let time = match (job.state, job.next_attempt_ms, job.at_ms) {
         (JobState::Running, ..) => job.worker.clone().unwrap_or_default(),
         (_, Some(due_ms), _) if due_ms - now_ms < 1_000 => "due".to_owned(),
@@ -73,22 +73,22 @@ pub(super) fn row(
     let most = job.max_deliveries.unwrap_or(group.summary.max_deliveries.into());
     let attempt = text_if(
         job.attempt > 0,
-        grouped(job.attempt) + &text_if(most > 0, format!(" of {}", grouped(most))),
+        group_digits(job.attempt) + &text_if(most > 0, format!(" of {}", group_digits(most))),
     );
-    let offered = verbs(job.state, of.is_queue())
+    let offered = action_verbs(job.state, of.is_queue())
         .iter()
         .filter(|verb| may_operate && !(job.sleeping && **verb == "run"))
         .map(|verb| label(verb));
     let offered = offered.chain((may_publish && job.dead_offset.is_some()).then_some("edit"));
     let cells = vec![
-        anchor(&of.job_href(job.offset), &grouped(job.offset)),
+        anchor(&of.job_href(job.offset), &group_digits(job.offset)),
         job.key
             .iter()
             .map(|key| markup!(r#"<bdi title="{key}">{key}</bdi>"#; key))
             .collect(),
         body_and_error(job),
-        Markup::of(&attempt),
-        Markup::of(&time),
+        Markup::from_part(&attempt),
+        Markup::from_part(&time),
         offered.map(|verb| action(verb, &name)).collect(),
     ];
     (

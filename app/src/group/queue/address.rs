@@ -1,6 +1,6 @@
 //! Which jobs of a queue are listed. The page's URL and the gateway's routes have the same parameters.
 
-use wiber_api::{bidi::isolated, words::encoded};
+use wiber_api::{bidi::isolate_bidi, words::percent_encode};
 use wiber_protocol::job::JobStatus;
 
 use crate::ui::parts::{parameter, text_if};
@@ -40,21 +40,21 @@ impl Address {
         }
     }
 
-    pub(super) fn word(&self) -> &'static str {
+    pub(super) fn state_word(&self) -> &'static str {
         self.state.map_or("all", JobStatus::word)
     }
 
     /// Returns the query string for the page's URL.
     pub(super) fn query(&self) -> String {
-        self.with_state(self.word())
+        self.query_with_state(self.state_word())
     }
 
     /// Returns the query string for a request to the gateway.
-    pub(super) fn filter(&self) -> String {
-        self.with_state(self.state.map_or("", JobStatus::word))
+    pub(super) fn api_query(&self) -> String {
+        self.query_with_state(self.state.map_or("", JobStatus::word))
     }
 
-    fn with_state(&self, state: &str) -> String {
+    fn query_with_state(&self, state: &str) -> String {
         let pairs = [
             ("state", state),
             ("name", &self.name),
@@ -66,12 +66,12 @@ impl Address {
         ];
         let given = pairs.into_iter().filter(|(_, value)| !value.is_empty());
         let pairs: Vec<_> = given
-            .map(|(key, value)| format!("{key}={}", encoded(value)))
+            .map(|(key, value)| format!("{key}={}", percent_encode(value)))
             .collect();
         pairs.join("&")
     }
 
-    pub(super) fn at(&self, next: &str) -> Self {
+    pub(super) fn with_cursor(&self, next: &str) -> Self {
         Self {
             next: next.to_owned(),
             ..self.clone()
@@ -84,19 +84,19 @@ impl Address {
 
     /// Returns the conditions besides the state, as words that follow "jobs".
     pub(super) fn conditions(&self) -> String {
-        text_if(!self.name.is_empty(), format!(" named {}", isolated(&self.name)))
-            + &text_if(
-                !self.key.is_empty(),
-                format!(" with the key {}", isolated(&self.key)),
-            )
-            + &text_if(
-                !self.lane.is_empty(),
-                format!(" of the lane {}", isolated(&self.lane)),
-            )
-            + &text_if(!self.kind.is_empty(), " with the chosen kind of error")
+        text_if(
+            !self.name.is_empty(),
+            format!(" named {}", isolate_bidi(&self.name)),
+        ) + &text_if(
+            !self.key.is_empty(),
+            format!(" with the key {}", isolate_bidi(&self.key)),
+        ) + &text_if(
+            !self.lane.is_empty(),
+            format!(" of the lane {}", isolate_bidi(&self.lane)),
+        ) + &text_if(!self.kind.is_empty(), " with the chosen kind of error")
             + &text_if(
                 !self.find.is_empty(),
-                format!(" that contain “{}”", isolated(&self.find)),
+                format!(" that contain “{}”", isolate_bidi(&self.find)),
             )
     }
 }

@@ -1,19 +1,19 @@
 //! The jobs of a queue that the URL selects, newest first.
 
 use leptos::prelude::*;
-use wiber_api::{bidi::isolated, role::UserRole};
+use wiber_api::{bidi::isolate_bidi, role::UserRole};
 use wiber_protocol::job::{JobPage, JobRecord, JobStatus};
 
 use super::{
     Board, api_path,
-    tools::{tools, verbs},
+    tools::{action_verbs, filter_toolbar},
 };
 use crate::{
-    group::actions::{Chosen, Request, label},
-    job_table::{Listed, table},
+    group::actions::{JobSelection, Request, label},
+    job_table::{JobRow, table},
     reactive::memo,
     rest::{self, Loaded, Refresh},
-    role::may,
+    role::has_role,
     ui::{
         controls::{link, text},
         parts::{paragraph, text_if},
@@ -24,20 +24,22 @@ use crate::{
 const PAGE_JOBS: usize = 10;
 
 fn name_of(job: &JobRecord) -> String {
-    format!("job {}", isolated(&job.id))
+    format!("job {}", isolate_bidi(&job.id))
 }
 
 /// Loads one page of jobs. A long search continues automatically while it has found nothing.
 fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
     // The current search, and the position up to which it has found no match.
     let passed = RwSignal::new(None::<(super::Address, String)>);
-    let is_costly = memo(move || board.is_costly());
+    let is_costly = memo(move || board.is_expensive_to_load());
     let [repeated, once] =
         [(false, Refresh::Seconds(2)), (true, Refresh::Never)].map(|(for_costly, refresh)| {
             rest::load::<JobPage>(refresh, move || {
                 let address = board.address.get();
                 let further = passed.get().filter(|(of, _)| *of == address);
-                let query = further.map_or(address, |(of, next)| of.at(&next)).filter();
+                let query = further
+                    .map_or(address, |(of, next)| of.with_cursor(&next))
+                    .api_query();
                 text_if(
                     is_costly.get() == for_costly,
                     api_path(board.group, &format!("/jobs?limit={PAGE_JOBS}&{query}")),
@@ -69,7 +71,7 @@ fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
     page
 }
 
-fn nothing(board: Board, page: Loaded<JobPage>) -> String {
+fn empty_list_text(board: Board, page: Loaded<JobPage>) -> String {
     let (address, counts) = (board.address.get(), board.counts.get());
     let is_counted = |state: &JobStatus| address.state.is_none_or(|of| of == *state) && counts.of(*state) > 0;
     let has_ended_jobs = JobStatus::ALL
@@ -95,30 +97,30 @@ fn nothing(board: Board, page: Loaded<JobPage>) -> String {
 }
 
 pub(super) fn list(board: Board) -> AnyView {
-    let (page, may_operate) = (load(board), may(UserRole::Operate));
+    let (page, may_operate) = (load(board), has_role(UserRole::Operate));
     let listed = move |job: &JobRecord| {
-        let offered = verbs(job.state).iter().filter(|_| may_operate);
-        Listed {
+        let offered = action_verbs(job.state).iter().filter(|_| may_operate);
+        JobRow {
             more: offered.map(|verb| action(label(verb), &name_of(job))).collect(),
-            ..Listed::new(board.group.all.topic.get(), job.clone())
+            ..JobRow::new(board.group.all.topic.get(), job.clone())
         }
     };
-    let jobs: Memo<Vec<Listed>> = memo(move || {
+    let jobs: Memo<Vec<JobRow>> = memo(move || {
         // Filter by state, because `page` keeps the previous tab's jobs until the next answer arrives.
         let state = board.address.read().state;
         let is_wanted = |job: &&JobRecord| state.is_none_or(|state| state == job.state);
         page().read(|page| page.jobs.iter().filter(is_wanted).map(listed).collect())
     });
-    let act = Callback::new(move |(pressed, Listed { job, .. }): (String, Listed)| {
-        if let Some(verb) = verbs(job.state).iter().find(|verb| label(verb) == pressed) {
+    let act = Callback::new(move |(pressed, JobRow { job, .. }): (String, JobRow)| {
+        if let Some(verb) = action_verbs(job.state).iter().find(|verb| label(verb) == pressed) {
             board.actions.request(Request {
                 verb,
                 name: name_of(&job),
-                chosen: Chosen::Job(api_path(board.group, "/job"), job.id, job.serial),
+                chosen: JobSelection::Job(api_path(board.group, "/job"), job.id, job.serial),
             });
         }
     });
-    let from = move |next: &str| board.href(&board.address.read().at(next));
+    let from = move |next: &str| board.href(&board.address.read().with_cursor(next));
     let paging = vec![
         link(
             "newest jobs",
@@ -138,9 +140,14 @@ pub(super) fn list(board: Board) -> AnyView {
         ),
     ];
     let parts = vec![
-        tools(board, memo(move || !jobs.read().is_empty())),
+        filter_toolbar(board, memo(move || !jobs.read().is_empty())),
         board.actions.view(),
-        table(jobs, false, memo(move || nothing(board, page())), Some(act)),
+        table(
+            jobs,
+            false,
+            memo(move || empty_list_text(board, page())),
+            Some(act),
+        ),
     ];
     view! { <section class="board-jobs" aria-label="Jobs">{parts}<div class="sheet-form small">{paging}</div></section> }.into_any()
 }

@@ -7,20 +7,20 @@ use wiber_protocol::{job::JobStatus, jobs::JobState};
 
 use super::{Address, Board, api_path};
 use crate::{
-    group::actions::{self, Chosen, Filter, Request},
+    group::actions::{self, Filter, JobSelection, Request},
     pages,
     reactive::memo,
-    role::may,
+    role::has_role,
     ui::{
         controls::{button, link, named_field, text},
         parts::{span, text_if},
     },
 };
 
-pub(super) fn verbs(state: JobStatus) -> &'static [&'static str] {
+pub(super) fn action_verbs(state: JobStatus) -> &'static [&'static str] {
     match state.state() {
         Some(JobState::Dead) => &["retry", "cancel"],
-        Some(state) => actions::verbs(state, true),
+        Some(state) => actions::action_verbs(state, true),
         None if state == JobStatus::Delayed => &["run", "cancel"],
         None => &["cancel"],
     }
@@ -34,35 +34,35 @@ fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
         has_jobs.then(|| format!("all {} jobs{}", state.word(), address.conditions()))?
     } else {
         let count = board.counts.read().of(state);
-        (count > 0).then(|| actions::all_of(count, state.word()))?
+        (count > 0).then(|| actions::all_jobs_phrase(count, state.word()))?
     };
     // To act on all dead jobs, select them through the group instead of the queue. The group still knows a dead job
     // after the job's details were deleted.
     let chosen = if state == JobStatus::Dead && !address.is_filtered() {
-        Chosen::Matching(Filter {
+        JobSelection::Matching(Filter {
             state: JobState::Dead,
             ..Filter::default()
         })
     } else {
-        Chosen::Jobs {
+        JobSelection::Jobs {
             path: api_path(board.group, "/jobs"),
-            filter: address.at("").filter(),
+            filter: address.with_cursor("").api_query(),
             is_counted: !address.is_filtered(),
         }
     };
     Some(Request {
-        verb: verbs(state).get(place)?,
+        verb: action_verbs(state).get(place)?,
         chosen,
         name,
     })
 }
 
-pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
+pub(super) fn filter_toolbar(board: Board, has_jobs: Memo<bool>) -> AnyView {
     let Board { address, actions, .. } = board;
     let (typed, navigate) = (RwSignal::new(address.get_untracked().find), use_navigate());
     Effect::new(move |_| {
         typed.set(address.get().find);
-        actions.withdraw();
+        actions.cancel_confirmation();
     });
     // The buttons must not appear to act on a filter that is typed but not applied yet.
     let is_applied = move || typed.read().trim() == address.read().find.trim();
@@ -74,7 +74,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         };
         text_if(!is_applied(), "Enter searches. ")
             + &text_if(
-                is_applied() && board.is_costly(),
+                is_applied() && board.is_expensive_to_load(),
                 "This list does not update by itself; Enter refreshes it. ",
             )
             + &text_if(rest.state.is_none(), "All states, newest first. ")
@@ -91,7 +91,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         )
     });
     let anywhere = text(move || {
-        let address = address.read().at("");
+        let address = address.read().with_cursor("");
         text_if(
             address.state.is_some(),
             board.href(&Address {
@@ -101,7 +101,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         )
     });
     let mut parts = Vec::from_iter(
-        may(UserRole::Publish)
+        has_role(UserRole::Publish)
             .then(|| named_field(Some("find"), "find", "id, name, key, data or error", typed)),
     );
     parts.extend([
@@ -109,7 +109,7 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         link("clear the filter", unfiltered),
         link("all states", anywhere),
     ]);
-    if may(UserRole::Operate) {
+    if has_role(UserRole::Operate) {
         parts.extend([0, 1].map(|place| {
             let offered = move || request(board, place, has_jobs.get()).filter(|_| is_applied());
             let words = text(move || {
@@ -128,16 +128,16 @@ pub(super) fn tools(board: Board, has_jobs: Memo<bool>) -> AnyView {
         event.prevent_default();
         let wanted = Address {
             find: typed.get().trim().to_owned(),
-            ..address.get().at("")
+            ..address.get().with_cursor("")
         };
         if wanted == address.get() {
             actions.ended.notify();
         }
-        navigate(&board.href(&wanted), pages::in_place());
+        navigate(&board.href(&wanted), pages::no_scroll_options());
     };
     view! {
         <form class="sheet-form small" role="search" on:submit=submit>
-            <input type="hidden" name="state" value=text(move || address.read().word().to_owned()) />
+            <input type="hidden" name="state" value=text(move || address.read().state_word().to_owned()) />
             <input type="hidden" name="name" value=text(move || address.get().name) />
             <input type="hidden" name="key" value=text(move || address.get().key) />
             <input type="hidden" name="lane" value=text(move || address.get().lane) />

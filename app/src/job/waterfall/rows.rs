@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::{count_with_noun, group_digits};
 use wiber_protocol::{
     job::{JobRecord, JobStatus, JobStep, StepKind, StepState},
     job_op::serial_at,
@@ -11,7 +11,7 @@ use wiber_protocol::{
 use super::scale::Scale;
 use crate::{
     job::{attempts, children::by_state},
-    ui::clock::length,
+    ui::clock::format_duration,
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -46,7 +46,7 @@ fn step_row(at: usize, step: &JobStep, end_ms: i64, has_ended: bool) -> Row {
         (.., Some(counts)) => {
             let some = by_state(counts).into_iter().filter(|(.., count)| *count > 0);
             let parts: Vec<_> = some
-                .map(|(word, _, count)| format!("{} {word}", grouped(count)))
+                .map(|(word, _, count)| format!("{} {word}", group_digits(count)))
                 .collect();
             format!("children: {}", parts.join(", "))
         }
@@ -92,8 +92,8 @@ fn skipped_row(steps: &[Row]) -> Option<Row> {
     Some(Row {
         key: "skipped".to_owned(),
         kind: Kind::Skipped,
-        name: counted(steps.len() as u64, "more step", "more steps"),
-        remark: format!("the longest took {}", length(slowest)),
+        name: count_with_noun(steps.len() as u64, "more step", "more steps"),
+        remark: format!("the longest took {}", format_duration(slowest)),
         colour: "committed",
         times: steps.first()?.times.start..steps.iter().map(|step| step.times.end).max()?,
         ..Row::default()
@@ -130,7 +130,7 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
         )
     });
     let mut rows = Vec::from_iter(queued);
-    rows.extend(attempts::named(job).map(|(key, name, attempt)| {
+    rows.extend(attempts::keyed_attempts(job).map(|(key, name, attempt)| {
         let (colour, remark) = attempts::outcome(attempt);
         Row {
             key,

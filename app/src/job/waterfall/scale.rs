@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 
 /// A pause is folded if it is longer than this, and longer than all work together.
 const SHORT_PAUSE_MS: i64 = 200;
@@ -30,7 +30,8 @@ impl Scale {
         let longest_ms = outside(&folds).max(SHORT_PAUSE_MS);
         folds.retain(|pause| !work.is_empty() && pause.end - pause.start > longest_ms);
         // All folds together take at most half of the width.
-        let fold_ms = (real(outside(&folds).max(1)) / real(folds.len().max(4))).min(real(longest_ms));
+        let fold_ms =
+            (as_float(outside(&folds).max(1)) / as_float(folds.len().max(4))).min(as_float(longest_ms));
         Self {
             whole,
             folds,
@@ -40,10 +41,10 @@ impl Scale {
 
     fn drawn_ms(&self, at_ms: i64) -> f64 {
         let saved = self.folds.iter().map(|fold| {
-            real(at_ms.clamp(fold.start, fold.end) - fold.start)
-                * (1.0 - self.fold_ms / real(fold.end - fold.start))
+            as_float(at_ms.clamp(fold.start, fold.end) - fold.start)
+                * (1.0 - self.fold_ms / as_float(fold.end - fold.start))
         });
-        real(at_ms - self.whole.start) - saved.sum::<f64>()
+        as_float(at_ms - self.whole.start) - saved.sum::<f64>()
     }
 
     /// Returns the position of a time on the axis, from 0 to 100.

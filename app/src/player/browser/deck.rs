@@ -4,7 +4,7 @@
 use leptos::prelude::*;
 use wiber_api::{
     recording::{MarkKind, MomentKind, Recording},
-    words::{lasting, real},
+    words::{as_float, duration_from_us},
 };
 
 use super::{
@@ -48,7 +48,7 @@ pub(super) fn play_button(is_playing: RwSignal<bool>, go: Callback<Move>) -> Any
     button("btn primary play", label, move || go.run(Move::PlayOrPause))
 }
 
-pub(super) fn transport(playback: Playback, go: Callback<Move>) -> AnyView {
+pub(super) fn transport_buttons(playback: Playback, go: Callback<Move>) -> AnyView {
     let step = |name, wanted| {
         move_button(
             name,
@@ -63,17 +63,17 @@ pub(super) fn transport(playback: Playback, go: Callback<Move>) -> AnyView {
         play_button(playback.is_playing, go),
         step("Next frame", Move::Next),
         step("Next event", Move::NextEvent),
-        speed(playback.slowdown),
+        speed_selector(playback.slowdown),
     ];
     view! {
         <div class="deck-buttons">{buttons}</div>
         {slider(playback)}
-        {block("deck-lacks small", memo(move || lacks(playback)))}
+        {block("deck-lacks small", memo(move || gaps_note(playback)))}
     }
     .into_any()
 }
 
-fn speed(slowdown: RwSignal<u32>) -> AnyView {
+fn speed_selector(slowdown: RwSignal<u32>) -> AnyView {
     let options = SLOWDOWNS.map(|times| {
         let label = if times == 1 { "real time".to_owned() } else { format!("{times}× slower") };
         view! { <option value=times.to_string() selected={times == slowdown.get_untracked()}>{label}</option> }.into_any()
@@ -99,7 +99,7 @@ fn slider(playback: Playback) -> AnyView {
         (frame, Some(event)) if event.frame < frame => {
             format!(
                 "{} earlier: ",
-                lasting((tape.time_ms(frame) - tape.time_ms(event.frame)) * 1_000)
+                duration_from_us((tape.time_ms(frame) - tape.time_ms(event.frame)) * 1_000)
             )
         }
         _ => String::new(),
@@ -128,8 +128,9 @@ fn slider(playback: Playback) -> AnyView {
 
 /// Draws the incomplete stretches and the events on the slider.
 fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
-    let x =
-        |at_ms: i64| (real(at_ms - start_ms) * 100.0 / real(end_ms - start_ms).max(1.0)).clamp(0.0, 100.0);
+    let x = |at_ms: i64| {
+        (as_float(at_ms - start_ms) * 100.0 / as_float(end_ms - start_ms).max(1.0)).clamp(0.0, 100.0)
+    };
     let stretches = recording.marks().iter().map(|mark| {
         markup!(
             r#"<b style="left:{:.2}%;right:{:.2}%"></b>"#,
@@ -151,7 +152,7 @@ fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
 
 /// Describes the gaps in the recording. If the recording has any gap, a sentence is shown even while the position is
 /// outside all gaps. That keeps the height of the controls constant.
-fn lacks(playback: Playback) -> Markup {
+fn gaps_note(playback: Playback) -> Markup {
     let (recording, at_ms) = (playback.tape.recording(), playback.at_ms.get());
     let (shortened, within): (Vec<_>, Vec<_>) = recording
         .marks()
@@ -165,8 +166,8 @@ fn lacks(playback: Playback) -> Markup {
         .first()
         .map(|_| "The dotted stretches are incomplete. This moment is outside them.");
     let sentences = [
-        shortened.first().map(|mark| mark.kind.sentence()),
-        here.map(|mark| mark.kind.sentence()).or(elsewhere),
+        shortened.first().map(|mark| mark.kind.description()),
+        here.map(|mark| mark.kind.description()).or(elsewhere),
     ];
     sentences
         .into_iter()

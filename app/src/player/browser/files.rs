@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use wasm_bindgen_futures::JsFuture;
 use wiber_api::{
-    recording::{Cursor, MAX_FILE_BYTES, Recording, Refusal},
-    words::real,
+    recording::{Cursor, MAX_FILE_BYTES, Recording, RecordingError},
+    words::as_float,
 };
 
 use crate::{api::ApiError, prefix::prefixed};
@@ -33,8 +33,8 @@ pub(super) async fn download(path: &str) -> Result<Arc<Recording>, String> {
 }
 
 pub(super) async fn read(file: web_sys::File) -> Result<Arc<Recording>, String> {
-    if file.size() > real(MAX_FILE_BYTES) {
-        return Err(Refusal::TooLarge.to_string());
+    if file.size() > as_float(MAX_FILE_BYTES) {
+        return Err(RecordingError::TooLarge.to_string());
     }
     let buffer = JsFuture::from(file.array_buffer()).await;
     let buffer = buffer.map_err(|_| "The browser cannot read this file. Choose it again.")?;

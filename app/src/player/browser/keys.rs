@@ -3,7 +3,7 @@
 use leptos::{html::Div, prelude::*};
 use web_sys::{Element, FocusOptions, KeyboardEvent};
 
-use super::tape::Tape;
+use super::tape::OpenRecording;
 use crate::reactive::derived;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(super) enum Move {
     End,
 }
 
-fn move_of(event: &KeyboardEvent) -> Option<Move> {
+fn move_for_key(event: &KeyboardEvent) -> Option<Move> {
     let is_on = |selector| event_target::<Element>(event).matches(selector) == Ok(true);
     if event.ctrl_key() || event.alt_key() || event.meta_key() || !is_on(".past, .deck *") {
         return None;
@@ -39,7 +39,7 @@ fn move_of(event: &KeyboardEvent) -> Option<Move> {
 /// Wraps `content` in an element that handles the player's keys. The element takes the focus, because the link that
 /// opened the recording had the focus and has left the page.
 pub(super) fn with_keys(
-    tape: Tape,
+    tape: OpenRecording,
     class: &'static str,
     go: Callback<Move>,
     content: Vec<AnyView>,
@@ -52,7 +52,7 @@ pub(super) fn with_keys(
         let _ = outer.get().map(|outer| outer.focus_with_options(&options));
     });
     let press = move |event: KeyboardEvent| {
-        if let Some(wanted) = move_of(&event) {
+        if let Some(wanted) = move_for_key(&event) {
             event.prevent_default();
             go.run(wanted);
         }

@@ -8,14 +8,14 @@ use leptos_router::hooks::use_query_map;
 use wiber_api::{
     recording::{Caption, Lesson},
     sort::sort_by_key,
-    words::{grouped, list},
+    words::{group_digits, join_with_and},
 };
 
 use super::{
     super::source::Source,
     deck::{move_button, play_button},
     keys::{Move, with_keys},
-    tape::Tape,
+    tape::OpenRecording,
 };
 use crate::{
     cluster::{facts::ClusterSignals, figure::axis::Axis, overview::TheLog},
@@ -28,11 +28,11 @@ use crate::{
     },
 };
 
-/// While a lesson plays, each step is shown for this long, plus `LETTER_MS` for each letter of its sentence.
+/// While a lesson plays, each step is shown for this long, plus `MS_PER_LETTER` for each letter of its sentence.
 const STEP_MS: u64 = 2_500;
-const LETTER_MS: u64 = 45;
+const MS_PER_LETTER: u64 = 45;
 
-pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
+pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
     let (query, count) = (use_query_map(), lesson.captions.len());
     let title = tape.title();
     let (lede, captions) = (lede(&title, &lesson), StoredValue::new(lesson.captions));
@@ -56,7 +56,7 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
         }
     });
     tape.provide(Some(Callback::new(move |node: String| {
-        block("held", memo(move || held(&caption.read(), &node)))
+        block("held", memo(move || node_messages(&caption.read(), &node)))
     })));
     let (is_playing, go) = stepper(tape, step, captions);
     let ending = derived(move || match (step.get() == count, caption.read().harm) {
@@ -73,13 +73,13 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
         format!("Step {} of {count}{verdict}", step.get())
     });
     let client = vec![
-        block("set", memo(move || told(&caption.read()))),
+        block("set", memo(move || client_answers(&caption.read()))),
         block(
             "lesson-next",
-            memo(move || next(tape.source.next().filter(|_| step.get() == count))),
+            memo(move || next_lesson_link(tape.source.next().filter(|_| step.get() == count))),
         ),
     ];
-    let mut facts = ClusterSignals::of(tape.live);
+    let mut facts = ClusterSignals::from_live(tape.live);
     let axis = facts.axis;
     facts.axis = memo(move || axis.get().map(Axis::zoomed));
     let page = view! {
@@ -93,19 +93,22 @@ pub(super) fn by_steps(tape: Tape, lesson: Lesson) -> AnyView {
             <TheLog facts />
             {section("told", "What the client was told", ().into_any(), client)}
         </div>
-        {timeline::recorded(true)}
+        {timeline::recorded_timeline(true)}
     };
     with_keys(
         tape,
         "past lesson",
         go,
-        vec![deck(tape, step, count, is_playing, go), page.into_any()],
+        vec![
+            lesson_controls(tape, step, count, is_playing, go),
+            page.into_any(),
+        ],
     )
 }
 
 /// Returns whether the lesson plays, and the function that moves through it.
 fn stepper(
-    tape: Tape,
+    tape: OpenRecording,
     step: Memo<usize>,
     captions: StoredValue<Vec<Caption>>,
 ) -> (RwSignal<bool>, Callback<Move>) {
@@ -122,7 +125,7 @@ fn stepper(
             is_playing.set(step + 1 < count);
         };
         if let Ok(timer) =
-            set_timeout_with_handle(advance, Duration::from_millis(STEP_MS + letters * LETTER_MS))
+            set_timeout_with_handle(advance, Duration::from_millis(STEP_MS + letters * MS_PER_LETTER))
         {
             on_cleanup(move || timer.clear());
         }
@@ -141,8 +144,8 @@ fn stepper(
     (is_playing, go)
 }
 
-fn deck(
-    tape: Tape,
+fn lesson_controls(
+    tape: OpenRecording,
     step: Memo<usize>,
     count: usize,
     is_playing: RwSignal<bool>,
@@ -203,12 +206,12 @@ fn lede(title: &str, lesson: &Lesson) -> Markup {
 }
 
 /// Lists the client's messages in the log of `node`, and the nodes that it cannot reach.
-fn held(caption: &Caption, node: &str) -> Markup {
+fn node_messages(caption: &Caption, node: &str) -> Markup {
     let log = caption.logs.iter().find(|log| log.node == node);
     let messages = log.map_or(&[][..], |log| &log.messages);
     let cut = log
         .filter(|log| !log.cut_from.is_empty())
-        .map(|log| list(&log.cut_from));
+        .map(|log| join_with_and(&log.cut_from));
     let cut = cut
         .map(|others| markup!("<p class=\"small alarm\">Cut off from {}</p>", others))
         .unwrap_or_default();
@@ -229,13 +232,13 @@ fn held(caption: &Caption, node: &str) -> Markup {
         };
         markup!(
             "<li class=\"{class}\" style=\"grid-column:{column}\"><b>{}</b> <span>entry {}</span> <span>{state}</span></li>",
-            message.label, grouped(message.index); class, column, state
+            message.label, group_digits(message.index); class, column, state
         )
     });
     markup!("<ul aria-label=\"Messages on {node}\">{}</ul>{cut}", items.collect::<Markup>(); node, cut)
 }
 
-fn told(caption: &Caption) -> Markup {
+fn client_answers(caption: &Caption) -> Markup {
     if caption.told.is_empty() {
         return markup!("<p>The client has asked nothing yet.</p>");
     }
@@ -253,7 +256,7 @@ fn told(caption: &Caption) -> Markup {
     markup!("<ol>{}</ol>", items.collect::<Markup>())
 }
 
-fn next(source: Option<Source>) -> Markup {
+fn next_lesson_link(source: Option<Source>) -> Markup {
     let Some(source) = source else {
         return Markup::default();
     };

@@ -6,7 +6,7 @@ use gloo_timers::future::TimeoutFuture;
 use leptos::prelude::*;
 use leptos_router::hooks::use_query_map;
 
-use super::{keys::Move, tape::Tape};
+use super::{keys::Move, tape::OpenRecording};
 use crate::{
     live::browser_ms,
     reactive::{memo, spawn_until_cleanup},
@@ -16,14 +16,14 @@ use crate::{
 pub(super) const SLOWDOWNS: [u32; 4] = [1, 4, 20, 100];
 /// A link to an event opens the frame that is this much later than the event, because the nodes send their trace in
 /// batches.
-const LATE_MS: i64 = 600;
+const EVENT_LINK_DELAY_MS: i64 = 600;
 const TICK_MS: u32 = 40;
 /// The URL is updated once the position has not changed for this long. Browsers limit how often a page may change its URL.
-const SETTLE: Duration = Duration::from_millis(300);
+const URL_UPDATE_DELAY: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy)]
 pub(super) struct Playback {
-    pub tape: Tape,
+    pub tape: OpenRecording,
     /// The position of the slider. It lies between the shown frame and the next one.
     pub at_ms: RwSignal<i64>,
     pub is_playing: RwSignal<bool>,
@@ -32,7 +32,7 @@ pub(super) struct Playback {
 
 impl Playback {
     /// `tab` is the URL's parameter `view`.
-    pub(super) fn new(tape: Tape, tab: Memo<&'static str>) -> Self {
+    pub(super) fn new(tape: OpenRecording, tab: Memo<&'static str>) -> Self {
         let playback = Self {
             tape,
             at_ms: RwSignal::new(0),
@@ -53,7 +53,10 @@ impl Playback {
         let in_url =
             memo(move || ["at", "event"].map(|name| query.read().get_str(name)?.parse::<i64>().ok()));
         let wanted = move || match in_url.get() {
-            [_, Some(event_ms)] => Some(tape.recording().frame_at(event_ms.saturating_add(LATE_MS))),
+            [_, Some(event_ms)] => Some(
+                tape.recording()
+                    .frame_at(event_ms.saturating_add(EVENT_LINK_DELAY_MS)),
+            ),
             // If the URL's time is the time of the shown frame, do not seek. Several frames may share a millisecond, so
             // seeking to that time could jump to another of them.
             [at_ms, None] => at_ms
@@ -74,7 +77,7 @@ impl Playback {
                 }
             };
             let has_moved = before.is_some() || in_url.get_untracked()[1] >= Some(tape.time_ms(0));
-            if let Some(Ok(timer)) = has_moved.then(|| set_timeout_with_handle(write, SETTLE)) {
+            if let Some(Ok(timer)) = has_moved.then(|| set_timeout_with_handle(write, URL_UPDATE_DELAY)) {
                 on_cleanup(move || timer.clear());
             }
         });

@@ -3,14 +3,14 @@
 use leptos::prelude::*;
 use wiber_api::{recording::EXTENSION, words::age};
 
-use super::tape::Tape;
+use super::tape::OpenRecording;
 use crate::ui::{
     controls::{button, note, text},
     download::save_file,
 };
 
 /// The line in which the user chooses the first and the last frame, and saves them.
-pub(super) fn save_form(tape: Tape) -> AnyView {
+pub(super) fn save_form(tape: OpenRecording) -> AnyView {
     let last = tape.recording().last_frame();
     let (stretch, error) = (RwSignal::new([0, last]), RwSignal::new(String::new()));
     let time = move |end: usize| text(move || tape.live.time_of_day(tape.time_ms(stretch.get()[end])));
@@ -30,7 +30,7 @@ pub(super) fn save_form(tape: Tape) -> AnyView {
     let save = move || {
         let [from, to] = stretch.get_untracked();
         let name = format!("recording-{}.{EXTENSION}", tape.time_ms(to) / 1_000);
-        let failure = save_file(&name, &tape.recording().cut(from..=to)).err();
+        let failure = save_file(&name, &tape.recording().export_frames(from..=to)).err();
         error.set(
             failure
                 .map(|_| "The browser could not save the file. Try a shorter stretch.".to_owned())

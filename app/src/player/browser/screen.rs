@@ -5,8 +5,8 @@ use leptos_meta::Title;
 use leptos_router::hooks::{use_location, use_query_map};
 
 use super::{
-    super::source::Source, deck::transport, keys::with_keys, lesson, playback::Playback, save::save_form,
-    tape::Tape,
+    super::source::Source, deck::transport_buttons, keys::with_keys, lesson, playback::Playback,
+    save::save_form, tape::OpenRecording,
 };
 use crate::{
     cluster::{
@@ -36,22 +36,22 @@ const TABS: [(&str, &str); 3] = [
 ];
 
 /// Renders the open recording. A lesson is shown step by step, unless the URL selects a tab.
-pub(super) fn screen(tape: Tape, picker: NodeRef<Input>) -> AnyView {
+pub(super) fn screen(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
     let query = use_query_map();
-    let has_steps = tape.recording().about().lesson.is_some();
+    let has_steps = tape.recording().metadata().lesson.is_some();
     let mode = memo(move || {
         let by_steps = has_steps && query.read().get_str("view").is_none();
         vec![if by_steps { "steps" } else { "frames" }.to_owned()]
     });
     each_name(mode, move |mode| {
-        untrack(|| match tape.recording().about().lesson.clone() {
-            Some(told) if mode == "steps" => lesson::by_steps(tape, told),
-            _ => by_frames(tape, picker),
+        untrack(|| match tape.recording().metadata().lesson.clone() {
+            Some(told) if mode == "steps" => lesson::lesson_view(tape, told),
+            _ => frame_by_frame_view(tape, picker),
         })
     })
 }
 
-fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
+fn frame_by_frame_view(tape: OpenRecording, picker: NodeRef<Input>) -> AnyView {
     tape.provide(None);
     let query = use_query_map();
     let tabs = &TABS[..if tape.is_intact() { 3 } else { 2 }];
@@ -90,7 +90,7 @@ fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
                 <nav class="deck-tabs" aria-label="Views of the recording">{links.collect::<Vec<_>>()}</nav>
                 {actions(tape, tab, picker, is_saving)}
             </div>
-            <div class="deck-row" hidden=is_election>{transport(playback, go)}</div>
+            <div class="deck-row" hidden=is_election>{transport_buttons(playback, go)}</div>
             <div class="deck-save small" hidden=derived(move || !is_saving.get())>{save_form(tape)}</div>
         </section>
     };
@@ -116,7 +116,7 @@ fn by_frames(tape: Tape, picker: NodeRef<Input>) -> AnyView {
 fn label(playback: Playback, is_election: Signal<bool>) -> AnyView {
     let (tape, live) = (playback.tape, playback.tape.live);
     let recording = tape.recording();
-    let kind = match (&recording.about().lesson, tape.source) {
+    let kind = match (&recording.metadata().lesson, tape.source) {
         (Some(_), _) if !tape.is_intact() => "Simulation, rule broken",
         (Some(_), _) => "Simulation",
         (None, Source::Gateway) => "The past",
@@ -124,7 +124,7 @@ fn label(playback: Playback, is_election: Signal<bool>) -> AnyView {
     };
     let about = text(move || {
         let (day, year) = Zone(live.utc_offset_min()).date(playback.at_ms.get());
-        match (&recording.about().lesson, tape.title().as_str()) {
+        match (&recording.metadata().lesson, tape.title().as_str()) {
             (Some(_), title) => title.to_owned(),
             (None, "") => format!("{day} {year}"),
             (None, title) => format!("{day} {year} · {title}"),
@@ -141,7 +141,7 @@ fn label(playback: Playback, is_election: Signal<bool>) -> AnyView {
 }
 
 fn actions(
-    tape: Tape,
+    tape: OpenRecording,
     tab: Memo<&'static str>,
     picker: NodeRef<Input>,
     is_saving: RwSignal<bool>,
@@ -149,7 +149,7 @@ fn actions(
     let is_rewind = use_location().pathname.read().trim_end_matches('/') == prefixed("/rewind");
     // A section of a lesson cannot be saved. The saved file would have no narration, and could be mistaken for a
     // recording of a real cluster.
-    let is_lesson = tape.recording().about().lesson.is_some();
+    let is_lesson = tape.recording().metadata().lesson.is_some();
     let (way_out, href): (_, Signal<String>) = if is_lesson {
         ("Back to the lesson", derived(move || step_link(tape)))
     } else if is_rewind {
@@ -174,10 +174,10 @@ fn actions(
 }
 
 /// Returns the link to the lesson's step in which the shown frame lies.
-fn step_link(tape: Tape) -> String {
+fn step_link(tape: OpenRecording) -> String {
     let (recording, frame) = (tape.recording(), tape.frame.get());
     let captions = recording
-        .about()
+        .metadata()
         .lesson
         .iter()
         .flat_map(|lesson| &lesson.captions);
@@ -185,11 +185,11 @@ fn step_link(tape: Tape) -> String {
     tape.href(&format!("step={}", step.max(1)))
 }
 
-fn frame(tape: Tape, is_timeline: bool) -> AnyView {
-    let facts = ClusterSignals::of(tape.live);
+fn frame(tape: OpenRecording, is_timeline: bool) -> AnyView {
+    let facts = ClusterSignals::from_live(tape.live);
     let title = memo(move || format!("Recorded: {} · Wiber", facts.headline.read().plain_text()));
     let figure = if is_timeline {
-        timeline::recorded(false)
+        timeline::recorded_timeline(false)
     } else {
         view! { <TheLog facts /> }.into_any()
     };
@@ -202,19 +202,19 @@ fn frame(tape: Tape, is_timeline: bool) -> AnyView {
                 <EventList />
                 // Show the invariant checks only if the nodes followed Raft. The checks trust the nodes' reports, and a
                 // broken node reports flushes and copies that it lacks.
-                {tape.is_intact().then(|| view! { <Invariants report=Loaded::given(tape.checks) /> })}
+                {tape.is_intact().then(|| view! { <Invariants report=Loaded::from_recording(tape.checks) /> })}
             </div>
         </div>
     }
     .into_any()
 }
 
-fn elections(tape: Tape) -> AnyView {
+fn elections(tape: OpenRecording) -> AnyView {
     let query = use_query_map();
     let term = memo(move || query.read().get("term"));
     // Without a term, the election nearest to the slider is shown.
     let (recording, at_us) = (tape.recording(), tape.time_ms(tape.frame.get()) * 1_000);
-    let results = recording.about().elections.iter().map(|story| &story.result);
+    let results = recording.metadata().elections.iter().map(|story| &story.result);
     let nearest = results
         .min_by_key(|result| result.at_us.abs_diff(at_us))
         .map(|result| result.term);
@@ -226,5 +226,5 @@ fn elections(tape: Tape) -> AnyView {
     };
     let trace = RwSignal::new(read());
     Effect::new(move |_| trace.set(read()));
-    election::replay(term, Loaded::given(trace))
+    election::replay(term, Loaded::from_recording(trace))
 }

@@ -12,11 +12,11 @@ use super::super::source::Source;
 use crate::{
     live::{Live, use_live},
     message::links::use_replace_query,
-    past::Past,
+    past::RecordingContext,
 };
 
 #[derive(Clone, Copy)]
-pub(super) struct Tape {
+pub(super) struct OpenRecording {
     pub source: Source,
     pub live: Live,
     /// The number of the frame that `live` shows.
@@ -31,7 +31,7 @@ pub(super) struct Tape {
     replace_query: Callback<String>,
 }
 
-impl Tape {
+impl OpenRecording {
     pub(super) fn new(
         source: Source,
         recording: Arc<Recording>,
@@ -63,18 +63,18 @@ impl Tape {
     pub(super) fn title(self) -> String {
         match self.source {
             Source::Intact(lesson) | Source::Broken(lesson) => lesson.title.to_owned(),
-            _ => self.recording().about().title.clone(),
+            _ => self.recording().metadata().title.clone(),
         }
     }
 
     pub(super) fn is_intact(self) -> bool {
-        (self.recording().about().lesson.as_ref()).is_none_or(|lesson| lesson.broken.is_none())
+        (self.recording().metadata().lesson.as_ref()).is_none_or(|lesson| lesson.broken.is_none())
     }
 
     /// Makes the components below the caller show this recording.
     pub(super) fn provide(self, row_note: Option<Callback<String, AnyView>>) {
         provide_context(self.live);
-        provide_context(Past {
+        provide_context(RecordingContext {
             query: StoredValue::new(self.source.query()),
             is_intact: self.is_intact(),
             row_note,
@@ -91,7 +91,7 @@ impl Tape {
         let found = self.cursor.write_value().seek(&recording, frame).cloned();
         match found {
             Ok(found) => {
-                self.live.take_snapshot(found.view);
+                self.live.apply_snapshot(found.view);
                 self.checks.set(found.checks);
                 self.frame.set(frame.min(recording.last_frame()));
             }

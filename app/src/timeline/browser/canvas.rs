@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{CanvasRenderingContext2d, HtmlCanvasElement, Path2d};
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 
 use super::{
     super::{
@@ -11,7 +11,7 @@ use super::{
         scene::{Item, NUMBER_CLASS, NUMBER_GAP_PX, Shape, scene},
         state::State,
     },
-    callback, on,
+    add_listener, callback,
     pen::Pen,
 };
 use crate::timeline::marks::rounded;
@@ -29,7 +29,7 @@ pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
     // Detect a change of the theme through `transitionend`. The stylesheet gives the frame a colour transition, so this
     // event fires whenever the theme changes.
     if let Some(frame) = canvas.parent_element() {
-        on(&frame, "transitionend", restyle);
+        add_listener(&frame, "transitionend", restyle);
     }
     // Repaint when fonts finish loading. If the browser lacks these properties, a late font is used from the next
     // drawing on.
@@ -50,7 +50,7 @@ pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
 fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result<(), JsValue> {
     let ratio = window().device_pixel_ratio();
     let [width, height] =
-        [figure.width, figure.height].map(|px| u32::try_from(rounded(real(px) * ratio)).unwrap_or(0));
+        [figure.width, figure.height].map(|px| u32::try_from(rounded(as_float(px) * ratio)).unwrap_or(0));
     if (canvas.width(), canvas.height()) != (width, height) {
         canvas.set_width(width);
         canvas.set_height(height);
@@ -58,7 +58,7 @@ fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result
     let context: CanvasRenderingContext2d =
         canvas.get_context("2d")?.ok_or("no 2d context")?.unchecked_into();
     context.set_transform(ratio, 0.0, 0.0, ratio, 0.0, 0.0)?;
-    context.clear_rect(0.0, 0.0, real(figure.width), real(figure.height));
+    context.clear_rect(0.0, 0.0, as_float(figure.width), as_float(figure.height));
     context.set_line_join("round");
     // Paint the labels' numbers last, because they use another font and switching fonts is slow.
     let mut numbers = Vec::new();
@@ -70,9 +70,9 @@ fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result
                 Shape::Path(path) => paint_path(&context, pen, path)?,
                 Shape::Arrow(arrow) => paint_path(&context, pen, &arrow.path)?,
                 Shape::Text { x, y, word, number } => {
-                    let end = paint_text(&context, pen, word, real(*x), real(*y))?;
+                    let end = paint_text(&context, pen, word, as_float(*x), as_float(*y))?;
                     if !number.is_empty() {
-                        numbers.push((*number, end + real(NUMBER_GAP_PX), real(*y)));
+                        numbers.push((*number, end + as_float(NUMBER_GAP_PX), as_float(*y)));
                     }
                 }
             }

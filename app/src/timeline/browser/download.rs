@@ -21,7 +21,7 @@ pub(in crate::timeline) fn download(state: State, format: Format) {
 
 fn save(state: State, format: Format) -> Result<(), JsValue> {
     let figure = state.figure.read_untracked();
-    let trace = Trace::read(figure.events());
+    let trace = Trace::from_events(figure.events());
     let (extension, content) = match format {
         Format::Json => (
             "json",

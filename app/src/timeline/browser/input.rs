@@ -12,14 +12,14 @@ use super::{
         state::State,
         trace::EventId,
     },
-    on,
+    add_listener,
 };
 use crate::timeline::marks::rounded;
 
 /// A press becomes a drag after this many pixels.
-const DRAG_PX: i32 = 6;
+const DRAG_THRESHOLD_PX: i32 = 6;
 /// The distance that the wheel turns for one zoom level, in pixels.
-const ZOOM_PX: f64 = 50.0;
+const WHEEL_PX_PER_ZOOM: f64 = 50.0;
 
 #[derive(Clone, Copy)]
 enum Gesture {
@@ -32,35 +32,35 @@ pub(super) fn listen(state: State, frame: &Element) {
     let gesture = StoredValue::new(Gesture::Idle);
     let (rest_px, turned_px) = (StoredValue::new(0), StoredValue::new(0.0_f64));
     let pan = move |px: i64| rest_px.set_value(pan_by(state, rest_px.get_value() + px));
-    on(frame, "pointerdown", move |event: PointerEvent| {
+    add_listener(frame, "pointerdown", move |event: PointerEvent| {
         gesture.set_value(Gesture::Pressed { x: event.client_x() });
     });
-    on(frame, "pointermove", move |event: PointerEvent| {
+    add_listener(frame, "pointermove", move |event: PointerEvent| {
         match gesture.get_value() {
-            Gesture::Pressed { x } if (x - event.client_x()).abs() < DRAG_PX => {}
+            Gesture::Pressed { x } if (x - event.client_x()).abs() < DRAG_THRESHOLD_PX => {}
             Gesture::Pressed { x } | Gesture::Dragged { x } if event.buttons() == 1 => {
                 gesture.set_value(Gesture::Dragged { x: event.client_x() });
                 pan((x - event.client_x()).into());
             }
             _ => {
                 gesture.set_value(Gesture::Idle);
-                point_at(state, target_at(state, &event));
+                set_pointer_target(state, target_at(state, &event));
             }
         }
     });
-    on(frame, "pointerleave", move |_: PointerEvent| {
-        point_at(state, None);
+    add_listener(frame, "pointerleave", move |_: PointerEvent| {
+        set_pointer_target(state, None);
     });
-    on(frame, "click", move |event: MouseEvent| {
+    add_listener(frame, "click", move |event: MouseEvent| {
         if !matches!(gesture.get_value(), Gesture::Dragged { .. }) {
             state.select(target_at(state, &event).as_ref().map(Target::event));
         }
     });
-    on(frame, "wheel", move |event: WheelEvent| {
+    add_listener(frame, "wheel", move |event: WheelEvent| {
         if event.ctrl_key() {
             let px = turned_px.get_value() + event.delta_y();
             turned_px.set_value(px);
-            if px.abs() >= ZOOM_PX {
+            if px.abs() >= WHEEL_PX_PER_ZOOM {
                 turned_px.set_value(0.0);
                 state.change(if px < 0.0 {
                     &Address::zoom_in
@@ -75,7 +75,7 @@ pub(super) fn listen(state: State, frame: &Element) {
         }
         event.prevent_default();
     });
-    on(frame, "keydown", move |event: KeyboardEvent| {
+    add_listener(frame, "keydown", move |event: KeyboardEvent| {
         key_pressed(state, &event);
     });
 }
@@ -91,7 +91,7 @@ fn pan_by(state: State, px: i64) -> i64 {
     px % event_px
 }
 
-fn point_at(state: State, target: Option<Target>) {
+fn set_pointer_target(state: State, target: Option<Target>) {
     if *state.pointed.read_untracked() != target {
         state.pointed.set(target);
     }
@@ -100,7 +100,7 @@ fn point_at(state: State, target: Option<Target>) {
 /// Returns the event or arrow under the mouse. The frame's children ignore the pointer, so the mouse event's offsets
 /// are positions in the figure.
 fn target_at(state: State, event: &MouseEvent) -> Option<Target> {
-    hit::at(
+    hit::target_at_point(
         &state.figure.read_untracked(),
         event.offset_x().into(),
         event.offset_y().into(),
@@ -125,7 +125,7 @@ fn key_pressed(state: State, event: &KeyboardEvent) {
         "Escape" if !state.is_live.get_untracked() => state.select(None),
         _ => return,
     }
-    point_at(state, None);
+    set_pointer_target(state, None);
     event.prevent_default();
 }
 
@@ -134,9 +134,9 @@ fn change_lane(state: State, side: Ordering) {
     match figure
         .selected
         .as_ref()
-        .and_then(|from| hit::across(&figure, &EventId::of(from), side))
+        .and_then(|from| hit::nearest_on_next_lane(&figure, &EventId::from_event(from), side))
     {
-        Some(spot) => state.select(Some(&EventId::of(&spot.event))),
+        Some(spot) => state.select(Some(&EventId::from_event(&spot.event))),
         None => state.step(0),
     }
 }

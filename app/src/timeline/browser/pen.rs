@@ -19,7 +19,7 @@ const PROPERTIES: [&str; 12] = [
 ];
 
 /// Returns the values of [`PROPERTIES`] for an item with this `class` attribute.
-fn computed(class: &str) -> Result<[String; 12], JsValue> {
+fn computed_style(class: &str) -> Result<[String; 12], JsValue> {
     let probe = document()
         .query_selector(".timeline .probe text")?
         .ok_or("the page has no timeline")?;
@@ -32,7 +32,7 @@ fn computed(class: &str) -> Result<[String; 12], JsValue> {
 
 /// Returns inline CSS declarations that have the same effect as `class`.
 pub(super) fn declarations(class: &str) -> String {
-    let values = PROPERTIES.iter().zip(computed(class).unwrap_or_default());
+    let values = PROPERTIES.iter().zip(computed_style(class).unwrap_or_default());
     values
         .map(|(name, value)| format!("{name}:{value}"))
         .collect::<Vec<_>>()
@@ -64,7 +64,7 @@ impl Pen {
             size,
             family,
             ..,
-        ] = computed(class)?;
+        ] = computed_style(class)?;
         let dashes = dashes
             .split(',')
             .map(js_sys::parse_float)

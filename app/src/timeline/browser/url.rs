@@ -9,13 +9,13 @@ use leptos_router::{
 };
 
 use super::super::{address::Address, state::State};
-use crate::{pages::in_place, prefix::prefixed};
+use crate::{pages::no_scroll_options, prefix::prefixed};
 
 /// While the user moves the diagram, the URL is updated and events are loaded only at this interval, because browsers
 /// limit how often a page may change its URL.
-const SETTLE: Duration = Duration::from_millis(300);
+const URL_UPDATE_INTERVAL: Duration = Duration::from_millis(300);
 
-pub(super) fn keep_settled(state: State) {
+pub(super) fn throttle_address_updates(state: State) {
     let is_waiting = StoredValue::new(false);
     let settle = move || {
         // Stop if the timeline has been removed from the page during the wait.
@@ -31,7 +31,7 @@ pub(super) fn keep_settled(state: State) {
     Effect::new(move |_| {
         if *state.address.read() != *state.settled.read_untracked() && !is_waiting.get_value() {
             is_waiting.set_value(true);
-            set_timeout(settle, SETTLE);
+            set_timeout(settle, URL_UPDATE_INTERVAL);
         }
     });
     if state.has_url() {
@@ -64,7 +64,7 @@ fn sync_url(state: State) {
                 &prefixed(&path),
                 NavigateOptions {
                     replace,
-                    ..in_place()
+                    ..no_scroll_options()
                 },
             );
         }

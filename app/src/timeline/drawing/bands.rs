@@ -1,7 +1,7 @@
 //! Builds the hatched bands that stand for gaps in the time axis, each with the gap's length and its reason.
 
 use wiber_api::{
-    view::{is_beat, is_read},
+    view::{is_heartbeat_or_probe, is_read_index_event},
     words::compact,
 };
 
@@ -9,8 +9,8 @@ use super::{
     super::{
         figure::Band,
         scale::{FOLD_PX, Fold, Gap, WIDE_FOLD_PX},
-        tell::span,
-        window::{NEAR_US, between},
+        tell::format_time_difference,
+        window::{MAX_LINK_DISTANCE_US, between},
     },
     Drawing,
 };
@@ -21,22 +21,22 @@ const QUIET_US: i64 = 500_000;
 impl Drawing<'_> {
     pub(super) fn bands(&self) -> Vec<Band> {
         let bands = self.places.folds.iter().map(|fold| self.band(fold));
-        bands.chain(self.quiet_end()).collect()
+        bands.chain(self.trailing_idle_band()).collect()
     }
 
     fn band(&self, fold: &Fold<'_>) -> Band {
         let mut has_heartbeats = false;
         let (size, reason) = match fold.gap {
-            Gap::Clocks { us } => (span(us), "clocks differ".to_owned()),
+            Gap::Clocks { us } => (format_time_difference(us), "clocks differ".to_owned()),
             Gap::Jump { ticks } => (
                 format!("Lamport +{}", compact(ticks.unsigned_abs())),
-                self.restarted(fold)
+                self.restarted_node(fold)
                     .map_or_else(|| "events not shown".to_owned(), |node| node + " restarted"),
             ),
             Gap::Period { us } => {
                 has_heartbeats = self.has_only_heartbeats(fold.before.corrected_us, fold.after.corrected_us);
                 (
-                    span(us),
+                    format_time_difference(us),
                     if has_heartbeats { "heartbeats" } else { "shortened" }.to_owned(),
                 )
             }
@@ -60,9 +60,9 @@ impl Drawing<'_> {
     /// Returns the node whose restart caused the Lamport jump `fold`: the node whose process started during the jump. A
     /// restart causes a jump because the node skips all Lamport times that it had reserved on disk. Its messages then
     /// raise the times of the other nodes.
-    pub(super) fn restarted(&self, fold: &Fold<'_>) -> Option<String> {
+    pub(super) fn restarted_node(&self, fold: &Fold<'_>) -> Option<String> {
         let Gap::Jump { .. } = fold.gap else { return None };
-        let during_us = fold.before.corrected_us - NEAR_US..=fold.after.corrected_us;
+        let during_us = fold.before.corrected_us - MAX_LINK_DISTANCE_US..=fold.after.corrected_us;
         let above = self
             .known
             .iter()
@@ -75,29 +75,32 @@ impl Drawing<'_> {
     }
 
     /// Returns the band after the last event. It states no duration, so an idle cluster needs no redraw.
-    fn quiet_end(&self) -> Option<Band> {
+    fn trailing_idle_band(&self) -> Option<Band> {
         let (left, last_us) = (self.places.columns.last()?.1, self.period_us.1);
         let is_quiet = self.known.last()?.corrected_us - last_us >= QUIET_US;
         let if_wide = |text: &str| if self.width - left >= FOLD_PX { text } else { "" }.to_owned();
         let later = between(self.known, (last_us + 1, i64::MAX));
-        let size = if later.iter().any(|event| is_read(event)) {
+        let size = if later.iter().any(|event| is_read_index_event(event)) {
             "then reads,"
         } else {
             "then only"
         };
-        (self.is_at_end && is_quiet && later.iter().all(|event| is_beat(event) || is_read(event))).then(
-            || Band {
-                left,
-                right: self.width,
-                size: if_wide(size),
-                reason: if_wide("heartbeats"),
-                has_heartbeats: true,
-            },
-        )
+        (self.is_at_end
+            && is_quiet
+            && later
+                .iter()
+                .all(|event| is_heartbeat_or_probe(event) || is_read_index_event(event)))
+        .then(|| Band {
+            left,
+            right: self.width,
+            size: if_wide(size),
+            reason: if_wide("heartbeats"),
+            has_heartbeats: true,
+        })
     }
 
     fn has_only_heartbeats(&self, after_us: i64, before_us: i64) -> bool {
         let events = between(self.known, (after_us + 1, before_us - 1));
-        !events.is_empty() && events.iter().all(|event| is_beat(event))
+        !events.is_empty() && events.iter().all(|event| is_heartbeat_or_probe(event))
     }
 }

@@ -21,11 +21,11 @@ pub(super) fn relations(
     drawn: &Trace<'_>,
     selected: &EventId,
 ) -> Option<Vec<Relation>> {
-    let own = known.iter().find(|event| selected.is(event))?.lamport;
+    let own = known.iter().find(|event| selected.identifies(event))?.lamport;
     // Search only the events whose Lamport times lie within the range spanned by the drawn events and the selected
     // event. Lamport times rise along every causal path, so a path between two events in this range cannot leave it.
     let range = drawn.events.first()?.lamport.min(own)..=drawn.events.last()?.lamport.max(own);
-    let all = Trace::read(
+    let all = Trace::from_events(
         known
             .iter()
             .copied()

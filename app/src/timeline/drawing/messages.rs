@@ -1,12 +1,12 @@
 //! Draws the messages: arrows between nodes, half arrows for messages of which only one end is known, and arrows from
 //! and to clients.
 
-use wiber_api::words::real;
+use wiber_api::words::as_float;
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     super::{
-        figure::{DrawnArrow, HalfArrow, HalfArrowEnd, Hops},
+        figure::{ClientArrows, DrawnArrow, HalfArrow, HalfArrowEnd},
         labels::Line,
         marks::{Mark, Point, arrow_path},
         tell::{arrow_word, kind_name, leg_name},
@@ -53,8 +53,8 @@ impl Drawing<'_> {
             to: receive.node.clone(),
             send_lamport: send.lamport,
             receive_lamport: receive.lamport,
-            send: EventId::of(send),
-            receive: EventId::of(receive),
+            send: EventId::from_event(send),
+            receive: EventId::from_event(receive),
             path: arrow_path(line),
             line,
             relation,
@@ -62,19 +62,19 @@ impl Drawing<'_> {
         })
     }
 
-    pub(super) fn stubs(&self) -> Vec<HalfArrow> {
+    pub(super) fn half_arrows(&self) -> Vec<HalfArrow> {
         self.trace
             .unpaired
             .iter()
-            .filter_map(|place| self.stub(*place))
+            .filter_map(|place| self.half_arrow(*place))
             .collect()
     }
 
-    fn stub(&self, place: usize) -> Option<HalfArrow> {
+    fn half_arrow(&self, place: usize) -> Option<HalfArrow> {
         let event = self.trace.events[place];
         let (x, y) = self.point(place)?;
         let peer = self.lane_of(event.peer.as_deref()?)?;
-        let towards = (real(self.heights.lane_y(peer)) - y).signum() * real(self.heights.gap) * 0.36;
+        let towards = (as_float(self.heights.lane_y(peer)) - y).signum() * as_float(self.heights.gap) * 0.36;
         if event.kind == EventKind::Receive {
             let path = arrow_path(Line {
                 from: (x - 8.0, y + towards),
@@ -123,9 +123,9 @@ impl Drawing<'_> {
         reaches_back && !is_thinned && !of_peer().any(|event| event.rpc == send.rpc)
     }
 
-    pub(super) fn hops(&self) -> Option<Hops> {
+    pub(super) fn client_arrows(&self) -> Option<ClientArrows> {
         let (mut lines, mut ends) = (String::new(), String::new());
-        let clients_y = real(self.heights.clients_y);
+        let clients_y = as_float(self.heights.clients_y);
         for (place, event) in self.trace.events.iter().enumerate() {
             let Some((x, y)) = self.point(place) else {
                 continue;
@@ -149,6 +149,6 @@ impl Drawing<'_> {
             };
             ends.push_str(&Mark::Client.path(client.0, client.1));
         }
-        (!lines.is_empty()).then_some(Hops { lines, ends })
+        (!lines.is_empty()).then_some(ClientArrows { lines, ends })
     }
 }

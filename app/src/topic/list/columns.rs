@@ -7,8 +7,8 @@ use crate::{
     markup::{Markup, markup},
     prefix::prefixed,
     topic::{
-        body::{fields, visible},
-        place::{Place, Start, query},
+        body::{fields, reveal_control_chars},
+        place::{Start, TopicPageQuery, query},
         state::Topic,
     },
     ui::{
@@ -19,14 +19,14 @@ use crate::{
 
 /// A prefix that all rows share is hidden only if there are enough rows and the prefix is long enough. Otherwise, hiding it
 /// gains little.
-const FEWEST_ROWS: usize = 3;
-const SHORTEST_KEY_START: usize = 6;
-const SHORTEST_TEXT_START: usize = 24;
+const MIN_ROWS_TO_HIDE_PREFIX: usize = 3;
+const MIN_KEY_PREFIX_LEN: usize = 6;
+const MIN_TEXT_PREFIX_LEN: usize = 24;
 const WIDEST_COLUMN: usize = 28;
 
 /// The content that all rows share. It is shown once above the list instead of in each row.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Shared {
+pub(super) struct SharedRowContent {
     key_start: String,
     text_start: String,
     fields: Vec<Markup>,
@@ -56,8 +56,8 @@ fn common_start(texts: &[&str], separators: &[char], shortest: usize) -> String 
         .to_owned()
 }
 
-impl Shared {
-    pub(super) fn of(rows: &[&Preview], columns: &str) -> Self {
+impl SharedRowContent {
+    pub(super) fn from_rows(rows: &[&Preview], columns: &str) -> Self {
         let names = columns.split(',').map(str::trim).filter(|name| !name.is_empty());
         let width = |at: usize| {
             rows.iter()
@@ -72,14 +72,14 @@ impl Shared {
                 .collect(),
             ..Self::default()
         };
-        if rows.len() < FEWEST_ROWS {
+        if rows.len() < MIN_ROWS_TO_HIDE_PREFIX {
             return shared;
         }
         let keys: Vec<_> = rows
             .iter()
             .map(|row| row.key.as_deref().unwrap_or_default())
             .collect();
-        shared.key_start = common_start(&keys, &['.', '/', ':'], SHORTEST_KEY_START);
+        shared.key_start = common_start(&keys, &['.', '/', ':'], MIN_KEY_PREFIX_LEN);
         let texts: Vec<_> = rows.iter().map(|row| row.text.as_str()).collect();
         if let Some(first) = fields(texts[0]) {
             shared.fields.clone_from(&first);
@@ -97,7 +97,7 @@ impl Shared {
                 shared.fields.clear();
             }
         } else {
-            shared.text_start = common_start(&texts, &[' '], SHORTEST_TEXT_START);
+            shared.text_start = common_start(&texts, &[' '], MIN_TEXT_PREFIX_LEN);
         }
         shared
     }
@@ -110,7 +110,7 @@ impl Shared {
         let starts = starts
             .into_iter()
             .filter(|(_, start)| !start.is_empty())
-            .map(|(words, start)| markup!("<i>{words}</i> {} ", visible(start); words));
+            .map(|(words, start)| markup!("<i>{words}</i> {} ", reveal_control_chars(start); words));
         let all: Markup = starts.chain(self.fields.iter().cloned()).collect();
         if all.as_str().is_empty() {
             all
@@ -119,13 +119,13 @@ impl Shared {
         }
     }
 
-    pub(super) fn own_key<'a>(&self, key: &'a str) -> &'a str {
+    pub(super) fn key_without_prefix<'a>(&self, key: &'a str) -> &'a str {
         key.strip_prefix(&self.key_start).unwrap_or(key)
     }
 
-    pub(super) fn own_text(&self, text: &str) -> Markup {
+    pub(super) fn text_without_shared(&self, text: &str) -> Markup {
         fields(text).map_or_else(
-            || visible(text.strip_prefix(&self.text_start).unwrap_or(text)),
+            || reveal_control_chars(text.strip_prefix(&self.text_start).unwrap_or(text)),
             |own| {
                 own.into_iter()
                     .filter(|field| !self.fields.contains(field))
@@ -136,7 +136,7 @@ impl Shared {
 
     /// Returns `None` unless columns are chosen.
     pub(super) fn columns(&self, row: &Preview) -> Option<Markup> {
-        let cell = |((name, width), value): (&(String, usize), &Option<String>)| markup!(r#"<i>{name}</i> <span class="column" style="width:{width}ch">{}</span> "#, visible(value.as_deref().unwrap_or("–")); name, width);
+        let cell = |((name, width), value): (&(String, usize), &Option<String>)| markup!(r#"<i>{name}</i> <span class="column" style="width:{width}ch">{}</span> "#, reveal_control_chars(value.as_deref().unwrap_or("–")); name, width);
         (!row.fields.is_empty()).then(|| self.columns.iter().zip(&row.fields).map(cell).collect())
     }
 }
@@ -149,15 +149,15 @@ pub(super) fn tools(topic: Topic) -> AnyView {
         having.set(place.having);
     });
     let apply = move || {
-        topic.go(&Place {
+        topic.navigate_to(&TopicPageQuery {
             fields: columns.get(),
             having: having.get(),
-            ..topic.place.get().starting(Start::End)
+            ..topic.place.get().with_start(Start::End)
         });
     };
     let export = text(move || {
         let place = topic.listed.get();
-        prefixed(&topic.api("/export"))
+        prefixed(&topic.api_path("/export"))
             + &query(&[
                 ("q", place.search),
                 ("key", place.key),

@@ -20,19 +20,19 @@ use crate::{
     api::ApiError,
     rest::{self, Refresh},
     topic::{
-        place::{Place, Start},
+        place::{Start, TopicPageQuery},
         state::Topic,
     },
 };
 
-const REST: Duration = Duration::from_millis(250);
+const POLL_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a request that skipped messages, or for which the gateway read [`HEAVY_BYTES`] or more.
-const LONG_REST: Duration = Duration::from_secs(1);
+const LONG_POLL_PAUSE: Duration = Duration::from_secs(1);
 const HEAVY_BYTES: u64 = 1 << 20;
-/// The pause after skipping [`FLOOD`] messages or more. At that rate, each answer replaces the whole list, and the machine
+/// The pause after skipping [`FLOOD_MESSAGES`] messages or more. At that rate, each answer replaces the whole list, and the machine
 /// is already busy.
-const FLOOD_REST: Duration = Duration::from_secs(3);
-const FLOOD: u64 = 2_000;
+const FLOOD_POLL_PAUSE: Duration = Duration::from_secs(3);
+const FLOOD_MESSAGES: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tail {
@@ -46,9 +46,9 @@ pub(super) enum Tail {
 pub(crate) struct Feed {
     pub(crate) topic: Topic,
     pub(crate) window: RwSignal<Window>,
-    /// The view parameters (`Place`) with which the window was opened. After the URL changes, this is updated only when
+    /// The view parameters (`TopicPageQuery`) with which the window was opened. After the URL changes, this is updated only when
     /// the answer arrives.
-    pub(super) opened: RwSignal<Place>,
+    pub(super) opened: RwSignal<TopicPageQuery>,
     pub(super) tail: RwSignal<Tail>,
     pub(super) running: RwSignal<Option<Request>>,
     pub(super) failed: RwSignal<Option<(Request, ApiError)>>,
@@ -69,12 +69,12 @@ pub(crate) struct Feed {
 impl Feed {
     pub(crate) fn new(topic: Topic) -> Self {
         let place = topic.place.get_untracked();
-        let path = topic.api(&Request::Open.path(&place, &Window::default()));
+        let path = topic.api_path(&Request::Open.path(&place, &Window::default()));
         let first = rest::load::<SearchPage>(Refresh::Never, move || path.clone());
         let feed = Self {
             topic,
             window: RwSignal::new(first.value.get_untracked().map(Window::new).unwrap_or_default()),
-            tail: RwSignal::new(if place.follows() {
+            tail: RwSignal::new(if place.follows_topic() {
                 Tail::Following
             } else {
                 Tail::Paused
@@ -100,7 +100,7 @@ impl Feed {
     }
 
     /// Returns the first and the last offset in the list.
-    pub(crate) fn shown(self) -> Option<(u64, u64)> {
+    pub(crate) fn shown_offsets(self) -> Option<(u64, u64)> {
         let window = self.window.read();
         Some((window.rows.first()?.offset, window.rows.last()?.offset))
     }
@@ -110,15 +110,15 @@ impl Feed {
     }
 
     /// Stops following the topic's new messages. Does nothing if the list is not following them.
-    pub(super) fn hold(self, tail: Tail) {
+    pub(super) fn stop_following(self, tail: Tail) {
         if self.tail.get_untracked() == Tail::Following {
             self.tail.set(tail);
         }
     }
 
     pub(super) fn resume(self) {
-        let place = self.topic.place.get_untracked().starting(Start::End);
-        self.topic.go(&Place {
+        let place = self.topic.place.get_untracked().with_start(Start::End);
+        self.topic.navigate_to(&TopicPageQuery {
             search: String::new(),
             ..place
         });
@@ -131,9 +131,9 @@ impl Feed {
     /// Loads the page before or after the window, unless the user is already waiting for a page.
     pub(super) fn extend(self, request: Request) {
         let left = self.window.with_untracked(if request == Request::Older {
-            Window::older
+            Window::older_count
         } else {
-            Window::newer
+            Window::newer_count
         });
         let is_open = !matches!(*self.failed.read_untracked(), Some((Request::Open, _)));
         if left > 0 && is_open && self.running.get_untracked().is_none_or(Request::is_background) {
@@ -145,7 +145,7 @@ impl Feed {
     pub(super) fn send(self, request: Request) {
         let path = untrack(|| {
             self.topic
-                .api(&request.path(&self.topic.place.read(), &self.window.read()))
+                .api_path(&request.path(&self.topic.place.read(), &self.window.read()))
         });
         let number = self.newest.get_value() + 1;
         self.newest.set_value(number);
@@ -168,7 +168,7 @@ impl Feed {
         let place = self.topic.place.get();
         let loaded_before = self.window.read().loaded.clone();
         match request {
-            Request::Tail { .. } => return self.take_tail(page),
+            Request::Tail { .. } => return self.apply_tail_page(page),
             Request::Open => {
                 self.window.set(Window::new(page));
                 self.opened.set(place.clone());
@@ -188,7 +188,7 @@ impl Feed {
         if request != Request::Open && self.window.read().loaded == loaded_before {
             return;
         }
-        let filling = Request::filling(&place, &self.window.read());
+        let filling = Request::to_fill_list(&place, &self.window.read());
         if let Some(filling) = filling.filter(|_| !request.is_background()) {
             self.send(filling);
         }
@@ -201,7 +201,7 @@ impl Feed {
         }
     }
 
-    fn take_tail(self, page: SearchPage) {
+    fn apply_tail_page(self, page: SearchPage) {
         let is_heavy = page.records.iter().map(|record| record.bytes).sum::<u64>() >= HEAVY_BYTES;
         let mut skipped = 0;
         if !self.is_following() {
@@ -214,9 +214,9 @@ impl Feed {
         set_timeout(
             move || _ = self.is_resting.try_set(false),
             match skipped {
-                0 if !is_heavy => REST,
-                FLOOD.. => FLOOD_REST,
-                _ => LONG_REST,
+                0 if !is_heavy => POLL_PAUSE,
+                FLOOD_MESSAGES.. => FLOOD_POLL_PAUSE,
+                _ => LONG_POLL_PAUSE,
             },
         );
     }

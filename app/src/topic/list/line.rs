@@ -5,15 +5,15 @@ use std::{ops::Range, sync::Arc};
 use leptos::prelude::*;
 use wiber_api::{
     preview::{Needle, PREVIEW_BYTES, Preview, excerpt},
-    words::{bytes, grouped, head_and_tail, time_of_day},
+    words::{bytes, group_digits, split_last_digits, time_of_day},
 };
 
-use super::columns::Shared;
+use super::columns::SharedRowContent;
 use crate::{
     group,
-    markup::{Markup, markup, shown},
+    markup::{Markup, inner_html_signal, markup},
     reactive::derived,
-    topic::{body::visible, calendar::Zone, state::Topic},
+    topic::{body::reveal_control_chars, calendar::Zone, state::Topic},
 };
 
 pub(super) fn message(
@@ -31,7 +31,7 @@ pub(super) fn message(
                 tabindex=tab_index
                 draggable="false"
                 data-noscroll
-                inner_html=shown(move || html(&preview, &finder.needle.read(), &finder.shared.read(), topic.zone.get()))
+                inner_html=inner_html_signal(move || html(&preview, &finder.needle.read(), &finder.shared.read(), topic.zone.get()))
             ></a>
             {group::squares(topic.groups, offset, key)}
         </li>
@@ -41,31 +41,31 @@ pub(super) fn message(
 
 pub(super) fn deleted(offsets: Range<u64>) -> AnyView {
     let which = match offsets.end - offsets.start {
-        1 => format!("Offset {} was", grouped(offsets.start)),
+        1 => format!("Offset {} was", group_digits(offsets.start)),
         _ => format!(
             "Offsets {} to {} were",
-            grouped(offsets.start),
-            grouped(offsets.end - 1)
+            group_digits(offsets.start),
+            group_digits(offsets.end - 1)
         ),
     };
     view! { <li class="topic-gap">{format!("{which} deleted: done, purged, expired or replaced.")}</li> }
         .into_any()
 }
 
-fn html(preview: &Preview, needle: &Needle, shared: &Shared, zone: Zone) -> Markup {
-    let (head, tail) = head_and_tail(preview.offset);
+fn html(preview: &Preview, needle: &Needle, shared: &SharedRowContent, zone: Zone) -> Markup {
+    let (head, tail) = split_last_digits(preview.offset);
     let at_ms = preview.at_us / 1_000;
     let ((day, _), time) = (zone.date(at_ms), time_of_day(at_ms, zone.0));
     let (minute, second) = time.split_at("00:00:".len());
-    let key = shared.own_key(preview.key.as_deref().unwrap_or_default());
-    let key = marked(key, needle).unwrap_or_else(|| visible(key));
+    let key = shared.key_without_prefix(preview.key.as_deref().unwrap_or_default());
+    let key = highlight_match(key, needle).unwrap_or_else(|| reveal_control_chars(key));
     markup!("<span class=topic-offset><span class=qq>{head}</span>{tail}</span> \
          <span><span class=qq>{day} {minute}</span>{second}</span> \
          <bdi class=topic-key>{key}</bdi> <span class=topic-text>{}</span>",
         summary(preview, needle, shared); head, tail, day, minute, second, key)
 }
 
-fn summary(preview: &Preview, needle: &Needle, shared: &Shared) -> Markup {
+fn summary(preview: &Preview, needle: &Needle, shared: &SharedRowContent) -> Markup {
     let (text, size) = (&preview.text, bytes(preview.bytes));
     let kind = match preview.bytes {
         _ if preview.ends_key => markup!("<em>tombstone: the key has no value</em> "),
@@ -77,21 +77,26 @@ fn summary(preview: &Preview, needle: &Needle, shared: &Shared) -> Markup {
     };
     let body = shared
         .columns(preview)
-        .or_else(|| marked(text, needle))
-        .or_else(|| Some(markup!("<em>header</em> {}", marked(&preview.headers, needle)?)))
-        .unwrap_or_else(|| shared.own_text(text));
+        .or_else(|| highlight_match(text, needle))
+        .or_else(|| {
+            Some(markup!(
+                "<em>header</em> {}",
+                highlight_match(&preview.headers, needle)?
+            ))
+        })
+        .unwrap_or_else(|| shared.text_without_shared(text));
     Markup::from_iter([kind, body.with_line_ends(&markup!("<span class=qq> ↵ </span>"))])
 }
 
 /// Returns the text around its first match, with the match marked.
-fn marked(text: &str, needle: &Needle) -> Option<Markup> {
+fn highlight_match(text: &str, needle: &Needle) -> Option<Markup> {
     let found = needle.find(text).filter(|found| !found.is_empty())?;
     let text = excerpt(text, Some(found));
     let Range { start, end } = needle.find(&text)?;
     Some(markup!(
         "{}<mark>{}</mark>{}",
-        visible(&text[..start]),
-        visible(&text[start..end]),
-        visible(&text[end..])
+        reveal_control_chars(&text[..start]),
+        reveal_control_chars(&text[start..end]),
+        reveal_control_chars(&text[end..])
     ))
 }

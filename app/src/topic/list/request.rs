@@ -1,7 +1,7 @@
 //! The requests that fill the list.
 
 use super::window::{MAX_ROWS, Window};
-use crate::topic::place::{Place, Start, query};
+use crate::topic::place::{Start, TopicPageQuery, query};
 
 const PAGE_ROWS: u64 = 100;
 /// The number of messages that fill the list on a large screen.
@@ -28,7 +28,7 @@ pub(super) enum Request {
 
 impl Request {
     /// Returns the path of the request, relative to the topic's API path.
-    pub(super) fn path(self, place: &Place, window: &Window) -> String {
+    pub(super) fn path(self, place: &TopicPageQuery, window: &Window) -> String {
         let (loaded, mut limit, mut end) = (&window.loaded, PAGE_ROWS, Start::End);
         let (start, is_forward) = match (self, place.offset, place.start) {
             (Self::Open, Some(offset), _) => (Start::Before(offset.saturating_add(AFTER_SELECTED)), false),
@@ -72,22 +72,22 @@ impl Request {
 
     /// Returns a request for more messages if the list is too short to scroll. That happens because large messages
     /// arrive only a few per page.
-    pub(super) fn filling(place: &Place, window: &Window) -> Option<Self> {
+    pub(super) fn to_fill_list(place: &TopicPageQuery, window: &Window) -> Option<Self> {
         const MIN_ROWS: u64 = 20;
         let (wanted, may_go_back) = match place.start {
             Start::Last(count) => (count.min(MIN_ROWS), count <= MAX_ROWS as u64),
             _ => (MIN_ROWS, !opens_at_top(place)),
         };
-        if window.rows.len() as u64 >= wanted || place.searches() {
+        if window.rows.len() as u64 >= wanted || place.searches_bodies() {
             None
-        } else if may_go_back && window.older() > 0 {
+        } else if may_go_back && window.older_count() > 0 {
             Some(Self::Older)
         } else {
-            (window.newer() > 0 && !place.follows()).then_some(Self::Newer)
+            (window.newer_count() > 0 && !place.follows_topic()).then_some(Self::Newer)
         }
     }
 }
 
-pub(super) fn opens_at_top(place: &Place) -> bool {
+pub(super) fn opens_at_top(place: &TopicPageQuery) -> bool {
     place.offset.is_none() && matches!(place.start, Start::From(_) | Start::Since(_) | Start::Last(_))
 }

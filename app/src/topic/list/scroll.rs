@@ -8,7 +8,7 @@ use leptos::{html::Div, prelude::*, wasm_bindgen::JsCast as _, web_sys::HtmlElem
 use super::request::Request;
 
 /// The next page loads when the user scrolls this close to an end, in pixels.
-const NEAR_PX: i32 = 400;
+const LOAD_MORE_DISTANCE_PX: i32 = 400;
 
 #[derive(Clone, Copy)]
 pub(super) struct Scroller {
@@ -28,7 +28,7 @@ impl Scroller {
     }
 
     /// Handles a scroll event. Returns whether the user scrolled up, and the page that the user is approaching.
-    pub(super) fn moved(self) -> (bool, Option<Request>) {
+    pub(super) fn handle_scroll(self) -> (bool, Option<Request>) {
         let Some(list) = self.list() else {
             return (false, None);
         };
@@ -36,9 +36,12 @@ impl Scroller {
         self.top.set_value(top);
         if top < old.min(-1) {
             let above = list.scroll_height() - list.client_height() + top;
-            (true, (above < NEAR_PX).then_some(Request::Older))
+            (true, (above < LOAD_MORE_DISTANCE_PX).then_some(Request::Older))
         } else {
-            (false, (top > old && -top < NEAR_PX).then_some(Request::Newer))
+            (
+                false,
+                (top > old && -top < LOAD_MORE_DISTANCE_PX).then_some(Request::Newer),
+            )
         }
     }
 

@@ -1,7 +1,7 @@
 //! The controls above the list, and the sentence that says what the list shows.
 
 use leptos::{ev::SubmitEvent, prelude::*};
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::{count_with_noun, group_digits};
 
 use super::{
     Finder,
@@ -13,7 +13,7 @@ use crate::{
     topic::{
         controls::{button, link, named_field, text},
         lede::problem,
-        place::{Place, Start},
+        place::{Start, TopicPageQuery},
     },
     ui::parts::text_if,
 };
@@ -22,24 +22,24 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
     let topic = feed.topic;
     let toggle = move || {
         if feed.is_following() {
-            feed.hold(Tail::Paused);
+            feed.stop_following(Tail::Paused);
         } else {
             topic.live.set_paused(false);
             feed.resume();
         }
     };
-    let open = move |event: SubmitEvent, place: Place| {
+    let open = move |event: SubmitEvent, place: TopicPageQuery| {
         event.prevent_default();
         if place == topic.place.get() {
             feed.send(Request::Open);
         }
-        topic.go(&place);
+        topic.navigate_to(&place);
     };
     let target = RwSignal::new(String::new());
     let go = move |event| {
         open(event, {
-            let typed = Place::typed(&target.get(), topic.live.now_ms(), topic.zone.get());
-            Place {
+            let typed = TopicPageQuery::from_go_to_text(&target.get(), topic.live.now_ms(), topic.zone.get());
+            TopicPageQuery {
                 fields: topic.place.get().fields,
                 key: topic.full_key(&typed.key).unwrap_or_else(|_| typed.key.clone()),
                 ..typed
@@ -49,16 +49,16 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
     let search = move |event| {
         open(
             event,
-            Place {
+            TopicPageQuery {
                 search: finder.typed.get(),
-                ..topic.place.get().starting(Start::End)
+                ..topic.place.get().with_start(Start::End)
             },
         );
     };
     let all = text(move || {
         text_if(
-            topic.listed.get() != Place::default(),
-            topic.href(&Place::default()),
+            topic.listed.get() != TopicPageQuery::default(),
+            topic.href(&TopicPageQuery::default()),
         )
     });
     view! {
@@ -80,11 +80,11 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
 
 /// Says whether the list follows the topic.
 pub(super) fn tail_state(feed: Feed) -> String {
-    match feed.window.read().newer() {
+    match feed.window.read().newer_count() {
         _ if feed.failed.read().is_some() || problem(feed.topic).is_some() => "not current".to_owned(),
         _ if feed.is_following() => "live".to_owned(),
         newer if newer == 0 || feed.opened.read().is_filtered() => "paused".to_owned(),
-        newer => format!("paused, {} newer", grouped(newer)),
+        newer => format!("paused, {} newer", group_digits(newer)),
     }
 }
 
@@ -98,23 +98,26 @@ pub(super) fn caption(feed: Feed, finder: Finder) -> String {
         format!("{found} of {count} loaded previews. Enter searches whole messages on the server.")
     } else if feed.topic.listed.read().search != place.search {
         "Searching…".to_owned()
-    } else if place.searches() {
-        let range = if window.older() + window.newer() == 0 {
+    } else if place.searches_bodies() {
+        let range = if window.older_count() + window.newer_count() == 0 {
             "all messages".to_owned()
         } else {
             format!(
                 "offsets {} to {}",
-                grouped(window.loaded.start),
-                grouped(window.loaded.end - 1)
+                group_digits(window.loaded.start),
+                group_digits(window.loaded.end - 1)
             )
         };
-        format!("{} in {range}{of_key}.", counted(count, "match", "matches"))
+        format!(
+            "{} in {range}{of_key}.",
+            count_with_noun(count, "match", "matches")
+        )
     } else if feed.is_local.get() {
         "No majority confirmed this list: the newest messages may be missing.".to_owned()
     } else if feed.is_following() && feed.skipped.get() > 0 {
         format!(
             "Skipped {} to keep up. Scroll up to read them.",
-            counted(feed.skipped.get(), "offset", "offsets")
+            count_with_noun(feed.skipped.get(), "offset", "offsets")
         )
     } else {
         let only = text_if(!of_key.is_empty(), format!("Only those{of_key}. "));

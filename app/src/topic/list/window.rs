@@ -77,12 +77,12 @@ impl Window {
     }
 
     /// The number of stored offsets before the window.
-    pub(super) fn older(&self) -> u64 {
+    pub(super) fn older_count(&self) -> u64 {
         self.loaded.start.saturating_sub(self.stored.start)
     }
 
     /// The number of offsets after the window.
-    pub(super) fn newer(&self) -> u64 {
+    pub(super) fn newer_count(&self) -> u64 {
         self.stored.end.saturating_sub(self.loaded.end)
     }
 
@@ -99,7 +99,11 @@ impl Window {
     /// Returns the messages and the gaps between them. Only valid without a filter.
     pub(super) fn lines(&self) -> Vec<Line> {
         let mut lines = Vec::new();
-        let mut next = if self.older() == 0 { 1 } else { self.loaded.start };
+        let mut next = if self.older_count() == 0 {
+            1
+        } else {
+            self.loaded.start
+        };
         for row in &self.rows {
             lines.extend((next < row.offset).then_some(Line::Deleted(next..row.offset)));
             lines.push(Line::Message(row.clone()));

@@ -3,7 +3,7 @@
 
 use leptos::{ev::SubmitEvent, html::Dialog, prelude::*, task::spawn_local};
 use serde::Deserialize;
-use wiber_api::words::counted;
+use wiber_api::words::count_with_noun;
 use wiber_protocol::{
     line::TopicDetails,
     settings::{Field, Kind, TopicPolicy, Value, Values},
@@ -20,7 +20,7 @@ use crate::{
     },
     ui::{
         parts::text_if,
-        values::{label, parse_count, parse_setting, shown},
+        values::{format_setting, label, parse_count, parse_setting},
     },
 };
 
@@ -84,7 +84,7 @@ fn form(topic: Topic, change: Change) -> AnyView {
         let (Ok(plan), false) = (plan.get(), is_running.get()) else {
             return;
         };
-        let path = topic.api(&format!("{}?id={}-1", plan.path, id.get()));
+        let path = topic.api_path(&format!("{}?id={}-1", plan.path, id.get()));
         is_running.set(true);
         spawn_local(async move {
             let answer = rest::send(plan.method, &path, plan.body.as_ref().map(Body::json)).await;
@@ -94,7 +94,10 @@ fn form(topic: Topic, change: Change) -> AnyView {
                 Err(failure) => failure.detail,
                 Ok(Changed { removed: 0 }) => format!("{done}."),
                 Ok(Changed { removed }) => {
-                    format!("{done}: {} removed.", counted(removed, "message", "messages"))
+                    format!(
+                        "{done}: {} removed.",
+                        count_with_noun(removed, "message", "messages")
+                    )
                 }
             };
             topic.changed.try_set(result);
@@ -167,7 +170,10 @@ fn settings_form(details: Option<TopicDetails>) -> Form {
         Some([_, on]) => (setting, Input::Checkbox(RwSignal::new(value == on))),
         None => (
             setting,
-            Input::Text(RwSignal::new(text_if(!value.is_null(), shown(setting, &value)))),
+            Input::Text(RwSignal::new(text_if(
+                !value.is_null(),
+                format_setting(setting, &value),
+            ))),
         ),
     };
     let mut inputs: Vec<_> = old.unwrap_or_default().all().0.into_iter().map(input).collect();

@@ -1,7 +1,7 @@
 //! The request for a change of a topic, together with its consequence in words.
 
 use serde_json::{Map, Value};
-use wiber_api::words::{bytes, grouped};
+use wiber_api::words::{bytes, group_digits};
 use wiber_protocol::{
     line::TopicDetails,
     settings::{Retention, TopicPolicy},
@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    group::messages,
+    group::message_count_text,
     ui::parts::text_if,
     ui::values::{exact_size, exact_span},
 };
@@ -26,7 +26,7 @@ pub(super) struct Plan {
 pub(super) fn delete(topic: &TopicDetails) -> Plan {
     let delayed = topic
         .delayed
-        .map(|count| format!(", {} for later delivery", messages(count)))
+        .map(|count| format!(", {} for later delivery", message_count_text(count)))
         .unwrap_or_default();
     Plan {
         method: "DELETE",
@@ -34,7 +34,7 @@ pub(super) fn delete(topic: &TopicDetails) -> Plan {
         body: None,
         consequence: format!(
             "This deletes the topic on every node: {} ({}){delayed}, its settings and its consumer groups. It cannot be undone.",
-            messages(topic.records),
+            message_count_text(topic.records),
             bytes(topic.bytes)
         ),
     }
@@ -52,8 +52,8 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
         format!(
             "{}{} of {}, all",
             if is_exact { "" } else { "up to " },
-            grouped(count),
-            messages(topic.records)
+            group_digits(count),
+            message_count_text(topic.records)
         )
     } else {
         body.insert("key".to_owned(), key.into());
@@ -65,7 +65,7 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
         body: Some(body),
         consequence: format!(
             "This deletes {which} below offset {}. Consumer groups skip the deleted messages. It cannot be undone.",
-            grouped(before)
+            group_digits(before)
         ),
     }
 }
@@ -84,7 +84,9 @@ pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan 
     if body.is_empty() {
         body.insert("description".to_owned(), new.description.clone().into());
     }
-    let mut sentences = topic.map(|topic| losses(topic, new)).unwrap_or_default();
+    let mut sentences = topic
+        .map(|topic| data_loss_warnings(topic, new))
+        .unwrap_or_default();
     if sentences.is_empty() {
         sentences.push("No message is deleted now.".to_owned());
     }
@@ -100,16 +102,19 @@ pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan 
     }
 }
 
-fn losses(topic: &TopicDetails, new: &TopicPolicy) -> Vec<String> {
+fn data_loss_warnings(topic: &TopicDetails, new: &TopicPolicy) -> Vec<String> {
     let (max_records, max_bytes) = (
         new.max_records.filter(|max| *max < topic.records),
         new.max_bytes.filter(|max| *max < topic.bytes),
     );
     let mut sentences = Vec::new();
     if new.discard == Discard::Old {
-        sentences.extend(
-            max_records.map(|max| format!("This deletes the oldest {} now.", messages(topic.records - max))),
-        );
+        sentences.extend(max_records.map(|max| {
+            format!(
+                "This deletes the oldest {} now.",
+                message_count_text(topic.records - max)
+            )
+        }));
         sentences.extend(max_bytes.map(|max| {
             format!(
                 "The oldest messages are deleted until {} remain.",
@@ -123,10 +128,12 @@ fn losses(topic: &TopicDetails, new: &TopicPolicy) -> Vec<String> {
         new.max_age_ms
             .map(|ms| format!("Messages older than {} are deleted.", exact_span(ms))),
     );
-    sentences.extend(
-        new.keep_per_key
-            .map(|count| format!("Of each key, all but the newest {} are deleted.", messages(count))),
-    );
+    sentences.extend(new.keep_per_key.map(|count| {
+        format!(
+            "Of each key, all but the newest {} are deleted.",
+            message_count_text(count)
+        )
+    }));
     if new.retention == Retention::Done {
         let age = text_if(
             new.keep_done_ms > 0,

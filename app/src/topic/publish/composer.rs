@@ -3,7 +3,7 @@
 use leptos::{html::Textarea, prelude::*, task::spawn_local};
 use wiber_api::{
     preview::{header_lines, is_binary},
-    words::grouped,
+    words::group_digits,
 };
 use wiber_protocol::line::RecordDetails;
 
@@ -93,7 +93,7 @@ impl Composer {
         }
         self.clear();
         if is_binary(record) || !(1..=MAX_EDITED_BYTES).contains(&record.text.len()) {
-            let name = format!("the body of offset {}", grouped(record.offset));
+            let name = format!("the body of offset {}", group_digits(record.offset));
             self.files.set(vec![File {
                 name,
                 bytes: record.body().unwrap_or_default(),
@@ -149,7 +149,7 @@ impl Composer {
     /// Sends the waiting messages until one fails. It continues even if the user has gone to another page of the
     /// dashboard.
     async fn send_waiting(self) {
-        let path = self.topic.api("/records");
+        let path = self.topic.api_path("/records");
         for next in self.outbox.with_untracked(|outbox| outbox.waiting.clone()) {
             let body = Body {
                 content_type: "application/octet-stream",

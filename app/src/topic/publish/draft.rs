@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use wiber_api::words::{encoded, grouped};
+use wiber_api::words::{group_digits, percent_encode};
 use wiber_protocol::line::{LineError, check_headers, check_id, check_key};
 
 use crate::{
@@ -38,10 +38,10 @@ pub(super) struct Outgoing {
     pub(super) body: Vec<u8>,
 }
 
-pub(crate) fn for_http(headers: &[(String, String)]) -> Vec<(String, String)> {
+pub(crate) fn to_http_headers(headers: &[(String, String)]) -> Vec<(String, String)> {
     headers
         .iter()
-        .map(|(name, value)| (http_name(name), encoded(value)))
+        .map(|(name, value)| (http_name(name), percent_encode(value)))
         .collect()
 }
 
@@ -60,7 +60,7 @@ impl Draft {
             .map(Vec::from)
             .collect();
         if bodies.len() > MAX_LINES {
-            let (count, max) = (grouped(bodies.len() as u64), grouped(MAX_LINES as u64));
+            let (count, max) = (group_digits(bodies.len() as u64), group_digits(MAX_LINES as u64));
             return Err(format!("These are {count} lines. The limit is {max} at once."));
         }
         bodies.extend(self.files.into_iter().map(|file| file.bytes));
@@ -77,7 +77,7 @@ impl Draft {
         let delay_ms = parse_span("delay", &self.delay)?
             .map(|ms| ms.to_string())
             .unwrap_or_default();
-        let http_headers = for_http(&self.headers);
+        let http_headers = to_http_headers(&self.headers);
         let count = bodies.len();
         let request = |(number, body): (usize, Vec<u8>)| {
             check_size("The message", body.len() as u64)?;

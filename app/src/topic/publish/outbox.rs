@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use serde::Deserialize;
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::{count_with_noun, group_digits};
 
 use super::draft::Outgoing;
 use crate::api::ApiError;
@@ -66,10 +66,10 @@ impl Outbox {
 
     pub(super) fn summary(&self) -> String {
         let duplicates = self.stored.iter().filter(|one| one.duplicate).count() as u64;
-        let new = counted(self.stored.len() as u64 - duplicates, "message", "messages");
+        let new = count_with_noun(self.stored.len() as u64 - duplicates, "message", "messages");
         let offset = self.stored.last().and_then(|last| last.offset);
         let at = offset
-            .map(|offset| format!(" at offset {}", grouped(offset)))
+            .map(|offset| format!(" at offset {}", group_digits(offset)))
             .unwrap_or_default();
         match (self.stored.len(), duplicates) {
             (_, 0) if offset.is_none() => format!("Stored {new} for later delivery."),
@@ -78,7 +78,7 @@ impl Outbox {
             (_, 0) => format!("Published {new}, the last{at}."),
             _ => format!(
                 "Published {new}. {} already stored.",
-                counted(duplicates, "duplicate was", "duplicates were")
+                count_with_noun(duplicates, "duplicate was", "duplicates were")
             ),
         }
     }

@@ -13,7 +13,7 @@ use wiber_protocol::{
 /// A value with more characters is truncated in the report.
 const MAX_VALUE_CHARS: usize = 100;
 /// The warning about differing settings lists at most this many keys by name, and gives only the number of the others.
-const NAMED_KEYS: usize = 3;
+const MAX_KEYS_IN_WARNING: usize = 3;
 
 /// The differences between the members' `cluster.yaml` files.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) struct Comparison {
 
 impl Comparison {
     /// Compares the members' configuration files. `members` is keyed by node name, and `own` is the name of this node.
-    pub(crate) fn of(members: &BTreeMap<&str, Option<&FileSummary>>, own: &str) -> Self {
+    pub(crate) fn from_files(members: &BTreeMap<&str, Option<&FileSummary>>, own: &str) -> Self {
         let mut comparison = Self::default();
         let files: Vec<_> = members
             .iter()
@@ -55,7 +55,7 @@ impl Comparison {
                 }
             }
             if values.len() > 1 {
-                comparison.add(key, values.into_iter().collect(), own);
+                comparison.add_difference(key, values.into_iter().collect(), own);
             }
         }
         // Sort retention and limits first, so that a long list of users cannot push them out of the truncated report.
@@ -68,7 +68,7 @@ impl Comparison {
         comparison
     }
 
-    fn add(&mut self, key: &str, mut values: Vec<(Option<&String>, Vec<String>)>, own: &str) {
+    fn add_difference(&mut self, key: &str, mut values: Vec<(Option<&String>, Vec<String>)>, own: &str) {
         values.sort_by_key(|(_, nodes)| (Reverse(nodes.len()), nodes.clone()));
         let is_tie = values[0].1.len() == values[1].1.len();
         let own_place = values
@@ -102,11 +102,11 @@ impl Comparison {
     /// Returns a warning that lists `own_keys`, the settings in which this node is the outlier. `None` if there are
     /// none.
     pub(crate) fn warning(&self) -> Option<String> {
-        let named = self.own_keys[..self.own_keys.len().min(NAMED_KEYS)].join(", ");
+        let named = self.own_keys[..self.own_keys.len().min(MAX_KEYS_IN_WARNING)].join(", ");
         let keys = match self.own_keys.len() {
             0 => return None,
-            1..=NAMED_KEYS => named,
-            all => format!("{named} and {} more", all - NAMED_KEYS),
+            1..=MAX_KEYS_IN_WARNING => named,
+            all => format!("{named} and {} more", all - MAX_KEYS_IN_WARNING),
         };
         Some(format!(
             "this node's cluster.yaml differs in {keys}; use the same file on every machine"
@@ -141,7 +141,7 @@ mod tests {
             ("n4", None),
         ]
         .into();
-        let comparison = Comparison::of(&members, "n3");
+        let comparison = Comparison::from_files(&members, "n3");
         let lines: Vec<_> = comparison.differences.iter().map(ToString::to_string).collect();
         assert_eq!(
             lines,
@@ -158,8 +158,8 @@ mod tests {
                 .unwrap()
                 .contains("users.ann.password_hash and 1 more; ")
         );
-        assert_eq!(Comparison::of(&members, "n1").warning(), None);
+        assert_eq!(Comparison::from_files(&members, "n1").warning(), None);
         let two = [("n1", Some(&new)), ("n3", Some(&stale))].into();
-        assert_eq!(Comparison::of(&two, "n1").own_keys.len(), 4);
+        assert_eq!(Comparison::from_files(&two, "n1").own_keys.len(), 4);
     }
 }

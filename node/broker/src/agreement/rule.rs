@@ -35,7 +35,7 @@ impl MemberConfig {
 
 /// The retention and limits that the cluster uses, as decided from the voters' `cluster.yaml` files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Agreed {
+pub(crate) struct AgreedSettings {
     pub policy: Policy,
     pub limits: ClusterLimits,
     pub max_ended_jobs: u64,
@@ -59,7 +59,7 @@ pub(crate) struct VoterConfigs<'a> {
 }
 
 /// Returns `policy` with its age and size limits raised to those of `other`, where `other` allows more.
-pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
+pub(super) fn longer_retention(policy: Policy, other: Policy) -> Policy {
     let longer = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
     Policy {
         max_age_ms: longer(policy.max_age_ms, other.max_age_ms),
@@ -70,7 +70,12 @@ pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
 
 impl VoterConfigs<'_> {
     /// Returns the new settings. The arguments are the settings that are currently in force.
-    pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits, max_ended_jobs: u64) -> Agreed {
+    pub(crate) fn decide(
+        &self,
+        policy: Policy,
+        limits: ClusterLimits,
+        max_ended_jobs: u64,
+    ) -> AgreedSettings {
         let has_answers = self.is_majority(|voice| match voice {
             MemberConfig::Says(_) => true,
             MemberConfig::Older => self.counts_older,
@@ -79,24 +84,27 @@ impl VoterConfigs<'_> {
         let of_files = self
             .files()
             .map(|file| file.policy)
-            .reduce(keeping)
+            .reduce(longer_retention)
             .unwrap_or(policy);
         let kept = if has_answers && !self.may_be_stale {
             of_files
         } else {
-            keeping(of_files, policy)
+            longer_retention(of_files, policy)
         };
-        Agreed {
+        AgreedSettings {
             policy: Policy {
-                max_message_bytes: self.limit(|file| file.policy.max_message_bytes, policy.max_message_bytes),
+                max_message_bytes: self
+                    .majority_limit(|file| file.policy.max_message_bytes, policy.max_message_bytes),
                 ..kept
             },
             limits: ClusterLimits {
-                topics: self.limit(|file| file.limits.topics, limits.topics),
-                tracked_records: self.limit(|file| file.limits.tracked_records, limits.tracked_records),
-                delayed_records: self.limit(|file| file.limits.delayed_records, limits.delayed_records),
+                topics: self.majority_limit(|file| file.limits.topics, limits.topics),
+                tracked_records: self
+                    .majority_limit(|file| file.limits.tracked_records, limits.tracked_records),
+                delayed_records: self
+                    .majority_limit(|file| file.limits.delayed_records, limits.delayed_records),
             },
-            max_ended_jobs: self.limit(FileSummary::max_ended_jobs, max_ended_jobs),
+            max_ended_jobs: self.majority_limit(FileSummary::max_ended_jobs, max_ended_jobs),
             lacks_answers: kept != of_files,
         }
     }
@@ -107,7 +115,7 @@ impl VoterConfigs<'_> {
 
     /// Returns the value that a majority of the members have in their `cluster.yaml` for the limit that `of` selects.
     /// If no value has a majority, returns `before`.
-    fn limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
+    fn majority_limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
         let has_majority = |value: &u64| {
             self.is_majority(|voice| match voice {
                 MemberConfig::Says(file) => of(file) == *value,
@@ -136,7 +144,7 @@ mod tests {
         file.into()
     }
 
-    fn says(value: u64) -> MemberConfig {
+    fn member_reporting(value: u64) -> MemberConfig {
         Says(file(value))
     }
 
@@ -155,37 +163,70 @@ mod tests {
     #[test]
     fn one_file_neither_deletes_nor_changes_a_limit() {
         for voters in [
-            &[says(2), says(30), says(30)][..],
-            &[says(2), says(30), Silent],
-            &[says(2), Silent, Silent],
-            &[says(2), says(30)],
-            &[says(2), Silent],
+            &[member_reporting(2), member_reporting(30), member_reporting(30)][..],
+            &[member_reporting(2), member_reporting(30), Silent],
+            &[member_reporting(2), Silent, Silent],
+            &[member_reporting(2), member_reporting(30)],
+            &[member_reporting(2), Silent],
         ] {
             assert_eq!(decide(&[voters], false), (Some(30), 30), "{voters:?}");
         }
-        assert_eq!(decide(&[&[says(2)], &[says(2), Silent]], false), (Some(30), 30));
+        assert_eq!(
+            decide(&[&[member_reporting(2)], &[member_reporting(2), Silent]], false),
+            (Some(30), 30)
+        );
     }
 
     #[test]
     fn the_first_file_keeps_more_and_the_last_one_keeps_less() {
-        assert_eq!(decide(&[&[says(30), says(90), says(30)]], false), (Some(90), 30));
         assert_eq!(
-            decide(&[&[says(30), KeptMore(file(90)), says(30)]], false),
+            decide(
+                &[&[member_reporting(30), member_reporting(90), member_reporting(30)]],
+                false
+            ),
             (Some(90), 30)
         );
         assert_eq!(
-            decide(&[&[says(30), Says(Arc::default()), says(30)]], false),
+            decide(
+                &[&[member_reporting(30), KeptMore(file(90)), member_reporting(30)]],
+                false
+            ),
+            (Some(90), 30)
+        );
+        assert_eq!(
+            decide(
+                &[&[member_reporting(30), Says(Arc::default()), member_reporting(30)]],
+                false
+            ),
             (None, 30)
         );
-        assert_eq!(decide(&[&[says(2), says(2), says(30)]], false), (Some(30), 2));
-        assert_eq!(decide(&[&[says(2), says(2), Silent]], false), (Some(2), 2));
-        assert_eq!(decide(&[&[says(2)]], false), (Some(2), 2));
+        assert_eq!(
+            decide(
+                &[&[member_reporting(2), member_reporting(2), member_reporting(30)]],
+                false
+            ),
+            (Some(30), 2)
+        );
+        assert_eq!(
+            decide(&[&[member_reporting(2), member_reporting(2), Silent]], false),
+            (Some(2), 2)
+        );
+        assert_eq!(decide(&[&[member_reporting(2)]], false), (Some(2), 2));
     }
 
     #[test]
     fn older_voters_hold_retention_back_until_they_count() {
-        assert_eq!(decide(&[&[says(2), Older, Older]], false), (Some(30), 2));
-        assert_eq!(decide(&[&[says(2), Older, Older]], true), (Some(2), 2));
-        assert_eq!(decide(&[&[says(2), says(30), Older]], true).0, Some(30));
+        assert_eq!(
+            decide(&[&[member_reporting(2), Older, Older]], false),
+            (Some(30), 2)
+        );
+        assert_eq!(
+            decide(&[&[member_reporting(2), Older, Older]], true),
+            (Some(2), 2)
+        );
+        assert_eq!(
+            decide(&[&[member_reporting(2), member_reporting(30), Older]], true).0,
+            Some(30)
+        );
     }
 }

@@ -35,7 +35,7 @@ struct RecentNews {
     floor: Option<u64>,
 }
 
-fn bytes(news: &News) -> usize {
+fn news_size_bytes(news: &News) -> usize {
     size_of::<(u64, News)>() + news.channel.len() + news.user.as_ref().map_or(0, String::len)
 }
 
@@ -85,12 +85,12 @@ impl RecentNews {
             last.offset = news.offset;
             return;
         }
-        self.bytes += bytes(&news);
+        self.bytes += news_size_bytes(&news);
         self.news.push_back((log_index, news));
         while self.bytes > MAX_BYTES
             && let Some((at, oldest)) = self.news.pop_front()
         {
-            self.bytes -= bytes(&oldest);
+            self.bytes -= news_size_bytes(&oldest);
             self.floor = Some(at);
         }
     }
@@ -99,7 +99,7 @@ impl RecentNews {
 impl ConversationNews {
     /// Records the conversation changes of an applied log entry. Must be called for each entry, before the entry is
     /// announced as applied.
-    pub(crate) fn note(&self, log_index: u64, records: &[Record], outcomes: &[PublishOutcome]) {
+    pub(crate) fn record_entry(&self, log_index: u64, records: &[Record], outcomes: &[PublishOutcome]) {
         let (mut kept, mut has_changed) = (self.kept.lock(), false);
         kept.floor.get_or_insert(log_index.saturating_sub(1));
         for (record, outcome) in records.iter().zip(outcomes) {
@@ -141,7 +141,7 @@ impl ConversationNews {
             if size >= PAGE_BYTES && *at > page.next.log_index {
                 return page;
             }
-            size += bytes(news);
+            size += news_size_bytes(news);
             page.news.push(news.clone());
             page.next.log_index = *at;
         }
@@ -162,7 +162,7 @@ mod tests {
             ..Record::default()
         });
         for offset in 1..=end {
-            all.note(
+            all.record_entry(
                 offset,
                 &records,
                 &[PublishOutcome::Published { offset, lamport: 0 }; 4],

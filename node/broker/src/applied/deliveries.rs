@@ -45,7 +45,7 @@ pub(crate) struct Mailbox {
 
 impl Mailbox {
     /// Returns the id for a new request. The id routes the request's result to this mailbox.
-    pub(crate) fn next_receiver(&mut self) -> u64 {
+    pub(crate) fn next_request_id(&mut self) -> u64 {
         self.requests += 1;
         self.id | (self.requests & SERIAL_MASK)
     }
@@ -63,7 +63,7 @@ impl Drop for Mailbox {
 }
 
 impl Deliveries {
-    pub(crate) fn mailbox(self: &Arc<Self>) -> Mailbox {
+    pub(crate) fn open_mailbox(self: &Arc<Self>) -> Mailbox {
         let (id, (sender, results)) = (
             mailbox_of(runtime::rng().random()),
             mpsc::channel(QUEUED_DELIVERIES),
@@ -80,7 +80,7 @@ impl Deliveries {
 
     /// Sends each delivery of an applied entry to its mailbox. Deliveries without a mailbox on this node go to
     /// `recent`.
-    pub(crate) fn applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
+    pub(crate) fn dispatch_applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
         let mut clock = self.clock.lock();
         if clock.is_none_or(|(known_ms, _)| known_ms < clock_ms) {
             *clock = Some((clock_ms, Instant::now()));

@@ -9,7 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use wiber_state::{JobNews, Signal};
+use wiber_state::{JobWakeups, WakeupHash};
 
 #[derive(Default)]
 pub(crate) struct JobSignals(Mutex<RegisteredWaits>);
@@ -17,7 +17,7 @@ pub(crate) struct JobSignals(Mutex<RegisteredWaits>);
 #[derive(Default)]
 struct RegisteredWaits {
     /// The registered waits, as `(signal, listener number, tag)`.
-    sleeping: BTreeSet<(Signal, u64, u64)>,
+    sleeping: BTreeSet<(WakeupHash, u64, u64)>,
     /// For each listener number: the tags of the woken waits, and the handle that wakes the listener's task.
     listeners: BTreeMap<u64, (BTreeSet<u64>, Arc<Notify>)>,
     last_number: u64,
@@ -52,7 +52,7 @@ impl JobSignals {
         }
     }
 
-    pub(crate) fn applied(&self, news: &JobNews) {
+    pub(crate) fn wake_for_changes(&self, news: &JobWakeups) {
         if news.concerns_all {
             return self.wake_all();
         }
@@ -81,12 +81,12 @@ impl JobSignals {
 impl Listener {
     /// Registers the wait `tag` for `signal`. The caller must hold the state's lock from checking the job until this
     /// call. Otherwise the signal could come in between and be missed.
-    pub(crate) fn sleep(&self, tag: u64, signal: Signal) {
+    pub(crate) fn register_wait(&self, tag: u64, signal: WakeupHash) {
         self.signals.0.lock().sleeping.insert((signal, self.number, tag));
     }
 
     /// Cancels the wait `tag`. `signal` is the signal for which the wait was registered, if any.
-    pub(crate) fn forget(&self, tag: u64, signal: Option<Signal>) {
+    pub(crate) fn cancel_wait(&self, tag: u64, signal: Option<WakeupHash>) {
         let mut sleepers = self.signals.0.lock();
         if let Some(signal) = signal {
             sleepers.sleeping.remove(&(signal, self.number, tag));
@@ -101,7 +101,7 @@ impl Listener {
     }
 
     /// Returns the tag of a wait that was woken.
-    pub(crate) fn take(&self) -> Option<u64> {
+    pub(crate) fn take_woken_tag(&self) -> Option<u64> {
         self.signals
             .0
             .lock()
@@ -111,7 +111,7 @@ impl Listener {
             .pop_first()
     }
 
-    /// Waits until at least one wait has been woken, so that [`Self::take`] returns its tag.
+    /// Waits until at least one wait has been woken, so that [`Self::take_woken_tag`] returns its tag.
     pub(crate) async fn woken(&self) {
         while self.signals.0.lock().listeners[&self.number].0.is_empty() {
             self.woken.notified().await;

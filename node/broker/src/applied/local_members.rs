@@ -16,7 +16,7 @@ use wiber_state::Key;
 
 /// Maximum number of changes that wait to be committed. Further changes are dropped. If a member's answer (such as a
 /// nack) is dropped, the record times out. If a request to leave is dropped, `delivery/watch.rs` removes the member.
-const MAX_POSTED: usize = 65_536;
+const MAX_QUEUED_CHANGES: usize = 65_536;
 
 /// The flags and counters of one group member, shared by the async tasks that serve the member.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ impl LocalMembers {
     }
 
     /// Wakes the members with these `tokens`, after an applied entry has affected them.
-    pub(crate) fn applied(&self, tokens: &[u64]) {
+    pub(crate) fn wake_members(&self, tokens: &[u64]) {
         let local_members = self.by_token.lock();
         for local in tokens.iter().filter_map(|token| local_members.get(token)) {
             local.wake.notify_one();
@@ -89,13 +89,13 @@ impl LocalMembers {
     /// Like [`Self::post`], for changes that should share a commit.
     pub(crate) fn post_all(&self, key: &Key, actions: impl IntoIterator<Item = WorkAction>) {
         let mut posted = self.posted.lock();
-        let room = MAX_POSTED.saturating_sub(posted.len());
+        let room = MAX_QUEUED_CHANGES.saturating_sub(posted.len());
         posted.extend(actions.into_iter().take(room).map(|action| (key.clone(), action)));
         self.has_posts.notify_one();
     }
 
     /// Waits until a change is queued, and returns at most `most` changes. The changes stay queued until the caller
-    /// calls [`Self::committed`].
+    /// calls [`Self::remove_committed`].
     pub(crate) async fn next_posts(&self, most: usize) -> Vec<(Key, WorkAction)> {
         while !self.has_posts() {
             self.has_posts.notified().await;
@@ -117,7 +117,7 @@ impl LocalMembers {
             .send_modify(|settled| *settled += before - posted.len());
     }
 
-    pub(crate) fn committed(&self, count: usize) {
+    pub(crate) fn remove_committed(&self, count: usize) {
         let mut posted = self.posted.lock();
         posted.drain(..count);
         self.settled.send_modify(|settled| *settled += count);

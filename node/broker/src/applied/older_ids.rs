@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wiber_state::Signal;
+use wiber_state::WakeupHash;
 
 /// The cached ids, keyed by `(queue name, group id)`. A queue's entry is removed when it has no older jobs left.
-pub(crate) type OlderIds = BTreeMap<(String, u64), ReadIds>;
+pub(crate) type OlderIds = BTreeMap<(String, u64), CachedJobIds>;
 
-pub(crate) struct ReadIds {
+pub(crate) struct CachedJobIds {
     /// `(hash of the job's id, serial)` for each job.
-    pub serials: BTreeSet<(Signal, u64)>,
+    pub serials: BTreeSet<(WakeupHash, u64)>,
     /// The ids of the jobs below this offset have not been read from the log yet.
     pub unread_below: u64,
 }

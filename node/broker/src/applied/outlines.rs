@@ -14,7 +14,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 use wiber_protocol::{codec::DecodeError, entry::Entry, upkeep::SkimmedChunk};
-use wiber_state::{Directory, EntryNote, Outline, Pieces, Selection};
+use wiber_state::{EntryNote, Outline, Pieces, Selection, TopicDirectory};
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
@@ -25,26 +25,26 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 const OVERHEAD_BYTES: usize = 512;
 
 /// Offsets are divided into blocks of this size. Readers of the same block read from the disk one at a time.
-const NEIGHBOURS: u64 = 256;
+const OFFSETS_PER_BLOCK: u64 = 256;
 /// How many offsets a lookup searches backwards for the start of a cached entry. A log entry rarely has more than this
 /// many records of one topic.
-const REACH: u64 = 4_096;
+const MAX_LOOKBACK_OFFSETS: u64 = 4_096;
 
 /// A cache key: `(log index, topic, first offset of a piece of the entry)`. The offset is `None` for a whole entry.
 pub(crate) type Key = (u64, Arc<str>, Option<u64>);
 
-pub(crate) struct Outlines {
+pub(crate) struct EntryCache {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
     pub chunks: Cache<Key, SkimmedChunk>,
     /// Finds a cached entry by its first offset. The key is `(topic, log index of the topic's creation, first offset)`.
     /// The value is the log index of an entry that is cached whole in `records`.
     starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
-    directories: Cache<u64, Directory>,
+    directories: Cache<u64, TopicDirectory>,
     turns: [Semaphore; 64],
 }
 
-impl Default for Outlines {
+impl Default for EntryCache {
     fn default() -> Self {
         Self {
             records: Cache::default(),
@@ -57,7 +57,7 @@ impl Default for Outlines {
     }
 }
 
-impl Outlines {
+impl EntryCache {
     /// Empties the cache, because the cached entries may contain records that have since been erased.
     pub(crate) fn clear(&self) {
         self.records.clear();
@@ -69,17 +69,17 @@ impl Outlines {
 
     /// Returns the semaphore that readers of neighbouring offsets share. It makes them read one at a time, so that a
     /// later reader finds the entry cached.
-    pub(crate) fn turn(&self, unread: &Selection) -> &Semaphore {
-        let run = unread.created_index.unwrap_or(0) + unread.next_offset() / NEIGHBOURS;
+    pub(crate) fn read_semaphore(&self, unread: &Selection) -> &Semaphore {
+        let run = unread.created_index.unwrap_or(0) + unread.next_offset() / OFFSETS_PER_BLOCK;
         &self.turns[usize::try_from(run).unwrap_or(0) % self.turns.len()]
     }
 
     /// Returns the cached entry that may contain the next record of `unread`. This avoids an index lookup, which may
     /// need to read a file.
-    pub(crate) fn around(&self, topic: &Arc<str>, unread: &Selection) -> Option<Arc<Outline>> {
+    pub(crate) fn cached_entry_for(&self, topic: &Arc<str>, unread: &Selection) -> Option<Arc<Outline>> {
         let at = |offset| (topic.clone(), unread.created_index, offset);
         let log_index = **(self.starts.0.lock().values)
-            .range(at(unread.next_offset().saturating_sub(REACH))..=at(unread.next_offset()))
+            .range(at(unread.next_offset().saturating_sub(MAX_LOOKBACK_OFFSETS))..=at(unread.next_offset()))
             .next_back()?
             .1;
         self.records.get(&(log_index, topic.clone(), None))
@@ -100,7 +100,7 @@ impl Outlines {
 
     /// Returns whether [`Self::directory`] would have to scan the entry to build the directory of its topics.
     pub(crate) fn lacks_directory(&self, entry: &Entry) -> bool {
-        Directory::is_needed_for(entry) && self.directories.get(&entry.log_id.index).is_none()
+        TopicDirectory::is_needed_for(entry) && self.directories.get(&entry.log_id.index).is_none()
     }
 
     /// Returns the directory of the entry's topics, and caches it. `None` if the entry has too few topics to need one.
@@ -108,21 +108,21 @@ impl Outlines {
         &self,
         entry: &Entry,
         note: &EntryNote,
-    ) -> Result<Option<Arc<Directory>>, DecodeError> {
-        if !Directory::is_needed_for(entry) {
+    ) -> Result<Option<Arc<TopicDirectory>>, DecodeError> {
+        if !TopicDirectory::is_needed_for(entry) {
             return Ok(None);
         }
         if let Some(known) = self.directories.get(&note.log_index) {
             return Ok(Some(known));
         }
-        let mut directory = Directory::of(entry, note)?;
-        let (bytes, directory) = (directory.detach(), Arc::new(directory));
+        let mut directory = TopicDirectory::from_entry(entry, note)?;
+        let (bytes, directory) = (directory.detach_buffer(), Arc::new(directory));
         self.directories.put(note.log_index, bytes, directory.clone());
         Ok(Some(directory))
     }
 
     pub(crate) fn put(&self, key: Key, mut outline: Outline) {
-        self.records.put(key, outline.detach(), outline.into());
+        self.records.put(key, outline.detach_buffer(), outline.into());
     }
 }
 

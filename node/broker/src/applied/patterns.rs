@@ -33,14 +33,14 @@ pub(crate) enum Scope {
 type ReaderWaker = watch::Sender<u64>;
 
 #[derive(Default)]
-pub(crate) struct Branch {
+pub(crate) struct TrieNode {
     bells: BTreeMap<u64, ReaderWaker>,
-    children: BTreeMap<Box<str>, Branch>,
+    children: BTreeMap<Box<str>, TrieNode>,
 }
 
 #[derive(Default)]
 pub(crate) struct Patterns {
-    pub roots: BTreeMap<Scope, Branch>,
+    pub roots: BTreeMap<Scope, TrieNode>,
     last_id: u64,
 }
 
@@ -59,9 +59,9 @@ fn parts(pattern: &str) -> impl Iterator<Item = &str> {
         .map(|(at, part)| if at == MAX_PARTS { ">" } else { part })
 }
 
-impl Branch {
+impl TrieNode {
     /// Wakes the readers whose patterns match `name`. `log_index` is the entry in which `name` occurs.
-    pub(crate) fn touch(&self, name: &str, log_index: u64) {
+    pub(crate) fn wake_matching(&self, name: &str, log_index: u64) {
         let (part, rest) = name
             .split_once('.')
             .map_or((name, None), |(part, rest)| (part, Some(rest)));
@@ -70,21 +70,21 @@ impl Branch {
             .chain(Some(part).filter(|part| !matches!(*part, ">" | "*")))
         {
             match (self.children.get(key), rest) {
-                (Some(child), Some(rest)) if key != ">" => child.touch(rest, log_index),
-                (Some(child), _) => child.ring(log_index),
+                (Some(child), Some(rest)) if key != ">" => child.wake_matching(rest, log_index),
+                (Some(child), _) => child.wake_readers(log_index),
                 (None, _) => {}
             }
         }
     }
 
-    pub(crate) fn touch_all(&self, log_index: u64) {
-        self.ring(log_index);
+    pub(crate) fn wake_all(&self, log_index: u64) {
+        self.wake_readers(log_index);
         for child in self.children.values() {
-            child.touch_all(log_index);
+            child.wake_all(log_index);
         }
     }
 
-    fn ring(&self, log_index: u64) {
+    fn wake_readers(&self, log_index: u64) {
         for bell in self.bells.values() {
             bell.send_if_modified(|first| log_index < std::mem::replace(first, log_index.min(*first)));
         }
@@ -131,7 +131,7 @@ impl PatternWatch {
 
     /// Returns the index of the first log entry that has matched the patterns since the last call, or `u64::MAX` if
     /// none has. Between two calls, only the first match wakes the reader.
-    pub(crate) fn take_first(&self) -> u64 {
+    pub(crate) fn take_first_match(&self) -> u64 {
         let mut taken = u64::MAX;
         self.bell.send_if_modified(|first| {
             std::mem::swap(first, &mut taken);
@@ -170,11 +170,11 @@ mod tests {
         let watches = names.map(|name| PatternWatch::new(&all, vec![(Scope::Topics, name.to_owned())]));
         for name in names {
             for log_index in [7, 8] {
-                all.lock().roots[&Scope::Topics].touch(name, log_index);
+                all.lock().roots[&Scope::Topics].wake_matching(name, log_index);
             }
             for (pattern, watch) in names.iter().zip(&watches) {
                 assert_eq!(
-                    watch.take_first() == 7,
+                    watch.take_first_match() == 7,
                     Pattern::new(pattern).unwrap().matches(name),
                     "{pattern} {name}"
                 );

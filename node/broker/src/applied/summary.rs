@@ -17,7 +17,7 @@ pub(crate) struct Backlog {
     pub topic: (u64, u64),
 }
 
-pub(crate) struct Row {
+pub(crate) struct ConsumerStats {
     pub key: Key,
     pub line: GroupLine,
     pub backlog: Backlog,
@@ -26,15 +26,15 @@ pub(crate) struct Row {
 #[derive(Default)]
 pub(crate) struct Summary {
     /// The NATS consumers and the groups with a filter, sorted by key.
-    pub rows: Vec<Row>,
-    /// The statistics (`Row::line`) of the consumers in `rows`, sorted with the largest lag first. If `has_all_groups`
+    pub rows: Vec<ConsumerStats>,
+    /// The statistics (`ConsumerStats::line`) of the consumers in `rows`, sorted with the largest lag first. If `has_all_groups`
     /// is set, the list also covers the groups without a filter.
     pub most_lagging: Vec<GroupLine>,
     pub has_all_groups: bool,
 }
 
 impl Summary {
-    pub(crate) fn row(&self, key: &Key) -> Option<&Row> {
+    pub(crate) fn row(&self, key: &Key) -> Option<&ConsumerStats> {
         let at = self.rows.binary_search_by(|row| row.key.cmp(key)).ok()?;
         Some(&self.rows[at])
     }

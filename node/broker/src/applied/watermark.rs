@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The table is swept only once it has at least this many topics. A sweep removes the topics that no task watches.
-const FIRST_SWEEP: usize = 1024;
+const MIN_TOPICS_TO_PRUNE: usize = 1024;
 
 /// Tells waiting tasks the applied log index and the newest offset of each watched topic.
 #[derive(Default)]
@@ -47,7 +47,11 @@ struct WatchedTopics {
 
 impl Watermarks {
     /// Notifies the tasks that watch one of these `topics`. `newest` returns the newest offset of a topic.
-    pub(crate) fn touch<'a>(&self, topics: impl IntoIterator<Item = &'a str>, newest: impl Fn(&str) -> u64) {
+    pub(crate) fn notify_topics<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a str>,
+        newest: impl Fn(&str) -> u64,
+    ) {
         let watched = self.topics.lock();
         if watched.by_topic.is_empty() {
             return;
@@ -61,7 +65,7 @@ impl Watermarks {
 
     /// Notifies the pattern readers of the entry `log_index`. Patterns are matched against the entry's `records` and
     /// against `grown`, the topics that got new records.
-    pub(crate) fn touch_patterns<'a>(
+    pub(crate) fn notify_patterns<'a>(
         &self,
         log_index: u64,
         records: &[Record],
@@ -69,7 +73,7 @@ impl Watermarks {
     ) {
         let roots = &self.patterns.lock().roots;
         if let Some(topics) = roots.get(&Scope::Topics) {
-            grown.for_each(|topic| topics.touch(topic, log_index));
+            grown.for_each(|topic| topics.wake_matching(topic, log_index));
         }
         for run in records
             .chunk_by(|a, b| a.topic == b.topic)
@@ -82,14 +86,15 @@ impl Watermarks {
             else {
                 continue;
             };
-            let touch_group = |group| consumers.touch(&Key::listed(topic.clone(), group).name, log_index);
+            let touch_group =
+                |group| consumers.wake_matching(&Key::from_listed_name(topic.clone(), group).name, log_index);
             for record in run {
-                match Command::of(record) {
-                    Command::Stream(StreamOp::Consumer(name, _)) => consumers.touch(name, log_index),
+                match Command::classify(record) {
+                    Command::Stream(StreamOp::Consumer(name, _)) => consumers.wake_matching(name, log_index),
                     Command::Work(op) => touch_group(&op.group),
                     Command::Group(op) => touch_group(&op.group),
                     Command::Stream(_) | Command::Topic(_) | Command::Restore(_) => {
-                        consumers.touch_all(log_index);
+                        consumers.wake_all(log_index);
                     }
                     Command::Steer(..) => touch_group(QUEUE_GROUP),
                     Command::Schedule(_) | Command::Revoke(_) => {}
@@ -99,7 +104,7 @@ impl Watermarks {
                     | Command::Step(_)
                     | Command::Signal(_)
                     | Command::DeadLetter { .. } => {
-                        subjects.touch(record.extras().key.as_deref().unwrap_or(topic), log_index);
+                        subjects.wake_matching(record.extras().key.as_deref().unwrap_or(topic), log_index);
                     }
                 }
             }
@@ -107,7 +112,7 @@ impl Watermarks {
     }
 
     /// For each stored record with a key, passes the record's offset to the readers that follow that key.
-    pub(crate) fn touch_keys(&self, records: &[Record], outcomes: &[PublishOutcome]) {
+    pub(crate) fn notify_keys(&self, records: &[Record], outcomes: &[PublishOutcome]) {
         let roots = &self.patterns.lock().roots;
         if !matches!(roots.last_key_value(), Some((Scope::Keys(_), _))) {
             return;
@@ -121,14 +126,14 @@ impl Watermarks {
             for (record, outcome) in run.iter().zip(of_run) {
                 if let (Some(key), PublishOutcome::Published { offset, .. }) = (&record.extras().key, outcome)
                 {
-                    keys.touch(key, *offset);
+                    keys.wake_matching(key, *offset);
                 }
             }
         }
     }
 
     /// Notifies the watchers of the people whose conversations or read markers an entry may have changed.
-    pub(crate) fn touch_people(
+    pub(crate) fn notify_people(
         &self,
         log_index: u64,
         records: &[Record],
@@ -148,35 +153,35 @@ impl Watermarks {
             .flatten()
         {
             if let Some(watchers) = roots.get(&Scope::Person(person.into())) {
-                watchers.touch_all(log_index);
+                watchers.wake_all(log_index);
             }
         }
     }
 
-    /// Registers a reader that is woken when a new record matches one of `patterns`. As with [`Self::topic`], read the
+    /// Registers a reader that is woken when a new record matches one of `patterns`. As with [`Self::watch_topic`], read the
     /// existing records only after this call.
-    pub(crate) fn patterns(&self, patterns: Vec<(Scope, String)>) -> PatternWatch {
+    pub(crate) fn watch_patterns(&self, patterns: Vec<(Scope, String)>) -> PatternWatch {
         PatternWatch::new(&self.patterns, patterns)
     }
 
-    /// Notifies the receivers of [`Self::applied`] that the entry at `log_index` is applied.
+    /// Notifies the receivers of [`Self::watch_applied`] that the entry at `log_index` is applied.
     pub(crate) fn advance(&self, log_index: u64) {
         self.applied.send_replace(log_index);
     }
 
     /// Notifies the receivers of [`Self::background_work`] if `state` has work for them, or if a stream or NATS
     /// consumer has changed.
-    pub(crate) fn note_background_work(&self, state: &State) {
+    pub(crate) fn notify_background_work(&self, state: &State) {
         let (streams, consumers) = (&state.streams, &state.consumers);
         let revisions = Some([streams.streams_revision, streams.consumers_revision]);
-        let has_work = consumers.due_letters().next().is_some()
-            || consumers.pushing().next().is_some()
-            || streams.tasks.in_order().next().is_some();
+        let has_work = consumers.due_dead_letters().next().is_some()
+            || consumers.push_consumers().next().is_some()
+            || streams.tasks.by_due_time().next().is_some();
         self.background_work
             .send_if_modified(|known| std::mem::replace(known, revisions) != revisions || has_work);
     }
 
-    /// Like [`Self::applied`], but notifies in two cases only: an entry has changed a stream or NATS consumer, or work
+    /// Like [`Self::watch_applied`], but notifies in two cases only: an entry has changed a stream or NATS consumer, or work
     /// is waiting (a dead letter, a leader task or a push consumer). Waking a task for every entry would slow each
     /// commit.
     pub(crate) fn background_work(&self) -> watch::Receiver<Option<[u64; 2]>> {
@@ -193,7 +198,7 @@ impl Watermarks {
         }
         let first_skipped = *self.applied.borrow() + 1;
         for (scope, root) in &self.patterns.lock().roots {
-            root.touch_all(if matches!(scope, Scope::Keys(_)) {
+            root.wake_all(if matches!(scope, Scope::Keys(_)) {
                 0
             } else {
                 first_skipped
@@ -203,20 +208,20 @@ impl Watermarks {
     }
 
     /// Returns a receiver of the index of the last applied log entry.
-    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
     /// Returns a receiver that reports new records of the topic `name` from now on. Read the existing records only
     /// after this call. Otherwise, you miss the records that arrive in between.
-    pub(crate) fn topic(&self, name: &str) -> watch::Receiver<u64> {
+    pub(crate) fn watch_topic(&self, name: &str) -> watch::Receiver<u64> {
         let mut watched = self.topics.lock();
         if let Some(sender) = watched.by_topic.get(name) {
             return sender.subscribe();
         }
         if watched.by_topic.len() >= watched.sweep_at {
             watched.by_topic.retain(|_, sender| sender.receiver_count() > 0);
-            watched.sweep_at = FIRST_SWEEP.max(watched.by_topic.len() * 2);
+            watched.sweep_at = MIN_TOPICS_TO_PRUNE.max(watched.by_topic.len() * 2);
         }
         let sender = watch::Sender::new(0);
         let receiver = sender.subscribe();
@@ -234,18 +239,18 @@ mod tests {
     #[test]
     fn a_receiver_is_notified_of_its_own_topic_only() {
         let marks = Watermarks::default();
-        let (mut a, b) = (marks.topic("a"), marks.topic("b"));
-        marks.touch(["a", "c"], |_| 7);
+        let (mut a, b) = (marks.watch_topic("a"), marks.watch_topic("b"));
+        marks.notify_topics(["a", "c"], |_| 7);
         marks.advance(3);
         assert_eq!(*a.borrow_and_update(), 7);
         assert!(!b.has_changed().expect("the sender is not dropped"));
-        assert_eq!(*marks.applied().borrow(), 3);
+        assert_eq!(*marks.watch_applied().borrow(), 3);
     }
 
     #[test]
     fn a_record_wakes_only_the_readers_of_its_key() {
         let marks = Watermarks::default();
-        let watch = |key: String| marks.patterns(vec![(Scope::Keys("t".into()), key)]);
+        let watch = |key: String| marks.watch_patterns(vec![(Scope::Keys("t".into()), key)]);
         let watches: Vec<_> = (0..5_000).map(|number| watch(format!("job-{number}"))).collect();
         let records =
             [("other", "job-1"), ("t", "job-2"), ("t", "job-3"), ("t", "job-3")].map(|(topic, key)| {
@@ -260,7 +265,7 @@ mod tests {
                 }
             });
         let stored = |offset| PublishOutcome::Published { offset, lamport: 0 };
-        marks.touch_keys(
+        marks.notify_keys(
             &records,
             &[stored(1), PublishOutcome::Conflict, stored(7), stored(8)],
         );
@@ -270,24 +275,24 @@ mod tests {
             .filter(|(_, watch)| watch.changed.has_changed().unwrap());
         assert_eq!(
             woken
-                .map(|(at, watch)| (at, watch.take_first()))
+                .map(|(at, watch)| (at, watch.take_first_match()))
                 .collect::<Vec<_>>(),
             [(3, 7)]
         );
         marks.reset(100);
-        assert!(watches.iter().all(|watch| watch.take_first() == 0));
+        assert!(watches.iter().all(|watch| watch.take_first_match() == 0));
     }
 
     #[test]
     fn background_tasks_wake_for_a_changed_stream_and_a_snapshot_but_not_for_every_entry() {
         let (marks, mut state) = (Watermarks::default(), State::default());
-        marks.note_background_work(&state);
+        marks.notify_background_work(&state);
         let mut work = marks.background_work();
         let mut is_woken = || work.borrow_and_update().has_changed();
-        marks.note_background_work(&state);
+        marks.notify_background_work(&state);
         assert!(!is_woken());
         state.streams.streams_revision += 1;
-        marks.note_background_work(&state);
+        marks.notify_background_work(&state);
         assert!(is_woken());
         marks.reset(7);
         assert!(is_woken());
@@ -296,12 +301,12 @@ mod tests {
     #[test]
     fn topics_without_receivers_are_removed() {
         let marks = Watermarks::default();
-        let kept = marks.topic("kept");
-        for n in 0..4 * FIRST_SWEEP {
-            marks.topic(&n.to_string());
+        let kept = marks.watch_topic("kept");
+        for n in 0..4 * MIN_TOPICS_TO_PRUNE {
+            marks.watch_topic(&n.to_string());
         }
-        assert!(marks.topics.lock().by_topic.len() <= 2 * FIRST_SWEEP);
-        marks.touch(["kept"], |_| 1);
+        assert!(marks.topics.lock().by_topic.len() <= 2 * MIN_TOPICS_TO_PRUNE);
+        marks.notify_topics(["kept"], |_| 1);
         assert_eq!(*kept.borrow(), 1);
     }
 }

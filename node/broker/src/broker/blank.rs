@@ -21,7 +21,7 @@ use crate::{
 
 impl Broker {
     /// Returns the replica, for the oracles of the simulation.
-    pub fn inspect(&self) -> Option<Arc<crate::Replica>> {
+    pub fn inspect_replica(&self) -> Option<Arc<crate::Replica>> {
         self.replica()
     }
 
@@ -49,7 +49,7 @@ impl Broker {
             expected_cluster: None,
             first_log_format: 1,
             pinned_log_format: None,
-            timings: Timings::of(NetworkKind::Lan),
+            timings: Timings::for_network(NetworkKind::Lan),
             own: Member {
                 name: "n1".into(),
                 host: "127.0.0.1".into(),
@@ -66,7 +66,7 @@ impl Broker {
             index_dir: root.join("index"),
             state_limits: StateLimits::default(),
             lamport: Arc::new(lamport.expect("an empty disk")),
-            clock: ClusterClock::alone(Arc::new(SystemClock::new())),
+            clock: ClusterClock::standalone(Arc::new(SystemClock::new())),
             run_seed: 1,
         });
         broker.source = source.unwrap_or(broker.source);

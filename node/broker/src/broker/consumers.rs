@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
-pub use wiber_state::Grant;
+pub use wiber_state::DeliveryGrant;
 use wiber_state::{Consumer, Key};
 
 pub use self::{
@@ -54,7 +54,7 @@ impl Consumers {
             .filter(|served| served.is_local && served.exists())
     }
 
-    fn has_room_for_local(&self) -> bool {
+    fn is_below_local_limit(&self) -> bool {
         let all = self.served.lock();
         all.len() < MAX_LOCAL || all.values().filter(|served| served.is_local).count() < MAX_LOCAL
     }
@@ -70,9 +70,9 @@ impl Consumers {
 
     /// Returns how far this node has searched the stream for the consumer `name`. The search found no new message below
     /// the returned offset. Returns 0 if the position is unknown.
-    pub(crate) fn searched(&self, stream: &str, name: &str) -> u64 {
+    pub(crate) fn searched_offset(&self, stream: &str, name: &str) -> u64 {
         self.get(stream, name)
-            .and_then(|served| served.searched())
+            .and_then(|served| served.searched_offset())
             .unwrap_or(0)
     }
 
@@ -92,12 +92,12 @@ impl Broker {
             None => {}
         }
         let replica = self.replica()?;
-        let id = replica.state.read().consumers.nats(stream, name)?.id;
+        let id = replica.state.read().consumers.nats_consumer(stream, name)?.id;
         self.serve_consumer(&replica, Key::nats(stream, name), id, None)
     }
 
     /// Creates a local consumer, which lives only in this node's memory and is not replicated.
-    pub(crate) fn define_local(
+    pub(crate) fn create_local_consumer(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
         (stream, name): (&str, &str),
@@ -114,7 +114,7 @@ impl Broker {
             .get(stream)
             .ok_or(ApiError::NO_STREAM)?
             .id;
-        if !self.consumers.has_room_for_local() {
+        if !self.consumers.is_below_local_limit() {
             return Err(ApiError::TOO_MANY_CONSUMERS);
         }
         let local = Consumer::new(id, self.stamper.moment().corrected_us, definition.into(), start);

@@ -41,9 +41,11 @@ impl wiber_storage::Observer for FlushObserver {
             && bytes > 0
         {
             let first = before.map_or(0, |before| before + 1);
-            local.trace.entries(EventKind::Flush, 0, first..=index, |_| {});
+            local
+                .trace
+                .record_entries_event(EventKind::Flush, 0, first..=index, |_| {});
         }
-        self.board.touch();
+        self.board.notify_changed();
     }
 
     fn disk_space_changed(&self, has_disk_space: bool) {
@@ -53,7 +55,7 @@ impl wiber_storage::Observer for FlushObserver {
             tracing::error!(target: "storage", "the disk is full: rejecting messages until space is available; reads continue");
         }
         self.disk_space.send_replace(has_disk_space);
-        self.board.touch();
+        self.board.notify_changed();
     }
 
     fn failed(&self, error: &str) {

@@ -26,7 +26,7 @@ use wiber_protocol::{
 use wiber_state::{Key, Kind, State};
 use wiber_telemetry::audit::Entry;
 
-pub(crate) use self::joining::Joined;
+pub(crate) use self::joining::JoinedMember;
 pub use self::joining::Joining;
 use super::{Broker, Route};
 use crate::{
@@ -36,9 +36,9 @@ use crate::{
     write::{PublishResult, purpose},
 };
 
-/// Maximum number of changes that `commit_posts` commits at once. `POST_PAUSE` is the pause after a failed commit.
-const POSTS_AT_ONCE: usize = 256;
-const POST_PAUSE: Duration = Duration::from_millis(50);
+/// Maximum number of changes that `commit_posts` commits at once. `POST_RETRY_PAUSE` is the pause after a failed commit.
+const MAX_POSTS_PER_COMMIT: usize = 256;
+const POST_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 fn exists(state: &State, key: &Key) -> bool {
     state.consumers.get(key).is_some()
@@ -62,7 +62,7 @@ fn has_settings(replica: &Replica, key: &Key, changes: &GroupChanges) -> Option<
 }
 
 fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
-    let outcomes = GroupRefusal::unless_committed(result)?;
+    let outcomes = GroupRefusal::committed_outcomes(result)?;
     outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
@@ -70,7 +70,7 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
 /// connection. If the connection is revoked during a request that takes several commits, the remaining commits have no
 /// effect.
 #[derive(Clone, Copy)]
-pub(crate) struct Requests<'a> {
+pub(crate) struct GroupRequests<'a> {
     broker: &'a Broker,
     sender: Option<Sender>,
     worker: Option<&'a Mutex<Option<Arc<WorkerInfo>>>>,
@@ -81,7 +81,7 @@ impl Broker {
     /// number of members. That lets a client recognise the leader's list, which is the most up to date.
     pub(crate) async fn group_lines(&self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
         let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
-        self.adjusted_lines(
+        self.adjusted_group_lines(
             replica,
             pattern.map_or("", Pattern::prefix),
             is_requested,
@@ -90,7 +90,7 @@ impl Broker {
         .await
     }
 
-    pub(super) async fn adjusted_lines(
+    pub(super) async fn adjusted_group_lines(
         &self,
         replica: &Replica,
         prefix: &str,
@@ -100,8 +100,10 @@ impl Broker {
         let leads = matches!(replica.leader(), Leader::Own { .. });
         let adjust = |line: &mut GroupLine, key: &Key, state: &State| {
             line.members = (leads && key.kind == Kind::Group).then(|| match state.consumers.get(key) {
-                Some(group) => group.workers(state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms))),
-                None => self.coordinators.members(&key.topic, &key.name) as u64,
+                Some(group) => {
+                    group.worker_count(state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms)))
+                }
+                None => self.coordinators.member_count(&key.topic, &key.name) as u64,
             });
             adjust(line, key, state);
         };
@@ -129,8 +131,8 @@ impl Broker {
     }
 
     /// Returns a handle for the group requests of the client on the connection `sender`.
-    pub(crate) fn requests(&self, sender: Option<Sender>) -> Requests<'_> {
-        Requests {
+    pub(crate) fn group_requests(&self, sender: Option<Sender>) -> GroupRequests<'_> {
+        GroupRequests {
             broker: self,
             sender,
             worker: None,
@@ -140,31 +142,31 @@ impl Broker {
     /// Commits *posts*: queued changes that no client waits for, such as a member's leave. A failed commit is retried,
     /// because repeating a post is harmless.
     pub(super) async fn commit_posts(&self) -> Infallible {
-        let replica: Arc<Replica> = self.loaded().await;
+        let replica: Arc<Replica> = self.await_replica().await;
         loop {
-            let posts = replica.local_members.next_posts(POSTS_AT_ONCE).await;
+            let posts = replica.local_members.next_posts(MAX_POSTS_PER_COMMIT).await;
             let records = posts
                 .iter()
                 .map(|(key, action)| self.stamper.work_op(key, action.clone()));
             let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
             match self.commit(records.collect(), route).await {
                 PublishResult::Committed(_) | PublishResult::Forwarded(_) => {
-                    replica.local_members.committed(posts.len());
+                    replica.local_members.remove_committed(posts.len());
                 }
                 refusal => {
                     if refusal == PublishResult::NoRoom {
                         drop_least_urgent(&replica, &posts);
                     }
-                    sleep(POST_PAUSE).await;
+                    sleep(POST_RETRY_PAUSE).await;
                 }
             }
         }
     }
 }
 
-impl<'a> Requests<'a> {
+impl<'a> GroupRequests<'a> {
     /// Makes this handle include the worker's description whenever it joins a queue or pulls from one.
-    pub(crate) fn of_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
+    pub(crate) fn with_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
         Self {
             worker: Some(worker),
             ..self
@@ -192,7 +194,7 @@ impl<'a> Requests<'a> {
         if let Some(config) = config().filter(|_| changes == GroupChanges::default()) {
             return Ok(config);
         }
-        let start = start_of_new(replica, key, start, own).await?;
+        let start = new_group_start_offset(replica, key, start, own).await?;
         let outcome = self
             .change_group(key, WorkAction::Define { start, changes })
             .await?;
@@ -223,7 +225,7 @@ impl<'a> Requests<'a> {
         corrected_us: i64,
     ) -> Result<u64, GroupRefusal> {
         replica.await_read_index().await?;
-        let next_offset = replica.first_since(&key.topic, corrected_us).await?;
+        let next_offset = replica.first_offset_since(&key.topic, corrected_us).await?;
         let op = GroupOp {
             group: key.name.to_string(),
             action: GroupAction::Seek { next_offset },
@@ -245,7 +247,7 @@ impl<'a> Requests<'a> {
         key: &Key,
         action: WorkAction,
     ) -> Result<WorkOutcome, GroupRefusal> {
-        effect(self.commit_one(self.work_op(key, action)).await?)
+        require_effect(self.commit_one(self.work_op(key, action)).await?)
     }
 
     fn work_op(&self, key: &Key, action: WorkAction) -> Record {
@@ -272,7 +274,8 @@ impl<'a> Requests<'a> {
 /// others can be committed. A member's request to leave its group is never dropped.
 fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
     let state = replica.state.read();
-    let purpose = |key: &Key, action: &WorkAction| purpose::of_work(&state, &key.topic, action);
+    let purpose =
+        |key: &Key, action: &WorkAction| purpose::purpose_of_group_change(&state, &key.topic, action);
     let purposes = refused.iter().map(|(key, action)| purpose(key, action));
     let least = purposes.min().flatten();
     replica
@@ -280,7 +283,7 @@ fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
         .retain(|key, action| matches!(action, WorkAction::Leave { .. }) || purpose(key, action) > least);
 }
 
-fn effect(outcome: PublishOutcome) -> Result<WorkOutcome, GroupRefusal> {
+fn require_effect(outcome: PublishOutcome) -> Result<WorkOutcome, GroupRefusal> {
     match outcome {
         PublishOutcome::Work(done @ (WorkOutcome::Done(_) | WorkOutcome::Created | WorkOutcome::Full(_))) => {
             Ok(done)
@@ -290,7 +293,7 @@ fn effect(outcome: PublishOutcome) -> Result<WorkOutcome, GroupRefusal> {
 }
 
 /// Returns the first offset of a new group, or `None` if the group exists.
-async fn start_of_new(
+async fn new_group_start_offset(
     replica: &Replica,
     key: &Key,
     start: SubscribeStart,

@@ -16,7 +16,7 @@ use crate::{
             awaited, bootstrap::bootstrap, changes, discovery::Discovery, moves,
             other_clusters::OtherClusters, rejoin,
         },
-        repair::{self, files::Files, scrubber},
+        repair::{self, files::FileRepairer, scrubber},
         time,
         time::Clocks,
     },
@@ -47,10 +47,14 @@ impl Broker {
         stop: &'a CancellationToken,
         ended: &'a CancellationToken,
     ) -> BoxFuture<'a, anyhow::Result<()>> {
-        Box::pin(self.live_until(stop, ended))
+        Box::pin(self.run_until_stopped(stop, ended))
     }
 
-    async fn live_until(&self, stop: &CancellationToken, ended: &CancellationToken) -> anyhow::Result<()> {
+    async fn run_until_stopped(
+        &self,
+        stop: &CancellationToken,
+        ended: &CancellationToken,
+    ) -> anyhow::Result<()> {
         let (fatal, mut failed) = mpsc::channel(4);
         self.start_clock_sync(ended);
         let outcome = tokio::select! {
@@ -60,12 +64,12 @@ impl Broker {
             reason = self.local.lamport.failed() => Err(anyhow::anyhow!(reason)),
             reason = self.local.rejection() => Err(anyhow::anyhow!(reason)),
             never = self.commit_posts() => match never {},
-            result = self.take_part(fatal, ended) => match result {
+            result = self.participate_in_cluster(fatal, ended) => match result {
                 Ok(never) => match never {},
                 Err(error) => Err(error),
             },
         };
-        let left = self.leave(ended, outcome.is_err()).await;
+        let left = self.shut_down(ended, outcome.is_err()).await;
         outcome.and(left)
     }
 
@@ -82,13 +86,13 @@ impl Broker {
             identity: self.local.identity.clone(),
             trace: self.local.trace.clone(),
             voters: Box::new(move || board.voters()),
-            changed: Box::new(move || changed.touch()),
+            changed: Box::new(move || changed.notify_changed()),
         };
         runtime::spawn(ended.clone().run_until_cancelled_owned(time::run(clocks)));
     }
 
     /// Forms or joins a cluster if this node has none, then takes part in it until an error occurs.
-    async fn take_part(
+    async fn participate_in_cluster(
         &self,
         fatal: mpsc::Sender<String>,
         ended: &CancellationToken,
@@ -106,8 +110,8 @@ impl Broker {
             refused: self.refused.clone(),
         };
         let board = self.board.clone();
-        let was_blank = self.local.identity.formed().is_none();
-        discovery.run(move || board.touch()).await?;
+        let was_blank = self.local.identity.formed_cluster().is_none();
+        discovery.run(move || board.notify_changed()).await?;
         if was_blank {
             self.report_founding();
         }
@@ -123,7 +127,7 @@ impl Broker {
         let formed = self
             .local
             .identity
-            .formed()
+            .formed_cluster()
             .expect("discovery ends only when the node has a cluster");
         bootstrap(&replica, &self.local.member, formed).await?;
         rejoin::run(&replica, &discovery).await
@@ -132,7 +136,10 @@ impl Broker {
     /// Logs a warning if this node has just founded a new, empty cluster. That may be an accident, because a missing
     /// data volume looks the same as a first start.
     fn report_founding(&self) {
-        let (own, formed) = (self.local.identity.raft_id(), self.local.identity.formed());
+        let (own, formed) = (
+            self.local.identity.raft_id(),
+            self.local.identity.formed_cluster(),
+        );
         let Some(formed) = formed.filter(|formed| formed.founding.members.contains_key(&own)) else {
             return;
         };
@@ -151,7 +158,7 @@ impl Broker {
         let (replica, names) = (|| replica.clone(), || self.names.clone());
         let disk_space = self.disk_space.subscribe();
         let counters = self.local.counters.clone();
-        runtime::spawn(changes::end(replica()));
+        runtime::spawn(changes::complete_unfinished_changes(replica()));
         spawn_until(ended, awaited::run(replica(), self.local.identity.clone()));
         spawn_until(ended, moves::run(replica(), self.local.member.clone()));
         spawn_until(ended, self.other_clusters(&replica()).run());
@@ -160,7 +167,7 @@ impl Broker {
             ended,
             repair::run(replica(), self.board.repairs.clone(), names(), fatal.clone()),
         );
-        let files = Arc::new(Files {
+        let files = Arc::new(FileRepairer {
             replica: replica(),
             local: self.local.clone(),
             kept: self.kept_files.clone(),
@@ -180,14 +187,14 @@ impl Broker {
                 self.disk_calls.clone(),
             ),
         );
-        spawn_until(ended, hung_disk::give_way(replica(), names()));
+        spawn_until(ended, hung_disk::step_aside_while_hung(replica(), names()));
         spawn_until(ended, slowness::run(replica()));
         spawn_until(ended, full_disk::run(replica(), names(), disk_space));
         runtime::spawn(failover::run(replica(), names(), counters));
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
         spawn_until(ended, crate::upkeep::agreement::run(replica()));
-        spawn_until(ended, retention::propose(replica()));
+        spawn_until(ended, retention::run_retention(replica()));
         spawn_until(ended, crate::upkeep::disk_space::run(replica()));
         spawn_until(ended, crate::upkeep::log_format::run(replica()));
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));
@@ -223,7 +230,7 @@ impl Broker {
 
     /// Shuts the node down: transfers leadership, stops the Raft engine, flushes and closes the log, and closes the
     /// links. Fails if the disk hangs.
-    async fn leave(&self, ended: &CancellationToken, has_failed: bool) -> anyhow::Result<()> {
+    async fn shut_down(&self, ended: &CancellationToken, has_failed: bool) -> anyhow::Result<()> {
         let _stops_links = self.stop_links.clone().drop_guard();
         if let Some(replica) = self.replica.get() {
             let longest = replica.timings.handover;

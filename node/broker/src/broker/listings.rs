@@ -17,15 +17,15 @@ use wiber_protocol::{
 use wiber_state::{Consumer, Key, State, Topic};
 
 use super::Broker;
-use crate::{platform::pauses::share_thread, read::topics::NAMES_PER_LOCK, replica::Replica};
+use crate::{platform::pauses::yield_if_slice_used, read::topics::NAMES_PER_LOCK, replica::Replica};
 
 /// Maximum number of records that a report reads to get their publish times. The report omits the times of any further
 /// records.
-const MAX_TIMES: usize = 16;
+const MAX_PUBLISH_TIME_READS: usize = 16;
 
 fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
     line.dead_letters = match state.consumers.get(key) {
-        Some(consumer) => consumer.open_letters(key, &state.topics),
+        Some(consumer) => consumer.open_letter_count(key, &state.topics),
         None => line
             .dead_letters
             .min(state.topics.get(&key.dead_topic()).map_or(0, Topic::records)),
@@ -34,7 +34,7 @@ fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
 
 impl Broker {
     /// Returns a summary of each group of `topic`, or of all topics. The callback `adjust` can modify each `GroupLine`.
-    async fn summaries(
+    async fn group_summaries(
         &self,
         replica: &Replica,
         topic: Option<&str>,
@@ -50,14 +50,16 @@ impl Broker {
                 // If a group has sleeping jobs and its progress is not computed yet, send a default `progress` instead
                 // of none. Without the field, clients would fall back to the group's lag, which wrongly counts sleeping
                 // jobs as waiting.
-                progress: findings
-                    .progress(line)
-                    .or_else(|| consumer.filter(|of| of.sleeping() > 0).map(|_| Box::default())),
+                progress: findings.progress(line).or_else(|| {
+                    consumer
+                        .filter(|of| of.sleeping_count() > 0)
+                        .map(|_| Box::default())
+                }),
                 line: line.clone(),
             });
         };
         let is_requested = |name: &str| topic.is_none_or(|topic| name == topic);
-        self.adjusted_lines(replica, topic.unwrap_or_default(), is_requested, summarise)
+        self.adjusted_group_lines(replica, topic.unwrap_or_default(), is_requested, summarise)
             .await;
         summaries.into_inner()
     }
@@ -66,18 +68,18 @@ impl Broker {
     pub(crate) async fn group_list(&self, replica: &Replica, filter: &str) -> GroupList {
         let mut list = GroupList::default();
         let rank = |group: &ListedGroup| group.summary.progress().rank();
-        for summary in self.summaries(replica, None, count_open_letters).await {
+        for summary in self.group_summaries(replica, None, count_open_letters).await {
             let (parked_keys, deferred_until_ms) = {
                 let (state, key) = (
                     replica.state.read(),
-                    Key::listed(summary.topic.as_str(), &summary.group),
+                    Key::from_listed_name(summary.topic.as_str(), &summary.group),
                 );
                 let parked_keys = state.consumers.get(&key).map_or(0, Consumer::parked_count);
                 (parked_keys, replica.deferred_until_ms(&state, &key))
             };
             let group = ListedGroup {
                 parked_keys,
-                records_per_s: replica.rates.of([summary.topic.as_str()])[0].records_per_s,
+                records_per_s: replica.rates.rates_of([summary.topic.as_str()])[0].records_per_s,
                 summary,
             };
             list.count += 1;
@@ -100,7 +102,7 @@ impl Broker {
                 );
                 list.groups.truncate(MAX_REPORTED_GROUPS);
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         list
     }
@@ -122,7 +124,7 @@ impl Broker {
                 QueueRow::new(queue, findings.progress(&line).map(|known| *known)),
                 query,
             );
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         list.finish(query);
         list
@@ -130,9 +132,9 @@ impl Broker {
 
     /// Ranks and searches all topics.
     pub(crate) async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
-        let groups = self.summaries(replica, None, count_open_letters).await;
+        let groups = self.group_summaries(replica, None, count_open_letters).await;
         let (mut scan, mut after) = (Scan::new(query, groups), None);
-        while let Some(last) = scan_some(replica, &mut scan, after.as_deref()) {
+        while let Some(last) = scan_next_topics(replica, &mut scan, after.as_deref()) {
             after = Some(last);
             tokio::task::yield_now().await;
         }
@@ -149,7 +151,7 @@ impl Broker {
         topic: &str,
         group: Option<&str>,
     ) -> TopicGroups {
-        let mut lines = self.summaries(replica, Some(topic), |_, _, _| {}).await;
+        let mut lines = self.group_summaries(replica, Some(topic), |_, _, _| {}).await;
         let group_count = lines.len() as u64;
         lines.retain(|line| group.is_none_or(|name| name == line.group));
         keep_most_lagging(&mut lines);
@@ -179,14 +181,14 @@ impl Broker {
             is_detailed: true,
             log_start_offset,
             high_watermark,
-            records_per_s: replica.rates.of([topic])[0].records_per_s,
+            records_per_s: replica.rates.rates_of([topic])[0].records_per_s,
             delayed: replica.state.read().delayed.count_in(topic),
             nats_subjects,
             times: Vec::new(),
             group_count,
             groups,
         };
-        for offset in dated_offsets(&report) {
+        for offset in publish_time_offsets(&report) {
             // If the record at `offset` is deleted, `fetch` returns the next record instead. That record's time is
             // useful only if `offset` is a group's position, because the record is then the group's oldest unfinished
             // one. For any other offset, report no time.
@@ -213,11 +215,11 @@ impl Broker {
 }
 
 /// Adds the next `NAMES_PER_LOCK` topics to `scan`. Returns the last topic's name, or `None` if no topics were left.
-fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<Arc<str>> {
+fn scan_next_topics(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<Arc<str>> {
     let state = replica.state.read();
     let start = after.map_or(Bound::Unbounded, Bound::Excluded);
     let topics: Vec<_> = state.topics.starting_at(start).take(NAMES_PER_LOCK).collect();
-    let rates = replica.rates.of(topics.iter().map(|&(name, _)| &**name));
+    let rates = replica.rates.rates_of(topics.iter().map(|&(name, _)| &**name));
     for (&(name, topic), rate) in topics.iter().zip(rates).filter(|((_, topic), _)| topic.exists()) {
         let facts = TopicFacts {
             name,
@@ -234,7 +236,7 @@ fn scan_some(replica: &Replica, scan: &mut Scan, after: Option<&str>) -> Option<
 
 /// Returns the offsets whose publish times go into [`TopicGroups::times`]. These are the topic's start, each group's
 /// position, and samples at distances of 1, 10, 100, … from the topic's end.
-fn dated_offsets(report: &TopicGroups) -> Vec<u64> {
+fn publish_time_offsets(report: &TopicGroups) -> Vec<u64> {
     if report.groups.is_empty() {
         return Vec::new();
     }
@@ -251,6 +253,6 @@ fn dated_offsets(report: &TopicGroups) -> Vec<u64> {
         .chain([start])
         .chain(open)
         .filter(|offset| (start..end).contains(offset))
-        .take(MAX_TIMES)
+        .take(MAX_PUBLISH_TIME_READS)
         .collect()
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::bail;
-use wiber_folder::data_dir::REBUILD;
+use wiber_folder::data_dir::REBUILD_ADVICE;
 use wiber_protocol::ids::ClusterId;
 use wiber_storage::{Log, LogOptions, Observer, OpenError, Recovered};
 
@@ -39,7 +39,9 @@ impl Broker {
         };
         let (log, recovered) = self.open_repaired(&at_start, &observer, cluster_id).await?;
         let (dir, disk, checked) = (self.index_dir.clone(), self.machine.disk.clone(), log.clone());
-        let Some(text) = runtime::blocking(move || index::lost_cut(&dir, &*disk, &checked)).await? else {
+        let Some(text) =
+            runtime::blocking(move || index::check_snapshot_lost(&dir, &*disk, &checked)).await?
+        else {
             return Ok((log, recovered));
         };
         at_start
@@ -73,7 +75,7 @@ impl Broker {
                     at_start.repair(*damage, &text).await?;
                     repaired = Some(text);
                 }
-                OpenError::Damaged { .. } => bail!("{text}; {REBUILD}"),
+                OpenError::Damaged { .. } => bail!("{text}; {REBUILD_ADVICE}"),
                 OpenError::Missing { .. } => bail!(
                     "{text}, and this data folder belongs to a member of cluster {cluster_id}: its votes are lost with the log. \
                      Restore the log, or start the node with --rebuild to rejoin as a new member"

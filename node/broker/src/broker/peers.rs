@@ -21,7 +21,7 @@ use crate::{cluster::peer::server::serve_connection, platform::transport::Connec
 const MAGIC: &[u8] = b"NATS";
 
 /// The result of serving another node's connection.
-pub enum Peer {
+pub enum PeerOutcome {
     /// The connection has ended, for this reason.
     Ended(String),
     /// The member with this id has opened a side connection.
@@ -33,24 +33,24 @@ impl Broker {
     /// to the caller.
     ///
     /// As in [`Self::live`], the future is boxed so that the simulator's crate need not compile it again.
-    pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, Peer> {
+    pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, PeerOutcome> {
         let (server, mut connection) = (self.server.clone(), self.with_faults(connection));
         Box::pin(async move {
             let Some(first) = connection.frames_in.next().await else {
-                return Peer::Ended("the peer closed the connection".to_owned());
+                return PeerOutcome::Ended("the peer closed the connection".to_owned());
             };
             if let Ok(first) = &first
-                && let Some(sender) = sender(first)
+                && let Some(sender) = side_connection_sender(first)
             {
                 return match server.local.identity.ids() {
-                    (Some(cluster), own) if first.starts_with(&opening(cluster, own)) => {
-                        Peer::Side(sender, connection)
+                    (Some(cluster), own) if first.starts_with(&side_connection_prefix(cluster, own)) => {
+                        PeerOutcome::Side(sender, connection)
                     }
-                    _ => Peer::Ended("the connection is for another cluster or node".to_owned()),
+                    _ => PeerOutcome::Ended("the connection is for another cluster or node".to_owned()),
                 };
             }
             connection.frames_in = Box::pin(futures_util::stream::iter([first]).chain(connection.frames_in));
-            Peer::Ended(serve_connection(connection, server).await)
+            PeerOutcome::Ended(serve_connection(connection, server).await)
         })
     }
 
@@ -59,15 +59,15 @@ impl Broker {
             return connection;
         };
         let names = self.names.clone();
-        faults.accepted(connection, move |bytes| {
-            if let Some(sender) = sender(bytes) {
-                return Some(names.of(sender));
+        faults.wrap_accepted(connection, move |bytes| {
+            if let Some(sender) = side_connection_sender(bytes) {
+                return Some(names.name_of(sender));
             }
             // Ignore an invalid frame here, because the server reports it.
             let frame = Frame::decode(bytes.clone()).ok()?;
             Some(match frame.body {
                 Body::Request(Request::Hello(hello)) => hello.member.name,
-                _ => names.of(frame.header.from),
+                _ => names.name_of(frame.header.from),
             })
         })
     }
@@ -76,14 +76,15 @@ impl Broker {
     /// connections.
     pub(crate) async fn connect_side(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
         let connected = self.links.get(member).and_then(|link| link.connected());
-        let connected =
-            connected.filter(|connected| connected.frames() >= NATS_FRAMES && self.serving().is_ok());
+        let connected = connected.filter(|connected| {
+            connected.max_frame_version() >= NATS_FRAMES && self.serving_replica().is_ok()
+        });
         let (Some(connected), (Some(cluster), own)) = (connected, self.local.identity.ids()) else {
             return Ok(None);
         };
         let connecting = self.machine.transport.connect(&connected.address);
         let mut connection = timeout(self.local.timings.connect, connecting).await??;
-        let mut first = opening(cluster, id);
+        let mut first = side_connection_prefix(cluster, id);
         first.put_u64_le(own.0);
         connection.frames_out.send(first.freeze()).await?;
         Ok(Some(connection))
@@ -95,13 +96,13 @@ impl Broker {
 }
 
 /// Returns the sender if `frame`, the first of a connection, opens a side connection.
-fn sender(frame: &[u8]) -> Option<RaftId> {
+fn side_connection_sender(frame: &[u8]) -> Option<RaftId> {
     let id = frame.strip_prefix(MAGIC)?.last_chunk()?;
     Some(RaftId(u64::from_le_bytes(*id)))
 }
 
 /// Builds the start of a side connection's first frame. The sender appends its own id.
-fn opening(cluster: ClusterId, target: RaftId) -> BytesMut {
+fn side_connection_prefix(cluster: ClusterId, target: RaftId) -> BytesMut {
     let mut frame = BytesMut::from(MAGIC);
     frame.put_u128_le(cluster.0);
     frame.put_u64_le(target.0);

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wiber_folder::{
-    identity::{Identity, member},
-    repair::KeptFiles,
+    identity::{Identity, member_from_spec},
+    repair::RepairableFiles,
 };
 use wiber_protocol::{
     config::{ClusterConfig, FileSummary},
@@ -24,12 +24,12 @@ use wiber_storage::LogOptions;
 
 use super::Broker;
 use crate::{
-    agreement::Agreement,
+    agreement::ConfigAgreement,
     budget::{input::MemoryBudget, output::OutputBudget},
     clock::{ClusterClock, Lamport},
     cluster::{
         membership::{
-            joining::{CurrentJoin, Joining},
+            joining::{CurrentJoin, JoinHandler},
             operator::{CurrentRequest, Operator},
         },
         peer::{handlers::Handlers, server::Server},
@@ -40,7 +40,7 @@ use crate::{
     replica::ReplicaCell,
     report::status::StatusBoard,
     rpc::{
-        addresses::Addresses, inbound::Inbound, links::Links, local_node::LocalNode, names::Names,
+        addresses::Addresses, inbound::InboundConnections, links::Links, local_node::LocalNode, names::Names,
         peer_formats::PeerFormats, shared_identity::SharedIdentity,
     },
     timings::Timings,
@@ -87,9 +87,9 @@ pub struct Start {
 impl Broker {
     pub fn new(mut start: Start) -> Self {
         let disk_calls = DiskCalls::default();
-        start.machine.disk = disk_calls.of(start.machine.disk.clone());
-        let (clock, local) = (start.clock.clone(), local(&start));
-        let configured: Vec<Member> = start.config.nodes.iter().map(member).collect();
+        start.machine.disk = disk_calls.wrap_disk(start.machine.disk.clone());
+        let (clock, local) = (start.clock.clone(), build_local_node(&start));
+        let configured: Vec<Member> = start.config.nodes.iter().map(member_from_spec).collect();
         let stop_links = CancellationToken::new();
         let links = Arc::new(Links::new(
             local.clone(),
@@ -134,8 +134,8 @@ impl Broker {
             disk: start.machine.disk.clone(),
         };
         Self {
-            server: server(&configured, &local, &links, &operator, closed_log),
-            kept_files: Arc::new(KeptFiles::new(start.machine.atomic_files())),
+            server: build_peer_server(&configured, &local, &links, &operator, closed_log),
+            kept_files: Arc::new(RepairableFiles::new(start.machine.atomic_files())),
             machine: start.machine,
             log_dir: start.log_dir,
             log_options: start.log_options,
@@ -174,7 +174,7 @@ impl Broker {
     }
 }
 
-fn local(start: &Start) -> Arc<LocalNode> {
+fn build_local_node(start: &Start) -> Arc<LocalNode> {
     let clock = &start.clock;
     let identity = SharedIdentity::new(
         start.identity.clone(),
@@ -195,7 +195,7 @@ fn local(start: &Start) -> Arc<LocalNode> {
         identity,
         max_format: MaxFormat::own(start.pinned_log_format),
         peer_formats: PeerFormats::default(),
-        agreement: Agreement::new(start.file.clone(), start.identity.continued_log.is_some()),
+        agreement: ConfigAgreement::new(start.file.clone(), start.identity.continued_log.is_some()),
         clock: clock.clock().clone(),
         cluster_clock: clock.clone(),
         lamport: start.lamport.clone(),
@@ -209,7 +209,7 @@ fn local(start: &Start) -> Arc<LocalNode> {
 fn known_names(local: &LocalNode) -> Arc<Names> {
     let names = Arc::new(Names::default());
     names.learn(local.identity.raft_id(), &local.member.name);
-    if let Some(formed) = local.identity.formed() {
+    if let Some(formed) = local.identity.formed_cluster() {
         names.learn_all(&formed.founding);
     }
     names
@@ -218,13 +218,13 @@ fn known_names(local: &LocalNode) -> Arc<Names> {
 /// Returns the state of cluster formation that `/status` shows until the first round of probing the other nodes has
 /// ended.
 fn first_formation(local: &LocalNode) -> Formation {
-    match local.identity.formed() {
+    match local.identity.formed_cluster() {
         Some(_) => Formation::Formed,
         None => Formation::Waiting { missing: Vec::new() },
     }
 }
 
-fn server(
+fn build_peer_server(
     configured: &[Member],
     local: &Arc<LocalNode>,
     links: &Arc<Links>,
@@ -232,7 +232,7 @@ fn server(
     closed_log: ClosedLog,
 ) -> Arc<Server> {
     let (names, replica) = (&operator.names, &operator.replica);
-    let joining = Arc::new(Joining {
+    let joining = Arc::new(JoinHandler {
         identity: local.identity.clone(),
         replica: replica.clone(),
         names: names.clone(),
@@ -242,7 +242,7 @@ fn server(
     Arc::new(Server {
         local: local.clone(),
         names: names.clone(),
-        inbound: Inbound::default(),
+        inbound: InboundConnections::default(),
         replica: replica.clone(),
         handlers: Handlers {
             local: local.clone(),

@@ -30,10 +30,10 @@ use crate::{
 };
 
 /// The open log and index of a node.
-struct Files {
+struct LogAndIndex {
     store: LogStore,
     deleted: DeletedEntries,
-    opened: index::Opened,
+    opened: index::OpenedIndex,
     lost: Option<LostTail>,
     found: RecoveredLog,
     /// The index of the newest flushed entry.
@@ -43,7 +43,7 @@ struct Files {
 impl Broker {
     /// Opens the log and its index. Entries that the index does not cover yet are checked for damage right away,
     /// because the Raft engine reads them before repairs can run. The scrubber checks the older entries later.
-    async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
+    async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<LogAndIndex> {
         let (dir, disk, stamp) = (
             self.index_dir.clone(),
             self.machine.disk.clone(),
@@ -51,7 +51,7 @@ impl Broker {
         );
         let saved_end = runtime::blocking(move || index::saved_end(&dir, &*disk, stamp)).await?;
         let unchecked_below = saved_end.unwrap_or(0).saturating_sub(TAIL_ENTRIES as u64);
-        match self.open_checking(fatal.clone(), unchecked_below).await {
+        match self.open_and_verify(fatal.clone(), unchecked_below).await {
             Ok(files) if files.opened.state.next_index() < unchecked_below => {
                 runtime::blocking(move || files.store.log().close()).await?;
             }
@@ -60,15 +60,15 @@ impl Broker {
             opened => return opened,
         }
         tracing::info!(target: "storage", "checking the whole log, because the index needs older entries");
-        self.open_checking(fatal, 0).await
+        self.open_and_verify(fatal, 0).await
     }
 
     /// Opens the log and the index, and checks the log's entries from index `from` onwards. Logs a warning for a torn
     /// log tail and for each damaged index segment.
-    async fn open_checking(&self, fatal: mpsc::Sender<String>, from: u64) -> anyhow::Result<Files> {
+    async fn open_and_verify(&self, fatal: mpsc::Sender<String>, from: u64) -> anyhow::Result<LogAndIndex> {
         let identity = &self.local.identity;
         let formed = identity
-            .formed()
+            .formed_cluster()
             .expect("discovery ends only when the node has a cluster");
         let continued = identity.continued_log();
         let stamp = identity.log_stamp();
@@ -96,9 +96,9 @@ impl Broker {
             // Check the first entry for damage too, because the Raft engine reads it at startup.
             log.read(0, from, 1)?;
             if let Some(continued) = continued {
-                raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
+                raft::append_founding_entry(&log, &mut recovered, own, continued.founding_entry, &founding)?;
             } else {
-                raft::found(&log, &mut recovered, own, &founding)?;
+                raft::write_founding_entry(&log, &mut recovered, own, &founding)?;
             }
             let store = LogStore::new(log.clone(), &recovered, names, trace)?;
             // Read the file only so that `files` remembers its contents. The scrubber can then rewrite the file if it
@@ -129,7 +129,7 @@ impl Broker {
         }
         // Announce the log's flushed index. Take the maximum, because the log's writer may have reported a newer index.
         newest.send_modify(|newest| *newest = (*newest).max(store.log().flushed_index()));
-        Ok(Files {
+        Ok(LogAndIndex {
             store,
             deleted,
             opened,
@@ -142,8 +142,10 @@ impl Broker {
     fn start_backups(&self, ended: &CancellationToken) -> Arc<Backups> {
         let backups = Arc::<Backups>::default();
         let (kept, files) = (backups.clone(), self.kept_files.clone());
-        let path = self.log_dir.with_file_name(wiber_folder::backup::Times::FILE);
-        spawn_until(ended, async move { kept.keep(files, path).await });
+        let path = self
+            .log_dir
+            .with_file_name(wiber_folder::backup::BackupTimes::FILE);
+        spawn_until(ended, async move { kept.persist_times(files, path).await });
         backups
     }
 
@@ -157,7 +159,9 @@ impl Broker {
     ) -> Arc<LogFormat> {
         let (local, files) = (self.local.clone(), self.kept_files.clone());
         let path = self.log_dir.with_file_name("peers.json");
-        spawn_until(ended, async move { local.peer_formats.keep(files, path).await });
+        spawn_until(ended, async move {
+            local.peer_formats.load_and_persist(files, path).await
+        });
         Arc::new(LogFormat {
             log: store.log().clone(),
             raft: raft.clone(),
@@ -176,7 +180,7 @@ impl Broker {
         fatal: mpsc::Sender<String>,
         ended: &CancellationToken,
     ) -> anyhow::Result<Arc<Replica>> {
-        let Files {
+        let LogAndIndex {
             store,
             deleted,
             opened,
@@ -184,7 +188,7 @@ impl Broker {
             found,
             flushed,
         } = self.open_files(fatal.clone()).await?;
-        lost_tail::report_unused(self.given_up_entry, lost);
+        lost_tail::warn_if_give_up_unused(self.given_up_entry, lost);
         self.local.lamport.observe(opened.state.lamport);
         let (state, index) = (Arc::new(RwLock::new(opened.state)), Arc::new(opened.index));
         let (watermarks, deliveries, local_members) =
@@ -211,13 +215,13 @@ impl Broker {
             work: machine.work.clone(),
             done: machine.done.clone(),
             flushed: flushed.clone(),
-            cut: watch::Sender::new(unpurged(&state.read(), &store)),
+            cut: watch::Sender::new(unfinished_cut_end(&state.read(), &store)),
         };
         let (cuts, outlines) = (writer.cut.subscribe(), machine.outlines.clone());
         // Start the index writer before the engine, because the engine may wait for the index writer.
         runtime::spawn(write_index(writer, fatal.clone(), ended.clone()));
-        store.note_applied(state.read().applied);
-        store.note_cut_entry(state.read().upkeep.cut_entry);
+        store.raise_commit_index(state.read().applied);
+        store.set_cut_entry(state.read().upkeep.cut_entry);
         let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
         let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
@@ -316,8 +320,8 @@ impl Broker {
                 lost_tail::run(replica.clone(), repairs, lost, self.given_up_entry),
             );
         }
-        moves::check_own(replica, &self.local.member);
-        self.other_clusters(replica).first_look().await;
+        moves::check_own_address(replica, &self.local.member);
+        self.other_clusters(replica).check_at_startup().await;
         self.replica.set(replica.clone());
         *self.formation.lock() = Formation::Formed;
     }
@@ -344,7 +348,7 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
 
 /// Returns the last entry to delete, if a cut (a deletion of the log's start) is unfinished. A cut first saves a
 /// snapshot and then deletes the entries, so a crash in between leaves it unfinished.
-fn unpurged(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
+fn unfinished_cut_end(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
         .upkeep
         .cut

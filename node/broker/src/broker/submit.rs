@@ -15,7 +15,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Command, Key};
 
-use super::{Broker, LEADER_PAUSE};
+use super::{Broker, LEADER_POLL_INTERVAL};
 use crate::{
     replica::{Replica, leader::Leader},
     timings::COMMIT_TIMEOUT,
@@ -52,14 +52,14 @@ pub(crate) enum Route {
 
 /// A handle for awaiting the result of submitted records. If the handle is dropped, records that are still queued are
 /// not stored.
-pub(crate) struct Pending {
+pub(crate) struct PendingWrite {
     result: oneshot::Receiver<PublishResult>,
     submitted_at: Instant,
     deletions: Option<Box<Deletions>>,
 }
 
 /// Lists the submitted records that cause deletions or dead letters. That work can continue over later log entries, and
-/// `Pending::result` waits for it.
+/// `PendingWrite::result` waits for it.
 struct Deletions {
     replica: Arc<Replica>,
     /// `(index in the submission, topic)` for each change of a topic or stream.
@@ -72,13 +72,13 @@ struct Deletions {
 
 impl Broker {
     /// Queues records for the leader. Records from consecutive calls keep their order.
-    pub(crate) async fn submit(&self, write: Write, route: Route) -> Pending {
+    pub(crate) async fn submit(&self, write: Write, route: Route) -> PendingWrite {
         let (mut submission, result) = Submission::new(0, write.records);
         (submission.memory, submission.is_followed) = (write.memory, write.is_followed);
         let (mut submitted_at, mut deletions) = (Instant::now(), None);
         if let Some((replica, leader)) = self.find_leader(route).await {
-            deletions = Deletions::of(&replica, &submission.records);
-            let queued = self.queue(&replica, leader, submission);
+            deletions = Deletions::from_records(&replica, &submission.records);
+            let queued = self.enqueue_submission(&replica, leader, submission);
             if write.is_patient {
                 queued.await;
                 submitted_at = Instant::now();
@@ -89,7 +89,7 @@ impl Broker {
         } else {
             submission.finish(PublishResult::NotLeader);
         }
-        Pending {
+        PendingWrite {
             result,
             submitted_at,
             deletions,
@@ -107,10 +107,10 @@ impl Broker {
 
     async fn find_leader(&self, route: Route) -> Option<(Arc<Replica>, Leader)> {
         loop {
-            let found = self.serving().ok().and_then(|replica| {
+            let found = self.serving_replica().ok().and_then(|replica| {
                 let leader = match route {
                     Route::Known | Route::Working(_) => replica.leader(),
-                    Route::Reachable(_) => replica.followed(),
+                    Route::Reachable(_) => replica.followed_leader(),
                 };
                 let is_usable = match (&leader, route) {
                     (_, Route::Known) => true,
@@ -124,14 +124,14 @@ impl Broker {
                 Route::Working(until) | Route::Reachable(until)
                     if found.is_none() && Instant::now() < until =>
                 {
-                    sleep(LEADER_PAUSE).await;
+                    sleep(LEADER_POLL_INTERVAL).await;
                 }
                 _ => return found,
             }
         }
     }
 
-    async fn queue(&self, replica: &Replica, leader: Leader, submission: Submission) {
+    async fn enqueue_submission(&self, replica: &Replica, leader: Leader, submission: Submission) {
         match leader {
             Leader::Own { term } => {
                 let has_coordinators = replica.log_format.current() < 3;
@@ -140,7 +140,10 @@ impl Broker {
                 } else {
                     BTreeMap::new()
                 };
-                replica.publisher.lead(Submission { term, ..submission }).await;
+                replica
+                    .publisher
+                    .submit_as_leader(Submission { term, ..submission })
+                    .await;
                 for ((topic, group), offsets) in acks {
                     self.coordinators.expect_acks(term, (&topic, &group), offsets);
                 }
@@ -161,7 +164,7 @@ impl Broker {
     }
 }
 
-impl Pending {
+impl PendingWrite {
     /// Waits until the records are committed, and until any deletions and dead letters that they cause are complete.
     /// Returns `(result, duration of the commit)`.
     pub(crate) async fn result(self) -> (PublishResult, Duration) {
@@ -171,21 +174,24 @@ impl Pending {
         if let PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) = &mut result
             && let Some(deletions) = self.deletions
         {
-            Box::pin(deletions.await_end(outcomes)).await;
+            Box::pin(deletions.await_completion(outcomes)).await;
         }
         (result, elapsed)
     }
 }
 
 impl Deletions {
-    fn of(replica: &Arc<Replica>, records: &[Record]) -> Option<Box<Self>> {
+    fn from_records(replica: &Arc<Replica>, records: &[Record]) -> Option<Box<Self>> {
         let (mut changes, mut rollups, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
         for (at, record) in records.iter().enumerate() {
             let message = record.extras().stream_message.as_ref();
-            match Command::of(record) {
+            match Command::classify(record) {
                 Command::Stream(StreamOp::Consumer(..)) => {}
                 Command::Work(op) if let Some((receipt, Verdict::Reject { .. })) = op.answer() => {
-                    rejected.push((Key::listed(record.topic.clone(), &op.group), receipt.offset));
+                    rejected.push((
+                        Key::from_listed_name(record.topic.clone(), &op.group),
+                        receipt.offset,
+                    ));
                 }
                 Command::Stream(_) | Command::Topic(_) => changes.push((at, record.topic.clone())),
                 _ if message.is_some_and(|message| message.rollup.is_some()) => {
@@ -205,7 +211,7 @@ impl Deletions {
         })
     }
 
-    async fn await_end(&self, outcomes: &mut [PublishOutcome]) {
+    async fn await_completion(&self, outcomes: &mut [PublishOutcome]) {
         for (at, topic) in &self.changes {
             outcomes[*at] = self.replica.await_sweep(topic, outcomes[*at]).await;
         }

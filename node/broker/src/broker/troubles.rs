@@ -16,21 +16,21 @@ use super::Broker;
 use crate::{
     observe::{
         progress::GroupSample,
-        troubles::{Losses, Sample, Watch},
+        troubles::{Losses, Sample, TroubleDetector},
     },
-    platform::{pauses::share_thread, runtime},
+    platform::{pauses::yield_if_slice_used, runtime},
     replica::{Replica, leader::Leader},
 };
 
 /// The shortest and the longest pause between two checks of all groups. An idle node uses the longest pause.
-const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
+const PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// After each round of sampling, the task pauses this many times as long as the round took, which limits its CPU use.
 /// `PAUSES` gives the shortest and longest pause.
 const PAUSE_FACTOR: u32 = 100;
-/// In one round, the leader reads at most `MOST_READS` records to learn their publish times, and stops after
-/// `READ_TIME`.
-const MOST_READS: usize = 128;
-const READ_TIME: Duration = Duration::from_millis(20);
+/// In one round, the leader reads at most `MAX_READS_PER_ROUND` records to learn their publish times, and stops after
+/// `READ_TIME_BUDGET`.
+const MAX_READS_PER_ROUND: usize = 128;
+const READ_TIME_BUDGET: Duration = Duration::from_millis(20);
 /// Each periodic check of a group looks at no more than this many of the group's lanes.
 const SAMPLED_LANES: usize = 1_000;
 
@@ -64,7 +64,7 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
     if let Some(consumer) = state.consumers.get(key) {
         let now_ms = state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms));
         let (signs, date_ms) = (
-            consumer.signs(now_ms),
+            consumer.progress_figures(now_ms),
             replica.cluster_clock.moment().corrected_us / 1_000,
         );
         (has_worked, pending) = (
@@ -83,27 +83,28 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
             })
             .map(|progress| progress.fraction.to_bits());
         facts.last_dead_ms = consumer.last_dead_letter_ms();
-        facts.has_worker = (key.kind == Kind::Group).then(|| consumer.workers(now_ms) > 0);
+        facts.has_worker = (key.kind == Kind::Group).then(|| consumer.worker_count(now_ms) > 0);
         facts.is_full = pending >= consumer.definition.max_pending;
         facts.next_attempt_in_ms = facts
             .signs
             .next_attempt_ms
             .map(|due_ms| due_ms.saturating_sub(now_ms));
         (facts.dismissed, facts.undismissed_lost) =
-            consumer.dismissed(facts.counts.lost, date_ms.cast_unsigned());
+            consumer.dismissed_warnings(facts.counts.lost, date_ms.cast_unsigned());
         facts.held_by = consumer.deferred_until_ms(now_ms).map(|_| LaneWait::Deferred);
         facts.lacks_worker_for_steps =
             facts.has_worker == Some(true) && consumer.lacks_worker_for_steps(now_ms);
-        facts.sleeping = consumer.sleeping().min(facts.counts.retrying);
+        facts.sleeping = consumer.sleeping_count().min(facts.counts.retrying);
         if facts.sleeping > 0 {
-            let (behind, oldest) = consumer.behind_sleepers(key, &state.topics, facts.counts.waiting);
+            let (behind, oldest) =
+                consumer.estimate_blocked_by_sleepers(key, &state.topics, facts.counts.waiting);
             (facts.behind_sleepers, facts.oldest) = (behind, oldest.unwrap_or(facts.oldest));
             facts.counts.retrying -= facts.sleeping;
             facts.counts.waiting -= behind;
             pending -= facts.sleeping;
         }
         if facts.counts.waiting > 0 {
-            note_limits(&mut facts, &state.lanes(key, now_ms, "", SAMPLED_LANES)?.lanes);
+            apply_lane_limits(&mut facts, &state.lanes(key, now_ms, "", SAMPLED_LANES)?.lanes);
         }
     } else {
         facts.has_worker = Some(line.members != Some(0));
@@ -121,7 +122,7 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
 
 /// Subtracts the jobs of paused lanes from the waiting count. Also notes which limit holds back the lane with the most
 /// waiting jobs.
-fn note_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
+fn apply_lane_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
     let (paused, others): (Vec<_>, Vec<_>) = lanes.iter().partition(|lane| lane.settings.paused);
     facts.in_paused_lanes = facts
         .counts
@@ -143,13 +144,18 @@ fn note_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
 
 /// Reads publish times from the log, and fills in two facts for each group: the age of the oldest job, and how long the
 /// last started job had waited. Begins at `samples[first]`, and returns the index at which the next round continues.
-async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], first: usize) -> usize {
-    let (mut reads, until) = (0, Instant::now() + READ_TIME);
+async fn read_publish_times(
+    replica: &Replica,
+    watch: &TroubleDetector,
+    samples: &mut [Sample],
+    first: usize,
+) -> usize {
+    let (mut reads, until) = (0, Instant::now() + READ_TIME_BUDGET);
     for at in (first..samples.len()).chain(0..first.min(samples.len())) {
-        if reads >= MOST_READS || Instant::now() >= until {
+        if reads >= MAX_READS_PER_ROUND || Instant::now() >= until {
             return at;
         }
-        let [wants_oldest, wants_newest] = watch.wants_times(&samples[at]);
+        let [wants_oldest, wants_newest] = watch.needed_publish_times(&samples[at]);
         let Sample { line, facts, .. } = &mut samples[at];
         let mut age = async |offset, at_ms: i64| {
             reads += 1;
@@ -170,7 +176,7 @@ async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], fi
                 .filter(|(found, _)| *found == offset)
                 .map(|(_, age_ms)| age_ms);
         }
-        share_thread().await;
+        yield_if_slice_used().await;
     }
     0
 }
@@ -178,7 +184,7 @@ async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], fi
 impl Broker {
     /// Keeps track of which groups are in trouble. Runs until the node shuts down.
     pub async fn watch_groups(self: Arc<Self>) {
-        let (replica, [shortest, longest]) = (self.loaded().await, PAUSES);
+        let (replica, [shortest, longest]) = (self.await_replica().await, PAUSE_RANGE);
         let began_ms = replica.cluster_clock.moment().corrected_us / 1_000;
         let earlier = (!replica.state.read().consumers.is_empty()).then(|| earlier_losses(&replica));
         // Catch up first, so that the dead letters in the replayed log are not reported as new.
@@ -188,17 +194,17 @@ impl Broker {
         // Jobs that were lost before this node started must not be reported as new. Normally they are already counted
         // in `earlier`. A node that started without groups counts them only now, because catching up may have brought
         // it the cluster's whole history, including old losses.
-        let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
-        let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
+        let mut watch = TroubleDetector::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
+        let (mut applied, mut first_read) = (replica.watermarks.watch_applied(), 0);
         loop {
             applied.mark_unchanged();
-            let (began, mut samples) = (Instant::now(), self.samples(&replica).await);
+            let (began, mut samples) = (Instant::now(), self.sample_all_groups(&replica).await);
             let took = began.elapsed();
             if matches!(replica.leader(), Leader::Own { .. }) {
-                first_read = read_times(&replica, &watch, &mut samples, first_read).await;
+                first_read = read_publish_times(&replica, &watch, &mut samples, first_read).await;
             }
             let read = Instant::now();
-            let compared = runtime::blocking(move || (watch.next(&samples, began), watch));
+            let compared = runtime::blocking(move || (watch.evaluate_round(&samples, began), watch));
             let Ok((findings, kept)) = compared.await else {
                 return;
             };
@@ -212,7 +218,7 @@ impl Broker {
         }
     }
 
-    async fn samples(&self, replica: &Replica) -> Vec<Sample> {
+    async fn sample_all_groups(&self, replica: &Replica) -> Vec<Sample> {
         let samples = Mutex::new(Vec::new());
         let is_out = matches!(replica.leader(), Leader::Unknown);
         let add = |line: &mut GroupLine, key: &Key, state: &State| {
@@ -221,7 +227,7 @@ impl Broker {
                 samples.lock().push(sample);
             }
         };
-        self.adjusted_lines(replica, "", |_| true, add).await;
+        self.adjusted_group_lines(replica, "", |_| true, add).await;
         samples.into_inner()
     }
 }

@@ -8,12 +8,12 @@ use super::Broker;
 use crate::upkeep::disk_space::{
     DiskMeasurement,
     forecast::{History, PERIOD},
-    warning::{judge, sentence},
+    warning::{assess_disk, warning_text},
 };
 
-const STARTING_PAUSE: Duration = Duration::from_millis(250);
+const STARTUP_MEASURE_INTERVAL: Duration = Duration::from_millis(250);
 /// While the disk keeps filling up, the warning is logged again at this interval.
-const LOG_PAUSE: Duration = Duration::from_mins(10);
+const WARNING_LOG_INTERVAL: Duration = Duration::from_mins(10);
 
 impl Broker {
     /// Keeps the disk's part of the status up to date. Runs forever.
@@ -21,7 +21,7 @@ impl Broker {
         let (mut history, mut logged_at) = (History::default(), None::<Instant>);
         loop {
             let measured = match self.measure_disk().await {
-                Ok(size) => judge(self.replica.get().as_deref(), size, &mut history).await,
+                Ok(size) => assess_disk(self.replica.get().as_deref(), size, &mut history).await,
                 Err(error) => {
                     tracing::debug!(target: "storage", "cannot measure the free space: {error}");
                     DiskMeasurement::default()
@@ -31,8 +31,8 @@ impl Broker {
                 .replica
                 .get()
                 .is_some_and(|replica| !replica.log.log().has_disk_space());
-            if let Some(warning) = sentence(&measured, is_full)
-                && logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE)
+            if let Some(warning) = warning_text(&measured, is_full)
+                && logged_at.is_none_or(|at| at.elapsed() >= WARNING_LOG_INTERVAL)
             {
                 tracing::warn!(target: "storage", "{warning}");
                 logged_at = Some(Instant::now());
@@ -41,7 +41,12 @@ impl Broker {
             // Measure often until the history has its first sample. Growth is measured from that sample, so it should
             // be taken before the first messages are written.
             let is_starting = history.is_empty() && !is_full;
-            sleep(if is_starting { STARTING_PAUSE } else { PERIOD }).await;
+            sleep(if is_starting {
+                STARTUP_MEASURE_INTERVAL
+            } else {
+                PERIOD
+            })
+            .await;
         }
     }
 }

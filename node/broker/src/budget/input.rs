@@ -46,7 +46,7 @@ impl MemoryBudget {
 
     /// Reserves `bytes` bytes for publishes. Waits until that much memory is free. Returns `None` only if the node
     /// stops.
-    pub async fn for_publishes(&self, bytes: usize) -> Option<MemoryPermit> {
+    pub async fn reserve_for_publishes(&self, bytes: usize) -> Option<MemoryPermit> {
         let units = bytes.div_ceil(UNIT_BYTES).clamp(1, PUBLISH_BYTES / UNIT_BYTES);
         let units = u32::try_from(units).ok()?;
         self.publishes.clone().acquire_many_owned(units).await.ok()
@@ -54,14 +54,14 @@ impl MemoryBudget {
 
     /// Waits for a permit to receive a large line, body or batch. `message_bytes` is the maximum size of one message.
     /// Returns `None` only if the node stops.
-    pub async fn for_large_input(&self, message_bytes: usize) -> Option<MemoryPermit> {
+    pub async fn reserve_large_input(&self, message_bytes: usize) -> Option<MemoryPermit> {
         let permits = message_bytes.div_ceil(MAX_BODY_BYTES).clamp(1, LARGE_INPUTS);
         let permits = u32::try_from(permits).ok()?;
         self.large_inputs.clone().acquire_many_owned(permits).await.ok()
     }
 
     /// Returns a counter for the memory of a subscription's order buffer.
-    pub fn for_order(&self) -> OrderPermit {
+    pub fn order_buffer_permit(&self) -> OrderPermit {
         self.orders.permit()
     }
 }

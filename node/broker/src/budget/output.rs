@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::observe::counters::{Counters, count};
+use crate::observe::counters::{Counters, increment};
 
 pub use self::account::{Account, MemoryCharge, PageReservation};
 
@@ -36,9 +36,9 @@ const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
 ///
 /// If unsent output leaves less than this, a read that waits for memory disconnects stalled clients. If it leaves
 /// enough, the shortage comes from the reservations of other reads, so the read just waits for those.
-const READS_BYTES: usize = 32 << 20;
+const READ_HEADROOM_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not read its output for this long is disconnected.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALLED_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client connection that holds unsent output in memory.
 pub trait Holder: Send + Sync {
@@ -84,7 +84,7 @@ impl OutputBudget {
 
     /// Raises the memory that each read reserves, so that a message of size `bytes` and its formatted copy both fit.
     /// The reservation never shrinks, because large messages remain in the log.
-    pub fn expect_messages(&self, bytes: usize) {
+    pub fn raise_read_reservation(&self, bytes: usize) {
         self.read_bytes.fetch_max(2 * bytes, Relaxed);
     }
 
@@ -108,7 +108,7 @@ impl OutputBudget {
     }
 
     fn wake(&self) {
-        if self.is_awaited() {
+        if self.has_waiting_readers() {
             self.released.notify_one();
         }
     }
@@ -131,19 +131,19 @@ impl OutputBudget {
         while self.bytes() > MAX_BYTES {
             let now = Instant::now();
             let slowest = self
-                .waiting()
-                .max_by_key(|(_, bytes, since)| (*since + PATIENCE <= now, *bytes));
+                .clients_with_output()
+                .max_by_key(|(_, bytes, since)| (*since + STALLED_CLIENT_TIMEOUT <= now, *bytes));
             let Some((slowest, ..)) = slowest else { return };
             self.disconnect(&*slowest);
         }
     }
 
     pub fn disconnect(&self, slow: &dyn Holder) {
-        count(&self.counters.slow_clients);
+        increment(&self.counters.slow_clients);
         slow.disconnect(&self.counters);
     }
 
-    fn is_awaited(&self) -> bool {
+    fn has_waiting_readers(&self) -> bool {
         self.turn.available_permits() == 0
     }
 
@@ -158,7 +158,7 @@ impl OutputBudget {
         if is_small {
             self.try_add(bytes, MAX_BYTES)
         } else {
-            !self.is_awaited() && self.try_add(bytes, LARGE_PAGES_BYTES)
+            !self.has_waiting_readers() && self.try_add(bytes, LARGE_PAGES_BYTES)
         }
     }
 
@@ -169,11 +169,11 @@ impl OutputBudget {
         while !self.try_add(bytes, LARGE_PAGES_BYTES) {
             let now = Instant::now();
             if now >= next_search {
-                let is_taken = self.bytes() + bytes.max(READS_BYTES) > LARGE_PAGES_BYTES;
+                let is_taken = self.bytes() + bytes.max(READ_HEADROOM_BYTES) > LARGE_PAGES_BYTES;
                 next_search = if is_taken {
                     self.disconnect_stalled(now)
                 } else {
-                    now + PATIENCE
+                    now + STALLED_CLIENT_TIMEOUT
                 };
             } else {
                 // Try again after a release of memory, and also after the timeout.
@@ -185,17 +185,17 @@ impl OutputBudget {
     /// Disconnects the client that has not read for the longest time, if it has stalled for at least `PATIENCE`.
     /// Returns the earliest time at which the next client could be disconnected.
     fn disconnect_stalled(&self, now: Instant) -> Instant {
-        match self.waiting().min_by_key(|(.., since)| *since) {
-            Some((stalled, _, since)) if since + PATIENCE <= now => {
+        match self.clients_with_output().min_by_key(|(.., since)| *since) {
+            Some((stalled, _, since)) if since + STALLED_CLIENT_TIMEOUT <= now => {
                 self.disconnect(&*stalled);
                 now
             }
-            Some((.., since)) => since.min(now) + PATIENCE,
-            None => now + PATIENCE,
+            Some((.., since)) => since.min(now) + STALLED_CLIENT_TIMEOUT,
+            None => now + STALLED_CLIENT_TIMEOUT,
         }
     }
 
-    fn waiting(&self) -> impl Iterator<Item = (Arc<dyn Holder>, usize, Instant)> {
+    fn clients_with_output(&self) -> impl Iterator<Item = (Arc<dyn Holder>, usize, Instant)> {
         let holders: Vec<_> = self.holders.lock().iter().filter_map(Weak::upgrade).collect();
         holders.into_iter().filter_map(|holder| {
             let (bytes, since) = holder.waiting()?;

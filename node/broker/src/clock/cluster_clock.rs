@@ -14,7 +14,7 @@ use wiber_state::mutant::{self, Mutant};
 use wiber_time::{
     ClockSync, US,
     clock_model::Reading,
-    clock_sync::{ClockIdentity, SYNCHRONISED_NS},
+    clock_sync::{ClockIdentity, MAX_SYNCHRONISED_BOUND_NS},
 };
 
 use crate::clock::{Clock, FalseClock};
@@ -68,7 +68,7 @@ impl ClusterClock {
     }
 
     /// Creates the clock of a node that measures no other clocks. Its cluster time is never synchronised.
-    pub fn alone(clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn standalone(clock: Arc<dyn Clock>) -> Arc<Self> {
         let own = ClockIdentity {
             name: String::new(),
             machine: 0,
@@ -111,7 +111,7 @@ impl ClusterClock {
         let bound_ns = stamp
             .bound_ns
             .map(|bound_ns| bound_ns.saturating_add(held_back_ns))
-            .filter(|bound_ns| *bound_ns <= SYNCHRONISED_NS);
+            .filter(|bound_ns| *bound_ns <= MAX_SYNCHRONISED_BOUND_NS);
         let Some(bound_ns) = bound_ns else {
             return Moment {
                 ts_us: wall_ns.div_euclid(US),
@@ -141,7 +141,7 @@ impl ClusterClock {
             clock_sync.status(&self.clock.now())
         };
         ClockStatus {
-            injected: self.injected(),
+            injected: self.injected_fault(),
             faults_allowed: self.faults_allowed.load(Relaxed) && self.false_clock.is_some(),
             ..status
         }
@@ -156,11 +156,11 @@ impl ClusterClock {
         let clock_sync = self.clock_sync.lock();
         let peer = clock_sync.peers().iter().find(|known| known.name == peer)?;
         let starved_ns = i64::try_from(starved.as_nanos()).unwrap_or(i64::MAX);
-        peer.suspicion_without(self.clock.monotonic_ns(), starved_ns)
+        peer.suspicion_excluding_pause(self.clock.monotonic_ns(), starved_ns)
     }
 
-    pub fn injected(&self) -> Option<InjectedFault> {
-        self.false_clock.as_ref()?.injected()
+    pub fn injected_fault(&self) -> Option<InjectedFault> {
+        self.false_clock.as_ref()?.injected_fault()
     }
 
     /// Injects a fault into this node's clock. `run` must be a new random number. If the fault changes the clock's
@@ -174,10 +174,10 @@ impl ClusterClock {
         fault.check().map_err(FaultError::Invalid)?;
         self.with_clock_sync(|clock_sync| {
             if false_clock.inject(fault) {
-                clock_sync.changes_rate(run);
+                clock_sync.on_rate_changed(run);
             }
         });
-        Ok(false_clock.injected().unwrap_or_default())
+        Ok(false_clock.injected_fault().unwrap_or_default())
     }
 
     /// Calls `work` with the [`ClockSync`]. Afterwards, [`Self::moment`] uses the updated clock model.
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
     use crate::clock::ManualClock;
 
-    fn own() -> ClockIdentity {
+    fn own_identity() -> ClockIdentity {
         ClockIdentity {
             name: "n1".to_owned(),
             machine: 1,
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn without_cluster_time_the_estimate_is_the_machines_clock() {
-        let clock = ClusterClock::new(Arc::new(ManualClock::new(77)), own());
+        let clock = ClusterClock::new(Arc::new(ManualClock::new(77)), own_identity());
         let moment = clock.moment();
         assert_eq!(
             (moment.ts_us, moment.corrected_us, moment.synchronised),
@@ -221,17 +221,17 @@ mod tests {
     #[test]
     fn a_single_node_is_a_majority() {
         let manual = Arc::new(ManualClock::new(1_000_000));
-        let clock = ClusterClock::new(manual.clone(), own());
+        let clock = ClusterClock::new(manual.clone(), own_identity());
         clock.with_clock_sync(|clock_sync| {
             clock_sync.set_peers(true.into(), []);
-            clock_sync.looks(&manual.now());
+            clock_sync.update_cluster_time(&manual.now());
         });
         assert!(
             !clock.moment().synchronised,
             "an earlier run may have announced another clock model"
         );
         manual.advance_us(2_000_000);
-        clock.with_clock_sync(|clock_sync| clock_sync.looks(&manual.now()));
+        clock.with_clock_sync(|clock_sync| clock_sync.update_cluster_time(&manual.now()));
         let moment = clock.moment();
         assert_eq!((moment.corrected_us, moment.synchronised), (3_000_000, true));
         assert!(moment.error_bound_us <= 2);
@@ -240,7 +240,7 @@ mod tests {
         manual.set_wall_us(0);
         manual.advance_us(1_000);
         assert!(!clock.moment().synchronised);
-        clock.with_clock_sync(|clock_sync| clock_sync.looks(&manual.now()));
+        clock.with_clock_sync(|clock_sync| clock_sync.update_cluster_time(&manual.now()));
         let moment = clock.moment();
         assert_eq!((moment.ts_us, moment.corrected_us), (1_000, 3_001_000));
         assert!(moment.synchronised);
@@ -250,8 +250,9 @@ mod tests {
     fn faults_are_refused_if_not_allowed_or_invalid() {
         let manual: Arc<dyn Clock> = Arc::new(ManualClock::new(0));
         let false_clock = Arc::new(FalseClock::new(manual));
-        let clock =
-            |allowed| ClusterClock::new(false_clock.clone(), own()).with_faults(false_clock.clone(), allowed);
+        let clock = |allowed| {
+            ClusterClock::new(false_clock.clone(), own_identity()).with_faults(false_clock.clone(), allowed)
+        };
         let fault = |skew_ms| ClockFault {
             skew_ms: Some(skew_ms),
             drift_ppm: None,

@@ -10,7 +10,7 @@ use std::sync::{
 
 use parking_lot::RwLock;
 use wiber_protocol::status::{ClockFault, InjectedFault};
-use wiber_time::drifted;
+use wiber_time::drift_offset_ns;
 
 use super::Clock;
 
@@ -36,7 +36,7 @@ struct Fault {
 
 impl Fault {
     fn drifted_at(&self, inner_ns: i64) -> i64 {
-        drifted(inner_ns - self.since_ns, self.rate_ppb)
+        drift_offset_ns(inner_ns - self.since_ns, self.rate_ppb)
     }
 
     fn monotonic_gain(&self, inner_ns: i64) -> i64 {
@@ -80,16 +80,16 @@ impl FalseClock {
     }
 
     /// Returns the skew and the drift of this clock. `None` if no fault is in effect.
-    pub fn injected(&self) -> Option<InjectedFault> {
+    pub fn injected_fault(&self) -> Option<InjectedFault> {
         if !self.is_false.load(Relaxed) {
             return None;
         }
         let fault = *self.fault.read();
         let offset_ns = fault.wall_gain(self.inner.monotonic_ns());
         (fault.skew_ns != 0 || fault.rate_ppb != 0 || offset_ns != 0).then(|| InjectedFault {
-            skew_ms: float(fault.skew_ns) / 1e6,
-            drift_ppm: float(fault.rate_ppb) / 1e3,
-            offset_ms: float(offset_ns) / 1e6,
+            skew_ms: to_f64(fault.skew_ns) / 1e6,
+            drift_ppm: to_f64(fault.rate_ppb) / 1e3,
+            offset_ms: to_f64(offset_ns) / 1e6,
         })
     }
 }
@@ -127,7 +127,7 @@ fn rounded(value: f64) -> i64 {
 }
 
 #[allow(clippy::cast_precision_loss, reason = "at most ten days of nanoseconds")]
-fn float(value: i64) -> f64 {
+fn to_f64(value: i64) -> f64 {
     value as f64
 }
 
@@ -145,7 +145,7 @@ mod tests {
         let inner = Arc::new(ManualClock::new(1_000_000));
         let clock = FalseClock::new(inner.clone());
         assert_eq!(
-            (clock.wall_us(), clock.monotonic_us(), clock.injected()),
+            (clock.wall_us(), clock.monotonic_us(), clock.injected_fault()),
             (1_000_000, 0, None)
         );
         assert!(!clock.inject(fault(Some(-40.0), None)));
@@ -153,7 +153,7 @@ mod tests {
         assert!(clock.inject(fault(None, Some(100.0))));
         inner.advance_us(10_000_000);
         assert_eq!((clock.wall_us(), clock.monotonic_us()), (10_961_000, 10_001_000));
-        let injected = clock.injected().unwrap();
+        let injected = clock.injected_fault().unwrap();
         assert!((injected.offset_ms + 39.0).abs() < 1e-6 && (injected.drift_ppm - 100.0).abs() < 1e-6);
     }
 
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(clock.monotonic_us(), 999_000);
         clock.inject(fault(Some(0.0), Some(0.0)));
         assert_eq!((clock.wall_us(), clock.monotonic_us()), (1_000_000, 999_000));
-        assert_eq!(clock.injected(), None);
+        assert_eq!(clock.injected_fault(), None);
         inner.advance_us(1);
         assert_eq!(clock.monotonic_us(), 999_001);
     }

@@ -27,20 +27,20 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
-use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD, repair::parse_correcting};
+use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD_ADVICE, repair::parse_correcting};
 
 /// The number of values that the clock reserves with one write to disk.
-pub(super) const BLOCK: u64 = 1 << 24;
+pub(super) const VALUES_PER_BLOCK: u64 = 1 << 24;
 /// A peer's value up to this limit is always accepted. At a million events a second, a clock needs 142 years to reach
 /// it. The limit is below 2^53, because some JSON readers round larger numbers.
-pub(super) const TRUSTED: u64 = 1 << 52;
-/// A peer's value above [`TRUSTED`] is accepted only if it is at most this far ahead of this node's clock. At a million
+pub(super) const MAX_TRUSTED_VALUE: u64 = 1 << 52;
+/// A peer's value above [`MAX_TRUSTED_VALUE`] is accepted only if it is at most this far ahead of this node's clock. At a million
 /// events a second, this is twelve days.
 pub(super) const MAX_LEAP: u64 = 1 << 40;
 /// A peer's value above this limit is always rejected, so that some values remain for this node's own events.
-const MAX_FOLLOWED: u64 = 1 << 62;
+const MAX_PEER_VALUE: u64 = 1 << 62;
 /// The pause before the clock retries a failed write of its ceiling (the highest value that is reserved on disk).
-const RETRY: Duration = Duration::from_secs(1);
+const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The longest time that a caller blocks its thread while the clock reserves more values on disk.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
@@ -119,7 +119,7 @@ impl Lamport {
     /// Returns the Lamport time of a new local event or of a message that is sent now.
     pub fn tick(&self) -> u64 {
         let value = self.shared.value.fetch_add(1, Relaxed) + 1;
-        self.shared.checked(value)
+        self.shared.await_reserved(value)
     }
 
     /// Returns the Lamport time at which this node receives a message that was sent at the Lamport time `seen`. The
@@ -127,7 +127,7 @@ impl Lamport {
     pub fn observe(&self, seen: u64) -> u64 {
         if !self.is_plausible(seen) {
             self.shared.refused.fetch_add(1, Relaxed);
-            return self.later_than(seen, self.tick());
+            return self.count_if_not_later(seen, self.tick());
         }
         let next = |own: u64| Some(own.max(seen) + 1);
         let own = self
@@ -135,11 +135,11 @@ impl Lamport {
             .value
             .fetch_update(Relaxed, Relaxed, next)
             .unwrap_or_else(|own| own);
-        self.later_than(seen, self.shared.checked(own.max(seen) + 1))
+        self.count_if_not_later(seen, self.shared.await_reserved(own.max(seen) + 1))
     }
 
     /// Returns `received`. Counts a violation of Lamport's rule if `received` is not later than `sent`.
-    fn later_than(&self, sent: u64, received: u64) -> u64 {
+    fn count_if_not_later(&self, sent: u64, received: u64) -> u64 {
         if received <= sent && !self.is_late() {
             self.shared.behind.fetch_add(1, Relaxed);
         }
@@ -150,7 +150,7 @@ impl Lamport {
     /// up all values of the clock.
     pub(crate) fn is_plausible(&self, seen: u64) -> bool {
         let leap = self.now().saturating_add(MAX_LEAP);
-        seen <= TRUSTED.max(leap).min(MAX_FOLLOWED)
+        seen <= MAX_TRUSTED_VALUE.max(leap).min(MAX_PEER_VALUE)
     }
 
     /// Returns the last value that the clock has returned.
@@ -162,13 +162,13 @@ impl Lamport {
     }
 
     /// Returns the number of values of peers that were rejected because they were not plausible.
-    pub fn refused(&self) -> u64 {
+    pub fn refused_count(&self) -> u64 {
         self.shared.refused.load(Relaxed)
     }
 
     /// Returns how many messages were received at a Lamport time that was not later than their sending time. This
     /// happens only after a peer's value was rejected or this clock has failed.
-    pub fn behind(&self) -> u64 {
+    pub fn violation_count(&self) -> u64 {
         self.shared.behind.load(Relaxed)
     }
 
@@ -227,7 +227,7 @@ impl Shared {
         let found = files.read(path)?;
         let start = match &found {
             Some(bytes) => parse_correcting(bytes, parse).map_err(|e| {
-                let text = format!("{} is damaged: {e}; {REBUILD}", path.display());
+                let text = format!("{} is damaged: {e}; {REBUILD_ADVICE}", path.display());
                 io::Error::new(io::ErrorKind::InvalidData, text)
             })?,
             None => 0,
@@ -243,7 +243,9 @@ impl Shared {
             stalled: AtomicBool::new(false),
             is_late: AtomicBool::new(false),
             has_reserved_space: Mutex::new(false),
-            was_damaged: found.is_some_and(|bytes| bytes != line(start).as_bytes()).into(),
+            was_damaged: found
+                .is_some_and(|bytes| bytes != format_ceiling_line(start).as_bytes())
+                .into(),
             reserver: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
@@ -255,7 +257,7 @@ impl Shared {
     }
 
     /// Returns `value`, after waiting until the ceiling on disk is at least `value`.
-    fn checked(&self, value: u64) -> u64 {
+    fn await_reserved(&self, value: u64) -> u64 {
         if value > self.refill_at.load(Relaxed) {
             self.refill(value);
         }
@@ -276,7 +278,7 @@ impl Shared {
                 self.refill_at.store(ceiling, Relaxed);
                 if self.has_thread {
                     self.work.notify_one();
-                } else if self.reserve_here(&mut reserver) {
+                } else if self.reserve_on_caller_thread(&mut reserver) {
                     continue;
                 }
             }
@@ -294,11 +296,11 @@ impl Shared {
 
     /// Writes the next ceiling on the caller's thread. Returns `false` if the write fails. A later caller then tries
     /// again.
-    fn reserve_here(&self, reserver: &mut Reserver) -> bool {
+    fn reserve_on_caller_thread(&self, reserver: &mut Reserver) -> bool {
         reserver.asked = false;
         let outcome = self.reserve();
         if let Err(e) = &outcome {
-            self.note_failure(e);
+            self.report_write_failure(e);
         }
         outcome.is_ok()
     }
@@ -319,30 +321,31 @@ impl Shared {
                     self.done.notify_all();
                 }
                 Err(e) => {
-                    self.note_failure(&e);
-                    self.work.wait_for(&mut reserver, RETRY);
+                    self.report_write_failure(&e);
+                    self.work.wait_for(&mut reserver, WRITE_RETRY_PAUSE);
                 }
             }
         }
     }
 
-    /// Reserves another [`BLOCK`] of values by writing a new ceiling to disk.
+    /// Reserves another [`VALUES_PER_BLOCK`] of values by writing a new ceiling to disk.
     fn reserve(&self) -> io::Result<()> {
         let mut has_reserved_space = self.has_reserved_space.lock();
         let base = self.value.load(Relaxed).max(self.ceiling.load(Relaxed));
-        let ceiling = base.saturating_add(BLOCK);
+        let ceiling = base.saturating_add(VALUES_PER_BLOCK);
         self.write(ceiling, &mut has_reserved_space)?;
         self.ceiling.store(ceiling, Release);
-        self.refill_at.store(ceiling - BLOCK / 2, Release);
+        self.refill_at.store(ceiling - VALUES_PER_BLOCK / 2, Release);
         Ok(())
     }
 
     fn write(&self, ceiling: u64, has_reserved_space: &mut bool) -> io::Result<()> {
         if std::mem::take(has_reserved_space) {
             self.files
-                .replace_reserved(&self.path, line(ceiling).as_bytes())?;
+                .replace_reserved(&self.path, format_ceiling_line(ceiling).as_bytes())?;
         } else {
-            self.files.replace(&self.path, line(ceiling).as_bytes())?;
+            self.files
+                .replace(&self.path, format_ceiling_line(ceiling).as_bytes())?;
         }
         // Reserve disk space for the next ceiling now, because a node that cannot write a ceiling must stop.
         match self.files.reserve_space(&self.path) {
@@ -355,7 +358,7 @@ impl Shared {
     }
 
     /// Logs that the ceiling could not be written. If the clock has no values left, marks the clock as stalled.
-    fn note_failure(&self, e: &io::Error) {
+    fn report_write_failure(&self, e: &io::Error) {
         let (value, ceiling) = (self.value.load(Relaxed), self.ceiling.load(Relaxed));
         let left = ceiling.saturating_sub(value);
         tracing::warn!(
@@ -380,7 +383,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-fn line(ceiling: u64) -> String {
+fn format_ceiling_line(ceiling: u64) -> String {
     let number = ceiling.to_string();
     format!("{number} {:08x}\n", crc32c::crc32c(number.as_bytes()))
 }
@@ -391,7 +394,7 @@ fn parse(bytes: &[u8]) -> Result<u64, String> {
     let ceiling: u64 = number
         .parse()
         .map_err(|_| format!("expected a number, found `{number}`"))?;
-    if text != line(ceiling) {
+    if text != format_ceiling_line(ceiling) {
         return Err("the checksum does not match".to_owned());
     }
     Ok(ceiling)

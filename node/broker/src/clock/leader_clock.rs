@@ -18,13 +18,13 @@ use crate::clock::Clock;
 pub(crate) struct LeaderClock {
     state: Arc<RwLock<State>>,
     clock: Arc<dyn Clock>,
-    running: Mutex<Running>,
+    running: Mutex<TermAnchor>,
 }
 
 /// Anchors the replicated clock for one term: the replicated clock read `base_ms` when this node's monotonic clock read
 /// `since_us`.
 #[derive(Clone, Copy, Default)]
-struct Running {
+struct TermAnchor {
     term: u64,
     base_ms: u64,
     since_us: u64,
@@ -53,7 +53,7 @@ impl LeaderClock {
         if running.term == term && time_ms >= applied_ms {
             return time_ms;
         }
-        *running = Running {
+        *running = TermAnchor {
             term,
             base_ms: applied_ms,
             since_us: now_us,

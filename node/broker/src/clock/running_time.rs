@@ -4,17 +4,17 @@
 //! conclude that other nodes were silent, so this clock stands still meanwhile.
 //!
 //! A task calls [`RunningTime::beat`] at regular intervals. If a call comes late, the clock advances by at most
-//! `LONGEST_US`.
+//! `MAX_ADVANCE_US`.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 /// The interval at which [`RunningTime::beat`] must be called.
-pub(crate) const BEAT: Duration = Duration::from_millis(50);
+pub(crate) const BEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// The clock advances by at most this much between two beats. The limit exceeds `BEAT`, because timers always fire a
 /// little late.
-const LONGEST_US: u64 = 70_000;
+const MAX_ADVANCE_US: u64 = 70_000;
 
 /// A clock that stands still while this process gets no processor time.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ pub(crate) struct Elapsed {
 
 impl LastBeat {
     fn ran_us(self, now_us: u64) -> u64 {
-        self.ran_us + now_us.saturating_sub(self.at_us).min(LONGEST_US)
+        self.ran_us + now_us.saturating_sub(self.at_us).min(MAX_ADVANCE_US)
     }
 }
 
@@ -71,7 +71,7 @@ impl RunningTime {
     }
 
     /// Returns how long the process has run until `now_us`, in microseconds.
-    pub(crate) fn at(&self, now_us: u64) -> u64 {
+    pub(crate) fn running_us_at(&self, now_us: u64) -> u64 {
         self.0.lock().ran_us(now_us)
     }
 
@@ -79,12 +79,12 @@ impl RunningTime {
     pub(crate) fn mark(&self, now_us: u64) -> StartTime {
         StartTime {
             at_us: now_us,
-            ran_us: self.at(now_us),
+            ran_us: self.running_us_at(now_us),
         }
     }
 
     pub(crate) fn since(&self, mark: StartTime, now_us: u64) -> Elapsed {
-        let ran_us = self.at(now_us).saturating_sub(mark.ran_us);
+        let ran_us = self.running_us_at(now_us).saturating_sub(mark.ran_us);
         let all_us = now_us.saturating_sub(mark.at_us);
         Elapsed {
             ran: Duration::from_micros(ran_us),
@@ -105,7 +105,7 @@ mod tests {
         for beat in 1..=20 {
             time.beat((7_000 + beat * 52) * MS);
         }
-        assert_eq!(time.at(8_050 * MS), 1_050 * MS);
+        assert_eq!(time.running_us_at(8_050 * MS), 1_050 * MS);
     }
 
     #[test]
@@ -114,9 +114,9 @@ mod tests {
         time.beat(50 * MS);
         // The process was suspended for a minute. Another task may read the clock before the next `beat`. That reading
         // must not include the minute, just like the readings after the `beat`.
-        assert_eq!(time.at(60_000 * MS), 120 * MS);
+        assert_eq!(time.running_us_at(60_000 * MS), 120 * MS);
         time.beat(60_000 * MS);
-        assert_eq!(time.at(60_010 * MS), 130 * MS);
+        assert_eq!(time.running_us_at(60_010 * MS), 130 * MS);
     }
 
     /// The leader's heartbeats arrive every 100 ms, but this process reads none for half a second.
@@ -139,6 +139,6 @@ mod tests {
         for beat in 1..=10 {
             time.beat(beat * 500 * MS);
         }
-        assert_eq!(time.at(5_000 * MS), 700 * MS);
+        assert_eq!(time.running_us_at(5_000 * MS), 700 * MS);
     }
 }

@@ -1,7 +1,7 @@
 //! Takes a node out of service while its disk hangs, and brings it back when the disk works again.
 //!
 //! Such a node cannot save a vote, so its Raft engine cannot step down. The node falls silent instead: it refuses the
-//! requests of other nodes with [`DISK_HANGS`], and holds back the engine's messages. To Raft, this looks like a network
+//! requests of other nodes with [`DISK_HANGS_REFUSAL`], and holds back the engine's messages. To Raft, this looks like a network
 //! partition.
 //!
 //! A leader first hands leadership over. But if the disks of the others hang, too, nobody could replace it. In that
@@ -27,20 +27,20 @@ use crate::{
     cluster::leadership::hand_over,
     platform::disk_calls::DiskCalls,
     replica::Replica,
-    rpc::{link::DISK_HANGS, local_node::LocalNode, names::Names},
+    rpc::{link::DISK_HANGS_REFUSAL, local_node::LocalNode, names::Names},
 };
 
-const PERIOD: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time that other nodes need to notice a stall of their own disks, if all disks stalled at once.
-const NOTICED_BY_ALL: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(1));
+const PEER_STALL_DETECTION_TIME: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(1));
 
 impl Replica {
     pub(crate) fn disk_hangs(&self) -> bool {
         self.out_of_service.borrow().disk_hangs.is_some()
     }
 
-    fn ran(&self) -> Duration {
-        Duration::from_micros(self.running.at(self.clock.monotonic_us()))
+    fn process_running_time(&self) -> Duration {
+        Duration::from_micros(self.running.running_us_at(self.clock.monotonic_us()))
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn watch(
 ) {
     let (log, mut judge) = (
         replica.log.log(),
-        HangDetector::new(replica.timings.disk_hang, replica.ran()),
+        HangDetector::new(replica.timings.disk_hang, replica.process_running_time()),
     );
     let mut probe = std::pin::pin!(Fuse::terminated());
     loop {
@@ -61,10 +61,10 @@ pub(crate) async fn watch(
             biased;
             // The probe's result can be ignored here, because a failed write stops the node.
             _ = &mut probe => {
-                judge.probe_ended(replica.ran());
+                judge.probe_ended(replica.process_running_time());
                 continue;
             }
-            () = replica.await_period(PERIOD) => {}
+            () = replica.await_period(CHECK_INTERVAL) => {}
         }
         let lacks_descriptors = wiber_storage::lacks_descriptors();
         let look = DiskSample {
@@ -75,10 +75,10 @@ pub(crate) async fn watch(
             calls: if lacks_descriptors {
                 Vec::new()
             } else {
-                calls.open()
+                calls.running_calls()
             },
         };
-        if judge.look(&look, replica.ran()) {
+        if judge.update(&look, replica.process_running_time()) {
             probe.set(replica.log.probe().fuse());
         }
         let stalled_ms = u64::try_from(judge.stalled.as_millis()).unwrap_or(u64::MAX);
@@ -91,7 +91,7 @@ pub(crate) async fn watch(
 
 fn report(replica: &Replica, hangs: bool) {
     let reason = hangs.then(|| {
-        format!("{DISK_HANGS}: this node serves nobody until reads and writes return; check the disk, or replace the node")
+        format!("{DISK_HANGS_REFUSAL}: this node serves nobody until reads and writes return; check the disk, or replace the node")
     });
     if let Some(reason) = &reason {
         tracing::error!(target: "storage", "{reason}");
@@ -102,7 +102,7 @@ fn report(replica: &Replica, hangs: bool) {
 }
 
 /// While the disk hangs, hands leadership over and then holds back the Raft engine's messages. Never returns.
-pub(crate) async fn give_way(replica: Arc<Replica>, names: Arc<Names>) {
+pub(crate) async fn step_aside_while_hung(replica: Arc<Replica>, names: Arc<Names>) {
     let mut service = replica.out_of_service.subscribe();
     while service.wait_for(|out| out.disk_hangs.is_some()).await.is_ok() {
         let withdraw = async {
@@ -124,7 +124,7 @@ pub(crate) async fn give_way(replica: Arc<Replica>, names: Arc<Names>) {
 /// Waits until the other nodes can replace this leader: they are a majority without it, and their disks work. Also returns
 /// when this node no longer leads.
 async fn await_successors(replica: &Replica) {
-    let mut needed_at = replica.ran();
+    let mut needed_at = replica.process_running_time();
     while replica.raft.state(|state| state.is_leader()) {
         let (membership, committed) = replica
             .raft
@@ -137,14 +137,15 @@ async fn await_successors(replica: &Replica) {
             id != replica.own && link.is_some_and(|link| link.is_connected() && !link.disk_hangs())
         };
         if !membership.is_majority(works) || mutant::is_broken(Mutant::HungLeaderStays) {
-            needed_at = replica.ran();
-        } else if committed > replica.log.log().flushed_index() || replica.ran() >= needed_at + NOTICED_BY_ALL
+            needed_at = replica.process_running_time();
+        } else if committed > replica.log.log().flushed_index()
+            || replica.process_running_time() >= needed_at + PEER_STALL_DETECTION_TIME
         {
             // Return, because the disks of the other nodes work. There are two proofs. If an entry is committed that
             // this node has not flushed, the other nodes must have flushed it. And if a majority still reports no stall
-            // after `NOTICED_BY_ALL`, those nodes have had enough time to notice one.
+            // after `PEER_STALL_DETECTION_TIME`, those nodes have had enough time to notice one.
             return;
         }
-        replica.await_period(PERIOD).await;
+        replica.await_period(CHECK_INTERVAL).await;
     }
 }

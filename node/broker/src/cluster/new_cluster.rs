@@ -20,9 +20,9 @@ use rand::Rng;
 use wiber_folder::{
     atomic_file::OsFiles,
     data_dir::DataDir,
-    identity::{ContinuedLog, Identity, member, random_cluster_id},
+    identity::{ContinuedLog, Identity, member_from_spec, random_cluster_id},
 };
-use wiber_net::admin::statuses;
+use wiber_net::admin::fetch_statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
     entry::{Entry, EntryKind},
@@ -55,7 +55,7 @@ struct FolderContents {
 ///
 /// `given_up` is the value of `--give-up-entry`, and `only_prepares` is the value of `--prepare`. Fails if the old cluster
 /// still has a majority.
-pub fn force(
+pub fn force_new_cluster(
     identity: Identity,
     own: &NodeSpec,
     config: &ClusterConfig,
@@ -95,7 +95,7 @@ pub fn force(
     let is_repeated = identity.continued_log.is_some_and(|log| log.forced) && !is_new_request;
     // If `--force-new-cluster` is only left over from an earlier start, a failure here is not fatal and is logged as a
     // warning. The node must start, so that the other nodes can repair its log.
-    let is_cut = match give_up::damaged(folder, &options, given_up, &others) {
+    let is_cut = match give_up::truncate_damaged_log(folder, &options, given_up, &others) {
         Err(error) if is_repeated => {
             tracing::warn!(target: "node", "{error:#}");
             false
@@ -122,20 +122,20 @@ pub fn force(
                  given up. Start {id} without both options"
             );
         }
-        let FolderContents { membership, last, .. } = examine(folder, options.clone())?;
+        let FolderContents { membership, last, .. } = read_folder_contents(folder, options.clone())?;
         if let Some((_, running)) = answering_members(&membership, &identity, own, config)?.pop_first() {
-            return Err(give_up::still_runs(&running.id));
+            return Err(give_up::still_running_error(&running.id));
         }
-        give_up::intact(folder, &options, from, last)?;
+        give_up::truncate_intact_log(folder, &options, from, last)?;
     }
-    let found = examine(folder, options)?;
+    let found = read_folder_contents(folder, options)?;
     let answering = answering_members(&found.membership, &identity, own, config)?;
-    refuse_majority(&found.membership, &identity, &answering)?;
-    refuse_older(id, found.last, &answering)?;
+    ensure_majority_lost(&found.membership, &identity, &answering)?;
+    ensure_newest_log(id, found.last, &answering)?;
     report_missing(&found, id, old_cluster, &answering);
-    let forced = Identity::of_new_cluster(
-        member(own),
-        others.iter().map(member).collect(),
+    let forced = Identity::for_new_cluster(
+        member_from_spec(own),
+        others.iter().map(member_from_spec).collect(),
         random_cluster_id(rng),
         ContinuedLog::new(log_cluster, found.last, true),
         rng,
@@ -152,7 +152,7 @@ pub fn force(
 }
 
 /// Reads the data folder of a stopped node.
-fn examine(folder: &DataDir, options: LogOptions) -> anyhow::Result<FolderContents> {
+fn read_folder_contents(folder: &DataDir, options: LogOptions) -> anyhow::Result<FolderContents> {
     let stamp = options.stamp;
     let disk = Arc::new(RealDisk::new());
     let (log, recovered) = Log::open(&folder.log_dir(), options, disk.clone(), Arc::new(NoObserver))?;
@@ -197,7 +197,7 @@ fn answering_members(
 ) -> anyhow::Result<RunningMembers> {
     // If this node's address differs from its address in the stored membership, the node may run in a copy of the
     // cluster. The other stored addresses then lead to the original cluster, whose nodes must not count as peers.
-    let has_moved = membership.members.get(&identity.raft_id) != Some(&member(own));
+    let has_moved = membership.members.get(&identity.raft_id) != Some(&member_from_spec(own));
     let others = membership
         .members
         .iter()
@@ -212,7 +212,7 @@ fn answering_members(
         Some((*id, node.or_else(|| (!has_moved).then(stored))?))
     });
     let (ids, nodes): (Vec<RaftId>, Vec<NodeSpec>) = asked.unzip();
-    let answers = statuses(&nodes)?;
+    let answers = fetch_statuses(&nodes)?;
     let answering = ids.into_iter().zip(answers).filter_map(|(id, status)| {
         let status = status?;
         (status.raft_id == id).then_some((id, status))
@@ -221,7 +221,7 @@ fn answering_members(
 }
 
 /// Fails if this node and the answering members form a majority, because the old cluster then needs no replacement.
-fn refuse_majority(
+fn ensure_majority_lost(
     membership: &Membership,
     identity: &Identity,
     answering: &RunningMembers,
@@ -231,7 +231,7 @@ fn refuse_majority(
     if answering.is_empty() || !membership.voter_sets.iter().all(has_majority) {
         return Ok(());
     }
-    let (id, names) = (&identity.name, list(answering));
+    let (id, names) = (&identity.name, join_member_names(answering));
     bail!(
         "--force-new-cluster: {id} and the running members ({names}) are a majority of the cluster, so it needs no \
          replacement: start {id} without the option. Only if the data of {id} shall replace theirs, stop them first"
@@ -241,7 +241,7 @@ fn refuse_majority(
 /// Returns an error if a running member's log is newer than this node's, which ends with `last`. That log may contain
 /// acknowledged messages. As in an election, the term counts first: a former leader can have a long log that was never
 /// committed.
-fn refuse_older(id: &str, last: LogId, answering: &RunningMembers) -> anyhow::Result<()> {
+fn ensure_newest_log(id: &str, last: LogId, answering: &RunningMembers) -> anyhow::Result<()> {
     let ends = answering.values().map(|status| {
         let term = status.terms.last().map(|run| run.term);
         let term = term.or(status.tail.last().map(|entry| entry.term));
@@ -266,7 +266,7 @@ fn refuse_older(id: &str, last: LogId, answering: &RunningMembers) -> anyhow::Re
     )
 }
 
-fn list(members: &RunningMembers) -> String {
+fn join_member_names(members: &RunningMembers) -> String {
     let names: BTreeSet<&str> = members.values().map(|status| status.id.as_str()).collect();
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
@@ -287,7 +287,7 @@ fn report_missing(found: &FolderContents, id: &str, old_cluster: ClusterId, answ
         );
     }
     if !answering.is_empty() {
-        let names = list(answering);
+        let names = join_member_names(answering);
         tracing::warn!(
             target: "node",
             "{names} still run as members of the old cluster: stop them, and start them with --rebuild"
@@ -299,7 +299,7 @@ fn report_missing(found: &FolderContents, id: &str, old_cluster: ClusterId, answ
 mod tests {
     use super::*;
 
-    fn check(voter_sets: &[&[u64]], answering: &[u64]) -> bool {
+    fn allows_new_cluster(voter_sets: &[&[u64]], answering: &[u64]) -> bool {
         let set = |ids: &&[u64]| ids.iter().copied().map(RaftId).collect();
         let membership = Membership {
             voter_sets: voter_sets.iter().map(set).collect(),
@@ -316,7 +316,7 @@ mod tests {
             continued_log: None,
         };
         let answering = answering.iter().map(|id| (RaftId(*id), status(*id, 0))).collect();
-        refuse_majority(&membership, &identity, &answering).is_ok()
+        ensure_majority_lost(&membership, &identity, &answering).is_ok()
     }
 
     fn status(id: u64, last_log_index: u64) -> NodeStatus {
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn the_survivor_with_the_newest_entries_must_be_used() {
         let answering = BTreeMap::from([(RaftId(2), status(2, 40)), (RaftId(3), status(3, 50))]);
-        let check = |index| refuse_older("n1", LogId { term: 7, index }, &answering);
+        let check = |index| ensure_newest_log("n1", LogId { term: 7, index }, &answering);
         assert!(check(50).is_ok());
         let refused = check(49).unwrap_err().to_string();
         assert!(refused.contains("Stop n3 and use the option there"), "{refused}");
@@ -346,23 +346,23 @@ mod tests {
             last_index: 40,
         });
         let answering = BTreeMap::from([(RaftId(2), other)]);
-        let check = |term, index| refuse_older("n1", LogId { term, index }, &answering).is_ok();
+        let check = |term, index| ensure_newest_log("n1", LogId { term, index }, &answering).is_ok();
         assert!(!check(6, 90) && !check(7, 39));
         assert!(check(7, 40) && check(8, 35));
     }
 
     #[test]
     fn a_new_cluster_is_refused_while_the_old_one_has_a_majority() {
-        assert!(check(&[&[1, 2, 3]], &[]));
-        assert!(!check(&[&[1, 2, 3]], &[2]));
-        assert!(check(&[&[1, 2, 3, 4, 5]], &[2]));
-        assert!(!check(&[&[1, 2, 3, 4, 5]], &[2, 3]));
+        assert!(allows_new_cluster(&[&[1, 2, 3]], &[]));
+        assert!(!allows_new_cluster(&[&[1, 2, 3]], &[2]));
+        assert!(allows_new_cluster(&[&[1, 2, 3, 4, 5]], &[2]));
+        assert!(!allows_new_cluster(&[&[1, 2, 3, 4, 5]], &[2, 3]));
         // Refused: the other nodes are a majority even without this node, which is not a voter.
-        assert!(!check(&[&[2, 3, 4]], &[2, 3]));
+        assert!(!allows_new_cluster(&[&[2, 3, 4]], &[2, 3]));
         // Allowed: this node is a copy of a single-node cluster.
-        assert!(check(&[&[1]], &[]));
+        assert!(allows_new_cluster(&[&[1]], &[]));
         // During a change of voters, both the old and the new voters need a majority.
-        assert!(check(&[&[1, 2, 3], &[1, 4, 5]], &[2]));
-        assert!(!check(&[&[1, 2, 3], &[1, 4, 5]], &[2, 4]));
+        assert!(allows_new_cluster(&[&[1, 2, 3], &[1, 4, 5]], &[2]));
+        assert!(!allows_new_cluster(&[&[1, 2, 3], &[1, 4, 5]], &[2, 4]));
     }
 }

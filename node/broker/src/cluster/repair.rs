@@ -30,9 +30,9 @@ use crate::{
     rpc::names::Names,
 };
 
-/// The pause after a failed repair. It doubles up to [`LONGEST_PAUSE`], because each attempt scans a segment.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after a failed repair. It doubles up to [`MAX_REPAIR_BACKOFF`], because each attempt scans a segment.
+const FIRST_REPAIR_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_REPAIR_BACKOFF: Duration = Duration::from_secs(2);
 /// A leader hands over its leadership once it has led with a damaged log for this long.
 const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 
@@ -41,7 +41,7 @@ const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Repairs {
     status: Mutex<StorageStatus>,
     /// For each damaged file other than a log segment, the reason why it is not repaired yet.
-    files: Mutex<BTreeMap<files::Part, String>>,
+    files: Mutex<BTreeMap<files::ScrubTarget, String>>,
 }
 
 impl Repairs {
@@ -55,36 +55,36 @@ impl Repairs {
     }
 
     /// Reports damage that cannot be repaired now. Logs each text once.
-    fn wait(&self, text: &str) {
+    fn report_unrepaired(&self, text: &str) {
         let before = self.status.lock().damage.replace(text.to_owned());
         if before.as_deref() != Some(text) {
             tracing::error!(target: "storage", "{text}");
         }
     }
 
-    fn end_wait(&self) {
+    fn clear_damage_report(&self) {
         self.status.lock().damage = None;
     }
 
     /// Reports that `gap` was repaired with entries from the node `source`.
-    fn repaired(&self, gap: &Gap, source: &str) {
-        self.count(
-            &format!("{} in {}", describe(&gap.entries()), gap.file().display()),
+    fn report_repaired_gap(&self, gap: &Gap, source: &str) {
+        self.record_repair(
+            &format!("{} in {}", describe_entries(&gap.entries()), gap.file().display()),
             source,
         );
     }
 
-    fn repaired_file(&self, path: &Path, source: &str) {
-        self.count(&path.display().to_string(), source);
+    fn report_repaired_file(&self, path: &Path, source: &str) {
+        self.record_repair(&path.display().to_string(), source);
     }
 
-    fn count(&self, what: &str, source: &str) {
+    fn record_repair(&self, what: &str, source: &str) {
         self.status.lock().repairs += 1;
         tracing::warn!(target: "storage", "repaired {what} from {source}; check this machine's disk");
     }
 }
 
-fn describe(entries: &Range<u64>) -> String {
+fn describe_entries(entries: &Range<u64>) -> String {
     match entries.end - entries.start {
         0 => "the header".to_owned(),
         1 => format!("log entry {}", entries.start),
@@ -120,7 +120,7 @@ pub(crate) async fn run(
     let finding = found.clone();
     log.on_damage(Box::new(move || finding.notify_one()));
     while !mutant::is_broken(Mutant::DamageNotRepaired) {
-        let (mut pause, mut leads_since, mut has_handed_over) = (FIRST_PAUSE, None, false);
+        let (mut pause, mut leads_since, mut has_handed_over) = (FIRST_REPAIR_BACKOFF, None, false);
         // Whether the previous iteration of the loop tried to hand over the leadership.
         let mut has_tried = false;
         while let Some(damage) = log.damage() {
@@ -138,8 +138,8 @@ pub(crate) async fn run(
                 );
                 return drop(fatal.send(reason).await);
             }
-            repairs.wait(&format!("{damage}; {reason}"));
-            leads_since = leads(&replica).then(|| leads_since.unwrap_or_else(Instant::now));
+            repairs.report_unrepaired(&format!("{damage}; {reason}"));
+            leads_since = is_leader(&replica).then(|| leads_since.unwrap_or_else(Instant::now));
             let is_due = leads_since.is_some_and(|since| since.elapsed() >= HANDOVER_AFTER);
             // Hand over only once, unless commits are blocked. Otherwise nodes with the same damage would pass
             // leadership around for ever.
@@ -150,9 +150,9 @@ pub(crate) async fn run(
                 continue;
             }
             sleep(pause).await;
-            pause = LONGEST_PAUSE.min(2 * pause);
+            pause = MAX_REPAIR_BACKOFF.min(2 * pause);
         }
-        repairs.end_wait();
+        repairs.clear_damage_report();
         found.notified().await;
     }
 }
@@ -164,12 +164,12 @@ async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> 
     let gaps = gaps.map_err(|error| format!("it cannot be repaired: {error}; replace the disk"))?;
     let mut failures = Vec::new();
     for gap in &gaps {
-        failures.extend(fill(replica, repairs, gap).await.err());
+        failures.extend(repair_gap(replica, repairs, gap).await.err());
     }
     if gaps.is_empty() {
         // Pause to avoid a busy loop. Reads can keep failing although the scan finds no damage, for example if the
         // process has run out of file descriptors.
-        sleep(FIRST_PAUSE).await;
+        sleep(FIRST_REPAIR_BACKOFF).await;
     }
     let has_failed = failures.len() == gaps.len();
     failures
@@ -179,7 +179,7 @@ async fn repair(replica: &Replica, repairs: &Repairs) -> Result<(), Unrepaired> 
         .map_or(Ok(()), Err)
 }
 
-async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unrepaired> {
+async fn repair_gap(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unrepaired> {
     let Range { start, end } = gap.entries();
     let in_memory = replica.log.log().read_hot(start, end, usize::MAX);
     let (patch, source) = if let Some(patch) = gap.patch(&in_memory.unwrap_or_default()) {
@@ -190,15 +190,15 @@ async fn fill(replica: &Replica, repairs: &Repairs, gap: &Gap) -> Result<(), Unr
             .into_iter()
             .map(|(_, member)| member)
             .collect();
-        let found = copies::find(&replica.links, &members, Some(gap), replica.timings).await;
+        let found = copies::find_intact_copy(&replica.links, &members, Some(gap), replica.timings).await;
         found.map_err(|answers| Unrepaired {
             blocks_cluster: blocks_cluster(replica, gap, &answers.silent),
-            reason: answers.way_out(),
+            reason: answers.recovery_advice(),
         })?
     };
     match replica.log.patch(patch).await {
         Ok(true) => {
-            repairs.repaired(gap, &source);
+            repairs.report_repaired_gap(gap, &source);
             Ok(())
         }
         Ok(false) => Err(
@@ -222,9 +222,9 @@ fn blocks_cluster(replica: &Replica, gap: &Gap, silent: &[String]) -> bool {
             .filter(|member| !silent.contains(&member.name));
         answered.count() * 2 > state.voters().count() && state.commit_index() < Some(entries.start)
     });
-    is_stuck && !entries.is_empty() && leads(replica)
+    is_stuck && !entries.is_empty() && is_leader(replica)
 }
 
-fn leads(replica: &Replica) -> bool {
+fn is_leader(replica: &Replica) -> bool {
     matches!(replica.leader(), Leader::Own { .. })
 }

@@ -9,14 +9,14 @@ use wiber_protocol::{
     probe::{Probe, ProbeHead, name_crc},
 };
 use wiber_time::{
-    ClockSync, MS, Now, SECOND, SyncEvent, US, Votes, clock_sync::ClockIdentity, peer::Outcome,
+    ClockSync, MS, Now, SECOND, SyncEvent, US, VoterSets, clock_sync::ClockIdentity, peer::Outcome,
 };
 
 use crate::{
     clock::ClusterClock,
     observe::trace::Trace,
     platform::{
-        probe_socket::{ProbeSocket, Received},
+        probe_socket::{ProbeSocket, ReceivedDatagram},
         runtime,
     },
     rpc::shared_identity::SharedIdentity,
@@ -27,7 +27,7 @@ const LOG_INTERVAL_NS: i64 = 60 * SECOND;
 
 /// Says in which voter sets each node votes: `(this node's sets, [(other member, its sets)])`. During a membership
 /// change there are two sets, the old voters and the new voters.
-pub(crate) type Voters = (Votes, Vec<(Member, Votes)>);
+pub(crate) type Voters = (VoterSets, Vec<(Member, VoterSets)>);
 
 /// The parts of the node that the time task uses.
 pub(crate) struct Clocks {
@@ -44,7 +44,7 @@ pub(crate) struct Clocks {
 
 /// Measures clocks and answers probes. Never returns.
 pub(crate) async fn run(clocks: Clocks) {
-    let mut task = Task {
+    let mut task = ClockSyncTask {
         members: Vec::new(),
         voters: None,
         own_crc: name_crc(&clocks.name),
@@ -54,19 +54,19 @@ pub(crate) async fn run(clocks: Clocks) {
         clocks,
     };
     loop {
-        let pause = task.pause();
+        let pause = task.update_if_due();
         let socket = task.clocks.socket.clone();
-        if let Some(received) = within(pause, socket.receive()).await {
+        if let Some(received) = with_timeout(pause, socket.receive()).await {
             task.receive(&received);
         }
     }
 }
 
-async fn within<T>(pause: Duration, what: impl Future<Output = T>) -> Option<T> {
+async fn with_timeout<T>(pause: Duration, what: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(pause, what).await.ok()
 }
 
-struct Task {
+struct ClockSyncTask {
     clocks: Clocks,
     /// The other nodes, in the same order as the peers in [`ClockSync`].
     members: Vec<Member>,
@@ -78,9 +78,9 @@ struct Task {
     log_due_ns: i64,
 }
 
-impl Task {
+impl ClockSyncTask {
     /// Updates cluster time if an update is due, and returns the time until the next update.
-    fn pause(&mut self) -> Duration {
+    fn update_if_due(&mut self) -> Duration {
         let clock = self.clocks.cluster_clock.clock().clone();
         if clock.monotonic_ns() >= self.update_due_ns {
             self.update();
@@ -102,8 +102,8 @@ impl Task {
         let now = clock.now();
         self.update_members();
         let (due, news) = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {
-            clock_sync.looks(&now);
-            (clock_sync.due(now.mono_ns), clock_sync.take_news())
+            clock_sync.update_cluster_time(&now);
+            (clock_sync.peers_to_probe(now.mono_ns), clock_sync.take_events())
         });
         self.report(&news, Some(&now));
         if now.mono_ns >= self.log_due_ns {
@@ -118,7 +118,7 @@ impl Task {
             // Register the probe before it is sent, because the answer may arrive at once.
             self.clocks
                 .cluster_clock
-                .with_clock_sync(|clock_sync| clock_sync.sends(peer, nonce, clock.monotonic_ns()));
+                .with_clock_sync(|clock_sync| clock_sync.on_probe_sent(peer, nonce, clock.monotonic_ns()));
             self.clocks.socket.ask(&self.members[peer], datagram);
         }
     }
@@ -145,7 +145,7 @@ impl Task {
         }
     }
 
-    fn receive(&mut self, received: &Received) {
+    fn receive(&mut self, received: &ReceivedDatagram) {
         let now = self.clocks.cluster_clock.clock().now();
         let arrived_ns = now.mono_ns - received.age_ns.max(0);
         let probe = match Probe::decode(&received.bytes) {
@@ -169,7 +169,7 @@ impl Task {
                 let answer = self
                     .clocks
                     .cluster_clock
-                    .with_clock_sync(|clock_sync| clock_sync.answers(arrived_ns, &clock.now()));
+                    .with_clock_sync(|clock_sync| clock_sync.answer_probe(arrived_ns, &clock.now()));
                 self.clocks
                     .socket
                     .answer(received.from, Probe::Answer(head, answer).encode());
@@ -178,7 +178,7 @@ impl Task {
                 let asked = self
                     .clocks
                     .cluster_clock
-                    .with_clock_sync(|clock_sync| clock_sync.asked(head.nonce));
+                    .with_clock_sync(|clock_sync| clock_sync.peer_by_nonce(head.nonce));
                 // The members may have changed since the probe was sent. So check that the answer comes from the node
                 // that was asked.
                 let Some(peer) = asked.filter(|peer| name_crc(&self.members[*peer].name) == head.name) else {
@@ -186,11 +186,11 @@ impl Task {
                     return;
                 };
                 let (outcome, due_ns, news) = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {
-                    let outcome = clock_sync.hears(peer, head.nonce, answer, arrived_ns, &now);
+                    let outcome = clock_sync.handle_answer(peer, head.nonce, answer, arrived_ns, &now);
                     if outcome != Outcome::Refused {
-                        clock_sync.looks(&now);
+                        clock_sync.update_cluster_time(&now);
                     }
-                    (outcome, clock_sync.due_ns(now.mono_ns), clock_sync.take_news())
+                    (outcome, clock_sync.due_ns(now.mono_ns), clock_sync.take_events())
                 });
                 self.update_due_ns = self.update_due_ns.min(due_ns);
                 if outcome == Outcome::Refused {
@@ -207,12 +207,12 @@ impl Task {
     /// between the two clocks, which is known only if both nodes run on the same machine.
     fn log_sample(&self, peer: usize, now: &Now) {
         let sample = self.clocks.cluster_clock.with_clock_sync(|clock_sync| {
-            let machine = clock_sync.own().machine;
+            let machine = clock_sync.identity().machine;
             let peer = &clock_sync.peers()[peer];
-            let heard = peer.heard()?;
+            let heard = peer.newest_answer()?;
             let (t1, t2) = (heard.asked_ns, heard.answer.received_ns);
             let (t3, t4) = (heard.answer.sent_ns, heard.at_ns);
-            let truth = peer.truth_ns(now, machine);
+            let truth = peer.true_offset_ns(now, machine);
             let truth = truth.map(|wall_ns| wall_ns + now.wall_ahead_ns() - heard.answer.wall_ahead_ns);
             let truth = truth.map_or_else(|| "-".to_owned(), |ns| ns.to_string());
             Some(format!("sample {} {t1} {t2} {t3} {t4} {truth}", peer.name))
@@ -242,7 +242,7 @@ impl Task {
                 let text = event.to_string();
                 self.clocks
                     .trace
-                    .local(EventKind::Fault, 0, |event| event.detail = Some(text));
+                    .record_local_event(EventKind::Fault, 0, |event| event.detail = Some(text));
             }
         }
         if !news.is_empty() {
@@ -260,8 +260,8 @@ fn log_clocks(clock_sync: &ClockSync, now: &Now) {
             let off_ns = now.wall_ns.saturating_sub(own.cluster_ns);
             format!(
                 "this clock is {} from cluster time (± {})",
-                signed(off_ns),
-                wiber_time::span(bound_ns)
+                format_signed_duration(off_ns),
+                wiber_time::format_duration(bound_ns)
             )
         }
         None => "cluster time is unknown".to_owned(),
@@ -270,19 +270,22 @@ fn log_clocks(clock_sync: &ClockSync, now: &Now) {
         let Some(offset) = peer.wall_offset(now).filter(|_| peer.is_fresh(now.mono_ns)) else {
             return format!("{} unknown (no recent answer)", peer.name);
         };
-        let ClockIdentity { machine, .. } = clock_sync.own();
-        let truth = match peer.truth_ns(now, *machine) {
-            Some(truth_ns) => format!(" (really {})", signed(truth_ns)),
+        let ClockIdentity { machine, .. } = clock_sync.identity();
+        let truth = match peer.true_offset_ns(now, *machine) {
+            Some(truth_ns) => format!(" (really {})", format_signed_duration(truth_ns)),
             None => String::new(),
         };
-        let (middle, radius) = (signed(offset.middle()), wiber_time::span(offset.radius()));
+        let (middle, radius) = (
+            format_signed_duration(offset.middle()),
+            wiber_time::format_duration(offset.radius()),
+        );
         format!("{} {middle} ± {radius}{truth}", peer.name)
     });
     let peers: Vec<String> = peers.collect();
     tracing::info!(target: "clock", "{cluster}; offsets of the other clocks: {}", peers.join(", "));
 }
 
-fn signed(ns: i64) -> String {
+fn format_signed_duration(ns: i64) -> String {
     let sign = if ns < 0 { "" } else { "+" };
-    format!("{sign}{}", wiber_time::span(ns))
+    format!("{sign}{}", wiber_time::format_duration(ns))
 }

@@ -17,12 +17,12 @@ pub(super) const FIELDS: [Field; 6] = [
     ("day of the week", 0, 7, "sun mon tue wed thu fri sat"),
 ];
 /// The index of each cron field in [`FIELDS`].
-pub(super) const HOUR: usize = 2;
-pub(super) const DATE: usize = 3;
-pub(super) const MONTH: usize = 4;
-pub(super) const WEEKDAY: usize = 5;
+pub(super) const HOUR_FIELD: usize = 2;
+pub(super) const DAY_OF_MONTH_FIELD: usize = 3;
+pub(super) const MONTH_FIELD: usize = 4;
+pub(super) const WEEKDAY_FIELD: usize = 5;
 
-pub(super) fn value(word: &str, (_, first, last, names): Field) -> Option<u32> {
+pub(super) fn parse_value(word: &str, (_, first, last, names): Field) -> Option<u32> {
     let found = (first..)
         .zip(names.split_whitespace())
         .find(|(_, name)| name.eq_ignore_ascii_case(word));
@@ -36,10 +36,10 @@ pub(super) fn value(word: &str, (_, first, last, names): Field) -> Option<u32> {
 pub(super) fn range_and_step(item: &str, field: Field) -> Option<(RangeInclusive<u32>, usize)> {
     let (range, step) = item.split_once('/').unwrap_or((item, "1"));
     let values = match range.split_once('-') {
-        Some((from, to)) => value(from, field)?..=value(to, field)?,
+        Some((from, to)) => parse_value(from, field)?..=parse_value(to, field)?,
         None if matches!(range, "*" | "?") => field.1..=field.2,
-        None if range == item => value(range, field)?..=value(range, field)?,
-        None => value(range, field)?..=field.2,
+        None if range == item => parse_value(range, field)?..=parse_value(range, field)?,
+        None => parse_value(range, field)?..=field.2,
     };
     let step = step.parse().ok().filter(|step| *step > 0 && !values.is_empty())?;
     Some((values, step))
@@ -47,7 +47,7 @@ pub(super) fn range_and_step(item: &str, field: Field) -> Option<(RangeInclusive
 
 /// Rewrites Sunday as 7 where it ends a range of days, so that `mon-sun` is an ascending range.
 pub(super) fn with_sunday_last(days: &str) -> String {
-    let day = |word| value(word, FIELDS[WEEKDAY]);
+    let day = |word| parse_value(word, FIELDS[WEEKDAY_FIELD]);
     let items = days.split(',').map(|item| {
         let (range, step) = item.split_at(item.find('/').unwrap_or(item.len()));
         match range.split_once('-') {
@@ -77,15 +77,15 @@ impl MovingDay {
     pub(super) fn parse(item: &str, at: usize) -> Option<Self> {
         let item = item.to_ascii_uppercase();
         let number = |text: &str, range: RangeInclusive<u32>| text.parse().ok().filter(|n| range.contains(n));
-        let weekday = |word| Some(value(word, FIELDS[WEEKDAY])? % 7);
+        let weekday = |word| Some(parse_value(word, FIELDS[WEEKDAY_FIELD])? % 7);
         Some(match (at, item.as_str()) {
-            (DATE, "L") => Self::BeforeEnd(0),
-            (DATE, "LW") => Self::Workday(None),
-            (DATE, item) => match item.strip_prefix("L-") {
+            (DAY_OF_MONTH_FIELD, "L") => Self::BeforeEnd(0),
+            (DAY_OF_MONTH_FIELD, "LW") => Self::Workday(None),
+            (DAY_OF_MONTH_FIELD, item) => match item.strip_prefix("L-") {
                 Some(days) => Self::BeforeEnd(number(days, 0..=30)?),
                 None => Self::Workday(Some(number(item.strip_suffix('W')?, 1..=31)?)),
             },
-            (WEEKDAY, item) => match item.split_once('#') {
+            (WEEKDAY_FIELD, item) => match item.split_once('#') {
                 Some((day, which)) => Self::Numbered(weekday(day)?, number(which, 1..=5)?),
                 None => Self::Last(weekday(item.strip_suffix('L')?)?),
             },
@@ -93,7 +93,7 @@ impl MovingDay {
         })
     }
 
-    pub(super) fn is(self, date: NaiveDate) -> bool {
+    pub(super) fn falls_on(self, date: NaiveDate) -> bool {
         let (day, last) = (date.day(), u32::from(date.num_days_in_month()));
         let weekday = date.weekday().num_days_from_sunday();
         match self {
@@ -145,6 +145,6 @@ impl Values {
     /// Returns whether this day field matches `date`. `value` is the date's day of the month or of the week, depending
     /// on the field.
     pub(super) fn has_day(&self, value: u32, date: NaiveDate) -> bool {
-        self.has(value) || self.moving.iter().any(|day| day.is(date))
+        self.has(value) || self.moving.iter().any(|day| day.falls_on(date))
     }
 }

@@ -40,12 +40,12 @@ use tokio::{
 use wiber_protocol::group_report::GroupReport;
 use wiber_state::{MAX_MEMBERS, dead_letter_topic};
 
-use self::{report::IdleHistories, task::Task, unsent::Unsent};
+use self::{report::IdleHistories, task::CoordinatorTask, unsent::UnsentDeliveries};
 use super::{MembershipEnd, OnSend};
 use crate::{refusal::GroupRefusal, replica::Replica, write::Stamper};
 
 pub use self::{coordinator::MemberLimits, ids::DeliveredRecord, opening::NewGroup};
-pub(crate) use self::{ids::MemberId, opening::open};
+pub(crate) use self::{ids::MemberId, opening::create_or_update_group};
 
 /// Maximum number of requests in a coordinator's queue. If the queue is full, the connection with the next request
 /// waits.
@@ -79,7 +79,7 @@ struct Shared {
 pub struct MemberHandle {
     id: MemberId,
     assignments: mpsc::Receiver<Assignment>,
-    unsent: Unsent,
+    unsent: UnsentDeliveries,
     requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
 }
@@ -150,7 +150,7 @@ enum Request {
     Join {
         capacity: MemberLimits,
         member: MemberChannel,
-        reply: oneshot::Sender<Result<(MemberId, Unsent), GroupRefusal>>,
+        reply: oneshot::Sender<Result<(MemberId, UnsentDeliveries), GroupRefusal>>,
     },
     Deleted {
         member: MemberId,
@@ -181,7 +181,7 @@ type Key = (Arc<str>, Arc<str>);
 /// The coordinators that run on this node: at most one for each group.
 #[derive(Default)]
 pub(crate) struct Coordinators {
-    running: Mutex<BTreeMap<Key, Running>>,
+    running: Mutex<BTreeMap<Key, RunningCoordinator>>,
     idle: Mutex<IdleHistories>,
     /// `(latest term in which this node ran a coordinator, start time of that term's first coordinator)`.
     first_start: Mutex<Option<(u64, Instant)>>,
@@ -189,7 +189,7 @@ pub(crate) struct Coordinators {
 
 /// The channels of a running coordinator.
 #[derive(Clone)]
-struct Running {
+struct RunningCoordinator {
     term: u64,
     requests: mpsc::Sender<Request>,
     wake: Arc<Notify>,
@@ -198,7 +198,7 @@ struct Running {
 
 impl Coordinators {
     /// Returns how many members a group has on this node.
-    pub(crate) fn members(&self, topic: &str, group: &str) -> usize {
+    pub(crate) fn member_count(&self, topic: &str, group: &str) -> usize {
         let key = (topic.into(), group.into());
         let running = self.running.lock();
         running
@@ -228,7 +228,7 @@ impl Coordinators {
 
     /// Returns the time since this node started its first coordinator in `term`. Every delivery by an earlier leader is
     /// at least that old.
-    fn led_for(&self, term: u64) -> Duration {
+    fn time_as_leader(&self, term: u64) -> Duration {
         let mut first_start = self.first_start.lock();
         match *first_start {
             Some((of, since)) if of >= term => since.elapsed(),
@@ -256,7 +256,7 @@ impl Coordinators {
     ) -> Result<(Membership, MemberHandle), GroupRefusal> {
         let key: Key = (topic.into(), group.into());
         for _ in 0..JOIN_ATTEMPTS {
-            let running = self.running(replica, stamper, term, &key);
+            let running = self.get_or_start(replica, stamper, term, &key);
             let (assignments, received) = mpsc::channel(PENDING_ASSIGNMENTS);
             let shared = Arc::new(Shared {
                 left: AtomicBool::new(false),
@@ -297,13 +297,13 @@ impl Coordinators {
     }
 
     /// Returns the channels of the group's coordinator in `term`. Starts a coordinator if there is none.
-    fn running(
+    fn get_or_start(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
         stamper: &Arc<Stamper>,
         term: u64,
         key: &Key,
-    ) -> Running {
+    ) -> RunningCoordinator {
         let mut all = self.running.lock();
         if let Some(running) = all.get(key)
             && running.term == term
@@ -312,13 +312,13 @@ impl Coordinators {
             return running.clone();
         }
         let (requests, received) = mpsc::channel(PENDING_REQUESTS);
-        let running = Running {
+        let running = RunningCoordinator {
             term,
             requests,
             wake: Arc::default(),
             members: Arc::default(),
         };
-        let task = Task::new(
+        let task = CoordinatorTask::new(
             self.clone(),
             replica.clone(),
             stamper.clone(),
@@ -333,7 +333,7 @@ impl Coordinators {
     /// Removes a coordinator that has ended.
     fn forget(&self, key: &Key, requests: &mpsc::Sender<Request>) {
         let mut all = self.running.lock();
-        let is_it = |running: &Running| running.requests.same_channel(requests);
+        let is_it = |running: &RunningCoordinator| running.requests.same_channel(requests);
         if all.get(key).is_some_and(is_it) {
             all.remove(key);
         }

@@ -11,13 +11,13 @@ use tokio::{sync::Notify, time::Instant};
 
 /// After a worker's `TAKEN` command, which confirms that it has received a job, further jobs sent within this time
 /// count as received without their own `TAKEN`.
-const CONFIRMED_FOR: Duration = Duration::from_millis(5);
+const TAKEN_VALIDITY: Duration = Duration::from_millis(5);
 /// Libraries for log format 4 send no `TAKEN`, but a `PING` every half second. A pause in this range between two pings
 /// identifies such a library.
-const PING_PAUSES: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
-const PINGED_FOR: Duration = Duration::from_millis(1_500);
+const PING_INTERVAL_RANGE: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
+const PING_VALIDITY: Duration = Duration::from_millis(1_500);
 
-/// A member's `(count of ended deliveries, delivery number of the last timeout)`, from [`wiber_state::Holder::ends`].
+/// A member's `(count of ended deliveries, delivery number of the last timeout)`, from [`wiber_state::Holder::ended_delivery_stats`].
 type EndedDeliveries = (u64, u64);
 
 /// How a worker shows the node that it is still running.
@@ -49,17 +49,17 @@ struct SignsOfLife {
 }
 
 impl SignsOfLife {
-    fn hear(&mut self, now: Instant) {
+    fn record_sign_of_life(&mut self, now: Instant) {
         (self.heard, self.reached) = (Some(now), self.sent);
     }
 
     /// For a worker that sends `PING`, counts an answer to a job as a sign of life. Answers arrive on other
     /// connections, so this function infers them from the member's counters in `ended`. If a delivery has ended since
     /// the last call and none has timed out, the worker must have answered.
-    fn follow_answers(&mut self, ended: EndedDeliveries, now: Instant) {
+    fn detect_job_answers(&mut self, ended: EndedDeliveries, now: Instant) {
         let before = std::mem::replace(&mut self.ended, ended);
         if self.heartbeat_kind == HeartbeatKind::Pings && ended.0 != before.0 && ended.1 == before.1 {
-            self.hear(now);
+            self.record_sign_of_life(now);
         }
     }
 }
@@ -73,42 +73,42 @@ pub(super) struct WorkerContact {
 
 impl WorkerContact {
     /// Notes a `PING`. The initial `HOLD` command counts as the first ping.
-    pub(super) fn note_ping(&self, now: Instant) {
+    pub(super) fn record_ping(&self, now: Instant) {
         let mut signs = self.signs.lock();
         signs.spoke = Some(now);
         if signs.heartbeat_kind == HeartbeatKind::Silent
             && signs
                 .heard
-                .is_some_and(|last| PING_PAUSES.contains(&(now - last)))
+                .is_some_and(|last| PING_INTERVAL_RANGE.contains(&(now - last)))
         {
             signs.heartbeat_kind = HeartbeatKind::Pings;
         }
         if signs.heartbeat_kind != HeartbeatKind::Confirms {
-            signs.hear(now);
+            signs.record_sign_of_life(now);
         }
     }
 
-    pub(super) fn note_taken(&self, now: Instant) {
+    pub(super) fn record_taken(&self, now: Instant) {
         let mut signs = self.signs.lock();
         (signs.heartbeat_kind, signs.spoke) = (HeartbeatKind::Confirms, Some(now));
-        signs.hear(now);
+        signs.record_sign_of_life(now);
     }
 
     /// Checks for new answers when the member has no jobs left. Without this check, the member's last answer would be
     /// noticed only when the next job is sent, and would be mistaken for a fresh sign of life.
-    pub(super) fn note_idle(&self, ended: EndedDeliveries, now: Instant) {
-        self.signs.lock().follow_answers(ended, now);
+    pub(super) fn record_idle(&self, ended: EndedDeliveries, now: Instant) {
+        self.signs.lock().detect_job_answers(ended, now);
     }
 
     /// Notes that the deliveries up to the number `last` are being sent.
-    pub(super) fn note_sent(&self, last: u64, ended: EndedDeliveries, ack_timeout_ms: u64, now: Instant) {
+    pub(super) fn record_sent(&self, last: u64, ended: EndedDeliveries, ack_timeout_ms: u64, now: Instant) {
         let mut signs = self.signs.lock();
-        signs.follow_answers(ended, now);
+        signs.detect_job_answers(ended, now);
         signs.sent = last;
         let lasting = if signs.heartbeat_kind == HeartbeatKind::Confirms {
-            CONFIRMED_FOR
+            TAKEN_VALIDITY
         } else {
-            PINGED_FOR
+            PING_VALIDITY
         };
         if signs.heard.is_some_and(|heard| now - heard <= lasting) {
             signs.reached = last;
@@ -120,9 +120,14 @@ impl WorkerContact {
 
     /// Returns the number of the last delivery that has reached the worker. Later deliveries may be given back to the
     /// group. `None` means that none may be given back. `oldest` is the delivery number of the member's oldest job.
-    pub(super) fn reached(&self, oldest: u64, ended: EndedDeliveries, now: Instant) -> Option<u64> {
+    pub(super) fn last_received_delivery(
+        &self,
+        oldest: u64,
+        ended: EndedDeliveries,
+        now: Instant,
+    ) -> Option<u64> {
         let mut signs = self.signs.lock();
-        signs.follow_answers(ended, now);
+        signs.detect_job_answers(ended, now);
         match signs.heartbeat_kind {
             HeartbeatKind::Silent => None,
             // The worker has received its oldest job, and that job's handler may be blocking the worker's process.
@@ -132,7 +137,7 @@ impl WorkerContact {
         }
     }
 
-    pub(super) fn has_spoken_since(&self, time: Instant) -> bool {
+    pub(super) fn has_sent_command_since(&self, time: Instant) -> bool {
         self.signs.lock().spoke > Some(time)
     }
 }
@@ -146,33 +151,33 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let contact = WorkerContact::default();
-        contact.note_ping(at(0));
-        contact.note_ping(at(1));
-        contact.note_sent(1, (0, 0), 1, at(9_000));
-        assert_eq!(contact.reached(1, (0, 0), at(9_000)), None);
+        contact.record_ping(at(0));
+        contact.record_ping(at(1));
+        contact.record_sent(1, (0, 0), 1, at(9_000));
+        assert_eq!(contact.last_received_delivery(1, (0, 0), at(9_000)), None);
 
-        contact.note_ping(at(10_000));
-        contact.note_ping(at(10_500));
-        contact.note_sent(2, (1, 0), 1, at(11_000));
-        contact.note_sent(3, (1, 0), 1, at(13_000));
+        contact.record_ping(at(10_000));
+        contact.record_ping(at(10_500));
+        contact.record_sent(2, (1, 0), 1, at(11_000));
+        contact.record_sent(3, (1, 0), 1, at(13_000));
         assert_eq!(
-            contact.reached(2, (1, 0), at(14_000)),
+            contact.last_received_delivery(2, (1, 0), at(14_000)),
             None,
             "its handler may block it"
         );
         assert_eq!(
-            contact.reached(3, (2, 2), at(14_000)),
+            contact.last_received_delivery(3, (2, 2), at(14_000)),
             Some(2),
             "a timeout is no sign of life"
         );
-        assert_eq!(contact.reached(4, (3, 2), at(15_000)), Some(3));
+        assert_eq!(contact.last_received_delivery(4, (3, 2), at(15_000)), Some(3));
 
-        contact.note_taken(at(16_000));
-        contact.note_sent(4, (3, 2), 1, at(16_004));
-        contact.note_ping(at(16_050));
-        contact.note_sent(5, (3, 2), 1, at(16_051));
-        assert_eq!(contact.reached(4, (3, 2), at(17_000)), Some(4));
-        contact.note_taken(at(18_000));
-        assert_eq!(contact.reached(4, (3, 2), at(18_000)), Some(5));
+        contact.record_taken(at(16_000));
+        contact.record_sent(4, (3, 2), 1, at(16_004));
+        contact.record_ping(at(16_050));
+        contact.record_sent(5, (3, 2), 1, at(16_051));
+        assert_eq!(contact.last_received_delivery(4, (3, 2), at(17_000)), Some(4));
+        contact.record_taken(at(18_000));
+        assert_eq!(contact.last_received_delivery(4, (3, 2), at(18_000)), Some(5));
     }
 }

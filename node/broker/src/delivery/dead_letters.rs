@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkAction};
-use wiber_state::{DueLetter, Key};
+use wiber_state::{DueDeadLetter, Key};
 
-use super::letter::{dead_letter, keep_original};
+use super::letter::{dead_letter, embed_original};
 use crate::{
     read::fetch::FetchError,
     replica::{Replica, leader::Leader},
@@ -15,46 +15,50 @@ use crate::{
 };
 
 /// Limits of one commit: the number of dead letters, and the size after which no further letter is added.
-const LETTERS_AT_ONCE: usize = 256;
-const BYTES_AT_ONCE: u64 = 256 << 10;
+const MAX_LETTERS_PER_COMMIT: usize = 256;
+const MAX_BYTES_PER_COMMIT: u64 = 256 << 10;
 /// After a consumer's dead letters could not be written, the next attempt for that consumer waits this long. Other
 /// consumers are not delayed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The polling interval while a dead letter is not due yet, or while this node is not the leader.
-const PERIOD: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Writes dead letters as they become due, whenever this node is the leader. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let (mut applied, mut paused) = (replica.watermarks.background_work(), BTreeMap::new());
     loop {
         applied.mark_unchanged();
-        if replica.state.read().consumers.due_letters().next().is_none() {
+        if replica.state.read().consumers.due_dead_letters().next().is_none() {
             if applied.changed().await.is_err() {
                 return;
             }
             continue;
         }
         let Leader::Own { term } = replica.leader() else {
-            sleep(PERIOD).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         };
         paused.retain(|_, until: &mut Instant| *until > Instant::now());
-        let due = due(&replica, replica.leader_clock.now_ms(term), &paused);
+        let due = due_dead_letters(&replica, replica.leader_clock.now_ms(term), &paused);
         if due.is_empty() {
-            drop(timeout(PERIOD, applied.changed()).await);
+            drop(timeout(POLL_INTERVAL, applied.changed()).await);
             continue;
         }
         for key in write_dead_letters(&replica, &stamper, term, due).await {
-            paused.insert(key, Instant::now() + PAUSE);
+            paused.insert(key, Instant::now() + RETRY_PAUSE);
         }
     }
 }
 
-fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(Key, DueLetter)> {
+fn due_dead_letters(
+    replica: &Replica,
+    now_ms: u64,
+    paused: &BTreeMap<Key, Instant>,
+) -> Vec<(Key, DueDeadLetter)> {
     let (is_full, state) = (replica.disk_space.is_full(), replica.state.read());
     let consumers = &state.consumers;
     let keys = consumers
-        .due_letters()
+        .due_dead_letters()
         .take_while(|(due_ms, _)| *due_ms <= now_ms);
     let of_key = |(_, key): &(u64, Key)| {
         let due_letters = consumers
@@ -62,7 +66,7 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
             .into_iter()
             .flat_map(|consumer| consumer.due_letters(now_ms));
         due_letters
-            .take(LETTERS_AT_ONCE)
+            .take(MAX_LETTERS_PER_COMMIT)
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
@@ -70,7 +74,7 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
     // fail the whole commit, including the dead letters of queues.
     keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
-        .take(LETTERS_AT_ONCE)
+        .take(MAX_LETTERS_PER_COMMIT)
         .collect()
 }
 
@@ -80,12 +84,12 @@ async fn write_dead_letters(
     replica: &Replica,
     stamper: &Stamper,
     term: u64,
-    due: Vec<(Key, DueLetter)>,
+    due: Vec<(Key, DueDeadLetter)>,
 ) -> Vec<Key> {
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     // Use only half of the disk budget, because the last dead letter may overshoot `most_bytes`. A commit that exceeds
     // the budget is refused as a whole.
-    let most_bytes = (replica.disk_space.budget(WritePurpose::Storing) / 2).clamp(1, BYTES_AT_ONCE);
+    let most_bytes = (replica.disk_space.budget(WritePurpose::Storing) / 2).clamp(1, MAX_BYTES_PER_COMMIT);
     for (key, due_letter) in due {
         if bytes >= most_bytes {
             break;
@@ -130,7 +134,7 @@ async fn record_for(
     replica: &Replica,
     stamper: &Stamper,
     key: &Key,
-    due_letter: &DueLetter,
+    due_letter: &DueDeadLetter,
 ) -> Result<Record, FetchError> {
     let original = replica
         .load_each(key, &[due_letter.offset], 1)
@@ -142,7 +146,7 @@ async fn record_for(
         Some(original) => {
             let mut letter = dead_letter(stamper, key, &original.record, due_letter);
             if replica.log_format.current() >= 4 {
-                keep_original(&mut letter, &original);
+                embed_original(&mut letter, &original);
             }
             letter
         }
@@ -171,10 +175,10 @@ impl Replica {
         };
         let written = async {
             if self.await_read_index().await.is_ok() {
-                drop(self.watermarks.applied().wait_for(are_written).await);
+                drop(self.watermarks.watch_applied().wait_for(are_written).await);
             }
         };
         // Ignore a timeout. The rejection is committed, so its dead letter will be written later.
-        drop(timeout(PAUSE / 2, written).await);
+        drop(timeout(RETRY_PAUSE / 2, written).await);
     }
 }

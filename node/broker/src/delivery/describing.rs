@@ -11,13 +11,13 @@ use wiber_protocol::{
 use wiber_state::{Committed, Key, Query, Start};
 
 use super::letter;
-use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Replica};
+use crate::{platform::pauses::yield_if_slice_used, read::fetch::FetchError, replica::Replica};
 
 /// A listing stops early after it has read this many bytes of records.
 const READ_BYTES: usize = 32 << 20;
 const PAGE_BYTES: usize = 1 << 20;
 /// The number of full error texts that are read at once. Together they take at most 2 MiB.
-const STEP_ERRORS: usize = 128;
+const ERRORS_PER_READ: usize = 128;
 const PREVIEW_CHARS: usize = 200;
 
 fn limit_of(query: &JobQuery) -> usize {
@@ -74,12 +74,12 @@ fn describe_letter(job: &mut ListedJob, dead: Committed, key: &Key) -> Option<Re
         .unwrap_or(0);
     job.at_ms = Some(dead.record.corrected_us / 1_000);
     // If the original cannot be rebuilt, the job is listed without its id and key.
-    Some(letter::restored(dead, key).ok()??.record)
+    Some(letter::restore_original(dead, key).ok()??.record)
 }
 
 impl Replica {
     /// Lists jobs by their offsets. Returns `None` if there is no such consumer.
-    pub(super) async fn described_jobs(
+    pub(super) async fn list_jobs_with_details(
         &self,
         key: &Key,
         mut query: JobQuery,
@@ -118,7 +118,7 @@ impl Replica {
                     list.jobs.push(job);
                 }
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         Ok(Some(list))
     }
@@ -126,7 +126,7 @@ impl Replica {
     /// Sets the `cause` of retrying and dead jobs from the notes that hold their full errors. The group's state is not
     /// enough, because it stores a shortened error without the error's kind.
     pub(super) async fn add_causes(&self, queue: &str, jobs: &mut [ListedJob]) -> Result<(), FetchError> {
-        for jobs in jobs.chunks_mut(STEP_ERRORS) {
+        for jobs in jobs.chunks_mut(ERRORS_PER_READ) {
             let note_of = |job: &ListedJob| {
                 matches!(job.state, JobState::Retrying | JobState::Dead).then_some(())?;
                 let view = self.state.read().job_at(queue, serial_at(job.offset), 0)?;
@@ -205,7 +205,7 @@ impl Replica {
             {
                 list.jobs.push(job);
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         list.next_after = (!within.is_empty() && limit > 0).then(|| within.start - 1);
         Ok(list)

@@ -1,21 +1,21 @@
 //! Predicts whether a consumer has records to deliver, and waits until it might have some.
 //!
 //! Pulls and NATS consumers commit a request only if this node's state predicts that the request will have an effect, so
-//! waiting writes nothing to the log. The prediction is [`wiber_state::State::plan`], the same plan that `apply` would make,
+//! waiting writes nothing to the log. The prediction is [`wiber_state::State::plan_deliveries`], the same plan that `apply` would make,
 //! so no rule is duplicated here.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::timeout};
 use wiber_protocol::stream_op::ConsumerDefinition;
-use wiber_state::{ChoiceLimits, Consumer, Key, Plan, State};
+use wiber_state::{ChoiceLimits, Consumer, DeliveryPlan, Key, State};
 
 use crate::replica::Replica;
 
 /// What a request for records would get, according to this node's state.
 #[derive(Default)]
 pub(crate) struct DeliveryForecast {
-    pub plan: Plan,
+    pub plan: DeliveryPlan,
     /// The replicated clock that the plan assumes.
     pub now_ms: u64,
     /// How long until a job may become deliverable without a new log entry, for example because its backoff ends.
@@ -26,7 +26,7 @@ pub(crate) struct DeliveryForecast {
 }
 
 impl DeliveryForecast {
-    pub(crate) fn of(
+    pub(crate) fn compute(
         replica: &Replica,
         state: &State,
         key: &Key,
@@ -34,14 +34,14 @@ impl DeliveryForecast {
         wanted: ChoiceLimits,
     ) -> Self {
         let now_ms = replica.deliveries.clock_ms(state.clock_ms);
-        let plan = state.plan(key, consumer, now_ms, wanted);
+        let plan = state.plan_deliveries(key, consumer, now_ms, wanted);
         let is_idle =
             plan.is_at_end && consumer.pending_count() == 0 && !consumer.definition.filters.is_empty();
         let time_until = |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(now_ms));
         Self {
             plan,
             now_ms,
-            due_in: consumer.chance_ms(now_ms).map(time_until),
+            due_in: consumer.next_deliverable_ms(now_ms).map(time_until),
             idle: is_idle.then(|| consumer.definition.clone()),
         }
     }

@@ -16,19 +16,19 @@ use std::{
 
 use tokio::time::{Instant, timeout};
 use wiber_protocol::work_op::{Joiner, Verdict, WorkAction};
-use wiber_state::{Consumer, Grant, Holder, Key, State};
+use wiber_state::{Consumer, DeliveryGrant, Holder, Key, State};
 
 use super::{contact::WorkerContact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
 
 /// How many times the task checks the jobs' deadlines within one acknowledgement timeout. A job's deadline is extended
 /// only at every second check, so a job that finishes quickly needs no log entry for an extension.
-const LOOKS_PER_TIMEOUT: u32 = 6;
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const CHECKS_PER_TIMEOUT: u32 = 6;
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A job counts as late if it has not reached its worker within the group's acknowledgement timeout. For this check,
 /// the timeout is clamped to these two bounds.
-const SHORTEST_PATIENCE: Duration = Duration::from_secs(2);
-const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
+const MIN_RECEIVE_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The task that keeps extending the deadlines of the jobs held by the member `token`. It stops extending a job after
 /// the duration `longest`.
@@ -64,9 +64,9 @@ impl DeadlineExtender {
                 else {
                     return;
                 };
-                let pause = ack_timeout(group) / LOOKS_PER_TIMEOUT;
-                let mut actions = self.extend(group, member, &mut seen);
-                actions.extend(self.follow_worker(group, member, &state, &mut seen));
+                let pause = ack_timeout(group) / CHECKS_PER_TIMEOUT;
+                let mut actions = self.due_extensions(group, member, &mut seen);
+                actions.extend(self.handle_unresponsive_worker(group, member, &state, &mut seen));
                 (actions, pause)
             };
             if !actions.is_empty() {
@@ -75,7 +75,7 @@ impl DeadlineExtender {
 
             // Check again after the pause, or as soon as the group's timeout has changed.
             _ = timeout(
-                pause.min(LONGEST_PAUSE),
+                pause.min(MAX_CHECK_INTERVAL),
                 self.contact.has_other_timeout.notified(),
             )
             .await;
@@ -83,7 +83,7 @@ impl DeadlineExtender {
     }
 
     /// Returns a request to extend the deadline for each of the member's jobs that needs an extension now.
-    fn extend(&self, group: &Consumer, member: &Holder, seen: &mut LastCheck) -> Vec<WorkAction> {
+    fn due_extensions(&self, group: &Consumer, member: &Holder, seen: &mut LastCheck) -> Vec<WorkAction> {
         let (now, ack_timeout) = (Instant::now(), ack_timeout(group));
         // If the acknowledgement timeout has changed, extend at once, because a job keeps its old deadline until it is
         // extended.
@@ -97,12 +97,12 @@ impl DeadlineExtender {
         // new jobs until the member answers. An extension counts as such an answer, so deliveries resume.
         let is_urgent = is_retimed || member.is_silent();
         let mut actions = Vec::new();
-        for grant in group.handouts(member, 0) {
+        for grant in group.held_deliveries(member, 0) {
             let (first, mut extended) = earlier.get(&grant.sequence).copied().unwrap_or((now, now));
-            if (is_urgent || now - extended > ack_timeout / LOOKS_PER_TIMEOUT * 3 / 2)
+            if (is_urgent || now - extended > ack_timeout / CHECKS_PER_TIMEOUT * 3 / 2)
                 && now - first < self.longest
             {
-                actions.push(reader.answer(&grant, Verdict::Extend));
+                actions.push(reader.answer_action(&grant, Verdict::Extend));
                 extended = now;
             }
             seen.jobs.insert(grant.sequence, (first, extended));
@@ -113,7 +113,7 @@ impl DeadlineExtender {
 
     /// Returns to the group the jobs that have not reached the worker. Also drains the member (stops new deliveries to
     /// it) until the worker responds again.
-    fn follow_worker(
+    fn handle_unresponsive_worker(
         &self,
         group: &Consumer,
         member: &Holder,
@@ -122,29 +122,31 @@ impl DeadlineExtender {
     ) -> Vec<WorkAction> {
         let now = Instant::now();
         let Some(oldest) = seen.jobs.keys().next() else {
-            self.contact.note_idle(member.ends(), now);
+            self.contact.record_idle(member.ended_delivery_stats(), now);
             if seen.drained.is_some() && !member.is_responsive() {
                 self.local.dismiss();
             }
             return Vec::new();
         };
-        let reached = self.contact.reached(*oldest, member.ends(), now);
+        let reached = self
+            .contact
+            .last_received_delivery(*oldest, member.ended_delivery_stats(), now);
         let unreached: Vec<_> = reached
             .into_iter()
-            .flat_map(|last| group.handouts(member, last))
+            .flat_map(|last| group.held_deliveries(member, last))
             .collect();
-        let patience = ack_timeout(group).clamp(SHORTEST_PATIENCE, LONGEST_PATIENCE);
-        let is_late = |grant: &Grant| now - seen.jobs[&grant.sequence].0 >= patience;
+        let patience = ack_timeout(group).clamp(MIN_RECEIVE_TIMEOUT, MAX_RECEIVE_TIMEOUT);
+        let is_late = |grant: &DeliveryGrant| now - seen.jobs[&grant.sequence].0 >= patience;
         if unreached.first().is_some_and(is_late) && group.has_other_worker(self.token, state.clock_ms) {
             let joiner = seen
                 .drained
                 .take()
-                .map_or_else(|| member.joiner(), |(_, joiner)| joiner);
+                .map_or_else(|| member.join_request(), |(_, joiner)| joiner);
             seen.drained = Some((now, joiner));
             let reader = JobReader::new(&self.replica, &self.key, group.id);
             let unsent = unreached
                 .iter()
-                .map(|grant| reader.answer(grant, Verdict::Unsent));
+                .map(|grant| reader.answer_action(grant, Verdict::Unsent));
             return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
         }
         // A drained member (one whose deliveries were stopped) can get jobs again only from log format 5 on, and only
@@ -152,7 +154,7 @@ impl DeadlineExtender {
         let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
         match seen
             .drained
-            .take_if(|(since, _)| can_resume && self.contact.has_spoken_since(*since))
+            .take_if(|(since, _)| can_resume && self.contact.has_sent_command_since(*since))
         {
             // The worker responds again, so rejoin the group with a `Join`. The request can be lost. `seen.drained`
             // therefore stays set, which repeats the request until the state shows that the member has rejoined.

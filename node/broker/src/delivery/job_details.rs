@@ -14,12 +14,12 @@ use wiber_protocol::{
     jobs::{HEADER_RESULT_ERROR, JobState, ListedJob, RESULTS_PREFIX},
     record::{Origin, Record},
 };
-use wiber_state::{Committed, Due, JobData, JobView, Key, StoredResult};
+use wiber_state::{Committed, DueTime, JobData, JobView, Key, StoredResult};
 
 use super::letter::{self, header};
 use crate::{
     read::{
-        delayed::copies,
+        delayed::read_release_copies,
         fetch::{FetchError, PAGE_BYTES},
     },
     replica::Replica,
@@ -27,14 +27,15 @@ use crate::{
 
 /// Maximum number of records in one read. This bounds memory: each record may be in a different log entry, and all
 /// those entries stay in memory until the read ends.
-const STEP_RECORDS: usize = 128;
+const MAX_RECORDS_PER_READ: usize = 128;
 /// In a list of jobs, long texts are shortened to this many characters.
 const PREVIEW_CHARS: usize = 200;
 
-const NOT_ASKED: &str = "the job has not asked for its result to be kept";
-const NO_ROOM: &str = "the topic of the queue's results had no room for it";
-const UNRECORDED: &str = "the job is older than log format 5, and its result has gone or was never stored";
-const GONE: &str = "the result has expired, or was deleted";
+const RESULT_NOT_REQUESTED_TEXT: &str = "the job has not asked for its result to be kept";
+const RESULT_NO_SPACE_TEXT: &str = "the topic of the queue's results had no room for it";
+const RESULT_UNRECORDED_TEXT: &str =
+    "the job is older than log format 5, and its result has gone or was never stored";
+const RESULT_DELETED_TEXT: &str = "the result has expired, or was deleted";
 
 /// How much detail about a job a response includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,7 +100,7 @@ impl Replica {
             let data = match view.data {
                 Some(JobData::Stored(offset)) => record_at(&stored, offset),
                 Some(JobData::Letter(offset)) if let Some(found) = letters.get(&offset) => {
-                    letter::restored(found.clone(), &key)
+                    letter::restore_original(found.clone(), &key)
                         .map_err(io::Error::other)?
                         .map(|original| original.record)
                 }
@@ -110,7 +111,7 @@ impl Replica {
                 view.details.error = header(&found.record, "dead-error").map(str::to_owned);
                 view.reason = header(&found.record, "dead-reason").map(str::to_owned);
             }
-            self.add_facts(&mut view, data.as_ref());
+            self.fill_summary_fields(&mut view, data.as_ref());
             let result = match view.result {
                 StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => record_at(&notes, offset),
                 // Check that the result's key is the job's id. The topic of results may have restarted at offset 1
@@ -137,11 +138,11 @@ impl Replica {
 
     /// Fills in the job's due time from this node's clocks. Also copies the id, key, name and other short fields from
     /// `data`, the job's message.
-    pub(crate) fn add_facts(&self, view: &mut JobView, data: Option<&Record>) {
+    pub(crate) fn fill_summary_fields(&self, view: &mut JobView, data: Option<&Record>) {
         let record = &mut view.details;
         record.due_ms = view.due.map(|due| match due {
-            Due::ClusterUs(us) => us / 1_000,
-            Due::ClockMs(ms) => {
+            DueTime::ClusterUs(us) => us / 1_000,
+            DueTime::ClockMs(ms) => {
                 let left_ms = ms.saturating_sub(self.deliveries.clock_ms(self.state.read().clock_ms));
                 (self.cluster_clock.moment().corrected_us / 1_000).saturating_add_unsigned(left_ms)
             }
@@ -172,7 +173,7 @@ impl Replica {
         while !unread.is_empty() {
             let page = Box::pin(self.load(
                 &Key::group(topic, ""),
-                &unread[..unread.len().min(STEP_RECORDS)],
+                &unread[..unread.len().min(MAX_RECORDS_PER_READ)],
                 PAGE_BYTES,
             ))
             .await?;
@@ -190,8 +191,13 @@ impl Replica {
         let mut records = origins.is_empty().then(Vec::new);
         // Retry if cleaning has moved the records between the look-up and the read.
         while records.is_none() {
-            let (first_index, origins) = (self.complete_state().await?.index.first_index(), origins.clone());
-            records = Box::pin(self.read_files(first_index, move |reader| copies(reader, &origins))).await?;
+            let (first_index, origins) = (
+                self.await_complete_state().await?.index.first_index(),
+                origins.clone(),
+            );
+            records =
+                Box::pin(self.read_files(first_index, move |reader| read_release_copies(reader, &origins)))
+                    .await?;
         }
         Ok(records
             .into_iter()
@@ -211,7 +217,7 @@ fn preview(bytes: &[u8]) -> Option<String> {
 
 /// Returns whether to list a header among the producer's own headers. Two kinds are left out: headers that the job's
 /// details show as separate fields, and a result TTL with the default value.
-fn is_producers((name, value): &(String, String)) -> bool {
+fn is_producer_header((name, value): &(String, String)) -> bool {
     match name.as_str() {
         HEADER_JOB_NAME | HEADER_MAX_DELIVERIES | HEADER_CONTENT_TYPE => false,
         HEADER_RESULT_TTL => value.parse() != Ok(DEFAULT_KEEP_RESULT_MS),
@@ -221,7 +227,7 @@ fn is_producers((name, value): &(String, String)) -> bool {
 
 impl LoadedJob {
     /// Returns `(field name, content)` for each part of the job that a text search covers.
-    pub(super) fn texts(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+    pub(super) fn searchable_texts(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         let record = &self.view.details;
         let [data, result] =
             [&self.data, &self.result].map(|found| found.as_ref().map(|found| &found.body[..]));
@@ -267,16 +273,20 @@ impl LoadedJob {
 
     /// Returns why a done job's result is missing. Returns `None` if the result is present, or if the handler returned
     /// nothing.
-    pub(crate) fn missing_result(&self) -> Option<&str> {
+    pub(crate) fn missing_result_reason(&self) -> Option<&str> {
         match (&self.result, self.view.result) {
             _ if self.view.details.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
             // If the job has no end time, all that is known about it comes from its group's state. That state does not
             // track results, so the result was never recorded.
-            (None, StoredResult::None) if self.view.details.ended_ms.is_none() => Some(UNRECORDED),
-            (None, StoredResult::None) => (self.view.keep_result_ms == 0).then_some(NOT_ASKED),
-            (None, StoredResult::NoRoom) => Some(NO_ROOM),
-            (None, _) => Some(GONE),
+            (None, StoredResult::None) if self.view.details.ended_ms.is_none() => {
+                Some(RESULT_UNRECORDED_TEXT)
+            }
+            (None, StoredResult::None) => {
+                (self.view.keep_result_ms == 0).then_some(RESULT_NOT_REQUESTED_TEXT)
+            }
+            (None, StoredResult::NoRoom) => Some(RESULT_NO_SPACE_TEXT),
+            (None, _) => Some(RESULT_DELETED_TEXT),
         }
     }
 
@@ -288,12 +298,12 @@ impl LoadedJob {
                 text_or_base64(body)
             }
         };
-        let missing = self.missing_result().map(str::to_owned);
+        let missing = self.missing_result_reason().map(str::to_owned);
         let mut record = self.view.details;
         if let Some(data) = self.data.filter(|_| detail != DetailLevel::End) {
             (record.text, record.base64) = shown(&data.body);
             if detail == DetailLevel::Whole {
-                record.headers = data.headers.into_iter().filter(is_producers).collect();
+                record.headers = data.headers.into_iter().filter(is_producer_header).collect();
                 record.keeps_no_result = self.view.keep_result_ms == 0;
             }
         }

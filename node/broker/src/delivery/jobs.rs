@@ -10,7 +10,7 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkAction},
 };
 use wiber_state::{
-    Committed, Consumer, Grant, Key, State,
+    Committed, Consumer, DeliveryGrant, Key, State,
     mutant::{self, Mutant},
 };
 
@@ -84,7 +84,7 @@ impl JobReader {
     /// `(jobs, last read error)`.
     pub(super) async fn read(
         &self,
-        grants: &mut &[Grant],
+        grants: &mut &[DeliveryGrant],
         ack_timeout_ms: u64,
         max_bytes: usize,
     ) -> Result<(Vec<Job>, Option<io::Error>), FetchError> {
@@ -129,7 +129,7 @@ impl JobReader {
                 }),
                 Ok(None) => self.give_back(grant),
                 Err(error) => {
-                    self.replica.put_off(&self.key, self.receipt(grant));
+                    self.replica.defer_unreadable(&self.key, self.receipt(grant));
                     unreadable = Some(error);
                 }
             }
@@ -137,20 +137,20 @@ impl JobReader {
         Ok((jobs, unreadable))
     }
 
-    pub(super) fn give_back(&self, grant: &Grant) {
+    pub(super) fn give_back(&self, grant: &DeliveryGrant) {
         self.replica
             .local_members
-            .post(&self.key, self.answer(grant, Verdict::Unsent));
+            .post(&self.key, self.answer_action(grant, Verdict::Unsent));
     }
 
-    pub(super) fn answer(&self, grant: &Grant, verdict: Verdict) -> WorkAction {
+    pub(super) fn answer_action(&self, grant: &DeliveryGrant, verdict: Verdict) -> WorkAction {
         WorkAction::Answer {
             receipt: self.receipt(grant),
             verdict,
         }
     }
 
-    fn receipt(&self, grant: &Grant) -> Receipt {
+    fn receipt(&self, grant: &DeliveryGrant) -> Receipt {
         Receipt {
             consumer: self.consumer,
             offset: grant.offset,
@@ -160,15 +160,15 @@ impl JobReader {
 }
 
 impl Replica {
-    /// Returns whether [`Self::put_off`] can delay a job, so that later jobs go first. Before log format 4, the job is
+    /// Returns whether [`Self::defer_unreadable`] can delay a job, so that later jobs go first. Before log format 4, the job is
     /// instead due again at once.
-    pub(crate) fn can_put_off(&self) -> bool {
+    pub(crate) fn can_defer_unreadable(&self) -> bool {
         self.log_format.current() >= 4
     }
 
     /// Returns a job to its group because this node cannot read the record. The delivery does not count as an attempt.
-    pub(crate) fn put_off(&self, key: &Key, receipt: Receipt) {
-        let verdict = if self.can_put_off() {
+    pub(crate) fn defer_unreadable(&self, key: &Key, receipt: Receipt) {
+        let verdict = if self.can_defer_unreadable() {
             Verdict::Defer {
                 delay_ms: self
                     .read_failures

@@ -9,27 +9,32 @@ use wiber_protocol::{
     record::{Batch, Extras, Record},
     stream_op::StreamMessage,
 };
-use wiber_state::{Committed, DeliveryTerms, DueLetter, Failure, Key};
+use wiber_state::{Committed, DeliveryTerms, DueDeadLetter, Failure, Key};
 
 use crate::write::Stamper;
 
-const GROUP: &str = "dead-group";
-const OFFSET: &str = "dead-offset";
-const ID: &str = "dead-id";
+const GROUP_HEADER: &str = "dead-group";
+const OFFSET_HEADER: &str = "dead-offset";
+const ID_HEADER: &str = "dead-id";
 /// The headers that a dead letter adds. If the original is itself a dead letter, its values for these headers are
 /// replaced.
 const HEADERS: [&str; 7] = [
     TOPIC,
-    GROUP,
-    OFFSET,
+    GROUP_HEADER,
+    OFFSET_HEADER,
     "dead-deliveries",
     "dead-reason",
-    ID,
+    ID_HEADER,
     "dead-error",
 ];
 
 /// Creates the dead letter of `original`. Once it is stored, the consumer is done with the original.
-pub(super) fn dead_letter(stamper: &Stamper, key: &Key, original: &Record, due_letter: &DueLetter) -> Record {
+pub(super) fn dead_letter(
+    stamper: &Stamper,
+    key: &Key,
+    original: &Record,
+    due_letter: &DueDeadLetter,
+) -> Record {
     let copy = stamper.record(
         &stamper.moment(),
         key.dead_topic().into(),
@@ -39,7 +44,12 @@ pub(super) fn dead_letter(stamper: &Stamper, key: &Key, original: &Record, due_l
     with_origin(copy, key, original, due_letter)
 }
 
-pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_letter: &DueLetter) -> Record {
+pub(super) fn with_origin(
+    stamped: Record,
+    key: &Key,
+    original: &Record,
+    due_letter: &DueDeadLetter,
+) -> Record {
     let values = [
         Some(key.topic.to_string()),
         Some(key.listed_name()),
@@ -47,7 +57,7 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
         // Report at least 1 attempt. `attempts` can be 0 although a worker has rejected the record, because an attempt
         // may go uncounted on a full disk.
         Some(due_letter.attempts.max(1).to_string()),
-        Some(Failure::reason(due_letter.failure).to_owned()),
+        Some(Failure::dead_reason_header(due_letter.failure).to_owned()),
         Some(original.id.clone()),
         due_letter.error.as_deref().map(str::to_owned),
     ];
@@ -61,7 +71,7 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
     let extras = Extras {
         key: original.extras().key.clone(),
         ends_key: original.extras().ends_key,
-        job_op: kept_terms(key, original).map(|terms| JobOp::Enqueue(terms).into()),
+        job_op: job_settings_to_keep(key, original).map(|terms| JobOp::Enqueue(terms).into()),
         ..Extras::default()
     };
     let action = GroupAction::DeadLetter {
@@ -82,23 +92,23 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
 
 /// Returns the job's priority and attempt limit, for its dead letter to keep. A queue needs them to redrive the job
 /// after the original is deleted.
-fn kept_terms(key: &Key, original: &Record) -> Option<Terms> {
+fn job_settings_to_keep(key: &Key, original: &Record) -> Option<Terms> {
     let terms = original.extras().terms()?;
-    (key.is_queue() && DeliveryTerms::of(original) != DeliveryTerms::NONE).then(|| Terms {
+    (key.is_queue() && DeliveryTerms::from_record(original) != DeliveryTerms::NONE).then(|| Terms {
         priority: terms.priority,
         max_deliveries: terms.max_deliveries,
         ..Terms::default()
     })
 }
 
-/// Stores extra data in `letter`, so that [`restored`] can rebuild `original` exactly. Needs log format 4.
+/// Stores extra data in `letter`, so that [`restore_original`] can rebuild `original` exactly. Needs log format 4.
 ///
 /// ```text
 /// original = lamport: varint · term: varint · log_index: varint · has_headers: flag · batch: bytes
 /// ```
 /// The fields are listed in order, as `name: encoding`. `batch` is the original record, minus the parts that the letter
 /// already contains: the body, the block of NATS headers, and usually the headers.
-pub(super) fn keep_original(letter: &mut Record, original: &Committed) {
+pub(super) fn embed_original(letter: &mut Record, original: &Committed) {
     let mut rest = Record {
         body: Bytes::new(),
         ..original.record.clone()
@@ -131,7 +141,7 @@ fn header_block(record: &mut Record) -> Option<&mut Option<Bytes>> {
     Some(&mut record.extras.as_mut()?.stream_message.as_mut()?.header_block)
 }
 
-/// The inverse of [`keep_original`].
+/// The inverse of [`embed_original`].
 fn read_original(bytes: Bytes, mut letter: Record, offset: u64) -> Result<Committed, DecodeError> {
     let mut reader = Reader::new(bytes);
     let lamport = reader.varint("original's Lamport time")?;
@@ -162,13 +172,13 @@ fn read_original(bytes: Bytes, mut letter: Record, offset: u64) -> Result<Commit
 
 /// Returns the offset of the original, if `letter` is a dead letter of this consumer.
 pub(super) fn original_offset(letter: &Record, key: &Key) -> Option<u64> {
-    let is_own = header(letter, TOPIC)? == &*key.topic && header(letter, GROUP)? == key.listed_name();
-    header(letter, OFFSET).filter(|_| is_own)?.parse().ok()
+    let is_own = header(letter, TOPIC)? == &*key.topic && header(letter, GROUP_HEADER)? == key.listed_name();
+    header(letter, OFFSET_HEADER).filter(|_| is_own)?.parse().ok()
 }
 
 /// Rebuilds the original record from a dead letter of this consumer. For a letter from before log format 4, the result
 /// has the letter's times and node instead of the original's.
-pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
+pub(crate) fn restore_original(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
     let Some(offset) = original_offset(&letter.record, key) else {
         return Ok(None);
     };
@@ -182,7 +192,9 @@ pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>
         topic: key.topic.clone(),
         // Fall back to the letter's own id, because dead letters from earlier releases lack the header with the
         // original's id.
-        id: header(&letter.record, ID).unwrap_or(&letter.record.id).to_owned(),
+        id: header(&letter.record, ID_HEADER)
+            .unwrap_or(&letter.record.id)
+            .to_owned(),
         headers: own_headers(&letter.record),
         group_op: None,
         ..letter.record

@@ -8,14 +8,14 @@ use wiber_protocol::{
 };
 use wiber_state::Key;
 
-use crate::{platform::pauses::share_thread, replica::Replica};
+use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
 /// Maximum number of consumers whose histories are searched before the state's lock is released.
-const STEP: usize = 64;
+const CONSUMERS_PER_LOCK: usize = 64;
 
 impl Replica {
-    pub(crate) async fn life(&self, topic: &str, offset: u64) -> Life {
-        let origin = self.origin(topic, offset).await;
+    pub(crate) async fn message_history(&self, topic: &str, offset: u64) -> Life {
+        let origin = self.producing_job(topic, offset).await;
         let state = self.state.read();
 
         let all = state
@@ -26,18 +26,22 @@ impl Replica {
             origin,
             groups: all
                 .take(MAX_REPORTED_GROUPS)
-                .map(|(key, consumer)| consumer.life(key, &state.topics, offset))
+                .map(|(key, consumer)| consumer.job_history(key, &state.topics, offset))
                 .collect(),
         }
     }
 
-    async fn origin(&self, topic: &str, offset: u64) -> Option<Job> {
+    async fn producing_job(&self, topic: &str, offset: u64) -> Option<Job> {
         let mut from = Bound::Unbounded;
         loop {
-            share_thread().await;
+            yield_if_slice_used().await;
             let state = self.state.read();
             let (created_index, mut last) = (state.topics.get(topic)?.created_index, None);
-            for (key, consumer) in state.consumers.starting_at(from.as_ref()).take(STEP) {
+            for (key, consumer) in state
+                .consumers
+                .starting_at(from.as_ref())
+                .take(CONSUMERS_PER_LOCK)
+            {
                 if let Some(offset) = consumer.producer_of(topic, created_index, offset) {
                     return Some(Job {
                         topic: key.topic.to_string(),

@@ -9,10 +9,10 @@ use wiber_protocol::{
 };
 use wiber_state::{Consumer, Key, Selector, State, Topic};
 
-use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Replica};
+use crate::{platform::pauses::yield_if_slice_used, read::fetch::FetchError, replica::Replica};
 
 /// Maximum number of consumers or jobs to visit before the state's lock is released.
-const STEP: usize = 512;
+const ITEMS_PER_LOCK: usize = 512;
 
 impl Replica {
     /// Counts the jobs of a consumer. If the consumer has a filter, the number of waiting jobs comes from the cached
@@ -37,9 +37,9 @@ impl Replica {
         let selector = Selector {
             newest_below,
             needs_key: key.kind == wiber_state::Kind::Group,
-            ..Selector::of(&key.topic, &definition.filters)
+            ..Selector::for_subjects(&key.topic, &definition.filters)
         };
-        let backlog = self.count_wanted(selector, position).await.0;
+        let backlog = self.count_matching(selector, position).await.0;
         let state = self.state.read();
         let (consumer, now_ms) = (
             state.consumers.get(key)?,
@@ -68,7 +68,7 @@ impl Replica {
                     query.state,
                     first..=highest,
                     if query.lane.is_some() {
-                        left.max(STEP)
+                        left.max(ITEMS_PER_LOCK)
                     } else {
                         left
                     },
@@ -80,20 +80,20 @@ impl Replica {
                 next = found.get(left).map(|job| job.offset).or(next);
                 list.jobs.extend(found.into_iter().take(left));
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         list.next_after = next.filter(|_| limit > 0).map(|first| first - 1);
         Some(list)
     }
 
     /// Counts and lists the jobs of a consumer. Returns `None` if there is no such consumer.
-    pub(crate) async fn jobs(&self, key: &Key, query: JobQuery) -> Result<Option<JobList>, FetchError> {
+    pub(crate) async fn list_jobs(&self, key: &Key, query: JobQuery) -> Result<Option<JobList>, FetchError> {
         let has_letters = |of: &Consumer| of.definition.rules.has_dead_letters;
         let found = match query.after_letter {
             Some(after) if self.state.read().consumers.get(key).is_some_and(has_letters) => {
                 Some(self.dead_jobs(key, after, &query).await?)
             }
-            _ => self.described_jobs(key, query).await?,
+            _ => self.list_jobs_with_details(key, query).await?,
         };
         let Some((mut list, counts)) = found.zip(self.current_counts(key).await) else {
             return Ok(None);
@@ -154,14 +154,14 @@ impl Replica {
         name.clone_into(&mut queue.name);
         queue.counts = self.job_counts(state, &key)?;
         queue.scheduled = state.delayed.count_in(name);
-        queue.kept_ms = state.kept_ms(name);
-        queue.sleeping = group.sleeping();
-        queue.cancelled_delayed = state.jobs.cancelled_delayed(name);
-        queue.workers = group.workers(self.deliveries.clock_ms(state.clock_ms));
+        queue.kept_ms = state.shortened_retention_ms(name);
+        queue.sleeping = group.sleeping_count();
+        queue.cancelled_delayed = state.jobs.cancelled_delayed_count(name);
+        queue.workers = group.worker_count(self.deliveries.clock_ms(state.clock_ms));
         (queue.retention, queue.keep_done_ms) = (policy.retention, policy.keep_done_ms);
         queue.deferred_until_ms = self.deferred_until_ms(state, &key);
         queue.settings = group.definition.settings.clone();
-        if let Some(code) = state.jobs.code_of(name) {
+        if let Some(code) = state.jobs.settings_from_code(name) {
             queue.differs = queue.differences_from(code);
         }
         queue.notice = (policy.retention != Retention::Done).then(|| {
@@ -195,7 +195,11 @@ impl Replica {
         while let Some(before) = last.take().filter(|_| queues.len() < limit) {
             {
                 let state = self.state.read();
-                for (key, _) in state.consumers.starting_at(Bound::Excluded(&before)).take(STEP) {
+                for (key, _) in state
+                    .consumers
+                    .starting_at(Bound::Excluded(&before))
+                    .take(ITEMS_PER_LOCK)
+                {
                     if key.kind == wiber_state::Kind::Group
                         && &*key.name == QUEUE_GROUP
                         && is_requested(&key.topic)
@@ -205,7 +209,7 @@ impl Replica {
                     last = Some(key.clone());
                 }
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         queues.truncate(limit);
         queues

@@ -31,14 +31,17 @@ impl Replica {
         } else {
             OnDamage::AwaitRepair
         };
-        match self.load_or(on_damage, key, offsets, max_bytes).await {
+        match self
+            .load_with_damage_policy(on_damage, key, offsets, max_bytes)
+            .await
+        {
             // Box the future of this rare path, so that it does not enlarge the future of every member.
-            Err(FetchError::Io(_)) => Box::pin(self.load_singly(key, offsets, max_bytes)).await,
+            Err(FetchError::Io(_)) => Box::pin(self.load_one_by_one(key, offsets, max_bytes)).await,
             page => Ok(page?.into_iter().map(Ok).collect()),
         }
     }
 
-    async fn load_singly(
+    async fn load_one_by_one(
         &self,
         key: &Key,
         offsets: &[u64],
@@ -46,9 +49,9 @@ impl Replica {
     ) -> Result<Vec<Loaded>, FetchError> {
         let (mut loaded, mut bytes) = (Vec::new(), 0);
         for &offset in offsets.iter().take(SINGLE_READS) {
-            loaded.push(match self.load_or(OnDamage::Fail, key, &[offset], 1).await {
+            loaded.push(match self.load_with_damage_policy(OnDamage::Fail, key, &[offset], 1).await {
                 Err(FetchError::Io(error)) => {
-                    if self.read_failures.note() {
+                    if self.read_failures.record_failure() {
                         tracing::error!(
                             target: "storage",
                             "cannot read offset {offset} of {} for {}, so the job waits until it is repaired, purged or cancelled: {error}",
@@ -79,10 +82,11 @@ impl Replica {
         offsets: &[u64],
         max_bytes: usize,
     ) -> Result<Vec<Option<Committed>>, FetchError> {
-        self.load_or(OnDamage::AwaitRepair, key, offsets, max_bytes).await
+        self.load_with_damage_policy(OnDamage::AwaitRepair, key, offsets, max_bytes)
+            .await
     }
 
-    async fn load_or(
+    async fn load_with_damage_policy(
         &self,
         on_damage: OnDamage,
         key: &Key,
@@ -103,7 +107,7 @@ impl Replica {
             end: last + 1,
             ..Query::new(&key.topic, Start::AtLeast(*first))
         };
-        let (page, unread) = self.query_or(on_damage, &query, max_bytes).await?;
+        let (page, unread) = self.query_for_delivery(on_damage, &query, max_bytes).await?;
         let end = if page.is_empty() {
             query.end
         } else {
@@ -117,7 +121,7 @@ impl Replica {
                 if restored_bytes >= max_bytes {
                     break;
                 }
-                found = self.restore(on_damage, key, offset).await?;
+                found = self.load_from_dead_letter(on_damage, key, offset).await?;
                 restored_bytes += found.as_ref().map_or(0, |committed| committed.record.body.len());
             }
             loaded.push(found);
@@ -126,21 +130,22 @@ impl Replica {
     }
 
     /// Reads a redriven record from its dead letter.
-    async fn restore(
+    async fn load_from_dead_letter(
         &self,
         on_damage: OnDamage,
         key: &Key,
         offset: u64,
     ) -> Result<Option<Committed>, FetchError> {
-        let copy = (self.state.read().consumers.get(key)).and_then(|consumer| consumer.copy_of(offset));
+        let copy =
+            (self.state.read().consumers.get(key)).and_then(|consumer| consumer.dead_letter_offset(offset));
         let Some(copy) = copy else { return Ok(None) };
         let topic = key.dead_topic();
         let query = Query {
             end: copy + 1,
             ..Query::new(&topic, Start::AtLeast(copy))
         };
-        let letter = self.query_or(on_damage, &query, 1).await?.0.pop();
-        let original = letter.map_or(Ok(None), |letter| letter::restored(letter, key));
+        let letter = self.query_for_delivery(on_damage, &query, 1).await?.0.pop();
+        let original = letter.map_or(Ok(None), |letter| letter::restore_original(letter, key));
         let original = original.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         Ok(original.filter(|original| original.offset == offset))
     }

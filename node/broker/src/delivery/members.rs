@@ -14,7 +14,7 @@ use rand::RngExt as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
-use wiber_state::{Consumer, Grant, Key};
+use wiber_state::{Consumer, DeliveryGrant, Key};
 
 use super::{
     Job, OnSend, contact::WorkerContact, holding::DeadlineExtender, jobs::JobReader, load::PAGE_RECORDS,
@@ -61,7 +61,7 @@ pub struct Membership {
 }
 
 /// The side of a membership that receives the records.
-pub struct Feed {
+pub struct DeliveryFeed {
     reader: JobReader,
     token: u64,
     local: Arc<LocalMember>,
@@ -78,7 +78,7 @@ pub struct Feed {
 pub enum MemberOutput {
     /// The first and last offset of records that were deleted before their delivery.
     Skipped(u64, u64),
-    /// There are records to send. The caller gets them with [`Feed::read`].
+    /// There are records to send. The caller gets them with [`DeliveryFeed::read`].
     Jobs,
 }
 
@@ -99,10 +99,10 @@ impl Membership {
     }
 
     /// Creates the feed of this member's records. Returns `None` if this node's state does not contain the member.
-    pub(crate) fn feed(&self) -> Option<Feed> {
+    pub(crate) fn feed(&self) -> Option<DeliveryFeed> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key)?;
-        Some(Feed {
+        Some(DeliveryFeed {
             reader: JobReader::new(&self.replica, &self.key, group.id),
             token: self.token,
             local: self.local.clone(),
@@ -116,7 +116,7 @@ impl Membership {
 
     /// Starts a task that keeps extending the deadline of each of the member's records, for at most `longest` per
     /// record. The task ends with the membership.
-    pub fn hold(&mut self, longest: Duration) {
+    pub fn start_extending_deadlines(&mut self, longest: Duration) {
         let holding = DeadlineExtender {
             replica: self.replica.clone(),
             key: self.key.clone(),
@@ -126,19 +126,19 @@ impl Membership {
             longest,
         };
         self.holding = Some(AbortOnDropHandle::new(runtime::spawn(holding.run())));
-        self.note_ping();
+        self.record_ping();
     }
 
-    pub fn note_ping(&self) {
+    pub fn record_ping(&self) {
         if self.holding.is_some() {
-            self.contact.note_ping(Instant::now());
+            self.contact.record_ping(Instant::now());
         }
     }
 
     /// Notes that the worker has received all jobs that were sent so far. Returns whether this node extends their
     /// deadlines on the worker's behalf.
-    pub fn note_taken(&self) -> bool {
-        self.contact.note_taken(Instant::now());
+    pub fn record_taken(&self) -> bool {
+        self.contact.record_taken(Instant::now());
         self.holding.is_some()
     }
 
@@ -161,7 +161,7 @@ impl Membership {
         self.taken = self.taken.min(taken);
         self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
-        let untaken = self.answers(&Verdict::Unsent, |delivery| delivery > self.taken);
+        let untaken = self.build_answers(&Verdict::Unsent, |delivery| delivery > self.taken);
         // Queue the `Drain`, which stops further deliveries, after the actions that give the records back. The order
         // matters before log format 4: each record that is given back lets the member receive one more, which would
         // undo a `Drain` queued earlier.
@@ -174,13 +174,13 @@ impl Membership {
 
     /// Leaves the group, but the worker keeps its records until their deadlines.
     pub fn detach(mut self) {
-        let (token, sent) = (self.token, self.sent());
+        let (token, sent) = (self.token, self.last_sent_delivery());
         let (parting, extensions) = if self.replica.log_format.current() >= 4 {
             (Parting::Detached { sent }, Vec::new())
         } else {
             (
                 Parting::Dismissed { sent },
-                self.answers(&Verdict::Extend, |delivery| delivery <= sent),
+                self.build_answers(&Verdict::Extend, |delivery| delivery <= sent),
             )
         };
         let actions = [WorkAction::Leave { token, parting }]
@@ -191,22 +191,24 @@ impl Membership {
     }
 
     /// Returns the number of the last delivery that may have reached the worker.
-    fn sent(&self) -> u64 {
+    fn last_sent_delivery(&self) -> u64 {
         self.local.sent.load(Relaxed).min(self.taken)
     }
 
     /// Builds an answer with `verdict` for each delivery that the member holds and that `is_meant` selects by its
     /// number.
-    fn answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
+    fn build_answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key);
         let Some((group, member)) = group.and_then(|group| Some((group, group.holder(self.token)?))) else {
             return Vec::new();
         };
         let reader = JobReader::new(&self.replica, &self.key, group.id);
-        let meant = group.handouts(member, 0).filter(|grant| is_meant(grant.sequence));
+        let meant = group
+            .held_deliveries(member, 0)
+            .filter(|grant| is_meant(grant.sequence));
         meant
-            .map(|grant| reader.answer(&grant, verdict.clone()))
+            .map(|grant| reader.answer_action(&grant, verdict.clone()))
             .collect()
     }
 
@@ -219,7 +221,7 @@ impl Membership {
         // Ignore the nack if the record's current delivery has not been sent yet. The client must then mean an earlier
         // delivery, which has timed out.
         let delivery = group
-            .held_by(self.token, offset)
+            .delivery_held_by(self.token, offset)
             .filter(|delivery| *delivery <= self.local.sent.load(Relaxed));
         let Some(delivery) = delivery.filter(|delivery| self.nacked.insert(*delivery)) else {
             return false;
@@ -228,7 +230,10 @@ impl Membership {
             .holder(self.token)
             .filter(|_| self.nacked.len() > 2 * wiber_protocol::line::MAX_IN_FLIGHT as usize)
         {
-            let held: BTreeSet<_> = group.handouts(member, 0).map(|grant| grant.sequence).collect();
+            let held: BTreeSet<_> = group
+                .held_deliveries(member, 0)
+                .map(|grant| grant.sequence)
+                .collect();
             self.nacked.retain(|delivery| held.contains(delivery));
         }
         let receipt = Receipt {
@@ -249,7 +254,7 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let (token, sent) = (self.token, self.sent());
+        let (token, sent) = (self.token, self.last_sent_delivery());
         let is_dismissed = self.local.is_dismissed.load(Relaxed) || self.replica.out_of_service().is_some();
         let parting = if is_dismissed {
             Parting::Dismissed { sent }
@@ -265,17 +270,17 @@ impl Drop for Membership {
     }
 }
 
-impl Feed {
+impl DeliveryFeed {
     /// Waits until there is something to send. Fails when the membership has ended.
-    pub async fn news(&mut self) -> Result<MemberOutput, MembershipEnd> {
+    pub async fn next_output(&mut self) -> Result<MemberOutput, MembershipEnd> {
         if std::mem::take(&mut self.must_pause) {
             Box::pin(tokio::time::sleep(UNREADABLE_PAUSE)).await;
         }
         loop {
-            let (skip, next) = self.look(|group, next| {
-                let is_last = |grant: &Grant| Some(grant.attempt) >= group.max_attempts(grant.offset);
+            let (skip, next) = self.with_unread_deliveries(|group, next| {
+                let is_last = |grant: &DeliveryGrant| Some(grant.attempt) >= group.max_attempts(grant.offset);
                 (
-                    group.skips(self.skips).next(),
+                    group.skipped_ranges(self.skips).next(),
                     next.first().map(|_| next.iter().any(is_last)),
                 )
             })?;
@@ -301,7 +306,8 @@ impl Feed {
     /// of a job. An unreadable record causes an error only if the member can move to another node. That requires that
     /// the cluster has other nodes, and that the member is running no job.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
-        let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
+        let looked = self
+            .with_unread_deliveries(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
         if self.local.has_stopped.load(Relaxed) {
             self.give_back(&grants);
@@ -318,7 +324,7 @@ impl Feed {
             .last()
             .map_or(self.read, |grant| grant.sequence);
         if let Some(error) = unreadable.filter(|_| jobs.is_empty()) {
-            self.pass_unreadable(error, &grants[..grants.len() - unread.len()])?;
+            self.handle_unreadable_page(error, &grants[..grants.len() - unread.len()])?;
         }
         // Drop the jobs that this member no longer holds. During the read, a job may have been acknowledged or have
         // gone to another member.
@@ -326,10 +332,15 @@ impl Feed {
         let group = self.reader.group(&state);
         jobs.retain(|job| {
             let Receipt { offset, delivery, .. } = job.receipt.receipt;
-            group.is_some_and(|group| group.held_by(self.token, offset) == Some(delivery))
+            group.is_some_and(|group| group.delivery_held_by(self.token, offset) == Some(delivery))
         });
         if let Some(member) = group.and_then(|group| group.holder(self.token)) {
-            (self.contact).note_sent(self.read, member.ends(), ack_timeout_ms, Instant::now());
+            (self.contact).record_sent(
+                self.read,
+                member.ended_delivery_stats(),
+                ack_timeout_ms,
+                Instant::now(),
+            );
         }
         let (local, last) = (self.local.clone(), self.read);
         Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))
@@ -337,11 +348,11 @@ impl Feed {
 
     /// Gives `grants` back to the group as unsent. The group delivered them before the member's request to stop was
     /// committed.
-    fn give_back(&mut self, grants: &[Grant]) {
+    fn give_back(&mut self, grants: &[DeliveryGrant]) {
         let JobReader { replica, key, .. } = &self.reader;
         let unsent = grants
             .iter()
-            .map(|grant| self.reader.answer(grant, Verdict::Unsent));
+            .map(|grant| self.reader.answer_action(grant, Verdict::Unsent));
         replica
             .local_members
             .post_all(key, unsent.chain([WorkAction::Drain { token: self.token }]));
@@ -350,10 +361,14 @@ impl Feed {
 
     /// Handles a `page` in which no record was readable. If the member is running no job and the cluster has other
     /// nodes, ends the membership so that the client can join elsewhere.
-    fn pass_unreadable(&mut self, error: std::io::Error, page: &[Grant]) -> Result<(), FetchError> {
+    fn handle_unreadable_page(
+        &mut self,
+        error: std::io::Error,
+        page: &[DeliveryGrant],
+    ) -> Result<(), FetchError> {
         let replica = &self.reader.replica;
         let oldest = self.reader.group(&replica.state.read()).and_then(|group| {
-            let oldest = group.handouts(group.holder(self.token)?, 0).next()?;
+            let oldest = group.held_deliveries(group.holder(self.token)?, 0).next()?;
             Some(oldest.sequence)
         });
         let runs_job = oldest
@@ -363,12 +378,15 @@ impl Feed {
             self.local.is_dismissed.store(true, Relaxed);
             return Err(error.into());
         }
-        self.must_pause = !replica.can_put_off();
+        self.must_pause = !replica.can_defer_unreadable();
         Ok(())
     }
 
     /// Calls `look` with the group and the member's next unread deliveries. Fails if the membership has ended.
-    fn look<T>(&self, look: impl FnOnce(&Consumer, &[Grant]) -> T) -> Result<T, MembershipEnd> {
+    fn with_unread_deliveries<T>(
+        &self,
+        look: impl FnOnce(&Consumer, &[DeliveryGrant]) -> T,
+    ) -> Result<T, MembershipEnd> {
         let state = self.reader.replica.state.read();
         let group = self.reader.group(&state).ok_or(MembershipEnd::NoSuchGroup)?;
         let member = match group.holder(self.token) {
@@ -377,7 +395,7 @@ impl Feed {
             None if self.extends => return Err(MembershipEnd::TimedOut),
             None => return Err(MembershipEnd::NotLeader),
         };
-        let next = group.handouts(member, self.read);
+        let next = group.held_deliveries(member, self.read);
         Ok(look(group, &next.take(PAGE_RECORDS).collect::<Vec<_>>()))
     }
 }

@@ -21,26 +21,26 @@ use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, r
 
 /// At most this many waiting pulls of a group watch for new records at the same time. The other pulls wait for their
 /// turn, so that one new record does not make every pull commit a request.
-const WATCHING_PULLS: usize = 4;
+const MAX_WATCHING_PULLS: usize = 4;
 /// Once a waiting pull has searched this many offsets without a match, it commits its progress. Otherwise it would
 /// search them again each time it wakes.
-const UNCOMMITTED_SEARCH: u64 = 512;
+const MAX_UNCOMMITTED_OFFSETS: u64 = 512;
 /// Maximum size of the records that one pull returns. Further records are given back to the group. The state can grant
 /// more than this, because it only estimates the sizes of records without a key.
 const MAX_PULL_BYTES: usize = 3 << 20;
 
-/// One semaphore per group, which lets `WATCHING_PULLS` waiting pulls watch the state at a time.
+/// One semaphore per group, which lets `MAX_WATCHING_PULLS` waiting pulls watch the state at a time.
 #[derive(Default)]
 pub(crate) struct WatchPermits(Mutex<BTreeMap<Key, Weak<Semaphore>>>);
 
 impl WatchPermits {
-    pub(crate) fn of(&self, key: &Key) -> Arc<Semaphore> {
+    pub(crate) fn for_group(&self, key: &Key) -> Arc<Semaphore> {
         let mut all = self.0.lock();
         all.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
             if all.len().is_power_of_two() {
                 all.retain(|_, turns| turns.strong_count() > 0);
             }
-            let turns = Arc::new(Semaphore::new(WATCHING_PULLS));
+            let turns = Arc::new(Semaphore::new(MAX_WATCHING_PULLS));
             all.insert(key.clone(), Arc::downgrade(&turns));
             turns
         })
@@ -49,7 +49,7 @@ impl WatchPermits {
 
 /// The records that a pull has received. If this value is dropped before [`Self::into_jobs`], the records go back to
 /// the group and their attempts do not count.
-pub struct Pulled {
+pub struct PulledJobs {
     replica: Arc<Replica>,
     pub(crate) key: Key,
     pub(crate) token: u64,
@@ -58,7 +58,7 @@ pub struct Pulled {
     jobs: Vec<Job>,
 }
 
-impl Pulled {
+impl PulledJobs {
     pub(crate) fn new(replica: &Arc<Replica>, key: &Key) -> Self {
         Self {
             replica: replica.clone(),
@@ -85,10 +85,10 @@ impl Pulled {
         let granted = || {
             let state = replica.state.read();
             let group = state.consumers.get(key)?;
-            let grants: Vec<_> = group.handouts(group.holder(token)?, 0).collect();
+            let grants: Vec<_> = group.held_deliveries(group.holder(token)?, 0).collect();
             Some((group.id, group.definition.settings.ack_timeout_ms, grants))
         };
-        let mut applied = replica.watermarks.applied();
+        let mut applied = replica.watermarks.watch_applied();
         // Wait until this node has applied the pull. If this node lags too far, the read fails below with `Incomplete`,
         // and the records are given back to the group.
         drop(
@@ -116,13 +116,15 @@ impl Pulled {
             reader.give_back(grant);
         }
         match failure.filter(|_| self.jobs.is_empty()) {
-            Some(error) if !replica.can_put_off() || !replica.other_members().is_empty() => Err(error.into()),
+            Some(error) if !replica.can_defer_unreadable() || !replica.other_members().is_empty() => {
+                Err(error.into())
+            }
             _ => Ok(!self.jobs.is_empty()),
         }
     }
 }
 
-impl Drop for Pulled {
+impl Drop for PulledJobs {
     fn drop(&mut self) {
         if self.may_hold {
             let (token, parting) = (self.token, Parting::Dismissed { sent: 0 });
@@ -150,13 +152,14 @@ impl Replica {
                 .map(|_| None)
                 .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
         };
-        let forecast = DeliveryForecast::of(self, &state, key, group, ChoiceLimits::records(1, 0));
+        let forecast =
+            DeliveryForecast::compute(self, &state, key, group, ChoiceLimits::for_record_count(1, 0));
         let is_worthwhile = forecast.has_work()
             || forecast.plan.is_unfinished
             || group.has_overdue(forecast.now_ms)
             || (knows_steps && group.has_set_aside(forecast.now_ms))
-            || group.overlooks_pulls(forecast.now_ms)
-            || forecast.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH;
+            || group.must_announce_pull(forecast.now_ms)
+            || forecast.plan.next >= state.position(key, group) + MAX_UNCOMMITTED_OFFSETS;
         Ok((!is_worthwhile).then_some(forecast))
     }
 }

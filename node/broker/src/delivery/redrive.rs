@@ -9,8 +9,8 @@ use wiber_state::{Committed, Filter, Key, Query, Start};
 use super::letter::original_offset;
 use crate::{read::fetch::FetchError, replica::Replica};
 
-/// One step of a redrive reads at most `STEP_LETTERS` dead letters, and stops after about `STEP_BYTES` bytes.
-pub(crate) const STEP_LETTERS: usize = 1_024;
+/// One step of a redrive reads at most `LETTERS_PER_STEP` dead letters, and stops after about `STEP_BYTES` bytes.
+pub(crate) const LETTERS_PER_STEP: usize = 1_024;
 const STEP_BYTES: usize = 4 << 20;
 
 /// A dead letter of the group.
@@ -62,7 +62,7 @@ impl Replica {
         }
         let query = Query {
             end: within.end,
-            limit: STEP_LETTERS as u64,
+            limit: LETTERS_PER_STEP as u64,
             filter: named.map_or(Filter::All, |all| {
                 Filter::Offsets(&all[all.partition_point(|offset| *offset < within.start)..])
             }),
@@ -93,7 +93,7 @@ impl Replica {
         Ok(found.collect())
     }
 
-    /// Returns up to `STEP_LETTERS` dead letters that are deleted, but still block (park) the delivery of their keys.
+    /// Returns up to `LETTERS_PER_STEP` dead letters that are deleted, but still block (park) the delivery of their keys.
     pub(crate) fn parked_without_letter(&self, key: &Key) -> Vec<Letter> {
         let state = self.state.read();
         let dead = state.topics.get(&key.dead_topic());
@@ -104,11 +104,11 @@ impl Replica {
             .consumers
             .get(key)
             .into_iter()
-            .flat_map(|consumer| consumer.parked());
+            .flat_map(|consumer| consumer.parked_jobs());
         parked
             .map(|(letter, _)| letter)
             .filter(is_gone)
-            .take(STEP_LETTERS)
+            .take(LETTERS_PER_STEP)
             .collect()
     }
 }

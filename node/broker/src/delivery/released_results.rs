@@ -14,26 +14,26 @@ use wiber_protocol::{
     jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, HEADER_RESULT_ERROR, QUEUE_GROUP, RESULTS_PREFIX},
     record::Record,
 };
-use wiber_state::{Committed, JobView, Signal, State, StoredResult};
+use wiber_state::{Committed, JobView, State, StoredResult, WakeupHash};
 
 use super::job_details::DetailLevel;
 use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Replica};
 
 /// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
-pub(crate) const JSON: &str = "application/json";
-pub(crate) const NOTHING: &[u8] = b"null";
+pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
+pub(crate) const EMPTY_RESULT_BODY: &[u8] = b"null";
 /// The minimum time between two warnings about readers that miss results.
-const QUIET_MS: u64 = 600_000;
+const WARNING_INTERVAL_MS: u64 = 600_000;
 
 /// Identifies the job of a result that is written to `results.<queue>`, where older client libraries read it.
-pub(crate) struct Address {
+pub(crate) struct ResultOwner {
     pub id: String,
     pub offset: u64,
     pub keep_ms: u64,
 }
 
 /// Converts `note`, which holds a job's result, into a message for `results.<queue>`.
-pub(crate) fn to_released(note: &mut Record, queue: &str, address: Address) {
+pub(crate) fn convert_to_result_message(note: &mut Record, queue: &str, address: ResultOwner) {
     let is_missing = note.headers.iter().any(|(name, _)| name == HEADER_RESULT_ERROR);
     note.headers
         .push((HEADER_JOB_GROUP.to_owned(), QUEUE_GROUP.to_owned()));
@@ -45,7 +45,7 @@ pub(crate) fn to_released(note: &mut Record, queue: &str, address: Address) {
     (extras.key, extras.ttl_ms, extras.ends_key) = (Some(address.id), Some(address.keep_ms), is_missing);
 }
 
-fn newest(state: &State, queue: &str, id: &str) -> Option<JobView> {
+fn newest_job_with_id(state: &State, queue: &str, id: &str) -> Option<JobView> {
     state.job(
         queue,
         &JobRef {
@@ -58,8 +58,8 @@ fn newest(state: &State, queue: &str, id: &str) -> Option<JobView> {
 
 /// Returns the done job `id` if its result is missing from the topic `results.<queue>`, where older client libraries
 /// look for it.
-fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
-    let view = newest(state, queue, id)?;
+fn job_lacking_result_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
+    let view = newest_job_with_id(state, queue, id)?;
     let (begin_ms, end_ms) = view.lifetime_ms?;
     let is_missing = match view.result {
         StoredResult::Released(_) => false,
@@ -67,7 +67,7 @@ fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
         StoredResult::None => view.is_enqueued && view.details.state == JobStatus::Done,
     };
     let has_own = state
-        .released_result(queue, id)
+        .legacy_result(queue, id)
         .is_some_and(|row| row.clock_ms >= begin_ms);
     (is_missing && !has_own && state.clock_ms < end_ms.saturating_add(view.keep_result_ms)).then_some(view)
 }
@@ -81,7 +81,7 @@ impl Replica {
         };
         let (state, quiet_until_ms) = (self.state.read(), &self.next_results_warning_ms);
         if state.jobs.has_queue(queue) && state.clock_ms >= quiet_until_ms.load(Ordering::Relaxed) {
-            quiet_until_ms.store(state.clock_ms + QUIET_MS, Ordering::Relaxed);
+            quiet_until_ms.store(state.clock_ms + WARNING_INTERVAL_MS, Ordering::Relaxed);
             tracing::warn!(
                 target: "node",
                 "a client reads all of {topic}, which lacks the results of jobs from libraries since 0.3.0: await each \
@@ -100,7 +100,7 @@ impl Replica {
         let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
             return Ok(None);
         };
-        let view = without_record(&self.state.read(), queue, id);
+        let view = job_lacking_result_record(&self.state.read(), queue, id);
         let Some(view) = view else { return Ok(None) };
         let Some(job) = Box::pin(self.load_jobs(queue, vec![view], DetailLevel::End))
             .await?
@@ -110,11 +110,10 @@ impl Replica {
         };
         let mut record = job.result.clone().unwrap_or_else(|| {
             let ended_us = job.view.details.ended_ms.unwrap_or(0) * 1_000;
-            let (name, value, body) = job
-                .missing_result()
-                .map_or((HEADER_CONTENT_TYPE, JSON, NOTHING), |cause| {
-                    (HEADER_RESULT_ERROR, cause, &[])
-                });
+            let (name, value, body) = job.missing_result_reason().map_or(
+                (HEADER_CONTENT_TYPE, JSON_CONTENT_TYPE, EMPTY_RESULT_BODY),
+                |cause| (HEADER_RESULT_ERROR, cause, &[]),
+            );
             Record {
                 node: "-".into(),
                 ts_us: ended_us,
@@ -124,12 +123,12 @@ impl Replica {
                 ..Record::default()
             }
         });
-        let address = Address {
+        let address = ResultOwner {
             id: id.to_owned(),
             offset: job.view.details.offset.unwrap_or(0),
             keep_ms: job.view.keep_result_ms,
         };
-        to_released(&mut record, queue, address);
+        convert_to_result_message(&mut record, queue, address);
         let state = self.state.read();
         Ok(Some(Committed {
             record,
@@ -147,7 +146,7 @@ pub(crate) struct ResultFeed {
     queue: String,
     id: String,
     listener: Listener,
-    signal: Option<Signal>,
+    signal: Option<WakeupHash>,
     /// The serial of a job whose result this feed must skip. Either the feed has already sent that result, or the
     /// result existed before a subscription that wants only new records.
     passed: Option<u64>,
@@ -166,23 +165,26 @@ impl ResultFeed {
             passed: None,
         };
         if !wants_stored {
-            feed.passed = feed.look();
+            feed.passed = feed.check_done_serial();
         }
         Some(feed)
     }
 
     /// Returns the serial of the newest job with this id, if that job is done. Also arms [`Self::changed`] for the next
     /// change.
-    fn look(&mut self) -> Option<u64> {
+    fn check_done_serial(&mut self) -> Option<u64> {
         let state = self.replica.state.read();
-        let job = newest(&state, &self.queue, &self.id).map(|view| view.details);
+        let job = newest_job_with_id(&state, &self.queue, &self.id).map(|view| view.details);
         let (serial, is_done) = job.map_or((None, false), |job| (job.serial, job.state == JobStatus::Done));
-        self.listener.forget(0, self.signal.take());
+        self.listener.cancel_wait(0, self.signal.take());
         if let Some(serial) = serial {
-            self.listener
-                .sleep(0, *self.signal.insert(Signal::of_end(&self.queue, serial)));
+            self.listener.register_wait(
+                0,
+                *self.signal.insert(WakeupHash::for_job_end(&self.queue, serial)),
+            );
         }
-        self.listener.sleep(0, Signal::of_id(&self.queue, &self.id));
+        self.listener
+            .register_wait(0, WakeupHash::for_enqueue(&self.queue, &self.id));
         serial.filter(|_| is_done)
     }
 
@@ -191,7 +193,10 @@ impl ResultFeed {
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Committed>, FetchError> {
-        let Some(serial) = self.look().filter(|serial| Some(*serial) != self.passed) else {
+        let Some(serial) = self
+            .check_done_serial()
+            .filter(|serial| Some(*serial) != self.passed)
+        else {
             return Ok(None);
         };
         let record = self
@@ -205,8 +210,8 @@ impl ResultFeed {
 
 impl Drop for ResultFeed {
     fn drop(&mut self) {
-        self.listener.forget(0, self.signal);
+        self.listener.cancel_wait(0, self.signal);
         self.listener
-            .forget(0, Some(Signal::of_id(&self.queue, &self.id)));
+            .cancel_wait(0, Some(WakeupHash::for_enqueue(&self.queue, &self.id)));
     }
 }

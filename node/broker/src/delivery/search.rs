@@ -8,22 +8,23 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 use wiber_protocol::job::{JobFilter, JobPage, JobRef};
-use wiber_state::{JobView, Key, SearchPosition, SearchStep, Signal, State};
+use wiber_state::{JobView, Key, SearchPosition, SearchStep, State, WakeupHash};
 
 use self::matcher::Matcher;
 use super::job_details::{DetailLevel, LoadedJob};
 use crate::{
-    applied::older_ids::ReadIds, platform::pauses::share_thread, read::fetch::FetchError, replica::Replica,
+    applied::older_ids::CachedJobIds, platform::pauses::yield_if_slice_used, read::fetch::FetchError,
+    replica::Replica,
 };
 
 /// A search request starts no further step once it has run for this long. This keeps the later commands on the same
 /// connection from waiting long.
-const REQUEST_TIME: Duration = Duration::from_millis(400);
+const REQUEST_TIME_BUDGET: Duration = Duration::from_millis(400);
 /// One step reads at most `STEP_JOBS` jobs, and stops early once it reaches `STEP_BYTES`.
 const STEP_JOBS: usize = 512;
 const STEP_BYTES: u64 = 4 << 20;
 
-fn text_of([offset, delayed, newer]: SearchPosition) -> String {
+fn format_position([offset, delayed, newer]: SearchPosition) -> String {
     format!("{offset}-{delayed}-{newer}")
 }
 
@@ -39,7 +40,7 @@ impl Replica {
             return Box::pin(self.scan_jobs(queue, filter, limit, visits.max(1))).await;
         }
         let (until, mut page, mut next) = (
-            Instant::now() + REQUEST_TIME,
+            Instant::now() + REQUEST_TIME_BUDGET,
             JobPage::default(),
             filter.position().ok(),
         );
@@ -64,7 +65,7 @@ impl Replica {
             }
             most = STEP_JOBS;
         }
-        page.next = next.map(text_of);
+        page.next = next.map(format_position);
         Ok(page)
     }
 
@@ -75,15 +76,15 @@ impl Replica {
         range: (SearchPosition, usize),
     ) -> Result<SearchStep<LoadedJob>, FetchError> {
         if filter.find.is_some() {
-            let (jobs, next) = Box::pin(self.sifting_step(queue, filter, range)).await?;
+            let (jobs, next) = Box::pin(self.two_pass_search_step(queue, filter, range)).await?;
             let suspects = jobs
                 .into_iter()
                 .filter_map(|((_, job), behind)| Some((*job?, behind)));
             return Ok((suspects.collect(), next));
         }
-        share_thread().await;
+        yield_if_slice_used().await;
         let (mut found, mut next) = {
-            let state = self.complete_state().await?;
+            let state = self.await_complete_state().await?;
             state.search_jobs(queue, filter, range, self.deliveries.clock_ms(state.clock_ms))
         };
         let mut bytes = 0;
@@ -105,11 +106,11 @@ impl Replica {
     pub(crate) async fn find_job(&self, queue: &str, job: &JobRef) -> Result<Option<JobView>, FetchError> {
         let find =
             |state: &State, job: &JobRef| state.job(queue, job, self.deliveries.clock_ms(state.clock_ms));
-        let found = find(&*self.complete_state().await?, job);
+        let found = find(&*self.await_complete_state().await?, job);
         if found.is_some() || job.serial.is_some() {
             return Ok(found);
         }
-        let serial = Box::pin(self.serial_of_older(queue, &job.id)).await?;
+        let serial = Box::pin(self.find_older_job_serial(queue, &job.id)).await?;
         Ok(serial.and_then(|_| {
             find(
                 &self.state.read(),
@@ -123,14 +124,14 @@ impl Replica {
 
     /// Looks up the serial of the job `id`. Searches only the older jobs: those enqueued before the queue began to keep
     /// a card (a state entry) for each job. The ids of those jobs are read from the log, and cached in `older_ids`.
-    async fn serial_of_older(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
+    async fn find_older_job_serial(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
         let older = |state: &State, queue: &str| {
             Some((
                 state.consumers.get(&Key::queue(queue))?.id,
-                state.end_of_older_jobs(queue)?,
+                state.first_offset_with_cards(queue)?,
             ))
         };
-        let sought = Signal::of_id(queue, id);
+        let sought = WakeupHash::for_enqueue(queue, id);
         loop {
             let (name, end) = {
                 let (state, mut lists) = (self.state.read(), self.older_ids.lock());
@@ -141,7 +142,7 @@ impl Replica {
                     return Ok(None);
                 };
                 let name = (queue.to_owned(), group);
-                let read = lists.entry(name.clone()).or_insert(ReadIds {
+                let read = lists.entry(name.clone()).or_insert(CachedJobIds {
                     serials: BTreeSet::new(),
                     unread_below,
                 });
@@ -156,8 +157,9 @@ impl Replica {
                 .await?;
             if let Some(read) = self.older_ids.lock().get_mut(&name) {
                 let records = found.iter().map(|(job, _)| &job.view.details);
-                read.serials
-                    .extend(records.filter_map(|job| Some((Signal::of_id(queue, &job.id), job.serial?))));
+                read.serials.extend(
+                    records.filter_map(|job| Some((WakeupHash::for_enqueue(queue, &job.id), job.serial?))),
+                );
                 read.unread_below = read.unread_below.min(next.map_or(0, |[offset, ..]| offset));
             }
         }

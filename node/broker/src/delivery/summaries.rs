@@ -20,7 +20,7 @@ use wiber_protocol::{
 use wiber_state::{Consumer, Key, Kind, Selector, State};
 
 use crate::{
-    applied::summary::{Backlog, Row, Summary},
+    applied::summary::{Backlog, ConsumerStats, Summary},
     replica::Replica,
 };
 
@@ -35,22 +35,22 @@ const PAUSE_FACTOR: u32 = 50;
 /// Maximum number of consumers in the status and the metrics. The consumers with the largest lag are chosen.
 const MAX_IN_STATUS: usize = 2_000;
 /// Maximum number of consumers that are visited under one lock of the state.
-const STEP: usize = 512;
+const CONSUMERS_PER_LOCK: usize = 512;
 /// Maximum number of filtered groups whose lag a listing counts afresh. Further groups show the lag from the last
 /// summary.
-const COUNTED_IN_LISTING: usize = 16;
+const MAX_RECOUNTS_PER_LISTING: usize = 16;
 /// Maximum number of cancelled jobs that a group's report lists. The report lists them because they would otherwise
 /// look done or undelivered.
 const MAX_CANCELLED_IN_REPORT: usize = 1_000;
 
 /// Returns whether the consumer's lag can be computed without searching its topic.
-fn is_quick(consumer: &Consumer) -> bool {
+fn is_lag_cheap_to_count(consumer: &Consumer) -> bool {
     consumer.kind == Kind::Group && consumer.definition.filters.is_empty()
 }
 
 /// Keeps [`Replica::summary`] up to date. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
-    let mut applied = replica.watermarks.applied();
+    let mut applied = replica.watermarks.watch_applied();
     loop {
         applied.mark_unchanged();
         let (mut began, before) = (Instant::now(), replica.summary.lock().clone());
@@ -61,10 +61,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let mut start = Some(Bound::Unbounded);
         while let Some(from) = start {
             let step;
-            (step, start) = replica.some_consumers(
+            (step, start) = replica.visit_next_consumers(
                 from.as_ref(),
                 |_| true,
-                |consumer| summary.has_all_groups || !is_quick(consumer),
+                |consumer| summary.has_all_groups || !is_lag_cheap_to_count(consumer),
             );
             for (key, quick) in step {
                 if let Some(line) = quick {
@@ -94,14 +94,14 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 
 /// Describes a consumer and counts its backlog. Returns `None` if the consumer is deleted. Reuses the count in `before` if
 /// neither the topic nor the consumer has changed.
-async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row> {
+async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<ConsumerStats> {
     let known = before.row(&key).map(|row| row.backlog).unwrap_or_default();
     let (mut line, mut backlog, definition, newest_below, cancelled) = {
         let state = replica.state.read();
         let consumer = state.consumers.get(&key)?;
         (
-            consumer.searched_line(&key, &state.topics),
-            uncounted(&state, &key, consumer, known),
+            consumer.status_line_to_cursor(&key, &state.topics),
+            uncounted_backlog(&state, &key, consumer, known),
             consumer.definition.clone(),
             consumer.newest_below(),
             consumer.cancelled_in_backlog(&key, &state.topics),
@@ -113,11 +113,11 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
         let selector = Selector {
             newest_below,
             needs_key: key.kind == Kind::Group,
-            ..Selector::of(&key.topic, &definition.filters)
+            ..Selector::for_subjects(&key.topic, &definition.filters)
         };
-        let first = replica.next_wanted(selector, backlog.first).await;
+        let first = replica.next_matching_offset(selector, backlog.first).await;
         backlog.first = first.unwrap_or(backlog.first.max(backlog.topic.0 + 1));
-        backlog.count = replica.count_wanted(selector, backlog.first).await.0;
+        backlog.count = replica.count_matching(selector, backlog.first).await.0;
         // Yield only after a search. Counting without a filter is quick.
         if !selector.wants_all_from(backlog.first) {
             yield_now().await;
@@ -125,12 +125,12 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
     }
     line.lag += backlog.count.saturating_sub(cancelled);
     line.next_offset = line.next_offset.min(backlog.first);
-    Some(Row { key, line, backlog })
+    Some(ConsumerStats { key, line, backlog })
 }
 
 /// Prepares the consumer's `Backlog` for counting. Its `count` is 0, and its `first` is the offset at which the caller
 /// must start to count. `known` is the backlog from the previous summary.
-fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
+fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
     // Reuse the position of the earlier search only if the consumer has not been changed or moved back since.
     let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
     Backlog {
@@ -148,13 +148,13 @@ fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> B
 }
 
 /// One step of a listing: the consumers visited during one hold of the state's lock. A consumer has a `GroupLine` only
-/// if `is_quick` is true for it.
+/// if `is_lag_cheap_to_count` is true for it.
 type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
     /// Visits up to `STEP` consumers, and stops at the first topic for which `continues` is false. Returns
     /// `(wanted consumers, start of the next step)`.
-    fn some_consumers(
+    fn visit_next_consumers(
         &self,
         from: Bound<&Key>,
         continues: impl Fn(&str) -> bool,
@@ -164,20 +164,20 @@ impl Replica {
         let visited: Vec<_> = state
             .consumers
             .starting_at(from)
-            .take(STEP)
+            .take(CONSUMERS_PER_LOCK)
             .take_while(|(key, _)| continues(&key.topic))
             .collect();
         let wanted = visited.iter().filter(|(_, consumer)| is_wanted(consumer));
         let step = wanted.map(|&(key, consumer)| {
             (
                 key.clone(),
-                is_quick(consumer).then(|| consumer.line(key, &state.topics)),
+                is_lag_cheap_to_count(consumer).then(|| consumer.status_line(key, &state.topics)),
             )
         });
         (
             step.collect(),
             visited
-                .get(STEP - 1)
+                .get(CONSUMERS_PER_LOCK - 1)
                 .map(|&(key, _)| Bound::Excluded(key.clone())),
         )
     }
@@ -194,12 +194,13 @@ impl Replica {
         let mut start = Some(Bound::Included(Key::group(prefix, "")));
         while let Some(from) = start {
             let step;
-            (step, start) = self.some_consumers(from.as_ref(), |topic| topic.starts_with(prefix), |_| true);
+            (step, start) =
+                self.visit_next_consumers(from.as_ref(), |topic| topic.starts_with(prefix), |_| true);
             for (key, mut line) in step.into_iter().filter(|(key, _)| is_requested(&key.topic)) {
                 let known = summary.row(&key);
                 if line.is_none()
                     && key.kind == Kind::Group
-                    && (counted < COUNTED_IN_LISTING || known.is_none())
+                    && (counted < MAX_RECOUNTS_PER_LISTING || known.is_none())
                 {
                     counted += 1;
                     line = summarise(self, key.clone(), &summary).await.map(|row| row.line);
@@ -219,8 +220,9 @@ impl Replica {
         let (summary, mut lines) = (self.summary.lock().clone(), state.group_lines(|_| true));
         if !summary.has_all_groups {
             let all = state.consumers.starting_at(Bound::Unbounded).take(MAX_IN_STATUS);
-            let quick = all.filter(|(key, consumer)| is_quick(consumer) && summary.row(key).is_none());
-            lines.extend(quick.map(|(key, consumer)| consumer.line(key, &state.topics)));
+            let quick =
+                all.filter(|(key, consumer)| is_lag_cheap_to_count(consumer) && summary.row(key).is_none());
+            lines.extend(quick.map(|(key, consumer)| consumer.status_line(key, &state.topics)));
         }
         lines.extend_from_slice(&summary.most_lagging);
         // The sort is stable, so groups with the same lag remain sorted by name.
@@ -230,7 +232,7 @@ impl Replica {
 
     /// Builds the full report of the consumer that `summary` names. Returns `None` if there is no such consumer.
     pub(crate) fn consumer_report(&self, summary: GroupSummary) -> Option<GroupReport> {
-        let key = Key::listed(summary.topic.as_str(), &summary.group);
+        let key = Key::from_listed_name(summary.topic.as_str(), &summary.group);
         let first_new = self
             .summary
             .lock()

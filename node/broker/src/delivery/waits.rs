@@ -18,25 +18,25 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::job::{JobRef, JobStatus};
-use wiber_state::{JobView, Key, Signal, State};
+use wiber_state::{JobView, Key, State, WakeupHash};
 
 use super::job_details::{DetailLevel, LoadedJob};
 use crate::{
     applied::job_signals::Listener,
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::{ReadIndexError, fetch::FetchError},
     replica::Replica,
 };
 
 /// If clients are waiting for jobs and this node applies no log entry for this long, it checks that it can still reach
 /// the leader.
-const QUIET: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long this node tries to confirm that it has caught up with the leader, before the waits fail. This is long
 /// enough for an election.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// One step checks at most `STEP_WAITS` waits, and stops early once their results reach `STEP_BYTES`.
-const STEP_WAITS: usize = 512;
+/// One step checks at most `WAITS_PER_STEP` waits, and stops early once their results reach `STEP_BYTES`.
+const WAITS_PER_STEP: usize = 512;
 const STEP_BYTES: u64 = 64 << 10;
 
 /// Why this node cannot continue to serve waits. The client can try another node.
@@ -49,7 +49,7 @@ pub enum WaitError {
 }
 
 #[derive(Default)]
-pub(crate) struct Wait {
+pub(crate) struct JobWait {
     queue: String,
     job: JobRef,
     /// Whether to keep waiting if the job has not been enqueued yet.
@@ -64,22 +64,22 @@ pub(crate) struct Wait {
     /// The id of the queue's group when `confirm_waits` searched for the job. If the id changes, the search must be
     /// repeated.
     searched_group: Option<u64>,
-    signal: Option<Signal>,
+    signal: Option<WakeupHash>,
 }
 
 /// The result of checking, in this node's state, whether the job that a client waits for has ended.
 enum WaitCheck {
     /// The wait is over. Holds the ended job, or `None` if the job is unknown.
     End(Option<Box<JobView>>),
-    Sleep(Signal),
+    Sleep(WakeupHash),
     Unconfirmed,
 }
 
-fn group_of(state: &State, queue: &str) -> Option<u64> {
+fn queue_group_id(state: &State, queue: &str) -> Option<u64> {
     state.consumers.get(&Key::queue(queue)).map(|group| group.id)
 }
 
-impl Wait {
+impl JobWait {
     pub(crate) fn new(queue: String, job: JobRef, is_ahead: bool, owner: Option<String>) -> Self {
         Self {
             queue,
@@ -90,11 +90,11 @@ impl Wait {
         }
     }
 
-    fn look(&mut self, state: &State) -> WaitCheck {
+    fn check_job(&mut self, state: &State) -> WaitCheck {
         if self.job.serial.is_none() && !self.is_confirmed {
             return WaitCheck::Unconfirmed;
         }
-        let group = group_of(state, &self.queue);
+        let group = queue_group_id(state, &self.queue);
         if self.group.is_some() && self.group != group {
             let mut deleted = JobView::default();
             (deleted.details.id, deleted.details.serial) = (self.job.id.clone(), self.job.serial);
@@ -112,14 +112,14 @@ impl Wait {
                     },
                     group,
                 );
-                WaitCheck::Sleep(Signal::of_end(&self.queue, details.serial.unwrap_or(0)))
+                WaitCheck::Sleep(WakeupHash::for_job_end(&self.queue, details.serial.unwrap_or(0)))
             }
             Some(view) if self.is_confirmed || view.details.state == JobStatus::Done => {
                 WaitCheck::End(Some(view.into()))
             }
             _ if !self.is_confirmed || self.searched_group != group => WaitCheck::Unconfirmed,
             _ if self.is_ahead && self.job.serial.is_none() => {
-                WaitCheck::Sleep(Signal::of_id(&self.queue, &self.job.id))
+                WaitCheck::Sleep(WakeupHash::for_enqueue(&self.queue, &self.job.id))
             }
             _ => WaitCheck::End(None),
         }
@@ -127,16 +127,16 @@ impl Wait {
 }
 
 /// All waits for the end of a job that one connection has started, keyed by each wait's tag.
-pub(crate) struct Waits {
+pub(crate) struct WaitSet {
     replica: Arc<Replica>,
     listener: Listener,
-    all: Mutex<BTreeMap<u64, Wait>>,
+    all: Mutex<BTreeMap<u64, JobWait>>,
     /// The tags of the waits that cannot be answered until this node confirms that it has caught up with the leader.
     unconfirmed: Mutex<BTreeSet<u64>>,
     has_unconfirmed: Notify,
 }
 
-impl Waits {
+impl WaitSet {
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
         Self {
             listener: replica.watermarks.jobs.listener(),
@@ -152,7 +152,7 @@ impl Waits {
     }
 
     /// Adds a wait, replacing any wait with the same tag.
-    pub(crate) fn add(&self, tag: u64, wait: Wait) {
+    pub(crate) fn add(&self, tag: u64, wait: JobWait) {
         self.remove(tag);
         self.all.lock().insert(tag, wait);
         self.listener.wake(tag);
@@ -160,7 +160,7 @@ impl Waits {
 
     pub(crate) fn remove(&self, tag: u64) {
         if let Some(wait) = self.all.lock().remove(&tag) {
-            self.listener.forget(tag, wait.signal);
+            self.listener.cancel_wait(tag, wait.signal);
             self.unconfirmed.lock().remove(&tag);
         }
     }
@@ -175,7 +175,10 @@ impl Waits {
     pub(crate) async fn keep_confirming(&self) -> Result<Infallible, WaitError> {
         loop {
             let applied = self.replica.applied_index();
-            if timeout(QUIET, self.has_unconfirmed.notified()).await.is_ok() {
+            if timeout(IDLE_CHECK_INTERVAL, self.has_unconfirmed.notified())
+                .await
+                .is_ok()
+            {
                 Box::pin(self.confirm_waits()).await?;
                 continue;
             }
@@ -184,17 +187,17 @@ impl Waits {
                 .replica
                 .waits_confirmed_at
                 .lock()
-                .is_some_and(|at| at.elapsed() < QUIET);
+                .is_some_and(|at| at.elapsed() < IDLE_CHECK_INTERVAL);
             if applied == self.replica.applied_index() && !is_recent && self.len() > 0 {
-                Box::pin(self.confirm()).await?;
+                Box::pin(self.confirm_caught_up()).await?;
             }
         }
     }
 
-    async fn confirm(&self) -> Result<(), ReadIndexError> {
+    async fn confirm_caught_up(&self) -> Result<(), ReadIndexError> {
         let began = Instant::now();
         while let Err(error) = self.replica.await_read_index().await {
-            if began.elapsed() >= PATIENCE {
+            if began.elapsed() >= CONFIRM_TIMEOUT {
                 return Err(error);
             }
             sleep(RETRY_PAUSE).await;
@@ -206,10 +209,10 @@ impl Waits {
     async fn confirm_waits(&self) -> Result<(), WaitError> {
         let tags = std::mem::take(&mut *self.unconfirmed.lock());
         if !tags.is_empty() {
-            self.confirm().await?;
+            self.confirm_caught_up().await?;
         }
         for tag in tags {
-            share_thread().await;
+            yield_if_slice_used().await;
             let Some((queue, job)) = self
                 .all
                 .lock()
@@ -218,7 +221,7 @@ impl Waits {
             else {
                 continue;
             };
-            let group = group_of(&self.replica.state.read(), &queue);
+            let group = queue_group_id(&self.replica.state.read(), &queue);
             let found = self.replica.find_job(&queue, &job).await?;
             if let Some(wait) = self
                 .all
@@ -238,25 +241,25 @@ impl Waits {
         Ok(())
     }
 
-    /// Checks up to `STEP_WAITS` woken waits. Returns `(tag, job)` for each wait that has ended, with `None` for an
+    /// Checks up to `WAITS_PER_STEP` woken waits. Returns `(tag, job)` for each wait that has ended, with `None` for an
     /// unknown job.
     pub(crate) async fn take_ended(&self) -> Result<Vec<(u64, Option<LoadedJob>)>, FetchError> {
-        share_thread().await;
+        yield_if_slice_used().await;
         let (mut ended, mut by_queue, mut bytes) = (Vec::new(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), 0);
         {
-            let (state, mut all) = (self.replica.complete_state().await?, self.all.lock());
-            for tag in std::iter::from_fn(|| self.listener.take()).take(STEP_WAITS) {
+            let (state, mut all) = (self.replica.await_complete_state().await?, self.all.lock());
+            for tag in std::iter::from_fn(|| self.listener.take_woken_tag()).take(WAITS_PER_STEP) {
                 let Some(mut wait) = all.remove(&tag) else {
                     continue;
                 };
-                match wait.look(&state) {
+                match wait.check_job(&state) {
                     WaitCheck::End(None) => ended.push((tag, None)),
                     WaitCheck::End(Some(view)) => {
                         bytes += view.note_bytes + view.letter.map_or(0, |_| view.data_bytes);
                         by_queue.entry(wait.queue).or_default().extend([(tag, *view)]);
                     }
                     WaitCheck::Sleep(signal) => {
-                        self.listener.sleep(tag, *wait.signal.insert(signal));
+                        self.listener.register_wait(tag, *wait.signal.insert(signal));
                         all.insert(tag, wait);
                     }
                     WaitCheck::Unconfirmed => {
@@ -278,10 +281,10 @@ impl Waits {
     }
 }
 
-impl Drop for Waits {
+impl Drop for WaitSet {
     fn drop(&mut self) {
         for (tag, wait) in self.all.get_mut() {
-            self.listener.forget(*tag, wait.signal);
+            self.listener.cancel_wait(*tag, wait.signal);
         }
     }
 }

@@ -16,19 +16,19 @@ use wiber_state::{Key, State};
 
 use crate::{
     replica::{Replica, leader::Leader},
-    rpc::link::Presence,
+    rpc::link::PeerProcessState,
 };
 
-const PERIOD: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a node that serves group members checks that it keeps up with the leader.
-const STANDING_PERIOD: Duration = Duration::from_millis(500);
+const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// On a full disk, the leader removes a member or pull that holds records this long before their deadline. Those
 /// deliveries then do not count as attempts.
-const EXCUSE_AHEAD_MS: u64 = 250;
+const EARLY_REMOVAL_MS: u64 = 250;
 
 /// Returns how long a node may be silent or lagging before the leader removes the group members connected to that node.
-fn patience(replica: &Replica) -> Duration {
+fn lost_node_timeout(replica: &Replica) -> Duration {
     replica.timings.election_timeout_max * 4
 }
 
@@ -40,27 +40,27 @@ struct WatchedNode {
     lag: (Option<u64>, Instant),
 }
 
-type Lagging = BTreeMap<Arc<str>, WatchedNode>;
+type WatchedNodes = BTreeMap<Arc<str>, WatchedNode>;
 
 /// Regularly removes the group members that have no working connection. Runs forever. `node` is the name of this node.
 pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
-    let (mut applied, mut lagging) = (replica.watermarks.applied(), Lagging::new());
+    let (mut applied, mut lagging) = (replica.watermarks.watch_applied(), WatchedNodes::new());
     loop {
         applied.mark_unchanged();
         let is_idle = {
             let consumers = &replica.state.read().consumers;
-            consumers.with_members().next().is_none() && consumers.wake_ms().is_none()
+            consumers.with_members().next().is_none() && consumers.next_wake_ms().is_none()
         };
         if is_idle && applied.changed().await.is_err() {
             return;
         }
-        replica.await_period(PERIOD).await;
+        replica.await_period(CHECK_INTERVAL).await;
         // Skip this round if the state may be outdated: a member's `Leave` may still be queued or not applied yet.
         if replica.local_members.has_posts() || !replica.is_caught_up() {
             continue;
         }
         let began = Instant::now();
-        excuse_holders(&replica);
+        remove_holders_on_full_disk(&replica);
         // Count all deliveries of a lost member as attempts, because it is unknown which records the member has
         // received.
         let parting = Parting::Dismissed { sent: u64::MAX };
@@ -70,26 +70,26 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
                 .post(&key, WorkAction::Leave { token, parting });
         }
         // Sleep 100 times as long as the check took, so that this task stays cheap even with very many members.
-        sleep((began.elapsed() * 100).min(patience(&replica))).await;
+        sleep((began.elapsed() * 100).min(lost_node_timeout(&replica))).await;
     }
 }
 
-fn answers_on_full_disk(replica: &Replica, state: &State, key: &Key) -> bool {
+fn can_ack_on_full_disk(replica: &Replica, state: &State, key: &Key) -> bool {
     state.deletes_consumed(&key.topic) && !replica.disk_space.is_starved()
 }
 
-fn excuse_holders(replica: &Replica) {
+fn remove_holders_on_full_disk(replica: &Replica) {
     let Leader::Own { term } = replica.leader() else {
         return;
     };
     if replica.disk_space.is_full() && replica.log_format.current() >= 4 {
         let (until_ms, parting) = (
-            replica.leader_clock.now_ms(term) + EXCUSE_AHEAD_MS,
+            replica.leader_clock.now_ms(term) + EARLY_REMOVAL_MS,
             Parting::Excused,
         );
         let state = replica.state.read();
         let due = state.consumers.holders_due_by(until_ms);
-        for (key, token) in due.filter(|(key, _)| !answers_on_full_disk(replica, &state, key)) {
+        for (key, token) in due.filter(|(key, _)| !can_ack_on_full_disk(replica, &state, key)) {
             replica
                 .local_members
                 .post(key, WorkAction::Leave { token, parting });
@@ -97,7 +97,7 @@ fn excuse_holders(replica: &Replica) {
     }
 }
 
-fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key, u64)> {
+fn lost_members(replica: &Replica, own: &str, lagging: &mut WatchedNodes) -> Vec<(Key, u64)> {
     let members: Vec<_> = {
         let state = replica.state.read();
         let all = state
@@ -132,14 +132,19 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
                     .entry(node.clone())
                     .or_insert_with(|| is_lost(replica, node, before.get(node).copied(), lagging))
         };
-        is_gone || (is_full && *is_silent && !answers_on_full_disk(replica, &replica.state.read(), key))
+        is_gone || (is_full && *is_silent && !can_ack_on_full_disk(replica, &replica.state.read(), key))
     });
     lost.map(|(key, token, ..)| (key, token)).collect()
 }
 
 /// Returns whether this leader considers `node` lost: it has left the cluster, refuses connections, or has been silent
 /// or behind for too long.
-fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<WatchedNode>, lagging: &mut Lagging) -> bool {
+fn is_lost(
+    replica: &Replica,
+    node: &Arc<str>,
+    before: Option<WatchedNode>,
+    lagging: &mut WatchedNodes,
+) -> bool {
     let (found, committed) = replica.raft.state(|state| {
         let found = state.members().find(|(_, member)| member.name == **node);
         (
@@ -161,8 +166,8 @@ fn is_lost(replica: &Replica, node: &Arc<str>, before: Option<WatchedNode>, lagg
     let has_ended = replica
         .links
         .get(&member)
-        .is_some_and(|link| *link.presence().borrow() == Presence::Refused);
-    has_ended || silence.max(now - lag.1) > patience(replica)
+        .is_some_and(|link| *link.presence().borrow() == PeerProcessState::Refused);
+    has_ended || silence.max(now - lag.1) > lost_node_timeout(replica)
 }
 
 /// Disconnects this node's group members if the node has not kept up with the leader for a while. Runs forever.
@@ -170,9 +175,9 @@ pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
     let mut failing_since = None;
     // An election can take half of `patience`. Wait longer than that, so that an ordinary election does not disconnect
     // this node's group members.
-    let longest = patience(&replica) * 3 / 4;
+    let longest = lost_node_timeout(&replica) * 3 / 4;
     loop {
-        replica.await_period(STANDING_PERIOD).await;
+        replica.await_period(LAG_CHECK_INTERVAL).await;
         let began = Instant::now();
         let asked = replica.leader();
         let is_fine = match asked {

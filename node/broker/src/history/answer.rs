@@ -8,7 +8,7 @@ use wiber_storage::Mark;
 
 use super::{
     Histories,
-    compare::{samples, to_message},
+    compare::{sample_indexes, to_message},
     deleted::MARKS_PER_TERM,
 };
 use crate::platform::runtime;
@@ -48,12 +48,12 @@ impl Histories {
     /// compare the entries at these indexes instead. The sample includes the first entries of the last term. A node
     /// keeps the marks (fingerprints) of each term's first entries, so these can be compared even after they are
     /// deleted.
-    pub(crate) fn comparable(&self, last: u64) -> Vec<u64> {
-        let mut at = samples(last);
+    pub(crate) fn comparable_indexes(&self, last: u64) -> Vec<u64> {
+        let mut at = sample_indexes(last);
         if let Some((start, _)) = self.log.log().terms(0, last + 1).last() {
             at.extend(start.saturating_sub(1)..=last.min(start + u64::from(MARKS_PER_TERM)));
         }
-        at.extend(self.deleted.newest(last));
+        at.extend(self.deleted.newest_mark_indexes(last));
         at
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn from_message(mark: &LogMark) -> Mark {
 /// Returns the log indexes `last`, `last - 1`, `last - 2`, `last - 4` and so on. Two logs are compared at these indexes
 /// when their hashes cannot be compared, because the hashes start at different entries. One index would not be enough:
 /// an entry without records can be identical in two logs that have diverged.
-pub(crate) fn samples(last: u64) -> Vec<u64> {
+pub(crate) fn sample_indexes(last: u64) -> Vec<u64> {
     let distances = std::iter::once(0).chain((0..16).map(|power| 1_u64 << power));
     distances
         .map_while(|distance| last.checked_sub(distance))
@@ -58,7 +58,7 @@ pub(crate) fn samples(last: u64) -> Vec<u64> {
 
 /// Returns evenly spaced log indexes, for narrowing down where two logs diverge. The logs agree at the index `same` and
 /// disagree at `differs`. The result lies strictly between these two indexes, and can be empty.
-pub(crate) fn between(same: Option<u64>, differs: u64) -> Vec<u64> {
+pub(crate) fn indexes_between(same: Option<u64>, differs: u64) -> Vec<u64> {
     let first = same.map_or(0, |same| same + 1);
     let count = differs.saturating_sub(first);
     let parts = count.min(MAX_LOG_MARKS as u64);
@@ -70,7 +70,7 @@ pub(crate) fn between(same: Option<u64>, differs: u64) -> Vec<u64> {
 mod tests {
     use super::*;
 
-    const OWN: Mark = Mark {
+    const OWN_MARK: Mark = Mark {
         index: 9,
         term: 2,
         from: 0,
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn hashes_count_only_if_they_start_at_the_same_entry() {
-        let same = to_message(&OWN);
+        let same = to_message(&OWN_MARK);
         let other_hash = LogMark { hash: 8, ..same };
         let other_chain = LogMark {
             hash: 8,
@@ -95,25 +95,25 @@ mod tests {
             log_id: LogId { term: 2, index: 8 },
             ..same
         };
-        assert_eq!(is_same(&OWN, &same), Some(true));
-        assert_eq!(is_same(&OWN, &other_hash), Some(false));
-        assert_eq!(is_same(&OWN, &other_chain), Some(true));
+        assert_eq!(is_same(&OWN_MARK, &same), Some(true));
+        assert_eq!(is_same(&OWN_MARK, &other_hash), Some(false));
+        assert_eq!(is_same(&OWN_MARK, &other_chain), Some(true));
         let other_entry = LogMark {
             entry_crc: Some(6),
             ..other_chain
         };
-        assert_eq!(is_same(&OWN, &other_entry), Some(false));
+        assert_eq!(is_same(&OWN_MARK, &other_entry), Some(false));
         let purged = LogMark {
             entry_crc: None,
             ..other_chain
         };
-        assert_eq!(is_same(&OWN, &purged), None);
-        assert_eq!(is_same(&OWN, &other_term), Some(false));
-        assert_eq!(is_same(&OWN, &other_index), None);
+        assert_eq!(is_same(&OWN_MARK, &purged), None);
+        assert_eq!(is_same(&OWN_MARK, &other_term), Some(false));
+        assert_eq!(is_same(&OWN_MARK, &other_index), None);
         let deleted = Mark {
             from: NO_HASH,
             entry_crc: None,
-            ..OWN
+            ..OWN_MARK
         };
         assert_eq!(is_same(&deleted, &to_message(&deleted)), None);
         assert_eq!(is_same(&deleted, &other_term), Some(false));
@@ -121,10 +121,10 @@ mod tests {
 
     /// Searches for the first difference in a log of `last + 1` entries, as the divergence monitor does. Also returns
     /// the number of request rounds that the search took.
-    fn search(first: u64, last: u64) -> (u64, u32) {
+    fn search_first_difference(first: u64, last: u64) -> (u64, u32) {
         let (mut same, mut differs, mut rounds) = (None, last, 0);
         loop {
-            let asked = between(same, differs);
+            let asked = indexes_between(same, differs);
             if asked.is_empty() {
                 return (differs, rounds);
             }
@@ -145,17 +145,17 @@ mod tests {
             (1, 3),
             (70_000, 90_000),
         ] {
-            let (found, rounds) = search(first, last);
+            let (found, rounds) = search_first_difference(first, last);
             assert_eq!(found, first, "of {last}");
             assert!(rounds <= 3, "{rounds} rounds for {first} of {last}");
         }
-        assert!(search(123_456_789, 1 << 32).1 <= 5);
+        assert!(search_first_difference(123_456_789, 1 << 32).1 <= 5);
     }
 
     #[test]
     fn samples_reach_back_but_not_beyond_the_first_entry() {
-        assert_eq!(samples(0), [0]);
-        assert_eq!(samples(5), [5, 4, 3, 1]);
-        assert_eq!(samples(1 << 20).len(), 17);
+        assert_eq!(sample_indexes(0), [0]);
+        assert_eq!(sample_indexes(5), [5, 4, 3, 1]);
+        assert_eq!(sample_indexes(1 << 20).len(), 17);
     }
 }

@@ -12,7 +12,7 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use wiber_folder::atomic_file::{AtomicFiles, is_full};
+use wiber_folder::atomic_file::{AtomicFiles, is_disk_full};
 use wiber_protocol::codec::{DecodeError, Reader};
 use wiber_storage::{Log, Mark};
 
@@ -45,7 +45,7 @@ impl DeletedEntries {
             Err(error) => {
                 tracing::warn!(target: "storage", "replacing the damaged {}: {error}", path.display());
                 let replaced = files.replace(&path, &Marks::default().encode());
-                replaced.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
+                replaced.or_else(|error| if is_disk_full(&error) { Ok(()) } else { Err(error) })?;
                 None
             }
         };
@@ -64,7 +64,7 @@ impl DeletedEntries {
     }
 
     /// Returns the log indexes of the newest [`MARKS_PER_TERM`] marks, or fewer. Ignores marks after the index `last`.
-    pub(super) fn newest(&self, last: u64) -> Vec<u64> {
+    pub(super) fn newest_mark_indexes(&self, last: u64) -> Vec<u64> {
         let marks = self.marks.lock();
         let known = marks.known.iter().rev().map(|mark| mark.index);
         let known = known.skip_while(|index| *index > last);
@@ -73,12 +73,12 @@ impl DeletedEntries {
 
     /// Saves the marks of the entries up to `last`, which are about to be deleted. May block. On a full disk, the marks
     /// are kept in memory only.
-    pub(super) fn keep(&self, log: &Log, last: u64) -> io::Result<()> {
+    pub(super) fn save_marks(&self, log: &Log, last: u64) -> io::Result<()> {
         let mut marks = self.marks.lock().clone();
         marks.add(log, last)?;
         let saved = self.files.replace(&self.path, &marks.encode());
         *self.marks.lock() = marks;
-        saved.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
+        saved.or_else(|error| if is_disk_full(&error) { Ok(()) } else { Err(error) })
     }
 
     /// Forgets all marks. Called when a snapshot replaces the log. The marks saved in the file are ignored from then
@@ -223,7 +223,7 @@ mod tests {
     }
 
     /// Calls `work` with a completion callback, and waits until that callback has been called.
-    fn wait(work: impl FnOnce(wiber_storage::Done)) {
+    fn run_and_wait(work: impl FnOnce(wiber_storage::Done)) {
         let (sender, done) = std::sync::mpsc::channel();
         work(Box::new(move |result| sender.send(result).expect("a receiver")));
         done.recv().expect("an answer").expect("a working disk");
@@ -231,8 +231,8 @@ mod tests {
 
     /// Deletes the entries up to `last`, as retention does.
     fn delete(log: &Log, deleted: &DeletedEntries, last: u64) {
-        deleted.keep(log, last).expect("a working disk");
-        wait(|done| log.purge(log.term_of(last).expect("an entry"), last, done));
+        deleted.save_marks(log, last).expect("a working disk");
+        run_and_wait(|done| log.purge(log.term_of(last).expect("an entry"), last, done));
     }
 
     #[test]
@@ -251,7 +251,7 @@ mod tests {
             term,
             bytes: vec![u8::try_from(index).expect("a small index")].into(),
         });
-        wait(|done| log.append(entries.collect(), done).expect("an open log"));
+        run_and_wait(|done| log.append(entries.collect(), done).expect("an open log"));
         let mark = |log: &Log, index| log.mark(index).expect("a working disk");
         let expected: Vec<_> = [0, 15, 40, 42, 43, 58].map(|index| mark(&log, index)).into();
         // The second deletion begins within the first entries of term 5.
@@ -264,11 +264,11 @@ mod tests {
         let term_only = deleted.mark(70).expect("a known term");
         assert_eq!((term_only.term, term_only.from), (5, NO_HASH));
         assert_eq!(deleted.mark(81), None);
-        assert_eq!(deleted.newest(41)[..4], [41, 40, 15, 14]);
+        assert_eq!(deleted.newest_mark_indexes(41)[..4], [41, 40, 15, 14]);
 
         // Simulate an older Wiber version, which deletes entries without saving their marks. Nothing is then known
         // about the terms of those entries.
-        wait(|done| log.purge(5, 90, done));
+        run_and_wait(|done| log.purge(5, 90, done));
         log.close();
         let (log, deleted) = open(&disk);
         assert_eq!(deleted.mark(43), None);

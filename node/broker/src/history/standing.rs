@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::ids::RaftId;
 
-use super::{Agreement, Comparison};
+use super::{Comparison, LogAgreement};
 
 /// Whether the majority agrees with this node when the members' committed logs conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) struct Conflict {
 /// Returns whether a majority supports this node's committed log, given the latest comparisons. A voter supports this
 /// node only if their logs match at or beyond the first disputed entry. A log that ends before that entry is consistent
 /// with both sides, so it supports neither.
-pub(crate) fn standing(
+pub(crate) fn majority_verdict(
     own: RaftId,
     voter_sets: &[BTreeSet<RaftId>],
     compared: &BTreeMap<RaftId, Comparison>,
@@ -39,7 +39,7 @@ pub(crate) fn standing(
     let is_voter = |id: &RaftId| voter_sets.iter().any(|set| set.contains(id));
     let mut conflict: Option<Conflict> = None;
     for (id, found) in compared.iter().filter(|(id, _)| is_voter(id)) {
-        if let Agreement::Differs { from } = found.agreement {
+        if let LogAgreement::Differs { from } = found.agreement {
             let conflict = conflict.get_or_insert_with(|| Conflict {
                 from,
                 others: BTreeSet::new(),
@@ -53,7 +53,7 @@ pub(crate) fn standing(
     };
     let supports = |id: &&RaftId| {
         let same = compared.get(*id).map(|found| found.agreement);
-        **id == own || matches!(same, Some(Agreement::Same { up_to }) if up_to >= Some(conflict.from))
+        **id == own || matches!(same, Some(LogAgreement::Same { up_to }) if up_to >= Some(conflict.from))
     };
     let may_support = |id: &&RaftId| !conflict.others.contains(*id);
     let is_majority = |counts: &dyn Fn(&&RaftId) -> bool| {
@@ -73,11 +73,11 @@ pub(crate) fn standing(
 mod tests {
     use super::*;
 
-    const SAME: Agreement = Agreement::Same { up_to: Some(80) };
-    const PREFIX: Agreement = Agreement::Same { up_to: Some(50) };
-    const OTHER: Agreement = Agreement::Differs { from: 51 };
+    const SAME_LOG: LogAgreement = LogAgreement::Same { up_to: Some(80) };
+    const COMMON_PREFIX_ONLY: LogAgreement = LogAgreement::Same { up_to: Some(50) };
+    const DIFFERENT_LOG: LogAgreement = LogAgreement::Differs { from: 51 };
 
-    fn judged(voters: u64, found: &[(u64, Agreement)]) -> MajorityVerdict {
+    fn verdict_for(voters: u64, found: &[(u64, LogAgreement)]) -> MajorityVerdict {
         let compared = found.iter().map(|(id, agreement)| {
             let comparison = Comparison {
                 connection: 1,
@@ -87,7 +87,7 @@ mod tests {
             (RaftId(*id), comparison)
         });
         let voters = (1..=voters).map(RaftId).collect();
-        standing(RaftId(1), &[voters], &compared.collect())
+        majority_verdict(RaftId(1), &[voters], &compared.collect())
     }
 
     fn conflict(others: &[u64]) -> Conflict {
@@ -99,18 +99,21 @@ mod tests {
 
     #[test]
     fn the_history_of_a_majority_goes_on() {
-        assert_eq!(judged(3, &[(2, SAME), (3, PREFIX)]), MajorityVerdict::Undisputed);
         assert_eq!(
-            judged(3, &[(2, SAME), (3, OTHER)]),
+            verdict_for(3, &[(2, SAME_LOG), (3, COMMON_PREFIX_ONLY)]),
+            MajorityVerdict::Undisputed
+        );
+        assert_eq!(
+            verdict_for(3, &[(2, SAME_LOG), (3, DIFFERENT_LOG)]),
             MajorityVerdict::Supported(conflict(&[3]))
         );
         assert_eq!(
-            judged(3, &[(2, OTHER), (3, OTHER)]),
+            verdict_for(3, &[(2, DIFFERENT_LOG), (3, DIFFERENT_LOG)]),
             MajorityVerdict::Outvoted(conflict(&[2, 3]))
         );
         // Two against two: neither side can have a majority.
         assert_eq!(
-            judged(4, &[(2, SAME), (3, OTHER), (4, OTHER)]),
+            verdict_for(4, &[(2, SAME_LOG), (3, DIFFERENT_LOG), (4, DIFFERENT_LOG)]),
             MajorityVerdict::Outvoted(conflict(&[3, 4]))
         );
     }
@@ -118,18 +121,21 @@ mod tests {
     #[test]
     fn nobody_goes_on_while_no_majority_can_be_told() {
         assert_eq!(
-            judged(3, &[(2, OTHER)]),
+            verdict_for(3, &[(2, DIFFERENT_LOG)]),
             MajorityVerdict::Undecided(conflict(&[2]))
         );
         // The log of the third node ends before the difference, so it fits both histories.
         assert_eq!(
-            judged(3, &[(2, OTHER), (3, PREFIX)]),
+            verdict_for(3, &[(2, DIFFERENT_LOG), (3, COMMON_PREFIX_ONLY)]),
             MajorityVerdict::Undecided(conflict(&[2]))
         );
     }
 
     #[test]
     fn a_member_without_a_vote_does_not_count() {
-        assert_eq!(judged(3, &[(2, SAME), (9, OTHER)]), MajorityVerdict::Undisputed);
+        assert_eq!(
+            verdict_for(3, &[(2, SAME_LOG), (9, DIFFERENT_LOG)]),
+            MajorityVerdict::Undisputed
+        );
     }
 }

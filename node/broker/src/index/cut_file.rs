@@ -12,16 +12,16 @@ use std::{
 
 use bytes::Bytes;
 use wiber_folder::{
-    atomic_file::{Temporary, at, is_full, replace, sync_dir},
-    data_dir::CUT,
+    atomic_file::{TemporaryFileMode, error_with_path, is_disk_full, replace, sync_dir},
+    data_dir::CUT_SNAPSHOT_FILE,
 };
 use wiber_state::{Checkpoint, Snapshot};
 use wiber_storage::{Disk, Log};
 
-use super::{Index, SnapshotOnDisk, invalid};
+use super::{Index, SnapshotOnDisk, invalid_data_error};
 
 /// The name of the file that holds the snapshot's spare copy.
-pub(super) const SPARE: &str = "cut.spare";
+pub(super) const SPARE_FILE_NAME: &str = "cut.spare";
 /// A spare copy of up to this size stays in memory. A larger copy also stays in memory while the disk has no space for
 /// it.
 pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
@@ -29,7 +29,7 @@ pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
 pub(super) const PART_BYTES: usize = 1 << 20;
 
 /// The metadata of this node's snapshot, kept in memory so that the file need not be read.
-pub(super) struct KnownCut {
+pub(super) struct SnapshotInfo {
     checkpoint: Checkpoint,
     size_bytes: u64,
     /// The checksum at the end of the file.
@@ -38,7 +38,7 @@ pub(super) struct KnownCut {
     pub spare: Option<Bytes>,
 }
 
-impl KnownCut {
+impl SnapshotInfo {
     fn new(checkpoint: Checkpoint, bytes: Bytes) -> Self {
         Self {
             checkpoint,
@@ -52,13 +52,13 @@ impl KnownCut {
 /// The error of a node that has no intact copy of its snapshot.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct LostCut(String);
+struct LostSnapshotError(String);
 
 /// Returns whether `error` says that this node has no intact snapshot, and must copy one from another node.
-pub(crate) fn is_lost_cut(error: &io::Error) -> bool {
+pub(crate) fn is_lost_snapshot(error: &io::Error) -> bool {
     error
         .get_ref()
-        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<LostCut>)
+        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<LostSnapshotError>)
 }
 
 /// Returns the first intact copy in `dir` that covers the log entry `needed`, and its path.
@@ -66,32 +66,35 @@ fn read_intact(dir: &Path, disk: &dyn Disk, needed: Option<u64>) -> io::Result<(
     let read = |name| {
         let path = dir.join(name);
         let bytes = Bytes::from(disk.open(&path)?.read_all()?);
-        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid)?;
+        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid_data_error)?;
         if checkpoint.applied.map(|at| at.index) < needed {
             return Err(io::Error::other("it is older than the start of the log"));
         }
         Ok((checkpoint, bytes, path))
     };
-    read(CUT).or_else(|error| {
-        let lost = LostCut(format!("{} is damaged: {error}", dir.join(CUT).display()));
-        read(SPARE).map_err(|_| io::Error::other(lost))
+    read(CUT_SNAPSHOT_FILE).or_else(|error| {
+        let lost = LostSnapshotError(format!(
+            "{} is damaged: {error}",
+            dir.join(CUT_SNAPSHOT_FILE).display()
+        ));
+        read(SPARE_FILE_NAME).map_err(|_| io::Error::other(lost))
     })
 }
 
 /// Returns an error text if the log was cut but `dir` has no intact snapshot for the cut. The index can then be opened
 /// only with a snapshot from another node. Blocks.
-pub(crate) fn lost_cut(dir: &Path, disk: &dyn Disk, log: &Log) -> Option<String> {
+pub(crate) fn check_snapshot_lost(dir: &Path, disk: &dyn Disk, log: &Log) -> Option<String> {
     let (_, purged) = log.purged()?;
     Some(read_intact(dir, disk, Some(purged)).err()?.to_string())
 }
 
 /// Writes the snapshot of an index that is not open. Blocks.
-pub(crate) fn replace_closed_cut(dir: &Path, disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn replace_closed_snapshot(dir: &Path, disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
     disk.create_dir_all(dir)
-        .map_err(|e| at(dir, "cannot create", &e))?;
+        .map_err(|e| error_with_path(dir, "cannot create", &e))?;
     // Delete the damaged file first, because a full disk may have no other room for the new file.
-    remove(disk, &dir.join(CUT))?;
-    replace(disk, &dir.join(CUT), bytes, Temporary::Anew)
+    remove(disk, &dir.join(CUT_SNAPSHOT_FILE))?;
+    replace(disk, &dir.join(CUT_SNAPSHOT_FILE), bytes, TemporaryFileMode::Anew)
 }
 
 /// Returns up to `PART_BYTES` of the snapshot in `dir`, from `offset` on. The receiver must verify the assembled
@@ -109,7 +112,7 @@ pub(crate) fn read_cut_part(
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
         return Ok(bytes.slice(start..start + part(bytes.len() as u64)));
     }
-    let file = disk.open(&dir.join(CUT))?;
+    let file = disk.open(&dir.join(CUT_SNAPSHOT_FILE))?;
     let mut bytes = vec![0; part(file.size_bytes()?)];
     file.read_at(&mut bytes, offset)?;
     Ok(bytes.into())
@@ -119,7 +122,7 @@ pub(crate) fn read_cut_part(
 fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.unlink(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(at(path, "cannot delete", &error)),
+        Err(error) => Err(error_with_path(path, "cannot delete", &error)),
         Ok(()) => sync_dir(disk, path.parent().unwrap_or(path)).map(|()| true),
     }
 }
@@ -128,18 +131,21 @@ impl Index {
     /// Reads the snapshot when the node starts. If no copy is intact, the result depends on the log. An uncut log needs
     /// no snapshot, so the damaged copies are deleted. With a log that was cut, the call fails.
     pub(super) fn open_cut(&self) -> io::Result<Option<Snapshot>> {
-        let (purged, spare) = (self.log.purged().map(|(_, index)| index), self.dir.join(SPARE));
+        let (purged, spare) = (
+            self.log.purged().map(|(_, index)| index),
+            self.dir.join(SPARE_FILE_NAME),
+        );
         let (checkpoint, bytes, path) = match read_intact(&self.dir, &*self.disk, purged) {
             Err(_) if purged.is_none() => {
                 if remove(&*self.disk, &self.cut_path())? {
-                    self.note_repair(self.cut_path(), "the log");
+                    self.record_repair(self.cut_path(), "the log");
                 }
                 return remove(&*self.disk, &spare).map(|_| None);
             }
             found => found?,
         };
-        let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid)?, bytes.len());
-        let mut known = KnownCut::new(checkpoint, bytes);
+        let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid_data_error)?, bytes.len());
+        let mut known = SnapshotInfo::new(checkpoint, bytes);
         // Decide what happens to the spare file. If the snapshot was read from it, leave it alone: it is the only
         // intact copy until the scrubber repairs the main file. Otherwise keep it only if the snapshot is too large for
         // a spare copy in memory and the spare file's checksum matches the snapshot's.
@@ -162,7 +168,7 @@ impl Index {
 
     /// Returns the snapshot at the cut, or `None` if the log was never cut.
     pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
-        let decode = |(_, bytes)| Snapshot::decode(&bytes).map_err(invalid);
+        let decode = |(_, bytes)| Snapshot::decode(&bytes).map_err(invalid_data_error);
         self.snapshot_file()?.map(decode).transpose()
     }
 
@@ -192,7 +198,7 @@ impl Index {
     }
 
     /// Returns the size of the snapshot on disk.
-    pub(super) fn cut_bytes(&self) -> u64 {
+    pub(super) fn snapshot_size_bytes(&self) -> u64 {
         self.known_cut.lock().as_ref().map_or(0, |known| known.size_bytes)
     }
 
@@ -202,18 +208,18 @@ impl Index {
 
     /// Writes an encoded snapshot into the disk space that is reserved for it. [`Self::finish_cut`] must follow.
     pub(super) fn write_cut(&self, written: &mut SnapshotOnDisk, bytes: Bytes) -> io::Result<()> {
-        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid)?;
+        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid_data_error)?;
         self.reserve_for_snapshot(written, bytes.len() as u64)?;
-        if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept) {
+        if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, TemporaryFileMode::Kept) {
             // Restore the disk space reservation, because the failed write may have left a partial file in it.
             self.reset_reservation(written)?;
             return Err(error);
         }
         self.held_bytes.store(0, Relaxed);
         written.cut = checkpoint.applied.map(|at| at.index);
-        *self.known_cut.lock() = Some(KnownCut::new(checkpoint, bytes));
+        *self.known_cut.lock() = Some(SnapshotInfo::new(checkpoint, bytes));
         self.is_cut_lost.store(false, Relaxed);
-        remove(&*self.disk, &self.dir.join(SPARE)).map(drop)
+        remove(&*self.disk, &self.dir.join(SPARE_FILE_NAME)).map(drop)
     }
 
     /// Reserves disk space for the next snapshot. Only then writes the spare copy to its file, if the copy is large,
@@ -231,8 +237,13 @@ impl Index {
         let Some(bytes) = large.filter(|_| self.log.has_disk_space()) else {
             return Ok(());
         };
-        match replace(&*self.disk, &self.dir.join(SPARE), &bytes, Temporary::Anew) {
-            Err(error) if is_full(&error) => return Ok(()),
+        match replace(
+            &*self.disk,
+            &self.dir.join(SPARE_FILE_NAME),
+            &bytes,
+            TemporaryFileMode::Anew,
+        ) {
+            Err(error) if is_disk_full(&error) => return Ok(()),
             stored => stored?,
         }
         if let Some(known) = &mut *self.known_cut.lock() {

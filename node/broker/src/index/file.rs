@@ -28,7 +28,7 @@ use wiber_protocol::{
     ids::LogId,
 };
 use wiber_state::{
-    Checkpoint, Delta, Packer, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Tables,
+    Checkpoint, Delta, Packer, RememberedId, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Tables,
 };
 use wiber_storage::{DiskFile, Stamp};
 
@@ -74,12 +74,12 @@ pub(super) fn encode(segment: &SealedSegment, stamp: Stamp, packer: &mut Packer)
         segment.delta.put(&mut delta, segment.after.log_format());
         (VERSION, [segment.after.encode(), delta.freeze()])
     };
-    let mut ids = BytesMut::with_capacity(segment.ids.len() * Remembered::BYTES);
+    let mut ids = BytesMut::with_capacity(segment.ids.len() * RememberedId::BYTES);
     for id in &segment.ids {
         id.put(&mut ids);
     }
     let tables = segment.tables.bytes();
-    let (entries, rejected, runs) = segment.tables.counts();
+    let (entries, rejected, runs) = segment.tables.row_counts();
     let sections: [&[u8]; 4] = [&checkpoint, &delta, &ids, tables];
     let size: usize = sections.iter().map(|section| section.len()).sum();
     let mut out = BytesMut::with_capacity(HEADER_BYTES + size);
@@ -98,10 +98,10 @@ pub(super) fn encode(segment: &SealedSegment, stamp: Stamp, packer: &mut Packer)
         out.put_u64_le(word);
     }
     for section in sections {
-        out.put_u32_le(length(section.len()));
+        out.put_u32_le(length_as_u32(section.len()));
     }
     for count in [entries, rejected, runs] {
-        out.put_u32_le(length(count));
+        out.put_u32_le(length_as_u32(count));
     }
     for section in sections {
         out.put_u32_le(crc32c::crc32c(section));
@@ -114,7 +114,7 @@ pub(super) fn encode(segment: &SealedSegment, stamp: Stamp, packer: &mut Packer)
     out.freeze()
 }
 
-fn length(len: usize) -> u32 {
+fn length_as_u32(len: usize) -> u32 {
     u32::try_from(len).expect("the sections of a segment are far below 4 GiB")
 }
 
@@ -127,7 +127,7 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
     let found = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
     let magic = header.split_to(8);
     if &*magic != MAGIC || expected != found {
-        return Err(checksum("header", expected, found));
+        return Err(checksum_mismatch("header", expected, found));
     }
     let version = header.get_u32_le();
     if !(VERSION_WITH_TOPICS..=VERSION_PACKED).contains(&version) {
@@ -178,7 +178,7 @@ impl Header {
         let mut meta = self.meta.clone();
         let delta = match self.version {
             VERSION_PACKED => return Ok((meta, saved.unpack(checkpoint, delta)?)),
-            VERSION_WITH_TOPICS => Delta::of_old_segment(&mut meta, checkpoint.clone(), delta)?,
+            VERSION_WITH_TOPICS => Delta::from_old_segment(&mut meta, checkpoint.clone(), delta)?,
             _ => Delta::read(&mut Reader::new(delta))?,
         };
         Ok((meta, SegmentChanges::new(Checkpoint::decode(checkpoint)?, delta)))
@@ -193,11 +193,11 @@ impl Header {
             .sum()
     }
 
-    pub(super) fn ids(&self, file: &dyn DiskFile) -> Result<Vec<Remembered>, Damage> {
+    pub(super) fn ids(&self, file: &dyn DiskFile) -> Result<Vec<RememberedId>, Damage> {
         let mut reader = Reader::new(self.section(file, Section::Ids)?);
-        let mut ids = Vec::with_capacity(reader.remaining() / Remembered::BYTES);
+        let mut ids = Vec::with_capacity(reader.remaining() / RememberedId::BYTES);
         while reader.remaining() > 0 {
-            ids.push(Remembered::read(&mut reader)?);
+            ids.push(RememberedId::read(&mut reader)?);
         }
         Ok(ids)
     }
@@ -229,13 +229,13 @@ impl Header {
         file.read_at(&mut bytes, position)?;
         let found = crc32c::crc32c(&bytes);
         if found != self.checksums[at] {
-            return Err(checksum(Section::NAMES[at], self.checksums[at], found));
+            return Err(checksum_mismatch(Section::NAMES[at], self.checksums[at], found));
         }
         Ok(bytes.into())
     }
 }
 
-pub(super) fn checksum(what: &'static str, expected: u32, found: u32) -> Damage {
+pub(super) fn checksum_mismatch(what: &'static str, expected: u32, found: u32) -> Damage {
     Damage::Bad(DecodeError::Checksum {
         what,
         expected,

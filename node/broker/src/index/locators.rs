@@ -15,9 +15,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use wiber_folder::atomic_file::at;
+use wiber_folder::atomic_file::error_with_path;
 
-pub(crate) use self::form::{Draft, Locator, Row, TopicHash};
+pub(crate) use self::form::{Locator, LocatorDraft, Row, TopicHash};
 use super::{Damage, Index, not_found};
 
 /// The suffix makes a locator look like a temporary file. A release that does not know locators deletes temporary files
@@ -67,7 +67,7 @@ impl Index {
         let names = self
             .disk
             .list(&self.dir)
-            .map_err(|e| at(&self.dir, "cannot list", &e))?;
+            .map_err(|e| error_with_path(&self.dir, "cannot list", &e))?;
         let file = |name: &String| Some((first_index_in_name(name)?, self.dir.join(name)));
         let mut files: Vec<_> = names.iter().filter_map(file).collect();
         files.sort_unstable();
@@ -87,7 +87,7 @@ impl Index {
                         .insert(first_index, locator.into());
                     continue;
                 }
-                Some(Err(damage)) => report(&path, &damage),
+                Some(Err(damage)) => log_locator_damage(&path, &damage),
                 None => {}
             }
             self.unlink_locator(&path)?;
@@ -105,7 +105,7 @@ impl Index {
 
     /// Writes a locator, replacing the existing locators that start within its range of entries. Fails with `NotFound` if a
     /// cut has deleted the entries meanwhile.
-    pub(crate) fn save_locator(&self, draft: Draft) -> io::Result<()> {
+    pub(crate) fn save_locator(&self, draft: LocatorDraft) -> io::Result<()> {
         let (locator, bytes) = draft.encode();
         let written = self.writing.lock();
         if written.cut >= Some(locator.first_index) {
@@ -115,7 +115,7 @@ impl Index {
         self.unlink_locator(&path)?;
         if let Err(error) = self.disk.create(&path).and_then(|file| file.write_at(&bytes, 0)) {
             self.unlink_locator(&path)?;
-            return Err(at(&path, "cannot write", &error));
+            return Err(error_with_path(&path, "cannot write", &error));
         }
         let mut all = self.locators.by_first_index.lock();
         let replaced: Vec<_> = all
@@ -152,7 +152,7 @@ impl Index {
             all.remove(&locator.first_index);
             drop(all);
             let path = self.locator_path(locator);
-            report(&path, damage);
+            log_locator_damage(&path, damage);
             if let Err(error) = self.unlink_locator(&path) {
                 tracing::warn!(target: "storage", "{error}");
             }
@@ -173,12 +173,14 @@ impl Index {
 
     fn unlink_locator(&self, path: &Path) -> io::Result<()> {
         match self.disk.unlink(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(path, "cannot delete", &error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(error_with_path(path, "cannot delete", &error))
+            }
             _ => Ok(()),
         }
     }
 }
 
-fn report(path: &Path, damage: &impl Display) {
+fn log_locator_damage(path: &Path, damage: &impl Display) {
     tracing::info!(target: "storage", "rebuilding the locator {} from the log: {damage}", path.display());
 }

@@ -8,19 +8,21 @@ use std::{
 
 use parking_lot::Mutex;
 use wiber_folder::{
-    atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
-    data_dir::REBUILD,
+    atomic_file::{TEMPORARY_EXTENSION, error_with_path, sync_dir},
+    data_dir::REBUILD_ADVICE,
 };
-use wiber_state::{Job, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits, SumPurpose};
+use wiber_state::{
+    IndexFileJob, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits, SumPurpose,
+};
 use wiber_storage::{Disk, Log, Stamp};
 
 use super::{
-    Damage, Index, SnapshotOnDisk, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, locators,
-    remembered_ids, segment_file_name,
+    Damage, Index, SnapshotOnDisk, cut_file::MAX_SPARE_BYTES, file, invalid_data_error, is_lost_snapshot,
+    locators, remembered_ids, segment_file_name,
 };
 
 /// The opened index and the restored state.
-pub(crate) struct Opened {
+pub(crate) struct OpenedIndex {
     pub index: Index,
     /// The newest state in the files that is not ahead of the log. The caller must apply the later log entries to it.
     pub state: State,
@@ -50,15 +52,19 @@ pub(crate) fn open(
     stamp: Stamp,
     limits: StateLimits,
     log: &Log,
-) -> io::Result<Opened> {
+) -> io::Result<OpenedIndex> {
     disk.create_dir_all(&dir)
-        .map_err(|e| at(&dir, "cannot create", &e))?;
-    for name in disk.list(&dir).map_err(|e| at(&dir, "cannot list", &e))? {
+        .map_err(|e| error_with_path(&dir, "cannot create", &e))?;
+    for name in disk
+        .list(&dir)
+        .map_err(|e| error_with_path(&dir, "cannot list", &e))?
+    {
         let path = dir.join(&name);
         if locators::first_index_in_name(&name).is_none()
             && path.extension().is_some_and(|of| of == TEMPORARY_EXTENSION)
         {
-            disk.unlink(&path).map_err(|e| at(&path, "cannot delete", &e))?;
+            disk.unlink(&path)
+                .map_err(|e| error_with_path(&path, "cannot delete", &e))?;
         }
     }
     // Sync the directory, so that a snapshot written before this restart survives a power loss. The log entries that
@@ -85,7 +91,9 @@ pub(crate) fn open(
         locators: locators::Locators::default(),
     };
     let snapshot = match index.open_cut() {
-        Err(error) if is_lost_cut(&error) => return Err(io::Error::other(format!("{error}; {REBUILD}"))),
+        Err(error) if is_lost_snapshot(&error) => {
+            return Err(io::Error::other(format!("{error}; {REBUILD_ADVICE}")));
+        }
         opened => opened?.unwrap_or_default(),
     };
     let (cut, mut dropped) = (snapshot.checkpoint.applied, Vec::new());
@@ -108,13 +116,13 @@ pub(crate) fn open(
         // snapshot is already on disk. The snapshot may have come from another node, and this node's log may then lack
         // `cut_entry`.
         let cut_entry = state.upkeep.cut_entry.filter(|_| state.upkeep.cut > cut);
-        state.index.resume(Job::Cut {
+        state.index.push_job_front(IndexFileJob::Cut {
             at,
             cut_entry,
             unsaved: Vec::new(),
         });
     }
-    Ok(Opened {
+    Ok(OpenedIndex {
         index,
         state,
         dropped,
@@ -134,16 +142,16 @@ impl Index {
             checkpoint.applied.map_or(0, |cut| cut.index + 1),
             checkpoint.clock_ms,
         );
-        let mut saved = SavedState::new(checkpoint, deltas, SumPurpose::State).map_err(invalid)?;
+        let mut saved = SavedState::new(checkpoint, deltas, SumPurpose::State).map_err(invalid_data_error)?;
         let (mut metas, mut useless) = (Vec::new(), Vec::new());
         let last_entry = self.log.last().map(|(_, index)| index);
         for first in self.saved_segments()? {
             let path = self.dir.join(segment_file_name(first));
             // Use only the segment that begins at `next`. Any other segment lies before the retention cut or after a
             // gap.
-            match (first == next).then(|| self.examine(&path, first, &saved)) {
+            match (first == next).then(|| self.read_segment_changes(&path, first, &saved)) {
                 Some(Ok((meta, changes))) if Some(meta.last.index) <= last_entry => {
-                    saved.add(changes).map_err(invalid)?;
+                    saved.add(changes).map_err(invalid_data_error)?;
                     (next, clock_ms) = (meta.last.index + 1, meta.clock_ms);
                     metas.push(meta);
                     continue;
@@ -154,12 +162,12 @@ impl Index {
                 )),
                 Some(Err(damage)) => {
                     dropped.push(format!("{}: {damage}", path.display()));
-                    self.note_repair(path, "the log");
+                    self.record_repair(path, "the log");
                 }
                 None if first > next && dropped.is_empty() => {
                     let missing = self.dir.join(segment_file_name(next));
                     dropped.push(format!("{} is missing", missing.display()));
-                    self.note_repair(missing, "the log");
+                    self.record_repair(missing, "the log");
                 }
                 None => {}
             }
@@ -174,10 +182,12 @@ impl Index {
             |segment| self.ids_of(segment),
             ids,
         )?;
-        saved.into_state(self.limits, ids, metas).map_err(invalid)
+        saved
+            .into_state(self.limits, ids, metas)
+            .map_err(invalid_data_error)
     }
 
-    fn examine(
+    fn read_segment_changes(
         &self,
         path: &Path,
         first: u64,

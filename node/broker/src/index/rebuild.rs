@@ -3,10 +3,10 @@
 use std::io;
 
 use wiber_protocol::entry::Entry;
-use wiber_state::{Change, Job, Packer, SealedSegment, State, SumPurpose};
+use wiber_state::{Change, IndexFileJob, Packer, SealedSegment, State, SumPurpose};
 use wiber_storage::Log;
 
-use super::{Index, invalid, not_found, segment_file_name};
+use super::{Index, invalid_data_error, not_found, segment_file_name};
 
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;
@@ -17,9 +17,11 @@ impl Index {
     pub(super) fn rebuild(&self, first: u64, damage: &io::Error) -> io::Result<()> {
         tracing::warn!(target: "storage", "rebuilding an index segment: {damage}");
         let (saved, ids) = self.state_before(first, &[], SumPurpose::State)?;
-        let before = saved.into_state(self.limits, ids, Vec::new()).map_err(invalid)?;
+        let before = saved
+            .into_state(self.limits, ids, Vec::new())
+            .map_err(invalid_data_error)?;
         self.write(&replay(before, first, &self.log)?, &mut Packer::default())?;
-        self.note_repair(self.dir.join(segment_file_name(first)), "the log");
+        self.record_repair(self.dir.join(segment_file_name(first)), "the log");
         Ok(())
     }
 }
@@ -35,10 +37,10 @@ fn replay(mut state: State, first: u64, log: &Log) -> io::Result<SealedSegment> 
         }
         for stored in entries {
             next = stored.index + 1;
-            let entry = Entry::decode(stored.bytes).map_err(invalid)?;
-            let change = Change::decode(&entry).map_err(invalid)?;
+            let entry = Entry::decode(stored.bytes).map_err(invalid_data_error)?;
+            let change = Change::decode(&entry).map_err(invalid_data_error)?;
             state.apply(entry.log_id, entry.bytes().len() as u64, &change);
-            if let (_, Some(Job::Save(segment))) = state.index.jobs() {
+            if let (_, Some(IndexFileJob::Save(segment))) = state.index.jobs() {
                 return Ok(SealedSegment::clone(segment));
             }
         }

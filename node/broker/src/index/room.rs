@@ -12,7 +12,7 @@
 use std::{io, sync::atomic::Ordering::Relaxed};
 
 use tokio::sync::oneshot;
-use wiber_folder::atomic_file::{at, is_full, temporary};
+use wiber_folder::atomic_file::{error_with_path, is_disk_full, temporary_path};
 use wiber_state::{SealedSegment, State};
 use wiber_storage::{BLOCK_BYTES, ReserveLoan};
 
@@ -20,7 +20,7 @@ use super::{Index, SnapshotOnDisk};
 
 /// The node stops applying log entries while the queue of the [`super::IndexWriter`] has more items than this. On a
 /// full disk, the limit is [`MAX_UNSAVED_BYTES`] instead.
-const MAX_JOBS: usize = 4;
+const MAX_QUEUED_INDEX_WRITES: usize = 4;
 
 /// If the disk is full and the unsaved index segments in memory exceed this size in bytes, the node stops applying log
 /// entries.
@@ -31,7 +31,7 @@ const MAX_UNSAVED_BYTES: usize = 512 << 20;
 
 impl Index {
     /// Reserves disk space for a snapshot of `size_bytes`, so that [`Index::install`] does not fail on a full disk.
-    pub(crate) fn make_room(&self, size_bytes: u64) -> io::Result<()> {
+    pub(crate) fn reserve_for_install(&self, size_bytes: u64) -> io::Result<()> {
         let reserved = self.reserve_for_snapshot(&mut self.writing.lock(), size_bytes);
         self.is_snapshot_refused.store(reserved.is_err(), Relaxed);
         reserved
@@ -39,12 +39,12 @@ impl Index {
 
     /// Takes the space for a snapshot from the log's reserve. The snapshot lets the log delete files, which returns the
     /// space. If `size_bytes` is `None`, borrows the expected size of this node's own next snapshot.
-    pub(crate) async fn borrow_room(&self, size_bytes: Option<u64>) -> ReserveLoan {
+    pub(crate) async fn borrow_from_reserve(&self, size_bytes: Option<u64>) -> ReserveLoan {
         let (sender, lent) = oneshot::channel();
         let bytes = size_bytes.unwrap_or_else(|| *self.expected_bytes.borrow()) + BLOCK_BYTES as u64;
         let loan = self
             .log
-            .lend(bytes, Box::new(move |result| drop(sender.send(result))));
+            .lend_reserved_space(bytes, Box::new(move |result| drop(sender.send(result))));
         // The error can be ignored here, because a failed log stops the node.
         drop(lent.await);
         loan
@@ -52,7 +52,7 @@ impl Index {
 
     /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it. Returns the
     /// approximate size of that snapshot.
-    pub(crate) fn expect(&self, state: &State) -> u64 {
+    pub(crate) fn request_snapshot_space(&self, state: &State) -> u64 {
         let needed_bytes = self.checkpoint_bytes.load(Relaxed) + state.bytes_after_checkpoint();
         let ahead_bytes = needed_bytes.min(self.log.reserve_bytes());
         self.expected_bytes.send_if_modified(|expected_bytes| {
@@ -72,11 +72,11 @@ impl Index {
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);
-        let for_all = lacking(size_bytes + size_bytes.saturating_sub(self.cut_bytes()));
+        let for_all = lacking(size_bytes + size_bytes.saturating_sub(self.snapshot_size_bytes()));
         (for_next, for_all.saturating_sub(for_next))
     }
 
-    /// Reserves the space that [`Self::expect`] has asked for. Fails on a full disk.
+    /// Reserves the space that [`Self::request_snapshot_space`] has asked for. Fails on a full disk.
     pub(super) fn reserve_expected(&self) -> io::Result<()> {
         let expected_bytes = *self.expected_bytes.borrow();
         self.reserve_for_snapshot(&mut self.writing.lock(), expected_bytes)
@@ -94,12 +94,12 @@ impl Index {
         written: &mut SnapshotOnDisk,
         size_bytes: u64,
     ) -> io::Result<()> {
-        let path = temporary(&self.cut_path());
+        let path = temporary_path(&self.cut_path());
         let file = match self.disk.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(&path),
             opened => opened,
         };
-        let file = file.map_err(|e| at(&path, "cannot create", &e))?;
+        let file = file.map_err(|e| error_with_path(&path, "cannot create", &e))?;
         let wanted = size_bytes.max(written.reserved_bytes);
         let Err(mut error) = file.reserve(wanted) else {
             written.reserved_bytes = wanted;
@@ -108,7 +108,7 @@ impl Index {
         };
         self.reset_reservation(written)?;
         // The full reservation no longer fits on the disk. Try to reserve only `size_bytes`.
-        if size_bytes < wanted && is_full(&error) {
+        if size_bytes < wanted && is_disk_full(&error) {
             match file.reserve(size_bytes) {
                 Ok(()) => {
                     self.held_bytes.fetch_max(size_bytes, Relaxed);
@@ -117,7 +117,7 @@ impl Index {
                 Err(again) => error = again,
             }
         }
-        Err(at(&path, "cannot reserve disk space for", &error))
+        Err(error_with_path(&path, "cannot reserve disk space for", &error))
     }
 
     /// Like [`Self::reserve_for_snapshot`], but returns `Ok` if the disk is full, because the callers try again later.
@@ -127,7 +127,7 @@ impl Index {
         size_bytes: u64,
     ) -> io::Result<()> {
         match self.reserve_for_snapshot(written, size_bytes) {
-            Err(error) if !is_full(&error) => Err(error),
+            Err(error) if !is_disk_full(&error) => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -137,7 +137,7 @@ impl Index {
         // On a full disk, reserve only the current snapshot's size, because anything more would come out of the log's
         // reserve.
         if !self.log.has_disk_space() {
-            written.reserved_bytes = self.cut_bytes();
+            written.reserved_bytes = self.snapshot_size_bytes();
         }
         self.expected_bytes.send_modify(|_| {});
         self.reserve_if_possible(written, 0)
@@ -146,7 +146,7 @@ impl Index {
     /// Restores the reservation after a failed attempt to write a snapshot or to reserve more space. Empties the
     /// temporary file, and reserves its previous size again.
     pub(super) fn reset_reservation(&self, written: &SnapshotOnDisk) -> io::Result<()> {
-        let path = temporary(&self.cut_path());
+        let path = temporary_path(&self.cut_path());
         let again = || {
             let file = self.disk.open(&path)?;
             file.set_len(0)?;
@@ -160,20 +160,24 @@ impl Index {
         };
         self.held_bytes.store(held_bytes, Relaxed);
         match restored {
-            Err(error) if error.kind() != io::ErrorKind::NotFound && !is_full(&error) => {
-                Err(at(&path, "cannot release disk space of", &error))
+            Err(error) if error.kind() != io::ErrorKind::NotFound && !is_disk_full(&error) => {
+                Err(error_with_path(&path, "cannot release disk space of", &error))
             }
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
     /// Returns whether the node may apply more log entries now. If not, it must wait for the index writer.
-    pub(crate) fn may_go_on(&self, state: &State) -> bool {
-        state.index.jobs().0 <= MAX_JOBS
+    pub(crate) fn may_apply_more(&self, state: &State) -> bool {
+        state.index.jobs().0 <= MAX_QUEUED_INDEX_WRITES
             || self.is_disk_full.load(Relaxed) && unsaved_bytes(state) <= MAX_UNSAVED_BYTES
     }
 }
 
 fn unsaved_bytes(state: &State) -> usize {
-    state.index.unsaved().map(SealedSegment::size_bytes).sum()
+    state
+        .index
+        .unsaved_segments()
+        .map(SealedSegment::size_bytes)
+        .sum()
 }

@@ -7,11 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_folder::atomic_file::at;
+use wiber_folder::atomic_file::error_with_path;
 
 use super::{
     Index,
-    cut_file::{PART_BYTES, SPARE},
+    cut_file::{PART_BYTES, SPARE_FILE_NAME},
     file::Header,
     segment_file_name,
 };
@@ -22,7 +22,7 @@ impl Index {
         let check = || {
             let path = self.dir.join(segment_file_name(first));
             let fresh = self.disk.open(&path).and_then(|file| file.forget_all_cached());
-            fresh.map_err(|e| at(&path, "cannot open", &e))?;
+            fresh.map_err(|e| error_with_path(&path, "cannot open", &e))?;
             self.read_segment(first, Header::verify)
         };
         check().or_else(|_| {
@@ -50,7 +50,7 @@ impl Index {
         if let Some((_, bytes)) = self.snapshot_file()? {
             self.create_dir()?;
             self.write_cut(&mut written, bytes)?;
-            self.note_repair(damaged, "this node's other copy");
+            self.record_repair(damaged, "this node's other copy");
         }
         self.finish_cut(&mut written).map(|()| 0)
     }
@@ -67,7 +67,7 @@ impl Index {
         };
         let paths = [self.cut_path()]
             .into_iter()
-            .chain(has_spare_file.then(|| self.dir.join(SPARE)));
+            .chain(has_spare_file.then(|| self.dir.join(SPARE_FILE_NAME)));
         let check = |path: PathBuf| match (self.checksum_of(&path), self.stored_checksum(&path)) {
             (Ok((found, bytes)), Ok(stored)) if found == checksum && stored == checksum => Ok(bytes),
             _ => Err(path),
@@ -105,10 +105,10 @@ impl Index {
     pub(super) fn create_dir(&self) -> io::Result<()> {
         self.disk
             .create_dir_all(&self.dir)
-            .map_err(|e| at(&self.dir, "cannot create", &e))
+            .map_err(|e| error_with_path(&self.dir, "cannot create", &e))
     }
 
-    pub(super) fn note_repair(&self, path: PathBuf, source: &'static str) {
+    pub(super) fn record_repair(&self, path: PathBuf, source: &'static str) {
         self.repaired.lock().push((path, source));
         self.damage_found.notify_one();
     }

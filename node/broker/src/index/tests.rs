@@ -20,7 +20,9 @@ use wiber_protocol::{
     record::{Batch, Record},
     rpc::PublishOutcome,
 };
-use wiber_state::{Change, Committed, FoundEntries, Job, State, StateLimits, WindowLimits, expand};
+use wiber_state::{
+    Change, Committed, FoundEntries, IndexFileJob, State, StateLimits, WindowLimits, decode_topic_records,
+};
 use wiber_storage::{LogOptions, NoObserver, StoredEntry, Writer};
 
 use super::*;
@@ -49,7 +51,7 @@ enum RandomEvent {
     Damage(usize, usize),
 }
 
-fn step() -> impl Strategy<Value = RandomEvent> {
+fn random_event() -> impl Strategy<Value = RandomEvent> {
     let record = (0..20_usize, 0..60_u8, 0..2_u8)
         .prop_map(|(topic, id, body)| (if topic == 19 { 2 } else { topic % 2 }, id, body));
     prop_oneof![
@@ -126,7 +128,7 @@ impl Node {
                 Box::new(|result| result.expect("the write succeeds")),
             )
             .expect("the entry follows the last one");
-        self.writer.take_turn();
+        self.writer.run_queued_commands();
         self.apply(entry);
     }
 
@@ -137,21 +139,21 @@ impl Node {
                 return;
             };
             match &job {
-                Job::Save(segment) => self.index.save(segment).expect("the write succeeds"),
-                Job::Cut {
+                IndexFileJob::Save(segment) => self.index.save(segment).expect("the write succeeds"),
+                IndexFileJob::Cut {
                     at,
                     cut_entry,
                     unsaved,
                 } => {
                     self.index
-                        .cut(*at, *cut_entry, unsaved)
+                        .cut_at(*at, *cut_entry, unsaved)
                         .expect("the write succeeds");
                     self.log.purge(
                         at.term,
                         at.index,
                         Box::new(|result| result.expect("the log is purged")),
                     );
-                    self.writer.take_turn();
+                    self.writer.run_queued_commands();
                 }
             }
             self.state.index.job_done(&job);
@@ -169,7 +171,7 @@ impl Node {
             at.index,
             Box::new(|result| result.expect("the log is purged")),
         );
-        self.writer.take_turn();
+        self.writer.run_queued_commands();
         self.state = State::restore(LIMITS, snapshot, []).unwrap();
     }
 
@@ -184,7 +186,7 @@ impl Node {
         let mut records: Vec<Committed> = Vec::new();
         let mut next = self.state.topics.log_start_offset(topic);
         loop {
-            let positions = match self.state.find(topic, next, 3) {
+            let positions = match self.state.find_entries(topic, next, 3) {
                 FoundEntries::Positions(positions) => positions,
                 FoundEntries::InFile(segment_range) => {
                     let tables = self
@@ -205,7 +207,7 @@ impl Node {
                     .expect("the read succeeds")
                     .remove(0);
                 let entry = Entry::decode(stored.bytes).expect("a valid entry");
-                let page = expand(&entry, &position, topic).expect("a valid batch");
+                let page = decode_topic_records(&entry, &position, topic).expect("a valid batch");
                 records.extend(page.into_iter().filter(|record| record.offset >= next));
             }
             next = records.last().expect("a position has records").offset + 1;
@@ -297,7 +299,7 @@ impl Model {
     }
 }
 
-fn check(node: &Node, model: &Model) {
+fn assert_matches_model(node: &Node, model: &Model) {
     assert_eq!(node.state.checkpoint(), model.state.checkpoint());
     let all = |state: &State| state.ids.window.newest(usize::MAX).collect::<Vec<_>>();
     assert_eq!(all(&node.state), all(&model.state));
@@ -312,7 +314,7 @@ fn check(node: &Node, model: &Model) {
     }
 }
 
-fn run(steps: Vec<RandomEvent>) {
+fn run_history(steps: Vec<RandomEvent>) {
     let mut model = Model::new();
     let mut node = Node::open(MemoryDisk::new());
     for step in steps {
@@ -326,12 +328,12 @@ fn run(steps: Vec<RandomEvent>) {
             RandomEvent::DoJobs(jobs) => node.do_jobs(jobs),
             RandomEvent::Restart => {
                 node = node.restart();
-                check(&node, &model);
+                assert_matches_model(&node, &model);
             }
             RandomEvent::PowerLoss(seed) => {
                 node.disk.crash(seed);
                 node = node.restart();
-                check(&node, &model);
+                assert_matches_model(&node, &model);
             }
             RandomEvent::Damage(file, byte) => {
                 let contents = node.disk.contents();
@@ -347,12 +349,12 @@ fn run(steps: Vec<RandomEvent>) {
                         .expect("the write succeeds");
                     open.sync_all().expect("the sync succeeds");
                     node = node.restart();
-                    check(&node, &model);
+                    assert_matches_model(&node, &model);
                 }
             }
         }
     }
-    check(&node, &model);
+    assert_matches_model(&node, &model);
 }
 
 proptest! {
@@ -360,9 +362,9 @@ proptest! {
 
     #[test]
     fn restarts_retention_and_damaged_segments_do_not_change_the_records(
-        steps in prop::collection::vec(step(), 1..160)
+        steps in prop::collection::vec(random_event(), 1..160)
     ) {
-        run(steps);
+        run_history(steps);
     }
 }
 
@@ -422,7 +424,7 @@ fn a_deleted_index_is_rebuilt_at_the_next_start() {
             .expect("the file is deleted");
     }
     let node = node.restart();
-    check(&node, &model);
+    assert_matches_model(&node, &model);
 }
 
 #[test]
@@ -453,9 +455,9 @@ fn a_follower_continues_from_a_snapshot() {
     {
         follower.commit(&Entry::decode(stored.bytes).expect("a valid entry"));
     }
-    check(&follower, &model);
+    assert_matches_model(&follower, &model);
     let follower = follower.restart();
-    check(&follower, &model);
+    assert_matches_model(&follower, &model);
 }
 
 #[test]
@@ -464,7 +466,7 @@ fn opening_fails_if_the_snapshot_is_damaged_and_the_log_before_it_is_deleted() {
     let entry = model.cut(1).expect("two segments to delete");
     node.commit(&entry);
     node.do_jobs(usize::MAX);
-    let path = Path::new("/index").join(CUT);
+    let path = Path::new("/index").join(CUT_SNAPSHOT_FILE);
     let file = node.disk.open(&path).expect("the file exists");
     let mut byte = [0];
     file.read_at(&mut byte, 9).expect("the read succeeds");

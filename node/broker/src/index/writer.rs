@@ -9,17 +9,17 @@ use std::{
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use wiber_folder::atomic_file::is_full;
+use wiber_folder::atomic_file::is_disk_full;
 use wiber_protocol::ids::LogId;
-use wiber_state::{Job, State};
+use wiber_state::{IndexFileJob, State};
 
-use super::{Index, is_lost_cut};
+use super::{Index, is_lost_snapshot};
 use crate::platform::runtime;
 
 /// The pause between two attempts to write an index file while the disk is full.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes the index files, one [`Job`] at a time.
+/// Writes the index files, one [`IndexFileJob`] at a time.
 pub(crate) struct IndexWriter {
     pub state: Arc<RwLock<State>>,
     pub index: Arc<Index>,
@@ -37,7 +37,7 @@ impl IndexWriter {
     /// Runs until `stop` is cancelled. Returns an error if a file cannot be written for any reason other than a full
     /// disk.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> io::Result<()> {
-        let reserving = keep_reserved(self.index.clone());
+        let reserving = maintain_reservation(self.index.clone());
         tokio::pin!(reserving);
         loop {
             tokio::select! {
@@ -68,13 +68,13 @@ impl IndexWriter {
             }
         }
         let mut written = self.write(job.clone()).await;
-        if matches!(job, Job::Cut { .. }) && written.as_ref().is_err_and(is_full) {
-            let _loan = self.index.borrow_room(None).await;
+        if matches!(job, IndexFileJob::Cut { .. }) && written.as_ref().is_err_and(is_disk_full) {
+            let _loan = self.index.borrow_from_reserve(None).await;
             written = self.write(job.clone()).await;
         }
         match written {
-            Ok(()) => self.done(&job),
-            Err(error) if is_full(&error) => {
+            Ok(()) => self.finish_job(&job),
+            Err(error) if is_disk_full(&error) => {
                 if !self.index.is_disk_full.swap(true, Relaxed) {
                     tracing::warn!(target: "storage", "disk full: index writes paused, unsaved segments stay in memory until disk space is free: {error}");
                     self.done.notify_waiters();
@@ -82,8 +82,8 @@ impl IndexWriter {
                 // Pause before the retry. End the pause early if the next job in the queue becomes a cut, because a cut
                 // frees disk space.
                 let has_new_cut = async {
-                    while matches!(job, Job::Cut { .. })
-                        || !matches!(self.state.read().index.jobs().1, Some(Job::Cut { .. }))
+                    while matches!(job, IndexFileJob::Cut { .. })
+                        || !matches!(self.state.read().index.jobs().1, Some(IndexFileJob::Cut { .. }))
                     {
                         self.work.notified().await;
                     }
@@ -92,7 +92,7 @@ impl IndexWriter {
             }
             // Retry later: the damaged snapshot or log entry must first be copied from another node. Log nothing here,
             // because the repair already reports the wait.
-            Err(error) if is_lost_cut(&error) || wiber_storage::is_damage(&error) => {
+            Err(error) if is_lost_snapshot(&error) || wiber_storage::is_damage(&error) => {
                 tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
             }
             Err(error) => return Err(error),
@@ -100,14 +100,14 @@ impl IndexWriter {
         Ok(())
     }
 
-    fn done(&self, job: &Job) {
-        if let Job::Cut { at, .. } = job {
+    fn finish_job(&self, job: &IndexFileJob) {
+        if let IndexFileJob::Cut { at, .. } = job {
             self.cut.send_replace(Some(*at));
         }
         self.state.write().index.job_done(job);
         // Resume writes only after a segment was saved, which proves that the disk has free space again. A successful
         // cut proves nothing, because it writes into reserved space.
-        if matches!(job, Job::Save(_)) {
+        if matches!(job, IndexFileJob::Save(_)) {
             self.resume_writes();
         }
         self.done.notify_waiters();
@@ -119,27 +119,27 @@ impl IndexWriter {
         }
     }
 
-    async fn write(&self, job: Job) -> io::Result<()> {
+    async fn write(&self, job: IndexFileJob) -> io::Result<()> {
         let index = self.index.clone();
         let write = move || match &job {
             // Save no segment on a full disk: the space that cleaning frees must first refill the log's reserve.
-            Job::Save(segment) if !index.log().has_disk_space() => {
-                index.note_size(segment);
+            IndexFileJob::Save(segment) if !index.log().has_disk_space() => {
+                index.record_checkpoint_size(segment);
                 Err(io::ErrorKind::StorageFull.into())
             }
-            Job::Save(segment) => index.save(segment),
-            Job::Cut {
+            IndexFileJob::Save(segment) => index.save(segment),
+            IndexFileJob::Cut {
                 at,
                 cut_entry,
                 unsaved,
-            } => index.cut(*at, *cut_entry, unsaved),
+            } => index.cut_at(*at, *cut_entry, unsaved),
         };
         runtime::blocking(write).await?
     }
 }
 
-/// Reserves disk space whenever [`Index::expect`] asks for more. Runs until an error occurs.
-async fn keep_reserved(index: Arc<Index>) -> io::Result<()> {
+/// Reserves disk space whenever [`Index::request_snapshot_space`] asks for more. Runs until an error occurs.
+async fn maintain_reservation(index: Arc<Index>) -> io::Result<()> {
     let mut expected_bytes = index.expected_bytes.subscribe();
     expected_bytes.mark_changed();
     while expected_bytes.changed().await.is_ok() {
@@ -150,7 +150,7 @@ async fn keep_reserved(index: Arc<Index>) -> io::Result<()> {
         }
         let reserving = index.clone();
         match runtime::blocking(move || reserving.reserve_expected()).await? {
-            Err(error) if is_full(&error) => {
+            Err(error) if is_disk_full(&error) => {
                 tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
                 expected_bytes.mark_changed();
             }

@@ -9,15 +9,15 @@ use wiber_protocol::{line::MAX_BATCH_RECORDS, quantity::exact_size};
 use super::{
     error::{ApiError, require, require_with},
     needs_newer_api,
-    stream_target::{Draft, Target},
+    stream_target::{MessageDraft, StreamTarget},
 };
 
 /// A batch is dropped when it gets no message for this long.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The limits of open batches. A batch that exceeds a limit is dropped. One connection may have `MAX_OPEN` batches.
+const IDLE_BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limits of open batches. A batch that exceeds a limit is dropped. One connection may have `MAX_OPEN_BATCHES` batches.
 /// Their bodies may total `MAX_BYTES` or the maximum message size, whichever is larger. Subjects and headers may add
 /// [`MAX_HEADER_BYTES`] to that. `MAX_TOTAL_BYTES` applies to all connections together.
-const MAX_OPEN: usize = 50;
+const MAX_OPEN_BATCHES: usize = 50;
 const MAX_BYTES: usize = 4 << 20;
 const MAX_HEADER_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 128 << 20;
@@ -35,7 +35,7 @@ pub(crate) struct Batches {
 }
 
 struct OpenBatch {
-    drafts: Vec<Draft<'static>>,
+    drafts: Vec<MessageDraft<'static>>,
     bytes: usize,
     body_bytes: usize,
     until: Instant,
@@ -43,7 +43,7 @@ struct OpenBatch {
 
 impl Batches {
     /// Allocates an id for a new connection.
-    pub(crate) fn new_owner(&mut self) -> u64 {
+    pub(crate) fn next_connection_id(&mut self) -> u64 {
         self.last_owner += 1;
         self.last_owner
     }
@@ -53,11 +53,11 @@ impl Batches {
     pub(crate) fn add(
         &mut self,
         client: u64,
-        target: &Target,
+        target: &StreamTarget,
         id: &str,
-        draft: &Draft<'_>,
+        draft: &MessageDraft<'_>,
         max_message_bytes: usize,
-    ) -> Result<Option<Vec<Draft<'static>>>, ApiError> {
+    ) -> Result<Option<Vec<MessageDraft<'static>>>, ApiError> {
         let added = self.try_add(client, target, id, draft, max_message_bytes.max(MAX_BYTES));
         added.map_err(|error| match self.dropped.get(&client) {
             Some((stream, of, cause)) if error.err_code == 10176 && *stream == target.name && of == id => {
@@ -76,11 +76,11 @@ impl Batches {
     fn try_add(
         &mut self,
         client: u64,
-        target: &Target,
+        target: &StreamTarget,
         id: &str,
-        draft: &Draft<'_>,
+        draft: &MessageDraft<'_>,
         max_body_bytes: usize,
-    ) -> Result<Option<Vec<Draft<'static>>>, ApiError> {
+    ) -> Result<Option<Vec<MessageDraft<'static>>>, ApiError> {
         require(
             target.config.allow_atomic,
             (400, 10174),
@@ -137,7 +137,7 @@ impl Batches {
         )?;
         match drafts.last_mut().filter(|_| is_end_mark) {
             Some(last) => last.add_header("Nats-Batch-Commit", "1"),
-            None => drafts.push(Draft::new(
+            None => drafts.push(MessageDraft::new(
                 draft.subject.to_string(),
                 draft.block.to_vec(),
                 Bytes::copy_from_slice(&draft.body),
@@ -163,7 +163,7 @@ impl Batches {
             return Ok(Some(drafts));
         }
         require(
-            own.len() < MAX_OPEN && self.bytes < MAX_TOTAL_BYTES,
+            own.len() < MAX_OPEN_BATCHES && self.bytes < MAX_TOTAL_BYTES,
             (429, 10210),
             "atomic publish too many inflight",
         )?;
@@ -174,13 +174,13 @@ impl Batches {
                 drafts,
                 bytes,
                 body_bytes,
-                until: now + TIMEOUT,
+                until: now + IDLE_BATCH_TIMEOUT,
             },
         );
         Ok(None)
     }
 
-    pub(crate) fn forget(&mut self, client: u64) {
+    pub(crate) fn forget_connection(&mut self, client: u64) {
         self.dropped.remove(&client);
         self.bytes -= self
             .open

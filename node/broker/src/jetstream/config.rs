@@ -21,11 +21,11 @@ use super::error::{ApiError, require, require_with};
 
 /// Maximum size of a configuration in JSON.
 const MAX_CONFIG_BYTES: usize = 16 << 10;
-const MAX_DESCRIPTION: usize = 4_096;
+const MAX_CONFIG_DESCRIPTION_BYTES: usize = 4_096;
 
-const SECOND: i64 = 1_000_000_000;
+const SECOND_NS: i64 = 1_000_000_000;
 /// The minimum for a stream's `max_age` and `duplicate_window`, and for a consumer's heartbeat interval.
-const SHORTEST_TIME: i64 = SECOND / 10;
+const MIN_DURATION_NS: i64 = SECOND_NS / 10;
 
 /// Parses a JSON request. An empty request gives every field its default.
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
@@ -69,7 +69,7 @@ fn without_defaults(fields: Map<String, Value>) -> Map<String, Value> {
 }
 
 /// The fields of `nats-server` whose features Wiber lacks.
-const UNSUPPORTED: [&str; 13] = [
+const UNSUPPORTED_FIELDS: [&str; 13] = [
     "allow_batched",
     "allow_msg_counter",
     "direct",
@@ -93,7 +93,7 @@ fn refuse_negative_replicas(count: i64) -> Result<(), ApiError> {
 /// field is reported as invalid JSON.
 fn refuse_unknown(unknown: &[String], (code, err_code): (u16, u16)) -> Result<(), ApiError> {
     match unknown.first() {
-        Some(key) if UNSUPPORTED.contains(&key.as_str()) => Err(ApiError::new(
+        Some(key) if UNSUPPORTED_FIELDS.contains(&key.as_str()) => Err(ApiError::new(
             code,
             err_code,
             format!("Wiber does not support {key}"),
@@ -137,7 +137,7 @@ pub fn is_subject(subject: &str) -> bool {
 }
 
 /// Parses a subject that may contain wildcards.
-pub fn pattern(subject: &str) -> Option<Pattern> {
+pub fn parse_pattern(subject: &str) -> Option<Pattern> {
     let is_word = !subject.contains(|c: char| c.is_ascii_whitespace());
     Pattern::new(subject)
         .ok()
@@ -145,7 +145,7 @@ pub fn pattern(subject: &str) -> Option<Pattern> {
 }
 
 /// Returns the first two patterns that overlap.
-fn overlap(patterns: &[Pattern]) -> Option<(&Pattern, &Pattern)> {
+fn first_overlap(patterns: &[Pattern]) -> Option<(&Pattern, &Pattern)> {
     patterns.iter().enumerate().find_map(|(at, first)| {
         Some((
             first,
@@ -160,18 +160,18 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Converts a limit from a configuration. 0 and negative values mean no limit, and give `None`.
-fn limit(value: i64) -> Option<u64> {
+fn positive_limit(value: i64) -> Option<u64> {
     u64::try_from(value).ok().filter(|limit| *limit > 0)
 }
 
 /// Converts nanoseconds to milliseconds, rounding up. Returns `None` unless `ns` is positive.
-fn millis(ns: i64) -> Option<u64> {
-    limit(ns).map(|ns| ns.div_ceil(1_000_000))
+fn positive_ns_to_ms(ns: i64) -> Option<u64> {
+    positive_limit(ns).map(|ns| ns.div_ceil(1_000_000))
 }
 
 /// Parses a configuration from the log. That can fail only if a newer version of Wiber wrote it, and then the defaults
 /// are used.
-fn stored<T: DeserializeOwned + Default>(json: &str) -> T {
+fn parse_stored<T: DeserializeOwned + Default>(json: &str) -> T {
     serde_json::from_str(json).unwrap_or_else(|error| {
         tracing::error!(target: "nats", "using defaults for a configuration that this version cannot read: {error}");
         T::default()

@@ -16,7 +16,7 @@ pub struct ApiError {
     pub description: Cow<'static, str>,
 }
 
-pub(crate) const fn fixed(code: u16, err_code: u16, description: &'static str) -> ApiError {
+pub(crate) const fn static_error(code: u16, err_code: u16, description: &'static str) -> ApiError {
     ApiError {
         code,
         err_code,
@@ -25,26 +25,26 @@ pub(crate) const fn fixed(code: u16, err_code: u16, description: &'static str) -
 }
 
 impl ApiError {
-    pub const API_LEVEL: Self = fixed(412, 10185, "JetStream minimum api level required");
-    pub const BAD_REQUEST: Self = fixed(400, 10003, "bad request");
-    pub const NO_STREAM: Self = fixed(404, 10059, "stream not found");
-    pub const NO_CONSUMER: Self = fixed(404, 10014, "consumer not found");
-    pub const NO_MESSAGE: Self = fixed(404, 10037, "no message found");
-    pub const NO_SEQUENCE: Self = fixed(400, 10043, "sequence not found");
-    pub const OTHER_STREAM: Self = fixed(400, 10056, "stream name in subject does not match request");
-    pub const SEALED: Self = fixed(400, 10109, "invalid operation on sealed stream");
-    pub const TOO_MANY_CONSUMERS: Self = fixed(400, 10026, "maximum consumers limit reached");
-    pub const OUTDATED: Self = fixed(
+    pub const API_LEVEL: Self = static_error(412, 10185, "JetStream minimum api level required");
+    pub const BAD_REQUEST: Self = static_error(400, 10003, "bad request");
+    pub const NO_STREAM: Self = static_error(404, 10059, "stream not found");
+    pub const NO_CONSUMER: Self = static_error(404, 10014, "consumer not found");
+    pub const NO_MESSAGE: Self = static_error(404, 10037, "no message found");
+    pub const NO_SEQUENCE: Self = static_error(400, 10043, "sequence not found");
+    pub const OTHER_STREAM: Self = static_error(400, 10056, "stream name in subject does not match request");
+    pub const SEALED: Self = static_error(400, 10109, "invalid operation on sealed stream");
+    pub const TOO_MANY_CONSUMERS: Self = static_error(400, 10026, "maximum consumers limit reached");
+    pub const OUTDATED: Self = static_error(
         503,
         10008,
         "another client changed the stream or consumer at the same time: try again",
     );
-    pub const ALREADY_STORED: Self = fixed(
+    pub const ALREADY_STORED: Self = static_error(
         409,
         10003,
         "already_stored: the stream has a message with this Nats-Msg-Id, so nothing was acknowledged",
     );
-    pub const UNKNOWN_RESULT: Self = fixed(
+    pub const UNKNOWN_RESULT: Self = static_error(
         503,
         10008,
         "the leader did not confirm the change, which may still take effect",
@@ -72,13 +72,17 @@ impl ApiError {
     }
 
     /// Returns the outcome of each record if the submission was committed. Otherwise returns an error with the reason.
-    pub(crate) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
+    pub(crate) fn require_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
             PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(Self::unavailable(
                 "this node reaches no leader with a majority, so nothing was stored",
             )),
-            PublishResult::NoRoom => Err(fixed(503, 10077, "a node's disk is full, so nothing was stored")),
+            PublishResult::NoRoom => Err(static_error(
+                503,
+                10077,
+                "a node's disk is full, so nothing was stored",
+            )),
             PublishResult::Unknown => Err(Self::UNKNOWN_RESULT),
         }
     }
@@ -99,7 +103,7 @@ pub fn require_with(
 
 /// Fails unless `condition` holds. The error has the given `code`, `err_code` and `text`.
 pub fn require(condition: bool, (code, err_code): (u16, u16), text: &'static str) -> Result<(), ApiError> {
-    condition.then_some(()).ok_or(fixed(code, err_code, text))
+    condition.then_some(()).ok_or(static_error(code, err_code, text))
 }
 
 impl From<FetchError> for ApiError {

@@ -28,21 +28,21 @@ pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 /// Returns the first value of the header `name`, unless it is empty.
-pub fn value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
+pub fn header_value<'a>(block: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let (_, value) = fields(block).find(|(key, _)| *key == name.as_bytes())?;
     Some(value).filter(|value| !value.is_empty())
 }
 
 /// Removes the header `name`, and returns `(its first value, remaining block)`. Ignores the case of the name, because
 /// some clients change the case.
-pub fn take<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
+pub fn take_header<'a>(block: &'a [u8], name: &str) -> Option<(&'a [u8], Vec<u8>)> {
     let is_it = |key: &[u8]| key.eq_ignore_ascii_case(name.as_bytes());
     let (_, value) = fields(block).find(|(key, _)| is_it(key))?;
-    Some((value, without(block, is_it)))
+    Some((value, without_headers(block, is_it)))
 }
 
 /// Returns a copy of `block` without the headers for whose name `is_it` returns true.
-pub fn without(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+pub fn without_headers(block: &[u8], is_it: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let lines = block.split_inclusive(|byte| *byte == b'\n');
     let others = lines.filter(|line| !line.split(|byte| *byte == b':').next().is_some_and(&is_it));
     let rest: Vec<u8> = others.flatten().copied().collect();
@@ -84,7 +84,7 @@ pub fn for_record(block: &[u8]) -> (Vec<(String, String)>, Option<Bytes>) {
 
 /// Builds the header block for `record`, from its own headers and the `added` ones. The block is empty if there are no
 /// headers at all.
-pub fn of_record(record: &Record, added: AddedHeaders<'_>) -> Vec<u8> {
+pub fn block_of_record(record: &Record, added: AddedHeaders<'_>) -> Vec<u8> {
     let kept = record
         .extras()
         .stream_message
@@ -92,7 +92,7 @@ pub fn of_record(record: &Record, added: AddedHeaders<'_>) -> Vec<u8> {
         .and_then(|message| message.header_block.as_ref());
     let block = kept.map_or_else(
         || render(&record.headers, record.body.len()),
-        |block| with_origin(block, record),
+        |block| with_dead_letter_headers(block, record),
     );
     // NATS clients recognise a deleted key by the header `KV-Operation: DEL`.
     let tombstone: AddedHeaders<'_> = if record.extras().ends_key {
@@ -100,12 +100,12 @@ pub fn of_record(record: &Record, added: AddedHeaders<'_>) -> Vec<u8> {
     } else {
         &[]
     };
-    with(with(block, tombstone), added)
+    with_headers(with_headers(block, tombstone), added)
 }
 
 /// Adds the `dead-*` headers to `block` if `record` is a dead letter. The stored block lacks them, because it was
 /// copied from the original.
-fn with_origin(block: &[u8], record: &Record) -> Vec<u8> {
+fn with_dead_letter_headers(block: &[u8], record: &Record) -> Vec<u8> {
     if record.group_op.is_none() {
         return block.to_vec();
     }
@@ -116,16 +116,16 @@ fn with_origin(block: &[u8], record: &Record) -> Vec<u8> {
     let origin: Vec<_> = origin
         .map(|(name, value)| (name.as_str(), value.replace(['\r', '\n'], " ")))
         .collect();
-    let others = without(block, |key| origin.iter().any(|(name, _)| name.as_bytes() == key));
+    let others = without_headers(block, |key| origin.iter().any(|(name, _)| name.as_bytes() == key));
     let added: Vec<_> = origin
         .iter()
         .map(|(name, value)| (*name, value as &dyn Display))
         .collect();
-    with(others, &added)
+    with_headers(others, &added)
 }
 
 /// Adds headers to a block, which may be empty.
-pub fn with(mut block: Vec<u8>, added: AddedHeaders<'_>) -> Vec<u8> {
+pub fn with_headers(mut block: Vec<u8>, added: AddedHeaders<'_>) -> Vec<u8> {
     if !added.is_empty() {
         block.truncate(block.trim_ascii_end().len());
         if block.is_empty() {
@@ -138,7 +138,7 @@ pub fn with(mut block: Vec<u8>, added: AddedHeaders<'_>) -> Vec<u8> {
 
 /// Returns the header block for a stored message that is sent without a consumer. Adds headers with the message's
 /// stream, subject, sequence and time.
-pub fn with_place(record: &Record, offset: u64, added: AddedHeaders<'_>) -> Vec<u8> {
+pub fn with_stream_position(record: &Record, offset: u64, added: AddedHeaders<'_>) -> Vec<u8> {
     let time = super::times::time_text(Some(record.corrected_us));
     let place: AddedHeaders<'_> = &[
         ("Nats-Stream", &record.topic),
@@ -146,11 +146,11 @@ pub fn with_place(record: &Record, offset: u64, added: AddedHeaders<'_>) -> Vec<
         ("Nats-Sequence", &offset),
         ("Nats-Time-Stamp", &time),
     ];
-    with(of_record(record, place), added)
+    with_headers(block_of_record(record, place), added)
 }
 
 /// Builds a header block whose first line carries a status, such as `404 No Messages`.
-pub fn status(status: &str, headers: AddedHeaders<'_>) -> Vec<u8> {
+pub fn status_block(status: &str, headers: AddedHeaders<'_>) -> Vec<u8> {
     let mut block = format!("{FIRST_LINE} {}", status.replace(['\r', '\n'], " ")).into_bytes();
     finish(&mut block, headers.iter().copied());
     block
@@ -211,7 +211,7 @@ mod tests {
 
     use super::*;
 
-    fn stored(block: &[u8]) -> Record {
+    fn record_with_block(block: &[u8]) -> Record {
         let (headers, header_block) = for_record(block);
         let extras = Extras {
             stream_message: Some(StreamMessage {
@@ -234,10 +234,10 @@ mod tests {
             for_record(b"NATS/1.0\r\nA: b c\r\n\r\n"),
             (vec![pair("A", "b c")], None)
         );
-        let repeated = stored(b"NATS/1.0\r\nA: 1\r\nA: 2\r\n\r\n");
+        let repeated = record_with_block(b"NATS/1.0\r\nA: 1\r\nA: 2\r\n\r\n");
         assert_eq!(repeated.headers, [pair("A", "1")]);
         assert_eq!(
-            of_record(&repeated, &[("B", &3)]),
+            block_of_record(&repeated, &[("B", &3)]),
             b"NATS/1.0\r\nA: 1\r\nA: 2\r\nB: 3\r\n\r\n"
         );
     }
@@ -254,7 +254,7 @@ mod tests {
             ..Record::default()
         };
         assert_eq!(subject_of(&record), "a%20b%0D%0APING");
-        assert_eq!(parse(&of_record(&record, &[])).count(), 1);
+        assert_eq!(parse(&block_of_record(&record, &[])).count(), 1);
     }
 
     proptest! {
@@ -262,8 +262,8 @@ mod tests {
         fn any_block_comes_back_as_it_was_sent_and_counts_with_its_size(
             block in "(NATS/1.0\r\n)?([A-Cé ]{0,2}: ?[x: ]{0,3}\r?\n){0,4}(\r\n)?",
         ) {
-            let record = stored(block.as_bytes());
-            prop_assert_eq!(of_record(&record, &[]), block.as_bytes());
+            let record = record_with_block(block.as_bytes());
+            prop_assert_eq!(block_of_record(&record, &[]), block.as_bytes());
             prop_assert_eq!(record.stored_bytes(), if block.is_empty() { 30 } else { 34 + block.len() });
         }
     }

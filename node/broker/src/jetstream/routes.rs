@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use wiber_protocol::pattern::PatternMap;
 use wiber_state::Streams;
 
-use super::{config::StreamConfig, stream_target::Target};
+use super::{config::StreamConfig, stream_target::StreamTarget};
 use crate::replica::Replica;
 
 /// The streams by subject and by name.
@@ -14,9 +14,9 @@ use crate::replica::Replica;
 pub(crate) struct Routes {
     /// The value of [`Streams::streams_revision`] when the routes were built.
     pub revision: u64,
-    by_subject: PatternMap<Option<Arc<Target>>>,
+    by_subject: PatternMap<Option<Arc<StreamTarget>>>,
     /// Maps each stream's name to `(revision of the stream, target)`.
-    by_name: BTreeMap<Arc<str>, (u64, Arc<Target>)>,
+    by_name: BTreeMap<Arc<str>, (u64, Arc<StreamTarget>)>,
 }
 
 impl Routes {
@@ -28,9 +28,9 @@ impl Routes {
         for (name, stream) in streams.iter() {
             let target = match self.by_name.get(name) {
                 Some((revision, target)) if *revision == stream.revision => target.clone(),
-                _ => Arc::new(Target::new(
+                _ => Arc::new(StreamTarget::new(
                     name.clone(),
-                    StreamConfig::stored(&stream.definition),
+                    StreamConfig::from_definition(&stream.definition),
                     stream.definition.subjects.clone(),
                 )),
             };
@@ -45,15 +45,15 @@ impl Routes {
         routes
     }
 
-    pub(crate) fn storing(&self, subject: &str) -> Option<&Arc<Target>> {
+    pub(crate) fn stream_for_subject(&self, subject: &str) -> Option<&Arc<StreamTarget>> {
         self.by_subject.matching(subject).flatten().next()
     }
 
-    pub(crate) fn named(&self, stream: &str) -> Option<&Arc<Target>> {
+    pub(crate) fn stream_by_name(&self, stream: &str) -> Option<&Arc<StreamTarget>> {
         self.by_name.get(stream).map(|(_, target)| target)
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Target>> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<StreamTarget>> {
         self.by_name.values().map(|(_, target)| target)
     }
 }

@@ -30,7 +30,7 @@ use crate::{
 const MAX_SUBJECT_BYTES: usize = 2_048;
 
 /// A NATS message that is being checked and converted into a stream's record.
-pub(crate) struct Draft<'a> {
+pub(crate) struct MessageDraft<'a> {
     pub subject: Cow<'a, str>,
     pub block: Cow<'a, [u8]>,
     pub body: Bytes,
@@ -39,7 +39,7 @@ pub(crate) struct Draft<'a> {
     ttl_ms: Option<u64>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> MessageDraft<'a> {
     pub(crate) fn new(
         subject: impl Into<Cow<'a, str>>,
         block: impl Into<Cow<'a, [u8]>>,
@@ -56,11 +56,11 @@ impl<'a> Draft<'a> {
     }
 
     pub(crate) fn header(&self, name: &str) -> Option<String> {
-        headers::value(&self.block, name).map(|value| String::from_utf8_lossy(value).into_owned())
+        headers::header_value(&self.block, name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 
     pub(crate) fn add_header(&mut self, name: &str, value: &str) {
-        self.block = headers::with(self.block.to_vec(), &[(name, &value)]).into();
+        self.block = headers::with_headers(self.block.to_vec(), &[(name, &value)]).into();
     }
 
     pub(crate) fn timing(&mut self) -> &mut Timing {
@@ -70,7 +70,7 @@ impl<'a> Draft<'a> {
 
 /// Returns whether the header block has any `Nats-*` header other than `Nats-Msg-Id`. Those headers are instructions to
 /// the server.
-pub(crate) fn has_requests(block: &[u8]) -> bool {
+pub(crate) fn has_server_directives(block: &[u8]) -> bool {
     headers::fields(block).any(|(name, _)| name.starts_with(b"Nats-") && name != b"Nats-Msg-Id")
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn parse_ttl(text: &str) -> Option<u64> {
 }
 
 /// A stream as the destination of published messages: the settings that are needed to check and store them.
-pub(crate) struct Target {
+pub(crate) struct StreamTarget {
     pub name: Arc<str>,
     pub config: StreamConfig,
     pub subjects: Vec<Pattern>,
@@ -95,7 +95,7 @@ pub(crate) struct Target {
     pub quoted_name: String,
 }
 
-impl Target {
+impl StreamTarget {
     pub(crate) fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>) -> Self {
         Self {
             quoted_name: json!(*name).to_string(),
@@ -109,7 +109,11 @@ impl Target {
 
     /// Checks a client's message, and parses its `Nats-*` headers. Expectations, such as the last sequence, are checked
     /// later, when the record is applied.
-    pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
+    pub(crate) fn check<'a>(
+        &self,
+        mut draft: MessageDraft<'a>,
+        rights: &Rights,
+    ) -> Result<MessageDraft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
         // If the subject ends in `>`, check the rights again, this time with the subject as a pattern. Taken literally,
         // `a.>` has two parts, so a right to `a.*` covers it. But an expectation (a `Nats-Expected-*` header) treats
@@ -126,7 +130,7 @@ impl Target {
             draft.block.len(),
             draft.block.len() + draft.body.len(),
         )?;
-        if has_requests(&draft.block) {
+        if has_server_directives(&draft.block) {
             if self.config.sealed {
                 return Err(ApiError::SEALED);
             }
@@ -144,7 +148,7 @@ impl Target {
             self.read_schedule(&mut draft, rights)?;
             let rollup = draft
                 .header("Nats-Rollup")
-                .map(|kind| self.rollup(&kind, &draft.subject, rights));
+                .map(|kind| self.parse_rollup(&kind, &draft.subject, rights));
             draft.rules.rollup = rollup.transpose()?;
         }
         Ok(draft)
@@ -154,10 +158,10 @@ impl Target {
     /// or rollup must not cover those subjects, because it refers to the stream as it was before the batch.
     pub(crate) fn check_in_batch<'a>(
         &self,
-        draft: Draft<'a>,
+        draft: MessageDraft<'a>,
         earlier: &BTreeSet<String>,
         rights: &Rights,
-    ) -> Result<Draft<'a>, ApiError> {
+    ) -> Result<MessageDraft<'a>, ApiError> {
         let draft = self.check(draft, rights)?;
         let rules = &draft.rules;
         require(
@@ -193,11 +197,12 @@ impl Target {
 
     /// Applies the subject transform. Also removes any status code from the first line of the headers. Otherwise a
     /// client that later receives the message would mistake it for the server's signal that its pull has ended.
-    pub(crate) fn transform(&self, draft: &mut Draft<'_>) {
+    pub(crate) fn transform(&self, draft: &mut MessageDraft<'_>) {
         if draft.block.starts_with(b"NATS/1.0 ")
             && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
         {
-            draft.block = headers::without(&[b"NATS/1.0", &draft.block[end..]].concat(), |_| false).into();
+            draft.block =
+                headers::without_headers(&[b"NATS/1.0", &draft.block[end..]].concat(), |_| false).into();
         }
         if let Some(subject) = self
             .transform
@@ -210,7 +215,7 @@ impl Target {
 
     /// Applies the subject transform, but keeps the original subject if the new subject is empty or too long. This is
     /// for messages that cannot be refused.
-    pub(crate) fn transform_if_possible(&self, draft: &mut Draft<'_>) {
+    pub(crate) fn transform_if_possible(&self, draft: &mut MessageDraft<'_>) {
         let subject = draft.subject.clone();
         self.transform(draft);
         if self.check_size(&draft.subject, 0, 0).is_err() {
@@ -224,7 +229,7 @@ impl Target {
             || self
                 .transform
                 .as_ref()
-                .is_some_and(|transform| transform.results().matches(subject))
+                .is_some_and(|transform| transform.output_pattern().matches(subject))
     }
 
     pub(crate) fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
@@ -249,7 +254,7 @@ impl Target {
         require(self.config.allow_msg_ttl, (400, 10166), text)
     }
 
-    pub(crate) fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
+    pub(crate) fn read_ttl(&self, draft: &mut MessageDraft<'_>) -> Result<(), ApiError> {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             self.require_ttl()?;
@@ -258,11 +263,11 @@ impl Target {
             // see it.
             if let Some(least) = self
                 .config
-                .marker_seconds()
+                .delete_marker_ttl_seconds()
                 .filter(|least| (1..*least).contains(&seconds) && self.config.max_msgs_per_subject != 1)
             {
                 seconds = least;
-                draft.block = headers::without(&draft.block, |name| name == b"Nats-TTL").into();
+                draft.block = headers::without_headers(&draft.block, |name| name == b"Nats-TTL").into();
                 draft.add_header("Nats-TTL", &least.to_string());
             }
             draft.ttl_ms = (seconds > 0).then(|| seconds.saturating_mul(1_000));
@@ -272,13 +277,16 @@ impl Target {
             draft.header("Nats-Marker-Reason").is_some()
                 || draft.header("KV-Operation").as_deref() == Some("PURGE")
         };
-        if self.config.marker_seconds().is_some() && is_marker() && draft.timing().life != Life::Lasting {
+        if self.config.delete_marker_ttl_seconds().is_some()
+            && is_marker()
+            && draft.timing().life != Life::Lasting
+        {
             draft.timing().life = Life::Marker;
         }
         Ok(())
     }
 
-    fn read_expectations(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
+    fn read_expectations(&self, draft: &mut MessageDraft<'_>, rights: &Rights) -> Result<(), ApiError> {
         // An expected sequence that is not a number becomes `u64::MAX`, so the expectation fails.
         let [last, of_subject] = [
             "Nats-Expected-Last-Sequence",
@@ -304,8 +312,8 @@ impl Target {
             draft.rules.expect_subject = Some((subject.ok_or(ApiError::BAD_REQUEST)?, offset));
         }
         draft.expect = last;
-        draft.rules.expect_id =
-            headers::value(&draft.block, "Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned());
+        draft.rules.expect_id = headers::header_value(&draft.block, "Nats-Expected-Last-Msg-Id")
+            .map(|id| record_id(id).into_owned());
         if draft.rules.expect_id.is_some() {
             // Require the right to publish to all subjects, because a failed expectation reveals the id of the stream's
             // newest message.
@@ -314,10 +322,15 @@ impl Target {
         Ok(())
     }
 
-    pub(crate) fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
-        schedule::begin(&mut draft, moment.corrected_us);
+    pub(crate) fn build_record(
+        &self,
+        mut draft: MessageDraft<'_>,
+        stamper: &Stamper,
+        moment: &Moment,
+    ) -> Record {
+        schedule::set_first_run(&mut draft, moment.corrected_us);
         let (headers, header_block) = headers::for_record(&draft.block);
-        let id = headers::value(&draft.block, "Nats-Msg-Id").map(record_id);
+        let id = headers::header_value(&draft.block, "Nats-Msg-Id").map(record_id);
         let extras = Extras {
             key: Some(draft.subject.into_owned()),
             ttl_ms: draft.ttl_ms,
@@ -338,7 +351,7 @@ impl Target {
 
     /// Parses `kind`, the value of the `Nats-Rollup` header on a message to `subject`. The result says which earlier
     /// messages the rollup deletes.
-    fn rollup(&self, kind: &str, subject: &str, rights: &Rights) -> Result<Rollup, ApiError> {
+    fn parse_rollup(&self, kind: &str, subject: &str, rights: &Rights) -> Result<Rollup, ApiError> {
         require(
             self.config.allow_rollup_hdrs,
             (500, 10111),
@@ -382,7 +395,7 @@ mod tests {
     fn ids_that_are_not_text_stay_distinct() {
         let id = |byte| {
             let block = [b"NATS/1.0\r\nNats-Msg-Id: ", &[byte][..], b"\r\n\r\n"].concat();
-            record_id(headers::value(&block, "Nats-Msg-Id").unwrap()).into_owned()
+            record_id(headers::header_value(&block, "Nats-Msg-Id").unwrap()).into_owned()
         };
         assert_eq!(id(b'a'), "a");
         assert_ne!(id(0xfe), id(0xff));

@@ -65,15 +65,15 @@ impl Counters {
     }
 }
 
-pub fn count(counter: &AtomicU64) {
+pub fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
-pub fn count_many(counter: &AtomicU64, many: usize) {
+pub fn increment_by(counter: &AtomicU64, many: usize) {
     counter.fetch_add(many as u64, Relaxed);
 }
 
 /// Decrements `counter`, which must be a gauge, such as [`Counters::connections_open`].
-pub fn uncount(counter: &AtomicU64) {
+pub fn decrement(counter: &AtomicU64) {
     counter.fetch_sub(1, Relaxed);
 }

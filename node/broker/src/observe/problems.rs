@@ -12,9 +12,9 @@ use wiber_protocol::progress::Harm;
 /// The threshold of the alert `WiberGroupLag`.
 pub(super) const HIGH_LAG: u64 = 10_000;
 /// How long a new dead letter is reported.
-const AFTER_DEAD_LETTER: Duration = Duration::from_mins(10);
+const DEAD_LETTER_ALERT_DURATION: Duration = Duration::from_mins(10);
 /// How long a lost job is reported, so that a loss in the night is still shown in the morning.
-const AFTER_LOSS: Duration = Duration::from_hours(24);
+const LOSS_ALERT_DURATION: Duration = Duration::from_hours(24);
 
 /// One kind of problem that a group can have, and the conditions for reporting it. [`PROBLEMS`] lists them all.
 pub(super) struct Problem {
@@ -70,7 +70,10 @@ pub(super) struct Comparison {
 pub(super) const PROBLEMS: [Problem; 11] = [
     Problem {
         harm: Some((Harm::Lost, |of| of.lost > 0)),
-        alert: Some(("lost_jobs", Trigger::After(AFTER_LOSS, |of| of.new_losses > 0))),
+        alert: Some((
+            "lost_jobs",
+            Trigger::After(LOSS_ALERT_DURATION, |of| of.new_losses > 0),
+        )),
         applies_in_pause: true,
     },
     Problem {
@@ -120,7 +123,7 @@ pub(super) const PROBLEMS: [Problem; 11] = [
         harm: Some((Harm::Dead, |of| of.dead > of.parked_keys)),
         alert: Some((
             "dead_letters",
-            Trigger::After(AFTER_DEAD_LETTER, |of| of.new_dead_letters > 0),
+            Trigger::After(DEAD_LETTER_ALERT_DURATION, |of| of.new_dead_letters > 0),
         )),
         applies_in_pause: true,
     },
@@ -145,7 +148,12 @@ impl Diagnosis {
 impl Problem {
     /// Returns since when this problem is reported to alerts, or `None` if it is not. `before` is the result of the
     /// previous round.
-    pub(super) fn since(&self, group: &Comparison, before: Option<Instant>, now: Instant) -> Option<Instant> {
+    pub(super) fn alerting_since(
+        &self,
+        group: &Comparison,
+        before: Option<Instant>,
+        now: Instant,
+    ) -> Option<Instant> {
         match self.alert?.1 {
             _ if group.is_paused && !self.applies_in_pause => None,
             Trigger::While(holds) => holds(group).then(|| before.unwrap_or(now)),

@@ -17,20 +17,20 @@ use wiber_protocol::{
     lanes::LaneWait,
     progress::{Harm, Progress},
 };
-use wiber_state::{Attempts, ProgressFigures};
+use wiber_state::{AttemptTotals, ProgressFigures};
 
 use super::problems::Diagnosis;
 
 /// A group is not reported until it has failed or stalled for this long. That tolerates a deployment, or a short outage
 /// of the workers' database.
-const PATIENCE_MS: u64 = 30_000;
+const GRACE_PERIOD_MS: u64 = 30_000;
 /// The minimum time that a job must wait before its group counts as behind, or run before the job counts as hung.
-const LONG_MS: u64 = 60_000;
+const MIN_OVERDUE_MS: u64 = 60_000;
 /// How long a job may run before it counts as hung, if no other job waits and the usual run time is still unknown. In
-/// that case, this limit replaces `LONG_MS`.
-const FIRST_RUN_MS: u64 = 300_000;
+/// that case, this limit replaces `MIN_OVERDUE_MS`.
+const FIRST_RUN_LIMIT_MS: u64 = 300_000;
 /// Raises the time limit for groups with slow jobs: a job may wait or run for `HUNG_FACTOR` × the usual run time, or
-/// for `LONG_MS` if that is longer.
+/// for `MIN_OVERDUE_MS` if that is longer.
 const HUNG_FACTOR: u64 = 5;
 /// Two thresholds share this value. A group needs at least this many failures in a row to count as failing. A single
 /// job needs at least this many failures to count as a poison job.
@@ -38,20 +38,20 @@ const MANY_FAILURES: u64 = 3;
 /// If this many jobs are retrying and none has succeeded recently, consecutive failures are blamed on the whole group
 /// rather than on single jobs.
 const MANY_RETRYING: u64 = 10;
-/// A group is unreliable if this share of its recent attempts has failed, in at least `UNRELIABLE_JOBS` different jobs.
+/// A group is unreliable if this share of its recent attempts has failed, in at least `MIN_UNRELIABLE_JOBS` different jobs.
 const UNRELIABLE_SHARE: f64 = 0.2;
-const UNRELIABLE_JOBS: f64 = 5.0;
+const MIN_UNRELIABLE_JOBS: f64 = 5.0;
 /// After this many successes in a row, earlier failures no longer count. A group that still fails at the rate
 /// `UNRELIABLE_SHARE` has only a 1 % chance of such a streak.
-const RECOVERED: u64 = 20;
-/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for `CALM_MS`. If
-/// failures are rare, the wait is `CALM_GAPS` times the usual gap between failures.
-const CALM_MS: u64 = 3_000;
-const CALM_GAPS: u64 = 4;
-/// The time constants of the exponentially decaying counts of attempts, in seconds. `SHORT_S` is used for the current
-/// rates, and `LONG_S` for the share of failed attempts.
-const SHORT_S: f64 = 5.0;
-const LONG_S: f64 = 120.0;
+const SUCCESSES_TO_RECOVER: u64 = 20;
+/// A group stops counting as unreliable once its failed jobs have all ended and nothing has failed for `MIN_FAILURE_FREE_MS`. If
+/// failures are rare, the wait is `FAILURE_FREE_GAP_FACTOR` times the usual gap between failures.
+const MIN_FAILURE_FREE_MS: u64 = 3_000;
+const FAILURE_FREE_GAP_FACTOR: u64 = 4;
+/// The time constants of the exponentially decaying counts of attempts, in seconds. `SHORT_DECAY_S` is used for the current
+/// rates, and `LONG_DECAY_S` for the share of failed attempts.
+const SHORT_DECAY_S: f64 = 5.0;
+const LONG_DECAY_S: f64 = 120.0;
 
 /// One sample of a group's state.
 #[expect(clippy::struct_excessive_bools, reason = "independent observations")]
@@ -104,7 +104,7 @@ struct DecayingSums {
 }
 
 impl DecayingSums {
-    fn add(&mut self, seconds: f64, new: &Attempts, constant_s: f64) {
+    fn add(&mut self, seconds: f64, new: &AttemptTotals, constant_s: f64) {
         let kept = (-seconds / constant_s).exp();
         self.seconds = self.seconds * kept + seconds;
         for (sum, more) in [
@@ -133,7 +133,7 @@ impl DecayingSums {
 #[derive(Clone, Copy)]
 pub(crate) struct RatesAndTimers {
     at: Instant,
-    attempts: Attempts,
+    attempts: AttemptTotals,
     short: DecayingSums,
     long: DecayingSums,
     /// Decaying counts of recent attempts, like the field `long`. Unlike `long`, these counts are reset when the group
@@ -148,7 +148,7 @@ pub(crate) struct RatesAndTimers {
     waiting_since: Instant,
     idle_since: Instant,
     /// Set during a streak of failures: `(time of the first failure, attempt counters before the streak)`.
-    failing: Option<(Instant, Attempts)>,
+    failing: Option<(Instant, AttemptTotals)>,
     last_failure: Option<Instant>,
     /// The number of successful attempts since the last round that had a failure.
     good_in_a_row: u64,
@@ -170,10 +170,10 @@ pub(crate) struct RatesAndTimers {
     initial_backlog: u64,
 }
 
-fn since(before: &Attempts, now: &Attempts) -> Attempts {
+fn attempts_between(before: &AttemptTotals, now: &AttemptTotals) -> AttemptTotals {
     // Subtract with saturation, because the counters start at 0 again when a snapshot is installed.
-    let more = |read: fn(&Attempts) -> u64| read(now).saturating_sub(read(before));
-    Attempts {
+    let more = |read: fn(&AttemptTotals) -> u64| read(now).saturating_sub(read(before));
+    AttemptTotals {
         started: more(|of| of.started),
         done: more(|of| of.done),
         slept: more(|of| of.slept),
@@ -185,13 +185,13 @@ fn since(before: &Attempts, now: &Attempts) -> Attempts {
     }
 }
 
-fn ms(from: Instant, to: Instant) -> u64 {
+fn ms_between(from: Instant, to: Instant) -> u64 {
     (to - from).as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 impl RatesAndTimers {
     /// Starts tracking a group that was idle at the time `at`. `attempts` are its counters at that time.
-    pub(crate) fn new(at: Instant, attempts: Attempts) -> Self {
+    pub(crate) fn new(at: Instant, attempts: AttemptTotals) -> Self {
         Self {
             at,
             attempts,
@@ -218,16 +218,17 @@ impl RatesAndTimers {
 
     /// Returns whether this round needs to read the publish times of two jobs from the log. The first flag is for the
     /// oldest open job, and the second for the job that started last.
-    pub(crate) fn wants_times(&self, facts: &GroupSample) -> [bool; 2] {
+    pub(crate) fn needed_publish_times(&self, facts: &GroupSample) -> [bool; 2] {
         [
-            open(&facts.counts) > 0 && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
+            open_job_count(&facts.counts) > 0
+                && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
             facts.signs.attempts.started != self.attempts.started,
         ]
     }
 
     /// Adds the group's sample of this round, and returns the group's progress. `newly_lost` counts the jobs that the
     /// group has lost recently.
-    pub(crate) fn next(&mut self, facts: &GroupSample, newly_lost: u64, now: Instant) -> Progress {
+    pub(crate) fn add_sample(&mut self, facts: &GroupSample, newly_lost: u64, now: Instant) -> Progress {
         self.advance(facts, now);
         let counts = JobCounts {
             lost: match facts.undismissed_lost {
@@ -249,14 +250,14 @@ impl RatesAndTimers {
             done_per_s: self.short.per_s(self.short.done),
             failed_per_s: self.short.per_s(self.short.failed),
             failed_share: self.judged.failed_share(),
-            stalled_ms: ms(self.stalled_since, now),
-            failing_ms: self.failing.map_or(0, |(first, _)| ms(first, now)),
-            timeouts: self.streak().timed_out,
+            stalled_ms: ms_between(self.stalled_since, now),
+            failing_ms: self.failing.map_or(0, |(first, _)| ms_between(first, now)),
+            timeouts: self.failure_streak().timed_out,
             oldest_ms: self.oldest.map(|(_, age_ms, _)| age_ms),
             waited_ms: self.waited_ms,
             ran_ms: self.ran_ms,
             longest_job: facts.signs.oldest_delivery.map(|(_, offset)| offset),
-            longest_ms: self.running.map_or(0, |(_, seen)| ms(seen, now)),
+            longest_ms: self.running.map_or(0, |(_, seen)| ms_between(seen, now)),
             most_failed_job: most_failed.map(|(offset, _)| offset),
             most_failures: most_failed.map_or(0, |(_, failures)| failures),
             next_attempt_in_ms: facts.next_attempt_in_ms.filter(|_| counts.retrying > 0),
@@ -280,12 +281,15 @@ impl RatesAndTimers {
     }
 
     fn advance(&mut self, facts: &GroupSample, now: Instant) {
-        let (before, elapsed_ms) = (self.attempts, ms(self.at, now));
-        let (new, is_open) = (since(&before, &facts.signs.attempts), open(&facts.counts) > 0);
+        let (before, elapsed_ms) = (self.attempts, ms_between(self.at, now));
+        let (new, is_open) = (
+            attempts_between(&before, &facts.signs.attempts),
+            open_job_count(&facts.counts) > 0,
+        );
         (self.at, self.attempts) = (now, facts.signs.attempts);
-        self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
-        self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
-        self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
+        self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_DECAY_S);
+        self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_DECAY_S);
+        self.judged.add(elapsed_ms as f64 / 1_000.0, &new, LONG_DECAY_S);
         // Restart all three timers if no progress can be expected: the group is paused, no leader is known, or no job
         // is open. Also restart them if no job was open in the previous round (`oldest` is `None`), because the jobs
         // may have arrived only just now. In addition, each timer restarts when the thing that it waits for happens.
@@ -303,7 +307,7 @@ impl RatesAndTimers {
         if matches!(facts.held_by, Some(LaneWait::Rate | LaneWait::LaneRate)) {
             self.rate_limited_at = Some(now);
         }
-        if ms(self.waiting_since, now) <= LONG_MS {
+        if ms_between(self.waiting_since, now) <= MIN_OVERDUE_MS {
             self.initial_backlog = facts.counts.waiting;
         }
         self.last_failure = (new.failed > 0).then_some(now).or(self.last_failure);
@@ -312,17 +316,19 @@ impl RatesAndTimers {
         } else {
             self.good_in_a_row + new.done + new.slept
         };
-        if self.good_in_a_row >= RECOVERED && self.judged.failed_share() >= UNRELIABLE_SHARE {
+        if self.good_in_a_row >= SUCCESSES_TO_RECOVER && self.judged.failed_share() >= UNRELIABLE_SHARE {
             self.judged = DecayingSums {
                 good: self.good_in_a_row as f64,
                 ..DecayingSums::default()
             };
         }
         if new.first_failed > 0 {
-            let earlier = self.new_failures.filter(|(last, _)| ms(*last, now) < LONG_MS);
+            let earlier = self
+                .new_failures
+                .filter(|(last, _)| ms_between(*last, now) < MIN_OVERDUE_MS);
             self.new_failures = Some((
                 now,
-                earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms(last, now)) / 4),
+                earlier.map_or(0, |(last, gap_ms)| (3 * gap_ms + ms_between(last, now)) / 4),
             ));
         }
         // The streak of failures continues while a failed job is still open, or while the last failure is recent. It
@@ -330,8 +336,9 @@ impl RatesAndTimers {
         // group whose jobs all die at their first attempt would be missed, because it never has an open job that has
         // failed.
         let goes_on = has_failed_job(facts)
-            || self.has_failed_within(self.calm_ms(), now)
-            || (facts.counts.dead > 0 && (facts.counts.running > 0 || self.has_failed_within(LONG_MS, now)));
+            || self.has_failed_within(self.required_failure_free_ms(), now)
+            || (facts.counts.dead > 0
+                && (facts.counts.running > 0 || self.has_failed_within(MIN_OVERDUE_MS, now)));
         if new.done + new.slept > 0 || !goes_on {
             self.failing = None;
         } else if new.failed > 0 {
@@ -362,52 +369,54 @@ impl RatesAndTimers {
         });
     }
 
-    fn calm_ms(&self) -> u64 {
-        (CALM_GAPS * self.new_failures.map_or(0, |(_, gap_ms)| gap_ms)).clamp(CALM_MS, LONG_MS)
+    fn required_failure_free_ms(&self) -> u64 {
+        (FAILURE_FREE_GAP_FACTOR * self.new_failures.map_or(0, |(_, gap_ms)| gap_ms))
+            .clamp(MIN_FAILURE_FREE_MS, MIN_OVERDUE_MS)
     }
 
     fn has_failed_within(&self, period_ms: u64, now: Instant) -> bool {
-        self.last_failure.is_some_and(|last| ms(last, now) < period_ms)
+        self.last_failure
+            .is_some_and(|last| ms_between(last, now) < period_ms)
     }
 
     /// Returns the attempt counters for the current streak of failures. All counters are 0 if there is no streak.
-    fn streak(&self) -> Attempts {
+    fn failure_streak(&self) -> AttemptTotals {
         self.failing
-            .map(|(_, before)| since(&before, &self.attempts))
+            .map(|(_, before)| attempts_between(&before, &self.attempts))
             .unwrap_or_default()
     }
 
     /// Finds what is wrong with the group. Leaves out a problem that is only the consequence of another problem.
     fn diagnose(&self, facts: &GroupSample, progress: &Progress, now: Instant) -> Diagnosis {
-        let (counts, streak) = (&progress.counts, self.streak());
-        let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= PATIENCE_MS);
+        let (counts, streak) = (&progress.counts, self.failure_streak());
+        let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= GRACE_PERIOD_MS);
         let has_no_worker = can_start(facts)
             && match facts.has_worker {
                 Some(has_worker) => !has_worker || facts.lacks_worker_for_steps,
-                None => counts.running == 0 && ms(self.idle_since, now) >= PATIENCE_MS,
+                None => counts.running == 0 && ms_between(self.idle_since, now) >= GRACE_PERIOD_MS,
             };
-        let long_ms = LONG_MS.max(HUNG_FACTOR * self.usual_ms.unwrap_or(0));
+        let long_ms = MIN_OVERDUE_MS.max(HUNG_FACTOR * self.usual_ms.unwrap_or(0));
         let most_ms = if self.usual_ms.is_none() && counts.waiting == 0 {
-            FIRST_RUN_MS
+            FIRST_RUN_LIMIT_MS
         } else {
             long_ms
         };
         let times_out = 2 * streak.timed_out > streak.failed && is_stalled;
-        let quiet_ms = progress.longest_ms.min(ms(self.fraction.1, now));
+        let quiet_ms = progress.longest_ms.min(ms_between(self.fraction.1, now));
         let hangs = !has_no_worker && (times_out || quiet_ms >= most_ms);
         let fails = !times_out
             && streak.failed >= MANY_FAILURES
             && (streak.first_failed > 1 || (counts.retrying >= MANY_RETRYING && self.long.good < 0.5))
-            && open(counts) + counts.dead > 0;
+            && open_job_count(counts) + counts.dead > 0;
         let is_unreliable = !fails
             && self.long.good > 0.0
-            && self.judged.first_failed >= UNRELIABLE_JOBS
+            && self.judged.first_failed >= MIN_UNRELIABLE_JOBS
             && progress.failed_share >= UNRELIABLE_SHARE
             && self.has_failed_within(
                 if has_failed_job(facts) {
-                    LONG_MS
+                    MIN_OVERDUE_MS
                 } else {
-                    self.calm_ms()
+                    self.required_failure_free_ms()
                 },
                 now,
             );
@@ -421,17 +430,19 @@ impl RatesAndTimers {
         let is_deferred = matches!(facts.held_by, Some(LaneWait::Deferred | LaneWait::LaneDeferred));
         // Waiting jobs are expected under a rate limit. So a recently rate-limited group does not count as behind,
         // unless its backlog has grown by more than 10 %.
-        let is_paced = self.rate_limited_at.is_some_and(|at| ms(at, now) < PATIENCE_MS)
+        let is_paced = self
+            .rate_limited_at
+            .is_some_and(|at| ms_between(at, now) < GRACE_PERIOD_MS)
             && counts.waiting <= self.initial_backlog + self.initial_backlog.div_ceil(10);
         let is_behind = !(is_explained || stands || is_deferred || is_paced)
-            && ms(self.waiting_since, now).min(read_age_ms.unwrap_or(u64::MAX)) >= long_ms
-            && progress.left_ms.is_none_or(|left_ms| left_ms >= LONG_MS);
+            && ms_between(self.waiting_since, now).min(read_age_ms.unwrap_or(u64::MAX)) >= long_ms
+            && progress.left_ms.is_none_or(|left_ms| left_ms >= MIN_OVERDUE_MS);
         let is_poisoned = !(fails || times_out || is_unreliable) && progress.most_failures >= MANY_FAILURES;
         Diagnosis {
             lost: counts.lost,
             dead: counts.dead,
             parked_keys: facts.parked_keys,
-            is_failing: fails && progress.failing_ms >= PATIENCE_MS,
+            is_failing: fails && progress.failing_ms >= GRACE_PERIOD_MS,
             hangs,
             has_no_worker,
             is_unreliable,
@@ -442,7 +453,7 @@ impl RatesAndTimers {
     }
 }
 
-pub(crate) fn open(counts: &JobCounts) -> u64 {
+pub(crate) fn open_job_count(counts: &JobCounts) -> u64 {
     counts.waiting + counts.running + counts.retrying
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct Rates {
 }
 
 impl Rates {
-    /// Creates rates that are all 0. Counting starts with [`Self::begin`].
+    /// Creates rates that are all 0. Counting starts with [`Self::start_counting`].
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
@@ -49,7 +49,7 @@ impl Rates {
     }
 
     /// Starts to count the applied records.
-    pub(crate) fn begin(&self) {
+    pub(crate) fn start_counting(&self) {
         self.is_counting.store(true, Ordering::Relaxed);
     }
 
@@ -66,7 +66,7 @@ impl Rates {
     }
 
     /// Returns the current rate of each topic in `names`, in the same order.
-    pub(crate) fn of<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<Rate> {
+    pub(crate) fn rates_of<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<Rate> {
         let now_us = self.clock.monotonic_us();
         let mut windows = self.windows.lock();
         names.into_iter().map(|name| windows.rate(now_us, name)).collect()

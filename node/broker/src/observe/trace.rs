@@ -28,8 +28,8 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use wiber_protocol::event::{EventKind, RpcKind, RpcMessage, TraceEvent};
 
-pub use self::followed::record_lamports;
-use self::permits::Permits;
+pub use self::followed::lamport_range;
+use self::permits::TraceRateLimits;
 pub use self::subscription::TraceSubscription;
 use crate::clock::{ClusterClock, Lamport};
 
@@ -39,7 +39,7 @@ pub const RING_EVENTS: usize = 4_096;
 
 /// The maximum number of Raft role changes that are kept after newer events have pushed them out of the ring buffer.
 /// The oldest one is dropped first.
-const EARLIER_ROLES: usize = 32;
+const MAX_EARLIER_ROLE_EVENTS: usize = 32;
 
 /// The trace of one node. Clones are handles to the same trace.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ struct Inner {
     seq: AtomicU64,
     next_rpc_id: AtomicU64,
     rpcs_left_out: AtomicU64,
-    permits: Permits,
+    permits: TraceRateLimits,
     /// The log indexes of the newest *followed* entries, in ascending order. Every step of these entries is traced.
     followed: Mutex<VecDeque<u64>>,
     /// When the last append or heartbeat from a leader arrived, by the monotonic clock. `u64::MAX` before the first one
@@ -85,7 +85,7 @@ impl Trace {
             seq: AtomicU64::new(0),
             next_rpc_id: AtomicU64::new(first_rpc_id),
             rpcs_left_out: AtomicU64::new(0),
-            permits: Permits::new(),
+            permits: TraceRateLimits::new(),
             followed: Mutex::default(),
             leader_heard_us: AtomicU64::new(u64::MAX),
             ring: Mutex::new(VecDeque::with_capacity(RING_EVENTS)),
@@ -95,8 +95,8 @@ impl Trace {
     }
 
     /// Records an event that is not an RPC message. `fill` sets the fields that only this kind of event has. For
-    /// frequent kinds, call [`Self::allow_local`] first, which limits their rate.
-    pub fn local(&self, kind: EventKind, term: u64, fill: impl FnOnce(&mut TraceEvent)) {
+    /// frequent kinds, call [`Self::allow_local_event`] first, which limits their rate.
+    pub fn record_local_event(&self, kind: EventKind, term: u64, fill: impl FnOnce(&mut TraceEvent)) {
         let lamport = self.0.lamport.tick();
         let mut event = self.event(kind, lamport, term);
         fill(&mut event);
@@ -104,7 +104,7 @@ impl Trace {
     }
 
     /// Records that a message of a sampled RPC was sent or received. `lamport` is the Lamport time of this event.
-    pub fn message(
+    pub fn record_rpc_event(
         &self,
         kind: EventKind,
         lamport: u64,
@@ -122,7 +122,7 @@ impl Trace {
 
     /// Decides whether the next RPC is traced. The sender of the request calls this once for each RPC.
     pub(crate) fn sample_rpc(&self, kind: RpcKind) -> bool {
-        let sampled = self.0.permits.rpc(kind, self.monotonic_us());
+        let sampled = self.0.permits.allow_rpc(kind, self.monotonic_us());
         if !sampled {
             self.0.rpcs_left_out.fetch_add(1, Relaxed);
             self.0.seq.fetch_add(1, Relaxed);
@@ -131,8 +131,8 @@ impl Trace {
     }
 
     /// Returns whether the rate limit allows a local event of this kind now. If not, the event counts as omitted.
-    pub fn allow_local(&self, kind: EventKind) -> bool {
-        let allowed = self.0.permits.local(kind, self.monotonic_us());
+    pub fn allow_local_event(&self, kind: EventKind) -> bool {
+        let allowed = self.0.permits.allow_local(kind, self.monotonic_us());
         if !allowed {
             self.0.seq.fetch_add(1, Relaxed);
         }
@@ -157,11 +157,11 @@ impl Trace {
     }
 
     /// Notes that a leader's message has arrived. Most of these messages are not traced.
-    pub(crate) fn heard_leader(&self) {
+    pub(crate) fn record_leader_contact(&self) {
         self.0.leader_heard_us.store(self.monotonic_us(), Relaxed);
     }
 
-    /// Returns the time since the last message from a leader ([`Self::heard_leader`]), or `None` if none has arrived
+    /// Returns the time since the last message from a leader ([`Self::record_leader_contact`]), or `None` if none has arrived
     /// yet.
     pub(crate) fn leader_silence_us(&self) -> Option<u64> {
         let heard_us = self.0.leader_heard_us.load(Relaxed);
@@ -199,7 +199,7 @@ impl Trace {
             && oldest.kind == EventKind::Role
         {
             let mut earlier = self.0.earlier_roles.lock();
-            if earlier.len() == EARLIER_ROLES {
+            if earlier.len() == MAX_EARLIER_ROLE_EVENTS {
                 earlier.pop_front();
             }
             earlier.push_back(oldest);

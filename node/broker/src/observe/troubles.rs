@@ -12,19 +12,19 @@ use wiber_protocol::{
     line::GroupLine,
     progress::{Harm, Progress},
 };
-use wiber_state::Attempts;
+use wiber_state::AttemptTotals;
 
 use super::problems::{Comparison, PROBLEMS, Trigger};
-use super::progress::{GroupSample, RatesAndTimers, open};
+use super::progress::{GroupSample, RatesAndTimers, open_job_count};
 
 /// Maximum number of groups that are named for each kind of trouble. The others are only counted.
 pub const MAX_NAMED: usize = 50;
 /// The index of the problem "lost jobs" in [`PROBLEMS`].
-const LOST: usize = Harm::Lost as usize;
+const LOST_JOBS_ROW: usize = Harm::Lost as usize;
 
 /// The groups with one kind of trouble.
 #[derive(Debug)]
-pub struct Troubled {
+pub struct TroubledGroups {
     /// The value of the metrics' label `trouble`.
     pub label: &'static str,
     pub count: usize,
@@ -38,7 +38,7 @@ pub(crate) type Losses = BTreeMap<(String, String), u64>;
 /// The result of one periodic check of all groups.
 #[derive(Debug, Default)]
 pub struct Findings {
-    pub troubles: Vec<Troubled>,
+    pub troubles: Vec<TroubledGroups>,
     /// The progress of the groups, keyed by `(topic, group)`. A group is included if it has jobs, recent attempts or a
     /// `Harm`, such as a hung job. `None` before the first round.
     progress: Option<BTreeMap<(String, String), Progress>>,
@@ -51,7 +51,7 @@ pub struct Findings {
 
 impl Findings {
     /// Returns a group's counts `[sleeping jobs, jobs that wait behind a sleeping job with the same key]`.
-    pub fn sleepers(&self, topic: &str, group: &str) -> [u64; 2] {
+    pub fn sleeping_job_counts(&self, topic: &str, group: &str) -> [u64; 2] {
         let known = self
             .progress
             .as_ref()
@@ -79,7 +79,7 @@ pub(crate) struct Sample {
 
 /// The values remembered from a group's previous sample, for comparison with the next one.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct PreviousSample {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
@@ -94,9 +94,9 @@ struct Seen {
 
 /// Detects troubles by comparing each group's current sample with its sample from the previous round.
 #[derive(Default)]
-pub(crate) struct Watch {
+pub(crate) struct TroubleDetector {
     /// The previous round's observations, by topic and group. `None` before the first round.
-    seen: Option<BTreeMap<(String, String), (Seen, RatesAndTimers)>>,
+    seen: Option<BTreeMap<(String, String), (PreviousSample, RatesAndTimers)>>,
     last_round: Option<Instant>,
     /// The jobs that were lost before the node started. The first round does not report them as new.
     earlier: Losses,
@@ -104,7 +104,7 @@ pub(crate) struct Watch {
     began_ms: i64,
 }
 
-impl Watch {
+impl TroubleDetector {
     pub(crate) fn new(earlier: Losses, began_ms: i64) -> Self {
         Self {
             earlier,
@@ -115,15 +115,15 @@ impl Watch {
 
     /// Returns two flags that say whose publish time must be read from the log: `[the group's oldest unfinished job,
     /// its most recently started job]`.
-    pub(crate) fn wants_times(&self, sample: &Sample) -> [bool; 2] {
+    pub(crate) fn needed_publish_times(&self, sample: &Sample) -> [bool; 2] {
         let key = (sample.line.topic.clone(), sample.line.group.clone());
         let known = self.seen.as_ref().and_then(|all| all.get(&key));
-        known.map_or([open(&sample.facts.counts) > 0, true], |(_, pace)| {
-            pace.wants_times(&sample.facts)
+        known.map_or([open_job_count(&sample.facts.counts) > 0, true], |(_, pace)| {
+            pace.needed_publish_times(&sample.facts)
         })
     }
 
-    pub(crate) fn next(&mut self, samples: &[Sample], now: Instant) -> Findings {
+    pub(crate) fn evaluate_round(&mut self, samples: &[Sample], now: Instant) -> Findings {
         let (earlier, last_round) = (std::mem::take(&mut self.earlier), self.last_round.replace(now));
         let (mut busy, mut is_moving) = (Vec::new(), false);
         let (mut seen, mut found) = (BTreeMap::new(), PROBLEMS.map(|_| Vec::new()));
@@ -132,26 +132,27 @@ impl Watch {
             let (before, mut pace) = if let Some(all) = &self.seen {
                 let new = || {
                     (
-                        Seen::default(),
-                        RatesAndTimers::new(last_round.unwrap_or(now), Attempts::default()),
+                        PreviousSample::default(),
+                        RatesAndTimers::new(last_round.unwrap_or(now), AttemptTotals::default()),
                     )
                 };
                 all.get(&key).copied().unwrap_or_else(new)
             } else {
                 let is_new = sample.facts.last_dead_ms >= Some(self.began_ms);
-                let seen = Seen {
+                let seen = PreviousSample {
                     dead_letters: sample.line.dead_letters.saturating_sub(is_new.into()),
                     lost: earlier.get(&key).copied().unwrap_or(0),
-                    ..Seen::default()
+                    ..PreviousSample::default()
                 };
                 (seen, RatesAndTimers::new(now, sample.facts.signs.attempts))
             };
-            let after = before.next(sample, now);
+            let after = before.updated_with(sample, now);
             for (groups, since) in found.iter_mut().zip(after.since) {
                 groups.extend(since.map(|since| (since, &sample.line)));
             }
-            let progress = pace.next(&sample.facts, after.newly_lost, now);
-            is_moving |= open(&progress.awake()) > 0 || progress.done_per_s + progress.failed_per_s > 0.0;
+            let progress = pace.add_sample(&sample.facts, after.newly_lost, now);
+            is_moving |=
+                open_job_count(&progress.awake()) > 0 || progress.done_per_s + progress.failed_per_s > 0.0;
             busy.extend((progress != Progress::default()).then_some((sample, progress)));
             seen.insert(key, (after, pace));
         }
@@ -184,7 +185,7 @@ impl Watch {
                 groups.sort_by_key(|(since, _)| *since);
             }
             let named = groups.iter().take(MAX_NAMED);
-            Some(Troubled {
+            Some(TroubledGroups {
                 label,
                 count: groups.len(),
                 named: named.map(|&(since, line)| (since, line.clone())).collect(),
@@ -199,8 +200,8 @@ impl Watch {
     }
 }
 
-impl Seen {
-    fn next(self, sample: &Sample, now: Instant) -> Self {
+impl PreviousSample {
+    fn updated_with(self, sample: &Sample, now: Instant) -> Self {
         let line = &sample.line;
         let GroupSample {
             sleeping,
@@ -230,9 +231,9 @@ impl Seen {
             stands_still: stands,
         };
         let mut since = self.since;
-        since[LOST].take_if(|_| were_lost == 0);
+        since[LOST_JOBS_ROW].take_if(|_| were_lost == 0);
         for (problem, since) in PROBLEMS.iter().zip(&mut since) {
-            *since = problem.since(&comparison, *since, now);
+            *since = problem.alerting_since(&comparison, *since, now);
         }
         Self {
             dead_letters: line.dead_letters,
@@ -240,7 +241,7 @@ impl Seen {
             lag,
             good_runs,
             lost: sample.facts.counts.lost,
-            newly_lost: since[LOST].map_or(0, |_| were_lost + more_lost),
+            newly_lost: since[LOST_JOBS_ROW].map_or(0, |_| were_lost + more_lost),
             since,
         }
     }

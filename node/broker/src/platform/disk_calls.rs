@@ -36,16 +36,16 @@ struct OpenCalls {
 
 impl DiskCalls {
     /// Wraps `inner` in a disk that records each running call in this list.
-    pub(crate) fn of(&self, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
+    pub(crate) fn wrap_disk(&self, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
         let calls = self.clone();
-        Arc::new(ListedDisk { inner, calls })
+        Arc::new(TrackedDisk { inner, calls })
     }
 
-    pub(crate) fn open(&self) -> Vec<Call> {
+    pub(crate) fn running_calls(&self) -> Vec<Call> {
         self.0.lock().calls.clone()
     }
 
-    fn during<T>(&self, bytes: u64, call: impl FnOnce() -> T) -> T {
+    fn track_call<T>(&self, bytes: u64, call: impl FnOnce() -> T) -> T {
         let mut open = self.0.lock();
         let number = open.begun;
         open.begun += 1;
@@ -56,8 +56,8 @@ impl DiskCalls {
         result
     }
 
-    fn file(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(ListedFile {
+    fn wrap_file(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        Arc::new(TrackedFile {
             inner,
             calls: self.clone(),
             unsynced_bytes: AtomicU64::new(0),
@@ -65,53 +65,53 @@ impl DiskCalls {
     }
 }
 
-struct ListedDisk {
+struct TrackedDisk {
     inner: Arc<dyn Disk>,
     calls: DiskCalls,
 }
 
-impl Disk for ListedDisk {
+impl Disk for TrackedDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.calls.during(0, || self.inner.create(path))?;
-        Ok(self.calls.file(file))
+        let file = self.calls.track_call(0, || self.inner.create(path))?;
+        Ok(self.calls.wrap_file(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.calls.during(0, || self.inner.open(path))?;
-        Ok(self.calls.file(file))
+        let file = self.calls.track_call(0, || self.inner.open(path))?;
+        Ok(self.calls.wrap_file(file))
     }
 
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
-        let file = self.calls.during(0, || self.inner.open_direct(path))?;
-        Some(self.calls.file(file))
+        let file = self.calls.track_call(0, || self.inner.open_direct(path))?;
+        Some(self.calls.wrap_file(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.calls.during(0, || self.inner.rename(from, to))
+        self.calls.track_call(0, || self.inner.rename(from, to))
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        self.calls.during(0, || self.inner.unlink(path))
+        self.calls.track_call(0, || self.inner.unlink(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.calls.during(0, || self.inner.list(dir))
+        self.calls.track_call(0, || self.inner.list(dir))
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.calls.during(0, || self.inner.create_dir_all(dir))
+        self.calls.track_call(0, || self.inner.create_dir_all(dir))
     }
 
     fn is_dir(&self, path: &Path) -> io::Result<bool> {
-        self.calls.during(0, || self.inner.is_dir(path))
+        self.calls.track_call(0, || self.inner.is_dir(path))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.calls.during(0, || self.inner.sync_dir(dir))
+        self.calls.track_call(0, || self.inner.sync_dir(dir))
     }
 
     fn size(&self, dir: &Path) -> io::Result<DiskSize> {
-        self.calls.during(0, || self.inner.size(dir))
+        self.calls.track_call(0, || self.inner.size(dir))
     }
 
     fn now_us(&self) -> u64 {
@@ -119,48 +119,48 @@ impl Disk for ListedDisk {
     }
 }
 
-struct ListedFile {
+struct TrackedFile {
     inner: Arc<dyn DiskFile>,
     calls: DiskCalls,
     /// The bytes written since the last sync, which the next sync may have to flush.
     unsynced_bytes: AtomicU64,
 }
 
-impl DiskFile for ListedFile {
+impl DiskFile for TrackedFile {
     fn size_bytes(&self) -> io::Result<u64> {
-        self.calls.during(0, || self.inner.size_bytes())
+        self.calls.track_call(0, || self.inner.size_bytes())
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<()> {
         self.calls
-            .during(buf.len() as u64, || self.inner.read_at(buf, position))
+            .track_call(buf.len() as u64, || self.inner.read_at(buf, position))
     }
 
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
         self.unsynced_bytes.fetch_add(buf.len() as u64, Relaxed);
         self.calls
-            .during(buf.len() as u64, || self.inner.write_at(buf, position))
+            .track_call(buf.len() as u64, || self.inner.write_at(buf, position))
     }
 
     fn reserve(&self, size_bytes: u64) -> io::Result<()> {
-        self.calls.during(0, || self.inner.reserve(size_bytes))
+        self.calls.track_call(0, || self.inner.reserve(size_bytes))
     }
 
     fn set_len(&self, size_bytes: u64) -> io::Result<()> {
-        self.calls.during(0, || self.inner.set_len(size_bytes))
+        self.calls.track_call(0, || self.inner.set_len(size_bytes))
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.calls
-            .during(self.unsynced_bytes.swap(0, Relaxed), || self.inner.sync_data())
+            .track_call(self.unsynced_bytes.swap(0, Relaxed), || self.inner.sync_data())
     }
 
     fn sync_all(&self) -> io::Result<()> {
         self.calls
-            .during(self.unsynced_bytes.swap(0, Relaxed), || self.inner.sync_all())
+            .track_call(self.unsynced_bytes.swap(0, Relaxed), || self.inner.sync_all())
     }
 
     fn forget_cached(&self, from: u64, to: u64) {
-        self.calls.during(0, || self.inner.forget_cached(from, to));
+        self.calls.track_call(0, || self.inner.forget_cached(from, to));
     }
 }

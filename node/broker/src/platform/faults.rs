@@ -92,7 +92,7 @@ impl Faults {
         self.is_dormant.store(false, Relaxed);
     }
 
-    pub(crate) fn injected(&self) -> Vec<Fault> {
+    pub(crate) fn injected_faults(&self) -> Vec<Fault> {
         self.injected.borrow().clone()
     }
 

@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 /// A task that runs this long without yielding counts as a *long* pause. Handling a request or applying a log entry
 /// should never block a thread longer.
 pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(20);
-/// [`share_thread`] yields when a task has run for this long. Shorter pauses are not recorded.
-const TURN: Duration = Duration::from_micros(500);
+/// [`yield_if_slice_used`] yields when a task has run for this long. Shorter pauses are not recorded.
+const TIME_SLICE: Duration = Duration::from_micros(500);
 /// The number of recent seconds for which the longest pause is kept.
-const SECONDS: usize = 60;
+const HISTORY_SECONDS: usize = 60;
 
 static PAUSES: LazyLock<(Instant, Mutex<Pauses>)> =
     LazyLock::new(|| (Instant::now(), Mutex::new(Pauses::new())));
@@ -37,7 +37,7 @@ pub(super) fn measure<T>(origin: &'static Location<'static>, step: impl FnOnce()
     let result = step();
     BEGAN.set(None);
     let pause = began.elapsed();
-    if pause > TURN {
+    if pause > TIME_SLICE {
         record(origin, pause);
     }
     result
@@ -53,8 +53,8 @@ fn record(origin: &Location<'_>, pause: Duration) {
 
 /// Lets other tasks run if the current task has run for longer than `TURN`. Call this in every loop whose number of
 /// iterations depends on user input: awaiting a future that is already ready does not yield the thread.
-pub async fn share_thread() {
-    if BEGAN.get().is_some_and(|began| began.elapsed() > TURN) {
+pub async fn yield_if_slice_used() {
+    if BEGAN.get().is_some_and(|began| began.elapsed() > TIME_SLICE) {
         yield_thread().await;
     }
 }
@@ -74,7 +74,7 @@ pub(crate) async fn yield_thread() {
 }
 
 /// Returns the longest pause of the last minute, and the number of long pauses since the process started.
-pub fn recent() -> (Duration, u64) {
+pub fn recent_pause_stats() -> (Duration, u64) {
     let (start, pauses) = &*PAUSES;
     let pauses = pauses.lock();
     (pauses.longest(start.elapsed().as_secs()), pauses.long)
@@ -82,20 +82,20 @@ pub fn recent() -> (Duration, u64) {
 
 struct Pauses {
     /// A ring buffer of `(second, longest pause in that second)`, indexed by `second % SECONDS`.
-    seconds: [(u64, Duration); SECONDS],
+    seconds: [(u64, Duration); HISTORY_SECONDS],
     long: u64,
 }
 
 impl Pauses {
     fn new() -> Self {
         Self {
-            seconds: [(0, Duration::ZERO); SECONDS],
+            seconds: [(0, Duration::ZERO); HISTORY_SECONDS],
             long: 0,
         }
     }
 
     fn add(&mut self, second: u64, pause: Duration) {
-        let slot = &mut self.seconds[usize::try_from(second).unwrap_or(0) % SECONDS];
+        let slot = &mut self.seconds[usize::try_from(second).unwrap_or(0) % HISTORY_SECONDS];
         *slot = (second, pause).max(*slot);
         self.long += u64::from(pause > LONG_PAUSE);
     }
@@ -104,7 +104,7 @@ impl Pauses {
         let recent = self
             .seconds
             .iter()
-            .filter(|(second, _)| second + SECONDS as u64 > now);
+            .filter(|(second, _)| second + HISTORY_SECONDS as u64 > now);
         recent.map(|(_, pause)| *pause).max().unwrap_or_default()
     }
 }
@@ -115,10 +115,10 @@ mod tests {
 
     #[tokio::test]
     async fn another_wake_up_does_not_end_the_sharing_of_the_thread() {
-        let mut sharing = std::pin::pin!(share_thread());
+        let mut sharing = std::pin::pin!(yield_if_slice_used());
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         for _ in 0..3 {
-            BEGAN.set(Instant::now().checked_sub(2 * TURN));
+            BEGAN.set(Instant::now().checked_sub(2 * TIME_SLICE));
             assert!(sharing.as_mut().poll(&mut context).is_pending());
         }
         BEGAN.set(None);

@@ -7,7 +7,7 @@ use wiber_protocol::membership::Member;
 
 /// A datagram that this node has received.
 #[derive(Clone, Debug)]
-pub struct Received {
+pub struct ReceivedDatagram {
     pub bytes: Bytes,
     /// The address of the sender, to which the answer is sent.
     pub from: SocketAddr,
@@ -22,5 +22,5 @@ pub trait ProbeSocket: Send + Sync {
     /// Answers a datagram that came from the address `to`.
     fn answer(&self, to: SocketAddr, datagram: Bytes);
     /// Waits for the next datagram. Waits forever if none can arrive any more.
-    fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>>;
+    fn receive(&self) -> Pin<Box<dyn Future<Output = ReceivedDatagram> + Send + '_>>;
 }

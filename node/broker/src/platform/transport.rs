@@ -50,12 +50,12 @@ impl Transport for Tcp {
             Connector::default()
                 .open(&member.host, rpc_port)
                 .await
-                .map(over_stream)
+                .map(connection_over_stream)
         })
     }
 }
 
-pub fn over_stream(stream: tls::Stream) -> Connection {
+pub fn connection_over_stream(stream: tls::Stream) -> Connection {
     let (read, write) = stream.into_split();
     let arriving = Arc::<Notify>::default();
     Connection {

@@ -8,7 +8,7 @@ use wiber_storage::{Done, Log, Recovered};
 
 use super::{
     convert,
-    log_store::{done, encode_vote, flushed, term_of_vote},
+    log_store::{await_flush, completion_channel, encode_vote, term_of_vote},
 };
 
 /// Prepares the log for a snapshot, and awaits `save`, which writes the snapshot. `at` is the last entry that the
@@ -33,28 +33,28 @@ pub(crate) async fn adopt_snapshot(
                 at.index
             )));
         }
-        run(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
+        run_log_command(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
     }
     // Raise the term of the stored vote to `at.term`, because no log entry may have a higher term than the vote. A vote
     // must name a candidate. Name this node, so that the vote promises nothing to another node.
     if recovered.vote.as_deref().map_or(0, term_of_vote) < at.term {
-        let vote = encode_vote(&convert::vote(Vote {
+        let vote = encode_vote(&convert::to_engine_vote(Vote {
             term: at.term,
             voted_for: own,
             committed: false,
         }));
-        run(|done| log.save_vote(vote, done)).await?;
+        run_log_command(|done| log.save_vote(vote, done)).await?;
     }
-    run(|done| log.raise_version(format, done)).await?;
+    run_log_command(|done| log.raise_version(format, done)).await?;
     save.await?;
     if own_term != Some(at.term) {
-        run(|done| log.purge(at.term, at.index, done)).await?;
+        run_log_command(|done| log.purge(at.term, at.index, done)).await?;
     }
     Ok(())
 }
 
-async fn run(command: impl FnOnce(Done)) -> io::Result<()> {
-    let (done, wait) = done();
+async fn run_log_command(command: impl FnOnce(Done)) -> io::Result<()> {
+    let (done, wait) = completion_channel();
     command(done);
-    flushed(wait).await
+    await_flush(wait).await
 }

@@ -72,8 +72,8 @@ impl AppendWindow {
     pub(super) async fn next_answer(&mut self, link: &Link) -> Option<AnsweredAppend> {
         let oldest = self.unanswered.front_mut()?;
         let since = oldest.at.max(self.answered_at);
-        let answer = link.answer(&mut oldest.reply);
-        let answer = link.unless_stalled(since, self.max_stall, answer).await;
+        let answer = link.await_response(&mut oldest.reply);
+        let answer = link.await_unless_stalled(since, self.max_stall, answer).await;
         let SentAppend { last, bytes, at, .. } = self.unanswered.pop_front()?;
         self.answered_at = Instant::now();
         self.bytes -= bytes;

@@ -42,7 +42,7 @@ pub(crate) struct Candidacy {
 
 impl Candidacy {
     /// Notes why this node is about to start the election of `term`.
-    pub(crate) fn note_cause(&self, term: u64, cause: ElectionCause) {
+    pub(crate) fn record_cause(&self, term: u64, cause: ElectionCause) {
         *self.cause.lock() = Some((term, cause));
     }
 
@@ -52,7 +52,7 @@ impl Candidacy {
         (noted == term).then_some(cause)
     }
 
-    pub(super) fn note_vote(&self, term: u64, voter: RaftId) {
+    pub(super) fn record_vote(&self, term: u64, voter: RaftId) {
         let (newest, voters) = &mut *self.votes.lock();
         if term > *newest {
             *newest = term;
@@ -77,10 +77,10 @@ mod tests {
     #[test]
     fn notes_count_only_for_their_own_term() {
         let candidacy = Candidacy::default();
-        candidacy.note_cause(4, ElectionCause::Timeout);
+        candidacy.record_cause(4, ElectionCause::Timeout);
         assert!(candidacy.cause(4).is_some() && candidacy.cause(5).is_none());
         for (term, voter) in [(4, 1), (5, 2), (4, 3)] {
-            candidacy.note_vote(term, RaftId(voter));
+            candidacy.record_vote(term, RaftId(voter));
         }
         assert_eq!(candidacy.votes(5), [RaftId(2)]);
         assert_eq!(candidacy.votes(6), []);

@@ -39,13 +39,13 @@ impl CommitNotices {
     }
 
     /// Registers a new notice. Returns the deadline for sending it, or `None` if it must be sent now.
-    pub(super) fn notice(&mut self, now: Instant) -> Option<Instant> {
+    pub(super) fn register_notice(&mut self, now: Instant) -> Option<Instant> {
         let until = *self.first_at.get_or_insert(now) + MAX_WAIT;
         (self.streak >= self.needed_streak).then_some(until)
     }
 
     /// Records that an append with entries was sent, which makes a delayed commit notice unnecessary.
-    pub(super) fn append(&mut self, now: Instant) {
+    pub(super) fn register_append(&mut self, now: Instant) {
         match self.first_at.take() {
             Some(at) if now - at < MAX_WAIT => self.streak = self.streak.saturating_add(1),
             Some(_) => self.end_streak(),
@@ -72,16 +72,16 @@ mod tests {
 
     /// Returns how many of 10,000 commit notices were delayed. The next append comes `gap` after each notice was
     /// created or, if `needs_notice` is set, `gap` after the notice was sent.
-    fn waited(gap: Duration, needs_notice: bool) -> usize {
+    fn count_delayed_notices(gap: Duration, needs_notice: bool) -> usize {
         let (mut notices, mut now) = (CommitNotices::new(), Instant::now());
         let round = |_: &u32| {
-            let until = notices.notice(now);
+            let until = notices.register_notice(now);
             if let Some(until) = until.filter(|_| needs_notice) {
                 now = until;
                 notices.end_streak();
             }
             now += gap;
-            notices.append(now);
+            notices.register_append(now);
             until.is_some()
         };
         (0..10_000).filter(round).count()
@@ -89,12 +89,12 @@ mod tests {
 
     #[test]
     fn notices_wait_only_between_appends_that_follow_each_other_closely() {
-        assert_eq!(waited(Duration::from_micros(200), false), 9_996);
-        assert_eq!(waited(Duration::from_millis(3), false), 0);
+        assert_eq!(count_delayed_notices(Duration::from_micros(200), false), 9_996);
+        assert_eq!(count_delayed_notices(Duration::from_millis(3), false), 0);
     }
 
     #[test]
     fn notices_rarely_wait_if_the_next_append_depends_on_them() {
-        assert!((1..20).contains(&waited(Duration::from_micros(200), true)));
+        assert!((1..20).contains(&count_delayed_notices(Duration::from_micros(200), true)));
     }
 }

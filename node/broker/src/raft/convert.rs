@@ -12,7 +12,7 @@ use super::types::{LogId, Membership, TypeConfig, Vote};
 
 type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
-pub(super) fn log_id(from: ids::LogId) -> LogId {
+pub(super) fn to_engine_log_id(from: ids::LogId) -> LogId {
     LogId::new_term_index(from.term, from.index)
 }
 
@@ -32,7 +32,7 @@ pub(super) fn from_log_ids(from: Option<&LogId>) -> Option<ids::LogId> {
     from.map(from_log_id)
 }
 
-pub(super) fn vote(from: ids::Vote) -> Vote {
+pub(super) fn to_engine_vote(from: ids::Vote) -> Vote {
     if from.committed {
         Vote::new_committed(from.term, from.voted_for.0)
     } else {
@@ -49,7 +49,7 @@ pub(super) fn from_vote(from: &Vote) -> ids::Vote {
 }
 
 /// Converts a membership to the engine's type. Fails if a voter is not a member, which the engine never allows.
-pub(super) fn membership(from: &membership::Membership) -> io::Result<Membership> {
+pub(super) fn to_engine_membership(from: &membership::Membership) -> io::Result<Membership> {
     if from.voter_sets.is_empty() && from.members.is_empty() {
         return Ok(Membership::default());
     }
@@ -99,11 +99,11 @@ pub(super) fn from_append(from: AppendRequest) -> rpc::AppendRequest {
 /// Converts a peer's answer to an append into the result that the engine expects.
 pub(super) fn append_result(reply: &AppendReply) -> AppendResult<TypeConfig> {
     match reply {
-        AppendReply::Stored(log_id) => Ok(log_id.map(self::log_id)),
+        AppendReply::Stored(log_id) => Ok(log_id.map(self::to_engine_log_id)),
         AppendReply::Conflict(log_id) => Err(AppendError::Conflict {
-            log_id: self::log_id(*log_id),
+            log_id: self::to_engine_log_id(*log_id),
             hint: None,
         }),
-        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(self::vote(*vote))),
+        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(self::to_engine_vote(*vote))),
     }
 }

@@ -15,7 +15,7 @@ use super::{
     types::{LogId, Membership, Payload, Proposal},
 };
 
-type Committed = <openraft::impls::leader_id_std::LeaderId<u64, u64> as RaftLeaderId>::Committed;
+type EngineLeaderId = <openraft::impls::leader_id_std::LeaderId<u64, u64> as RaftLeaderId>::Committed;
 
 /// A log entry. Clones share the encoded bytes.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl LogEntry {
 
     /// Encodes the entry and stores its bytes for later calls of [`Self::encode`].
     #[must_use]
-    pub(crate) fn encoded(mut self) -> Self {
+    pub(crate) fn into_encoded(mut self) -> Self {
         self.encoded = Some(self.encode());
         self
     }
@@ -84,18 +84,18 @@ impl LogEntry {
             }),
             EntryKind::Membership => {
                 let membership = membership::Membership::decode(entry.payload()).map_err(bad)?;
-                Payload::Membership(convert::membership(&membership)?)
+                Payload::Membership(convert::to_engine_membership(&membership)?)
             }
         };
         Ok(Self {
-            log_id: convert::log_id(entry.log_id),
+            log_id: convert::to_engine_log_id(entry.log_id),
             payload,
             encoded: Some(entry),
         })
     }
 
     /// Returns the number of records in the entry. 0 for all entries but batches of records.
-    pub(crate) fn records(&self) -> u32 {
+    pub(crate) fn record_count(&self) -> u32 {
         match &self.payload {
             Payload::Normal(proposal) => proposal.records,
             Payload::Blank | Payload::Membership(_) => 0,
@@ -110,7 +110,7 @@ impl fmt::Display for LogEntry {
 }
 
 impl RaftEntry for LogEntry {
-    type CommittedLeaderId = Committed;
+    type CommittedLeaderId = EngineLeaderId;
     type Payload = Payload;
 
     fn new(log_id: LogId, payload: Payload) -> Self {
@@ -121,7 +121,7 @@ impl RaftEntry for LogEntry {
         }
     }
 
-    fn log_id_parts(&self) -> (&Committed, u64) {
+    fn log_id_parts(&self) -> (&EngineLeaderId, u64) {
         (self.log_id.committed_leader_id(), self.log_id.index())
     }
 

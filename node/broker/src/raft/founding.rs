@@ -12,7 +12,7 @@ use wiber_storage::{Log, Recovered};
 
 use super::{
     convert,
-    log_store::{encode_vote, stored, term_of_vote},
+    log_store::{encode_vote, term_of_vote, to_stored_entry},
 };
 
 /// Writes the first entry, which lists the members, into the empty log of a founding member. Every founding member
@@ -21,7 +21,7 @@ use super::{
 /// This must happen before the engine starts, because the engine refuses to write that entry once the node has voted. A
 /// node that voted first would have to get the entry from the candidate. If that candidate failed, the node would know
 /// no members, and could never stand for election.
-pub(crate) fn found(
+pub(crate) fn write_founding_entry(
     log: &Log,
     recovered: &mut Recovered,
     own: RaftId,
@@ -45,7 +45,7 @@ pub(crate) fn found(
 /// Appends the founding membership of the new cluster as the entry `at`. Does nothing if the log already has it.
 ///
 /// The log then looks as if this node had been elected in the term of `at`, had written the entry and had stopped.
-pub(crate) fn found_on(
+pub(crate) fn append_founding_entry(
     log: &Log,
     recovered: &mut Recovered,
     own: RaftId,
@@ -63,7 +63,7 @@ pub(crate) fn found_on(
         );
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
-    let vote = encode_vote(&convert::vote(Vote {
+    let vote = encode_vote(&convert::to_engine_vote(Vote {
         term: at.term,
         voted_for: own,
         committed: true,
@@ -83,7 +83,7 @@ fn append(log: &Log, recovered: &mut Recovered, at: LogId, founding: &Membership
     );
     // Do not wait for these writes. They reach the disk before any later write, and if one fails, the log's observer
     // stops the node.
-    log.append(vec![stored(&entry)], Box::new(|_| ()))?;
+    log.append(vec![to_stored_entry(&entry)], Box::new(|_| ()))?;
     recovered.last = Some((at.term, at.index));
     Ok(())
 }

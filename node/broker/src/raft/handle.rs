@@ -49,7 +49,7 @@ impl EngineError {
 
     /// Builds the error for a failed request that needs a leader. `forward` is set if the engine refused because this
     /// node does not lead or has no lease.
-    fn of_leader(forward: Option<&ForwardToLeader<TypeConfig>>, error: impl fmt::Display) -> Self {
+    fn from_leader_request(forward: Option<&ForwardToLeader<TypeConfig>>, error: impl fmt::Display) -> Self {
         match forward.map(|forward| forward.reason) {
             Some(ForwardReason::LeaseExpired) => Self::new("no majority answers this leader"),
             Some(_) => Self::new("this node no longer leads"),
@@ -59,12 +59,12 @@ impl EngineError {
 }
 
 /// Returns the result of a request to write an entry, without the engine's types.
-fn committed<T>(
+fn convert_write_result<T>(
     written: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>,
 ) -> Result<(), EngineError> {
     written
         .map(|_| ())
-        .map_err(|error| EngineError::of_leader(error.forward_to_leader(), &error))
+        .map_err(|error| EngineError::from_leader_request(error.forward_to_leader(), &error))
 }
 
 impl Raft {
@@ -109,7 +109,7 @@ impl Raft {
     /// Adds a member without a vote. Returns once the change is committed.
     pub(crate) async fn add_learner(&self, id: RaftId, member: Member) -> Result<(), EngineError> {
         let added = self.0.add_learner(id.0, member, false).await;
-        committed(added)
+        convert_write_result(added)
     }
 
     /// Removes members that have no vote. Returns once the change is committed. Fails if the membership has changed
@@ -119,7 +119,7 @@ impl Raft {
         learners: &BTreeSet<RaftId>,
         known: &MembershipId,
     ) -> Result<(), EngineError> {
-        self.change(ChangeMembers::RemoveNodes(raw(learners)), known)
+        self.change_membership(ChangeMembers::RemoveNodes(raw_ids(learners)), known)
             .await
     }
 
@@ -130,7 +130,7 @@ impl Raft {
         voters: &BTreeSet<RaftId>,
         known: &MembershipId,
     ) -> Result<(), EngineError> {
-        self.change(ChangeMembers::ReplaceAllVoters(raw(voters)), known)
+        self.change_membership(ChangeMembers::ReplaceAllVoters(raw_ids(voters)), known)
             .await
     }
 
@@ -143,11 +143,11 @@ impl Raft {
         known: &MembershipId,
     ) -> Result<(), EngineError> {
         let members = members.into_iter().map(|(id, member)| (id.0, member));
-        self.change(ChangeMembers::SetNodes(members.collect()), known)
+        self.change_membership(ChangeMembers::SetNodes(members.collect()), known)
             .await
     }
 
-    async fn change(
+    async fn change_membership(
         &self,
         change: ChangeMembers<u64, Member>,
         known: &MembershipId,
@@ -156,7 +156,7 @@ impl Raft {
             last_membership_log_id: known.0,
         };
         let changed = self.0.change_membership_if(change, false, [is_unchanged]).await;
-        committed(changed)
+        convert_write_result(changed)
     }
 
     /// Tells this leader that the log of `follower` may have lost entries that the follower had acknowledged. The leader
@@ -178,7 +178,11 @@ impl Raft {
     /// Starts an election with this node as the candidate, even if the leader still has a lease. If this node's vote is
     /// no longer `vote`, returns `false` and starts no election.
     pub(crate) async fn campaign(&self, own: RaftId, vote: Vote, last: Option<LogId>) -> bool {
-        let request = TransferLeaderRequest::new(convert::vote(vote), own.0, last.map(convert::log_id));
+        let request = TransferLeaderRequest::new(
+            convert::to_engine_vote(vote),
+            own.0,
+            last.map(convert::to_engine_log_id),
+        );
         matches!(self.0.handle_transfer_leader(request).await, Ok(Ok(())))
     }
 
@@ -206,7 +210,10 @@ impl Raft {
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(EngineError::new("no majority answered"))
             }
-            Err(error) => Err(EngineError::of_leader(error.forward_to_leader(), &error)),
+            Err(error) => Err(EngineError::from_leader_request(
+                error.forward_to_leader(),
+                &error,
+            )),
         }
     }
 
@@ -218,7 +225,7 @@ impl Raft {
     /// Appends an entry to the log and waits until this node has applied the entry.
     pub(crate) async fn write(&self, proposal: Proposal) -> Result<(), EngineError> {
         let written = self.0.client_write(proposal).await;
-        committed(written)
+        convert_write_result(written)
     }
 
     /// Deletes this node's log up to the entry `at`. If no snapshot covers these entries, takes one first. If the
@@ -254,6 +261,6 @@ impl Raft {
     }
 }
 
-fn raw(ids: &BTreeSet<RaftId>) -> BTreeSet<u64> {
+fn raw_ids(ids: &BTreeSet<RaftId>) -> BTreeSet<u64> {
     ids.iter().map(|id| id.0).collect()
 }

@@ -35,7 +35,7 @@ use wiber_protocol::{
 use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{Done, Log, Recovered, StoredEntry};
 
-use self::damage::LostBound;
+use self::damage::LostEntriesBound;
 use super::{
     convert,
     entry::LogEntry,
@@ -52,9 +52,9 @@ const APPLY_BYTES: usize = 4 << 20;
 /// `entries_stream` yields at most this many entries: the last ones of the requested range. The state machine reads the
 /// earlier entries from the log by itself. The engine needs only the last entry and the entries whose proposers wait
 /// for a result.
-pub(super) const NAMED_ENTRIES: u64 = 4096;
+pub(super) const MAX_STREAMED_ENTRIES: u64 = 4096;
 /// How often an append checks whether the writer has emptied its queue.
-const QUEUE_PAUSE: Duration = Duration::from_millis(2);
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The replicated log as the engine's log store. Clones share the log.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ struct Shared {
     /// needs an entry's content to answer the proposer.
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
-    bound: LostBound,
+    bound: LostEntriesBound,
     /// Chunks at or after this log index count as temporary disk use. A *chunk* is an entry into which cleaning has
     /// copied live records. For these chunks, this node's log also holds the original records, and a later cut frees
     /// their space. Earlier chunks do not count: their originals lie before the snapshot, so this node does not store
@@ -97,17 +97,17 @@ impl LogStore {
             .clone()
             .map(decode_vote)
             .transpose()
-            .map_err(invalid)?;
+            .map_err(invalid_data_error)?;
         let committed = recovered
             .committed
-            .map(|(term, index)| convert::log_id(ids::LogId { term, index }));
+            .map(|(term, index)| convert::to_engine_log_id(ids::LogId { term, index }));
         let shared = Shared {
             vote: RwLock::new(vote),
             committed: RwLock::new(committed),
             tail: RwLock::new(VecDeque::new()),
             proposed_memberships: RwLock::default(),
             lost_from: recovered.lost.map(|lost| lost.from),
-            bound: LostBound::of(recovered.lost),
+            bound: LostEntriesBound::from_lost_tail(recovered.lost),
             own_copies_from: RwLock::new(0),
         };
         let store = Self {
@@ -123,7 +123,7 @@ impl LogStore {
                 let entries = store.log.read(next, last + 1, APPLY_BYTES)?;
                 let Some(newest) = entries.last() else { break };
                 next = newest.index + 1;
-                store.mark(&entries.into_iter().map(decode).collect::<io::Result<Vec<_>>>()?);
+                store.record_tail_sizes(&entries.into_iter().map(decode).collect::<io::Result<Vec<_>>>()?);
             }
         }
         Ok(store)
@@ -173,14 +173,14 @@ impl LogStore {
 
     /// Raises the commit index to at least `applied`. This is needed because the commit index on disk can be older than
     /// the saved state.
-    pub(crate) fn note_applied(&self, applied: Option<ids::LogId>) {
+    pub(crate) fn raise_commit_index(&self, applied: Option<ids::LogId>) {
         let mut committed = self.shared.committed.write();
-        *committed = applied.map(convert::log_id).max(*committed);
+        *committed = applied.map(convert::to_engine_log_id).max(*committed);
     }
 
     /// Sets `own_copies_from` after the state was restored. `cut_entry` comes from that state: it is the index of the
     /// latest entry that ordered a cut (a deletion of the log's start).
-    pub(crate) fn note_cut_entry(&self, cut_entry: Option<u64>) {
+    pub(crate) fn set_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }
 
@@ -191,12 +191,12 @@ impl LogStore {
 
     /// Checks whether the disk accepts writes.
     pub(crate) async fn probe(&self) -> io::Result<()> {
-        let (done, wait) = done();
+        let (done, wait) = completion_channel();
         self.log.probe(done);
-        flushed(wait).await
+        await_flush(wait).await
     }
 
-    fn mark(&self, entries: &[LogEntry]) {
+    fn record_tail_sizes(&self, entries: &[LogEntry]) {
         let mut tail = self.shared.tail.write();
         for entry in entries {
             let encoded = entry.encode();
@@ -206,7 +206,7 @@ impl LogStore {
             tail.push_back(EntryMark {
                 index: encoded.log_id.index,
                 term: encoded.log_id.term,
-                records: entry.records(),
+                records: entry.record_count(),
                 bytes: u32::try_from(encoded.bytes().len()).unwrap_or(u32::MAX),
                 checksum: Some(encoded.checksum()),
             });
@@ -214,7 +214,12 @@ impl LogStore {
     }
 
     /// Reads the stored entries `from..to`. Stops after `max_bytes`, but returns at least one entry if there is any.
-    pub(crate) async fn stored(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<StoredEntry>> {
+    pub(crate) async fn read_stored(
+        &self,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+    ) -> io::Result<Vec<StoredEntry>> {
         if from >= to {
             return Ok(Vec::new());
         }
@@ -277,7 +282,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<LogId>, io::Error> {
         let runs = self.log.terms(range.start().index(), range.end().index() + 1);
         let ends = runs.array_windows().map(|&[(_, term), (next, _)]| {
-            convert::log_id(ids::LogId {
+            convert::to_engine_log_id(ids::LogId {
                 term,
                 index: next - 1,
             })
@@ -308,7 +313,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = self.bounds(&range);
-        let named = (from.max(to.saturating_sub(NAMED_ENTRIES))..to).filter_map(|index| {
+        let named = (from.max(to.saturating_sub(MAX_STREAMED_ENTRIES))..to).filter_map(|index| {
             let log_id = LogId::new_term_index(self.log.term_of(index)?, index);
             let membership = self.shared.proposed_memberships.write().remove(&log_id);
             Some(Ok(membership.unwrap_or_else(|| LogEntry::new_blank(log_id))))
@@ -321,7 +326,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let log_id = |(term, index)| convert::log_id(ids::LogId { term, index });
+        let log_id = |(term, index)| convert::to_engine_log_id(ids::LogId { term, index });
         Ok(LogState {
             last_purged_log_id: self.log.purged().map(log_id),
             last_log_id: self.log.last().map(log_id),
@@ -333,18 +338,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let (done, wait) = done();
+        let (done, wait) = completion_channel();
         self.log.save_vote(encode_vote(vote), done);
-        flushed(wait).await?;
+        await_flush(wait).await?;
         *self.shared.vote.write() = Some(*vote);
         let cast = convert::from_vote(vote);
         // Trace only votes that this node casts. A committed vote merely records who won the election.
         if !cast.committed {
-            let candidate = self.names.of(cast.voted_for);
-            self.trace.local(EventKind::Vote, cast.term, |event| {
-                event.detail = Some(format!("votes for {candidate} in term {}", cast.term));
-                event.peer = Some(candidate);
-            });
+            let candidate = self.names.name_of(cast.voted_for);
+            self.trace
+                .record_local_event(EventKind::Vote, cast.term, |event| {
+                    event.detail = Some(format!("votes for {candidate} in term {}", cast.term));
+                    event.peer = Some(candidate);
+                });
         }
         Ok(())
     }
@@ -354,8 +360,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if let Some(log_id) = committed {
             let log_id = convert::from_log_id(&log_id);
             let first = before.map_or(0, |before| before.index() + 1);
-            self.trace
-                .entries(EventKind::Commit, self.voted_term(), first..=log_id.index, |_| {});
+            self.trace.record_entries_event(
+                EventKind::Commit,
+                self.voted_term(),
+                first..=log_id.index,
+                |_| {},
+            );
             self.log.save_committed(log_id.term, log_id.index);
         }
         Ok(())
@@ -379,13 +389,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 let mut proposed = self.shared.proposed_memberships.write();
                 proposed.insert(entry.log_id, entry.clone());
             }
-            entry.encoded()
+            entry.into_encoded()
         });
         let entries: Vec<LogEntry> = entries.collect();
         // Wait asynchronously for space in the log writer's queue. Appending to a full queue would block this thread
         // while the disk hangs.
         while self.log.is_backed_up() {
-            tokio::time::sleep(QUEUE_PAUSE).await;
+            tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
         }
         let mut waiting = Vec::with_capacity(entries.len());
         for entry in entries.iter().map(LogEntry::encode) {
@@ -396,13 +406,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             } else if is_step(Upkeep::is_chunk) && entry.log_id.index >= *self.shared.own_copies_from.read() {
                 self.log.note_copy(entry.bytes().len() as u64);
             }
-            waiting.push(stored(&entry));
+            waiting.push(to_stored_entry(&entry));
             if is_step(Upkeep::is_seal) {
                 self.end_file(&mut waiting)?;
             }
         }
-        self.mark(&entries);
-        log_trace::appended(&self.trace, &entries);
+        self.record_tail_sizes(&entries);
+        log_trace::trace_append(&self.trace, &entries);
         self.log
             .append(waiting, Box::new(move |result| callback.io_completed(result)))
     }
@@ -419,37 +429,37 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 committed.index
             )));
         }
-        log_trace::truncated(&self.trace, self.voted_term(), last, self.log.last());
-        let (done, wait) = done();
+        log_trace::trace_truncation(&self.trace, self.voted_term(), last, self.log.last());
+        let (done, wait) = completion_channel();
         self.log.truncate_after(last, done);
         self.shared
             .tail
             .write()
             .retain(|mark| last.is_some_and(|last| mark.index <= last));
-        flushed(wait).await
+        await_flush(wait).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let log_id = convert::from_log_id(&log_id);
-        let (done, wait) = done();
+        let (done, wait) = completion_channel();
         self.log.purge(log_id.term, log_id.index, done);
         self.shared.tail.write().retain(|mark| mark.index > log_id.index);
-        flushed(wait).await
+        await_flush(wait).await
     }
 }
 
-pub(super) fn done() -> (Done, oneshot::Receiver<io::Result<()>>) {
+pub(super) fn completion_channel() -> (Done, oneshot::Receiver<io::Result<()>>) {
     let (sender, receiver) = oneshot::channel();
     // Ignore a failed send. It happens only while the engine stops, and then nobody needs the result.
     (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 
-pub(super) async fn flushed(wait: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
+pub(super) async fn await_flush(wait: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
     wait.await
         .map_err(|_| io::Error::other("the log's writer has stopped"))?
 }
 
-pub(super) fn stored(entry: &Entry) -> StoredEntry {
+pub(super) fn to_stored_entry(entry: &Entry) -> StoredEntry {
     StoredEntry {
         index: entry.log_id.index,
         term: entry.log_id.term,
@@ -458,10 +468,10 @@ pub(super) fn stored(entry: &Entry) -> StoredEntry {
 }
 
 fn decode(stored: StoredEntry) -> io::Result<LogEntry> {
-    LogEntry::from_encoded(Entry::decode_stored(stored.bytes).map_err(invalid)?)
+    LogEntry::from_encoded(Entry::decode_stored(stored.bytes).map_err(invalid_data_error)?)
 }
 
-fn invalid(error: DecodeError) -> io::Error {
+fn invalid_data_error(error: DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -488,5 +498,5 @@ fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
         committed: reader.flag("vote committed")?,
     };
     reader.finish("vote")?;
-    Ok(convert::vote(vote))
+    Ok(convert::to_engine_vote(vote))
 }

@@ -6,7 +6,7 @@ use wiber_state::mutant;
 use super::{convert, entry::LogEntry, types::Payload};
 use crate::observe::trace::Trace;
 
-pub(super) fn appended(trace: &Trace, entries: &[LogEntry]) {
+pub(super) fn trace_append(trace: &Trace, entries: &[LogEntry]) {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
         return;
     };
@@ -14,12 +14,12 @@ pub(super) fn appended(trace: &Trace, entries: &[LogEntry]) {
         trace.follow_entry(entry.log_id.index());
     }
     let last = convert::from_log_id(&last.log_id);
-    trace.entries(
+    trace.record_entries_event(
         EventKind::Append,
         last.term,
         first.log_id.index()..=last.index,
         |event| {
-            event.records = Some(entries.iter().map(LogEntry::records).sum());
+            event.records = Some(entries.iter().map(LogEntry::record_count).sum());
         },
     );
 }
@@ -34,7 +34,7 @@ fn is_followed(entry: &LogEntry) -> bool {
 }
 
 /// Records that the entries after `kept` are discarded. `end` is the term and the index of the log's last entry.
-pub(super) fn truncated(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
+pub(super) fn trace_truncation(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
     // Omit the assurance that nothing acknowledged is lost while a deliberate bug is active. The simulation's lessons
@@ -44,7 +44,7 @@ pub(super) fn truncated(trace: &Trace, term: u64, kept: Option<u64>, end: Option
     } else {
         ". No publisher got an OK for that, so nothing acknowledged is lost"
     };
-    trace.entries(EventKind::Fault, term, first..=last, |event| {
+    trace.record_entries_event(EventKind::Fault, term, first..=last, |event| {
         let entries = if first == last {
             format!("entry {first}")
         } else {

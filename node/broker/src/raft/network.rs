@@ -75,7 +75,7 @@ pub(crate) trait PeerCheck: Send + Sync + 'static {
         async move {
             let answered = async {
                 self.admit(link, peer).await?;
-                link.answer(link.send(request, Some(peer)).await).await
+                link.await_response(link.send(request, Some(peer)).await).await
             };
             let answer = tokio::time::timeout(max_wait, answered).await;
             answer.unwrap_or_else(|_| Err(link.timed_out(max_wait)))
@@ -129,7 +129,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer<C> {
         Peer {
-            link: self.links.to(node),
+            link: self.links.link_to(node),
             check: self.check.clone(),
             candidacy: self.candidacy.clone(),
             is_muted: self.is_muted.clone(),
@@ -166,7 +166,7 @@ pub(crate) struct Peer<C> {
 
 pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-pub(super) fn failed(error: &LinkError) -> RPCError<TypeConfig> {
+pub(super) fn to_rpc_error(error: &LinkError) -> RPCError<TypeConfig> {
     match error {
         // The engine tries again soon after this kind of error, because the peer may still be running.
         LinkError::Timeout { .. } | LinkError::Broken(_) => RPCError::Network(NetworkError::new(error)),
@@ -180,7 +180,7 @@ pub(super) fn failed(error: &LinkError) -> RPCError<TypeConfig> {
 impl<C: PeerCheck> Peer<C> {
     fn check_not_muted(&self) -> Rpc<()> {
         if self.is_muted.load(Relaxed) {
-            return Err(failed(&LinkError::NotConnected(self.link.address().name)));
+            return Err(to_rpc_error(&LinkError::NotConnected(self.link.address().name)));
         }
         Ok(())
     }
@@ -188,7 +188,7 @@ impl<C: PeerCheck> Peer<C> {
     async fn call(&self, request: Request, max_wait: Duration) -> Rpc<Response> {
         self.check_not_muted()?;
         let answer = self.check.call(&self.link, self.target, request, max_wait).await;
-        answer.map_err(|error| failed(&error))
+        answer.map_err(|error| to_rpc_error(&error))
     }
 
     /// Waits until this node may send to the peer.
@@ -196,17 +196,21 @@ impl<C: PeerCheck> Peer<C> {
         self.check_not_muted()?;
         let admitted = tokio::time::timeout(max_wait, self.check.admit(&self.link, self.target)).await;
         let admitted = admitted.unwrap_or_else(|_| Err(self.link.timed_out(max_wait)));
-        admitted.map_err(|error| failed(&error))
+        admitted.map_err(|error| to_rpc_error(&error))
     }
 
     /// Like [`Self::call`], but keeps waiting while the link makes progress.
-    pub(super) async fn transfer(&self, request: Request, max_stall: Duration) -> Rpc<Response> {
+    pub(super) async fn call_while_progressing(
+        &self,
+        request: Request,
+        max_stall: Duration,
+    ) -> Rpc<Response> {
         self.admit(max_stall).await?;
         let answer = self.link.transfer(request, self.target, max_stall).await;
-        answer.map_err(|error| failed(&error))
+        answer.map_err(|error| to_rpc_error(&error))
     }
 
-    pub(super) fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Request {
+    pub(super) fn append_request(&self, request: AppendEntriesRequest<TypeConfig>) -> Request {
         let append = convert::from_append(request);
         if self.is_heartbeat {
             Request::Heartbeat(append)
@@ -215,7 +219,7 @@ impl<C: PeerCheck> Peer<C> {
         }
     }
 
-    async fn load(&mut self, snapshot: &Snapshot) -> Result<Bytes, LinkError> {
+    async fn load_snapshot(&mut self, snapshot: &Snapshot) -> Result<Bytes, LinkError> {
         let last = snapshot.meta.last_log_id;
         let kept = self.snapshot.take().filter(|(kept, _)| *kept == last);
         if !self.link.is_connected() {
@@ -236,8 +240,8 @@ impl<C: PeerCheck> Peer<C> {
         Ok(bytes)
     }
 
-    pub(super) fn mismatch<T>(&self) -> Rpc<T> {
-        Err(failed(&self.link.mismatch()))
+    pub(super) fn unexpected_response<T>(&self) -> Rpc<T> {
+        Err(to_rpc_error(&self.link.mismatch_error()))
     }
 
     async fn ask_vote(
@@ -247,7 +251,7 @@ impl<C: PeerCheck> Peer<C> {
         max_wait: Duration,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         if let Some(reason) = self.check.missing() {
-            return Err(failed(&self.link.refused(reason)));
+            return Err(to_rpc_error(&self.link.refused(reason)));
         }
         let request = wrap(rpc::VoteRequest {
             vote: convert::from_vote(&request.vote),
@@ -256,11 +260,11 @@ impl<C: PeerCheck> Peer<C> {
         });
         match self.call(request, max_wait).await? {
             Response::Vote(reply) | Response::PreVote(reply) => Ok(VoteResponse::new(
-                convert::vote(reply.vote),
-                reply.last.map(convert::log_id),
+                convert::to_engine_vote(reply.vote),
+                reply.last.map(convert::to_engine_log_id),
                 reply.granted,
             )),
-            _ => self.mismatch(),
+            _ => self.unexpected_response(),
         }
     }
 }
@@ -273,9 +277,9 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<AppendResult<TypeConfig>> {
-        match self.call(self.append(request), option.soft_ttl()).await? {
+        match self.call(self.append_request(request), option.soft_ttl()).await? {
             Response::Append(reply) => Ok(convert::append_result(&reply)),
-            _ => self.mismatch(),
+            _ => self.unexpected_response(),
         }
     }
 
@@ -288,10 +292,10 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let answers: BoxStream<'s, _> = if self.is_heartbeat {
-            Box::pin(append_stream::answers(self, input, option.hard_ttl()))
+            Box::pin(append_stream::send_appends(self, input, option.hard_ttl()))
         } else {
             let appends = append_stream::without_replaced_notices(input);
-            Box::pin(append_stream::answers(self, appends, self.append_timeout))
+            Box::pin(append_stream::send_appends(self, appends, self.append_timeout))
         };
         async move { Ok(answers) }.boxed()
     }
@@ -304,7 +308,7 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         let term = convert::from_vote(&request.vote).term;
         let response = self.ask_vote(Request::Vote, request, option.hard_ttl()).await?;
         if response.vote_granted {
-            self.candidacy.note_vote(term, self.target);
+            self.candidacy.record_vote(term, self.target);
         }
         Ok(response)
     }
@@ -325,7 +329,10 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut cancel = pin!(cancel);
-        let mut rest = self.load(&snapshot).await.map_err(|error| failed(&error))?;
+        let mut rest = self
+            .load_snapshot(&snapshot)
+            .await
+            .map_err(|error| to_rpc_error(&error))?;
         let total_bytes = rest.len() as u64;
         let max_wait = option.soft_ttl() + Duration::from_secs(total_bytes / INSTALLED_BYTES_PER_S);
         loop {
@@ -343,12 +350,12 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
             let response = tokio::select! {
                 biased;
                 closed = &mut cancel => return Err(closed.into()),
-                response = self.transfer(Request::Snapshot(chunk), max_wait) => response?,
+                response = self.call_while_progressing(Request::Snapshot(chunk), max_wait) => response?,
             };
             let Response::Snapshot(seen) = response else {
-                return Err(failed(&self.link.mismatch()).into());
+                return Err(to_rpc_error(&self.link.mismatch_error()).into());
             };
-            let seen = convert::vote(seen);
+            let seen = convert::to_engine_vote(seen);
             if seen > vote || rest.is_empty() {
                 return Ok(SnapshotResponse::new(seen));
             }
@@ -368,29 +375,30 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
         // Call `refusal` instead of the stricter `admit`. `admit` fails if the target has committed entries that this
         // node lacks, which must not block a transfer of leadership.
         if let Some(reason) = self.check.refusal(self.target) {
-            return Err(failed(&self.link.refused(reason)));
+            return Err(to_rpc_error(&self.link.refused(reason)));
         }
         let answer = self
             .link
             .call(request, Some(self.target), option.soft_ttl())
             .await;
-        match answer.map_err(|error| failed(&error))? {
+        match answer.map_err(|error| to_rpc_error(&error))? {
             Response::Transfer(TransferReply::Accepted) => Ok(Ok(())),
             Response::Transfer(TransferReply::VoteChanged { expected, actual }) => {
                 Ok(Err(TransferLeaderError::VoteChanged {
-                    expected: convert::vote(expected),
-                    actual: convert::vote(actual),
+                    expected: convert::to_engine_vote(expected),
+                    actual: convert::to_engine_vote(actual),
                 }))
             }
             Response::Transfer(TransferReply::LogNotFlushed { expected, actual }) => {
-                let log_id =
-                    |id: Option<wiber_protocol::ids::LogId>| -> Option<LogId> { id.map(convert::log_id) };
+                let log_id = |id: Option<wiber_protocol::ids::LogId>| -> Option<LogId> {
+                    id.map(convert::to_engine_log_id)
+                };
                 Ok(Err(TransferLeaderError::LogNotFlushed {
                     expected: log_id(expected),
                     actual: log_id(actual),
                 }))
             }
-            _ => self.mismatch(),
+            _ => self.unexpected_response(),
         }
     }
 }

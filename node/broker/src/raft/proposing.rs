@@ -20,7 +20,7 @@ use super::{
 
 /// The final result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub(crate) enum ProposalOutcome {
     /// The entry is committed and this node has applied it. Contains the outcome of each record.
     Applied(Vec<PublishOutcome>),
     /// The entry was not appended, because this node is no longer the leader of the term.
@@ -32,7 +32,7 @@ pub(crate) enum Decision {
     Unknown,
 }
 
-impl From<ClientWriteResult<TypeConfig>> for Decision {
+impl From<ClientWriteResult<TypeConfig>> for ProposalOutcome {
     fn from(result: ClientWriteResult<TypeConfig>) -> Self {
         match result {
             Ok(response) => Self::Applied(response.data.outcomes),
@@ -49,17 +49,19 @@ impl From<ClientWriteResult<TypeConfig>> for Decision {
 
 /// A proposal that the engine has handled: it is decided, or its entry is appended and not yet committed.
 pub(crate) enum Proposed {
-    Decided(Decision),
+    Decided(ProposalOutcome),
     /// The entry is in this node's log, but not yet committed.
     Appended(OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>),
 }
 
 impl Proposed {
     /// Waits for the final result of the proposal.
-    pub(crate) async fn decision(self) -> Decision {
+    pub(crate) async fn decision(self) -> ProposalOutcome {
         match self {
             Self::Decided(decision) => decision,
-            Self::Appended(applied) => applied.await.map_or(Decision::Unknown, Decision::from),
+            Self::Appended(applied) => applied
+                .await
+                .map_or(ProposalOutcome::Unknown, ProposalOutcome::from),
         }
     }
 }
@@ -74,21 +76,21 @@ impl Raft {
         // Send an empty request as a barrier: the engine answers it only after it has handled the proposal.
         self.0.with_raft_state(|_| ()).await.map_err(|_| EngineStopped)?;
         Ok(match unconstrained(&mut applied).now_or_never() {
-            Some(answer) => Proposed::Decided(answer.map_or(Decision::Unknown, Decision::from)),
+            Some(answer) => Proposed::Decided(answer.map_or(ProposalOutcome::Unknown, ProposalOutcome::from)),
             None => Proposed::Appended(applied),
         })
     }
 
     /// Appends an entry as the leader of `term`, and waits for the result.
-    pub(crate) async fn commit(&self, proposal: Proposal, term: u64) -> Decision {
+    pub(crate) async fn commit(&self, proposal: Proposal, term: u64) -> ProposalOutcome {
         match self.propose(proposal, term).await {
             Ok(proposed) => proposed.decision().await,
-            Err(EngineStopped) => Decision::Unknown,
+            Err(EngineStopped) => ProposalOutcome::Unknown,
         }
     }
 
     /// Returns whether `term` is still the latest term that this node knows.
-    pub(crate) fn votes_in(&self, term: u64) -> bool {
+    pub(crate) fn is_latest_term(&self, term: u64) -> bool {
         self.0.server_metrics().borrow_watched().vote.leader_id.term == term
     }
 }

@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    convert::{from_log_id, from_log_ids, from_vote, log_id, membership, vote},
+    convert::{from_log_id, from_log_ids, from_vote, to_engine_log_id, to_engine_membership, to_engine_vote},
     entry::LogEntry,
     handle::{EngineError, Raft},
     snapshot_data::SnapshotData,
@@ -34,9 +34,9 @@ impl DecodedAppend {
             entries.push(LogEntry::from_encoded(entry)?);
         }
         Ok(Self(openraft::raft::AppendEntriesRequest {
-            vote: vote(append.vote),
-            prev_log_id: append.prev.map(log_id),
-            leader_commit: append.leader_commit.map(log_id),
+            vote: to_engine_vote(append.vote),
+            prev_log_id: append.prev.map(to_engine_log_id),
+            leader_commit: append.leader_commit.map(to_engine_log_id),
             entries,
         }))
     }
@@ -55,15 +55,19 @@ impl Raft {
             // Bypassing the lease like this is safe: the lease only avoids needless elections, and no read relies on
             // it.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
-            asked.leadership_transfer_from = Some(followed.map_err(stopped)?);
+            asked.leadership_transfer_from = Some(followed.map_err(engine_stopped_error)?);
         }
         let reply = self.0.vote(asked).await;
-        reply.map(|reply| vote_reply(&reply)).map_err(stopped)
+        reply
+            .map(|reply| vote_reply(&reply))
+            .map_err(engine_stopped_error)
     }
 
     pub(crate) async fn pre_vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let reply = self.0.pre_vote(vote_request(request)).await;
-        reply.map(|reply| vote_reply(&reply)).map_err(stopped)
+        reply
+            .map(|reply| vote_reply(&reply))
+            .map_err(engine_stopped_error)
     }
 
     /// Handles the message in which a leader names its successor, which may be this node or another one.
@@ -71,9 +75,16 @@ impl Raft {
         &self,
         request: &TransferRequest,
     ) -> Result<TransferReply, EngineError> {
-        let request =
-            TransferLeaderRequest::new(vote(request.from_leader), request.to.0, request.last.map(log_id));
-        let reply = self.0.handle_transfer_leader(request).await.map_err(stopped)?;
+        let request = TransferLeaderRequest::new(
+            to_engine_vote(request.from_leader),
+            request.to.0,
+            request.last.map(to_engine_log_id),
+        );
+        let reply = self
+            .0
+            .handle_transfer_leader(request)
+            .await
+            .map_err(engine_stopped_error)?;
         Ok(match reply {
             Ok(()) => TransferReply::Accepted,
             Err(TransferLeaderError::VoteChanged { expected, actual }) => TransferReply::VoteChanged {
@@ -93,7 +104,7 @@ impl Raft {
             .append_entries(append.0)
             .await
             .map(|result| append_reply(&result))
-            .map_err(stopped)
+            .map_err(engine_stopped_error)
     }
 
     /// Stores appends in order, and replies to each one when its entries are on disk. The stream of replies ends after
@@ -118,27 +129,30 @@ impl Raft {
     ) -> Result<Vote, EngineError> {
         let snapshot = Snapshot {
             meta: SnapshotMeta {
-                last_log_id: chunk.last.map(log_id),
+                last_log_id: chunk.last.map(to_engine_log_id),
                 last_membership: StoredMembership::new(
-                    chunk.membership_log_id.map(log_id),
-                    membership(&chunk.membership).map_err(stopped)?,
+                    chunk.membership_log_id.map(to_engine_log_id),
+                    to_engine_membership(&chunk.membership).map_err(engine_stopped_error)?,
                 ),
             },
             snapshot: SnapshotData::InMemory(data),
         };
-        let installed = self.0.install_full_snapshot(vote(chunk.vote), snapshot).await;
+        let installed = self
+            .0
+            .install_full_snapshot(to_engine_vote(chunk.vote), snapshot)
+            .await;
         installed
             .map(|response| from_vote(&response.vote))
-            .map_err(stopped)
+            .map_err(engine_stopped_error)
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> EngineError {
+fn engine_stopped_error(error: impl std::fmt::Display) -> EngineError {
     EngineError::new(format_args!("the engine stopped: {error}"))
 }
 
 fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
-    openraft::raft::VoteRequest::new(vote(from.vote), from.last.map(log_id))
+    openraft::raft::VoteRequest::new(to_engine_vote(from.vote), from.last.map(to_engine_log_id))
 }
 
 /// Converts the engine's result into a reply. The hint of a conflict is dropped, because the frame has no field for it.

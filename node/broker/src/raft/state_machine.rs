@@ -23,22 +23,22 @@ use wiber_state::{
 use super::{
     convert,
     entry::LogEntry,
-    log_store::{LogStore, done, flushed},
+    log_store::{LogStore, await_flush, completion_channel},
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
     applied::{
-        deliveries::Deliveries, local_members::LocalMembers, outlines::Outlines, watermark::Watermarks,
+        deliveries::Deliveries, local_members::LocalMembers, outlines::EntryCache, watermark::Watermarks,
     },
     clock::Lamport,
     index::Index,
     observe::{
         rates::{Amount, Rates},
-        trace::{Trace, record_lamports},
+        trace::{Trace, lamport_range},
     },
     platform::{
-        pauses::{share_thread, yield_thread},
+        pauses::{yield_if_slice_used, yield_thread},
         runtime,
     },
 };
@@ -55,7 +55,7 @@ pub(crate) struct StateMachine {
     pub watermarks: Arc<Watermarks>,
     pub deliveries: Arc<Deliveries>,
     pub local_members: Arc<LocalMembers>,
-    pub outlines: Arc<Outlines>,
+    pub outlines: Arc<EntryCache>,
     pub rates: Arc<Rates>,
     pub lamport: Arc<Lamport>,
     pub trace: Trace,
@@ -66,7 +66,7 @@ pub(crate) struct StateMachine {
 }
 
 /// Counts the records and bytes that a batch added to each topic.
-fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, Amount> {
+fn amounts_by_topic<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, Amount> {
     let mut amounts: BTreeMap<&Arc<str>, Amount> = BTreeMap::new();
     for (record, outcome) in batch.records.iter().zip(&applied.outcomes) {
         if matches!(outcome, PublishOutcome::Published { .. }) && !wiber_state::is_hidden(&record.topic) {
@@ -78,14 +78,14 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
     amounts
 }
 
-const CANNOT_APPLY: &str = "cannot apply log entry";
+const APPLY_ERROR_PREFIX: &str = "cannot apply log entry";
 
 /// If applying an entry has failed, cuts the state machine's own message out of the engine's error text. The engine
 /// keeps the cause only as text, and prefixes it with the last index of the batch. The prefix is dropped, because an
 /// operator could mistake that index for the index of the failed entry.
 pub(super) fn apply_failure(error: &impl ToString) -> Option<String> {
     let mut text = error.to_string();
-    text.rfind(CANNOT_APPLY).map(|at| text.split_off(at))
+    text.rfind(APPLY_ERROR_PREFIX).map(|at| text.split_off(at))
 }
 
 impl StateMachine {
@@ -103,7 +103,7 @@ impl StateMachine {
 
     /// Applies an entry. If that fails or panics, returns an error that names the entry. The error stops the node, so
     /// nothing is applied to the half-changed state.
-    async fn apply_or_name(&self, entry: &Entry) -> io::Result<Applied> {
+    async fn apply_with_error_context(&self, entry: &Entry) -> io::Result<Applied> {
         let ids::LogId { term, index } = entry.log_id;
         let cause = match AssertUnwindSafe(self.apply_one(entry)).catch_unwind().await {
             Ok(Ok(applied)) => return Ok(applied),
@@ -119,7 +119,7 @@ impl StateMachine {
                 )
             }
         };
-        let text = format!("{CANNOT_APPLY} {index} of term {term}: {cause}");
+        let text = format!("{APPLY_ERROR_PREFIX} {index} of term {term}: {cause}");
         tracing::error!(target: "node", "{text}");
         Err(io::Error::other(text))
     }
@@ -130,13 +130,13 @@ impl StateMachine {
         // appended this entry without raising the version.
         raise_version_for(self.index.log(), entry);
         // Decode the entry before locking the state, so that readers of the state wait less.
-        let change = Change::decode(entry).map_err(invalid)?;
+        let change = Change::decode(entry).map_err(invalid_data_error)?;
         let (mut applied, mut is_unfinished, lamport, garbage) = {
             let mut state = self.state.write();
-            let applied = state.begin(at, entry.bytes().len() as u64, &change);
+            let applied = state.begin_entry(at, entry.bytes().len() as u64, &change);
             (
                 applied,
-                state.is_walking(),
+                state.has_entry_steps_left(),
                 state.lamport,
                 state.topics.take_garbage(),
             )
@@ -144,15 +144,15 @@ impl StateMachine {
         while is_unfinished {
             yield_thread().await;
             let mut state = self.state.write();
-            state.walk_on();
-            is_unfinished = state.is_walking();
+            state.continue_entry();
+            is_unfinished = state.has_entry_steps_left();
             // Unlock fairly, so that readers on other threads get the lock before the next step.
             RwLockWriteGuard::unlock_fair(state);
         }
         if self.state.read().is_segment_full() {
             // Let other tasks run first, because sealing the index segment takes as long as applying a large entry.
-            share_thread().await;
-            self.state.write().finish();
+            yield_if_slice_used().await;
+            self.state.write().finish_entry();
         }
         if !garbage.is_empty() {
             runtime::spawn(runtime::blocking(move || drop(garbage)));
@@ -162,9 +162,9 @@ impl StateMachine {
             self.lamport.observe(lamport);
         }
         self.trace
-            .entries(EventKind::Apply, at.term, at.index..=at.index, |event| {
+            .record_entries_event(EventKind::Apply, at.term, at.index..=at.index, |event| {
                 event.records = u32::try_from(applied.outcomes.len()).ok();
-                event.record_lamports = record_lamports(&applied.outcomes);
+                event.record_lamports = lamport_range(&applied.outcomes);
                 if let Change::Records(Batch { records, .. }) = &change
                     && !records.is_empty()
                     && records.iter().all(|record| *record.topic == *MARKERS_TOPIC)
@@ -174,16 +174,16 @@ impl StateMachine {
             });
         if let Change::Records(batch) = &change {
             self.deliveries
-                .applied(batch.clock_ms, std::mem::take(&mut applied.deliveries));
+                .dispatch_applied(batch.clock_ms, std::mem::take(&mut applied.deliveries));
             self.deliveries
                 .news
                 .add(at, entry.bytes().len(), std::mem::take(&mut applied.news));
 
             // Subscribers are woken in the order of the topics' names, so that a simulation can be repeated exactly.
-            let touched = published(batch, &applied);
+            let touched = amounts_by_topic(batch, &applied);
             self.rates
                 .add(touched.iter().map(|(topic, amount)| (*topic, *amount)));
-            self.watermarks.touch(
+            self.watermarks.notify_topics(
                 touched
                     .keys()
                     .copied()
@@ -194,20 +194,22 @@ impl StateMachine {
             // Notify the readers of patterns only after the readers of topics. A reader may be switching from watching
             // a topic to watching a pattern. With this order, at least one of its two watches sees this entry.
             self.watermarks
-                .touch_patterns(at.index, &batch.records, touched.into_keys());
+                .notify_patterns(at.index, &batch.records, touched.into_keys());
             self.watermarks
-                .touch_people(at.index, &batch.records, &mut applied.trimmed.iter());
-            self.watermarks.touch_keys(&batch.records, &applied.outcomes);
-            (self.watermarks.conversations).note(at.index, &batch.records, &applied.outcomes);
+                .notify_people(at.index, &batch.records, &mut applied.trimmed.iter());
+            self.watermarks.notify_keys(&batch.records, &applied.outcomes);
+            (self.watermarks.conversations).record_entry(at.index, &batch.records, &applied.outcomes);
         } else {
-            self.watermarks.conversations.note(at.index, &[], &[]);
+            self.watermarks.conversations.record_entry(at.index, &[], &[]);
         }
         if matches!(change, Change::Upkeep(Upkeep::Erase)) {
             self.outlines.clear();
         }
-        self.local_members.applied(&applied.woken);
-        self.watermarks.jobs.applied(&self.state.read().jobs.news);
-        self.watermarks.note_background_work(&self.state.read());
+        self.local_members.wake_members(&applied.woken);
+        self.watermarks
+            .jobs
+            .wake_for_changes(&self.state.read().jobs.news);
+        self.watermarks.notify_background_work(&self.state.read());
         self.watermarks.advance(at.index);
         Ok(applied)
     }
@@ -218,7 +220,7 @@ impl StateMachine {
             let done = self.done.notified();
             let (has_work, may_go_on) = {
                 let state = self.state.read();
-                (state.index.jobs().0 > 0, self.index.may_go_on(&state))
+                (state.index.jobs().0 > 0, self.index.may_apply_more(&state))
             };
             if has_work {
                 self.work.notify_one();
@@ -230,7 +232,7 @@ impl StateMachine {
         }
     }
 
-    fn cut_snapshot(&self) -> io::Result<Option<Snapshot>> {
+    fn snapshot_at_cut(&self) -> io::Result<Option<Snapshot>> {
         if mutant::is_broken(Mutant::SnapshotAtLastApplied) {
             return self.snapshot_at_last_applied();
         }
@@ -255,14 +257,14 @@ impl StateMachine {
 }
 
 pub(super) fn to_engine(snapshot: &wiber_state::Snapshot) -> io::Result<Snapshot> {
-    let bytes = snapshot.encode().map_err(invalid)?;
+    let bytes = snapshot.encode().map_err(invalid_data_error)?;
     with_meta(&snapshot.checkpoint, SnapshotData::InMemory(bytes))
 }
 
 fn with_meta(checkpoint: &wiber_state::Checkpoint, data: SnapshotData) -> io::Result<Snapshot> {
     Ok(Snapshot {
         meta: SnapshotMeta {
-            last_log_id: checkpoint.applied.map(convert::log_id),
+            last_log_id: checkpoint.applied.map(convert::to_engine_log_id),
             last_membership: stored_membership(&checkpoint.membership)?,
         },
         snapshot: data,
@@ -273,12 +275,12 @@ fn stored_membership(
     (set_by, membership): &(Option<ids::LogId>, Membership),
 ) -> io::Result<StoredMembership> {
     Ok(StoredMembership::new(
-        set_by.map(convert::log_id),
-        convert::membership(membership)?,
+        set_by.map(convert::to_engine_log_id),
+        convert::to_engine_membership(membership)?,
     ))
 }
 
-fn invalid(error: wiber_protocol::codec::DecodeError) -> io::Error {
+fn invalid_data_error(error: wiber_protocol::codec::DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -289,7 +291,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.state.read();
         Ok((
-            state.applied.map(convert::log_id),
+            state.applied.map(convert::to_engine_log_id),
             stored_membership(&state.membership)?,
         ))
     }
@@ -310,13 +312,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 } else {
                     self.next_stored(&mut read, end).await?
                 };
-                let applied = self.apply_or_name(&entry).await?;
+                let applied = self.apply_with_error_context(&entry).await?;
                 let is_named = entry.log_id.index >= named.log_id.index();
                 if let Some(responder) = responder.take_if(|_| is_named) {
                     responder.send(applied);
                 }
                 self.await_index_writer().await;
-                share_thread().await;
+                yield_if_slice_used().await;
                 if is_named {
                     break;
                 }
@@ -334,7 +336,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let data = data.load(last).await?;
         let bytes = data.clone();
         let snapshot =
-            runtime::blocking(move || wiber_state::Snapshot::decode(&bytes).map_err(invalid)).await??;
+            runtime::blocking(move || wiber_state::Snapshot::decode(&bytes).map_err(invalid_data_error))
+                .await??;
         let applied = snapshot.checkpoint.applied;
         if applied != last {
             let text = format!(
@@ -344,18 +347,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         if snapshot.is_format_2() {
-            let (done, wait) = done();
+            let (done, wait) = completion_channel();
             self.index.log().raise_version(snapshot.log_format(), done);
-            flushed(wait).await?;
+            await_flush(wait).await?;
         }
         let index = self.index.clone();
         let limits = self.state.read().limits;
         let state = runtime::blocking(move || {
             index.install(data)?;
-            State::restore(limits, snapshot, []).map_err(invalid)
+            State::restore(limits, snapshot, []).map_err(invalid_data_error)
         });
         let state = state.await??;
-        self.log.note_cut_entry(state.upkeep.cut_entry);
+        self.log.set_cut_entry(state.upkeep.cut_entry);
         let old = std::mem::replace(&mut *self.state.write(), state);
         runtime::spawn(runtime::blocking(move || drop(old)));
         self.local_members.dismiss_all();
@@ -364,7 +367,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        self.cut_snapshot()
+        self.snapshot_at_cut()
     }
 }
 
@@ -376,6 +379,6 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     /// covers. With a newer snapshot, that node would lack records that must still be kept.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let no_cut = || io::Error::other("there is no snapshot before retention has deleted records");
-        self.cut_snapshot()?.ok_or_else(no_cut)
+        self.snapshot_at_cut()?.ok_or_else(no_cut)
     }
 }

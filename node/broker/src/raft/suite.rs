@@ -28,7 +28,7 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 
 use super::{
     DecodedAppend, LogStore, Network, PeerCheck, Raft, StateMachine,
-    log_store::NAMED_ENTRIES,
+    log_store::MAX_STREAMED_ENTRIES,
     snapshot_data::SnapshotData,
     state_machine::to_engine,
     types::{self, LogId, SnapshotMeta, StoredMembership, TypeConfig},
@@ -39,7 +39,7 @@ use crate::{
     observe::{rates::Rates, trace::Trace},
     rpc::{
         link::{Link, LinkError},
-        links::tests::{at, links},
+        links::tests::{links, member_named},
     },
     timings::Timings,
 };
@@ -85,7 +85,7 @@ impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
             let next = self.0.state.read().applied.map_or(index, |at| at.index + 1);
             let skipped = (next..index).map(|index| (RaftEntry::new_blank(LogId::new(leader, index)), None));
             let all = skipped.chain([(entry, responder)]);
-            let all = all.map(|(entry, responder)| Ok((entry.encoded(), responder)));
+            let all = all.map(|(entry, responder)| Ok((entry.into_encoded(), responder)));
             self.0.apply(stream::iter(all)).await?;
         }
         Ok(())
@@ -113,7 +113,7 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
         let trace = Trace::new(
             "n1".into(),
             0,
-            ClusterClock::alone(Arc::new(SystemClock::new())),
+            ClusterClock::standalone(Arc::new(SystemClock::new())),
             lamport.clone(),
             1,
         );
@@ -190,11 +190,11 @@ fn append_blanks(store: &LogStore, count: u64) {
 #[tokio::test]
 async fn the_engine_gets_no_content_of_the_entries_to_apply_and_few_of_a_long_range() {
     let (_folder, mut store, mut machine) = Builder.build().await.expect("a store");
-    append_blanks(&store, 2 * NAMED_ENTRIES);
+    append_blanks(&store, 2 * MAX_STREAMED_ENTRIES);
     let named: Vec<_> = store.entries_stream(..).await.try_collect().await.expect("a log");
     assert!(named.iter().all(|entry| !entry.is_encoded()));
     let indexes = named.iter().map(|entry| entry.log_id.index());
-    assert!(indexes.eq(NAMED_ENTRIES..2 * NAMED_ENTRIES));
+    assert!(indexes.eq(MAX_STREAMED_ENTRIES..2 * MAX_STREAMED_ENTRIES));
 
     let last_two = store.entries_stream(8..10).await.map_ok(|entry| (entry, None));
     machine.0.apply(pin!(last_two)).await.expect("intact entries");
@@ -240,7 +240,7 @@ impl PeerCheck for NoCheck {
 async fn start(own: RaftId) -> (TempDir, Raft) {
     let (folder, log, machine) = Builder.build().await.expect("a store");
     let network = Network::new(Arc::new(links()), Arc::new(NoCheck), Duration::from_secs(1));
-    let timings = Timings::of(NetworkKind::Lan);
+    let timings = Timings::for_network(NetworkKind::Lan);
     let raft = Raft::start(own, timings, network, log, machine.0).await;
     (folder, raft.expect("an engine"))
 }
@@ -279,17 +279,21 @@ async fn only_a_new_leader_and_no_other_append_wakes_those_who_watch_the_leaders
 async fn a_new_address_does_not_bring_a_removed_member_back() {
     let (own, moved) = (RaftId(1), RaftId(2));
     let (_folder, raft) = start(own).await;
-    let members = std::collections::BTreeMap::from([(own.0, at("n1"))]);
+    let members = std::collections::BTreeMap::from([(own.0, member_named("n1"))]);
     raft.0.initialize(members).await.expect("a new cluster");
     let is_ready = |state: super::RaftState<'_>| state.is_leader() && state.is_membership_committed();
     let ready = |state: super::RaftState<'_>| is_ready(state).then_some(());
     raft.watch().wait_for(ready).await.expect("a leader");
-    raft.add_learner(moved, at("n2")).await.expect("a new member");
+    raft.add_learner(moved, member_named("n2"))
+        .await
+        .expect("a new member");
     let known = |state: super::RaftState<'_>| state.member(moved).map(|_| state.membership_id());
     let known = raft.watch().wait_for(known).await.expect("a new member");
     let removed = raft.remove_learners(&[moved].into(), &known).await;
     removed.expect("a removed member");
-    let stored = raft.set_addresses([(moved, at("n2"))].into(), &known).await;
+    let stored = raft
+        .set_addresses([(moved, member_named("n2"))].into(), &known)
+        .await;
     stored.expect_err("the membership has changed");
     assert_eq!(raft.state(|state| state.members().count()), 1);
 }

@@ -9,10 +9,10 @@ use crate::replica::Replica;
 
 /// Maximum time that local reads wait after a start. After this time, they return the records that this node has
 /// applied.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until this node has caught up, or until [`TIMEOUT`] has passed. Then allows local reads and starts to measure
+/// Waits until this node has caught up, or until [`CATCH_UP_TIMEOUT`] has passed. Then allows local reads and starts to measure
 /// the topics' rates.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let caught_up = async {
@@ -20,9 +20,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     };
-    if tokio::time::timeout(TIMEOUT, caught_up).await.is_err() {
+    if tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await.is_err() {
         tracing::info!(target: "raft", "no majority confirmed the commit index; local reads may miss the newest records");
     }
-    replica.rates.begin();
+    replica.rates.start_counting();
     replica.caught_up.send_replace(true);
 }

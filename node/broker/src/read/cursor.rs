@@ -44,9 +44,9 @@ pub enum NextRead {
 }
 
 impl Cursor {
-    pub fn next(&self) -> NextRead {
+    pub fn next_read(&self) -> NextRead {
         match &self.of {
-            CursorKind::Topic(cursor) => cursor.next(),
+            CursorKind::Topic(cursor) => cursor.next_read(),
             CursorKind::Pattern(cursor) => NextRead::After(cursor.lamport()),
         }
     }
@@ -72,17 +72,17 @@ impl Cursor {
     /// Returns whether more records may be available. This check is cheap, because it does not search the index.
     pub fn has_more(&self) -> bool {
         match &self.of {
-            CursorKind::Topic(cursor) => cursor.behind(&self.replica) > 0,
+            CursorKind::Topic(cursor) => cursor.unread_count(&self.replica) > 0,
             CursorKind::Pattern(cursor) => cursor.has_more(),
         }
     }
 
     /// Returns the number of unread records. The number may be an estimate if the cursor follows a pattern or selected
     /// keys.
-    pub fn behind(&self) -> u64 {
+    pub fn unread_count(&self) -> u64 {
         match &self.of {
-            CursorKind::Topic(cursor) => cursor.behind(&self.replica),
-            CursorKind::Pattern(cursor) => cursor.behind(&self.replica),
+            CursorKind::Topic(cursor) => cursor.unread_count(&self.replica),
+            CursorKind::Pattern(cursor) => cursor.unread_count(&self.replica),
         }
     }
 
@@ -103,10 +103,10 @@ impl Cursor {
     }
 
     /// Describes the position, for logs and traces.
-    pub fn place(&self) -> String {
+    pub fn describe_position(&self) -> String {
         match &self.of {
-            CursorKind::Topic(cursor) => cursor.place(),
-            CursorKind::Pattern(cursor) => cursor.place(),
+            CursorKind::Topic(cursor) => cursor.describe_position(),
+            CursorKind::Pattern(cursor) => cursor.describe_position(),
         }
     }
 

@@ -12,15 +12,15 @@ use super::live::LiveReader;
 
 /// Reads the delayed records whose log positions are listed in `due`. Returns the copies that must be published to
 /// release these records. Blocks on the disk.
-pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
+pub(crate) fn read_release_copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
     let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
     let mut found = BTreeMap::new();
     while let Some(&first) = unread.first() {
         let log_index = first.log_index;
-        let chunk = reader.state.read().upkeep.chunks.covering(log_index);
+        let chunk = reader.state.read().upkeep.chunks.chunk_covering(log_index);
         let records: Vec<_> = if let Some(place) = chunk {
             reader
-                .in_chunk(place)?
+                .live_records_in_chunk(place)?
                 .into_iter()
                 .map(|copied| (copied.origin, copied.record))
                 .collect()

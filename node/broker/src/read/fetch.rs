@@ -21,14 +21,16 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use tokio::time::timeout;
 use wiber_protocol::{codec::DecodeError, entry::Entry};
-use wiber_state::{Committed, Position, Query, Selection, Start, State, expand, expand_each};
+use wiber_state::{
+    Committed, Position, Query, Selection, Start, State, decode_accepted_records, decode_topic_records,
+};
 use wiber_storage::Log;
 
 pub(crate) use self::collector::Needle;
 use self::page::Page;
 use super::live::LiveReader;
 use crate::{
-    platform::{pauses::share_thread, runtime},
+    platform::{pauses::yield_if_slice_used, runtime},
     replica::Replica,
 };
 
@@ -36,7 +38,7 @@ pub(crate) use matching::LogPlace;
 pub(crate) use retained::may_have_expired;
 
 /// Maximum number of log entries that one search in the index returns.
-const POSITIONS: usize = 256;
+const MAX_SEARCH_POSITIONS: usize = 256;
 /// Clients read records in pages. A page is full when its records reach this size, in bytes.
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of one read from the log, in bytes.
@@ -46,7 +48,7 @@ const READ_BYTES: usize = 1 << 20;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for another reader that may be loading the same entry. The wait is limited, because a slow client
 /// can stall the other reader.
-const TURN_TIMEOUT: Duration = Duration::from_millis(3);
+const OTHER_READER_TIMEOUT: Duration = Duration::from_millis(3);
 
 /// The reason why records could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +59,7 @@ pub enum FetchError {
     /// Lamport times, and only the records after `start` can still be read.
     #[error("these records are deleted; {start} to {end} can be read")]
     OutOfRange { start: u64, end: u64 },
-    /// The node does not have all of its records yet. See [`State::is_complete`].
+    /// The node does not have all of its records yet. See [`State::is_readable`].
     #[error("this node is still receiving older records from the leader; try again or use another node")]
     Incomplete,
     #[error(transparent)]
@@ -105,21 +107,22 @@ impl Replica {
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.query_for(ReadPurpose::Client, query, max_bytes).await
+        self.query_for_purpose(ReadPurpose::Client, query, max_bytes)
+            .await
     }
 
     /// Like [`Self::query`], for a delivery. `on_damage` decides whether a read of a damaged file waits for the repair.
-    pub(crate) async fn query_or(
+    pub(crate) async fn query_for_delivery(
         &self,
         on_damage: OnDamage,
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
-        self.query_for(ReadPurpose::Delivery(on_damage), query, max_bytes)
+        self.query_for_purpose(ReadPurpose::Delivery(on_damage), query, max_bytes)
             .await
     }
 
-    async fn query_for(
+    async fn query_for_purpose(
         &self,
         purpose: ReadPurpose,
         query: &Query<'_>,
@@ -135,7 +138,7 @@ impl Replica {
     }
 
     pub(crate) async fn select(&self, query: &Query<'_>) -> Result<Selection, FetchError> {
-        let state = self.complete_state().await?;
+        let state = self.await_complete_state().await?;
         state.select(query).ok_or_else(|| FetchError::OutOfRange {
             start: state.topics.log_start_offset(query.topic),
             end: state.topics.high_watermark(query.topic),
@@ -163,7 +166,7 @@ impl Replica {
         purpose: ReadPurpose,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
         if selection.is_empty() {
-            share_thread().await;
+            yield_if_slice_used().await;
             return Ok((Vec::new(), selection));
         }
         let (index, on_damage) = match purpose {
@@ -184,17 +187,17 @@ impl Replica {
         let (mut turn, mut has_waited) = (None, false);
         while !page.is_full() {
             let (source, first_index) = {
-                let state = self.complete_state().await?;
+                let state = self.await_complete_state().await?;
                 (page.source(&state), state.index.first_index())
             };
             let Some(source) = source else { break };
             let (next, mut read) = (page.unread.next_offset(), Ok(()));
-            if let Some(source) = page.add_hot(self.log.log(), source)? {
-                if !has_waited && page.has_neighbours(&source) {
-                    let turns = self.outlines.turn(&page.unread);
+            if let Some(source) = page.add_from_memory(self.log.log(), source)? {
+                if !has_waited && page.expects_nearby_reads(&source) {
+                    let turns = self.outlines.read_semaphore(&page.unread);
                     turn = turns.try_acquire().ok();
                     if turn.is_none() {
-                        turn = Box::pin(timeout(TURN_TIMEOUT, turns.acquire()))
+                        turn = Box::pin(timeout(OTHER_READER_TIMEOUT, turns.acquire()))
                             .await
                             .ok()
                             .and_then(Result::ok);
@@ -203,7 +206,7 @@ impl Replica {
                     }
                 }
                 let reader = self.live_reader();
-                let cold = runtime::blocking(move || (page.add_cold(&reader, source), page));
+                let cold = runtime::blocking(move || (page.add_from_disk(&reader, source), page));
                 (read, page) = cold.await?;
             }
             drop(turn.take());
@@ -219,27 +222,27 @@ impl Replica {
                 Err(error) if on_damage == OnDamage::Fail && !self.may_be_cut(first_index, &error) => {
                     return Err(error.into());
                 }
-                read => self.unless_cut(first_index, read).await?,
+                read => self.none_if_cut(first_index, read).await?,
             };
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         Ok(page)
     }
 
     /// Locks the state once this node has all of its records. Waits up to [`SNAPSHOT_TIMEOUT`] for that.
-    pub(crate) async fn complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
+    pub(crate) async fn await_complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
         loop {
-            if let Some(state) = Some(self.state.read()).filter(|state| state.is_complete()) {
+            if let Some(state) = Some(self.state.read()).filter(|state| state.is_readable()) {
                 return Ok(state);
             }
-            if !self.await_state(State::is_complete).await {
+            if !self.await_state(State::is_readable).await {
                 return Err(FetchError::Incomplete);
             }
         }
     }
 
     /// Runs `read` on the blocking pool. `first_index` is the oldest log entry that it may need. See
-    /// [`Self::unless_cut`] for the result.
+    /// [`Self::none_if_cut`] for the result.
     pub(crate) async fn read_files<T: Send + 'static>(
         &self,
         first_index: u64,
@@ -247,7 +250,7 @@ impl Replica {
     ) -> io::Result<Option<T>> {
         let reader = self.live_reader();
         let read = runtime::blocking(move || read(&reader)).await?;
-        self.unless_cut(first_index, read).await
+        self.none_if_cut(first_index, read).await
     }
 
     /// Turns the errors of `read` that are worth a retry into `Ok(None)`, and wraps a successful value in `Some`. After
@@ -255,7 +258,7 @@ impl Replica {
     ///
     /// A retry is worthwhile if the log was cut and lost the entry `first_index`, or if the read hit damage that is now
     /// repaired.
-    async fn unless_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
+    async fn none_if_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -276,35 +279,39 @@ impl Replica {
 
     /// Returns whether the state satisfies `condition` within [`SNAPSHOT_TIMEOUT`].
     async fn await_state(&self, condition: impl Fn(&State) -> bool) -> bool {
-        let mut applied = self.watermarks.applied();
+        let mut applied = self.watermarks.watch_applied();
         let satisfied = applied.wait_for(|_| condition(&self.state.read()));
         // Box this rare wait, so that its timer does not enlarge the future of every subscription.
         Box::pin(timeout(SNAPSHOT_TIMEOUT, satisfied)).await.is_ok()
     }
 
     /// Returns the records of `topic` in the log entry at `position`, or `None` if the entry is not in memory.
-    pub(crate) fn hot_records(
+    pub(crate) fn records_in_memory(
         &self,
         position: &Position,
         topic: &str,
     ) -> Result<Option<Vec<Committed>>, FetchError> {
-        let Some(bytes) = hot(self.log.log(), position.note.log_index) else {
+        let Some(bytes) = entry_in_memory(self.log.log(), position.note.log_index) else {
             return Ok(None);
         };
-        let entry = Entry::decode_stored(bytes).map_err(damaged)?;
-        let records = match self.outlines.directory(&entry, &position.note).map_err(damaged)? {
+        let entry = Entry::decode_stored(bytes).map_err(invalid_data_error)?;
+        let records = match self
+            .outlines
+            .directory(&entry, &position.note)
+            .map_err(invalid_data_error)?
+        {
             Some(directory) => directory.records([(topic, position.base_offset)]),
-            None => expand(&entry, position, topic),
+            None => decode_topic_records(&entry, position, topic),
         };
-        Ok(Some(records.map_err(damaged)?))
+        Ok(Some(records.map_err(invalid_data_error)?))
     }
 }
 
 /// Returns a log entry if it is in memory.
-fn hot(log: &Log, index: u64) -> Option<Bytes> {
+fn entry_in_memory(log: &Log, index: u64) -> Option<Bytes> {
     Some(log.read_hot(index, index + 1, READ_BYTES)?.pop()?.bytes)
 }
 
-fn damaged(error: DecodeError) -> io::Error {
+fn invalid_data_error(error: DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

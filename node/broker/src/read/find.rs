@@ -5,12 +5,12 @@ use wiber_protocol::jobs::Whereabouts;
 use wiber_state::{Query, Start};
 
 use super::fetch::FetchError;
-use crate::{platform::pauses::share_thread, replica::Replica};
+use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
 /// One search ends after about this many records or bytes. The limit keeps later commands on the same connection from
 /// waiting long.
-const MOST_RECORDS: usize = 8_192;
-const MOST_BYTES: usize = 16 << 20;
+const MAX_SCAN_RECORDS: usize = 8_192;
+const MAX_SCAN_BYTES: usize = 16 << 20;
 const STEP_RECORDS: u64 = 64;
 const PAGE_BYTES: usize = 1 << 20;
 
@@ -24,7 +24,10 @@ impl Replica {
     ) -> Result<Whereabouts, FetchError> {
         let mut end = {
             let state = self.state.read();
-            if let Some(known) = state.whereabouts(&topic.into(), id).filter(|_| before.is_none()) {
+            if let Some(known) = state
+                .message_status(&topic.into(), id)
+                .filter(|_| before.is_none())
+            {
                 return Ok(known);
             }
             before
@@ -32,7 +35,7 @@ impl Replica {
                 .min(state.topics.high_watermark(topic) + 1)
         };
         let (mut records, mut bytes) = (0, 0);
-        while records < MOST_RECORDS && bytes < MOST_BYTES {
+        while records < MAX_SCAN_RECORDS && bytes < MAX_SCAN_BYTES {
             let (before, count, mut found) = (end, STEP_RECORDS, None);
             let mut query = Query::new(topic, Start::Back { before, count });
             query.end = before;
@@ -45,7 +48,7 @@ impl Replica {
                 }
                 let Some(last) = page.last() else { break };
                 query.start = Start::AtLeast(last.offset + 1);
-                share_thread().await;
+                yield_if_slice_used().await;
             }
             match found {
                 Some(offset) => return Ok(Whereabouts::Stored { offset }),

@@ -9,7 +9,7 @@ use wiber_protocol::{
     record::Origin,
     upkeep::{Copied, Upkeep},
 };
-use wiber_state::{Change, ChunkPlace, Committed, EntryNote, NoteAt, State, Tables, next_lamport};
+use wiber_state::{Change, ChunkPlace, Committed, EntryNote, EntryNoteLookup, State, Tables, next_lamport};
 use wiber_storage::{Log, StoredEntry};
 
 use crate::{index::Index, replica::Replica};
@@ -40,7 +40,7 @@ impl LiveReader {
     }
 
     /// Like [`Self::entries`], but reads the entries at `indexes`, which must ascend. Returns at least the first entry.
-    pub(crate) fn listed(&self, indexes: &[u64], max_bytes: usize) -> io::Result<Vec<Entry>> {
+    pub(crate) fn entries_at(&self, indexes: &[u64], max_bytes: usize) -> io::Result<Vec<Entry>> {
         decode(indexes[0], self.log.read_listed(indexes, max_bytes)?)
     }
 
@@ -49,8 +49,8 @@ impl LiveReader {
     }
 
     /// Returns the live records of a chunk, including delayed ones.
-    pub(crate) fn in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
-        let mut records = self.copies(place)?;
+    pub(crate) fn live_records_in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
+        let mut records = self.read_chunk_records(place)?;
         let state = self.state.read();
         records.retain(|copied| state.is_live(copied));
         Ok(records)
@@ -59,22 +59,25 @@ impl LiveReader {
     /// Returns the records of a chunk that have an offset, including those that were deleted after they were copied.
     pub(super) fn messages_in_chunk(&self, place: ChunkPlace) -> io::Result<Vec<Committed>> {
         Ok(self
-            .copies(place)?
+            .read_chunk_records(place)?
             .into_iter()
-            .filter_map(Committed::of_copy)
+            .filter_map(Committed::from_copy)
             .collect())
     }
 
-    fn copies(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
-        match Change::decode(&self.entry(place.entry)?).map_err(invalid)? {
+    fn read_chunk_records(&self, place: ChunkPlace) -> io::Result<Vec<Copied>> {
+        match Change::decode(&self.entry(place.entry)?).map_err(invalid_data_error)? {
             Change::Upkeep(Upkeep::Chunk(chunk)) => Ok(chunk.records),
-            _ => Err(invalid(format!("log entry {} is not a chunk", place.entry))),
+            _ => Err(invalid_data_error(format!(
+                "log entry {} is not a chunk",
+                place.entry
+            ))),
         }
     }
 
     /// Returns `(locked state, note)` for an applied entry. If the entry's index segment is sealed, also stores that
     /// segment's tables in `tables`.
-    pub(crate) fn note(
+    pub(crate) fn entry_note(
         &self,
         log_index: u64,
         tables: &mut Option<Tables>,
@@ -84,31 +87,34 @@ impl LiveReader {
         let (state, note) = loop {
             let state = self.state.read();
             if log_index < state.index.first_index() {
-                return Err(deleted(log_index));
+                return Err(entry_deleted_error(log_index));
             }
-            match (state.note(log_index), &*tables) {
-                (NoteAt::IndexSegment(segment), None) => {
+            match (state.entry_note(log_index), &*tables) {
+                (EntryNoteLookup::IndexSegment(segment), None) => {
                     drop(state);
                     *tables = Some(self.index.tables_of(segment)?);
                 }
-                (NoteAt::IndexSegment(_), Some(tables)) => break (state, tables.note(log_index)),
-                (NoteAt::Here(note), _) => break (state, Some(note)),
-                (NoteAt::Beyond { .. }, _) => break (state, None),
+                (EntryNoteLookup::IndexSegment(_), Some(tables)) => {
+                    break (state, tables.entry_note(log_index));
+                }
+                (EntryNoteLookup::Here(note), _) => break (state, Some(note)),
+                (EntryNoteLookup::Beyond { .. }, _) => break (state, None),
             }
         };
-        let note = note.ok_or_else(|| invalid(format!("the index lacks log entry {log_index}")))?;
+        let note =
+            note.ok_or_else(|| invalid_data_error(format!("the index lacks log entry {log_index}")))?;
         Ok((state, note))
     }
 
     /// Returns the live records of `entry`, including delayed records, but no copies made by cleaning. The entry must
     /// already be applied. Fails with `NotFound` if the entry was deleted in the meantime.
-    pub(crate) fn in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
-        let Change::Records(batch) = Change::decode(entry).map_err(invalid)? else {
+    pub(crate) fn live_records_in_entry(&self, entry: &Entry) -> io::Result<Vec<Copied>> {
+        let Change::Records(batch) = Change::decode(entry).map_err(invalid_data_error)? else {
             return Ok(Vec::new());
         };
         let log_index = entry.log_id.index;
         let mut tables = None;
-        let (state, note) = self.note(log_index, &mut tables)?;
+        let (state, note) = self.entry_note(log_index, &mut tables)?;
         let (mut lamport, mut next_offsets, mut live) = (note.lamport_before, BTreeMap::new(), Vec::new());
         for (ordinal, record) in (0_u32..).zip(batch.records) {
             let origin = Origin { log_index, ordinal };
@@ -137,20 +143,20 @@ impl LiveReader {
 
 fn decode(first: u64, read: Vec<StoredEntry>) -> io::Result<Vec<Entry>> {
     if read.first().is_none_or(|entry| entry.index != first) {
-        return Err(deleted(first));
+        return Err(entry_deleted_error(first));
     }
     read.into_iter()
-        .map(|stored| Entry::decode_stored(stored.bytes).map_err(invalid))
+        .map(|stored| Entry::decode_stored(stored.bytes).map_err(invalid_data_error))
         .collect()
 }
 
-pub(crate) fn deleted(log_index: u64) -> io::Error {
+pub(crate) fn entry_deleted_error(log_index: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
         format!("log entry {log_index} is deleted"),
     )
 }
 
-pub(crate) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+pub(crate) fn invalid_data_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

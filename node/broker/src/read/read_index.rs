@@ -54,9 +54,9 @@ impl Replica {
             Leader::Other { id, member, .. } => {
                 let is_understood = self
                     .links
-                    .to(&member)
+                    .link_to(&member)
                     .connected()
-                    .is_some_and(|connected| connected.frames() >= FOLLOWERS_READ_FRAMES);
+                    .is_some_and(|connected| connected.max_frame_version() >= FOLLOWERS_READ_FRAMES);
                 // The leader counts a `FollowersRead` like this node's answer to a heartbeat: as a confirmation that it
                 // still leads. So send that request only if this node would also accept the leader's heartbeat.
                 let request = if is_understood
@@ -79,7 +79,7 @@ impl Replica {
     ///
     /// If no majority answers in time, returns the newest commit that another member reports, or `None` if this node
     /// has already applied that commit.
-    pub(crate) async fn start_index(&self) -> Option<LogId> {
+    pub(crate) async fn subscription_read_index(&self) -> Option<LogId> {
         let asked = async {
             match self.leader() {
                 Leader::Own { .. } => self.own_read_index().await.ok(),
@@ -88,11 +88,11 @@ impl Replica {
         };
         match timeout(self.timings.subscription_start, asked).await {
             Ok(Some(read_index)) => Some(read_index),
-            Ok(None) | Err(_) => self.commit_of_others().await,
+            Ok(None) | Err(_) => self.newest_peer_commit().await,
         }
     }
 
-    async fn commit_of_others(&self) -> Option<LogId> {
+    async fn newest_peer_commit(&self) -> Option<LogId> {
         let ask = |(id, member): (RaftId, Member)| async move {
             let link = self
                 .links
@@ -147,7 +147,7 @@ impl Replica {
     ///
     /// This is safe without any clock. When the read arrived, neither node had voted in a later term, so no later
     /// leader can have committed anything by then.
-    pub(crate) fn confirmed_by(&self, follower: RaftId, term: u64) -> Option<LogId> {
+    pub(crate) fn read_index_confirmed_by(&self, follower: RaftId, term: u64) -> Option<LogId> {
         let leads = matches!(self.leader(), Leader::Own { term: own } if own == term)
             && self.log.voted_term() == term
             && !self.heartbeats_paused.load(Ordering::Relaxed);
@@ -167,13 +167,13 @@ impl Replica {
         member: &Member,
         request: Request,
     ) -> Result<LogId, ReadIndexError> {
-        let link = self.links.to(member);
+        let link = self.links.link_to(member);
         let answer = link.call(request, Some(id), self.timings.read_index).await;
         match answer.map_err(|error| ReadIndexError::Failed(error.to_string()))? {
             Response::ReadIndex(ReadIndexReply::Ready(log_id)) => Ok(log_id),
             Response::ReadIndex(ReadIndexReply::NotLeader) => Err(ReadIndexError::NoLeader),
             Response::ReadIndex(ReadIndexReply::Failed(reason)) => Err(ReadIndexError::Failed(reason)),
-            _ => Err(ReadIndexError::Failed(link.mismatch().to_string())),
+            _ => Err(ReadIndexError::Failed(link.mismatch_error().to_string())),
         }
     }
 }

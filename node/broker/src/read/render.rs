@@ -42,7 +42,7 @@ pub(super) struct Formatted {
 
 impl Lines {
     /// Formats the records of one log entry. Returns `None` if there are no records.
-    pub(super) fn of(records: &[Committed], write: WriteRecord) -> Option<Self> {
+    pub(super) fn from_records(records: &[Committed], write: WriteRecord) -> Option<Self> {
         let mut out = Vec::new();
         let format = |committed: &Committed| {
             write(committed, &mut out);
@@ -104,7 +104,7 @@ struct CachedLines {
 
 impl Renderer {
     /// Creates one renderer for each wire format in `forms`. The renderers share one cache.
-    pub fn all<const N: usize>(forms: [WriteRecord; N]) -> [Self; N] {
+    pub fn with_shared_cache<const N: usize>(forms: [WriteRecord; N]) -> [Self; N] {
         let cache = Arc::default();
         std::array::from_fn(|form| Self {
             write: forms[form],
@@ -125,7 +125,7 @@ impl Renderer {
             return Ok(Some(lines));
         }
         let lines = read()?
-            .and_then(|records| Lines::of(&records, self.write))
+            .and_then(|records| Lines::from_records(&records, self.write))
             .map(Arc::new);
         Ok(lines.inspect(|lines| self.put(topic, lines.clone())))
     }
@@ -146,7 +146,7 @@ impl Renderer {
         kept.bytes += lines.bytes.len();
         let of_entry = kept.lines.entry((lines.log_id.index, self.form)).or_default();
         if let Some(replaced) = of_entry.insert(topic.to_owned(), lines) {
-            kept.forget(&replaced);
+            kept.subtract_from_totals(&replaced);
         }
         while (kept.count > MAX_CACHED
             || kept.bytes > MAX_CACHED_BYTES
@@ -158,14 +158,14 @@ impl Renderer {
             && let Some((_, oldest)) = kept.lines.pop_first()
         {
             for lines in oldest.values() {
-                kept.forget(lines);
+                kept.subtract_from_totals(lines);
             }
         }
     }
 }
 
 impl CachedLines {
-    fn forget(&mut self, lines: &Lines) {
+    fn subtract_from_totals(&mut self, lines: &Lines) {
         self.count -= 1;
         self.bytes -= lines.bytes.len();
     }
@@ -186,7 +186,7 @@ pub struct Page {
 
 impl Page {
     /// Formats records. Returns `None` if there are no records.
-    pub(crate) fn of(records: &[Committed], renderer: &Renderer) -> Option<Self> {
+    pub(crate) fn from_records(records: &[Committed], renderer: &Renderer) -> Option<Self> {
         let last = records.last()?.log_id;
         let mut lines = Vec::new();
         for committed in records {
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn lines_are_returned_for_any_range() {
-        let lines = Lines::of(&records(5, 3, 1), MSG).expect("there are records");
+        let lines = Lines::from_records(&records(5, 3, 1), MSG).expect("there are records");
         let ids = |range| -> Vec<String> {
             let (text, count) = lines.text(range, usize::MAX);
             let text = std::str::from_utf8(text).expect("UTF-8");
@@ -259,12 +259,12 @@ mod tests {
         assert_eq!(ids(0..3), ["id5", "id6", "id7"]);
         assert_eq!(ids(1..2), ["id6"]);
         assert_eq!(ids(2..3), ["id7"]);
-        assert!(Lines::of(&[], MSG).is_none());
+        assert!(Lines::from_records(&[], MSG).is_none());
     }
 
     #[test]
     fn lines_stop_at_the_byte_limit_but_there_is_at_least_one() {
-        let lines = Lines::of(&records(5, 3, 100), MSG).expect("there are records");
+        let lines = Lines::from_records(&records(5, 3, 100), MSG).expect("there are records");
         let line = lines.bytes.len() / 3;
         for (first, max_bytes, count) in [(0, 0, 1), (0, 2 * line, 2), (1, 3 * line, 2)] {
             let expected = &lines.bytes[first * line..][..count * line];
@@ -274,8 +274,9 @@ mod tests {
 
     #[test]
     fn the_cache_drops_the_oldest_lines_and_distinguishes_formats_and_topics() {
-        let [cache, other] = Renderer::all([MSG; 2]);
-        let cached = |first: u64, len| Arc::new(Lines::of(&records(first, 1, len), MSG).expect("a record"));
+        let [cache, other] = Renderer::with_shared_cache([MSG; 2]);
+        let cached =
+            |first: u64, len| Arc::new(Lines::from_records(&records(first, 1, len), MSG).expect("a record"));
         cache.put("t", cached(1, 10));
         assert!(cache.get(1, "t").is_some());
         assert!(other.get(1, "t").is_none() && cache.get(1, "u").is_none());

@@ -19,7 +19,7 @@ pub(crate) enum FreshnessCheck {
 impl Replica {
     /// Checks whether this node keeps up: asks the leader for a read index, and waits briefly for this node to apply
     /// that entry.
-    pub(crate) async fn check_standing(&self) -> FreshnessCheck {
+    pub(crate) async fn check_freshness(&self) -> FreshnessCheck {
         if self.out_of_service().is_some() {
             return FreshnessCheck::Undecided;
         }

@@ -29,7 +29,7 @@ pub enum StartError {
 }
 
 /// Where a subscription to new records starts.
-struct FirstNew {
+struct NewRecordsStart {
     offset: u64,
     /// Whether this node has not yet applied all committed entries. If so, the subscription would deliver the records
     /// of the missing entries as if they were new.
@@ -64,7 +64,7 @@ impl Replica {
                 self.first_offset(name, start, own).await?,
             );
             if matches!(start, SubscribeStart::Beginning | SubscribeStart::Since(_)) {
-                cursor.follow_start();
+                cursor.allow_skip_to_oldest();
             }
             return Ok(self.cursor(CursorKind::Topic(cursor)));
         };
@@ -73,7 +73,7 @@ impl Replica {
             // An offset has no meaning for a pattern, so `From` starts at the beginning.
             SubscribeStart::Beginning | SubscribeStart::From(_) => self.place_of_start(&pattern).await,
             SubscribeStart::Since(corrected_us) => self.place_since(&pattern, corrected_us).await,
-            SubscribeStart::After(lamport) if kept => self.place_of_kept(&pattern, lamport).await,
+            SubscribeStart::After(lamport) if kept => self.place_after_or_oldest(&pattern, lamport).await,
             SubscribeStart::After(lamport) => self.place_after(&pattern, lamport).await,
         };
         Ok(self.cursor(CursorKind::Pattern(PatternCursor::new(self, pattern, place?))))
@@ -99,8 +99,8 @@ impl Replica {
 
     /// Returns a cursor over the new records of a topic, even if this node is behind. In that case the cursor may also
     /// return older records.
-    pub(crate) async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
-        let next = self.first_new(topic, own).await.offset;
+    pub(crate) async fn follow_even_if_behind(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
+        let next = self.new_records_start(topic, own).await.offset;
         self.cursor(CursorKind::Topic(TopicCursor::new(
             self,
             topic.to_owned(),
@@ -120,14 +120,14 @@ impl Replica {
     /// false if the commit position cannot be determined.
     async fn is_behind(&self) -> bool {
         self.await_caught_up().await;
-        match self.start_index().await {
-            Some(committed) => self.lacks(committed.index).await,
+        match self.subscription_read_index().await {
+            Some(committed) => self.times_out_applying(committed.index).await,
             None => false,
         }
     }
 
     /// Waits up to `CATCH_UP_TIMEOUT` for this node to apply the entry `index`. Returns true on a timeout.
-    async fn lacks(&self, index: u64) -> bool {
+    async fn times_out_applying(&self, index: u64) -> bool {
         timeout(CATCH_UP_TIMEOUT, self.await_applied(index))
             .await
             .is_err()
@@ -140,12 +140,12 @@ impl Replica {
         // Read the log's current end before the waits below, so that entries that are committed during the waits are
         // not skipped.
         let known = next_index();
-        let Some(old) = self.start_index().await else {
+        let Some(old) = self.subscription_read_index().await else {
             own.await_messages(self, |topic| pattern.matches(topic)).await;
             return self.place_before(next_index()).await;
         };
         // Refuse if this node is behind, because the records that it still lacks would be delivered as new.
-        if self.lacks(old.index).await {
+        if self.times_out_applying(old.index).await {
             return Err(FetchError::Incomplete);
         }
         self.place_before(next_index().min(old.index + 1).max(known))
@@ -153,26 +153,29 @@ impl Replica {
     }
 
     /// Like [`Self::newest_place`], for one topic.
-    async fn first_new(&self, topic: &str, own: &OwnWrites) -> FirstNew {
+    async fn new_records_start(&self, topic: &str, own: &OwnWrites) -> NewRecordsStart {
         let created_index = || Some(self.state.read().topics.get(topic)?.created_index);
         let next_offset = || self.state.read().topics.next_offset(topic);
         let (created_before, known) = (created_index(), next_offset());
-        let Some(old) = self.start_index().await else {
+        let Some(old) = self.subscription_read_index().await else {
             own.await_messages(self, |written| written == topic).await;
-            return FirstNew {
+            return NewRecordsStart {
                 offset: next_offset(),
                 is_behind: false,
             };
         };
-        let is_behind = self.lacks(old.index).await;
+        let is_behind = self.times_out_applying(old.index).await;
         let known = if created_index() == created_before {
             known
         } else {
             1
         };
         // Ignore a read error here. The subscription will hit the same error and report it.
-        let offset = self.first_above(topic, known, old.index).await.unwrap_or(known);
-        FirstNew { offset, is_behind }
+        let offset = self
+            .first_offset_after_index(topic, known, old.index)
+            .await
+            .unwrap_or(known);
+        NewRecordsStart { offset, is_behind }
     }
 
     /// Returns the first offset to deliver to a reader of `topic` that requests `start`.
@@ -183,13 +186,13 @@ impl Replica {
         own: &OwnWrites,
     ) -> Result<u64, StartError> {
         let next = match start {
-            SubscribeStart::New => match self.first_new(topic, own).await {
-                FirstNew { is_behind: true, .. } => return Err(FetchError::Incomplete.into()),
-                FirstNew { offset, .. } => offset,
+            SubscribeStart::New => match self.new_records_start(topic, own).await {
+                NewRecordsStart { is_behind: true, .. } => return Err(FetchError::Incomplete.into()),
+                NewRecordsStart { offset, .. } => offset,
             },
             SubscribeStart::Beginning => 0,
             SubscribeStart::From(from) => from.max(1),
-            SubscribeStart::Since(corrected_us) => self.first_since(topic, corrected_us).await?,
+            SubscribeStart::Since(corrected_us) => self.first_offset_since(topic, corrected_us).await?,
             SubscribeStart::After(lamport) => first_after(self, topic, lamport).await?,
         };
         let state = self.state.read();
@@ -215,7 +218,7 @@ async fn first_after(replica: &Replica, topic: &str, lamport: u64) -> Result<u64
     if reached.is_err() {
         return Err(StartError::Behind(lamport));
     }
-    let next = replica.first_after(topic, lamport).await?;
+    let next = replica.first_offset_after_lamport(topic, lamport).await?;
     let state = replica.state.read();
     // Return an error if retention may have deleted records that the client has not received yet.
     if let Some((topic, expired)) = state.topics.get(topic).zip(state.upkeep.ages.expired)

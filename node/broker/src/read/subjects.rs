@@ -5,17 +5,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::task::yield_now;
 use wiber_protocol::{pattern::Pattern, record::Record};
-use wiber_state::{Filter, Key, Query, Selector, Start, Topic, Versions};
+use wiber_state::{Filter, Key, KeyOffsets, Query, Selector, Start, Topic};
 
 use crate::{
     applied::patterns::{PatternWatch, Scope},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::fetch::FetchError,
     replica::Replica,
 };
 
 /// One step visits at most this many subjects or records, and fewer with costly filters.
-const STEP: usize = 4_096;
+const MAX_VISITS_PER_STEP: usize = 4_096;
 
 impl Replica {
     /// Calls `visit` with each key that the selector's filters match. The scan runs in steps of at most `STEP` keys,
@@ -23,7 +23,7 @@ impl Replica {
     pub(crate) async fn visit_subjects(
         &self,
         selector: Selector<'_>,
-        mut visit: impl FnMut(&Arc<str>, &Versions),
+        mut visit: impl FnMut(&Arc<str>, &KeyOffsets),
     ) -> usize {
         let all = [Pattern::new(">").expect("the wildcard is the last part")];
         let filters = if selector.filters.is_empty() {
@@ -38,11 +38,11 @@ impl Replica {
                 .filter(|earlier| earlier.overlaps(filter))
                 .collect();
             let is_new = |key: &str| !earlier.iter().any(|earlier| earlier.matches(key));
-            let step = Selector::visits_for(earlier.iter().copied().chain([filter]), STEP);
-            share_thread().await;
+            let step = Selector::max_visits_for(earlier.iter().copied().chain([filter]), MAX_VISITS_PER_STEP);
+            yield_if_slice_used().await;
             let mut after: Option<Arc<str>> = None;
             loop {
-                after = self.in_topic(selector.stream, |topic| {
+                after = self.inspect_topic(selector.stream, |topic| {
                     let keys = topic.keys_matching(filter, after.as_deref()).take(step);
                     let visited = keys.inspect(|(key, versions)| {
                         versions
@@ -71,7 +71,7 @@ impl Replica {
         let subjects = filters
             .iter()
             .map(|filter| (Scope::Subjects(consumer.topic.clone()), filter.to_string()));
-        self.watermarks.patterns(
+        self.watermarks.watch_patterns(
             subjects
                 .chain([(
                     Scope::Consumers(consumer.topic.clone()),
@@ -83,14 +83,14 @@ impl Replica {
 
     /// Counts the messages at or after the offset `from` that match `selector`. Returns
     /// `(count, whether counting took several steps)`.
-    pub(crate) async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
-        let (mut count, is_complete) = self.in_topic(selector.stream, |topic| {
+    pub(crate) async fn count_matching(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
+        let (mut count, is_complete) = self.inspect_topic(selector.stream, |topic| {
             let stored = topic.count(from..u64::MAX);
             if selector.wants_all_of(topic, from) {
                 return (stored, true);
             }
-            let keys = topic.table().map_or(0, wiber_state::Table::key_count);
-            if stored <= keys.clamp(64, selector.visits(STEP) as u64) {
+            let keys = topic.table().map_or(0, wiber_state::RowTable::key_count);
+            if stored <= keys.clamp(64, selector.max_visits(MAX_VISITS_PER_STEP) as u64) {
                 return (
                     selector
                         .scan(topic, from)
@@ -113,29 +113,31 @@ impl Replica {
             return (count, false);
         }
         let steps = self
-            .visit_subjects(selector, |_, versions| count += selector.count_of(versions, from))
+            .visit_subjects(selector, |_, versions| {
+                count += selector.count_wanted(versions, from)
+            })
             .await;
         (count, steps > 0)
     }
 
     /// Returns whether a message that matches `selector` is at or shortly after the offset `from`. `STEP` bounds the
     /// scan.
-    pub(crate) fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
-        self.in_topic(selector.stream, |topic| {
+    pub(crate) fn has_match_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
+        self.inspect_topic(selector.stream, |topic| {
             selector
                 .scan(topic, from)
-                .take(selector.visits(STEP))
+                .take(selector.max_visits(MAX_VISITS_PER_STEP))
                 .any(|(_, size)| size.is_some())
         })
     }
 
     /// Returns the offset of the newest message that matches `selector`.
-    pub(crate) async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
+    pub(crate) async fn last_matching_offset(&self, selector: Selector<'_>) -> Option<u64> {
         if selector.filters.is_empty() {
-            return self.in_topic(selector.stream, |topic| topic.previous_stored(u64::MAX));
+            return self.inspect_topic(selector.stream, |topic| topic.previous_stored(u64::MAX));
         }
         let mut last = self
-            .in_topic(selector.stream, Topic::newest_untracked)
+            .inspect_topic(selector.stream, Topic::newest_untracked)
             .filter(|_| selector.matches_without_key());
         self.visit_subjects(selector, |_, versions| last = last.max(Some(versions.newest)))
             .await;
@@ -143,11 +145,13 @@ impl Replica {
     }
 
     /// Returns the offset of the first message at or after `from` that matches `selector`.
-    pub(crate) async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
-        let step = selector.visits(STEP);
+    pub(crate) async fn next_matching_offset(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
+        let step = selector.max_visits(MAX_VISITS_PER_STEP);
         loop {
-            let (offset, size) = self.in_topic(selector.stream, |topic| {
-                let mut visited = selector.scan(topic, selector.leap(topic, from)).enumerate();
+            let (offset, size) = self.inspect_topic(selector.stream, |topic| {
+                let mut visited = selector
+                    .scan(topic, selector.skip_unwanted(topic, from))
+                    .enumerate();
                 visited
                     .find(|(at, (_, size))| size.is_some() || *at == step)
                     .map(|(_, found)| found)
@@ -189,7 +193,7 @@ impl Replica {
     }
 
     /// Calls `look` with the topic `name` under the state's lock. Returns `T::default()` if the topic is unknown.
-    fn in_topic<T: Default>(&self, name: &str, look: impl FnOnce(&Topic) -> T) -> T {
+    fn inspect_topic<T: Default>(&self, name: &str, look: impl FnOnce(&Topic) -> T) -> T {
         self.state.read().topics.get(name).map(look).unwrap_or_default()
     }
 }

@@ -35,10 +35,10 @@ impl Replica {
         let PublishOutcome::Sweeping { removed, log_index } = outcome else {
             return outcome;
         };
-        let mut applied = self.watermarks.applied();
+        let mut applied = self.watermarks.watch_applied();
         loop {
             applied.mark_unchanged();
-            if let Some(uncounted) = self.state.read().swept(topic, log_index) {
+            if let Some(uncounted) = self.state.read().finished_sweep_count(topic, log_index) {
                 let removed = removed + uncounted;
                 return PublishOutcome::TopicChanged { removed };
             }

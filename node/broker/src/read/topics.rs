@@ -31,7 +31,7 @@ impl Replica {
             .await;
         let rates = self
             .rates
-            .of(found.iter().map(|details| details.line.topic.as_str()));
+            .rates_of(found.iter().map(|details| details.line.topic.as_str()));
         for (details, rate) in found.iter_mut().zip(rates) {
             (details.line.records_per_s, details.line.bytes_per_s) = (rate.records_per_s, rate.bytes_per_s);
         }

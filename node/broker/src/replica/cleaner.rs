@@ -29,7 +29,7 @@ impl Default for Cleaner {
 }
 
 impl Cleaner {
-    pub(crate) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn pause_reason(&self) -> Option<String> {
         self.obstacle.lock().clone()
     }
 }

@@ -17,7 +17,7 @@ impl Replica {
     /// Returns the index of the first entry that recovery truncated from the log's end. Returns `None` once it is
     /// certain that the log lacks no acknowledged entry.
     pub fn tail_in_doubt(&self) -> Option<u64> {
-        self.log.tail_in_doubt()
+        self.log.first_possibly_lost_index()
     }
 
     /// Returns the round-trip time of each measured link.

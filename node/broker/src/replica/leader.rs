@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use wiber_protocol::{ids::RaftId, membership::Member};
 
-use crate::{clock::Elapsed, raft::RaftState, replica::Replica, rpc::link::Presence};
+use crate::{clock::Elapsed, raft::RaftState, replica::Replica, rpc::link::PeerProcessState};
 
 /// A node reports the leader as unknown after a silence of `UNKNOWN_AFTER_TIMEOUTS` × the maximum election timeout.
 const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
@@ -16,7 +16,7 @@ const SUSPICION_THRESHOLD: f64 = 8.0;
 /// Minimum pause between two checks whether the leader has failed.
 const SUSPICION_CHECK_PAUSE: Duration = Duration::from_millis(20);
 
-pub(crate) const REPLACED: &str = "the disk is full, so this former leader cannot save the new term and follow its successor; free disk space";
+pub(crate) const CANNOT_STEP_DOWN_MESSAGE: &str = "the disk is full, so this former leader cannot save the new term and follow its successor; free disk space";
 
 /// The leader that this node knows: this node itself, another node, or none.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct Follower {
 impl Replica {
     /// Returns the leader to which clients should be sent.
     pub fn leader(&self) -> Leader {
-        match self.followed() {
+        match self.followed_leader() {
             // Report a long-silent leader as unknown, so that clients are not sent to a node that may have failed.
             Leader::Other { .. } if !self.hears_leader() => Leader::Unknown,
             // Report no leader if this node has removed itself from the cluster. Its Raft engine still claims to lead,
@@ -108,9 +108,9 @@ impl Replica {
             return None;
         }
         if self.raft.state(|state| self.is_replaced(state)) {
-            return Some(REPLACED.to_owned());
+            return Some(CANNOT_STEP_DOWN_MESSAGE.to_owned());
         }
-        let (id, lacks) = self.histories.lacks_entry_of()?;
+        let (id, lacks) = self.histories.describe_missing_entry()?;
         let member = self.raft.state(|state| state.member(id).cloned());
         if member.is_some_and(|member| self.links.reaches(id, &member)) {
             return None;
@@ -122,7 +122,7 @@ impl Replica {
     }
 
     /// Returns the leader that the engine follows, even if that leader has been silent for long.
-    pub fn followed(&self) -> Leader {
+    pub fn followed_leader(&self) -> Leader {
         self.raft.state(|state| {
             let term = state.term();
             match state.leader() {
@@ -130,7 +130,10 @@ impl Replica {
                 Some(id) if id == self.own => Leader::Own { term },
                 Some(id) => state.member(id).map_or(Leader::Unknown, |member| Leader::Other {
                     id,
-                    member: self.links.current(member).unwrap_or_else(|| member.clone()),
+                    member: self
+                        .links
+                        .current_address(member)
+                        .unwrap_or_else(|| member.clone()),
                     term,
                 }),
                 None => Leader::Unknown,
@@ -166,7 +169,7 @@ impl Replica {
     }
 
     /// Waits until this node detects that the leader is lost, and returns how. Returns `None` when the node stops.
-    pub(crate) async fn await_loss(&self, id: RaftId, member: &Member) -> Option<LeaderLoss> {
+    pub(crate) async fn await_leader_loss(&self, id: RaftId, member: &Member) -> Option<LeaderLoss> {
         tokio::select! {
             biased;
             ended = self.await_no_process(id, member) => ended.map(|()| LeaderLoss::Process),
@@ -199,14 +202,14 @@ impl Replica {
     /// Waits until the process of `member` seems to have ended: its address refuses connections, and it has no open
     /// connection to this node. Returns `None` when this node stops.
     async fn await_no_process(&self, id: RaftId, member: &Member) -> Option<()> {
-        let mut presence = self.links.to(member).presence();
+        let mut presence = self.links.link_to(member).presence();
         loop {
             presence
-                .wait_for(|presence| *presence == Presence::Refused)
+                .wait_for(|presence| *presence == PeerProcessState::Refused)
                 .await
                 .ok()?;
             self.inbound.await_none_from(id).await;
-            if *presence.borrow() == Presence::Refused {
+            if *presence.borrow() == PeerProcessState::Refused {
                 return Some(());
             }
         }

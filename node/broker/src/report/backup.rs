@@ -6,7 +6,7 @@ use std::{io, sync::Arc, time::Duration};
 use async_stream::try_stream;
 use bytes::Bytes;
 use futures_util::Stream;
-use wiber_folder::backup::{Encoder, FULL_PIECE_BYTES, Piece, time_of};
+use wiber_folder::backup::{Encoder, FULL_PIECE_BYTES, Piece, arrival_time_us};
 use wiber_protocol::{entry::Entry, ids::ClusterId};
 
 use crate::{platform::runtime, replica::Replica};
@@ -44,9 +44,9 @@ pub enum BackupError {
 }
 
 /// A guard for one running backup. [`Replica::backups`] counts the backup until the guard is dropped.
-struct Running(Arc<Replica>);
+struct RunningBackup(Arc<Replica>);
 
-impl Running {
+impl RunningBackup {
     fn begin(replica: Arc<Replica>) -> Option<Self> {
         let begun = replica.backups.running.send_if_modified(|running| {
             let is_free = *running < MAX_BACKUPS;
@@ -57,7 +57,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningBackup {
     fn drop(&mut self) {
         self.0.backups.running.send_modify(|running| *running -= 1);
     }
@@ -67,15 +67,15 @@ impl Drop for Running {
 /// confirms that this node has all of it.
 ///
 /// The stream fails if the node can no longer read an entry, for example because retention has deleted it.
-pub(crate) async fn send(
+pub(crate) async fn stream_backup(
     replica: Arc<Replica>,
     cluster_id: ClusterId,
 ) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>, BackupError> {
-    let running = Running::begin(replica).ok_or(BackupError::Busy)?;
+    let running = RunningBackup::begin(replica).ok_or(BackupError::Busy)?;
     let replica = running.0.clone();
     let deadline = tokio::time::Instant::now() + READ_INDEX_TIMEOUT;
     if replica.disk_hangs() {
-        return Err(io::Error::other(crate::rpc::link::DISK_HANGS).into());
+        return Err(io::Error::other(crate::rpc::link::DISK_HANGS_REFUSAL).into());
     }
     while let Err(error) = replica.await_read_index().await {
         if tokio::time::Instant::now() >= deadline {
@@ -91,14 +91,14 @@ pub(crate) async fn send(
         yield begin;
         let mut next = first;
         while next <= last {
-            let entries = running.0.log.repaired(next, last + 1, PART_BYTES).await?;
+            let entries = running.0.log.read_awaiting_repair(next, last + 1, PART_BYTES).await?;
             if entries.first().is_none_or(|entry| entry.index != next) {
                 let reason = format!("log entry {next} was deleted during the backup");
                 tracing::warn!(target: "storage", "a backup failed: {reason}");
                 Err(io::Error::new(io::ErrorKind::NotFound, reason))?;
             }
             next += entries.len() as u64;
-            yield encoder.entries(entries.iter().map(|entry| &entry.bytes));
+            yield encoder.encode_entries(entries.iter().map(|entry| &entry.bytes));
         }
         yield encoder.end();
     })
@@ -133,7 +133,7 @@ fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), En
 
 /// Returns a piece with the committed entries that follow the index `after`. If `checksum` is given, the entry at
 /// `after` must have that checksum.
-pub(crate) async fn piece(
+pub(crate) async fn read_backup_piece(
     replica: &Replica,
     cluster_id: ClusterId,
     after: u64,
@@ -161,7 +161,7 @@ pub(crate) async fn piece(
     }
     let first_kept = || replica.log.log().purged().map_or(0, |(_, index)| index + 1);
     let read = async |first: u64, end: u64, max_bytes: usize| {
-        let read = replica.log.repaired(first, end, max_bytes).await;
+        let read = replica.log.read_awaiting_repair(first, end, max_bytes).await;
         if first < first_kept() {
             return Err(BackupError::Deleted(first));
         }
@@ -192,7 +192,12 @@ pub(crate) async fn piece(
             time_us: if is_current {
                 now_us
             } else {
-                entries.iter().rev().find_map(time_of).unwrap_or(0).min(now_us)
+                entries
+                    .iter()
+                    .rev()
+                    .find_map(arrival_time_us)
+                    .unwrap_or(0)
+                    .min(now_us)
             },
             first_index: after + 1,
             previous,

@@ -17,11 +17,11 @@ use crate::{platform::runtime, replica::Replica};
 impl Replica {
     /// Describes the log around the entry `index`, without message bodies.
     pub(crate) async fn log_page(self: Arc<Self>, index: u64) -> io::Result<LogPage> {
-        runtime::blocking(move || read(&self, index)).await?
+        runtime::blocking(move || read_log_page(&self, index)).await?
     }
 }
 
-fn read(replica: &Replica, wanted: u64) -> io::Result<LogPage> {
+fn read_log_page(replica: &Replica, wanted: u64) -> io::Result<LogPage> {
     let log = replica.log.log();
     let mut page = LogPage {
         commit_index: replica.log.committed().map_or(0, |at| at.index),
@@ -63,7 +63,7 @@ fn segments_around(index: u64, all: &[(u64, u64)]) -> Vec<SegmentSummary> {
         .collect()
 }
 
-fn hidden_detail(topic: &str) -> Option<&'static str> {
+fn describe_hidden_topic_record(topic: &str) -> Option<&'static str> {
     match topic {
         wiber_protocol::conversation::MARKERS_TOPIC => Some("stores how far a person has read"),
         wiber_protocol::people::REMOVALS_TOPIC => Some("removes a user of an application"),
@@ -88,11 +88,11 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
             summary.topic = first.as_ref().map(|record| record.topic.to_string());
             let detail = match first {
                 None => Some("advances the replicated clock".to_owned()),
-                Some(record) if let Some(detail) = hidden_detail(&record.topic) => {
+                Some(record) if let Some(detail) = describe_hidden_topic_record(&record.topic) => {
                     summary.topic = None;
                     Some(detail.to_owned())
                 }
-                Some(record) => match Command::of(&record) {
+                Some(record) => match Command::classify(&record) {
                     Command::Group(op) => Some(format!("updates the group {}", op.group)),
                     Command::Work(op) => Some(format!("updates the group {}", op.group)),
                     Command::Topic(_) | Command::Stream(_) => Some("changes the topic".to_owned()),

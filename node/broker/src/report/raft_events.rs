@@ -9,13 +9,14 @@ use tokio::{sync::mpsc, time::Instant};
 use wiber_protocol::{event::EventKind, ids::RaftId, status::Role};
 
 use crate::{
-    clock::BEAT, observe::counters::count, raft::RaftState, replica::Replica, report::status::StatusBoard,
+    clock::BEAT_INTERVAL, observe::counters::increment, raft::RaftState, replica::Replica,
+    report::status::StatusBoard,
 };
 
 /// For up to this long after a change of leadership, the task reacts to every change of the Raft state, so that the
 /// election's events get exact times. This phase ends early once a leader is known and this node's log is committed. At
-/// all other times, the task checks the state once per [`BEAT`].
-const ATTENTIVE: Duration = Duration::from_millis(500);
+/// all other times, the task checks the state once per [`BEAT_INTERVAL`].
+const CLOSE_WATCH_DURATION: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +32,7 @@ struct ReportedState {
 pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: mpsc::Sender<String>) {
     let mut watch = replica.raft.watch();
     let mut leadership = replica.raft.watch_leadership();
-    let mut attentive_until = Instant::now() + ATTENTIVE;
+    let mut attentive_until = Instant::now() + CLOSE_WATCH_DURATION;
     let mut is_running = true;
     let mut service = replica.out_of_service.subscribe();
     let mut seen = ReportedState::default();
@@ -54,22 +55,22 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
         let explain = |difference| {
             format!("{difference}; editing cluster.yaml does not change the membership, `wiber members` does")
         };
-        let differences = board.differences(now).into_iter().map(explain);
-        let differences: Vec<String> = differences.chain(board.moved()).collect();
+        let differences = board.membership_warnings(now).into_iter().map(explain);
+        let differences: Vec<String> = differences.chain(board.moved_address_warnings()).collect();
         for difference in differences.iter().filter(|one| !logged.contains(one)) {
             tracing::warn!(target: "node", "{difference}");
         }
         logged = differences;
-        board.touch();
+        board.notify_changed();
         is_running = tokio::select! {
             biased;
             changed = leadership.changed() => {
-                attentive_until = Instant::now() + ATTENTIVE;
+                attentive_until = Instant::now() + CLOSE_WATCH_DURATION;
                 changed.is_ok()
             }
             changed = watch.changed(), if Instant::now() < attentive_until => changed.is_ok(),
             changed = service.changed() => changed.is_ok(),
-            () = replica.await_period(BEAT) => true,
+            () = replica.await_period(BEAT_INTERVAL) => true,
         };
     }
 }
@@ -84,14 +85,14 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, stat
         leader,
         last_leader: leader.map(|id| (id, state.term())).or(seen.last_leader),
     };
-    let name = |id: RaftId| board.names.of(id);
+    let name = |id: RaftId| board.names.name_of(id);
     if now.role != seen.role || (now.role == Role::Candidate && now.term != seen.term) {
         report_role(replica, board, seen, &now, state.voters().count());
     }
     if now.leader != seen.leader {
         match now.leader {
             Some(leader) => {
-                count(&board.local.counters.leader_changes);
+                increment(&board.local.counters.leader_changes);
                 // Log nothing while the membership is unknown. A node of a new cluster can hear from the leader before
                 // it receives the membership. It logs its new role once the membership arrives.
                 if now.role != Role::Leader && now.role == seen.role && state.voters().next().is_some() {
@@ -106,7 +107,7 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut ReportedState, stat
                     .leader
                     .map_or_else(|| "the leader".to_owned(), |id| format!("leader {}", name(id)));
                 if let Some(silence) = replica.leader_silence().filter(|_| now.term == seen.term) {
-                    tracing::warn!(target: "raft", "lost contact with {lost}: {}", reasons::silent_for(silence));
+                    tracing::warn!(target: "raft", "lost contact with {lost}: {}", reasons::describe_silence(silence));
                 } else {
                     tracing::info!(target: "raft", "no longer follows {lost}: term {} has begun", now.term);
                 }
@@ -127,13 +128,13 @@ fn report_role(
     let say = |role: Role, text: String| {
         tracing::info!(target: "raft", emphasis = role == Role::Leader, "{text}");
         let trace = &board.local.trace;
-        trace.local(EventKind::Role, term, |event| event.detail = Some(text));
+        trace.record_local_event(EventKind::Role, term, |event| event.detail = Some(text));
     };
     let asks = || {
-        count(&board.local.counters.elections_started);
-        reasons::asks(
+        increment(&board.local.counters.elections_started);
+        reasons::describe_vote_request(
             term,
-            reasons::cause(replica, names, term, seen.last_leader),
+            reasons::election_cause(replica, names, term, seen.last_leader),
             names,
         )
     };
@@ -144,10 +145,14 @@ fn report_role(
             if !granted.is_empty() && (seen.role, seen.term) != (Role::Candidate, term) {
                 say(Role::Candidate, asks());
             }
-            reasons::leads(term, granted.into_iter().map(|id| names.of(id)).collect(), voters)
+            reasons::describe_election_win(
+                term,
+                granted.into_iter().map(|id| names.name_of(id)).collect(),
+                voters,
+            )
         }
         (Role::Candidate, _) => asks(),
-        (Role::Follower, Some(leader)) => format!("follows {} in term {term}", names.of(leader)),
+        (Role::Follower, Some(leader)) => format!("follows {} in term {term}", names.name_of(leader)),
         (Role::Follower, None) => format!("follows no leader yet in term {term}"),
         (Role::Learner, _) => format!("is a learner, which has no vote, in term {term}"),
     };

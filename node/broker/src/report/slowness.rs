@@ -37,7 +37,7 @@ impl TimingWarning {
     }
 }
 
-fn word(network: NetworkKind) -> &'static str {
+fn network_setting_name(network: NetworkKind) -> &'static str {
     match network {
         NetworkKind::Lan => "lan",
         NetworkKind::Wan => "wan",
@@ -45,7 +45,7 @@ fn word(network: NetworkKind) -> &'static str {
 }
 
 /// Returns a warning if other nodes have a different `network` setting, and so different timeouts.
-fn other_words(replica: &Replica) -> Option<TimingWarning> {
+fn network_mismatch_warning(replica: &Replica) -> Option<TimingWarning> {
     let own = replica.timings.network;
     let mut members: Vec<Member> = replica
         .raft
@@ -61,9 +61,9 @@ fn other_words(replica: &Replica) -> Option<TimingWarning> {
         warning: format!(
             "this node was started with `network: {}`, but {} with `network: {}`; stop all nodes and use the same word in \
              every cluster.yaml",
-            word(own),
+            network_setting_name(own),
             names.join(" and "),
-            word(*networks.first()?),
+            network_setting_name(*networks.first()?),
         ),
         measured: "they wait for each other for different times".to_owned(),
     })
@@ -73,15 +73,15 @@ fn other_words(replica: &Replica) -> Option<TimingWarning> {
 /// or other nodes have a different `network` setting.
 pub fn timing_warnings(replica: &Replica, flushes: &LogStats) -> Vec<TimingWarning> {
     let timings = replica.timings;
-    let mut found: Vec<TimingWarning> = other_words(replica).into_iter().collect();
+    let mut found: Vec<TimingWarning> = network_mismatch_warning(replica).into_iter().collect();
     let flush = Duration::from_micros(flushes.fsync_p50_us);
-    if flushes.fsync_count >= MIN_FLUSHES && timings.is_slow(flush) {
+    if flushes.fsync_count >= MIN_FLUSHES && timings.is_flush_too_slow(flush) {
         let measured = format!("half of its flushes take {} ms or more", flush.as_millis());
         found.push(TimingWarning::slow("this node's disk is", measured, timings));
     }
     // Skip the check of round-trip times on a follower. A follower sends no heartbeats, so its measurements are
     // outdated.
-    if matches!(replica.followed(), Leader::Other { .. }) {
+    if matches!(replica.followed_leader(), Leader::Other { .. }) {
         return found;
     }
     // Check only voters. A learner answers slowly while it copies the log, and no publish waits for a learner.
@@ -94,7 +94,7 @@ pub fn timing_warnings(replica: &Replica, flushes: &LogStats) -> Vec<TimingWarni
         let Some(round_trip) = link.and_then(|link| link.lower_quartile_rtt()) else {
             continue;
         };
-        if timings.is_far(round_trip) {
+        if timings.is_peer_too_far(round_trip) {
             let measured = format!("most of them take {} ms or more", round_trip.as_millis());
             found.push(TimingWarning::slow(
                 &format!("the answers of {} are", member.name),

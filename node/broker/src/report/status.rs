@@ -30,7 +30,7 @@ use wiber_protocol::{
     },
 };
 use wiber_state::State;
-use wiber_time::Votes;
+use wiber_time::VoterSets;
 
 use self::topics::{all_topics, groups_by_lag, recent_topics};
 use crate::{
@@ -84,7 +84,7 @@ pub(crate) struct StatusBoard {
 
 impl StatusBoard {
     /// Notifies all watchers of the status that it has changed.
-    pub(crate) fn touch(&self) {
+    pub(crate) fn notify_changed(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
@@ -98,26 +98,28 @@ impl StatusBoard {
                 .configured
                 .iter()
                 .filter(|member| member.name != self.local.member.name);
-            let others = others.map(|member| (self.current(member), Votes::default()));
-            return (Votes::default(), others.collect());
+            let others = others.map(|member| (self.with_current_address(member), VoterSets::default()));
+            return (VoterSets::default(), others.collect());
         };
         let own = self.local.identity.raft_id();
-        let votes = |id: &RaftId| Votes::of(membership.voter_sets.iter().map(|set| set.contains(id)));
+        let votes = |id: &RaftId| {
+            VoterSets::from_memberships(membership.voter_sets.iter().map(|set| set.contains(id)))
+        };
         let others = membership.members.iter().filter(|(id, _)| **id != own);
-        let others = others.map(|(id, member)| (self.current(member), votes(id)));
+        let others = others.map(|(id, member)| (self.with_current_address(member), votes(id)));
         (votes(&own), others.collect())
     }
 
     /// Returns the current address of a member. If this node does not know it, the host is empty.
-    fn current(&self, member: &Member) -> Member {
-        self.links.current(member).unwrap_or_else(|| Member {
+    fn with_current_address(&self, member: &Member) -> Member {
+        self.links.current_address(member).unwrap_or_else(|| Member {
             name: member.name.clone(),
             host: String::new(),
             port: 0,
         })
     }
 
-    fn with_replica(&self, status: &mut NodeStatus, replica: &Replica) {
+    fn add_replica_status(&self, status: &mut NodeStatus, replica: &Replica) {
         let copy = replica.raft.watch().copy();
         let state = copy.get();
         let vote = state.vote();
@@ -128,7 +130,7 @@ impl StatusBoard {
             .leader()
             .filter(|_| !replica.is_replaced(state))
             .filter(|_| !replica.disk.is_muted() && (state.is_leader() || replica.hears_leader()));
-        status.leader = leader.map(|id| self.names.of(id));
+        status.leader = leader.map(|id| self.names.name_of(id));
         status.quorum_ack_ms = state
             .since_quorum_ack()
             .filter(|_| status.role == Role::Leader)
@@ -136,7 +138,7 @@ impl StatusBoard {
         status.silence_ms = Some(millis(replica.timings.member_silence));
         let leads = state.is_leader() && !replica.is_replaced(state);
         status.refuses_records = leads && replica.disk_space.is_full();
-        status.voted_for = (vote.term > 0).then(|| self.names.of(vote.voted_for));
+        status.voted_for = (vote.term > 0).then(|| self.names.name_of(vote.voted_for));
         let log = replica.log.log();
         status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
         status.commit_index = index(state.commit_index());
@@ -147,8 +149,9 @@ impl StatusBoard {
             status.flushed_index = index(log.flushed_index());
             status.last_log_index = log.last().map_or(0, |(_, index)| index);
             status.tail = replica.log.tail();
-            status.terms = terms::newest(&log.terms(0, status.last_log_index + 1), status.last_log_index);
-            Self::with_topics(status, replica, &applied);
+            status.terms =
+                terms::newest_term_runs(&log.terms(0, status.last_log_index + 1), status.last_log_index);
+            Self::add_topics(status, replica, &applied);
             status.audit = Some(Audit {
                 commit_index: status.commit_index,
                 voters_settled: state.is_membership_committed() && state.next_voters().is_none(),
@@ -162,7 +165,7 @@ impl StatusBoard {
         status.members = state.member_list();
         for member in &mut status.members {
             let stored = state.member(member.raft_id);
-            if stored.is_some_and(|stored| self.links.current(stored).is_none()) {
+            if stored.is_some_and(|stored| self.links.current_address(stored).is_none()) {
                 (member.host, member.port) = (String::new(), 0);
             }
         }
@@ -187,19 +190,19 @@ impl StatusBoard {
             ..self.repairs.status()
         };
         if status.out_of_service.is_none() {
-            status.warnings.extend(self.differences(state));
-            status.warnings.extend(self.moved());
+            status.warnings.extend(self.membership_warnings(state));
+            status.warnings.extend(self.moved_address_warnings());
         }
         let (configuration, warnings) = replica.configuration_status();
         status.configuration = Some(configuration);
         status.warnings.extend(warnings);
-        self.with_recovery(status, replica);
+        self.add_recovery_status(status, replica);
         status.recovered = Some(replica.recovered);
         status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
         status.ended_jobs = replica.log_format.ended_jobs();
         if state.is_leader() {
-            status.open_log_format = replica.log_format.open_switch();
+            status.open_log_format = replica.log_format.available_newer_format();
         }
         let limits = replica.log_format.warnings().into_iter();
         status.warnings.extend(limits.map(|(_, warning)| warning));
@@ -214,12 +217,12 @@ impl StatusBoard {
             status.warnings.push(lost);
         }
         if state.is_leader() && !replica.is_replaced(state) {
-            self.with_leader_warnings(status, replica);
+            self.add_leader_warnings(status, replica);
         }
     }
 
     /// Adds two things to `status`: the ages of the backups, and the nodes that a restored cluster still waits for.
-    fn with_recovery(&self, status: &mut NodeStatus, replica: &Replica) {
+    fn add_recovery_status(&self, status: &mut NodeStatus, replica: &Replica) {
         let names = self.configured.iter().map(|member| &member.name);
         status.awaited = names
             .filter(|name| self.local.identity.awaits_return_of(name))
@@ -236,11 +239,11 @@ impl StatusBoard {
         }
     }
 
-    fn with_leader_warnings(&self, status: &mut NodeStatus, replica: &Replica) {
-        status.warnings.extend(replica.cleaner.obstacle());
+    fn add_leader_warnings(&self, status: &mut NodeStatus, replica: &Replica) {
+        status.warnings.extend(replica.cleaner.pause_reason());
         // Do not warn right after startup. The node then knows only the backup time that it last saved, which may be
         // outdated.
-        let is_informed = replica.started.elapsed() > crate::backups::FOLLOWER_PATIENCE;
+        let is_informed = replica.started.elapsed() > crate::backups::CONTINUOUS_BACKUP_TIMEOUT;
         let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
         if let Some(minutes @ 5..) = age_ms
             .filter(|ms| is_informed && *ms < BackupAges::MISSING_MS)
@@ -255,7 +258,7 @@ impl StatusBoard {
             .extend(replica.failing_schedules().map(|(_, warning)| warning));
         status
             .warnings
-            .extend(replica.misread_schedules(&self.checked_expressions));
+            .extend(replica.suspicious_cron_warning(&self.checked_expressions));
         for topic in replica.state.read().restores.unfinished() {
             status.warnings.push(format!(
                 "the topic {topic} refuses writes while it is restored; if `wiber restore` has ended, repeat it or delete the topic"
@@ -263,7 +266,7 @@ impl StatusBoard {
         }
     }
 
-    fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
+    fn add_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
         status.applied_index = state.applied.map_or(0, |at| at.index);
         let hidden = [
             wiber_protocol::conversation::MARKERS_TOPIC,
@@ -271,7 +274,7 @@ impl StatusBoard {
         ];
         let hidden = hidden.map(|name| state.topics.high_watermark(name));
         status.record_count = state.record_count.saturating_sub(hidden.iter().sum());
-        status.topic_count = state.topics.listed() as u64;
+        status.topic_count = state.topics.listed_count() as u64;
         status.topics = recent_topics(state);
         status.log_format = Some(state.log_format());
         let usage = state.usage();
@@ -344,7 +347,7 @@ impl StatusSource for StatusBoard {
             clock: ClockStatus {
                 lamport: local.lamport.now(),
                 lamport_start: Some(self.lamport_start),
-                lamport_violations: local.lamport.behind(),
+                lamport_violations: local.lamport.violation_count(),
                 ..local.cluster_clock.status()
             },
             warnings: [self.warnings.clone(), self.links.transport.warnings()].concat(),
@@ -352,7 +355,7 @@ impl StatusSource for StatusBoard {
             ..NodeStatus::default()
         };
         if let Some(replica) = self.replica.get() {
-            self.with_replica(&mut status, &replica);
+            self.add_replica_status(&mut status, &replica);
         } else {
             status.storage = self.repairs.status();
             status.peers = self.configured_peers();
@@ -361,7 +364,7 @@ impl StatusSource for StatusBoard {
         let measured = self.disk.lock().clone();
         status
             .warnings
-            .extend(disk_space::sentence(&measured, status.storage.is_full));
+            .extend(disk_space::warning_text(&measured, status.storage.is_full));
         (status.storage.disk, status.storage.filling) = (measured.disk, measured.filling);
         if let Some(disk) = status.storage.disk.as_mut().filter(|_| status.storage.is_full) {
             disk.full_in_s = Some(0);
@@ -460,10 +463,11 @@ impl StatusSource for StatusBoard {
 
     fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, BackupError>> + Send + '_>> {
         Box::pin(async move {
-            let (Some(replica), Some(formed)) = (self.replica.get(), self.local.identity.formed()) else {
+            let (Some(replica), Some(formed)) = (self.replica.get(), self.local.identity.formed_cluster())
+            else {
                 return Err(BackupError::NoCluster);
             };
-            let parts = backup::send(replica, formed.cluster_id).await?;
+            let parts = backup::stream_backup(replica, formed.cluster_id).await?;
             Ok(Box::pin(parts) as BackupParts)
         })
     }
@@ -476,7 +480,7 @@ impl StatusSource for StatusBoard {
         let run = runtime::rng().next_u64();
         let injected = self.local.cluster_clock.inject(fault, run)?;
         let (skew_ms, drift_ppm) = (injected.skew_ms, injected.drift_ppm);
-        if self.local.cluster_clock.injected().is_some() {
+        if self.local.cluster_clock.injected_fault().is_some() {
             tracing::warn!(
                 target: "clock",
                 "injected a clock fault: skew {skew_ms:+} ms, drift {drift_ppm:+} ppm"
@@ -484,7 +488,7 @@ impl StatusSource for StatusBoard {
         } else {
             tracing::info!(target: "clock", "removed the injected clock fault");
         }
-        self.touch();
+        self.notify_changed();
         Ok(injected)
     }
 

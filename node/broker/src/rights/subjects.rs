@@ -59,7 +59,7 @@ impl<'a> SubjectUse<'a> {
 
     /// Returns whether this request can read records of `stream` through a wildcard or a dead-letter topic. See
     /// `is_indirect`.
-    fn reaches(&self, stream: &str) -> bool {
+    fn reads_indirectly(&self, stream: &str) -> bool {
         let mut parts = self.topic.split('.').skip(1).skip_while(|part| *part == "dead");
         match (parts.next(), parts.next()) {
             (None, _) => self.topic != "dead" || stream == "dead",
@@ -92,7 +92,7 @@ impl Rights {
         let Self::Of(client) = self else {
             return false;
         };
-        let granted = client.granted(used.right).0;
+        let granted = client.granted_topics(used.right).0;
         // Rule out a topic with a dot in its name, because a stream's name cannot contain a dot.
         let may_be_stream =
             || !used.topic.contains('.') && granted.0.iter().any(|one| can_limit(one, used.topic));
@@ -104,7 +104,7 @@ impl Rights {
     pub(crate) fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {
-            let mut reached = streams.iter().filter(|(name, _)| used.reaches(name));
+            let mut reached = streams.iter().filter(|(name, _)| used.reads_indirectly(name));
             return reached.try_for_each(|(name, stream)| check(name, &stream.definition.subjects));
         }
         let stream = streams.get(used.topic);
@@ -117,7 +117,7 @@ impl Rights {
         let Self::Of(client) = self else {
             return Ok(());
         };
-        let (granted, right) = client.granted(used.right);
+        let (granted, right) = client.granted_topics(used.right);
         let named = || (granted.0.iter()).filter(|one| defined.iter().any(|subjects| one.overlaps(subjects)));
         let is_limited = || {
             named().any(|one| can_limit(one, used.topic))
@@ -156,7 +156,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::{
-        super::{Topics, User},
+        super::{GrantedTopics, User},
         *,
     };
 
@@ -169,11 +169,11 @@ mod tests {
         };
         let rights = Rights::Of(Arc::new(User {
             name: "shop".into(),
-            publish: Topics(patterns(granted)),
-            subscribe: Topics(Vec::new()),
-            manage: Topics(Vec::new()),
+            publish: GrantedTopics(patterns(granted)),
+            subscribe: GrantedTopics(Vec::new()),
+            manage: GrantedTopics(Vec::new()),
             monitor: false,
-            inbox: Topics::default(),
+            inbox: GrantedTopics::default(),
         }));
         let used = SubjectUse::publish("S", key);
         let is_allowed = rights.check_in_stream(used, &patterns(defined)).is_ok();
@@ -202,7 +202,7 @@ mod tests {
     fn wildcards_and_dead_letters_reach_a_stream() {
         let reaches = |topic| {
             let used = SubjectUse::read(topic, None);
-            used.is_indirect() && used.reaches("S")
+            used.is_indirect() && used.reads_indirectly("S")
         };
         for topic in [
             "*",

@@ -37,7 +37,7 @@ pub(crate) struct Addresses {
     waiting: Mutex<BTreeMap<RaftId, Member>>,
     /// Whether this node runs at the address that the Raft membership lists for it. If not, this node may belong to a
     /// copy of a cluster, and must not connect to the original cluster. To be safe, the flag is false until
-    /// [`Self::check_own`] has compared the addresses.
+    /// [`Self::check_own_address`] has compared the addresses.
     is_at_home: AtomicBool,
     /// Whether the addresses in `waiting`, whose nodes are not known to be members, are also tried when connecting.
     tries_noted: AtomicBool,
@@ -59,7 +59,7 @@ impl Addresses {
 
     /// Returns the addresses to try for `member`, the most likely one first. `member` itself carries the address from
     /// the Raft membership or from another node's report.
-    pub(crate) fn of(&self, member: &Member) -> Vec<Member> {
+    pub(crate) fn candidates_for(&self, member: &Member) -> Vec<Member> {
         let configured = self.configured.get(&member.name);
         let stored = (configured.is_none() && self.is_at_home.load(Ordering::Relaxed)).then_some(member);
         let mut found: Vec<Member> = Vec::new();
@@ -82,7 +82,7 @@ impl Addresses {
     }
 
     /// Remembers where another node says that the leader is.
-    pub(crate) fn hint(&self, leader: Member) {
+    pub(crate) fn record_leader_hint(&self, leader: Member) {
         *self.hinted.lock() = Some(leader);
     }
 
@@ -95,16 +95,16 @@ impl Addresses {
         announced.insert(member.name.clone(), member);
     }
 
-    /// Stores a member's address, like [`Self::announce`]. Also forgets any address that [`Self::note`] stored before
+    /// Stores a member's address, like [`Self::announce`]. Also forgets any address that [`Self::record_non_member`] stored before
     /// the node was known to be a member.
     pub(crate) fn announce_as(&self, id: RaftId, member: Member) {
         self.waiting.lock().remove(&id);
         self.announce(member);
     }
 
-    /// Remembers the address of a node that is not known to be a member. The address is used once [`Self::admit`] finds
+    /// Remembers the address of a node that is not known to be a member. The address is used once [`Self::promote_new_members`] finds
     /// that the node has joined.
-    pub(crate) fn note(&self, id: RaftId, member: Member) {
+    pub(crate) fn record_non_member(&self, id: RaftId, member: Member) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= MAX_ANNOUNCED && !waiting.contains_key(&id) {
             waiting.pop_first();
@@ -112,14 +112,14 @@ impl Addresses {
         waiting.insert(id, member);
     }
 
-    /// Lets [`Self::of`] fall back on the addresses in `waiting`, whose nodes are not known to be members. The next
-    /// [`Self::admit`] turns the fallback off.
-    pub(crate) fn try_noted(&self) {
+    /// Lets [`Self::candidates_for`] fall back on the addresses in `waiting`, whose nodes are not known to be members. The next
+    /// [`Self::promote_new_members`] turns the fallback off.
+    pub(crate) fn enable_non_member_fallback(&self) {
         self.tries_noted.store(true, Ordering::Relaxed);
     }
 
     /// For each node in `waiting` that has become a member, starts to use the address that the node announced.
-    pub(crate) fn admit(&self, is_member: impl Fn(RaftId) -> bool) {
+    pub(crate) fn promote_new_members(&self, is_member: impl Fn(RaftId) -> bool) {
         self.tries_noted.store(false, Ordering::Relaxed);
         let joined = {
             let mut waiting = self.waiting.lock();
@@ -132,7 +132,7 @@ impl Addresses {
     }
 
     /// Sets `is_at_home` if this node's actual address (`own`) equals its address in the membership (`stored`).
-    pub(crate) fn check_own(&self, own: &Member, stored: &Member) {
+    pub(crate) fn check_own_address(&self, own: &Member, stored: &Member) {
         self.is_at_home.store(own == stored, Ordering::Relaxed);
     }
 }
@@ -141,7 +141,7 @@ impl Addresses {
 mod tests {
     use super::*;
 
-    fn at(name: &str, port: u16) -> Member {
+    fn member_at_port(name: &str, port: u16) -> Member {
         Member {
             name: name.into(),
             host: "127.0.0.1".into(),
@@ -151,63 +151,93 @@ mod tests {
 
     #[test]
     fn a_configured_node_is_never_reached_at_its_stored_address() {
-        let addresses = Addresses::new(&[at("n1", 1), at("n2", 2)]);
-        assert_eq!(addresses.of(&at("n2", 902)), [at("n2", 2)]);
+        let addresses = Addresses::new(&[member_at_port("n1", 1), member_at_port("n2", 2)]);
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 902)),
+            [member_at_port("n2", 2)]
+        );
     }
 
     #[test]
     fn a_node_that_moved_is_first_looked_for_where_it_said() {
-        let addresses = Addresses::new(&[at("n2", 2)]);
-        addresses.announce(at("n2", 22));
-        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+        let addresses = Addresses::new(&[member_at_port("n2", 2)]);
+        addresses.announce(member_at_port("n2", 22));
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [member_at_port("n2", 22), member_at_port("n2", 2)]
+        );
     }
 
     /// A node announces its own address only once per connection, so a later hint must not overwrite that address.
     #[test]
     fn an_outdated_hint_does_not_replace_what_the_node_said() {
-        let addresses = Addresses::new(&[at("n2", 2), at("n3", 3)]);
-        addresses.announce(at("n2", 42));
-        addresses.hint(at("n2", 32));
-        assert_eq!(addresses.of(&at("n2", 2)), [42, 32, 2].map(|port| at("n2", port)));
-        assert_eq!(addresses.of(&at("n3", 3)), [at("n3", 3)]);
+        let addresses = Addresses::new(&[member_at_port("n2", 2), member_at_port("n3", 3)]);
+        addresses.announce(member_at_port("n2", 42));
+        addresses.record_leader_hint(member_at_port("n2", 32));
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [42, 32, 2].map(|port| member_at_port("n2", port))
+        );
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n3", 3)),
+            [member_at_port("n3", 3)]
+        );
     }
 
     #[test]
     fn the_address_of_a_joining_node_counts_once_it_is_a_member() {
-        let addresses = Addresses::new(&[at("n2", 2)]);
-        addresses.note(RaftId(7), at("n2", 22));
-        addresses.admit(|id| id == RaftId(6));
-        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2)]);
-        addresses.admit(|id| id == RaftId(7));
-        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+        let addresses = Addresses::new(&[member_at_port("n2", 2)]);
+        addresses.record_non_member(RaftId(7), member_at_port("n2", 22));
+        addresses.promote_new_members(|id| id == RaftId(6));
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [member_at_port("n2", 2)]
+        );
+        addresses.promote_new_members(|id| id == RaftId(7));
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [member_at_port("n2", 22), member_at_port("n2", 2)]
+        );
     }
 
     #[test]
     fn a_node_that_repairs_its_log_also_tries_the_address_that_another_node_said() {
-        let addresses = Addresses::new(&[at("n2", 2)]);
-        addresses.note(RaftId(7), at("n2", 22));
-        addresses.note(RaftId(8), at("n3", 33));
-        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2)]);
-        addresses.try_noted();
-        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 2), at("n2", 22)]);
+        let addresses = Addresses::new(&[member_at_port("n2", 2)]);
+        addresses.record_non_member(RaftId(7), member_at_port("n2", 22));
+        addresses.record_non_member(RaftId(8), member_at_port("n3", 33));
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [member_at_port("n2", 2)]
+        );
+        addresses.enable_non_member_fallback();
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [member_at_port("n2", 2), member_at_port("n2", 22)]
+        );
     }
 
     #[test]
     fn an_address_that_was_noted_earlier_does_not_replace_a_newer_one() {
-        let addresses = Addresses::new(&[at("n2", 2)]);
-        addresses.note(RaftId(7), at("n2", 2));
-        addresses.announce_as(RaftId(7), at("n2", 22));
-        addresses.admit(|_| true);
-        assert_eq!(addresses.of(&at("n2", 2)), [at("n2", 22), at("n2", 2)]);
+        let addresses = Addresses::new(&[member_at_port("n2", 2)]);
+        addresses.record_non_member(RaftId(7), member_at_port("n2", 2));
+        addresses.announce_as(RaftId(7), member_at_port("n2", 22));
+        addresses.promote_new_members(|_| true);
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n2", 2)),
+            [member_at_port("n2", 22), member_at_port("n2", 2)]
+        );
     }
 
     #[test]
     fn stored_addresses_are_used_only_by_a_node_that_has_not_moved() {
-        let addresses = Addresses::new(&[at("n1", 1)]);
-        assert!(addresses.of(&at("n4", 4)).is_empty());
-        addresses.check_own(&at("n1", 1), &at("n1", 901));
-        assert!(addresses.of(&at("n4", 4)).is_empty());
-        addresses.check_own(&at("n1", 1), &at("n1", 1));
-        assert_eq!(addresses.of(&at("n4", 4)), [at("n4", 4)]);
+        let addresses = Addresses::new(&[member_at_port("n1", 1)]);
+        assert!(addresses.candidates_for(&member_at_port("n4", 4)).is_empty());
+        addresses.check_own_address(&member_at_port("n1", 1), &member_at_port("n1", 901));
+        assert!(addresses.candidates_for(&member_at_port("n4", 4)).is_empty());
+        addresses.check_own_address(&member_at_port("n1", 1), &member_at_port("n1", 1));
+        assert_eq!(
+            addresses.candidates_for(&member_at_port("n4", 4)),
+            [member_at_port("n4", 4)]
+        );
     }
 }

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use super::local_node::LocalNode;
-use crate::observe::trace::{Trace, record_lamports};
+use crate::observe::trace::{Trace, lamport_range};
 
 impl LocalNode {
     /// Returns the handshake message that describes this node on a new connection.
@@ -49,7 +49,7 @@ impl LocalNode {
     }
 }
 
-pub(crate) fn message(kind: RpcKind, rpc_id: u64, leg: Leg) -> RpcMessage {
+pub(crate) fn traced_message(kind: RpcKind, rpc_id: u64, leg: Leg) -> RpcMessage {
     RpcMessage {
         kind,
         id: format!("{rpc_id:016x}"),
@@ -117,7 +117,7 @@ pub(crate) fn describe_response(response: &Response, event: &mut TraceEvent) {
                 ..ballot(reply.vote.term, reply.last)
             }));
         }
-        Response::Forward(ForwardReply::Done(outcomes)) => event.record_lamports = record_lamports(outcomes),
+        Response::Forward(ForwardReply::Done(outcomes)) => event.record_lamports = lamport_range(outcomes),
         _ => {}
     }
 }

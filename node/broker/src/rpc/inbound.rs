@@ -10,15 +10,15 @@ type ConnectionCounts = BTreeMap<RaftId, usize>;
 
 /// The peers with an open connection to this node. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct Inbound(Arc<watch::Sender<ConnectionCounts>>);
+pub(crate) struct InboundConnections(Arc<watch::Sender<ConnectionCounts>>);
 
-impl Default for Inbound {
+impl Default for InboundConnections {
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(ConnectionCounts::new())))
     }
 }
 
-impl Inbound {
+impl InboundConnections {
     /// Counts a connection from `peer` until the returned value is dropped.
     pub(crate) fn register(&self, peer: RaftId) -> InboundConnection {
         self.0.send_modify(|counts| *counts.entry(peer).or_default() += 1);
@@ -39,7 +39,7 @@ impl Inbound {
 /// An open connection from a peer.
 pub(crate) struct InboundConnection {
     pub(crate) peer: RaftId,
-    inbound: Inbound,
+    inbound: InboundConnections,
 }
 
 impl Drop for InboundConnection {
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn a_peer_is_connected_until_its_last_connection_is_closed() {
-        let inbound = Inbound::default();
+        let inbound = InboundConnections::default();
         let is_gone = || inbound.await_none_from(RaftId(1)).now_or_never().is_some();
         assert!(is_gone());
         let first = inbound.register(RaftId(1));

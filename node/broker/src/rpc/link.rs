@@ -38,10 +38,10 @@ use crate::platform::transport::Transport;
 
 /// The text with which a node refuses requests while its disk hangs. Peers match this exact text, so it must not
 /// change.
-pub(crate) const DISK_HANGS: &str = "the disk hangs";
+pub(crate) const DISK_HANGS_REFUSAL: &str = "the disk hangs";
 /// The text of the notice that a node sends while it is still receiving a large request. Peers match this exact text,
 /// so it must not change.
-pub(crate) const ARRIVING: &str = "a request is arriving";
+pub(crate) const REQUEST_ARRIVING_NOTICE: &str = "a request is arriving";
 /// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
 const QUEUED_REQUESTS: usize = 256;
 /// The number of latest round trips that a link keeps.
@@ -69,14 +69,14 @@ pub(crate) enum LinkError {
 /// The receiver of the answer to one request.
 pub(crate) type Reply = oneshot::Receiver<Result<Response, LinkError>>;
 
-struct Outgoing {
+struct QueuedRequest {
     is_followed: bool,
     request: Request,
     target: Option<RaftId>,
     reply: oneshot::Sender<Result<Response, LinkError>>,
 }
 
-struct Pending {
+struct UnansweredRequest {
     kind: RpcKind,
     traced: bool,
     sent_us: u64,
@@ -85,7 +85,7 @@ struct Pending {
 
 /// What this node knows about the peer's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
+pub(crate) enum PeerProcessState {
     /// The peer does not answer, or this node has never been connected to it.
     Unknown,
     Connected,
@@ -107,7 +107,7 @@ pub(crate) struct Connected {
 
 impl Connected {
     /// Returns the newest version of the RPC frames that the peer reads, see [`wiber_protocol::rpc::FRAMES`].
-    pub(crate) fn frames(&self) -> u32 {
+    pub(crate) fn max_frame_version(&self) -> u32 {
         self.hello.as_ref().map_or(1, |hello| hello.frames)
     }
 
@@ -118,14 +118,14 @@ impl Connected {
     }
 }
 
-struct Shared {
+struct LinkState {
     name: String,
     /// The peer's last known address, from the membership or as reported by another node.
     stored: Mutex<Member>,
     connected: Mutex<Option<Arc<Connected>>>,
-    presence: watch::Sender<Presence>,
+    presence: watch::Sender<PeerProcessState>,
     /// The unanswered requests by RPC id. If the connection is lost, they fail in this order.
-    pending: Mutex<BTreeMap<u64, Pending>>,
+    pending: Mutex<BTreeMap<u64, UnansweredRequest>>,
     rtts_us: Mutex<VecDeque<u64>>,
     /// When the newest round trip ended.
     measured_at: Mutex<Instant>,
@@ -134,14 +134,14 @@ struct Shared {
     disk_hangs: AtomicBool,
 }
 
-impl Shared {
-    fn note_movement(&self) {
+impl LinkState {
+    fn record_transfer_progress(&self) {
         *self.moved_at.lock() = Instant::now();
     }
 
-    fn note_disk(&self, response: &Response) {
+    fn update_disk_hangs(&self, response: &Response) {
         match response {
-            Response::Refused(reason) => self.disk_hangs.store(reason == DISK_HANGS, Relaxed),
+            Response::Refused(reason) => self.disk_hangs.store(reason == DISK_HANGS_REFUSAL, Relaxed),
             Response::Append(_) | Response::History(_) => self.disk_hangs.store(false, Relaxed),
             _ => {}
         }
@@ -162,8 +162,8 @@ impl Shared {
 /// A handle to the connection to one peer. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Link {
-    shared: Arc<Shared>,
-    requests: mpsc::Sender<Outgoing>,
+    shared: Arc<LinkState>,
+    requests: mpsc::Sender<QueuedRequest>,
 }
 
 impl fmt::Debug for Link {
@@ -181,11 +181,11 @@ impl Link {
         stop: CancellationToken,
     ) -> Self {
         let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LinkState {
             name: member.name.clone(),
             stored: Mutex::new(member),
             connected: Mutex::new(None),
-            presence: watch::Sender::new(Presence::Unknown),
+            presence: watch::Sender::new(PeerProcessState::Unknown),
             pending: Mutex::new(BTreeMap::new()),
             rtts_us: Mutex::new(VecDeque::new()),
             measured_at: Mutex::new(Instant::now()),
@@ -240,7 +240,7 @@ impl Link {
     }
 
     pub(crate) fn is_connected(&self) -> bool {
-        *self.shared.presence.borrow() == Presence::Connected
+        *self.shared.presence.borrow() == PeerProcessState::Connected
     }
 
     /// Returns whether the peer's latest answers say that its disk hangs.
@@ -249,7 +249,7 @@ impl Link {
     }
 
     /// Returns a receiver that reports whether the peer's process runs, as far as this node knows.
-    pub(crate) fn presence(&self) -> watch::Receiver<Presence> {
+    pub(crate) fn presence(&self) -> watch::Receiver<PeerProcessState> {
         self.shared.presence.subscribe()
     }
 
@@ -280,19 +280,19 @@ impl Link {
 
     /// Queues a request. Requests of one caller are sent in the order of these calls.
     pub(crate) async fn send(&self, request: Request, target: Option<RaftId>) -> Reply {
-        self.send_step(request, target, false).await
+        self.send_with_tracing(request, target, false).await
     }
 
     /// Like [`Self::send`]. `is_followed` says that the request carries a publish whose path is being traced, so the
     /// request is traced too.
-    pub(crate) async fn send_step(
+    pub(crate) async fn send_with_tracing(
         &self,
         request: Request,
         target: Option<RaftId>,
         is_followed: bool,
     ) -> Reply {
         let (reply, wait) = oneshot::channel();
-        let outgoing = Outgoing {
+        let outgoing = QueuedRequest {
             is_followed,
             request,
             target,
@@ -311,27 +311,28 @@ impl Link {
         target: Option<RaftId>,
         max_wait: Duration,
     ) -> Result<Response, LinkError> {
-        let answered = async { self.answer(self.send(request, target).await).await };
+        let answered = async { self.await_response(self.send(request, target).await).await };
         timeout(max_wait, answered)
             .await
             .unwrap_or_else(|_| Err(self.timed_out(max_wait)))
     }
 
     /// Like [`Self::call`], but for a large request or answer. Keeps waiting while the transfer makes progress, see
-    /// [`Self::unless_stalled`].
+    /// [`Self::await_unless_stalled`].
     pub(crate) async fn transfer(
         &self,
         request: Request,
         target: RaftId,
         max_stall: Duration,
     ) -> Result<Response, LinkError> {
-        let answered = async { self.answer(self.send(request, Some(target)).await).await };
-        self.unless_stalled(Instant::now(), max_stall, answered).await
+        let answered = async { self.await_response(self.send(request, Some(target)).await).await };
+        self.await_unless_stalled(Instant::now(), max_stall, answered)
+            .await
     }
 
     /// Waits for `answer` until `since + max_stall`. The deadline is extended while the transfer of large frames makes
     /// progress. With a fixed timeout, a transfer over a slow link could time out and be retried for ever.
-    pub(crate) async fn unless_stalled(
+    pub(crate) async fn await_unless_stalled(
         &self,
         mut since: Instant,
         max_stall: Duration,
@@ -351,7 +352,10 @@ impl Link {
     }
 
     /// Waits for the answer to a request. Returns an error if the peer refuses the request.
-    pub(crate) async fn answer(&self, mut reply: impl BorrowMut<Reply>) -> Result<Response, LinkError> {
+    pub(crate) async fn await_response(
+        &self,
+        mut reply: impl BorrowMut<Reply>,
+    ) -> Result<Response, LinkError> {
         match reply.borrow_mut().await {
             Ok(Ok(Response::Refused(reason))) => Err(LinkError::Refused {
                 peer: self.shared.name.clone(),
@@ -369,12 +373,12 @@ impl Link {
         }
     }
 
-    pub(crate) fn mismatch(&self) -> LinkError {
+    pub(crate) fn mismatch_error(&self) -> LinkError {
         LinkError::Mismatch(self.shared.name.clone())
     }
 
     /// Returns the error for a peer that stored only some of the entries that it received.
-    pub(crate) fn stored_partially(&self) -> LinkError {
+    pub(crate) fn partial_append_error(&self) -> LinkError {
         self.refused("it stored only some of the entries".to_owned())
     }
 

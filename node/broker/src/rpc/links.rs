@@ -41,7 +41,7 @@ impl Links {
     }
 
     /// Returns the link to the node with the name of `member`. A new link starts to connect at once.
-    pub(crate) fn to(&self, member: &Member) -> Link {
+    pub(crate) fn link_to(&self, member: &Member) -> Link {
         let mut links = self.by_name.lock();
         if let Some(link) = links.get(&member.name) {
             link.store_address(member);
@@ -82,16 +82,16 @@ impl Links {
     /// A link that is still in use stays open, so that a second link to the same node is never created. With two links,
     /// the nodes could compare their logs on one link while the Raft engine waits in vain for that comparison on the
     /// other.
-    pub(crate) fn keep(&self, is_needed: impl Fn(&str) -> bool) {
+    pub(crate) fn close_unneeded(&self, is_needed: impl Fn(&str) -> bool) {
         let mut links = self.by_name.lock();
         links.retain(|name, link| is_needed(name) || link.is_shared());
     }
 
     /// Returns the current address of `member`: the address of the open connection, or else the address that this node
     /// would try first. `None` if this node knows no address to which it may connect.
-    pub(crate) fn current(&self, member: &Member) -> Option<Member> {
+    pub(crate) fn current_address(&self, member: &Member) -> Option<Member> {
         let connected = self.get(member).and_then(|link| link.connected_to());
-        connected.or_else(|| self.addresses.of(member).into_iter().next())
+        connected.or_else(|| self.addresses.candidates_for(member).into_iter().next())
     }
 
     /// Returns the id of the cluster that this node is in.
@@ -127,7 +127,7 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn at(name: &str) -> Member {
+    pub(crate) fn member_named(name: &str) -> Member {
         Member {
             name: name.into(),
             host: "127.0.0.1".into(),
@@ -139,7 +139,7 @@ pub(crate) mod tests {
     pub(crate) fn links() -> Links {
         let files = DiskFiles(Arc::new(MemoryDisk::new()));
         let clock = Arc::new(SystemClock::new());
-        let cluster_clock = ClusterClock::alone(clock.clone());
+        let cluster_clock = ClusterClock::standalone(clock.clone());
         let lamport = Lamport::open_threadless(Path::new("/lamport"), files.clone()).expect("a clock");
         let lamport = Arc::new(lamport);
         let identity = Identity {
@@ -153,11 +153,11 @@ pub(crate) mod tests {
             continued_log: None,
         };
         let local = LocalNode {
-            member: at("n1"),
+            member: member_named("n1"),
             run: 1,
             max_format: wiber_protocol::rpc::MaxFormat::own(None),
             peer_formats: PeerFormats::default(),
-            agreement: crate::agreement::Agreement::new(FileSummary::default(), false),
+            agreement: crate::agreement::ConfigAgreement::new(FileSummary::default(), false),
             rejected: watch::Sender::new(None),
             identity: SharedIdentity::new(identity, "/identity".into(), Arc::new(files)),
             clock,
@@ -165,9 +165,12 @@ pub(crate) mod tests {
             lamport: lamport.clone(),
             trace: Trace::new("n1".into(), 0, cluster_clock, lamport, 1),
             counters: Arc::default(),
-            timings: Timings::of(NetworkKind::Lan),
+            timings: Timings::for_network(NetworkKind::Lan),
         };
-        let (stop, addresses) = (CancellationToken::new(), Arc::new(Addresses::new(&[at("n2")])));
+        let (stop, addresses) = (
+            CancellationToken::new(),
+            Arc::new(Addresses::new(&[member_named("n2")])),
+        );
         Links::new(Arc::new(local), Arc::new(NoNetwork), stop, addresses)
     }
 
@@ -176,11 +179,11 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn a_link_is_closed_only_when_nobody_uses_it() {
         let links = links();
-        let used = links.to(&at("n2"));
-        links.keep(|_| false);
-        assert!(links.get(&at("n2")).is_some());
+        let used = links.link_to(&member_named("n2"));
+        links.close_unneeded(|_| false);
+        assert!(links.get(&member_named("n2")).is_some());
         drop(used);
-        links.keep(|_| false);
-        assert!(links.get(&at("n2")).is_none());
+        links.close_unneeded(|_| false);
+        assert!(links.get(&member_named("n2")).is_none());
     }
 }

@@ -7,7 +7,7 @@ use wiber_protocol::{membership::Member, rpc::MaxFormat};
 
 use super::{peer_formats::PeerFormats, shared_identity::SharedIdentity};
 use crate::{
-    agreement::Agreement,
+    agreement::ConfigAgreement,
     clock::{Clock, ClusterClock, Lamport},
     observe::{counters::Counters, trace::Trace},
     timings::Timings,
@@ -27,7 +27,7 @@ pub(crate) struct LocalNode {
     /// The newest log format that this node accepts.
     pub max_format: MaxFormat,
     pub peer_formats: PeerFormats,
-    pub agreement: Agreement,
+    pub agreement: ConfigAgreement,
     pub clock: Arc<dyn Clock>,
     pub cluster_clock: Arc<ClusterClock>,
     pub lamport: Arc<Lamport>,

@@ -40,7 +40,7 @@ impl Names {
     }
 
     /// Returns the name that belongs to `id`, or the id itself if the name is unknown.
-    pub(crate) fn of(&self, id: RaftId) -> String {
+    pub(crate) fn name_of(&self, id: RaftId) -> String {
         self.0.read().get(&id).cloned().unwrap_or_else(|| id.to_string())
     }
 }

@@ -22,22 +22,22 @@ type Formats = BTreeMap<RaftId, MaxFormat>;
 ///
 /// For a node older than log format 4, the file stores that node's [`wiber_protocol::rpc::FRAMES`] instead, because old
 /// versions expect that value in the file.
-const PER_FORMAT: u32 = 1_000;
+const STORED_FORMAT_FACTOR: u32 = 1_000;
 
 fn to_number(max: MaxFormat) -> u32 {
     if MaxFormat::of_frames(max.frames()) == max {
         max.frames()
     } else {
-        max.format.saturating_mul(PER_FORMAT) | u32::from(max.is_pinned)
+        max.format.saturating_mul(STORED_FORMAT_FACTOR) | u32::from(max.is_pinned)
     }
 }
 
 fn from_number(number: u32) -> MaxFormat {
-    match number / PER_FORMAT {
+    match number / STORED_FORMAT_FACTOR {
         0 => MaxFormat::of_frames(number),
         format => MaxFormat {
             format,
-            is_pinned: number % PER_FORMAT == 1,
+            is_pinned: number % STORED_FORMAT_FACTOR == 1,
         },
     }
 }
@@ -47,7 +47,7 @@ fn from_number(number: u32) -> MaxFormat {
 pub(crate) struct PeerFormats(watch::Sender<Formats>);
 
 impl PeerFormats {
-    pub(crate) fn note(&self, peer: RaftId, max: MaxFormat) {
+    pub(crate) fn record_max_format(&self, peer: RaftId, max: MaxFormat) {
         self.0.send_if_modified(|known| {
             if known.len() >= MAX_PEERS && !known.contains_key(&peer) {
                 known.pop_first();
@@ -57,12 +57,12 @@ impl PeerFormats {
     }
 
     /// Returns the newest log format that `peer` accepts, or `None` if this node has never heard from it.
-    pub(crate) fn of(&self, peer: RaftId) -> Option<MaxFormat> {
+    pub(crate) fn max_format_of(&self, peer: RaftId) -> Option<MaxFormat> {
         self.0.borrow().get(&peer).copied()
     }
 
     /// Loads the file at `path`, and then saves every change to it. Runs forever.
-    pub(crate) async fn keep(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
+    pub(crate) async fn load_and_persist(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
         let file = Arc::new(File { files, path });
         let reading = file.clone();
         let mut saved = runtime::blocking(move || reading.read()).await.flatten().unwrap_or_else(|error| {

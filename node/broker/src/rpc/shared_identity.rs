@@ -74,14 +74,14 @@ impl SharedIdentity {
         self.0.raft_id
     }
 
-    pub(crate) fn formed(&self) -> Option<&FormedCluster> {
+    pub(crate) fn formed_cluster(&self) -> Option<&FormedCluster> {
         self.0.formed.get()
     }
 
     /// Returns the description of the cluster that is sent to other nodes. Its `awaited` list omits the nodes that have
     /// joined since the cluster was formed.
-    pub(crate) fn introduction(&self) -> Option<FormedCluster> {
-        let formed = self.formed()?;
+    pub(crate) fn cluster_description(&self) -> Option<FormedCluster> {
+        let formed = self.formed_cluster()?;
         Some(FormedCluster {
             awaited: self.0.awaited.read().clone(),
             ..formed.clone()
@@ -98,7 +98,7 @@ impl SharedIdentity {
     }
 
     /// Waits for the next call of [`Self::announce`].
-    pub(crate) async fn announced(&self) -> FormedCluster {
+    pub(crate) async fn await_announcement(&self) -> FormedCluster {
         loop {
             if let Some(formed) = self.0.announced.lock().take() {
                 return formed;
@@ -135,7 +135,7 @@ impl SharedIdentity {
     }
 
     /// Rewrites the identity file if it is damaged. Returns the file's path if it was repaired. Blocks.
-    pub(crate) fn scrub(&self) -> std::io::Result<Option<PathBuf>> {
+    pub(crate) fn repair_identity_file(&self) -> std::io::Result<Option<PathBuf>> {
         let was_damaged = self.0.stored.lock().scrub(&self.0.path, &*self.0.files)?;
         Ok(was_damaged.then(|| self.0.path.clone()))
     }
@@ -162,7 +162,7 @@ impl SharedIdentity {
 
     /// Stores `formed` as this node's cluster, and blocks until the change is on disk. A node that already has a
     /// cluster keeps it, because a data folder never changes its cluster.
-    pub(crate) fn adopt(&self, formed: FormedCluster) -> Result<(), IdentityError> {
+    pub(crate) fn adopt_cluster(&self, formed: FormedCluster) -> Result<(), IdentityError> {
         let mut stored = self.0.stored.lock();
         if stored.cluster_id.is_some() {
             return Ok(());

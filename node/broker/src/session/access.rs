@@ -18,10 +18,10 @@ use crate::{
 };
 
 /// How long a session caches the confirmation that this node has caught up with the leader.
-const CONFIRMED_FOR: Duration = Duration::from_secs(1);
+const CONFIRMATION_TTL: Duration = Duration::from_secs(1);
 /// How long a session remembers that this node could not confirm that it has caught up with the leader. Without this
 /// cache, each pipelined request would wait for the timeout again.
-const FAILED_FOR: Duration = Duration::from_millis(100);
+const FAILED_CONFIRMATION_TTL: Duration = Duration::from_millis(100);
 /// How long requests such as `HISTORY` wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -67,13 +67,18 @@ impl Session {
 
     /// Returns the replica after confirming that this node has caught up with the leader. Reuses a recent confirmation.
     pub(super) async fn confirmed_replica(&self) -> Result<Arc<Replica>, AccessError> {
-        let replica = self.broker.serving().map_err(|_| AccessError::NotLeader)?;
+        let replica = self
+            .broker
+            .serving_replica()
+            .map_err(|_| AccessError::NotLeader)?;
         let known = self.memory.confirmation.lock().clone();
         let confirmed = match known {
             Some((confirmed, until)) if Instant::now() < until => confirmed,
             _ => {
                 let confirmed = replica.await_read_index().await;
-                let lasts = confirmed.as_ref().map_or(FAILED_FOR, |()| CONFIRMED_FOR);
+                let lasts = confirmed
+                    .as_ref()
+                    .map_or(FAILED_CONFIRMATION_TTL, |()| CONFIRMATION_TTL);
                 *self.memory.confirmation.lock() = Some((confirmed.clone(), Instant::now() + lasts));
                 confirmed
             }
@@ -86,21 +91,21 @@ impl Session {
     }
 
     /// Like [`Self::confirmed_replica`], but an earlier confirmation does not count.
-    pub(super) async fn confirmed_anew(&self) -> Result<Arc<Replica>, AccessError> {
+    pub(super) async fn freshly_confirmed_replica(&self) -> Result<Arc<Replica>, AccessError> {
         (self.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
         self.confirmed_replica().await
     }
 
     /// Returns the replica once it has applied everything that was committed before the call.
     pub(super) async fn strong_replica(&self) -> Result<Arc<Replica>, AccessError> {
-        let replica = self.broker.serving()?;
+        let replica = self.broker.serving_replica()?;
         replica.await_read_index().await?;
         Ok(replica)
     }
 
     /// Returns the replica once it has applied this session's changes of topics.
     pub(super) async fn local_replica(&self) -> Result<Arc<Replica>, AccessError> {
-        let replica = self.broker.serving()?;
+        let replica = self.broker.serving_replica()?;
         self.memory.own_writes.await_changes(&replica).await;
         Ok(replica)
     }
@@ -108,6 +113,6 @@ impl Session {
     /// Waits a while for a node that is still starting.
     pub(super) async fn await_start(&self) {
         // Ignore a timeout here. The caller's next check will report that the node is not serving.
-        drop(timeout(START_TIMEOUT, self.broker.loaded()).await);
+        drop(timeout(START_TIMEOUT, self.broker.await_replica()).await);
     }
 }

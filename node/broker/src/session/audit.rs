@@ -16,11 +16,11 @@ use super::Session;
 use crate::{refusal::GroupRefusal, write::PublishResult};
 
 /// The audit line of a change that a writer has accepted.
-pub(super) struct Audited {
+pub(super) struct PendingAudit {
     /// The index of the change's record among the records that the writer submits.
     pub at: usize,
     pub entry: Entry,
-    /// A clone of [`super::Memory::open_changes`]. While it exists, the session counts this change as unanswered.
+    /// A clone of [`super::SessionState::open_changes`]. While it exists, the session counts this change as unanswered.
     pub _open: Option<Arc<()>>,
 }
 
@@ -42,8 +42,8 @@ impl Session {
 
     pub(super) fn audit_topic_change(&self, topic: &str, op: &TopicAction) -> Entry {
         let (action, details) = match op {
-            TopicAction::Create { settings, .. } => ("create topic", listed(&settings.chosen())),
-            TopicAction::Set(values) => ("set topic", listed(values)),
+            TopicAction::Create { settings, .. } => ("create topic", format_values(&settings.chosen())),
+            TopicAction::Set(values) => ("set topic", format_values(values)),
             TopicAction::Delete => ("delete topic", String::new()),
             TopicAction::Purge { before, key } => {
                 let before = before.map(|offset| format!("before={offset}"));
@@ -97,38 +97,38 @@ impl Session {
     }
 }
 
-pub(super) fn listed(values: &Values) -> String {
-    audit::listed(values.0.iter().map(|(field, value)| (field.name, value)))
+pub(super) fn format_values(values: &Values) -> String {
+    audit::format_fields(values.0.iter().map(|(field, value)| (field.name, value)))
 }
 
 /// Returns the outcome of the record at the position `at` of a submission.
-pub(super) fn of_record(result: &PublishResult, at: usize) -> Outcome {
+pub(super) fn record_audit_outcome(result: &PublishResult, at: usize) -> Outcome {
     match result {
         PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => outcomes
             .get(at)
-            .map_or(Outcome::Unknown, |outcome| of_applied(*outcome)),
+            .map_or(Outcome::Unknown, |outcome| applied_audit_outcome(*outcome)),
         PublishResult::NotLeader | PublishResult::Unreachable(_) => Outcome::refused(NO_LEADER),
-        PublishResult::NoRoom => Outcome::refused(NO_ROOM),
+        PublishResult::NoRoom => Outcome::refused(DISK_FULL_REASON),
         PublishResult::Unknown => Outcome::Unknown,
     }
 }
 
 const NO_LEADER: &str = "this node reaches no leader";
-const NO_ROOM: &str = "a disk is full";
+const DISK_FULL_REASON: &str = "a disk is full";
 
-fn of_applied(outcome: PublishOutcome) -> Outcome {
+fn applied_audit_outcome(outcome: PublishOutcome) -> Outcome {
     match outcome {
         PublishOutcome::TopicChanged { removed } | PublishOutcome::Sweeping { removed, .. } => {
             Outcome::Done(Some(removed).filter(|removed| *removed > 0))
         }
         PublishOutcome::GroupChanged | PublishOutcome::Published { .. } => Outcome::Done(None),
-        PublishOutcome::Stream(refusal) => Outcome::refused(words(&refusal)),
-        refusal => Outcome::refused(words(&refusal)),
+        PublishOutcome::Stream(refusal) => Outcome::refused(variant_as_words(&refusal)),
+        refusal => Outcome::refused(variant_as_words(&refusal)),
     }
 }
 
 /// Returns the name of a variant in lower case, such as `no such topic`.
-fn words(variant: &dyn std::fmt::Debug) -> String {
+fn variant_as_words(variant: &dyn std::fmt::Debug) -> String {
     let mut words = String::new();
     for c in format!("{variant:?}").chars() {
         if c.is_uppercase() && words.ends_with(char::is_alphabetic) {
@@ -141,7 +141,7 @@ fn words(variant: &dyn std::fmt::Debug) -> String {
 
 /// Returns the audit outcome of a request about a group. `messages` returns the number of messages that the request has
 /// affected.
-pub(super) fn of_group<T>(
+pub(super) fn group_audit_outcome<T>(
     result: &Result<T, GroupRefusal>,
     messages: impl FnOnce(&T) -> Option<u64>,
 ) -> Outcome {
@@ -149,10 +149,10 @@ pub(super) fn of_group<T>(
         Ok(done) => Outcome::Done(messages(done)),
         Err(GroupRefusal::Access(error)) => Outcome::refused(error),
         Err(GroupRefusal::Elsewhere(_) | GroupRefusal::NotLeader) => Outcome::refused(NO_LEADER),
-        Err(GroupRefusal::NoRoom) => Outcome::refused(NO_ROOM),
+        Err(GroupRefusal::NoRoom) => Outcome::refused(DISK_FULL_REASON),
         Err(GroupRefusal::Unknown) => Outcome::Unknown,
         Err(GroupRefusal::Start(error)) => Outcome::refused(error),
-        Err(GroupRefusal::Refused(refusal)) => Outcome::refused(words(refusal)),
+        Err(GroupRefusal::Refused(refusal)) => Outcome::refused(variant_as_words(refusal)),
         Err(GroupRefusal::NoDeadLetter(offset) | GroupRefusal::OutdatedLetter(offset)) => Outcome::refused(
             format_args!("offset {offset} has no current dead letter of this group"),
         ),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Session;
 use crate::{
     broker::consumers::NatsConsumer,
-    jetstream::{config::ConsumerConfig, stream_target::Target},
+    jetstream::{config::ConsumerConfig, stream_target::StreamTarget},
     rights::{Forbidden, Rights, SubjectUse, TopicRight},
 };
 
@@ -13,7 +13,7 @@ use crate::{
 /// that user waits, so the pull keeps these rights to check the new filters against them.
 pub struct SubjectLimit {
     rights: Rights,
-    stream: Arc<Target>,
+    stream: Arc<StreamTarget>,
     /// The last configuration that has passed the check.
     allowed: Option<Arc<ConsumerConfig>>,
 }
@@ -49,7 +49,7 @@ impl Session {
         }
         Some(SubjectLimit {
             rights: self.rights.clone(),
-            stream: self.broker.routes().named(stream)?.clone(),
+            stream: self.broker.routes().stream_by_name(stream)?.clone(),
             allowed: None,
         })
     }
@@ -83,7 +83,8 @@ impl Session {
         let local = self.broker.consumers.local(stream, name);
         let local = local.and_then(|local| local.with_state(|consumer| consumer.definition.clone()));
         let state = replica.state.read();
-        let definition = local.or_else(|| Some(state.consumers.nats(stream, name)?.definition.clone()));
+        let definition =
+            local.or_else(|| Some(state.consumers.nats_consumer(stream, name)?.definition.clone()));
         let filters = definition
             .as_ref()
             .map_or(&[][..], |definition| &definition.filters);

@@ -68,7 +68,7 @@ impl Session {
         checksum: Option<u32>,
     ) -> Result<Bytes, BackupError> {
         let mut entry = self.audit("back up continuously", "log");
-        let replica = match self.backed_up(cluster_id) {
+        let replica = match self.replica_for_backup(cluster_id) {
             Ok(replica) => replica,
             Err(error) => {
                 entry.end(Outcome::refused(&error));
@@ -84,7 +84,7 @@ impl Session {
             }
         }
         entry.end(Outcome::Done(None));
-        backup::piece(&replica, cluster_id, after, checksum).await
+        backup::read_backup_piece(&replica, cluster_id, after, checksum).await
     }
 
     /// Records a backup's report of its progress.
@@ -102,8 +102,8 @@ impl Session {
             entry.mark_routine();
         }
         let result = self
-            .backed_up(news.cluster_id)
-            .map(|replica| replica.backups.note(news.event));
+            .replica_for_backup(news.cluster_id)
+            .map(|replica| replica.backups.record_event(news.event));
         entry.end(
             result
                 .as_ref()
@@ -112,7 +112,7 @@ impl Session {
         result
     }
 
-    fn backed_up(&self, cluster_id: ClusterId) -> Result<Arc<Replica>, BackupError> {
+    fn replica_for_backup(&self, cluster_id: ClusterId) -> Result<Arc<Replica>, BackupError> {
         self.rights.check_cluster(ClusterRight::Backup)?;
         let replica = self.broker.replica().ok_or(BackupError::NoCluster)?;
         let is_same = replica.links.cluster_id() == Some(cluster_id);
@@ -179,7 +179,7 @@ impl Controls {
     /// Starts erasing all deleted records from the disks. The erasure is complete when [`Self::cleaned_before`] has reached
     /// the returned index on every member.
     pub async fn clean(&self) -> Result<u64, CleanError> {
-        let replica = self.0.broker.serving()?;
+        let replica = self.0.broker.serving_replica()?;
         replica.check_room_to_erase().await?;
         if let Err(SwitchError::Blocked(obstacle)) = replica.switch_format(3, "clean").await {
             return Err(CleanError::OldFormat(obstacle));
@@ -189,17 +189,17 @@ impl Controls {
 
     /// Cancels the erasure that [`Self::clean`] has started.
     pub async fn cancel_clean(&self) -> Result<Cancelled, CleanError> {
-        Ok(self.0.broker.serving()?.cancel_erasure().await?)
+        Ok(self.0.broker.serving_replica()?.cancel_erasure().await?)
     }
 
     /// While an erasure runs, returns the log index up to which it deletes the log. Otherwise returns the index up to
     /// which the log's start was last deleted (the last cut).
-    pub fn cleans_up_to(&self) -> Result<u64, CleanError> {
-        Ok(self.0.broker.serving()?.erases_up_to())
+    pub fn erasure_end_index(&self) -> Result<u64, CleanError> {
+        Ok(self.0.broker.serving_replica()?.erasure_end_index())
     }
 
     /// Returns the index of the oldest entry that may still have data in this node's files.
     pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
-        Ok(self.0.broker.serving()?.erased_before().await?)
+        Ok(self.0.broker.serving_replica()?.erased_before().await?)
     }
 }

@@ -22,14 +22,14 @@ pub use self::hidden::NotStored;
 use super::{AccessError, ReadError, Session};
 use crate::{
     applied::patterns::{PatternWatch, Scope},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::fetch::FetchError,
     replica::Replica,
 };
 
 const PREVIEW_CHARS: usize = 200;
 /// The number of conversations whose last messages are loaded at once. Each load can hold a whole log entry.
-const LOADS: usize = 5;
+const MAX_CONCURRENT_LOADS: usize = 5;
 /// A watch collects changes for this long before it rebuilds its list. So a busy conversation causes at most 20 rebuilds per
 /// second.
 const WATCH_PAUSE: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ impl ConversationWatch {
             // The wait cannot fail, because `changes` holds the sender.
             drop(self.changes.changed.changed().await);
             sleep(WATCH_PAUSE).await;
-            self.changes.take_first();
+            self.changes.take_first_match();
             let page = Box::pin(self.session.conversations(&self.query)).await?;
             if (&page.conversations, &page.next_after) != (&self.page.conversations, &self.page.next_after) {
                 self.page = page;
@@ -69,9 +69,9 @@ impl Session {
         &self,
         query: ConversationQuery,
     ) -> Result<ConversationWatch, ReadError> {
-        let replica = self.broker.serving().map_err(AccessError::from)?;
+        let replica = self.broker.serving_replica().map_err(AccessError::from)?;
         let scope = Scope::Person(query.person.as_str().into());
-        let changes = replica.watermarks.patterns(vec![(scope, ">".to_owned())]);
+        let changes = replica.watermarks.watch_patterns(vec![(scope, ">".to_owned())]);
         let page = self.conversations(&query).await?;
         Ok(ConversationWatch {
             session: self.clone(),
@@ -84,7 +84,7 @@ impl Session {
     /// Returns one page of a person's conversations, newest first.
     pub async fn conversations(&self, query: &ConversationQuery) -> Result<ConversationPage, ReadError> {
         let is_own = |topic: &str| side_of(topic, &query.person).is_some();
-        let replica = self.replica_with(query.consistency, is_own).await?;
+        let replica = self.replica_at_consistency(query.consistency, is_own).await?;
         let mut page = ConversationPage::empty(query.consistency);
         let mut topics = Vec::new();
         if let Some(topic) = &query.topic {
@@ -100,7 +100,7 @@ impl Session {
                     .state
                     .read()
                     .topics
-                    .people()
+                    .conversation_index()
                     .candidates(&query.person, after))
                 .take(limit + 1)
                 .map(|(log_index, topic)| (log_index, topic.clone()))
@@ -113,7 +113,7 @@ impl Session {
                 if after.is_none() {
                     break;
                 }
-                share_thread().await;
+                yield_if_slice_used().await;
             }
             if topics.len() > limit {
                 topics.truncate(limit);
@@ -122,7 +122,7 @@ impl Session {
                     .map(|(log_index, topic)| format!("{log_index}-{topic}"));
             }
         }
-        for some in topics.chunks(LOADS) {
+        for some in topics.chunks(MAX_CONCURRENT_LOADS) {
             let loads: Vec<_> = some
                 .iter()
                 .map(|(_, topic)| describe(&replica, topic, &query.person))
@@ -147,7 +147,7 @@ struct ConversationExtent {
 }
 
 impl ConversationExtent {
-    fn of(state: &State, name: &str) -> Option<Self> {
+    fn from_state(state: &State, name: &str) -> Option<Self> {
         let (topic, markers) = (state.topics.existing(name)?, state.topics.get(MARKERS_TOPIC));
         Some(Self {
             origin: topic.created_index,
@@ -155,7 +155,8 @@ impl ConversationExtent {
             high_watermark: topic.high_watermark,
             records: topic.records(),
             last: topic.previous_stored(u64::MAX),
-            markers: [0, 1].map(|side| Some(markers?.table()?.value(&marker_key(name, side))?.offset)),
+            markers: [0, 1]
+                .map(|side| Some(markers?.table()?.current_value(&marker_key(name, side))?.offset)),
         })
     }
 
@@ -163,7 +164,7 @@ impl ConversationExtent {
     async fn with_markers(replica: &Replica, name: &str) -> Result<Option<(Self, [u64; 2])>, FetchError> {
         let mut missed = None;
         loop {
-            let Some(extent) = Self::of(&*replica.complete_state().await?, name) else {
+            let Some(extent) = Self::from_state(&*replica.await_complete_state().await?, name) else {
                 return Ok(None);
             };
             let loaded = replica

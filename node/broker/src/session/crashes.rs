@@ -21,7 +21,7 @@ impl Session {
         account: &Arc<Account>,
     ) -> Result<Option<Crashed>, GroupRefusal> {
         let key = Key::queue(queue);
-        let replica = self.replica_for(&key, false).await?;
+        let replica = self.authorize_group_request(&key, false).await?;
         let is_due = {
             let state = replica.state.read();
             state.has_due_crash(queue, replica.deliveries.clock_ms(state.clock_ms))
@@ -32,8 +32,10 @@ impl Session {
         // Catch up with the leader before claiming. A crashed job can be claimed only a limited number of times, and a
         // claim is wasted if this node is too far behind to read the job.
         replica.await_read_index().await?;
-        let WorkOutcome::Done(offset @ 1..) =
-            self.requests().change_group(&key, WorkAction::ClaimCrash).await?
+        let WorkOutcome::Done(offset @ 1..) = self
+            .group_requests()
+            .change_group(&key, WorkAction::ClaimCrash)
+            .await?
         else {
             return Ok(None);
         };
@@ -42,19 +44,22 @@ impl Session {
             .await_read_index()
             .await
             .map_err(|_| GroupRefusal::Unknown)?;
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         let found = replica
             .load(&Key::group(key.dead_topic(), ""), &[offset], 1)
             .await?;
-        Ok(found.into_iter().flatten().find_map(|dead| described(dead, &key)))
+        Ok(found
+            .into_iter()
+            .flatten()
+            .find_map(|dead| crash_from_dead_letter(dead, &key)))
     }
 
     /// Confirms that the worker has reported a crashed job to its application. `ticket` comes from `claim_crash`.
-    pub async fn crash_reported(&self, queue: &str, ticket: u64) -> Result<(), GroupRefusal> {
+    pub async fn confirm_crash_report(&self, queue: &str, ticket: u64) -> Result<(), GroupRefusal> {
         let key = Key::queue(queue);
-        self.replica_for(&key, false).await?;
+        self.authorize_group_request(&key, false).await?;
         self.check_format().await?;
-        self.requests()
+        self.group_requests()
             .change_group(&key, WorkAction::CrashReported { letter: ticket })
             .await
             .map(drop)
@@ -63,12 +68,15 @@ impl Session {
 
 /// Describes a crashed job from its dead letter. Returns `None` if the record is not a dead letter of this queue, which
 /// happens if the dead-letter topic was deleted after the claim.
-fn described(dead: Committed, key: &Key) -> Option<Crashed> {
+fn crash_from_dead_letter(dead: Committed, key: &Key) -> Option<Crashed> {
     let (mut crashed, mut line) = (Crashed::default(), Vec::new());
     crashed.ticket = dead.offset;
     letter::header(&dead.record, "dead-reason")?.clone_into(&mut crashed.reason);
     crashed.deliveries = letter::header(&dead.record, "dead-deliveries")?.parse().ok()?;
-    letter::restored(dead, key).ok()??.view().write_record(&mut line);
+    letter::restore_original(dead, key)
+        .ok()??
+        .view()
+        .write_record(&mut line);
     crashed.record = RecordDetails::parse(String::from_utf8_lossy(&line).trim_end()).ok()?;
     Some(crashed)
 }

@@ -9,7 +9,7 @@ use super::{ReadError, Session};
 use crate::{
     budget::output::Account,
     delivery::released_results::ResultFeed,
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::{
         cursor::{Cursor, NextRead},
         render::{Page, Renderer},
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// An authorised subscription. It fails later if its topic becomes a stream whose subjects the user may not read.
-pub struct Following {
+pub struct AuthorizedSubscription {
     session: Session,
     pattern: String,
     /// The key or the pattern of keys that the subscription is limited to.
@@ -28,12 +28,12 @@ pub struct Following {
 
 impl Session {
     /// Starts a subscription. A subscription to only new records skips the records that this session wrote earlier.
-    /// `deletions` turns on [`Following::deleted_after`].
+    /// `deletions` turns on [`AuthorizedSubscription::deleted_after`].
     pub async fn follow(
         &self,
         command: &KeySubscribeCommand<'_>,
         deletions: bool,
-    ) -> Result<Following, ReadError> {
+    ) -> Result<AuthorizedSubscription, ReadError> {
         let (request, keys) = (
             &command.subscribe,
             command.keys.clone().filter(|keys| !keys.is_all()),
@@ -67,28 +67,30 @@ impl Session {
                 0
             });
         }
-        Ok(Following {
+        Ok(AuthorizedSubscription {
             results: results.map(Box::new),
-            ..self.following(pattern, subjects, cursor)
+            ..self.wrap_cursor(pattern, subjects, cursor)
         })
     }
 
     /// Subscribes to the new records of one topic, even if this node is behind. This is for clients that cannot handle
     /// a refusal. A node that is behind may also send them older records.
-    pub async fn follow_anyway(&self, topic: &str) -> Result<Following, ReadError> {
+    pub async fn follow_even_if_behind(&self, topic: &str) -> Result<AuthorizedSubscription, ReadError> {
         self.rights.check_read(topic)?;
         self.await_start().await;
         let replica = self.local_replica().await?;
         self.check_keys(topic, None)?;
-        Ok(self.following(
+        Ok(self.wrap_cursor(
             topic,
             None,
-            replica.follow_anyway(topic, &self.memory.own_writes).await,
+            replica
+                .follow_even_if_behind(topic, &self.memory.own_writes)
+                .await,
         ))
     }
 
-    fn following(&self, pattern: &str, keys: Option<Box<str>>, cursor: Cursor) -> Following {
-        Following {
+    fn wrap_cursor(&self, pattern: &str, keys: Option<Box<str>>, cursor: Cursor) -> AuthorizedSubscription {
+        AuthorizedSubscription {
             session: self.clone(),
             pattern: pattern.to_owned(),
             keys,
@@ -98,7 +100,7 @@ impl Session {
     }
 }
 
-impl Following {
+impl AuthorizedSubscription {
     /// See [`Cursor::mark_unchanged`].
     pub fn mark_unchanged(&mut self) {
         self.cursor.mark_unchanged();
@@ -130,12 +132,12 @@ impl Following {
         renderer: &Renderer,
         account: &Arc<Account>,
     ) -> Result<Option<Page>, ReadError> {
-        share_thread().await;
-        let _room = account.room_for_page().await;
-        let is_live = !matches!(self.cursor.next(), NextRead::Table { .. });
+        yield_if_slice_used().await;
+        let _room = account.reserve_page().await;
+        let is_live = !matches!(self.cursor.next_read(), NextRead::Table { .. });
         let mut page = self.cursor.page(renderer).await?;
         if let Some(results) = self.results.as_mut().filter(|_| is_live && page.is_none()) {
-            page = Page::of(Box::pin(results.next()).await?.as_slice(), renderer);
+            page = Page::from_records(Box::pin(results.next()).await?.as_slice(), renderer);
         }
         self.session.check_keys(&self.pattern, self.keys.as_deref())?;
         Ok(page)
@@ -143,8 +145,8 @@ impl Following {
 
     /// Like [`Self::page`], but returns records instead of lines. An empty list means that no records are left for now.
     pub async fn records(&mut self, account: &Arc<Account>) -> Result<Vec<Committed>, ReadError> {
-        share_thread().await;
-        let _room = account.room_for_page().await;
+        yield_if_slice_used().await;
+        let _room = account.reserve_page().await;
         let mut records = self.cursor.records().await?;
         if let Some(results) = self.results.as_mut().filter(|_| records.is_empty()) {
             records.extend(Box::pin(results.next()).await?);
@@ -156,7 +158,7 @@ impl Following {
 
 /// It is safe to expose the cursor without a rights check: its public methods only report its position, and return no
 /// records.
-impl Deref for Following {
+impl Deref for AuthorizedSubscription {
     type Target = Cursor;
 
     fn deref(&self) -> &Cursor {

@@ -19,9 +19,9 @@ pub use self::feed::{FeedError, MemberFeed, MemberNews};
 use super::{AccessError, Session, audit};
 pub use crate::{broker::BegunPull, delivery::OnSend};
 use crate::{
-    broker::{Joined, Joining, Requests},
-    delivery::{self, Job, Pulled},
-    observe::counters::count_many,
+    broker::{GroupRequests, JoinedMember, Joining},
+    delivery::{self, Job, PulledJobs},
+    observe::counters::increment_by,
     refusal::GroupRefusal,
     replica::Replica,
     rights::{SubjectUse, TopicRight},
@@ -48,25 +48,25 @@ impl Membership {
 
     /// Makes this node keep extending the deadline of each record that the member holds, for at most `longest` per
     /// record. Returns `false` if the log format is too old for such extensions.
-    pub fn hold(&mut self, longest: Duration) -> bool {
+    pub fn auto_extend_deadlines(&mut self, longest: Duration) -> bool {
         let MembershipKind::Member(membership) = &mut self.0 else {
             return false;
         };
-        membership.hold(longest);
+        membership.start_extending_deadlines(longest);
         true
     }
 
     /// Records that the member's client has sent a ping, which shows that it is alive.
     pub fn note_ping(&self) {
         if let MembershipKind::Member(membership) = &self.0 {
-            membership.note_ping();
+            membership.record_ping();
         }
     }
 
     /// Records that the worker has received all records that were sent so far. Returns whether this node extends their
     /// deadlines on the worker's behalf.
-    pub fn note_taken(&self) -> bool {
-        matches!(&self.0, MembershipKind::Member(membership) if membership.note_taken())
+    pub fn mark_records_received(&self) -> bool {
+        matches!(&self.0, MembershipKind::Member(membership) if membership.record_taken())
     }
 
     /// Stops further deliveries to the member, and returns to the group the records that were delivered after the
@@ -107,12 +107,12 @@ impl Session {
         changes: GroupChanges,
     ) -> Result<GroupConfig, GroupRefusal> {
         let (mut entry, own) = (self.audit_group("set group", key), &self.memory.own_writes);
-        entry.describe(&audit::listed(&changes.values()));
+        entry.describe(&audit::format_values(&changes.values()));
         let set = async {
-            let replica = self.replica_for(key, changes.needs_manage()).await?;
+            let replica = self.authorize_group_request(key, changes.needs_manage()).await?;
             let has_named_keys = changes.keys.is_some();
             let mut config = self
-                .requests()
+                .group_requests()
                 .set_group(&replica, key, start, changes, own, &mut entry)
                 .await?;
             if !has_named_keys {
@@ -121,7 +121,7 @@ impl Session {
             Ok(config)
         };
         let result = set.await;
-        entry.end(audit::of_group(&result, |_| None));
+        entry.end(audit::group_audit_outcome(&result, |_| None));
         result
     }
 
@@ -129,12 +129,12 @@ impl Session {
     pub async fn pause_group(&self, key: &Key, paused: bool) -> Result<(), GroupRefusal> {
         let entry = self.audit_group(if paused { "pause group" } else { "resume group" }, key);
         let pause = async {
-            let replica = self.replica_for(key, true).await?;
+            let replica = self.authorize_group_request(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.requests().pause_group(key, paused).await
+            self.group_requests().pause_group(key, paused).await
         };
         let result = pause.await;
-        entry.end(audit::of_group(&result, |()| None));
+        entry.end(audit::group_audit_outcome(&result, |()| None));
         result
     }
 
@@ -142,22 +142,24 @@ impl Session {
     pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("move group", key);
         let seek = async {
-            let replica = self.replica_for(key, true).await?;
+            let replica = self.authorize_group_request(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.requests().seek_group(&replica, key, corrected_us).await
+            self.group_requests()
+                .seek_group(&replica, key, corrected_us)
+                .await
         };
         let result = seek.await;
         entry.describe(&match &result {
             Ok(offset) => format!("offset={offset}"),
             Err(_) => format!("since={}", corrected_us / 1_000_000),
         });
-        entry.end(audit::of_group(&result, |_| None));
+        entry.end(audit::group_audit_outcome(&result, |_| None));
         result
     }
 
     /// Redrives (delivers again) the selected dead letters, or drops them if `redrives` is false. Only dead letters
     /// with offsets in the range `within` are affected.
-    pub async fn settle(
+    pub async fn redrive_or_drop(
         &self,
         key: &Key,
         redrives: bool,
@@ -175,14 +177,14 @@ impl Session {
             _ => "all".to_owned(),
         });
         let settle = async {
-            let (replica, key) = (self.replica_for(key, true).await?, key.clone());
+            let (replica, key) = (self.authorize_group_request(key, true).await?, key.clone());
             self.memory.own_writes.expect_change(&replica);
-            self.requests()
-                .settle(&replica, key, redrives, letters, within)
+            self.group_requests()
+                .redrive_or_drop(&replica, key, redrives, letters, within)
                 .await
         };
         let result = settle.await;
-        entry.end(audit::of_group(&result, |settled| Some(settled.count)));
+        entry.end(audit::group_audit_outcome(&result, |settled| Some(settled.count)));
         result
     }
 
@@ -211,14 +213,14 @@ impl Session {
     /// Submits a pull if jobs are available, and does not wait for the commit. Pass the result to [`Self::pull`]. If
     /// the result is `None`, `pull` submits the request itself and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
-        let replica = self.replica_for(key, false).await.ok()?;
+        let replica = self.authorize_group_request(key, false).await.ok()?;
         // Do not begin the pull while this node's members have uncommitted changes. One of them may give a job back,
         // and that job must be delivered first. A pull that is committed before that change would get later jobs
         // instead.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;
-        Some(self.requests().begin_pull(&replica, key, max).await)
+        Some(self.group_requests().begin_pull(&replica, key, max).await)
     }
 
     /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.
@@ -229,18 +231,18 @@ impl Session {
         begun: Option<BegunPull>,
         give_up: impl Future<Output = ()>,
     ) -> Result<Vec<Job>, GroupRefusal> {
-        let replica = self.replica_for(key, false).await?;
+        let replica = self.authorize_group_request(key, false).await?;
         let pulled = match begun {
-            Some(begun) => begun.end().await?,
+            Some(begun) => begun.await_jobs().await?,
             None => None,
         };
         let pulled = match pulled {
-            None => self.requests().pull(&replica, key, max, give_up).await?,
+            None => self.group_requests().pull(&replica, key, max, give_up).await?,
             found => found,
         };
         self.check_keys(&key.topic, None)?;
-        let jobs = pulled.map(Pulled::into_jobs).unwrap_or_default();
-        count_many(&self.counters().delivered, jobs.len());
+        let jobs = pulled.map(PulledJobs::into_jobs).unwrap_or_default();
+        increment_by(&self.counters().delivered, jobs.len());
         Ok(jobs)
     }
 
@@ -248,13 +250,13 @@ impl Session {
     /// existing group.
     pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupRefusal> {
         let (key, own) = (joining.key.clone(), &self.memory.own_writes);
-        let replica = self.replica_for(&key, false).await?;
+        let replica = self.authorize_group_request(&key, false).await?;
         let mut entry = None;
         let begin = |changes: &GroupChanges| {
             let entry = entry.insert(self.audit_group("set group", &key));
-            entry.describe(&audit::listed(&changes.values()));
+            entry.describe(&audit::format_values(&changes.values()));
         };
-        let joined = self.requests().join(&replica, joining, own, begin).await;
+        let joined = self.group_requests().join(&replica, joining, own, begin).await;
         // Audit a failed join with the outcome `Unknown`, because the join may already have changed the group's
         // settings.
         if let Some(entry) = entry {
@@ -265,12 +267,12 @@ impl Session {
             });
         }
         let (side, source) = match joined? {
-            Joined::Member(membership, feed) => {
-                (MembershipKind::Member(membership), feed::Source::Member(feed))
+            JoinedMember::Member(membership, feed) => {
+                (MembershipKind::Member(membership), feed::FeedSource::Member(feed))
             }
-            Joined::Coordinated(membership, handle) => (
+            JoinedMember::Coordinated(membership, handle) => (
                 MembershipKind::Coordinated(membership),
-                feed::Source::Coordinated(compat::Assignments::new(replica, handle)),
+                feed::FeedSource::Coordinated(compat::Assignments::new(replica, handle)),
             ),
         };
         let feed = MemberFeed {
@@ -287,13 +289,15 @@ impl Session {
         Ok(self.rights.check_name(TopicRight::Subscribe, topic)?)
     }
 
-    pub(super) fn requests(&self) -> Requests<'_> {
-        self.broker.requests(self.sender()).of_worker(&self.memory.worker)
+    pub(super) fn group_requests(&self) -> GroupRequests<'_> {
+        self.broker
+            .group_requests(self.sender())
+            .with_worker(&self.memory.worker)
     }
 
     /// Checks the user's right for a request to a group, and returns the replica. Set `needs_manage`, which demands the
     /// right `manage`, if the request can make the group skip, repeat or reorder records.
-    pub(super) async fn replica_for(
+    pub(super) async fn authorize_group_request(
         &self,
         key: &Key,
         needs_manage: bool,
@@ -304,6 +308,6 @@ impl Session {
             SubjectUse::read
         };
         self.authorize(used(&key.topic, None)).await?;
-        Ok(self.broker.serving()?)
+        Ok(self.broker.serving_replica()?)
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     budget::output::Account,
     delivery::{
         job_details::DetailLevel,
-        waits::{Wait, WaitError, Waits},
+        waits::{JobWait, WaitError, WaitSet},
     },
     refusal::{AccessError, GroupRefusal},
     replica::Replica,
@@ -30,27 +30,27 @@ use crate::{
 };
 
 /// One request retries or cancels at most this many jobs.
-const STEP_JOBS: usize = 1_000;
+const MAX_JOBS_PER_REQUEST: usize = 1_000;
 const NO_QUEUE: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 /// One connection's open requests to be told when a job ends.
 pub struct JobWaits {
     session: Session,
-    waits: Waits,
+    waits: WaitSet,
 }
 
 impl Session {
     /// Returns the cluster's log format. A format below `JOBS_FORMAT` is confirmed with a strong read, because this node may
     /// not have applied the switch yet.
     pub async fn log_format(&self) -> Result<u32, AccessError> {
-        let format = self.broker.serving()?.log_format.current();
+        let format = self.broker.serving_replica()?.log_format.current();
         if format >= JOBS_FORMAT {
             return Ok(format);
         }
         Box::pin(async {
             let replica = self.strong_replica().await?;
             // A new cluster is about to set its first log format, so wait briefly for that.
-            let mut applied = replica.watermarks.applied();
+            let mut applied = replica.watermarks.watch_applied();
             let is_founded = applied.wait_for(|_| !replica.log_format.is_new());
             drop(tokio::time::timeout(replica.timings.election_timeout_max, is_founded).await);
             Ok(replica.log_format.current())
@@ -59,12 +59,12 @@ impl Session {
     }
 
     /// Stores the worker's description. The session attaches it to every later request to join a group or to pull jobs.
-    pub fn name_worker(&self, worker: WorkerInfo) {
+    pub fn set_worker_info(&self, worker: WorkerInfo) {
         *self.memory.worker.lock() = Some(Arc::new(worker));
     }
 
     /// Returns the answer to an enqueue of `id`, or `None` if the outcome is a refusal.
-    pub fn enqueued(&self, queue: &str, id: &str, outcome: PublishOutcome) -> Option<Enqueued> {
+    pub fn enqueue_answer(&self, queue: &str, id: &str, outcome: PublishOutcome) -> Option<Enqueued> {
         let mut answer = Enqueued::default();
         id.clone_into(&mut answer.id);
         (answer.serial, answer.duplicate) = match outcome {
@@ -123,7 +123,7 @@ impl Session {
                 |other| other == queue || self.rights.check_name(TopicRight::Subscribe, other).is_ok(),
             );
         }
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         let loaded = replica
             .load_jobs(queue, Vec::from_iter(view), DetailLevel::Whole)
             .await?
@@ -142,7 +142,7 @@ impl Session {
     ) -> Result<Option<JobRecord>, GroupRefusal> {
         self.authorize(SubjectUse::read(queue, None)).await?;
         let replica = self.replica_of_queue(queue).await?;
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         let Some(mut view) = replica.find_job(queue, job).await? else {
             return Ok(None);
         };
@@ -154,13 +154,13 @@ impl Session {
                 .await?;
             view = loaded.into_iter().next().map_or(view, |job| job.view);
         }
-        replica.add_facts(&mut view, None);
+        replica.fill_summary_fields(&mut view, None);
         let (mut record, state) = (view.details, replica.state.read());
         let now_ms = replica.deliveries.clock_ms(state.clock_ms);
         state.add_steps(queue, &mut record, now_ms, |other| {
             other == queue || self.rights.check_name(TopicRight::Subscribe, other).is_ok()
         });
-        state.add_hindrance(queue, &mut record, now_ms);
+        state.add_blocking_reason(queue, &mut record, now_ms);
         record.error = None;
         Ok(Some(record))
     }
@@ -175,35 +175,36 @@ impl Session {
     ) -> Result<JobPage, GroupRefusal> {
         self.authorize(SubjectUse::read(queue, None)).await?;
         let replica = self.replica_of_queue(queue).await?;
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         Ok(replica
-            .search_jobs(queue, filter, limit.try_into().unwrap_or(STEP_JOBS))
+            .search_jobs(queue, filter, limit.try_into().unwrap_or(MAX_JOBS_PER_REQUEST))
             .await?)
     }
 
     /// Retries or cancels one job.
-    pub async fn steer_job(
+    pub async fn retry_or_cancel_job(
         &self,
         queue: &str,
         job: &JobRef,
         steering: Steering,
     ) -> Result<Steered, GroupRefusal> {
-        self.steer_one(queue, job, steering, false).await
+        self.apply_steering_to_job(queue, job, steering, false).await
     }
 
     /// Cancels one job, and asks its worker to kill the handler's process. The job may be cancelled already.
     pub async fn kill_job(&self, queue: &str, job: &JobRef) -> Result<Steered, GroupRefusal> {
-        self.steer_one(queue, job, Steering::Cancel, true).await
+        self.apply_steering_to_job(queue, job, Steering::Cancel, true)
+            .await
     }
 
-    async fn steer_one(
+    async fn apply_steering_to_job(
         &self,
         queue: &str,
         job: &JobRef,
         steering: Steering,
         kills: bool,
     ) -> Result<Steered, GroupRefusal> {
-        let mut entry = self.audit(action_of(steering), queue);
+        let mut entry = self.audit(audit_action_name(steering), queue);
         let steer = async {
             let of_others = self
                 .right_or_ownership(SubjectUse::manage(queue, None), steering == Steering::Cancel)
@@ -223,7 +224,9 @@ impl Session {
                     .serial
                     .filter(|_| kills || can_change(steering, view.details.state)),
             );
-            let (mut steered, _) = self.steer(&replica, queue, steering, serials, kills).await?;
+            let (mut steered, _) = self
+                .commit_retry_or_cancel(&replica, queue, steering, serials, kills)
+                .await?;
             replica
                 .await_read_index()
                 .await
@@ -236,18 +239,18 @@ impl Session {
             Ok(steered)
         };
         let result = steer.await;
-        entry.end(audit::of_group(&result, |steered| Some(steered.count)));
+        entry.end(audit::group_audit_outcome(&result, |steered| Some(steered.count)));
         result
     }
 
     /// Retries or cancels the next batch of the jobs that match `filter`.
-    pub async fn steer_jobs(
+    pub async fn retry_or_cancel_jobs(
         &self,
         queue: &str,
         filter: &JobFilter,
         steering: Steering,
     ) -> Result<Steered, GroupRefusal> {
-        let mut entry = self.audit(action_of(steering), queue);
+        let mut entry = self.audit(audit_action_name(steering), queue);
         entry.describe(&format!(
             "filter=… state={}",
             filter.state.map_or("any", JobStatus::word)
@@ -267,7 +270,7 @@ impl Session {
                 self.authorize(SubjectUse::read(queue, None)).await?;
             }
             let replica = self.replica_of_queue(queue).await?;
-            let page = replica.search_jobs(queue, filter, STEP_JOBS).await?;
+            let page = replica.search_jobs(queue, filter, MAX_JOBS_PER_REQUEST).await?;
             if let Some(refusal) = of_others
                 && page.jobs.iter().any(|job| job.user.as_deref() != self.user())
             {
@@ -279,7 +282,7 @@ impl Session {
             // newest.
             let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
             let (mut steered, is_full) = self
-                .steer(
+                .commit_retry_or_cancel(
                     &replica,
                     queue,
                     steering,
@@ -297,13 +300,13 @@ impl Session {
             Ok(steered)
         };
         let result = steer.await;
-        entry.end(audit::of_group(&result, |steered| Some(steered.count)));
+        entry.end(audit::group_audit_outcome(&result, |steered| Some(steered.count)));
         result
     }
 
     /// Commits the retry or cancellation of jobs. Returns `(counts, is_full)`, where `is_full` means that the queue had
     /// room for only some of the jobs. Fails if the queue had room for none.
-    async fn steer(
+    async fn commit_retry_or_cancel(
         &self,
         replica: &Replica,
         queue: &str,
@@ -329,7 +332,7 @@ impl Session {
             ..stamper.stamped(&stamper.moment(), queue.into())
         };
         self.memory.own_writes.expect_change(replica);
-        match GroupRefusal::unless_committed(self.commit(vec![record], Route::Known).await)?[..] {
+        match GroupRefusal::committed_outcomes(self.commit(vec![record], Route::Known).await)?[..] {
             [
                 PublishOutcome::Job(JobOutcome::Steered {
                     count,
@@ -349,7 +352,7 @@ impl Session {
         self.check_format().await?;
         Ok(JobWaits {
             session: self.clone(),
-            waits: Waits::new(self.broker.serving()?),
+            waits: WaitSet::new(self.broker.serving_replica()?),
         })
     }
 
@@ -395,7 +398,7 @@ impl Session {
     }
 }
 
-fn action_of(steering: Steering) -> &'static str {
+fn audit_action_name(steering: Steering) -> &'static str {
     match steering {
         Steering::Retry => "retry jobs",
         Steering::Cancel => "cancel jobs",
@@ -423,7 +426,7 @@ impl JobWaits {
         let owner = of_others.as_ref().and(session.user()).map(str::to_owned);
         if owner.is_some() {
             let replica = if job.serial.is_some() {
-                session.broker.serving()?
+                session.broker.serving_replica()?
             } else {
                 Box::pin(session.strong_replica()).await?
             };
@@ -432,7 +435,7 @@ impl JobWaits {
         }
         let has_room = self.waits.len() < MAX_WAITS;
         if has_room {
-            self.waits.add(tag, Wait::new(queue, job, is_ahead, owner));
+            self.waits.add(tag, JobWait::new(queue, job, is_ahead, owner));
         }
         Ok(has_room)
     }
@@ -443,7 +446,7 @@ impl JobWaits {
 
     /// Keeps confirming that this node has caught up with the leader, and returns when that fails. Must run
     /// concurrently with [`Self::next`].
-    pub async fn keep_confirming(&self) -> WaitError {
+    pub async fn await_confirmation_failure(&self) -> WaitError {
         let Err(error) = self.waits.keep_confirming().await;
         error
     }
@@ -454,7 +457,7 @@ impl JobWaits {
         let mut lines = Vec::new();
         while lines.is_empty() {
             self.waits.changed().await;
-            let _room = account.room_for_page().await;
+            let _room = account.reserve_page().await;
             for (tag, job) in self.waits.take_ended().await? {
                 JobReply::Ended(tag, job.map(|job| job.into_details(DetailLevel::End).into()))
                     .write(&mut lines);

@@ -28,10 +28,14 @@ impl Session {
     ) -> Result<Queue, GroupRefusal> {
         let has_named_keys = changes.group.keys.is_some();
         let queue = self.change_queue(name, changes, by).await?;
-        Ok(if has_named_keys { queue } else { self.shown(queue) })
+        Ok(if has_named_keys {
+            queue
+        } else {
+            self.with_filter_hidden(queue)
+        })
     }
 
-    fn shown(&self, mut queue: Queue) -> Queue {
+    fn with_filter_hidden(&self, mut queue: Queue) -> Queue {
         self.hide_filter(&queue.name, &mut queue.settings.keys);
         queue
     }
@@ -53,27 +57,30 @@ impl Session {
             // queue remembers what application code last declared, because that affects later declarations. If this
             // declaration differs from the remembered one (`has_news`) and the user may manage the queue, go on and
             // commit it.
-            if let Some((queue, has_news)) = replica.declared(name, &changes, by)
-                && !(has_news && self.replica_for(&key, true).await.is_ok())
+            if let Some((queue, has_news)) = replica.matching_declared_queue(name, &changes, by)
+                && !(has_news && self.authorize_group_request(&key, true).await.is_ok())
             {
                 return Ok(queue);
             }
         }
         let mut entry = self.audit_group("declare queue", &key);
         let kept = changes.keep_done_ms.map(|ms| format!(" keep_done_ms={ms}"));
-        let details = audit::listed(&changes.group.values()) + &kept.unwrap_or_default();
+        let details = audit::format_values(&changes.group.values()) + &kept.unwrap_or_default();
         entry.describe(details.trim_start());
         let declare = async {
-            let replica = self.replica_for(&key, true).await.map_err(|error| match error {
-                AccessError::Forbidden(Forbidden::Topic { user, topic, .. }) if !has_a_right => {
-                    AccessError::Forbidden(Forbidden::Queue { user, queue: topic })
-                }
-                other => other,
-            })?;
-            self.requests().declare(&replica, name, changes, by).await
+            let replica = self
+                .authorize_group_request(&key, true)
+                .await
+                .map_err(|error| match error {
+                    AccessError::Forbidden(Forbidden::Topic { user, topic, .. }) if !has_a_right => {
+                        AccessError::Forbidden(Forbidden::Queue { user, queue: topic })
+                    }
+                    other => other,
+                })?;
+            self.group_requests().declare(&replica, name, changes, by).await
         };
         let result = declare.await;
-        entry.end(audit::of_group(&result, |_| None));
+        entry.end(audit::group_audit_outcome(&result, |_| None));
         result
     }
 
@@ -83,8 +90,13 @@ impl Session {
             self.strong_replica().await?,
             limit.try_into().unwrap_or(usize::MAX),
         );
-        let queues = replica.queues(after, limit, |name| self.rights.lists(name)).await;
-        Ok(queues.into_iter().map(|queue| self.shown(queue)).collect())
+        let queues = replica
+            .queues(after, limit, |name| self.rights.may_list(name))
+            .await;
+        Ok(queues
+            .into_iter()
+            .map(|queue| self.with_filter_hidden(queue))
+            .collect())
     }
 
     /// Describes one of the [`Self::queues`].
@@ -92,17 +104,17 @@ impl Session {
         let replica = self.strong_replica().await?;
         let queue = replica.queue(&replica.state.read(), name);
         Ok(queue
-            .filter(|_| self.rights.lists(name))
-            .map(|queue| self.shown(queue)))
+            .filter(|_| self.rights.may_list(name))
+            .map(|queue| self.with_filter_hidden(queue)))
     }
 
     /// Counts and lists the jobs of a group, with a strong read. If no group has the name in `key`, the NATS consumer
     /// of that name is used. The methods below resolve `key` in the same way.
     pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
-        let replica = self.broker.serving().map_err(AccessError::from)?;
-        let key = self.requests().find_consumer(&replica, key.clone()).await?;
-        let list = replica.jobs(&key, query).await?;
+        let replica = self.broker.serving_replica().map_err(AccessError::from)?;
+        let key = self.group_requests().find_consumer(&replica, key.clone()).await?;
+        let list = replica.list_jobs(&key, query).await?;
         list.ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
     }
 
@@ -121,8 +133,8 @@ impl Session {
     /// Lists up to `limit` lanes whose names sort after `after`, with a strong read.
     pub async fn lanes(&self, key: &Key, after: &str, limit: u64) -> Result<LaneList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
-        let replica = self.broker.serving().map_err(AccessError::from)?;
-        let key = self.requests().find_consumer(&replica, key.clone()).await?;
+        let replica = self.broker.serving_replica().map_err(AccessError::from)?;
+        let key = self.group_requests().find_consumer(&replica, key.clone()).await?;
         replica
             .lanes(&key, after, limit)
             .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
@@ -136,32 +148,34 @@ impl Session {
         changes: LaneChanges,
     ) -> Result<LaneConfig, GroupRefusal> {
         let mut entry = self.audit_group("set lane", key);
-        entry.describe(&format!("lane=… {}", audit::listed(&changes.values())));
+        entry.describe(&format!("lane=… {}", audit::format_values(&changes.values())));
         let set = async {
-            let replica = self.replica_for(key, true).await?;
-            self.requests()
+            let replica = self.authorize_group_request(key, true).await?;
+            self.group_requests()
                 .set_lane(&replica, key.clone(), lane, changes)
                 .await
         };
         let result = set.await;
-        entry.end(audit::of_group(&result, |_| None));
+        entry.end(audit::group_audit_outcome(&result, |_| None));
         result
     }
 
     /// Sets which of a group's warnings (`harms`) are dismissed, replacing the earlier set. Returns how many are
     /// dismissed.
-    pub async fn dismiss(&self, key: &Key, harms: Vec<Harm>) -> Result<u64, GroupRefusal> {
+    pub async fn dismiss_warnings(&self, key: &Key, harms: Vec<Harm>) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("dismiss harms", key);
         entry.describe(&format!(
             "harms={:?}",
             harms.iter().map(|harm| harm.word()).collect::<Vec<_>>()
         ));
         let dismiss = async {
-            let replica = self.replica_for(key, true).await?;
-            self.requests().dismiss(&replica, key.clone(), harms).await
+            let replica = self.authorize_group_request(key, true).await?;
+            self.group_requests()
+                .dismiss_warnings(&replica, key.clone(), harms)
+                .await
         };
         let result = dismiss.await;
-        entry.end(audit::of_group(&result, |_| None));
+        entry.end(audit::group_audit_outcome(&result, |_| None));
         result
     }
 
@@ -173,12 +187,12 @@ impl Session {
             _ => "all".to_owned(),
         });
         let run = async {
-            let replica = self.replica_for(key, true).await?;
+            let replica = self.authorize_group_request(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.requests().run_jobs(&replica, key.clone(), jobs).await
+            self.group_requests().run_jobs(&replica, key.clone(), jobs).await
         };
         let result = run.await;
-        entry.end(audit::of_group(&result, |count| Some(*count)));
+        entry.end(audit::group_audit_outcome(&result, |count| Some(*count)));
         result
     }
 
@@ -190,12 +204,14 @@ impl Session {
             _ => "key=…".to_owned(),
         });
         let cancel = async {
-            let replica = self.replica_for(key, true).await?;
+            let replica = self.authorize_group_request(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.requests().cancel_jobs(&replica, key.clone(), jobs).await
+            self.group_requests()
+                .cancel_jobs(&replica, key.clone(), jobs)
+                .await
         };
         let result = cancel.await;
-        entry.end(audit::of_group(&result, |count| Some(*count)));
+        entry.end(audit::group_audit_outcome(&result, |count| Some(*count)));
         result
     }
 }

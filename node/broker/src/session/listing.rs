@@ -11,7 +11,7 @@ use wiber_state::{Key, Kind};
 
 use super::{AccessError, Session};
 use crate::{
-    platform::pauses::share_thread, refusal::Unavailable, replica::Replica, replica::leader::Leader,
+    platform::pauses::yield_if_slice_used, refusal::Unavailable, replica::Replica, replica::leader::Leader,
     rights::SubjectUse,
 };
 
@@ -27,7 +27,7 @@ impl Session {
         replica.await_caught_up().await;
         let is_requested = |name: &str| {
             after.is_none_or(|after| name > after)
-                && self.rights.lists(name)
+                && self.rights.may_list(name)
                 && pattern.is_none_or(|pattern| pattern.matches(name))
         };
         self.memory
@@ -49,9 +49,9 @@ impl Session {
             .await;
         let mut groups = Vec::new();
         for line in self.broker.group_lines(&replica, pattern).await {
-            if self.rights.lists(&line.topic) {
-                groups.push(detailed(&replica, line));
-                share_thread().await;
+            if self.rights.may_list(&line.topic) {
+                groups.push(group_details(&replica, line));
+                yield_if_slice_used().await;
             }
         }
         Ok(groups)
@@ -71,7 +71,7 @@ impl Session {
 
     /// Returns the index of the log entry that created the topic. If `topic` is a pattern, the answer is the same as
     /// for an unknown topic.
-    pub async fn origin(&self, topic: &str) -> Result<OriginLine, AccessError> {
+    pub async fn topic_origin(&self, topic: &str) -> Result<OriginLine, AccessError> {
         (self.rights.check_follow(topic)).or_else(|_| self.rights.check_read(topic))?;
         let (replica, now_us) = (self.local_replica().await?, self.now_us());
         self.memory
@@ -88,7 +88,7 @@ impl Session {
 
     /// Returns the cluster's id and its members, which every user may know.
     pub fn nodes(&self) -> Result<NodesLine, Unavailable> {
-        match self.broker.serving() {
+        match self.broker.serving_replica() {
             Err(Unavailable::OutOfService(reason)) => {
                 let replica = self.broker.replica.get();
                 let removed =
@@ -108,13 +108,13 @@ impl Session {
         };
         replica
             .links
-            .current(&member)
+            .current_address(&member)
             .map(|member| host_and_port(&member.host, member.port))
     }
 }
 
 /// Extends `line`, a group's item in a listing, with the group's job counts and whether it is paused.
-fn detailed(replica: &Replica, line: GroupLine) -> GroupDetails {
+fn group_details(replica: &Replica, line: GroupLine) -> GroupDetails {
     let consumer = nats_consumer(&line.group);
     let key = Key {
         kind: consumer.map_or(Kind::Group, |_| Kind::Nats),

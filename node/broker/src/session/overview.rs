@@ -16,15 +16,15 @@ use wiber_state::{Holder, Key};
 
 use super::{AccessError, Session};
 use crate::{
-    budget::output::Account, platform::pauses::share_thread, refusal::GroupRefusal, replica::Replica,
+    budget::output::Account, platform::pauses::yield_if_slice_used, refusal::GroupRefusal, replica::Replica,
 };
 
 /// How long a request waits for a majority to confirm that this node is up to date.
-const CONFIRMATION: Duration = Duration::from_millis(500);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// A listing releases the state's lock after visiting about this many consumers and holders (group members and pulls).
-const STEP: usize = 512;
+const VISITS_PER_LOCK: usize = 512;
 /// No more queues are added to a page of figures once it holds this many job names.
-const PAGE_NAMES: usize = 32;
+const JOB_NAMES_PER_PAGE: usize = 32;
 
 /// `(group, holder's token, number of running jobs)` for each holder to list.
 type ListedHolders = Vec<(Key, u64, u64)>;
@@ -38,15 +38,15 @@ impl Session {
         name: Option<&str>,
         account: &Arc<Account>,
     ) -> Result<WorkerList, AccessError> {
-        let (replica, is_stale) = self.newest_replica().await?;
-        let _room = account.room_for_answer(0).await;
-        let (mut seats, left_out) = self.seats(&replica, queue, name).await;
+        let (replica, is_stale) = self.possibly_stale_replica().await?;
+        let _room = account.reserve_answer_page(0).await;
+        let (mut seats, left_out) = self.list_holders(&replica, queue, name).await;
         // The listing shows at most `MAX_LISTED_RUNNING` running jobs, divided among the holders (group members and
         // pulls). Visit the holders with few jobs first, so that their unused share goes to the busier holders.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {
-            share_thread().await;
+            yield_if_slice_used().await;
             let share = self
                 .check_reader(&key.topic)
                 .map_or(0, |()| places / (seats.len() - at));
@@ -58,14 +58,14 @@ impl Session {
                 .deliveries
                 .clock_ms(state.clock_ms)
                 .saturating_sub(holder.joined_ms);
-            let new = described(holder, date_ms.saturating_sub_unsigned(age_ms));
+            let new = describe_worker(holder, date_ms.saturating_sub_unsigned(age_ms));
             let (identity, since_ms) = (
                 (new.name.clone(), new.host.clone(), new.version.clone()),
                 new.since_ms,
             );
             let worker = workers.entry(identity).or_insert(new);
             worker.since_ms = worker.since_ms.min(since_ms);
-            add_seat(&mut worker.queues, &key.topic, holder);
+            add_holder_to_queues(&mut worker.queues, &key.topic, holder);
             for job in state.running_jobs(key, holder).take(share) {
                 worker.jobs.push(job);
                 places -= 1;
@@ -81,7 +81,7 @@ impl Session {
     }
 
     /// Returns `(matching holders, number of holders omitted)`. The limit is [`MAX_LISTED_WORKERS`].
-    async fn seats(
+    async fn list_holders(
         &self,
         replica: &Replica,
         queue: Option<&str>,
@@ -90,16 +90,16 @@ impl Session {
         let (mut seats, mut left_out) = (ListedHolders::new(), 0);
         let mut next = Some(Key::queue(queue.unwrap_or_default()));
         while let Some(first) = next.take() {
-            share_thread().await;
+            yield_if_slice_used().await;
             let (state, mut visits) = (replica.state.read(), 0);
             let consumers = state.consumers.starting_at(Bound::Included(&first));
             for (key, group) in consumers.take_while(|(key, _)| queue.is_none() || **key == first) {
-                if visits >= STEP {
+                if visits >= VISITS_PER_LOCK {
                     next = Some(key.clone());
                     break;
                 }
                 visits += 1;
-                if !key.is_queue() || !self.rights.lists(&key.topic) {
+                if !key.is_queue() || !self.rights.may_list(&key.topic) {
                     continue;
                 }
                 visits += group.holders().len();
@@ -108,7 +108,7 @@ impl Session {
                     .filter(|holder| name.is_none_or(|name| name == holder.name()))
                 {
                     if seats.len() < MAX_LISTED_WORKERS {
-                        seats.push((key.clone(), holder.token, holder.running()));
+                        seats.push((key.clone(), holder.token, holder.running_count()));
                     } else {
                         left_out += 1;
                     }
@@ -127,11 +127,11 @@ impl Session {
         account: &Arc<Account>,
     ) -> Result<Figures, GroupRefusal> {
         queue.map_or(Ok(()), |queue| self.check_reader(queue))?;
-        let (replica, is_stale) = self.newest_replica().await?;
+        let (replica, is_stale) = self.possibly_stale_replica().await?;
         if replica.log_format.current() < JOBS_FORMAT {
             return Err(GroupRefusal::Refused(PublishOutcome::NeedsFormat(JOBS_FORMAT)));
         }
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         let (mut page, mut names) = (Figures::default(), 0);
         (page.at_ms, page.stale) = (self.now_us() / 1_000, is_stale);
         let mut queues = replica.state.read().queues_with_figures();
@@ -143,7 +143,7 @@ impl Session {
         let state = replica.state.read();
         page.full = state.are_figures_full();
         for queue in queues {
-            if names >= PAGE_NAMES {
+            if names >= JOB_NAMES_PER_PAGE {
                 page.next_after = page.queues.last().map(|last| last.queue.clone());
                 break;
             }
@@ -156,17 +156,17 @@ impl Session {
     }
 
     /// Returns the replica, and whether it may be out of date.
-    async fn newest_replica(&self) -> Result<(Arc<Replica>, bool), AccessError> {
-        let replica = self.broker.serving()?;
+    async fn possibly_stale_replica(&self) -> Result<(Arc<Replica>, bool), AccessError> {
+        let replica = self.broker.serving_replica()?;
         let is_current = matches!(
-            timeout(CONFIRMATION, replica.await_read_index()).await,
+            timeout(CONFIRMATION_TIMEOUT, replica.await_read_index()).await,
             Ok(Ok(()))
         );
         Ok((replica, !is_current))
     }
 }
 
-fn described(holder: &Holder, since_ms: i64) -> ListedWorker {
+fn describe_worker(holder: &Holder, since_ms: i64) -> ListedWorker {
     let mut worker = ListedWorker::default();
     (worker.name, worker.since_ms) = (holder.name().to_owned(), since_ms);
     if let Some(info) = &holder.worker {
@@ -175,7 +175,7 @@ fn described(holder: &Holder, since_ms: i64) -> ListedWorker {
     worker
 }
 
-fn add_seat(queues: &mut Vec<WorkerQueue>, queue: &str, holder: &Holder) {
+fn add_holder_to_queues(queues: &mut Vec<WorkerQueue>, queue: &str, holder: &Holder) {
     let at = queues
         .binary_search_by(|seat| seat.queue.as_str().cmp(queue))
         .unwrap_or_else(|at| {
@@ -184,9 +184,9 @@ fn add_seat(queues: &mut Vec<WorkerQueue>, queue: &str, holder: &Holder) {
             at
         });
     let seat = &mut queues[at];
-    seat.running += holder.running();
+    seat.running += holder.running_count();
     seat.silent |= holder.is_silent();
     if holder.node.is_some() {
-        seat.capacity = Some(seat.capacity.unwrap_or(0) + holder.joiner().max_in_flight);
+        seat.capacity = Some(seat.capacity.unwrap_or(0) + holder.join_request().max_in_flight);
     }
 }

@@ -10,7 +10,7 @@ use wiber_state::{Filter, Query, Selection, Start};
 use super::{AccessError, Session};
 use crate::{
     budget::output::Account,
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::{
         fetch::{FetchError, PAGE_BYTES},
         render::WriteRecord,
@@ -116,10 +116,13 @@ impl Session {
             _ if matches!(read.select, ReadSelect::Value(_) | ReadSelect::Table) => {}
             ReadStart::Last(count) => {
                 query.limit = count;
-                newest = Some(newest::pages(&replica, &account, query, read.max_bytes, write).await?);
+                newest =
+                    Some(newest::read_newest_pages(&replica, &account, query, read.max_bytes, write).await?);
                 self.check_keys(topic, key)?;
             }
-            ReadStart::Since(us) => query.start = Start::AtLeast(replica.first_since(topic, us).await?),
+            ReadStart::Since(us) => {
+                query.start = Start::AtLeast(replica.first_offset_since(topic, us).await?)
+            }
             ReadStart::From(offset) => query.start = Start::At(offset),
         }
         let is_value = matches!(read.select, ReadSelect::Value(_));
@@ -176,13 +179,15 @@ impl Session {
         consistency: Consistency,
     ) -> Result<Arc<Replica>, AccessError> {
         self.rights.check_read(topic)?;
-        let replica = self.replica_with(consistency, |written| written == topic).await?;
+        let replica = self
+            .replica_at_consistency(consistency, |written| written == topic)
+            .await?;
         self.check_keys(topic, key)?;
         Ok(replica)
     }
 
     /// Returns the replica once it has applied enough of the log for a read of the topics that `is_read` selects.
-    pub(super) async fn replica_with(
+    pub(super) async fn replica_at_consistency(
         &self,
         consistency: Consistency,
         is_read: impl Fn(&str) -> bool,
@@ -231,7 +236,7 @@ impl<'a> Reading<'a> {
             return Ok(pages.is_empty().then_some(*end));
         }
         let (query, page_bytes) = (&mut self.query, self.left_bytes.min(PAGE_BYTES));
-        let _room = self.account.room_for_answer(0).await;
+        let _room = self.account.reserve_answer_page(0).await;
         let (page, unread) = match std::mem::take(&mut self.unread) {
             unread if unread.is_empty() => self.replica.query(query, page_bytes).await?,
             unread => {
@@ -247,7 +252,7 @@ impl<'a> Reading<'a> {
         // are published later are not part of this read.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
         for committed in &page {
-            share_thread().await;
+            yield_if_slice_used().await;
             let before = out.len();
             (self.write)(committed, out);
             let line_bytes = out.len() - before;

@@ -65,7 +65,7 @@ impl Report {
     }
 
     /// Returns the consumer groups that have problems. The findings may be a few seconds old.
-    pub fn troubles(&self) -> Arc<Findings> {
+    pub fn troubled_groups(&self) -> Arc<Findings> {
         self.0.broker.troubles.lock().clone()
     }
 
@@ -81,10 +81,10 @@ impl Report {
     }
 
     /// Returns the counts of a group's jobs, and whether it is paused. `None` before log format 3.
-    pub fn jobs_of(&self, group: &GroupStatus) -> Option<(JobCounts, bool)> {
+    pub fn group_job_counts(&self, group: &GroupStatus) -> Option<(JobCounts, bool)> {
         let (replica, key) = (
             self.0.broker.replica()?,
-            Key::listed(group.topic.as_str(), &group.group),
+            Key::from_listed_name(group.topic.as_str(), &group.group),
         );
         let state = replica.state.read();
         let is_paused = state.consumers.get(&key)?.definition.settings.paused;
@@ -129,7 +129,7 @@ impl Report {
         (trace.earlier_roles(), trace.subscribe())
     }
 
-    pub fn rpcs_left_out(&self) -> u64 {
+    pub fn untraced_rpc_count(&self) -> u64 {
         self.0.broker.source.trace().rpcs_left_out()
     }
 
@@ -154,26 +154,28 @@ impl Report {
     /// Ranks and searches all topics.
     pub async fn overview(&self, query: OverviewQuery) -> Result<Overview, Unavailable> {
         let broker = &self.0.broker;
-        Ok(broker.overview(&*broker.serving()?, query).await)
+        Ok(broker.overview(&*broker.serving_replica()?, query).await)
     }
 
     /// Lists the queues that match `query`, in ranked order.
     pub async fn queue_list(&self, query: &QueueQuery) -> Result<QueueList, Unavailable> {
         let broker = &self.0.broker;
-        Ok(broker.queue_list(&*broker.serving()?, query).await)
+        Ok(broker.queue_list(&*broker.serving_replica()?, query).await)
     }
 
     /// Lists the groups whose name or topic contains `filter`.
     pub async fn group_list(&self, filter: &str) -> Result<GroupList, Unavailable> {
         let broker = &self.0.broker;
-        Ok(broker.group_list(&*broker.serving()?, filter).await)
+        Ok(broker.group_list(&*broker.serving_replica()?, filter).await)
     }
 
     /// Describes all groups of a topic. If `group` is given, describes only that group, including its members and
     /// events. Parked and locked keys are hidden unless the user may read the topic, because keys are message data.
     pub async fn topic_groups(&self, topic: &str, group: Option<&str>) -> Result<TopicGroups, Unavailable> {
         let broker = &self.0.broker;
-        let mut report = broker.topic_groups(&*broker.serving()?, topic, group).await;
+        let mut report = broker
+            .topic_groups(&*broker.serving_replica()?, topic, group)
+            .await;
         if self.0.check_reader(topic).is_err() {
             report.groups.iter_mut().for_each(GroupReport::hide_keys);
         }
@@ -182,8 +184,13 @@ impl Report {
 
     /// Reports what the groups have done with one message. The user needs the right to read `topic`, because the
     /// workers' errors may quote the message.
-    pub async fn life(&self, topic: &str, offset: u64) -> Result<Life, AccessError> {
-        let life = self.0.broker.serving()?.life(topic, offset).await;
+    pub async fn message_lifecycle(&self, topic: &str, offset: u64) -> Result<Life, AccessError> {
+        let life = self
+            .0
+            .broker
+            .serving_replica()?
+            .message_history(topic, offset)
+            .await;
         self.0.check_reader(topic)?;
         Ok(life)
     }

@@ -42,7 +42,7 @@ impl<E: Into<AccessError>> From<E> for RestoreError {
     }
 }
 
-const UNFIT: &str = "the records do not fit the restore; use a `wiber` of the nodes' version, and restore a dead-letter topic that is in use under another name";
+const RECORDS_MISMATCH_MESSAGE: &str = "the records do not fit the restore; use a `wiber` of the nodes' version, and restore a dead-letter topic that is in use under another name";
 
 impl Session {
     /// Fails unless the user may restore topics. A port calls this first, so that it does not read a large request only
@@ -63,7 +63,7 @@ impl Session {
             .into_iter()
             .map(|bytes| self.stamped_batch(bytes))
             .collect();
-        let batches = batches.ok_or_else(|| RestoreError::Refused(UNFIT.to_owned()))?;
+        let batches = batches.ok_or_else(|| RestoreError::Refused(RECORDS_MISMATCH_MESSAGE.to_owned()))?;
         let first = batches.first().and_then(|batch| batch.first());
         let restored = first.and_then(|record| record.extras().restored.as_deref().cloned());
         let entry = self.audit_restore(
@@ -130,8 +130,8 @@ impl Session {
         };
         for records in batches {
             let _memory = self
-                .input()
-                .for_publishes(records.iter().map(Record::size_bytes).sum())
+                .input_budget()
+                .reserve_for_publishes(records.iter().map(Record::size_bytes).sum())
                 .await;
             let outcomes = match self
                 .commit(records, Route::Working(Instant::now() + LEADER_TIMEOUT))
@@ -150,13 +150,18 @@ impl Session {
                 }
             };
             if outcomes.first() == Some(&PublishOutcome::TopicExists) {
-                let taken = self.strong_replica().await?.state.read().taken_topic(&first);
+                let taken = self
+                    .strong_replica()
+                    .await?
+                    .state
+                    .read()
+                    .topic_blocking_restore(&first);
                 return Err(RestoreError::Refused(format!(
                     "the cluster has `{}` with messages, jobs or schedules; restore under another name with --as, or delete them with --replace",
                     taken.as_deref().unwrap_or("that name")
                 )));
             }
-            outcomes.into_iter().try_for_each(check)?;
+            outcomes.into_iter().try_for_each(check_restore_outcome)?;
         }
         Ok(self
             .strong_replica()
@@ -164,11 +169,11 @@ impl Session {
             .state
             .read()
             .restores
-            .standing(first.token))
+            .restore_status(first.token))
     }
 }
 
-fn check(outcome: PublishOutcome) -> Result<(), RestoreError> {
+fn check_restore_outcome(outcome: PublishOutcome) -> Result<(), RestoreError> {
     let reason = match outcome {
         PublishOutcome::Published { .. }
         | PublishOutcome::TopicChanged { .. }
@@ -202,7 +207,7 @@ fn check(outcome: PublishOutcome) -> Result<(), RestoreError> {
         PublishOutcome::TopicFull => {
             "too many restores are unfinished, or the groups take more than 256 MiB; restore fewer topics at once"
         }
-        _ => UNFIT,
+        _ => RECORDS_MISMATCH_MESSAGE,
     };
     Err(RestoreError::Refused(reason.to_owned()))
 }

@@ -48,7 +48,7 @@ impl Session {
         if !rights.into_iter().any(|right| self.rights.has_any(right)) {
             return Ok(false);
         }
-        let replica = self.broker.serving().map_err(AccessError::from)?;
+        let replica = self.broker.serving_replica().map_err(AccessError::from)?;
         // Skip the revocation if the log format does not support revocations, because a revocation must not trigger a format
         // switch. This node may not have applied a recent switch yet, so check again after a strong read.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
@@ -59,7 +59,7 @@ impl Session {
             }
         }
         let user = self.user_hash();
-        names.retain(|name| !replica.state.read().revocations.has(user, *name));
+        names.retain(|name| !replica.state.read().revocations.has_revoked_name(user, *name));
         if names.is_empty() || mutant::is_broken(Mutant::RevocationNotCommitted) {
             return Ok(true);
         }

@@ -36,7 +36,7 @@ impl Session {
         let Some(queue) = queue.filter(|_| format.current() < JOBS_FORMAT) else {
             return Ok(replica);
         };
-        let way_out = match format.obstacle(JOBS_FORMAT) {
+        let way_out = match format.blocking_member(JOBS_FORMAT) {
             None if format.is_new() => return Err(ScheduleError::NoQueue(queue.to_owned())),
             None => "so run".to_owned(),
             Some(obstacle) => format!("but {obstacle}; then run"),
@@ -46,7 +46,7 @@ impl Session {
         )))
     }
 
-    async fn may_publish_runs(&self, schedule: &Schedule) -> Result<(), ScheduleError> {
+    async fn check_may_publish_runs(&self, schedule: &Schedule) -> Result<(), ScheduleError> {
         let message = PublishCommand {
             topic: &schedule.topic,
             id: None,
@@ -58,11 +58,11 @@ impl Session {
                 ..PublishOptions::default()
             },
         };
-        self.writer().message(message).await?;
+        self.writer().check_message(message).await?;
         Ok(())
     }
 
-    async fn may_manage(&self, schedule: &Schedule) -> Result<(), AccessError> {
+    async fn check_may_manage(&self, schedule: &Schedule) -> Result<(), AccessError> {
         self.authorize(SubjectUse::manage(&schedule.topic, schedule.key.as_deref()))
             .await
     }

@@ -29,11 +29,11 @@ use crate::{
 
 /// Maximum total size of the values in a page of steps. A larger value gets a page of its own.
 const PAGE_BYTES: u64 = 1 << 20;
-const GONE: &str =
+const CHILD_GONE_REASON: &str =
     "the child was purged or has run again, its queue was deleted, or its parent has ended long ago";
 const FORBIDDEN: &str = "reading it needs the right subscribe for the child's queue";
 
-fn expired(expiry: Expiry) -> GroupRefusal {
+fn expired_refusal(expiry: Expiry) -> GroupRefusal {
     GroupRefusal::Refused(PublishOutcome::Work(WorkOutcome::Expired(expiry)))
 }
 
@@ -63,14 +63,16 @@ impl Session {
                 let receipt = replica
                     .receipts(queue, QUEUE_GROUP)
                     .parse(text)
-                    .ok_or(expired(Expiry::Foreign))?;
+                    .ok_or(expired_refusal(Expiry::Foreign))?;
                 (replica, Some(serial_at(receipt.offset)), Some(receipt))
             }
         };
         let state = replica.state.read();
         if let Some(receipt) = receipt {
             let group = state.consumers.get(&Key::queue(queue)).ok_or(Expiry::Remade);
-            group.and_then(|group| group.check(receipt)).map_err(expired)?;
+            group
+                .and_then(|group| group.check_receipt(receipt))
+                .map_err(expired_refusal)?;
         }
         Ok(serial.map(|serial| (replica.clone(), read(&replica, &state, serial))))
     }
@@ -102,7 +104,7 @@ impl Session {
             notes.extend(note.map(|(offset, _)| (page.steps.len(), offset)));
             page.steps.push(step);
         }
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         let loaded = replica
             .load_all(NOTES_TOPIC, notes.iter().map(|(_, offset)| *offset).collect())
             .await?;
@@ -138,10 +140,10 @@ impl Session {
         for (child, view) in page.children.iter_mut().zip(views) {
             match child.queue.take().zip(view) {
                 Some((queue, view)) => by_queue.entry(queue).or_default().push((child, view)),
-                None => lacks_result(child, GONE),
+                None => mark_result_missing(child, CHILD_GONE_REASON),
             }
         }
-        let _room = account.room_for_answer(0).await;
+        let _room = account.reserve_answer_page(0).await;
         for (queue, children) in by_queue {
             // A user who may publish but not read sees only the results of their own jobs. The same rule applies when a
             // user waits for a job.
@@ -162,12 +164,12 @@ impl Session {
                     shown.push(child);
                     views.push(view);
                 } else {
-                    lacks_result(child, FORBIDDEN);
+                    mark_result_missing(child, FORBIDDEN);
                 }
             }
             let loaded = replica.load_jobs(&queue, views, DetailLevel::End).await?;
             for (child, job) in shown.into_iter().zip(loaded) {
-                complete(child, job.into_details(DetailLevel::End));
+                fill_child_from_job(child, job.into_details(DetailLevel::End));
             }
         }
         Ok(Some(page))
@@ -198,7 +200,7 @@ impl Session {
             (signal.data, signal.content_type),
             false,
         );
-        match GroupRefusal::unless_committed(self.commit(vec![record], Route::Known).await)?[..] {
+        match GroupRefusal::committed_outcomes(self.commit(vec![record], Route::Known).await)?[..] {
             [PublishOutcome::Published { .. } | PublishOutcome::Job(JobOutcome::Stepped(_))] => Ok(true),
             [refusal] => Err(GroupRefusal::Refused(refusal)),
             _ => Err(GroupRefusal::Unknown),
@@ -207,7 +209,7 @@ impl Session {
 }
 
 /// Marks `child`, an ended child job, as having no result or error to show. `cause` is the reason.
-fn lacks_result(child: &mut ChildJob, cause: &str) {
+fn mark_result_missing(child: &mut ChildJob, cause: &str) {
     child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
     child.error = (child.state == JobStatus::Dead).then(|| format!("its error is unknown: {cause}"));
     child.error_cause.clone_from(&child.error);
@@ -215,7 +217,7 @@ fn lacks_result(child: &mut ChildJob, cause: &str) {
 
 /// Copies the id, the name and the result or error from `job` into `child`. `job.state` can differ from `child.state`
 /// if the child was retried after its join had completed.
-fn complete(child: &mut ChildJob, job: JobRecord) {
+fn fill_child_from_job(child: &mut ChildJob, job: JobRecord) {
     (child.id, child.serial, child.name) = (Some(job.id), job.serial, job.name);
     if child.state == JobStatus::Dead && job.state != JobStatus::Dead && job.error.is_none() {
         child.error = Some(format!(
@@ -233,6 +235,6 @@ fn complete(child: &mut ChildJob, job: JobRecord) {
         (child.result, child.result_base64) = (job.result, job.result_base64);
         (child.result_type, child.result_missing) = (job.result_type, job.result_missing);
     } else {
-        lacks_result(child, GONE);
+        mark_result_missing(child, CHILD_GONE_REASON);
     }
 }

@@ -24,10 +24,10 @@ use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::StreamOp}
 use self::changes::ManagedStream;
 pub use self::{
     changes::PurgeRequest,
-    consumers::Action,
+    consumers::CreateOrUpdate,
     gets::{GetRequest, Progress},
     info::{ConsumerInfo, StreamInfo, Totals},
-    messages::{Allowed, AllowedPattern, Denied, Inbox, Message},
+    messages::{AllowedMessage, AllowedPattern, DeniedSubject, Inbox, Message},
     node::NatsNode,
     publisher::{Answer, Batch, Publisher, Submitted},
     standing::NodeFreshness,
@@ -64,7 +64,7 @@ impl Session {
     pub async fn streams(&self, deadline: Instant) -> Result<Streams, Unavailable> {
         Ok(Streams {
             as_of: Instant::now(),
-            replica: self.broker.current(deadline).await?,
+            replica: self.broker.up_to_date_replica(deadline).await?,
             session: self.clone(),
         })
     }
@@ -73,16 +73,16 @@ impl Session {
     pub(super) fn has_nats_schedules(&self, topic: &str) -> bool {
         let routes = self.broker.routes();
         routes
-            .named(topic)
+            .stream_by_name(topic)
             .is_some_and(|target| target.config.allow_msg_schedules)
     }
 
     /// Returns `num_replicas` of a stream.
-    pub fn stream_copies(&self, stream: &str) -> usize {
+    pub fn stream_replica_count(&self, stream: &str) -> usize {
         let copies = self
             .broker
             .routes()
-            .named(stream)
+            .stream_by_name(stream)
             .map(|target| target.config.num_replicas);
         copies.and_then(|copies| copies.try_into().ok()).unwrap_or(1)
     }
@@ -113,34 +113,34 @@ impl Streams {
         let state = self.replica.state();
         let listed = state.streams.iter().filter(|(name, stream)| {
             let mut stored = stream.definition.subjects.iter();
-            self.session.rights.lists(name)
+            self.session.rights.may_list(name)
                 && subjects.is_none_or(|wanted| stored.any(|own| own.overlaps(wanted)))
         });
         listed.map(|(name, _)| name.clone()).collect()
     }
 
     /// Opens a stream that the user may see in listings or may subscribe to.
-    pub fn visible<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
-        if self.session.rights.lists(name) {
-            Ok(self.unchecked(name))
+    pub fn open_visible<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
+        if self.session.rights.may_list(name) {
+            Ok(self.open_unchecked(name))
         } else {
-            self.readable(name)
+            self.open_readable(name)
         }
     }
 
     /// Opens a stream for which the user has the right `subscribe`.
-    pub fn readable<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
-        let stream = self.unchecked(name);
+    pub fn open_readable<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
+        let stream = self.open_unchecked(name);
         stream.require(TopicRight::Subscribe).map(|()| stream)
     }
 
     /// Opens a stream for which the user has the right `manage`.
-    fn managed<'a>(&'a self, name: &'a str) -> Result<ManagedStream<'a>, Forbidden> {
-        let stream = self.unchecked(name);
+    fn open_managed<'a>(&'a self, name: &'a str) -> Result<ManagedStream<'a>, Forbidden> {
+        let stream = self.open_unchecked(name);
         stream.require(TopicRight::Manage).map(|()| ManagedStream(stream))
     }
 
-    fn unchecked<'a>(&'a self, name: &'a str) -> Stream<'a> {
+    fn open_unchecked<'a>(&'a self, name: &'a str) -> Stream<'a> {
         Stream {
             session: &self.session,
             replica: &self.replica,
@@ -180,7 +180,7 @@ impl Stream<'_> {
         let state = self.replica.state();
         let (stream, topic) = state.stream(self.name).ok_or(ApiError::NO_STREAM)?;
         let settings = topic.settings().map(Into::into).unwrap_or_default();
-        let config = StreamConfig::stored(&stream.definition).with_settings(&settings);
+        let config = StreamConfig::from_definition(&stream.definition).with_settings(&settings);
         Ok((config, stream.revision))
     }
 
@@ -189,14 +189,14 @@ impl Stream<'_> {
         let broker = &self.session.broker;
         let records = vec![broker.stamper().stream_op(self.name, op)];
         let route = Route::Working(Instant::now() + LEADER_TIMEOUT);
-        let removed = match ApiError::unless_committed(self.session.commit(records, route).await)?[..] {
+        let removed = match ApiError::require_committed(self.session.commit(records, route).await)?[..] {
             [PublishOutcome::TopicChanged { removed }] => removed,
             [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
             [refusal] => return Err(self.session.refusal(self.name, refusal)),
         };
         // If the wait below fails, report an unknown result rather than a refusal, because the change is already
         // committed.
-        let applied = broker.current(Instant::now() + LEADER_TIMEOUT).await;
+        let applied = broker.up_to_date_replica(Instant::now() + LEADER_TIMEOUT).await;
         applied.map(|_| removed).map_err(|_| ApiError::UNKNOWN_RESULT)
     }
 }

@@ -28,7 +28,7 @@ pub use self::{
     steps::StepWrite,
     submitted::Submitted,
 };
-use super::{AccessError, Session, audit::Audited};
+use super::{AccessError, Session, audit::PendingAudit};
 use crate::{
     broker::{Route, Write},
     clock::Moment,
@@ -96,7 +96,7 @@ pub struct Writer {
     /// Caches the group of the most recently answered job, and the parser for that group's receipts.
     group: Option<(Key, Receipts)>,
     records: Vec<Record>,
-    audited: Vec<Audited>,
+    audited: Vec<PendingAudit>,
     bytes: usize,
     /// The time at which the first record was added. All records of the submission get this publish time.
     moment: Option<Moment>,
@@ -161,7 +161,7 @@ impl Session {
 
 impl Writer {
     /// Checks a message, for [`Self::publish`] or [`Self::publish_all`].
-    pub async fn message(&self, command: PublishCommand<'_>) -> Result<Message, WriteError> {
+    pub async fn check_message(&self, command: PublishCommand<'_>) -> Result<Message, WriteError> {
         let session = &self.session;
         let key = command.options.key.as_deref();
         session.authorize(SubjectUse::publish(command.topic, key)).await?;
@@ -189,8 +189,8 @@ impl Writer {
     }
 
     /// Checks the acknowledgement of a job, for [`Self::publish_all`].
-    pub async fn finish(&mut self, group: (&str, &str), text: String) -> Result<Finish, WriteError> {
-        let (key, receipt) = self.receipt(group, &text).await?;
+    pub async fn check_finish(&mut self, group: (&str, &str), text: String) -> Result<Finish, WriteError> {
+        let (key, receipt) = self.authorize_and_parse_receipt(group, &text).await?;
         Ok(Finish {
             key,
             receipt,
@@ -214,7 +214,7 @@ impl Writer {
             finish.result = self.result_for_parent(finish, &messages);
         }
         if let Some(Finish { key, receipt, .. }) = &finish {
-            self.add(&key.topic, |stamper, _, _| stamper.finish(key, *receipt));
+            self.add(&key.topic, |stamper, _, _| stamper.finish_record(key, *receipt));
         }
         for (number, message) in (1..).zip(messages) {
             let default_id = finish.as_ref().map(|finish| format!("{}.{number}", finish.text));
@@ -244,7 +244,7 @@ impl Writer {
     pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
         let used = match &change.op {
             TopicAction::Cancel { id } => {
-                let request = self.cancelling(change, id, false).await;
+                let request = self.prepare_cancel(change, id, false).await;
                 return Box::pin(self.cancel(request)).await;
             }
             TopicAction::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
@@ -283,7 +283,7 @@ impl Writer {
         receipt: &str,
         verdict: Verdict,
     ) -> Result<(), WriteError> {
-        let (key, receipt) = self.receipt(group, receipt).await?;
+        let (key, receipt) = self.authorize_and_parse_receipt(group, receipt).await?;
         let error = match &verdict {
             Verdict::Nack { error, .. } | Verdict::Reject { error }
                 if key.is_queue() && self.session.broker.keeps_job_details() =>
@@ -324,13 +324,16 @@ impl Writer {
     pub async fn submit(&mut self) -> Option<Submitted> {
         let broker = &self.session.broker;
         let bytes = std::mem::take(&mut self.bytes);
-        let memory = Some(broker.input.for_publishes(bytes).await?);
+        let memory = Some(broker.input.reserve_for_publishes(bytes).await?);
         (self.moment, self.goes_alone) = (None, false);
         let (records, audited) = (
             std::mem::take(&mut self.records),
             std::mem::take(&mut self.audited),
         );
-        let (named, is_followed) = (RecordNames::of(&records), broker.trace().follow_submission());
+        let (named, is_followed) = (
+            RecordNames::from_records(&records),
+            broker.trace().follow_submission(),
+        );
         let write = Write {
             records,
             memory,
@@ -364,7 +367,7 @@ impl Writer {
         if is_routine {
             entry.mark_routine();
         }
-        self.audited.push(Audited {
+        self.audited.push(PendingAudit {
             at: self.records.len(),
             entry,
             _open: (!is_routine).then(|| self.session.memory.open_changes.clone()),
@@ -379,13 +382,13 @@ impl Writer {
             .ok_or(WriteError::TooLarge { max_bytes })
     }
 
-    async fn receipt(
+    async fn authorize_and_parse_receipt(
         &mut self,
         (topic, group): (&str, &str),
         text: &str,
     ) -> Result<(Key, Receipt), WriteError> {
         self.session.authorize(SubjectUse::read(topic, None)).await?;
-        let replica = self.session.broker.serving().map_err(AccessError::from)?;
+        let replica = self.session.broker.serving_replica().map_err(AccessError::from)?;
         let last = (self.group.as_ref()).filter(|(key, _)| (&*key.topic, &*key.name) == (topic, group));
         if let Some(known) = last.and_then(|(key, receipts)| Some((key.clone(), receipts.parse(text)?))) {
             return Ok(known);
@@ -428,15 +431,18 @@ impl Writer {
             self.topic = topic.into();
         }
         if self.records.is_empty() {
-            let replica = self.session.broker.serving();
+            let replica = self.session.broker.serving_replica();
             self.goes_alone = replica.is_ok_and(|replica| replica.disk_space.may_refuse());
         }
         let (stamper, trace) = (self.session.broker.stamper(), self.session.trace());
         let moment = self.moment.get_or_insert_with(|| stamper.moment());
         let mut record = make(stamper, moment, Arc::clone(&self.topic));
         record.sender = self.session.sender();
-        if record.extras().note().is_none() && topic != NOTES_TOPIC && trace.allow_local(EventKind::Publish) {
-            trace.local(EventKind::Publish, 0, |event| {
+        if record.extras().note().is_none()
+            && topic != NOTES_TOPIC
+            && trace.allow_local_event(EventKind::Publish)
+        {
+            trace.record_local_event(EventKind::Publish, 0, |event| {
                 event.records = Some(1);
                 event.topic = Some(topic.to_owned());
                 event.detail = Some(format!("{} {}", record.topic, record.id));

@@ -17,8 +17,8 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::{
     agreement::{
-        Agreement, Comparison,
-        rule::{Agreed, MemberConfig, VoterConfigs},
+        Comparison, ConfigAgreement,
+        rule::{AgreedSettings, MemberConfig, VoterConfigs},
     },
     replica::{Replica, leader::Leader},
 };
@@ -27,13 +27,13 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
-const QUIET_PERIODS: u32 = 5;
+const PERIODS_BEFORE_WARNING: u32 = 5;
 /// How long after its start a node waits for the upgrade of voters that run an older release. Such voters cannot report
 /// their `cluster.yaml`. After this time, the node shortens the retention without their answers, because a longer wait
 /// could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// The status reports a cluster as new until its replicated clock reaches this time: one day.
-const NEW_MS: u64 = 86_400_000;
+const NEW_CLUSTER_AGE_MS: u64 = 86_400_000;
 /// The first log format that has [`Upkeep::Policy`].
 const POLICY_FORMAT: u32 = 4;
 
@@ -44,7 +44,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     loop {
         let has_members = replica.raft.state(|state| state.voters().count() > 0);
         let comparison = replica.compare_files().await;
-        if replica.started.elapsed() < PERIOD && !(has_members && replica.not_compared().is_empty()) {
+        if replica.started.elapsed() < PERIOD
+            && !(has_members && replica.members_with_unknown_config().is_empty())
+        {
             // Just after the node's start, requests for the members' files fail because the connections are not open
             // yet. Retry soon, because the status shows no retention until the members have answered.
             tokio::time::sleep(PERIOD / 20).await;
@@ -53,15 +55,15 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let differences = comparison.differences.iter().map(ToString::to_string);
         let now: Vec<String> = differences
             .chain(replica.retention_warning())
-            .chain(replica.wrong_cluster_id())
+            .chain(replica.wrong_cluster_id_warning())
             .collect();
         periods = if now == seen {
-            QUIET_PERIODS.min(periods + 1)
+            PERIODS_BEFORE_WARNING.min(periods + 1)
         } else {
             0
         };
         seen = now;
-        if periods == QUIET_PERIODS && seen != logged {
+        if periods == PERIODS_BEFORE_WARNING && seen != logged {
             for line in seen.iter().filter(|line| !logged.contains(*line)) {
                 tracing::warn!(target: "node", "{line}");
             }
@@ -75,7 +77,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 impl Replica {
-    pub(super) fn agreement(&self) -> &Agreement {
+    pub(super) fn agreement(&self) -> &ConfigAgreement {
         &self.log_format.local.agreement
     }
 
@@ -91,10 +93,10 @@ impl Replica {
     /// so its previous answer eventually expires.
     async fn ask_for_file(&self, id: RaftId, member: &Member) -> Option<()> {
         let (agreement, link) = (self.agreement(), self.links.get(member)?);
-        let file = if link.connected()?.frames() < CONFIGURATION_FRAMES {
+        let file = if link.connected()?.max_frame_version() < CONFIGURATION_FRAMES {
             None
         } else {
-            let last = agreement.last_of(id);
+            let last = agreement.last_summary_of(id);
             let known = last.as_ref().map(|(_, checksum)| *checksum);
             let asked = link.call(
                 Request::Configuration { known },
@@ -106,7 +108,7 @@ impl Replica {
             };
             Some(changed.map(|file| (file.clone(), file.checksum())).or(last)?)
         };
-        agreement.note(id, file);
+        agreement.record_answer(id, file);
         Some(())
     }
 
@@ -114,26 +116,26 @@ impl Replica {
     /// differences between those files.
     pub(crate) fn apply_files(&self) -> Arc<Comparison> {
         let (agreement, membership) = (self.agreement(), self.raft.state(|state| state.membership()));
-        agreement.set_max_message_bytes(self.agreed().policy.max_message_bytes);
-        let voices = agreement.voices(&membership, self.own);
+        agreement.set_max_message_bytes(self.agreed_settings().policy.max_message_bytes);
+        let voices = agreement.member_configs(&membership, self.own);
         let named = membership
             .members
             .iter()
             .map(|(id, member)| (member.name.as_str(), voices[id].file()));
         let files: BTreeMap<_, _> = named.collect();
-        let comparison = Arc::new(Comparison::of(&files, &self.log_format.local.member.name));
+        let comparison = Arc::new(Comparison::from_files(&files, &self.log_format.local.member.name));
         agreement.comparison.lock().clone_from(&comparison);
         comparison
     }
 
     /// Computes the cluster's retention and limits from the voters' `cluster.yaml` files and the committed settings.
     /// The caller must not hold the state's lock.
-    pub(crate) fn agreed(&self) -> Agreed {
+    pub(crate) fn agreed_settings(&self) -> AgreedSettings {
         let (own, membership) = (
-            self.agreement().own(),
+            self.agreement().own_summary(),
             self.raft.state(|state| state.membership()),
         );
-        let voices = self.agreement().voices(&membership, self.own);
+        let voices = self.agreement().member_configs(&membership, self.own);
         let voice = |id| voices.get(id).cloned().unwrap_or(MemberConfig::Silent);
         let sets = membership.voter_sets.iter();
         let mut sets: Vec<Vec<MemberConfig>> = sets.map(|set| set.iter().map(voice).collect()).collect();
@@ -142,7 +144,7 @@ impl Replica {
         let identity = &self.log_format.local.identity;
         if identity.awaits_any()
             && self.agreement().continues_log
-            && let Some(formed) = identity.introduction()
+            && let Some(formed) = identity.cluster_description()
             && let Some(voters) = sets.last()
         {
             let is_voter = |name: &str| {
@@ -191,22 +193,23 @@ impl Replica {
     /// Always returns false before `POLICY_FORMAT`, because the log then stores no retention that could be used instead
     /// of the file's.
     fn may_have_stale_file(&self) -> bool {
-        let is_named = |id: ClusterId| self.agreement().own().keys.get("cluster_id") == Some(&id.to_string());
+        let is_named =
+            |id: ClusterId| self.agreement().own_summary().keys.get("cluster_id") == Some(&id.to_string());
         self.agreement().continues_log
             && self.raft.state(|state| state.voters().count() == 1)
             && self.state.read().log_format() >= POLICY_FORMAT
             && !self.links.cluster_id().is_some_and(is_named)
     }
 
-    /// Commits each setting from `Self::agreed` whose value differs from the value in the replicated state. `term` is
+    /// Commits each setting from `Self::agreed_settings` whose value differs from the value in the replicated state. `term` is
     /// the term in which this node leads.
     pub(crate) async fn commit_agreed(&self, term: u64) {
-        let Agreed {
+        let AgreedSettings {
             policy,
             limits,
             max_ended_jobs,
             ..
-        } = self.agreed();
+        } = self.agreed_settings();
         let steps = {
             let state = self.state.read();
             [
@@ -235,9 +238,10 @@ impl Replica {
     /// it because too few voters have confirmed it.
     fn retention_warning(&self) -> Option<String> {
         // Do not warn right after the start or without a majority, because the other members could not answer yet.
-        let is_settled = self.started.elapsed() > PERIOD * QUIET_PERIODS
+        let is_settled = self.started.elapsed() > PERIOD * PERIODS_BEFORE_WARNING
             && !self.majority_lost.load(std::sync::atomic::Ordering::Relaxed);
-        let waits = is_settled && self.raft.state(|state| state.is_leader()) && self.agreed().lacks_answers;
+        let waits =
+            is_settled && self.raft.state(|state| state.is_leader()) && self.agreed_settings().lacks_answers;
         let id = self.links.cluster_id().filter(|_| waits)?;
         Some(if self.may_have_stale_file() {
             format!(
@@ -252,8 +256,11 @@ impl Replica {
     }
 
     /// Returns a warning if this node's file names another cluster, as it does after a restore.
-    fn wrong_cluster_id(&self) -> Option<String> {
-        let (own, actual) = (self.agreement().own(), self.links.cluster_id()?.to_string());
+    fn wrong_cluster_id_warning(&self) -> Option<String> {
+        let (own, actual) = (
+            self.agreement().own_summary(),
+            self.links.cluster_id()?.to_string(),
+        );
         let named = own.keys.get("cluster_id").filter(|named| **named != actual)?;
         Some(format!(
             "this node's cluster.yaml names the cluster {named}, but the node is in {actual}; if that is the right one, set \
@@ -262,9 +269,9 @@ impl Replica {
     }
 
     /// Returns the members whose `cluster.yaml` this node does not know.
-    fn not_compared(&self) -> Vec<String> {
+    fn members_with_unknown_config(&self) -> Vec<String> {
         let membership = self.raft.state(|state| state.membership());
-        let voices = self.agreement().voices(&membership, self.own);
+        let voices = self.agreement().member_configs(&membership, self.own);
         let unknown = membership
             .members
             .iter()
@@ -274,29 +281,32 @@ impl Replica {
         names
     }
 
-    fn is_new(&self) -> bool {
+    fn is_new_cluster(&self) -> bool {
         let age_ms = match self.leader() {
             Leader::Own { term } => self.leader_clock.now_ms(term),
             _ => self.state.read().clock_ms,
         };
-        !self.agreement().continues_log && age_ms < NEW_MS
+        !self.agreement().continues_log && age_ms < NEW_CLUSTER_AGE_MS
     }
 
     /// Returns the `configuration` section of `/status`, and the warnings about the members' `cluster.yaml` files.
     pub(crate) fn configuration_status(&self) -> (ConfigurationStatus, Vec<String>) {
-        let wrong_id = self.wrong_cluster_id();
-        let (policy, comparison) = (self.agreed().policy, self.agreement().comparison.lock().clone());
+        let wrong_id = self.wrong_cluster_id_warning();
+        let (policy, comparison) = (
+            self.agreed_settings().policy,
+            self.agreement().comparison.lock().clone(),
+        );
         let max_format = self.log_format.local.max_format;
         let status = ConfigurationStatus {
             max_age_ms: policy.max_age_ms,
             max_bytes: policy.max_bytes,
             max_message_bytes: self.agreement().max_message_bytes() as u64,
             pinned_log_format: max_format.is_pinned.then_some(max_format.format),
-            has_cluster_id: self.agreement().own().keys.contains_key("cluster_id"),
-            is_new: self.is_new(),
+            has_cluster_id: self.agreement().own_summary().keys.contains_key("cluster_id"),
+            is_new: self.is_new_cluster(),
             differences: comparison.differences.clone(),
             own_differences: comparison.own_keys.len().max(wrong_id.iter().len()) as u64,
-            not_compared: self.not_compared(),
+            not_compared: self.members_with_unknown_config(),
         };
         let warnings = [comparison.warning(), self.retention_warning(), wrong_id];
         (status, warnings.into_iter().flatten().collect())

@@ -16,12 +16,12 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::upkeep::Upkeep;
-use wiber_state::{Usage, UsageSurvey};
+use wiber_state::{LogUsage, UsageSurvey};
 
-use super::disk_space::members::{self, Pressure};
+use super::disk_space::members::{self, CleaningPressure};
 use crate::{
     platform::runtime,
-    raft::{Decision, Proposal},
+    raft::{Proposal, ProposalOutcome},
     replica::{Replica, leader::Leader},
     write::disk_space::WritePurpose,
 };
@@ -44,7 +44,7 @@ const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// Before cleaning copies more records, it waits at most this long for the previous cut to free disk space.
-const DELETING: Duration = Duration::from_secs(3);
+const MAX_DELETION_WAIT: Duration = Duration::from_secs(3);
 
 /// The reason why cleaning stopped before it was done.
 #[derive(Debug, thiserror::Error)]
@@ -64,9 +64,9 @@ struct SurveyInputs {
     segments: usize,
     expired: Option<u64>,
     unerased: Option<u64>,
-    pressure: Pressure,
+    pressure: CleaningPressure,
     /// The size of the deleted records still on disk, in coarse units so that small changes trigger no new survey. The
-    /// unit is an eighth of a segment, or `least_gain` while a disk is nearly full.
+    /// unit is an eighth of a segment, or `min_cleaning_gain_bytes` while a disk is nearly full.
     dead: u64,
     /// The size of the newest index segment, which is still growing, in the same unit as `dead`. Set only while queues
     /// wait for disk space.
@@ -75,11 +75,11 @@ struct SurveyInputs {
 
 impl SurveyInputs {
     /// Collects the current facts from `replica`. Returns `None` if there is certainly nothing to clean.
-    fn of(replica: &Replica) -> Option<Self> {
-        let (pressure, unerased) = (members::pressure(replica), replica.unerased());
+    fn from_replica(replica: &Replica) -> Option<Self> {
+        let (pressure, unerased) = (members::pressure(replica), replica.running_erasure_end());
         let state = replica.state.read();
         let unit = if pressure.is_high {
-            replica.disk_space.least_gain()
+            replica.disk_space.min_cleaning_gain_bytes()
         } else {
             state.limits.segment_bytes / 8
         };
@@ -92,14 +92,15 @@ impl SurveyInputs {
             unsealed: (pressure.is_starved).then(|| state.index.unsealed_bytes() / unit.max(1)),
         };
         let has_reason = situation.dead > 0 || unerased.is_some() || pressure.is_high;
-        (state.is_format_2() && state.is_complete() && has_reason).then_some(situation)
+        (state.is_format_2() && state.is_readable() && has_reason).then_some(situation)
     }
 }
 
 /// Returns whether a part of the log is worth cleaning on a disk that is nearly full.
-fn is_last_resort(replica: &Replica, pressure: Pressure, usage: Usage) -> bool {
-    let least_bytes = replica.disk_space.least_gain();
-    plan::is_last_resort(usage, least_bytes) || (pressure.is_starved && usage.dead_bytes >= least_bytes)
+fn is_worth_emergency_cleaning(replica: &Replica, pressure: CleaningPressure, usage: LogUsage) -> bool {
+    let least_bytes = replica.disk_space.min_cleaning_gain_bytes();
+    plan::is_worth_emergency_cleaning(usage, least_bytes)
+        || (pressure.is_starved && usage.dead_bytes >= least_bytes)
 }
 
 /// Cleans the log while this node is the leader. Runs forever.
@@ -111,7 +112,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             replica.cleaner.obstacle.lock().take();
             continue;
         };
-        let Some(situation) = SurveyInputs::of(&replica).filter(|now| Some(*now) != clean_in) else {
+        let Some(situation) = SurveyInputs::from_replica(&replica).filter(|now| Some(*now) != clean_in)
+        else {
             replica.cleaner.obstacle.lock().take();
             continue;
         };
@@ -143,7 +145,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     let mut deleted_by = Instant::now();
     loop {
         let began = Instant::now();
-        let (unerased, pressure) = (replica.unerased(), members::pressure(replica));
+        let (unerased, pressure) = (replica.running_erasure_end(), members::pressure(replica));
         let mut survey = UsageSurvey::new(&replica.state.read());
         while survey.step(&replica.state.read()) {
             tokio::task::yield_now().await;
@@ -153,18 +155,20 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         // How long to pause if this survey finds nothing to do. The pause grows with the survey's duration, so that
         // surveys take only a small share of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
-        let force = |index: Option<u64>| plan::force(&segments, snapshot_bytes, index?);
+        let force = |index: Option<u64>| plan::plan_forced_cleaning(&segments, snapshot_bytes, index?);
         let worth_it = || {
             let files = replica.disk_space.log.segments();
-            let is_worth = |usage| is_last_resort(replica, pressure, usage);
-            plan::last_resort(&segments, &files, purged_bytes(replica), is_worth)
+            let is_worth = |usage| is_worth_emergency_cleaning(replica, pressure, usage);
+            plan::plan_emergency_cleaning(&segments, &files, purged_bytes(replica), is_worth)
         };
         let wanted = force(unerased)
             .or_else(|| decide(&segments, snapshot_bytes))
             .or_else(|| force(pressure.is_high.then(worth_it).flatten()))
             .or_else(|| force(pressure.cut));
         let step = match wanted {
-            Some(Plan::Copy(last_index)) => await_room(replica, &segments, last_index, deleted_by).await,
+            Some(Plan::Copy(last_index)) => {
+                await_fitting_plan(replica, &segments, last_index, deleted_by).await
+            }
             Some(cut) => Ok(cut),
             None if seal(replica, term, pressure).await? => continue,
             None => {
@@ -178,7 +182,7 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
                 commit(replica, term, Upkeep::Cut { last_index }.into()).await?;
                 replica.cleaner.obstacle.lock().take();
                 await_deletion(replica).await;
-                deleted_by = Instant::now() + DELETING;
+                deleted_by = Instant::now() + MAX_DELETION_WAIT;
             }
             Ok(Plan::Copy(last_index)) => copy(replica, term, last_index).await?,
             Err(error) => {
@@ -191,15 +195,15 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
 
 /// Plans a round of copying that is small enough for the members' disks. A larger round could not finish, so it would
 /// use up the reserved space and free nothing. If no round fits, retries up to the deadline `until`.
-async fn await_room(
+async fn await_fitting_plan(
     replica: &Replica,
-    segments: &[(u64, Usage)],
+    segments: &[(u64, LogUsage)],
     last_index: u64,
     until: Instant,
 ) -> Result<Plan, Interrupted> {
     loop {
         let room_bytes = members::room_for_copies(replica).await;
-        let fit = |bytes| plan::fit(segments, last_index, bytes);
+        let fit = |bytes| plan::shorten_round_to_fit(segments, last_index, bytes);
         // First try to fit the copies into half of the free disk space, because workers also need space during the
         // copying.
         match fit(room_bytes / 2).or_else(|_| fit(room_bytes)) {
@@ -222,13 +226,13 @@ fn purged_bytes(replica: &Replica) -> u64 {
 
 /// If a full disk needs space, seals the newest index segment so that it can be cleaned. Returns whether the segment
 /// was sealed.
-async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, Interrupted> {
-    let (space, least_bytes) = (&replica.disk_space, replica.disk_space.least_gain());
+async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Result<bool, Interrupted> {
+    let (space, least_bytes) = (&replica.disk_space, replica.disk_space.min_cleaning_gain_bytes());
     let (format, usage, unsealed_bytes) = {
         let state = replica.state.read();
         (state.log_format(), state.usage(), state.index.unsealed_bytes())
     };
-    let gain = Usage {
+    let gain = LogUsage {
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
@@ -236,7 +240,7 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     // too low then: it ignores records without a body, and workers mostly write such records.
     let is_needed = pressure.cut.is_some()
         || (pressure.is_starved && format >= 4)
-        || (pressure.is_high && is_last_resort(replica, pressure, gain));
+        || (pressure.is_high && is_worth_emergency_cleaning(replica, pressure, gain));
     if !is_needed || unsealed_bytes.max(space.unsealed_bytes()) < least_bytes {
         return Ok(false);
     }
@@ -258,7 +262,7 @@ async fn await_deletion(replica: &Replica) {
     let is_writing = || {
         matches!(
             replica.state.read().index.jobs().1,
-            Some(wiber_state::Job::Cut { .. })
+            Some(wiber_state::IndexFileJob::Cut { .. })
         )
     };
     let is_purged = || {
@@ -266,8 +270,13 @@ async fn await_deletion(replica: &Replica) {
             >= replica.state.read().upkeep.cut.map(|cut| cut.index)
     };
     let (cut, began) = (replica.state.read().upkeep.cut, Instant::now());
-    let is_followed =
-        || cut.is_some_and(|cut| replica.backups.is_followed(replica.log.log(), cut.index, began));
+    let is_followed = || {
+        cut.is_some_and(|cut| {
+            replica
+                .backups
+                .is_log_still_needed(replica.log.log(), cut.index, began)
+        })
+    };
     while !is_purged() && (is_writing() || replica.backups.is_running() || is_followed()) {
         sleep(PERIOD / 20).await;
     }
@@ -276,7 +285,7 @@ async fn await_deletion(replica: &Replica) {
 async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Interrupted> {
     let mut round = CleaningRound::new(replica.live_reader(), last_index);
     let (mut records, mut has_copied) = (0, false);
-    let is_urgent = replica.unerased().is_some() || members::pressure(replica).is_high;
+    let is_urgent = replica.running_erasure_end().is_some() || members::pressure(replica).is_high;
     loop {
         if replica.disk_space.budget(WritePurpose::Copies) == 0 {
             return Err(Interrupted::NoRoom(1));
@@ -325,7 +334,7 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
 
 async fn commit(replica: &Replica, term: u64, proposal: Proposal) -> Result<(), Interrupted> {
     match replica.raft.commit(proposal, term).await {
-        Decision::Applied(_) => Ok(()),
+        ProposalOutcome::Applied(_) => Ok(()),
         _ => Err(Interrupted::NotCommitted),
     }
 }

@@ -21,7 +21,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-pub(crate) use self::warning::{DiskMeasurement, sentence};
+pub(crate) use self::warning::{DiskMeasurement, warning_text};
 use crate::{
     platform::runtime,
     replica::{Replica, leader::Leader},
@@ -30,16 +30,16 @@ use crate::{
 
 /// An upper bound for the size of the two log entries that deliver and acknowledge one message. The names of the stream
 /// and the consumer are not included.
-const CONSUMING_BYTES: u64 = 384;
+const DELIVER_AND_ACK_BYTES: u64 = 384;
 /// The disk space that is reserved for delivering and acknowledging one job of a queue. It covers the log entries, a
 /// small result or a tombstone, and the job's ids and key in the index.
 const JOB_BYTES: u64 = 1_024;
 /// Maximum number of topics whose delayed jobs count towards the reserved disk space. In any further topic, a delayed
 /// job counts only once it is due.
-const DELAYING_TOPICS: usize = 1_024;
+const MAX_COUNTED_DELAY_TOPICS: usize = 1_024;
 /// The maximum disk space that is reserved so that workers can drain the queues on a full disk. A larger backlog needs
 /// no more, because cleaning can free the space of done jobs long before this reserve runs out.
-const MAX_EXTRA_BYTES: u64 = 1 << 30;
+const MAX_DRAIN_RESERVE_BYTES: u64 = 1 << 30;
 /// A record grows by about this many bytes when cleaning copies it.
 const COPY_OVERHEAD_BYTES: u64 = 8;
 /// The interval at which the reserve is adjusted while space is scarce and the log grows.
@@ -48,7 +48,7 @@ const MEASURING_PERIOD: Duration = Duration::from_secs(2);
 
 /// Returns the disk space needed to drain all work queues, assuming that each message is delivered and acknowledged
 /// separately.
-fn consuming_bytes(state: &State) -> u64 {
+fn bytes_to_drain_queues(state: &State) -> u64 {
     let queues = state
         .streams
         .iter()
@@ -57,14 +57,14 @@ fn consuming_bytes(state: &State) -> u64 {
         let readers = if stream.definition.is_work_queue {
             1
         } else {
-            state.consumers.count_in(name).max(1) as u64
+            state.consumers.nats_consumer_count(name).max(1) as u64
         };
         let consumers = state.consumers.of_topic(Key::nats(name.clone(), ""));
         let names = name.len() + consumers.map(|(key, _)| key.name.len()).max().unwrap_or(0);
         let messages = state.topics.get(name).map_or(0, Topic::records);
-        readers * messages * (CONSUMING_BYTES + 2 * names as u64)
+        readers * messages * (DELIVER_AND_ACK_BYTES + 2 * names as u64)
     });
-    let delayed = state.delayed.counts().take(DELAYING_TOPICS);
+    let delayed = state.delayed.counts().take(MAX_COUNTED_DELAY_TOPICS);
     let delayed = delayed.filter(|(name, _)| state.topics.get(name).is_some_and(Topic::deletes_done));
     let jobs = state.topics.totals().open_jobs + delayed.map(|(_, count)| count).sum::<u64>();
     of_queues.sum::<u64>() + jobs * JOB_BYTES
@@ -72,7 +72,7 @@ fn consuming_bytes(state: &State) -> u64 {
 
 /// Returns the peak extra disk space that is needed to copy the whole log, segment by segment. `segments` yields `(last
 /// index, size)` of each index segment. `files` lists `(first index, size)` of each log file.
-fn largest_step(segments: impl Iterator<Item = (u64, u64)>, files: &[(u64, u64)]) -> u64 {
+fn peak_cleaning_bytes(segments: impl Iterator<Item = (u64, u64)>, files: &[(u64, u64)]) -> u64 {
     let mut sealed_files = files.windows(2).map(|pair| (pair[1].0, pair[0].1)).peekable();
     let (mut copied, mut freed, mut largest) = (0_u64, 0, 0);
     for (last_index, bytes) in segments {
@@ -93,7 +93,7 @@ fn reserve_for_cleaning(replica: &Replica) {
         let segments = sealed.chain([(u64::MAX, state.index.unsealed_bytes())]);
         let notes = state.topics.get(NOTES_TOPIC).map_or(0, Topic::records);
         let records = state.topics.totals().records + notes + state.delayed.count();
-        (largest_step(segments, &files), records)
+        (peak_cleaning_bytes(segments, &files), records)
     };
     // Reserve space for the overhead that cleaning adds to each copied record. While the disk has plenty of free space,
     // cap that amount: the reserved space is moved to each new log file, and moving a large reserve is slow.
@@ -117,7 +117,7 @@ fn reserve_for_work(replica: &Replica) -> u64 {
         let state = replica.state.read();
         let may_get_work = !state.consumers.is_empty() || state.delayed.count() > 0;
         (
-            replica.index.expect(&state),
+            replica.index.request_snapshot_space(&state),
             may_get_work && state.log_format() >= 4,
         )
     };
@@ -147,7 +147,7 @@ impl DiskSpace {
 
     /// Returns the size at which to end a log file and start the next. Returns `None` if every member has plenty of
     /// room.
-    fn step_bytes(&self) -> Option<u64> {
+    fn log_file_size_limit(&self) -> Option<u64> {
         let (own, others) = (self.report(), self.of_members.lock());
         let reports = others.iter().map(|(_, report)| report).chain([&own]);
         let scarce = reports.filter(|report| self.is_scarce(report.room_bytes()));
@@ -155,7 +155,7 @@ impl DiskSpace {
         // Make the file size limit at least 1/256 of the log's size. Otherwise one member's tiny disk could cause a
         // large log to be split into countless files.
         let step = (capacity_bytes / 32).max(own.log_bytes / 256);
-        Some(step.clamp(self.smallest_step(), 2 * self.log.reserve_bytes()))
+        Some(step.clamp(self.min_cleaning_step_bytes(), 2 * self.log.reserve_bytes()))
     }
 
     /// Returns the bytes written to the newest log file. After an attempt to seal that file, only the bytes since the
@@ -175,7 +175,7 @@ impl DiskSpace {
 }
 
 /// Ends the log's newest file if it has reached `step_bytes`.
-async fn end_step(replica: &Replica, step_bytes: u64) {
+async fn seal_file_if_full(replica: &Replica, step_bytes: u64) {
     let space = &replica.disk_space;
     if space.unsealed_bytes() < step_bytes {
         return;
@@ -200,7 +200,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         measure(&replica).await;
         tokio::join!(biased; keep_measuring(&replica), keep_reserves(&replica));
     };
-    tokio::join!(biased; reserves, members::watch(&replica));
+    tokio::join!(biased; reserves, members::poll_disk_reports(&replica));
 }
 
 async fn measure(replica: &Replica) {
@@ -226,7 +226,7 @@ async fn keep_reserves(replica: &Replica) {
         let is_due = counted_at.is_none_or(|at: Instant| at.elapsed() >= PERIOD / 2);
         if is_due && !mutant::is_broken(Mutant::NoRoomToConsume) {
             counted_at = Some(Instant::now());
-            let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
+            let extra_bytes = bytes_to_drain_queues(&replica.state.read()).min(MAX_DRAIN_RESERVE_BYTES);
             space.extra_bytes.store(extra_bytes, Relaxed);
         }
         reserve_for_cleaning(replica);
@@ -238,9 +238,9 @@ async fn keep_reserves(replica: &Replica) {
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);
         space.growth_bytes.store(for_later, Relaxed);
-        let step_bytes = space.step_bytes();
+        let step_bytes = space.log_file_size_limit();
         if let Some(step_bytes) = step_bytes {
-            end_step(replica, step_bytes).await;
+            seal_file_if_full(replica, step_bytes).await;
         }
         tokio::select! {
             biased;
@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_step_reaches_to_the_first_cut_that_frees_a_file() {
-        let step = |files: &[(u64, u64)]| largest_step([(9, 100), (19, 100), (29, 60)].into_iter(), files);
+        let step =
+            |files: &[(u64, u64)]| peak_cleaning_bytes([(9, 100), (19, 100), (29, 60)].into_iter(), files);
         assert_eq!(step(&[(0, 100), (10, 100), (20, 60)]), 100);
         assert_eq!(step(&[(0, 110), (11, 100), (21, 50)]), 200);
         assert_eq!(step(&[(0, 260)]), 260);

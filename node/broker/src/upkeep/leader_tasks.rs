@@ -14,11 +14,11 @@ use crate::{
         error::ApiError,
         headers,
         routes::RouteCache,
-        stream_target::{Draft, Target, schedule},
+        stream_target::{MessageDraft, StreamTarget, schedule},
         times::duration_text,
     },
-    observe::counters::{Counters, count_many},
-    platform::pauses::share_thread,
+    observe::counters::{Counters, increment_by},
+    platform::pauses::yield_if_slice_used,
     replica::{Replica, leader::Leader},
     write::Stamper,
 };
@@ -45,7 +45,7 @@ impl Scheduler {
         loop {
             applied.mark_unchanged();
             let first =
-                (self.replica.state.read().streams.tasks.in_order().next()).map(|(_, task)| task.due_us());
+                (self.replica.state.read().streams.tasks.by_due_time().next()).map(|(_, task)| task.due_us());
             let Some(first_us) = first else {
                 if applied.changed().await.is_err() {
                     return;
@@ -85,9 +85,14 @@ impl Scheduler {
             let due = state
                 .streams
                 .tasks
-                .in_order()
+                .by_due_time()
                 .take_while(|(_, task)| task.due_us() <= now_us);
-            let is_copied = |stream: &str| state.streams.copy(stream).is_some_and(|copy| copy.is_open);
+            let is_copied = |stream: &str| {
+                state
+                    .streams
+                    .import_state(stream)
+                    .is_some_and(|copy| copy.is_open)
+            };
             due.filter(|((stream, ..), task)| !failed.contains(&task.serial) && !is_copied(stream))
                 .take(TASKS_AT_ONCE)
                 .map(|(name, task)| (name.clone(), task.clone()))
@@ -99,7 +104,7 @@ impl Scheduler {
         let (routes, stamper) = (self.routes.current(replica), &*self.stamper);
         let (mut records, mut rollups, mut bytes, mut result) = (Vec::new(), Vec::new(), 0, Ok(()));
         for ((stream, kind, number), LeaderTask { serial, action }) in due {
-            let Some(target) = routes.named(&stream).filter(|_| bytes < BYTES_AT_ONCE) else {
+            let Some(target) = routes.stream_by_name(&stream).filter(|_| bytes < BYTES_AT_ONCE) else {
                 continue;
             };
             match self.draft(target, action, now_us).await {
@@ -107,7 +112,7 @@ impl Scheduler {
                     draft.timing().fulfils = Some(Fulfilment { kind, number, serial });
                     bytes += draft.subject.len() + draft.block.len() + draft.body.len();
                     rollups.extend(draft.rules.rollup.map(|_| stream));
-                    records.push(target.record(draft, stamper, &stamper.moment()));
+                    records.push(target.build_record(draft, stamper, &stamper.moment()));
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -115,13 +120,13 @@ impl Scheduler {
                     result = Err(error);
                 }
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         if records.is_empty() {
             sleep(PERIOD).await;
             return result;
         }
-        let outcomes = ApiError::unless_committed(replica.publisher.commit(term, records).await)?;
+        let outcomes = ApiError::require_committed(replica.publisher.commit(term, records).await)?;
         if !rollups.is_empty() {
             replica.await_rollups(&rollups).await;
         }
@@ -131,22 +136,22 @@ impl Scheduler {
                 PublishOutcome::Stream(_) | PublishOutcome::TooManyTracked
             )
         });
-        count_many(&self.counters.nats_dropped, dropped.count());
+        increment_by(&self.counters.nats_dropped, dropped.count());
         result
     }
 
     /// Returns the message for a task, or `None` if its schedule was just deleted.
     async fn draft(
         &self,
-        target: &Target,
+        target: &StreamTarget,
         action: LeaderAction,
         now_us: i64,
-    ) -> Result<Option<Draft<'static>>, ApiError> {
+    ) -> Result<Option<MessageDraft<'static>>, ApiError> {
         let replica = &self.replica;
         let mut draft;
         match action {
             LeaderAction::Advisory(advisory) => {
-                draft = Draft::new(
+                draft = MessageDraft::new(
                     advisory.subject(),
                     Vec::new(),
                     advisory::json(&advisory, self.stamper.moment().corrected_us).into(),
@@ -154,8 +159,10 @@ impl Scheduler {
                 target.transform_if_possible(&mut draft);
             }
             LeaderAction::Marker(subject) => {
-                let ttl = duration_text(Duration::from_secs(target.config.marker_seconds().unwrap_or(1)));
-                let block = headers::with(
+                let ttl = duration_text(Duration::from_secs(
+                    target.config.delete_marker_ttl_seconds().unwrap_or(1),
+                ));
+                let block = headers::with_headers(
                     Vec::new(),
                     &[
                         ("Nats-Marker-Reason", &"MaxAge"),
@@ -163,7 +170,7 @@ impl Scheduler {
                         ("Nats-Rollup", &"sub"),
                     ],
                 );
-                draft = Draft::new(subject.to_string(), block, Bytes::new());
+                draft = MessageDraft::new(subject.to_string(), block, Bytes::new());
                 // Store the marker only if the subject still has no message, because a new value makes the marker
                 // obsolete.
                 draft.rules.expect_subject = Pattern::new(&subject).ok().map(|subject| (subject, 0));
@@ -172,22 +179,24 @@ impl Scheduler {
                 let Some(mut content) = replica.read_offset(&target.name, offset).await? else {
                     return Ok(None);
                 };
-                let stored = Draft::new(
+                let stored = MessageDraft::new(
                     headers::subject_of(&content).into_owned(),
-                    headers::of_record(&content, &[]),
+                    headers::block_of_record(&content, &[]),
                     Bytes::new(),
                 );
                 if let Some(source) = stored
                     .header("Nats-Schedule-Source")
                     .and_then(|source| Pattern::new(&source).ok())
-                    && let Some(offset) = replica.last_wanted(Selector::of(&target.name, &[source])).await
+                    && let Some(offset) = replica
+                        .last_matching_offset(Selector::for_subjects(&target.name, &[source]))
+                        .await
                 {
                     content = replica
                         .read_offset(&target.name, offset)
                         .await?
                         .unwrap_or(content);
                 }
-                draft = schedule::fire(&stored, &content, due_us, now_us)?;
+                draft = schedule::build_scheduled_message(&stored, &content, due_us, now_us)?;
                 target.transform_if_possible(&mut draft);
             }
         }

@@ -19,19 +19,19 @@ use crate::{platform::runtime, replica::Replica};
 const PERIOD: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
 /// Maximum number of locators for the growing index segment. When the segment is sealed, a single locator replaces them.
-const PER_SEGMENT: u64 = 128;
+const MAX_LOCATORS_PER_SEGMENT: u64 = 128;
 /// A node is busy while it applies more entries and records than this in a [`WINDOW`].
 const BUSY_COUNT: u32 = 50;
 const WINDOW: Duration = Duration::from_millis(100);
 /// On a busy node, the task pauses after each step of writing a locator, for this multiple of the step's duration.
-/// While readers need locators that are missing, `PAUSE_PER_MISSED_WORK` applies instead.
+/// While readers need locators that are missing, `PAUSE_FACTOR_WHEN_NEEDED` applies instead.
 const PAUSE_PER_WORK: u32 = 100;
-const PAUSE_PER_MISSED_WORK: u32 = 4;
+const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
 
 /// Writes the missing locators. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut released_bytes, mut is_reported) = (0, false);
-    let mut pace = Pace::new(&replica);
+    let mut pace = LoadMeter::new(&replica);
     // The first indexes of the locators that could not be written. They are tried again after all others.
     let mut failed = BTreeSet::new();
     loop {
@@ -89,7 +89,7 @@ fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclus
     let segment_bytes = state.limits.segment_bytes;
     // Write no locator while the state is incomplete, or if only a few topics share the log. With few topics, each
     // topic has more than `DENSE_BYTES` in a segment. A locator omits such topics, so it would be almost empty.
-    if !state.is_complete() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
+    if !state.is_readable() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }
     let last = state.applied?.index.min(flushed);
@@ -110,12 +110,12 @@ fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclus
             next = locator.last.index + 1;
         }
         let bytes = log.bytes_before(last + 1).saturating_sub(log.bytes_before(next));
-        (next <= last && !failed.contains(&next) && bytes >= segment_bytes / PER_SEGMENT)
+        (next <= last && !failed.contains(&next) && bytes >= segment_bytes / MAX_LOCATORS_PER_SEGMENT)
             .then_some(next..=last)
     })
 }
 
-async fn write(replica: &Replica, entries: RangeInclusive<u64>, pace: &mut Pace) -> io::Result<()> {
+async fn write(replica: &Replica, entries: RangeInclusive<u64>, pace: &mut LoadMeter) -> io::Result<()> {
     let (reader, first) = (replica.live_reader(), *entries.start());
     let mut next = runtime::blocking(move || Scan::new(reader, entries).map(Some)).await?;
     loop {
@@ -131,13 +131,13 @@ async fn write(replica: &Replica, entries: RangeInclusive<u64>, pace: &mut Pace)
 }
 
 /// Measures whether the node is busy.
-struct Pace {
+struct LoadMeter {
     since: Instant,
     count: u64,
     is_busy: bool,
 }
 
-impl Pace {
+impl LoadMeter {
     fn new(replica: &Replica) -> Self {
         let state = replica.state.read();
         Self {
@@ -163,7 +163,7 @@ impl Pace {
         let until = Instant::now()
             + work
                 * if is_missed {
-                    PAUSE_PER_MISSED_WORK
+                    PAUSE_FACTOR_WHEN_NEEDED
                 } else {
                     PAUSE_PER_WORK
                 };

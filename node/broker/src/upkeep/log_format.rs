@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     replica::{Replica, leader::Leader},
-    write::log_format::{Cause, Switch},
+    write::log_format::{Switch, SwitchCause},
 };
 
 /// How often the limits are checked.
@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// For this long after the node's start, the format of a new log is checked every `FOUNDING_PERIOD`. So a new cluster
 /// switches to the newest format almost at once.
-const FOUNDING: Duration = Duration::from_secs(5);
+const FOUNDING_PHASE_DURATION: Duration = Duration::from_secs(5);
 
 const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
@@ -23,7 +23,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
     let mut warned = Vec::new();
     loop {
-        let is_founding = format.is_new() && replica.started.elapsed() < FOUNDING;
+        let is_founding = format.is_new() && replica.started.elapsed() < FOUNDING_PHASE_DURATION;
         replica
             .await_period(if is_founding { FOUNDING_PERIOD } else { PERIOD })
             .await;
@@ -35,10 +35,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let Leader::Own { term } = replica.leader() else {
             continue;
         };
-        if !format.has_applied(term) {
+        if !format.has_applied_own_term(term) {
             continue;
         }
-        let (wanted, cause) = format.standing_demand();
+        let (wanted, cause) = format.minimum_required_format();
         if format.current() < wanted {
             format.switch(term, wanted, &cause).await;
         } else {
@@ -64,11 +64,11 @@ impl Replica {
             return Err(SwitchError::NotLeading);
         };
         let (format, before) = (&self.log_format, self.log_format.current());
-        match format.switch(term, wanted, &Cause::Operator(command)).await {
+        match format.switch(term, wanted, &SwitchCause::Operator(command)).await {
             Switch::Done => Ok((before, format.current())),
             Switch::Blocked => Err(SwitchError::Blocked(
                 format
-                    .obstacle(wanted)
+                    .blocking_member(wanted)
                     .map_or_else(|| "try again".to_owned(), |obstacle| obstacle.to_string()),
             )),
             Switch::Undecided => Err(SwitchError::NotLeading),

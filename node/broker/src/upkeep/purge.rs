@@ -14,8 +14,8 @@ use crate::{backups::Backups, history::Histories, raft::Raft};
 
 /// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
 const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
-const PAUSE: Duration = Duration::from_millis(50);
-const REMINDER_PERIOD: Duration = Duration::from_secs(1);
+const BACKUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const PURGE_RETRY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Deletes this node's log entries up to `cut`, each time that `cut` changes. Unless the disk is full, first waits a while
 /// for any `backups` that still need these entries. Runs until the engine stops. Returns an error if the disk fails.
@@ -34,9 +34,9 @@ pub(crate) async fn run(
             let began = Instant::now();
             while log.has_disk_space()
                 && ((backups.is_running() && began.elapsed() < MAX_BACKUP_WAIT)
-                    || backups.is_followed(&log, at.index, began))
+                    || backups.is_log_still_needed(&log, at.index, began))
             {
-                sleep(PAUSE).await;
+                sleep(BACKUP_POLL_INTERVAL).await;
             }
             histories.prepare_deletion(at.index).await?;
             match raft.purge(at).await {
@@ -61,7 +61,7 @@ pub(crate) async fn run(
 /// Repeats the purge request until the log is deleted up to `target`. Returns only if the engine has stopped.
 async fn keep_purging(raft: &Raft, log: &Log, target: Option<LogId>) {
     loop {
-        sleep(REMINDER_PERIOD).await;
+        sleep(PURGE_RETRY_PERIOD).await;
         let Some(at) = target.filter(|at| log.purged().is_none_or(|(_, index)| index < at.index)) else {
             return std::future::pending().await;
         };

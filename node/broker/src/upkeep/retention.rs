@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use wiber_protocol::{config::Retention, upkeep::Upkeep};
-use wiber_state::Age;
+use wiber_state::RetentionStep;
 
 use crate::{
     replica::{Replica, leader::Leader},
@@ -21,13 +21,13 @@ const PERIOD: Duration = Duration::from_secs(1);
 ///
 /// `segments` are the sealed index segments, oldest first. `growing_bytes` is the size of the log entries after them.
 /// `clock_ms` is the replicated clock.
-pub(crate) fn decide<'a>(
+pub(crate) fn last_index_to_delete<'a>(
     retention: Retention,
-    segments: impl Iterator<Item = &'a Age> + Clone,
+    segments: impl Iterator<Item = &'a RetentionStep> + Clone,
     growing_bytes: u64,
     clock_ms: u64,
 ) -> Option<u64> {
-    let too_old = |segment: &Age| {
+    let too_old = |segment: &RetentionStep| {
         retention
             .max_age_ms
             .is_some_and(|age| segment.clock_ms.saturating_add(age) < clock_ms)
@@ -62,7 +62,7 @@ async fn free_done_jobs(replica: &Replica) {
 }
 
 /// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Runs forever.
-pub(crate) async fn propose(replica: Arc<Replica>) {
+pub(crate) async fn run_retention(replica: Arc<Replica>) {
     loop {
         replica.await_period(PERIOD).await;
         let Leader::Own { term } = replica.leader() else {
@@ -70,11 +70,11 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
         };
         // Skip this check until the leader has applied an entry of its own term. Before that, its state may have an
         // outdated retention policy.
-        if !replica.log_format.has_applied(term) {
+        if !replica.log_format.has_applied_own_term(term) {
             continue;
         }
         free_done_jobs(&replica).await;
-        let policy = replica.agreed().policy;
+        let policy = replica.agreed_settings().policy;
         let retention = Retention {
             max_age_ms: policy.max_age_ms,
             max_bytes: policy.max_bytes,
@@ -85,7 +85,7 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
         let clock_ms = replica.leader_clock.now_ms(term);
         let cut = {
             let state = replica.state.read();
-            decide(
+            last_index_to_delete(
                 retention,
                 state.upkeep.ages.kept.iter(),
                 state.index.growing_bytes(),
@@ -94,7 +94,7 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
         };
         if let Some(last_index) = cut {
             tracing::info!(target: "storage", "retention deletes records up to entry {last_index}");
-            let proposal = replica.log_format.expiry(last_index, clock_ms);
+            let proposal = replica.log_format.retention_proposal(last_index, clock_ms);
             if let Err(error) = replica.raft.write(proposal).await {
                 tracing::debug!(target: "storage", "cannot commit the retention entry for the log up to entry {last_index}; the leader tries again in a second: {error}");
             }
@@ -106,10 +106,10 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
 mod tests {
     use super::*;
 
-    fn segments(of: &[(u64, u64)]) -> Vec<Age> {
+    fn segments(of: &[(u64, u64)]) -> Vec<RetentionStep> {
         (0..)
             .zip(of)
-            .map(|(n, (bytes, clock_ms))| Age {
+            .map(|(n, (bytes, clock_ms))| RetentionStep {
                 last_index: n * 10 + 9,
                 lamport: 0,
                 bytes: *bytes,
@@ -125,7 +125,7 @@ mod tests {
         clock_ms: u64,
     ) -> Option<u64> {
         let segments = segments(&[(100, 1_000), (50, 2_000), (100, 3_000)]);
-        decide(
+        last_index_to_delete(
             Retention {
                 max_age_ms,
                 max_bytes,

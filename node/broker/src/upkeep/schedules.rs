@@ -17,14 +17,14 @@ use wiber_protocol::{
     stream_op::StreamRefusal,
 };
 use wiber_state::{
-    Scheduled,
+    ScheduleState,
     mutant::{self, Mutant},
 };
 
 use crate::{
     clock::Moment,
     cron::{self, Cron, CronError, Dialect},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     replica::{Replica, leader::Leader},
     write::{PublishResult, Stamper},
 };
@@ -36,10 +36,10 @@ const RUNS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
 /// A backward jump of the clock by more than this counts as a correction, and all schedules are planned anew, as in
 /// Debian's cron. After a smaller jump, cron schedules keep their next run, so that no run happens twice.
-const CORRECTION_MS: i64 = 3 * 3_600_000;
+const CLOCK_CORRECTION_MS: i64 = 3 * 3_600_000;
 /// The smallest backward jump of the clock that can make the leader recompute a schedule's next run. Smaller jumps are
 /// ignored, because the clocks of two synchronised nodes may differ by that much.
-const SMALLEST_STEP_MS: i64 = 1_000;
+const MIN_CLOCK_JUMP_MS: i64 = 1_000;
 /// A schedule whose run is this late counts as failing.
 const OVERDUE_MS: i64 = 60_000;
 /// The minimum time between two warnings that runs are delayed for the same reason.
@@ -55,7 +55,7 @@ fn parse(expression: &str, zone: &str) -> Result<Cron, CronError> {
     Cron::parse(expression.trim(), rules, Dialect::Debian)
 }
 
-fn has_zone(known: &Scheduled) -> bool {
+fn has_zone(known: &ScheduleState) -> bool {
     matches!(&known.schedule.times, Times::Cron { zone, .. } if zone != UTC)
 }
 
@@ -76,10 +76,10 @@ pub(crate) fn plan(times: &Times, anchor_ms: i64, after_ms: i64) -> Result<Plan,
 }
 
 /// Returns what the leader must do for a schedule that [`is_due`].
-fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
+fn due_action(known: &ScheduleState, now_ms: i64) -> Result<ScheduleAction, CronError> {
     let (revision, Plan { after_ms, next_ms }) = (known.revision, known.plan);
     let after = |ms| plan(&known.schedule.times, next_ms, ms);
-    if is_set_back(known, now_ms) {
+    if has_clock_jumped_back(known, now_ms) {
         plan(&known.schedule.times, now_ms, now_ms).map(|plan| ScheduleAction::Move { revision, plan })
     } else if next_ms <= after_ms {
         after(after_ms).map(|plan| ScheduleAction::Move { revision, plan })
@@ -89,23 +89,23 @@ fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
 }
 
 /// Returns whether cluster time has jumped back so far that the schedule's next run must be recomputed. A cron schedule
-/// ignores a jump of up to `CORRECTION_MS`, because recomputing could repeat a run. An interval schedule is not tied to
+/// ignores a jump of up to `CLOCK_CORRECTION_MS`, because recomputing could repeat a run. An interval schedule is not tied to
 /// times of day, so it is recomputed as soon as the jump exceeds about one interval.
-fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
+fn has_clock_jumped_back(known: &ScheduleState, now_ms: i64) -> bool {
     let tolerated_ms = match known.schedule.times {
-        Times::EveryMs(ms) => ms.cast_signed().clamp(SMALLEST_STEP_MS, CORRECTION_MS),
-        Times::Cron { .. } => CORRECTION_MS,
+        Times::EveryMs(ms) => ms.cast_signed().clamp(MIN_CLOCK_JUMP_MS, CLOCK_CORRECTION_MS),
+        Times::Cron { .. } => CLOCK_CORRECTION_MS,
     };
     known.plan.after_ms - now_ms > tolerated_ms
 }
 
-fn is_due(known: &Scheduled, now_ms: i64) -> bool {
-    !known.is_paused && (known.plan.next_ms <= now_ms || is_set_back(known, now_ms))
+fn is_due(known: &ScheduleState, now_ms: i64) -> bool {
+    !known.is_paused && (known.plan.next_ms <= now_ms || has_clock_jumped_back(known, now_ms))
 }
 
 /// Returns the plan with which a paused schedule resumes. Missed runs are skipped, and later runs keep their original
 /// times.
-pub(crate) fn resumed(known: &Scheduled, now_ms: i64) -> Result<Plan, CronError> {
+pub(crate) fn plan_after_resume(known: &ScheduleState, now_ms: i64) -> Result<Plan, CronError> {
     if known.plan.next_ms > now_ms {
         return Ok(known.plan);
     }
@@ -133,7 +133,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut replanned: Option<(u64, Instant)> = None;
     loop {
         let pause = match replica.leader() {
-            Leader::Own { term } if replica.log_format.has_applied(term) => {
+            Leader::Own { term } if replica.log_format.has_applied_own_term(term) => {
                 if replanned.is_none_or(|(known, at)| known != term || at.elapsed() > REPLAN_PERIOD) {
                     Box::pin(replan(&replica, &stamper, term)).await;
                     replanned = Some((term, Instant::now()));
@@ -155,7 +155,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
 }
 
 /// Returns a corrected plan if the next run was planned with time zone rules that differ from this node's.
-fn corrected(known: &Scheduled) -> Option<Plan> {
+fn plan_for_local_zone_rules(known: &ScheduleState) -> Option<Plan> {
     let (Times::Cron { expression, zone }, Plan { after_ms, next_ms }) = (&known.schedule.times, known.plan)
     else {
         return None;
@@ -163,7 +163,7 @@ fn corrected(known: &Scheduled) -> Option<Plan> {
     // Return `None` if this node cannot parse the schedule, or if `next_ms` is not after `after_ms`. `publish_due`
     // handles both cases.
     let cron = parse(expression, zone).ok().filter(|_| next_ms > after_ms)?;
-    let next_ms = 1_000 * cron.nearest(next_ms.div_euclid(1_000), after_ms.div_euclid(1_000))?;
+    let next_ms = 1_000 * cron.nearest_run(next_ms.div_euclid(1_000), after_ms.div_euclid(1_000))?;
     Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
 }
 
@@ -177,7 +177,7 @@ async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     for part in zoned.chunks(RUNS_AT_ONCE) {
         let mut records = Vec::new();
         for (name, known) in part {
-            if let Some(plan) = corrected(known) {
+            if let Some(plan) = plan_for_local_zone_rules(known) {
                 let (name, revision) = (name.clone(), known.revision);
                 let action = ScheduleAction::Move { revision, plan };
                 records.push(record(
@@ -187,7 +187,7 @@ async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
                     ScheduleOp { name, action },
                 ));
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         let (count, version) = (records.len(), &cron::RULES.version);
         // A failed commit needs no handling, because the next call finds the same runs again.
@@ -222,7 +222,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
         if records.len() >= RUNS_AT_ONCE || bytes >= BYTES_AT_ONCE {
             break;
         }
-        match action(known, now_ms) {
+        match due_action(known, now_ms) {
             Ok(action) => {
                 let name = name.clone();
                 sent.push((name.clone(), known));
@@ -232,7 +232,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
             // Planning fails if the node that received the schedule knows a time zone that this node does not know.
             Err(error) => failure = Some(format!("this node cannot plan {name}: {error}")),
         }
-        share_thread().await;
+        yield_if_slice_used().await;
     }
     if records.is_empty() {
         return failure.map_or(Ok(pause), Err);
@@ -257,7 +257,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
 }
 
 /// Builds the log record for `op`, which runs or changes the existing schedule `known`.
-pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: ScheduleOp) -> Record {
+pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &ScheduleState, op: ScheduleOp) -> Record {
     let schedule = &known.schedule;
     let (mut record, mut extras) = (
         stamper.stamped(moment, schedule.topic.as_str().into()),
@@ -315,7 +315,7 @@ pub(crate) struct CheckedExpressions(Mutex<BTreeMap<String, bool>>);
 
 impl Replica {
     /// Returns a warning about the schedules whose cron expressions probably do not do what their authors meant.
-    pub(crate) fn misread_schedules(&self, checked: &CheckedExpressions) -> Option<String> {
+    pub(crate) fn suspicious_cron_warning(&self, checked: &CheckedExpressions) -> Option<String> {
         let (mut checked, state) = (checked.0.lock(), self.state.read());
         if checked.len() >= 2 * MAX_SCHEDULES {
             checked.clear();
@@ -326,13 +326,16 @@ impl Replica {
                 return None;
             };
             if checked.len() < most && !checked.contains_key(expression) {
-                checked.insert(expression.clone(), cron::misreading(expression).is_some());
+                checked.insert(
+                    expression.clone(),
+                    cron::likely_mistake_warning(expression).is_some(),
+                );
             }
             checked.get(expression)?.then_some((name, known, expression))
         });
         let (name, known, expression) = misread.next()?;
         let name = state.schedules.listed_name(name, known);
-        let (count, warning) = (1 + misread.count(), cron::misreading(expression)?);
+        let (count, warning) = (1 + misread.count(), cron::likely_mistake_warning(expression)?);
         Some(format!(
             "schedules may be misread ({count}), such as {name}: {warning}"
         ))
@@ -384,9 +387,9 @@ mod tests {
     const HOUR: i64 = 3_600_000;
     const EACH_SECOND: &Times = &Times::EveryMs(1_000);
 
-    fn scheduled(times: &Times, after_ms: i64, next_ms: i64) -> Scheduled {
+    fn scheduled(times: &Times, after_ms: i64, next_ms: i64) -> ScheduleState {
         let schedule = Schedule::new("t", times.clone()).into();
-        Scheduled::new(
+        ScheduleState::new(
             schedule,
             1,
             Plan { after_ms, next_ms },
@@ -395,9 +398,9 @@ mod tests {
     }
 
     /// Returns whether a schedule runs at `now_ms`, and its next time. `None` if it is not due.
-    fn step(times: &Times, after_ms: i64, next_ms: i64, now_ms: i64) -> Option<(bool, i64)> {
+    fn evaluate_at(times: &Times, after_ms: i64, next_ms: i64, now_ms: i64) -> Option<(bool, i64)> {
         let known = scheduled(times, after_ms, next_ms);
-        is_due(&known, now_ms).then(|| match action(&known, now_ms).unwrap() {
+        is_due(&known, now_ms).then(|| match due_action(&known, now_ms).unwrap() {
             ScheduleAction::Run { plan, .. } => (true, plan.next_ms),
             ScheduleAction::Move { plan, .. } => (false, plan.next_ms),
             other => panic!("{other:?}"),
@@ -416,7 +419,7 @@ mod tests {
             ("@hourly", [6, 7], None),
         ] {
             let times = Schedule::cron("t", expression, "Etc/GMT-2").times;
-            let moved = corrected(&scheduled(&times, after * HOUR, next * HOUR));
+            let moved = plan_for_local_zone_rules(&scheduled(&times, after * HOUR, next * HOUR));
             assert_eq!(
                 moved.map(|plan| plan.next_ms / HOUR),
                 expected,
@@ -427,22 +430,34 @@ mod tests {
 
     #[test]
     fn an_outage_costs_all_runs_but_one_and_keeps_the_rhythm() {
-        assert_eq!(step(EACH_SECOND, 300, 1_300, 1_299), None);
-        assert_eq!(step(EACH_SECOND, 300, 1_300, 1_300), Some((true, 2_300)));
-        assert_eq!(step(EACH_SECOND, 300, 1_300, HOUR), Some((true, HOUR + 300)));
+        assert_eq!(evaluate_at(EACH_SECOND, 300, 1_300, 1_299), None);
+        assert_eq!(evaluate_at(EACH_SECOND, 300, 1_300, 1_300), Some((true, 2_300)));
+        assert_eq!(
+            evaluate_at(EACH_SECOND, 300, 1_300, HOUR),
+            Some((true, HOUR + 300))
+        );
     }
 
     #[test]
     fn a_declaration_that_a_run_has_overtaken_does_not_repeat_that_run() {
-        assert_eq!(step(EACH_SECOND, 1_000, 1_000, 1_020), Some((false, 2_000)));
+        assert_eq!(
+            evaluate_at(EACH_SECOND, 1_000, 1_000, 1_020),
+            Some((false, 2_000))
+        );
     }
 
     #[test]
     fn an_interval_follows_a_clock_that_goes_back_and_cron_only_a_large_correction() {
         let hourly = &Schedule::cron("t", "@hourly", "UTC").times;
-        assert_eq!(step(hourly, 9 * HOUR, 10 * HOUR, 7 * HOUR), None);
-        assert_eq!(step(hourly, 9 * HOUR, 10 * HOUR, HOUR), Some((false, 2 * HOUR)));
-        assert_eq!(step(EACH_SECOND, 9_300, 10_300, 8_500), None);
-        assert_eq!(step(EACH_SECOND, 9_300, 10_300, 5_000), Some((false, 6_000)));
+        assert_eq!(evaluate_at(hourly, 9 * HOUR, 10 * HOUR, 7 * HOUR), None);
+        assert_eq!(
+            evaluate_at(hourly, 9 * HOUR, 10 * HOUR, HOUR),
+            Some((false, 2 * HOUR))
+        );
+        assert_eq!(evaluate_at(EACH_SECOND, 9_300, 10_300, 8_500), None);
+        assert_eq!(
+            evaluate_at(EACH_SECOND, 9_300, 10_300, 5_000),
+            Some((false, 6_000))
+        );
     }
 }

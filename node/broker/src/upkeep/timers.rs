@@ -18,19 +18,19 @@ use wiber_protocol::{
     work::DelayedRecord,
 };
 use wiber_state::{
-    Due, State, Waiting,
+    DelayedEntry, DueTime, State,
     mutant::{self, Mutant},
 };
 use wiber_storage::is_damage;
 
 use crate::{
     platform::runtime,
-    raft::{Decision, Proposal},
-    read::delayed::copies,
+    raft::{Proposal, ProposalOutcome},
+    read::delayed::read_release_copies,
     replica::{Replica, leader::Leader},
     write::{
         BATCH_BYTES, Stamper,
-        disk_space::{RECORD_BYTES, WritePurpose},
+        disk_space::{RECORD_OVERHEAD_BYTES, WritePurpose},
         purpose,
     },
 };
@@ -43,18 +43,18 @@ const SHORTEST_TICK_MS: u64 = 1_000;
 const LONGEST_TICK_MS: u64 = 60_000;
 /// The maximum number of due delayed records in one log entry. Records timed by the replicated clock and records timed
 /// by cluster time are counted separately, so an entry can have this many of each kind.
-const RELEASES: usize = 256;
+const MAX_RELEASES_PER_ENTRY: usize = 256;
 /// About the size of a delayed record without its body.
-const RELEASE_BYTES: u64 = 256;
+const RELEASE_OVERHEAD_BYTES: u64 = 256;
 
 /// Fires the due timers while this node leads. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
-    let mut applied = replica.watermarks.applied();
+    let mut applied = replica.watermarks.watch_applied();
     loop {
         let has_timers = |state: &State| {
-            state.due_ms().is_some()
-                || state.consumers.wake_ms().is_some()
-                || state.consumers.retry_ms(state.clock_ms).is_some()
+            state.next_work_ms().is_some()
+                || state.consumers.next_wake_ms().is_some()
+                || state.consumers.upcoming_retry_ms(state.clock_ms).is_some()
                 || state.delayed.count() > 0
                 || state.ids.window.due_ms().is_some()
         };
@@ -62,9 +62,9 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
         if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
             return;
         }
-        pause(&replica, &mut applied).await;
+        await_next_check(&replica, &mut applied).await;
         while let Leader::Own { term } = replica.leader() {
-            match fire(&replica, &stamper, term).await {
+            match fire_due_timers(&replica, &stamper, term).await {
                 Ok(true) => {}
                 Ok(false) => break,
                 // The record was not found because cleaning has just moved it. Stop for now; the next period finds the
@@ -81,15 +81,15 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
 
 /// Waits for a [`PERIOD`]. While a group has lanes or limits, waits only until the next dispatch, so that a
 /// rate-limited group can reach its configured rate.
-async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
+async fn await_next_check<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
     let end = Instant::now() + PERIOD;
     while let Leader::Own { term } = replica.leader()
         && replica.state.read().consumers.has_lanes()
-        && (!replica.disk_space.is_full() || works_off_queues(replica))
+        && (!replica.disk_space.is_full() || can_drain_queues(replica))
     {
         applied.mark_unchanged();
         let (wake_ms, clock_ms) = (
-            replica.state.read().consumers.wake_ms(),
+            replica.state.read().consumers.next_wake_ms(),
             replica.leader_clock.now_ms(term),
         );
         let left = wake_ms.map_or(PERIOD, |ms| {
@@ -104,21 +104,21 @@ async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
 }
 
 /// Appends the due delayed records or a tick, if needed. Returns whether more work is already due.
-async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
+async fn fire_due_timers(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
     let (clock_ms, moment) = (replica.leader_clock.now_ms(term), stamper.moment());
     // Use the lower bound of the current time, so that no record is delivered early.
     let cluster_us = moment
         .synchronised
         .then(|| moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us));
     let (due, needs_tick) = (
-        releases(replica, clock_ms, cluster_us),
+        due_records_that_fit(replica, clock_ms, cluster_us),
         needs_tick(replica, clock_ms),
     );
     let has_space = replica.disk_space.budget(WritePurpose::Expiry) > 0;
     let aging = replica
         .state
         .read()
-        .needs_time(clock_ms, moment.corrected_us, moment.error_bound_us)
+        .stream_needing_time(clock_ms, moment.corrected_us, moment.error_bound_us)
         .filter(|_| moment.synchronised && has_space)
         .cloned();
     let time = aging.map(|stream| stamper.stream_op(&stream, StreamOp::Tick));
@@ -126,7 +126,7 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     if due.is_empty() && !needs_tick {
         return Ok(false);
     }
-    let copies = intact_copies(replica, due).await?;
+    let copies = read_undamaged_copies(replica, due).await?;
     if copies.is_empty() && !needs_tick {
         return Ok(false);
     }
@@ -146,19 +146,25 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
         trace: (0, false),
     };
     replica.disk_space.spend(proposal.payload.len() as u64);
-    let is_applied = matches!(replica.raft.commit(proposal, term).await, Decision::Applied(_));
+    let is_applied = matches!(
+        replica.raft.commit(proposal, term).await,
+        ProposalOutcome::Applied(_)
+    );
     let state = replica.state.read();
     let has_more = has_records && !due_records(&state, clock_ms, cluster_us, u64::MAX).is_empty();
-    let mut due_ms = state.due_ms().into_iter().chain(state.consumers.wake_ms());
+    let mut due_ms = state
+        .next_work_ms()
+        .into_iter()
+        .chain(state.consumers.next_wake_ms());
     Ok(is_applied && (has_more || due_ms.any(|due_ms| due_ms <= clock_ms)))
 }
 
 /// Like [`copies`], but leaves out the records whose log entries remain damaged, so that they do not block the other
 /// timers.
-async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Record>> {
+async fn read_undamaged_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Record>> {
     let read = async |due: Vec<Origin>| {
         let reader = replica.live_reader();
-        runtime::blocking(move || copies(&reader, &due)).await?
+        runtime::blocking(move || read_release_copies(&reader, &due)).await?
     };
     match read(due.clone()).await {
         Err(error) if is_damage(&error) => _ = replica.log.await_repair(&error).await,
@@ -182,8 +188,9 @@ fn has_jobs(state: &State) -> bool {
 
 /// Returns whether any queue has open jobs and the reserved disk space is enough to process jobs. If so, the leader
 /// keeps writing ticks (entries that advance the replicated clock) even on a full disk.
-fn works_off_queues(replica: &Replica) -> bool {
-    replica.disk_space.budget(WritePurpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
+fn can_drain_queues(replica: &Replica) -> bool {
+    replica.disk_space.budget(WritePurpose::Consuming) >= RECORD_OVERHEAD_BYTES
+        && has_jobs(&replica.state.read())
 }
 
 fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
@@ -200,25 +207,25 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         && state.can_free_jobs(clock_ms)
         && !state.can_free_jobs(state.clock_ms)
         && clock_ms >= state.clock_ms + SHORTEST_TICK_MS;
-    let expires = forgets_ids || frees_jobs || state.due_ms().as_ref().is_some_and(is_time);
+    let expires = forgets_ids || frees_jobs || state.next_work_ms().as_ref().is_some_and(is_time);
     let delayed_ms = match state
         .delayed
-        .in_order((Due::ClockMs(0), Origin::default()))
+        .by_due_time((DueTime::ClockMs(0), Origin::default()))
         .next()
     {
         // On a full disk, write no tick for a record that is already due. That record waits for disk space, so
         // advancing the clock would not help.
-        Some((Due::ClockMs(ms), ..)) if is_full => purpose::of_releases(&state)
+        Some((DueTime::ClockMs(ms), ..)) if is_full => purpose::purpose_of_releases(&state)
             .and(Some(ms))
             .filter(|ms| *ms > state.clock_ms),
-        Some((Due::ClockMs(ms), ..)) => Some(ms),
+        Some((DueTime::ClockMs(ms), ..)) => Some(ms),
         _ => None,
     };
     // Also write ticks (entries that advance the replicated clock) while a retry is scheduled. A restarted node resumes
     // from the last time in the log, so without ticks it would forget how long the retry has waited.
     let of_groups = [
-        state.consumers.wake_ms(),
-        state.consumers.retry_ms(state.clock_ms),
+        state.consumers.next_wake_ms(),
+        state.consumers.upcoming_retry_ms(state.clock_ms),
     ];
     // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only queues can make progress then:
     // a full disk accepts the workers' answers for jobs, but not their answers for the records of other groups.
@@ -236,17 +243,20 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         }
     });
     (expires && space.budget(WritePurpose::Expiry) > 0)
-        || purpose.is_some_and(|purpose| space.admits(purpose, RECORD_BYTES))
+        || purpose.is_some_and(|purpose| space.admits(purpose, RECORD_OVERHEAD_BYTES))
 }
 
 /// Like [`due_records`], but returns only the records that the disk has room for.
-fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
+fn due_records_that_fit(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {
         let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
-        // Keep the log entry below half of `smallest_step`, the size of the smallest cleaning step, because cleaning
+        // Keep the log entry below half of `min_cleaning_step_bytes`, the size of the smallest cleaning step, because cleaning
         // cannot split an entry. If the first due record alone exceeds that size, return only that record.
-        let (mut all, small) = (due(max_bytes), due(max_bytes.min(space.smallest_step() / 2)));
+        let (mut all, small) = (
+            due(max_bytes),
+            due(max_bytes.min(space.min_cleaning_step_bytes() / 2)),
+        );
         all.truncate(1);
         if all.first() == small.first() { small } else { all }
     };
@@ -254,7 +264,7 @@ fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Or
     if all.is_empty() || !space.is_full() {
         return all;
     }
-    let Some(purpose) = purpose::of_releases(&replica.state.read()) else {
+    let Some(purpose) = purpose::purpose_of_releases(&replica.state.read()) else {
         return Vec::new();
     };
     let fitting = within(space.budget(purpose));
@@ -272,11 +282,13 @@ pub(crate) fn due_records(
     max_bytes: u64,
 ) -> Vec<Origin> {
     let between = |earliest, now| {
-        let records = state.delayed.in_order((earliest, Origin::default()));
-        records.take(RELEASES).take_while(move |(due, ..)| *due <= now)
+        let records = state.delayed.by_due_time((earliest, Origin::default()));
+        records
+            .take(MAX_RELEASES_PER_ENTRY)
+            .take_while(move |(due, ..)| *due <= now)
     };
-    let mut by_clock = between(Due::ClockMs(0), Due::ClockMs(clock_ms));
-    let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
+    let mut by_clock = between(DueTime::ClockMs(0), DueTime::ClockMs(clock_ms));
+    let by_cluster_time = cluster_us.map(|us| between(DueTime::ClusterUs(i64::MIN), DueTime::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
     // Split `BATCH_BYTES` evenly between two lists: the records that are due by the replicated clock, and those due by
     // cluster time. The last record taken from a list may exceed that list's share. If the first list contributes a
@@ -284,7 +296,7 @@ pub(crate) fn due_records(
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {
-            let fits = total + bytes + (due.len() as u64 + 1) * RELEASE_BYTES <= max_bytes;
+            let fits = total + bytes + (due.len() as u64 + 1) * RELEASE_OVERHEAD_BYTES <= max_bytes;
             if !fits || total - start >= BATCH_BYTES as u64 / 2 || total > 2 * BATCH_BYTES as u64 {
                 break;
             }
@@ -303,15 +315,15 @@ impl Replica {
             self.state.read(),
         );
         let clock_ms = self.deliveries.clock_ms(state.clock_ms);
-        let describe = |(id, waiting): (&str, &Waiting)| {
+        let describe = |(id, waiting): (&str, &DelayedEntry)| {
             let mut record = DelayedRecord::default();
             (record.id, record.bytes) = (id.to_owned(), waiting.bytes);
             record.due_ms = match waiting.due {
                 // This job waits for an earlier job with the same unique name. It has no due time and can start at any
                 // moment, so report the current time.
-                Due::NEVER => now_ms,
-                Due::ClockMs(ms) => now_ms.saturating_add_unsigned(ms.saturating_sub(clock_ms)),
-                Due::ClusterUs(us) => us / 1_000,
+                DueTime::NEVER => now_ms,
+                DueTime::ClockMs(ms) => now_ms.saturating_add_unsigned(ms.saturating_sub(clock_ms)),
+                DueTime::ClusterUs(us) => us / 1_000,
             };
             record
         };
@@ -327,8 +339,10 @@ impl Replica {
     pub(crate) async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
         let origin = (self.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);
         let reader = self.live_reader();
-        Ok(runtime::blocking(move || copies(&reader, origin.as_slice()))
-            .await??
-            .pop())
+        Ok(
+            runtime::blocking(move || read_release_copies(&reader, origin.as_slice()))
+                .await??
+                .pop(),
+        )
     }
 }

@@ -16,13 +16,13 @@ use wiber_state::{Command, Key, Selector, State};
 use crate::rpc::link::Link;
 
 /// Maximum number of kept requests. Further requests are refused, so their deliveries need a separate commit.
-const MAX_KEPT: usize = 128;
+const MAX_ADVANCE_REQUESTS: usize = 128;
 /// For each batch, the leader looks for messages that a waiting advance request asks for. It looks only at this many
 /// records from the start of the batch.
 const COMPARED_RECORDS: usize = 32;
 /// How long the leader remembers an expired advance request. During this time, the requesting node can still learn that
 /// its request was never appended.
-const REMEMBERED: Duration = Duration::from_secs(5);
+const EXPIRED_REQUEST_RETENTION: Duration = Duration::from_secs(5);
 
 struct AdvanceRequest {
     record: Record,
@@ -41,7 +41,7 @@ pub(crate) struct AdvanceRequests(Mutex<BTreeMap<u64, AdvanceRequest>>);
 impl AdvanceRequests {
     /// Stores the advance request in `record`, so that a later batch of the Raft term `term` can include it. Returns
     /// false if the request is refused.
-    pub(crate) fn keep(
+    pub(crate) fn store_request(
         &self,
         state: &State,
         record: Record,
@@ -49,14 +49,19 @@ impl AdvanceRequests {
         until: Instant,
         link: Option<Link>,
     ) -> bool {
-        let Command::Stream(StreamOp::Consumer(name, ConsumerOp::Deliver(request))) = Command::of(&record)
+        let Command::Stream(StreamOp::Consumer(name, ConsumerOp::Deliver(request))) =
+            Command::classify(&record)
         else {
             return false;
         };
         let (key, receiver) = (Key::nats(record.topic.clone(), name.as_str()), request.receiver);
         let (mut all, now) = (self.0.lock(), Instant::now());
-        all.retain(|_, advance| now < advance.until + REMEMBERED);
-        let Some(consumer) = state.consumers.get(&key).filter(|_| all.len() < MAX_KEPT) else {
+        all.retain(|_, advance| now < advance.until + EXPIRED_REQUEST_RETENTION);
+        let Some(consumer) = state
+            .consumers
+            .get(&key)
+            .filter(|_| all.len() < MAX_ADVANCE_REQUESTS)
+        else {
             return false;
         };
         let definition = consumer.definition.clone();
@@ -85,7 +90,7 @@ impl AdvanceRequests {
 
     /// Removes and returns the requests that match a message in `records`, for the caller to append after `records`. If
     /// several nodes wait for the same consumer, they take turns, and only the next node's request is returned.
-    pub(super) fn take(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
+    pub(super) fn take_matching(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let mut due = Vec::new();
         for (receiver, advance) in all
@@ -93,7 +98,7 @@ impl AdvanceRequests {
             .filter(|(_, advance)| advance.term == term && now < advance.until)
         {
             let (stream, node) = (&advance.key.topic, &advance.record.node);
-            let selector = Selector::of(stream, &advance.definition.filters);
+            let selector = Selector::for_subjects(stream, &advance.definition.filters);
             let is_wanted = |record: &&Record| {
                 record.topic == *stream
                     && record.is_message()
@@ -106,8 +111,8 @@ impl AdvanceRequests {
                 due.push((
                     advance.key.clone(),
                     (
-                        consumer.nats.turns.knows(node),
-                        consumer.nats.turns.ahead_of(node),
+                        consumer.nats.turns.contains(node),
+                        consumer.nats.turns.nodes_ahead_of(node),
                     ),
                     *receiver,
                     message,

@@ -16,13 +16,13 @@ use super::{PendingBatch, PublishResult, Submission};
 use crate::{
     clock::leader_clock::LeaderClock,
     observe::{counters::Counters, trace::Trace},
-    raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
+    raft::{BATCHES_IN_FLIGHT, EngineStopped, Proposal, ProposalOutcome, Proposed, Raft},
     write::{
         advances::AdvanceRequests,
-        disk_space::{DiskSpace, RECORD_BYTES},
+        disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES},
         log_format::{LogFormat, NewTopics},
         purpose,
-        results::Results,
+        results::LargeResultTimers,
     },
 };
 
@@ -53,7 +53,7 @@ struct SubmissionQueues {
 
 impl SubmissionQueues {
     /// Returns the next submission if one is waiting.
-    fn waiting(&mut self) -> Option<Submission> {
+    fn try_next(&mut self) -> Option<Submission> {
         self.followers_first = !self.followers_first;
         let (first, second) = if self.followers_first {
             (&mut self.of_followers, &mut self.own)
@@ -65,7 +65,7 @@ impl SubmissionQueues {
 
     /// Waits for the next submission. Returns `None` when both queues are closed.
     async fn next(&mut self) -> Option<Submission> {
-        if let Some(submission) = self.waiting() {
+        if let Some(submission) = self.try_next() {
             return Some(submission);
         }
         tokio::select! {
@@ -85,18 +85,23 @@ impl Batcher {
         batch: &mut PendingBatch,
         mut submission: Submission,
         is_full: bool,
-        results: &mut Results,
+        results: &mut LargeResultTimers,
     ) {
         let (space, state) = (&*self.disk_space, &self.log_format.state);
         if (is_full || space.was_full_recently())
-            && !results.fit(&state.read(), space, &mut submission.records, batch.log_bytes())
+            && !results.drop_results_without_space(
+                &state.read(),
+                space,
+                &mut submission.records,
+                batch.log_bytes(),
+            )
         {
             space.note_starved();
             return submission.finish(PublishResult::NoRoom);
         }
         if is_full {
-            let purpose = purpose::of_records(&state.read(), &submission.records);
-            let bytes = submission.bytes() as u64 + submission.records.len() as u64 * RECORD_BYTES;
+            let purpose = purpose::purpose_of_records(&state.read(), &submission.records);
+            let bytes = submission.bytes() as u64 + submission.records.len() as u64 * RECORD_OVERHEAD_BYTES;
             if !purpose.is_some_and(|purpose| space.admits(purpose, batch.log_bytes() + bytes)) {
                 return submission.finish(PublishResult::NoRoom);
             }
@@ -111,7 +116,7 @@ impl Batcher {
             followers_first: false,
         };
         let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
-        let (mut new_topics, mut results) = (NewTopics::default(), Results::default());
+        let (mut new_topics, mut results) = (NewTopics::default(), LargeResultTimers::default());
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
@@ -134,7 +139,7 @@ impl Batcher {
             let is_disk_full = self.disk_space.is_full();
             self.admit(&mut batch, first, is_disk_full, &mut results);
             while !batch.is_empty() && !batch.is_full() {
-                let Some(next) = intake.waiting() else { break };
+                let Some(next) = intake.try_next() else { break };
                 if next.term != term {
                     held_back = Some(next);
                     break;
@@ -162,7 +167,7 @@ impl Batcher {
             if is_disk_full {
                 self.disk_space.spend(batch.log_bytes());
             } else {
-                self.add_advances(term, &mut batch);
+                self.add_advance_requests(term, &mut batch);
             }
             let (clock_ms, format) = (self.clock.now_ms(term), self.log_format.current());
             let proposal = Proposal {
@@ -174,7 +179,7 @@ impl Batcher {
             let (proposed_at, counters) = (Instant::now(), self.counters.clone());
             let proposed = loop {
                 match self.raft.propose(proposal.clone(), term).await {
-                    Ok(Proposed::Decided(Decision::NoLease)) if !batch.is_abandoned() => {
+                    Ok(Proposed::Decided(ProposalOutcome::NoLease)) if !batch.is_abandoned() => {
                         self.await_lease(term, &batch).await;
                     }
                     Ok(proposed) => break proposed,
@@ -186,23 +191,25 @@ impl Batcher {
             };
             crate::platform::runtime::spawn(async move {
                 match proposed.decision().await {
-                    Decision::Applied(outcomes) => {
+                    ProposalOutcome::Applied(outcomes) => {
                         counters.commit_times.record(proposed_at.elapsed());
                         batch.finish_each(outcomes, PublishResult::Committed);
                     }
-                    Decision::NotLeader | Decision::NoLease => batch.finish(&PublishResult::NotLeader),
-                    Decision::Unknown => batch.finish(&PublishResult::Unknown),
+                    ProposalOutcome::NotLeader | ProposalOutcome::NoLease => {
+                        batch.finish(&PublishResult::NotLeader)
+                    }
+                    ProposalOutcome::Unknown => batch.finish(&PublishResult::Unknown),
                 }
                 drop(slot);
             });
         }
     }
 
-    fn add_advances(&self, term: u64, batch: &mut PendingBatch) {
+    fn add_advance_requests(&self, term: u64, batch: &mut PendingBatch) {
         if !self.advances.is_empty() {
             let requests = self
                 .advances
-                .take(&self.log_format.state.read(), term, &batch.records);
+                .take_matching(&self.log_format.state.read(), term, &batch.records);
             // The result is not needed: the requesting nodes learn of their deliveries by applying the entry.
             let (submission, _result) = Submission::new(term, requests);
             batch.add(submission);
@@ -223,7 +230,7 @@ impl Batcher {
     /// `term` is over or all submitters have stopped waiting.
     async fn await_lease(&self, term: u64, batch: &PendingBatch) {
         while !self.raft.has_lease().await {
-            if !self.raft.votes_in(term) || batch.is_abandoned() {
+            if !self.raft.is_latest_term(term) || batch.is_abandoned() {
                 return;
             }
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
@@ -253,7 +260,7 @@ mod tests {
         for _ in 0..3 {
             assert!(own.try_send(submission(1)).is_ok() && of_followers.try_send(submission(2)).is_ok());
         }
-        let taken: Vec<u64> = std::iter::from_fn(|| intake.waiting().map(|next| next.term)).collect();
+        let taken: Vec<u64> = std::iter::from_fn(|| intake.try_next().map(|next| next.term)).collect();
         assert_eq!(taken.len(), 6);
         assert!(
             taken.chunks(2).all(|pair| pair.contains(&1) && pair.contains(&2)),

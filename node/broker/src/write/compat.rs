@@ -11,14 +11,14 @@ use wiber_protocol::{
 use super::{
     PendingBatch, PublishResult,
     batcher::{Batcher, LEASE_CHECK_INTERVAL},
-    log_format::{Cause, FormatRequirement, LogFormat, NewTopics, Switch},
+    log_format::{FormatRequirement, LogFormat, NewTopics, Switch, SwitchCause},
 };
 use crate::raft::Proposal;
 
 impl PendingBatch {
     /// Refuses and removes each record that needs a newer log format than `format`. The later records of the same
     /// atomic batch are refused too. If no record is left, answers the submitters and returns `None`.
-    pub(super) fn within_format(mut self, format: u32) -> Option<Self> {
+    pub(super) fn refuse_above_format(mut self, format: u32) -> Option<Self> {
         let (mut kept, mut of_atomic_batch) = (0, None);
         self.records.retain(|record| {
             let refusal = of_atomic_batch.or(wiber_state::format_refusal(record, format));
@@ -58,18 +58,20 @@ impl Batcher {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
         };
-        while !format.has_applied(term)
+        while !format.has_applied_own_term(term)
             && (format.is_new() || drops_senders())
-            && self.is_wanted(term, &batch)
+            && self.is_still_proposable(term, &batch)
         {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
         }
         // Switch to format 4 for an atomic batch with a delayed record, because `apply` refuses that in older formats.
         if let current @ ..4 = format.current()
-            && let Some(cause) = delayed_in_atomic_batch(&batch.records).map(Cause::from)
-            && format.obstacle(4).is_none()
+            && let Some(cause) = delayed_in_atomic_batch(&batch.records).map(SwitchCause::from)
+            && format.blocking_member(4).is_none()
         {
-            batch = self.switch_for(term, (4, cause), batch, current).await?;
+            batch = self
+                .switch_format_for_batch(term, (4, cause), batch, current)
+                .await?;
         }
         while let current @ ..NEWEST_LOG_FORMAT = format.current()
             && let Some(record) = batch
@@ -78,13 +80,15 @@ impl Batcher {
                 .find(|record| record.log_format() > current.max(2))
         {
             let (wanted, cause) = (record.log_format(), record.into());
-            batch = self.switch_for(term, (wanted, cause), batch, wanted - 1).await?;
+            batch = self
+                .switch_format_for_batch(term, (wanted, cause), batch, wanted - 1)
+                .await?;
         }
         let (wanted, is_required) = match format.current() {
             1 => {
-                let demand = new_topics.demand(&batch.records, &format.state.read().topics);
+                let demand = new_topics.format_requirement(&batch.records, &format.state.read().topics);
                 match demand {
-                    FormatRequirement::None => (format.standing_demand(), false),
+                    FormatRequirement::None => (format.minimum_required_format(), false),
                     FormatRequirement::Preferred(cause) => ((2, cause), false),
                     FormatRequirement::Required(cause) => ((2, cause), true),
                 }
@@ -98,30 +102,33 @@ impl Batcher {
             }
             _ => return Some(batch),
         };
-        if wanted.0 == 1 || (!is_required && format.obstacle(wanted.0).is_some()) {
+        if wanted.0 == 1 || (!is_required && format.blocking_member(wanted.0).is_some()) {
             return Some(batch);
         }
-        self.switch_for(term, wanted, batch, format.current()).await
+        self.switch_format_for_batch(term, wanted, batch, format.current())
+            .await
     }
 
-    fn is_wanted(&self, term: u64, batch: &PendingBatch) -> bool {
-        self.raft.votes_in(term) && !batch.is_abandoned()
+    fn is_still_proposable(&self, term: u64, batch: &PendingBatch) -> bool {
+        self.raft.is_latest_term(term) && !batch.is_abandoned()
     }
 
     /// Switches the log to the format `wanted`, and returns `batch`. If a member blocks the switch, refuses the records
     /// that need a newer format than both `otherwise` and the current one, and returns the rest of the batch. Returns
     /// `None` if all submitters have been answered.
-    async fn switch_for(
+    async fn switch_format_for_batch(
         &self,
         term: u64,
-        (wanted, cause): (u32, Cause),
+        (wanted, cause): (u32, SwitchCause),
         batch: PendingBatch,
         otherwise: u32,
     ) -> Option<PendingBatch> {
-        while self.is_wanted(term, &batch) {
+        while self.is_still_proposable(term, &batch) {
             match self.log_format.switch(term, wanted, &cause).await {
                 Switch::Done => return Some(batch),
-                Switch::Blocked => return batch.within_format(otherwise.max(self.log_format.current())),
+                Switch::Blocked => {
+                    return batch.refuse_above_format(otherwise.max(self.log_format.current()));
+                }
                 Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,
             }
         }
@@ -133,7 +140,7 @@ impl Batcher {
 impl LogFormat {
     /// Returns the log entry that makes retention delete the records up to the entry `last_index`. In log format 1, the
     /// returned entry also cuts the log. In later formats, cleaning cuts the log afterwards.
-    pub(crate) fn expiry(&self, last_index: u64, clock_ms: u64) -> Proposal {
+    pub(crate) fn retention_proposal(&self, last_index: u64, clock_ms: u64) -> Proposal {
         if self.is_format_2() {
             return Upkeep::Expire { last_index }.into();
         }

@@ -34,7 +34,7 @@ pub(crate) const PERIOD: Duration = Duration::from_millis(250);
 /// The sentinel that is reported as the number of spare bytes when a disk is not full.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The log's approximate overhead per record, in addition to [`wiber_protocol::record::Record::size_bytes`].
-pub(crate) const RECORD_BYTES: u64 = 48;
+pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 48;
 /// How long queues count as *starved* of disk space after a worker's write was refused. Workers retry within this time,
 /// so the state lasts as long as the refusals continue.
 const STARVED_TIME: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ pub(crate) enum WritePurpose {
 
 impl WritePurpose {
     /// Returns how much of the log's fixed reserve this purpose must leave unused, in units of 1/32.
-    fn kept_parts(self) -> u64 {
+    fn protected_reserve_share(self) -> u64 {
         match self {
             Self::LargeResult | Self::Storing => 16,
             Self::Retrying => 12,
@@ -163,7 +163,7 @@ impl DiskSpace {
             | WritePurpose::TopicChange
             | WritePurpose::Replication => 0,
         };
-        spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
+        spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.protected_reserve_share() + further_bytes)
     }
 
     /// Returns whether `bytes` may be appended for `purpose`. If not, and the write is for processing a queue's jobs,
@@ -203,7 +203,7 @@ impl DiskSpace {
     /// Stores how much disk space a majority of the nodes has left: the reported `spare_bytes`, minus the bytes that
     /// this leader has written since it requested the reports. `spent_before` is the value of [`Self::spent_bytes`] at
     /// the time of that request.
-    pub(crate) fn note_majority(&self, spare_bytes: u64, spent_before: u64) {
+    pub(crate) fn set_majority_spare_bytes(&self, spare_bytes: u64, spent_before: u64) {
         let mut of_majority = self.of_majority.lock();
         *of_majority = match spare_bytes {
             UNLIMITED => UNLIMITED,
@@ -223,19 +223,19 @@ impl DiskSpace {
     /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved space.
     /// After the replacement, the follower lacks its records for a while. So it refuses if its log is too small for the
     /// freed space to be worth that.
-    pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
-        !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
+    pub(crate) fn accepts_snapshot_replacing_log(&self, leader: RaftId) -> bool {
+        !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.min_cleaning_step_bytes()
     }
 
     /// Returns the size of the smallest step of cleaning, in bytes. A log file that is smaller than this is never
     /// sealed early.
-    pub(crate) fn smallest_step(&self) -> u64 {
+    pub(crate) fn min_cleaning_step_bytes(&self) -> u64 {
         self.log.reserve_bytes() / 4
     }
 
     /// Returns the minimum number of bytes that cleaning must free to be worthwhile on a full disk.
-    pub(crate) fn least_gain(&self) -> u64 {
-        self.smallest_step() / 4
+    pub(crate) fn min_cleaning_gain_bytes(&self) -> u64 {
+        self.min_cleaning_step_bytes() / 4
     }
 
     /// Returns the largest log size that fits on this node and on a majority of the members.
@@ -257,8 +257,8 @@ impl DiskSpace {
 
     /// Returns how many bytes of entries, of any kind, this follower accepts from `leader` while its disk is full.
     /// Returns 0 unless `leader` has permitted it to spend the reserve.
-    pub(crate) fn budget_of(&self, leader: RaftId) -> u64 {
-        if self.is_refusing(leader) {
+    pub(crate) fn replication_budget_bytes(&self, leader: RaftId) -> u64 {
+        if self.has_reserve_permission_from(leader) {
             self.budget(WritePurpose::Replication)
         } else {
             0
@@ -268,17 +268,22 @@ impl DiskSpace {
     /// Returns whether this follower's disk is full while `leader` still accepts new records, so that the follower
     /// falls behind.
     pub(crate) fn is_left_behind_by(&self, leader: RaftId) -> bool {
-        !self.log.has_disk_space() && !self.is_refusing(leader)
+        !self.log.has_disk_space() && !self.has_reserve_permission_from(leader)
     }
 
-    fn is_refusing(&self, leader: RaftId) -> bool {
+    fn has_reserve_permission_from(&self, leader: RaftId) -> bool {
         let refusing = *self.refusing_leader.lock();
         refusing.is_some_and(|(id, until)| id == leader && Instant::now() < until)
     }
 
     /// Answers the leader's poll with this node's disk report. If `spends_reserve` is set, also records that `leader`
     /// permits this node to use its reserve for a short time.
-    pub(crate) fn answer(&self, leader: RaftId, spends_reserve: bool, timings: &Timings) -> DiskReport {
+    pub(crate) fn answer_disk_poll(
+        &self,
+        leader: RaftId,
+        spends_reserve: bool,
+        timings: &Timings,
+    ) -> DiskReport {
         let until = Instant::now() + 2 * (PERIOD + timings.comparison);
         *self.refusing_leader.lock() = spends_reserve.then_some((leader, until));
         self.report()
@@ -313,7 +318,7 @@ impl DiskSpace {
         if purpose > WritePurpose::Copies {
             return all;
         }
-        let for_deletions = self.log.reserve_bytes() / 32 * WritePurpose::Copies.kept_parts();
+        let for_deletions = self.log.reserve_bytes() / 32 * WritePurpose::Copies.protected_reserve_share();
         all.saturating_sub(self.promised_bytes.load(Relaxed))
             .max(all.min(for_deletions))
     }

@@ -15,7 +15,7 @@ use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission
 use crate::{
     raft::Raft,
     rpc::{
-        link::{Link, LinkError, Presence},
+        link::{Link, LinkError, PeerProcessState},
         links::Links,
     },
     timings::Timings,
@@ -61,7 +61,7 @@ impl Forwarder {
             let (leader, member, term) = (first.leader, first.member, first.submission.term);
             // Wait for a free in-flight slot before building the batch, so that submissions that arrive during the wait
             // still get into the batch.
-            let Some(mut slot) = self.slot(&mut slots, term, 1).await else {
+            let Some(mut slot) = self.acquire_slots(&mut slots, term, 1).await else {
                 first.submission.finish(PublishResult::NotLeader);
                 continue;
             };
@@ -69,7 +69,8 @@ impl Forwarder {
             // On a full disk, batch only submissions with the same purpose, because the leader accepts or refuses a
             // batch as a whole.
             let may_refuse = self.disk_space.may_refuse();
-            let purpose = |of: &Submission| purpose::of_records(&self.log_format.state.read(), &of.records);
+            let purpose =
+                |of: &Submission| purpose::purpose_of_records(&self.log_format.state.read(), &of.records);
             let kind = |of: &Submission| (of.term, may_refuse.then(|| purpose(of)));
             let first_kind = kind(&first.submission);
             batch.add(first.submission);
@@ -89,16 +90,16 @@ impl Forwarder {
                 continue;
             }
             if let further @ 1.. = batch.slots(FORWARDS_IN_FLIGHT) - 1 {
-                let Some(further) = self.slot(&mut slots, term, further).await else {
+                let Some(further) = self.acquire_slots(&mut slots, term, further).await else {
                     batch.finish(&PublishResult::NotLeader);
                     continue;
                 };
                 slot.merge(further);
             }
-            let link = self.links.to(&member);
+            let link = self.links.link_to(&member);
             // Wait briefly for the connection to the leader, which a node that has just started may not have yet.
             let mut presence = link.presence();
-            let known = presence.wait_for(|presence| *presence != Presence::Unknown);
+            let known = presence.wait_for(|presence| *presence != PeerProcessState::Unknown);
             drop(tokio::time::timeout(self.timings.forward_connect, known).await);
             let Some(connected) = link.connected() else {
                 batch.finish(&PublishResult::Unreachable(member));
@@ -106,7 +107,7 @@ impl Forwarder {
             };
             let format = self.log_format.current();
             let readable = connected.max_format().format.max(format);
-            let Some(mut batch) = batch.within_format(readable) else {
+            let Some(mut batch) = batch.refuse_above_format(readable) else {
                 continue;
             };
             // If the leader can read `REVOCATIONS_FORMAT`, encode in at least that format, because older formats omit
@@ -122,13 +123,13 @@ impl Forwarder {
                 records: batch.encode(0, format),
             };
             let reply = link
-                .send_step(Request::Forward(forward), Some(leader), batch.is_followed())
+                .send_with_tracing(Request::Forward(forward), Some(leader), batch.is_followed())
                 .await;
             let forwarder = self.clone();
             crate::platform::runtime::spawn(async move {
                 let answer = tokio::select! {
                     biased;
-                    answer = link.answer(reply) => answer,
+                    answer = link.await_response(reply) => answer,
                     () = forwarder.await_late_answer_timeout(term) => Err(link.timed_out(forwarder.timings.forward_late_answer)),
                 };
                 finish(&link, answer, batch);
@@ -138,25 +139,25 @@ impl Forwarder {
     }
 
     /// Waits until another batch may be sent to the leader of `term`. Returns `None` if the term ends first.
-    async fn slot(&self, slots: &mut Slots, term: u64, count: u32) -> Option<OwnedSemaphorePermit> {
+    async fn acquire_slots(&self, slots: &mut Slots, term: u64, count: u32) -> Option<OwnedSemaphorePermit> {
         if slots.term != term {
             *slots = Slots::new(term);
         }
         tokio::select! {
             biased;
-            () = self.await_end_of(term) => None,
+            () = self.await_end_of_term(term) => None,
             slot = slots.free.clone().acquire_many_owned(count) => slot.ok(),
         }
     }
 
     /// Waits until [`Timings::forward_late_answer`] has passed since the end of `term`.
     async fn await_late_answer_timeout(&self, term: u64) {
-        self.await_end_of(term).await;
+        self.await_end_of_term(term).await;
         tokio::time::sleep(self.timings.forward_late_answer).await;
     }
 
     /// Waits until `term` is over or the engine stops.
-    async fn await_end_of(&self, term: u64) {
+    async fn await_end_of_term(&self, term: u64) {
         let mut leadership = self.raft.watch_leadership();
         while self.raft.state(|state| state.term() <= term) && leadership.changed().await.is_ok() {}
     }

@@ -21,12 +21,12 @@ use wiber_protocol::{
 };
 use wiber_storage::Log;
 
-pub(crate) use self::demand::{Cause, FormatRequirement, NewTopics};
+pub(crate) use self::demand::{FormatRequirement, NewTopics, SwitchCause};
 use wiber_protocol::job::JOBS_FORMAT;
 use wiber_state::State;
 
 use crate::{
-    raft::{Decision, Raft},
+    raft::{ProposalOutcome, Raft},
     rpc::local_node::LocalNode,
     timings::COMMIT_TIMEOUT,
 };
@@ -66,7 +66,7 @@ pub(crate) enum BlockingMember {
 }
 
 impl BlockingMember {
-    fn of(name: &str, max: Option<MaxFormat>, format: u32) -> Option<Self> {
+    fn for_member(name: &str, max: Option<MaxFormat>, format: u32) -> Option<Self> {
         match max {
             Some(max) if max.format >= format => None,
             Some(max) if max.is_pinned => Some(Self::Pinned(name.to_owned(), max.format)),
@@ -78,8 +78,8 @@ impl BlockingMember {
 
 impl LogFormat {
     /// Returns the limits in this node's `cluster.yaml`.
-    pub(crate) fn configured(&self) -> ClusterLimits {
-        self.local.agreement.own().limits
+    pub(crate) fn configured_limits(&self) -> ClusterLimits {
+        self.local.agreement.own_summary().limits
     }
 
     pub(crate) fn is_format_2(&self) -> bool {
@@ -92,12 +92,12 @@ impl LogFormat {
 
     /// Returns whether this node, as the leader of `term`, has applied an entry of that term. Until then, its state may
     /// lack format switches and records from earlier terms.
-    pub(crate) fn has_applied(&self, term: u64) -> bool {
+    pub(crate) fn has_applied_own_term(&self, term: u64) -> bool {
         self.state.read().applied.is_some_and(|at| at.term >= term)
     }
 
     /// Returns whether the cluster is new: its log has no records, and has not yet switched to the initial format
-    /// `first`. After a restart, this can wrongly return true until [`Self::has_applied`] is true.
+    /// `first`. After a restart, this can wrongly return true until [`Self::has_applied_own_term`] is true.
     pub(crate) fn is_new(&self) -> bool {
         let state = self.state.read();
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
@@ -107,7 +107,7 @@ impl LogFormat {
     /// version is too old for format 3, the log begins in format 1.
     fn founding_format(&self) -> u32 {
         let mut format = self.first;
-        while let Some(obstacle) = self.obstacle(format).filter(|_| format > 1) {
+        while let Some(obstacle) = self.blocking_member(format).filter(|_| format > 1) {
             format = match obstacle {
                 BlockingMember::Pinned(_, pin) => pin,
                 BlockingMember::Older(_) if format > 3 => format - 1,
@@ -119,39 +119,40 @@ impl LogFormat {
 
     /// Returns `(format, reason)` for the lowest log format that the cluster needs in any case, whatever its clients
     /// request.
-    pub(crate) fn standing_demand(&self) -> (u32, Cause) {
+    pub(crate) fn minimum_required_format(&self) -> (u32, SwitchCause) {
         if self.is_new()
             && let format @ 2.. = self.founding_format()
         {
-            (format, Cause::Founding)
+            (format, SwitchCause::Founding)
         } else {
             // Require format 2 if `cluster.yaml` sets limits other than the defaults, because format 1 cannot apply
             // them.
-            let has_limits = self.configured() != ClusterLimits::default();
-            (if has_limits { 2 } else { 1 }, Cause::Limits)
+            let has_limits = self.configured_limits() != ClusterLimits::default();
+            (if has_limits { 2 } else { 1 }, SwitchCause::Limits)
         }
     }
 
     /// Returns which member prevents the switch to `format`.
-    pub(crate) fn obstacle(&self, format: u32) -> Option<BlockingMember> {
+    pub(crate) fn blocking_member(&self, format: u32) -> Option<BlockingMember> {
         let own = self.local.identity.raft_id();
         self.raft.state(|state| {
             state.members().find_map(|(id, member)| {
                 let max = if id == own {
                     Some(self.local.max_format)
                 } else {
-                    self.local.peer_formats.of(id)
+                    self.local.peer_formats.max_format_of(id)
                 };
-                BlockingMember::of(&member.name, max, format)
+                BlockingMember::for_member(&member.name, max, format)
             })
         })
     }
 
     /// Returns the newest log format if the cluster could switch to it now. That is the case if the log has an older
     /// format and every member can read the newest one.
-    pub(crate) fn open_switch(&self) -> Option<u32> {
-        Some(NEWEST_LOG_FORMAT)
-            .filter(|newest| self.current() < *newest && !self.is_new() && self.obstacle(*newest).is_none())
+    pub(crate) fn available_newer_format(&self) -> Option<u32> {
+        Some(NEWEST_LOG_FORMAT).filter(|newest| {
+            self.current() < *newest && !self.is_new() && self.blocking_member(*newest).is_none()
+        })
     }
 
     /// Returns the error text for a client whose record needs the log format `format`.
@@ -159,14 +160,14 @@ impl LogFormat {
         // From `JOBS_FORMAT` on, a request never triggers the switch. An operator must do it.
         if format >= JOBS_FORMAT {
             let obstacle = self
-                .obstacle(format)
+                .blocking_member(format)
                 .map(|obstacle| format!(". That is not possible yet, because {obstacle}"));
             return format!(
                 "this request needs log format {format}: run `wiber switch-format`{}",
                 obstacle.unwrap_or_default()
             );
         }
-        let obstacle = self.obstacle(format).map_or_else(
+        let obstacle = self.blocking_member(format).map_or_else(
             || {
                 "the leader does not know that every member reads it: upgrade and start all members"
                     .to_owned()
@@ -181,8 +182,12 @@ impl LogFormat {
         // Take the format from the log files rather than from the state. During a switch, the files have the new format
         // before the state does.
         let format = self.log.version();
-        let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
-        Some(match BlockingMember::of(name, Some(max), format)? {
+        let max = self
+            .local
+            .peer_formats
+            .max_format_of(id)
+            .unwrap_or(MaxFormat::of_frames(1));
+        Some(match BlockingMember::for_member(name, Some(max), format)? {
             pin @ BlockingMember::Pinned(..) => format!("this cluster uses log format {format}, but {pin}"),
             _ => format!(
                 "this cluster uses log format {format}, which the version of {name} cannot read; upgrade {name}"
@@ -191,23 +196,23 @@ impl LogFormat {
     }
 
     /// Switches to `format` as the leader of `term`, unless the log has this format or a newer one.
-    pub(crate) async fn switch(&self, term: u64, format: u32, cause: &Cause) -> Switch {
+    pub(crate) async fn switch(&self, term: u64, format: u32, cause: &SwitchCause) -> Switch {
         let attempt = async {
             let _members = self.members_lock.lock().await;
-            let is_current = self.has_applied(term);
+            let is_current = self.has_applied_own_term(term);
             if self.current() >= format {
                 return Switch::Done;
             }
             if !is_current {
                 return Switch::Undecided;
             }
-            if self.obstacle(format).is_some() {
+            if self.blocking_member(format).is_some() {
                 return Switch::Blocked;
             }
             // Switch a new cluster directly to the log format with which it was founded, even if this request needs
             // only a lower format. The periodic task normally makes that switch, but a request may arrive first.
-            let (format, cause) = match self.standing_demand() {
-                (first, Cause::Founding) if first > format => (first, &Cause::Founding),
+            let (format, cause) = match self.minimum_required_format() {
+                (first, SwitchCause::Founding) if first > format => (first, &SwitchCause::Founding),
                 _ => (format, cause),
             };
             // Format 1 stores no limits, so take them from this node's `cluster.yaml`. If the other members' files
@@ -215,7 +220,7 @@ impl LogFormat {
             let limits = if self.is_format_2() {
                 self.state.read().cluster_limits()
             } else {
-                self.configured()
+                self.configured_limits()
             };
             let step = match format {
                 2 => Upkeep::Limits(limits),
@@ -234,6 +239,6 @@ impl LogFormat {
 
     pub(crate) async fn commit(&self, step: Upkeep, term: u64) -> bool {
         let decision = self.raft.commit(step.into(), term).await;
-        matches!(decision, Decision::Applied(_))
+        matches!(decision, ProposalOutcome::Applied(_))
     }
 }

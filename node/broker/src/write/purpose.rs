@@ -25,11 +25,11 @@ use super::{
 };
 
 /// Returns the least urgent purpose of `records`, or `None` if one of them must wait for free space.
-pub(super) fn of_records(state: &State, records: &[Record]) -> Option<WritePurpose> {
+pub(super) fn purpose_of_records(state: &State, records: &[Record]) -> Option<WritePurpose> {
     let mut least = TopicChange;
     for atomic in atomic_batches(records) {
         for record in atomic {
-            least = least.min(of_record(state, record, &atomic[0])?);
+            least = least.min(purpose_of_record(state, record, &atomic[0])?);
         }
     }
     Some(least)
@@ -40,15 +40,15 @@ fn atomic_batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
 }
 
 /// Returns the purpose of one record. `first` is the first record of the atomic batch that contains `record`.
-fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurpose> {
+fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurpose> {
     let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
     let topic = &*record.topic;
-    match Command::of(record) {
+    match Command::classify(record) {
         // Removing a user must work on a full disk, because that user may have filled the disk.
         Command::Publish | Command::Topic(TopicAction::Create { .. }) if topic == REMOVALS_TOPIC => {
             Some(Consuming)
         }
-        Command::Publish if let Command::Step(op) = Command::of(first) => in_queue(&op.queue, Storing),
+        Command::Publish if let Command::Step(op) = Command::classify(first) => in_queue(&op.queue, Storing),
         Command::Publish if !results::is_finish(first) => None,
         Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),
         // A small result or a tombstone counts as a part of its job's acknowledgement.
@@ -73,9 +73,9 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurp
         Command::Revoke(revocation) if revocation.is_urgent => Some(TopicChange),
         Command::Restore(of) => (of.number == Restored::ABORT).then_some(TopicChange),
         Command::Revoke(_) => Some(Consuming),
-        Command::Release => of_releases(state),
+        Command::Release => purpose_of_releases(state),
         Command::DeadLetter { topic, .. } => in_queue(topic, Storing),
-        Command::Work(op) => of_work(state, topic, &op.action),
+        Command::Work(op) => purpose_of_group_change(state, topic, &op.action),
         Command::Group(op) => match op.action {
             GroupAction::Delete => Some(TopicChange),
             GroupAction::Ack { .. } => in_queue(topic, Consuming),
@@ -124,12 +124,16 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<WritePurp
 /// Returns the purpose of delivering delayed messages. From log format 4 on, such a delivery may use the reserve in any
 /// topic, because the delivered copy replaces the original record. In older formats, cleaning could free the original
 /// only by copying the whole log, so this returns `None`.
-pub(crate) fn of_releases(state: &State) -> Option<WritePurpose> {
+pub(crate) fn purpose_of_releases(state: &State) -> Option<WritePurpose> {
     (state.log_format() >= 4).then_some(Storing)
 }
 
 /// Returns the purpose of a change to a group of `topic`.
-pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<WritePurpose> {
+pub(crate) fn purpose_of_group_change(
+    state: &State,
+    topic: &str,
+    action: &WorkAction,
+) -> Option<WritePurpose> {
     let is_queue = state.deletes_consumed(topic);
     let purpose = match action {
         // Accept a `Leave` on a full disk even if the topic is not a queue. That costs little space, because each group

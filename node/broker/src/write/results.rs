@@ -23,29 +23,29 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::disk_space::{DiskSpace, RECORD_BYTES, WritePurpose};
+use super::disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES, WritePurpose};
 
 /// The size up to which a result counts as small, in bytes of body and headers. Replacing such a result with a
 /// tombstone would save hardly any space.
 const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
 /// stores a tombstone in place of each result.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
 /// Like `PATIENCE`, for a result that a parent job awaits. This time is longer, because ended jobs are kept for ten
 /// seconds on a full disk, and only then can cleaning free their space.
-const PATIENCE_OF_PARENTS: Duration = Duration::from_secs(20);
+const AWAITED_RESULT_MAX_WAIT: Duration = Duration::from_secs(20);
 /// A shortage of disk space counts as over when, for this long, every result that a parent job awaits has fitted.
-const END_OF_SHORTAGE: Duration = Duration::from_secs(30);
+const SHORTAGE_RESET_TIME: Duration = Duration::from_secs(30);
 /// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// The minimum time between two warnings about job results that were not stored.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
-const CAUSE: &str = "the disk was full";
+const DISK_FULL_CAUSE: &str = "the disk was full";
 
 /// Returns whether `first` is the acknowledgement that begins a finish (an acknowledgement and further messages in one
 /// commit).
 pub(super) fn is_finish(first: &Record) -> bool {
-    matches!(Command::of(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
+    matches!(Command::classify(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
 
 /// Returns whether `message`, which is part of a finish, is the job's result: a message with a key to
@@ -68,7 +68,7 @@ fn replace_by_tombstone(result: &mut Record) {
     result.headers.retain(|(name, _)| names_job(name));
     result
         .headers
-        .push((HEADER_RESULT_ERROR.to_owned(), CAUSE.to_owned()));
+        .push((HEADER_RESULT_ERROR.to_owned(), DISK_FULL_CAUSE.to_owned()));
     result.body = Bytes::new();
     let extras = result.extras.get_or_insert_default();
     extras.ends_key = extras.key.is_some();
@@ -78,7 +78,7 @@ fn replace_by_tombstone(result: &mut Record) {
 fn shorten_error(note: &mut Record) {
     let error = String::from_utf8_lossy(&note.body);
     let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 96))..];
-    note.body = format!("[… cut, because {CAUSE} …]\n{end}").into();
+    note.body = format!("[… cut, because {DISK_FULL_CAUSE} …]\n{end}").into();
     note.headers.retain(|(name, kind)| {
         name == HEADER_FAILED_JOIN || name.len() + kind.len() + note.body.len() <= SMALL_BYTES
     });
@@ -93,18 +93,19 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
     );
     // Return false if the result's whole topic is too small to be worth cleaning. Dropping the result would gain too
     // little.
-    if bytes_of(&result.topic) + bytes < space.least_gain() {
+    if bytes_of(&result.topic) + bytes < space.min_cleaning_gain_bytes() {
         return false;
     }
     let staying = state.usage().live_bytes.saturating_sub(bytes_of(queue)) + bytes;
     // Add a margin for two reasons: cleaning starts only once enough of the log is deleted records, and later cleaning
     // steps may need more space than the current one.
-    staying + staying / 50 + space.smallest_step() + 2 * space.least_gain() > space.capacity_bytes()
+    staying + staying / 50 + space.min_cleaning_step_bytes() + 2 * space.min_cleaning_gain_bytes()
+        > space.capacity_bytes()
 }
 
 /// The timers with which the leader handles large results on a full disk: when to drop them, and when to warn.
 #[derive(Default)]
-pub(super) struct Results {
+pub(super) struct LargeResultTimers {
     /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
     /// Like `waiting`, for the results that parent jobs await. Unlike `waiting`, these times are not reset when a
@@ -114,11 +115,11 @@ pub(super) struct Results {
     warned_at: Option<Instant>,
 }
 
-impl Results {
+impl LargeResultTimers {
     /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` is the disk
     /// space that the earlier records of the same batch will take. Returns false if `records` must be refused, because
     /// an awaited result still waits for room.
-    pub(super) fn fit(
+    pub(super) fn drop_results_without_space(
         &mut self,
         state: &State,
         space: &DiskSpace,
@@ -126,7 +127,7 @@ impl Results {
         ahead_bytes: u64,
     ) -> bool {
         self.shortage
-            .take_if(|(_, seen)| seen.elapsed() >= END_OF_SHORTAGE);
+            .take_if(|(_, seen)| seen.elapsed() >= SHORTAGE_RESET_TIME);
         let (mut needed_bytes, mut acknowledged) = (ahead_bytes, None);
         for atomic in records.split_inclusive_mut(|record| !record.extras().with_next) {
             let is_note = atomic[0].extras().note().is_some();
@@ -149,7 +150,7 @@ impl Results {
                 continue;
             };
             for record in atomic {
-                let bytes = record.size_bytes() as u64 + RECORD_BYTES;
+                let bytes = record.size_bytes() as u64 + RECORD_OVERHEAD_BYTES;
                 if (is_note || is_result(queue, record))
                     && !is_small(record)
                     && !mutant::is_broken(Mutant::ResultWaitsForRoom)
@@ -164,23 +165,23 @@ impl Results {
                     let is_dropped = if is_awaited {
                         // If this result would keep the disk full even after cleaning (`stays`), store it only if extra
                         // space remains. The parent jobs need that space for their steps and dead letters.
-                        let lacks_room =
-                            budget < needed_bytes + bytes + u64::from(stays) * space.smallest_step();
-                        if lacks_room && self.note_shortage() < PATIENCE_OF_PARENTS {
+                        let lacks_room = budget
+                            < needed_bytes + bytes + u64::from(stays) * space.min_cleaning_step_bytes();
+                        if lacks_room && self.note_shortage() < AWAITED_RESULT_MAX_WAIT {
                             return false;
                         }
                         lacks_room
                     } else {
                         stays
                             || (self.shortage.is_some() && space.is_full())
-                            || self.has_waited_in_vain(budget >= needed_bytes + bytes)
+                            || self.has_wait_expired(budget >= needed_bytes + bytes)
                     };
                     if is_dropped {
                         replace_by_tombstone(record);
                         self.warn(queue);
                     }
                 }
-                needed_bytes += record.size_bytes() as u64 + RECORD_BYTES;
+                needed_bytes += record.size_bytes() as u64 + RECORD_OVERHEAD_BYTES;
             }
         }
         true
@@ -196,12 +197,12 @@ impl Results {
 
     /// Records whether the current result `fits` into the reserve. Returns true once results have failed to fit for at
     /// least `PATIENCE`.
-    fn has_waited_in_vain(&mut self, fits: bool) -> bool {
+    fn has_wait_expired(&mut self, fits: bool) -> bool {
         let now = Instant::now();
         let earlier = self.waiting.filter(|(_, seen)| now - *seen < LONGEST_PAUSE);
         let since = earlier.map_or(now, |(since, _)| since);
         self.waiting = (!fits).then_some((since, now));
-        !fits && now - since >= PATIENCE
+        !fits && now - since >= MAX_WAIT_FOR_SPACE
     }
 
     fn warn(&mut self, queue: &str) {

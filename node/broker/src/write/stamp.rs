@@ -123,7 +123,7 @@ impl Stamper {
 
     /// Creates the acknowledgement record that begins a finish (an acknowledgement and further messages in one commit).
     /// The job's results must follow this record in the same atomic batch.
-    pub fn finish(&self, key: &Key, receipt: Receipt) -> Record {
+    pub fn finish_record(&self, key: &Key, receipt: Receipt) -> Record {
         let mut record = self.work_op(
             key,
             WorkAction::Answer {

@@ -21,7 +21,7 @@ use super::{
     read::Concatenated,
     s3::WRITE_PAUSE,
     time_text,
-    troubles::{PermanentError, Troubles},
+    troubles::{PermanentError, RecurringErrorReporter},
 };
 use crate::output::{print, warn};
 
@@ -32,21 +32,21 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 /// them.
 const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
 /// How long a new base waits for the stored pieces (files of log entries) to reach the base's last entry.
-const PIECES_PATIENCE: Duration = Duration::from_secs(10);
-const ATTEMPTS: u32 = 8;
+const PIECES_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REQUEST_ATTEMPTS: u32 = 8;
 
 impl Follower<'_> {
     /// Takes bases and deletes old files until this writer's claim ends. A permanent refusal by the nodes ends the backup,
     /// but only while `has_begun` is false.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
-        let (mut troubles, mut pause, mut pruner) = (Troubles::default(), PAUSE, Pruner::new());
+        let (mut troubles, mut pause, mut pruner) = (RecurringErrorReporter::default(), PAUSE, Pruner::new());
         loop {
             // Delete old files first, because the store may be full.
             pruner.due.extend(self.progress.lock().take_outdated(self.keep));
-            pruner.work(self.store);
+            pruner.delete_due_files(self.store);
             let (needs_base, mut files) = (self.progress.lock().needs_base(self.keep), BTreeMap::new());
             let result = if needs_base {
-                self.take_base(&mut files).inspect(|()| self.check_oldest())
+                self.take_base(&mut files).inspect(|()| self.check_oldest_base())
             } else {
                 Ok(())
             };
@@ -60,13 +60,13 @@ impl Follower<'_> {
                 {
                     return result;
                 }
-                Err(_) if self.progress.lock().restorable().is_none() => {
+                Err(_) if self.progress.lock().restorable_position().is_none() => {
                     pause = LONGEST_URGENT_PAUSE.min(2 * pause);
                 }
                 Err(_) => pause = LONGEST_PAUSE.min(2 * pause),
                 Ok(()) => (pause, has_begun) = (PAUSE, true),
             }
-            troubles.note(&result, "bases are taken again");
+            troubles.report_result(&result, "bases are taken again");
             if !self.pause(pause) {
                 return Ok(());
             }
@@ -81,7 +81,7 @@ impl Follower<'_> {
         let unstored = Mutex::new(Vec::new());
         let next = || {
             ensure!(!self.has_ended.load(Relaxed), "the backup ends");
-            let part = self.runtime.block_on(download.next())?;
+            let part = self.runtime.block_on(download.next_chunk())?;
             unstored
                 .lock()
                 .extend_from_slice(part.as_deref().unwrap_or_default());
@@ -101,7 +101,7 @@ impl Follower<'_> {
         let mut put = |part, content: &Bytes| {
             let key = Catalog::base_key(self.cluster_id, base, part);
             files.insert(key.clone(), content.len() as u64);
-            self.persist(|| self.store.put(&key, content))
+            self.retry_request(|| self.store.put(&key, content))
         };
         loop {
             let entry = reader.next_entry().context("cannot take a base")?;
@@ -135,7 +135,7 @@ impl Follower<'_> {
                 .catalog
                 .leftovers
                 .extend(progress.mending.take().unwrap_or_default());
-            progress.extend();
+            progress.update_extent();
         }
         let time = time_text(base.time_us);
         print(&format!(
@@ -160,7 +160,7 @@ impl Follower<'_> {
             }
             (progress.position, progress.unbroken_from) = (Some((base, None)), base.index);
         }
-        Ok(progress.restorable().is_none() || progress.mending.is_some())
+        Ok(progress.restorable_position().is_none() || progress.mending.is_some())
     }
 
     /// Waits until the stored pieces (files of log entries) reach the new base's last entry. Returns false on a
@@ -170,7 +170,7 @@ impl Follower<'_> {
     /// between the last stored piece and the base might never become restorable.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
-        while !has_reached() && began.elapsed() < PIECES_PATIENCE && self.pause(PAUSE / 5) {}
+        while !has_reached() && began.elapsed() < PIECES_TIMEOUT && self.pause(PAUSE / 5) {}
         has_reached()
     }
 
@@ -178,7 +178,7 @@ impl Follower<'_> {
     fn check_base(&self, files: &BTreeMap<String, u64>) -> anyhow::Result<()> {
         let mut keys: Vec<_> = files.keys().map(String::as_str).collect();
         while !keys.is_empty() {
-            let sizes = self.persist(|| self.store.sizes(&keys))?;
+            let sizes = self.retry_request(|| self.store.sizes(&keys))?;
             for (key, size) in keys.drain(..sizes.len()).zip(sizes) {
                 size.context("something else has deleted this file, such as an expiry rule")
                     .with_context(|| format!("{}/{key}", self.store))?;
@@ -189,7 +189,7 @@ impl Follower<'_> {
 
     /// Warns if the oldest kept base has lost a file. The loss cannot be repaired, but the user should know if an expiry
     /// rule deletes files earlier than `--keep` says.
-    fn check_oldest(&self) {
+    fn check_oldest_base(&self) {
         let oldest = {
             let bases = &self.progress.lock().catalog.bases;
             bases.values().next().filter(|_| bases.len() > 1).cloned()
@@ -204,14 +204,14 @@ impl Follower<'_> {
     /// Retries one request to the store while a base is taken, because restarting the whole base is expensive. A
     /// [`PermanentError`] is returned as an ordinary error, because it may concern only one file and must not end the
     /// backup.
-    fn persist<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    fn retry_request<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut attempt = 1;
         loop {
             match request() {
                 Err(error) if error.is::<PermanentError>() => {
                     return Err(anyhow!("{}", error.root_cause()).context(error.to_string()));
                 }
-                Err(_) if attempt < ATTEMPTS && self.pause(WRITE_PAUSE) => attempt += 1,
+                Err(_) if attempt < MAX_REQUEST_ATTEMPTS && self.pause(WRITE_PAUSE) => attempt += 1,
                 result => return result,
             }
         }

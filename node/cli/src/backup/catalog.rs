@@ -14,7 +14,7 @@ use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 use wiber_protocol::ids::ClusterId;
 
-use super::store::{PARTIAL, Store};
+use super::store::{PARTIAL_EXTENSION, Store};
 
 pub(super) const HEAD: &str = "head.json";
 const PARTS: &str = "parts.json";
@@ -70,7 +70,7 @@ pub(super) struct Parts {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Listed {
+pub(super) struct ListedPiece {
     pub first: u64,
     pub end: Moment,
     pub bytes: u64,
@@ -88,7 +88,7 @@ pub(super) struct Catalog {
     pub cluster_id: ClusterId,
     /// The complete bases, with the key and the size of each file.
     pub bases: BTreeMap<Moment, BTreeMap<String, u64>>,
-    pub pieces: BTreeSet<Listed>,
+    pub pieces: BTreeSet<ListedPiece>,
     /// The files of bases that have no [`PARTS`], and files that were being written.
     pub leftovers: Vec<String>,
     pub extent: Extent,
@@ -103,7 +103,7 @@ impl Head {
     }
 }
 
-fn numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
+fn parse_name_numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
     let all: Option<Vec<_>> = name.split('-').map(|number| number.parse().ok()).collect();
     all?.try_into().ok()
 }
@@ -134,7 +134,7 @@ impl Catalog {
                 bail!("{store} has files of several clusters, and no {HEAD} says whose backup it is")
             }
         };
-        let mut catalog = Self::of(cluster_id, &files);
+        let mut catalog = Self::from_files(cluster_id, &files);
         if let Some(head) = head {
             (catalog.extent, catalog.silence_s) = (head.extent, head.writer.and(head.silence_s));
         }
@@ -142,11 +142,11 @@ impl Catalog {
     }
 
     /// Like [`Self::read`], but fails if the store has no backup.
-    pub(super) fn existing(store: &Store) -> anyhow::Result<Self> {
+    pub(super) fn read_existing(store: &Store) -> anyhow::Result<Self> {
         Self::read(store)?.with_context(|| format!("{store} has no backup of `wiber backup --follow`"))
     }
 
-    pub(super) fn of(cluster_id: ClusterId, files: &[(String, u64)]) -> Self {
+    pub(super) fn from_files(cluster_id: ClusterId, files: &[(String, u64)]) -> Self {
         let mut catalog = Self {
             cluster_id,
             bases: BTreeMap::new(),
@@ -158,19 +158,21 @@ impl Catalog {
         let (own, mut parts) = (cluster_id.to_string(), Vec::new());
         for (key, bytes) in files {
             match key.split('/').collect::<Vec<_>>()[..] {
-                [first, ..] if (first == own || first.starts_with(HEAD)) && key.ends_with(PARTIAL) => {
+                [first, ..]
+                    if (first == own || first.starts_with(HEAD)) && key.ends_with(PARTIAL_EXTENSION) =>
+                {
                     catalog.leftovers.push(key.clone());
                 }
                 [cluster, "log", name]
                     if cluster == own
-                        && let Some([first, last, time_us]) = numbers(name) =>
+                        && let Some([first, last, time_us]) = parse_name_numbers(name) =>
                 {
                     let (end, bytes) = (moment(last, time_us), *bytes);
-                    catalog.pieces.insert(Listed { first, end, bytes });
+                    catalog.pieces.insert(ListedPiece { first, end, bytes });
                 }
                 [cluster, "base", name, file]
                     if cluster == own
-                        && let Some([last, time_us]) = numbers(name) =>
+                        && let Some([last, time_us]) = parse_name_numbers(name) =>
                 {
                     parts.push((moment(last, time_us), key, *bytes));
                     catalog
@@ -195,7 +197,7 @@ impl Catalog {
         format!("{cluster_id}/base/{:020}-{}/{file}", base.index, base.time_us)
     }
 
-    pub(super) fn piece_key(cluster_id: ClusterId, Listed { first, end, .. }: Listed) -> String {
+    pub(super) fn piece_key(cluster_id: ClusterId, ListedPiece { first, end, .. }: ListedPiece) -> String {
         format!("{cluster_id}/log/{first:020}-{:020}-{}", end.index, end.time_us)
     }
 
@@ -214,13 +216,13 @@ impl Catalog {
             .collect()
     }
 
-    pub(super) fn remove_piece(&mut self, key: &str) -> Option<Listed> {
-        let has_key = |piece: &Listed| Self::piece_key(self.cluster_id, *piece) == key;
+    pub(super) fn remove_piece(&mut self, key: &str) -> Option<ListedPiece> {
+        let has_key = |piece: &ListedPiece| Self::piece_key(self.cluster_id, *piece) == key;
         self.pieces.extract_if(.., has_key).next()
     }
 
     /// Compares the listed files of a base with its [`PARTS`], and returns what is wrong.
-    pub(super) fn fault_of(&self, store: &Store, base: Moment) -> anyhow::Result<Option<String>> {
+    pub(super) fn find_base_fault(&self, store: &Store, base: Moment) -> anyhow::Result<Option<String>> {
         let (key, files) = (
             |part| Self::base_key(self.cluster_id, base, part),
             &self.bases[&base],
@@ -247,9 +249,11 @@ impl Catalog {
 
     /// Returns `(key, size)` for the files of `base` and the pieces after it, sorted by key. Skips the first `skipped`
     /// files, and returns at most `count`.
-    pub(super) fn needed(&self, base: Moment, skipped: usize, count: usize) -> Vec<(String, u64)> {
+    pub(super) fn needed_files(&self, base: Moment, skipped: usize, count: usize) -> Vec<(String, u64)> {
         let files = self.bases.get(&base).cloned().unwrap_or_default();
-        let pieces = self.chain(base.index).skip(skipped.saturating_sub(files.len()));
+        let pieces = self
+            .contiguous_pieces(base.index)
+            .skip(skipped.saturating_sub(files.len()));
         let pieces = pieces.map(|piece| (Self::piece_key(self.cluster_id, piece), piece.bytes));
         files
             .into_iter()
@@ -269,7 +273,7 @@ impl Catalog {
     }
 
     /// Returns the pieces that continue the log after `index`, up to the first gap.
-    pub(super) fn chain(&self, mut index: u64) -> impl Iterator<Item = Listed> {
+    pub(super) fn contiguous_pieces(&self, mut index: u64) -> impl Iterator<Item = ListedPiece> {
         let pieces = self.pieces.iter().copied();
         let steps = pieces.map_while(move |piece| {
             let (is_reached, is_new) = (piece.first <= index + 1, piece.end.index > index);
@@ -280,8 +284,11 @@ impl Catalog {
     }
 
     /// Returns the last moment that can be restored from `base` and the pieces after it.
-    pub(super) fn reach(&self, base: Moment) -> Moment {
-        let last = self.chain(base.index).last().map_or(base, |piece| piece.end);
+    pub(super) fn last_restorable_moment(&self, base: Moment) -> Moment {
+        let last = self
+            .contiguous_pieces(base.index)
+            .last()
+            .map_or(base, |piece| piece.end);
         // Prefer the head's time for the same last entry. It is later if the cluster was idle.
         let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
@@ -296,7 +303,7 @@ impl Catalog {
     pub(super) fn ranges(&self) -> Vec<Range> {
         let mut ranges: Vec<Range> = Vec::new();
         for &first in self.bases.keys() {
-            let last = self.reach(first);
+            let last = self.last_restorable_moment(first);
             match ranges.last_mut().filter(|range| range.last.index >= first.index) {
                 Some(range) => range.last = range.last.max(last),
                 None => ranges.push(Range { first, last }),
@@ -315,13 +322,13 @@ impl Catalog {
     }
 
     /// Returns the bases and the pieces that are not needed to restore any moment from `since_us` on.
-    pub(super) fn outdated(&self, since_us: i64) -> (Vec<Moment>, Vec<Listed>) {
+    pub(super) fn outdated_files(&self, since_us: i64) -> (Vec<Moment>, Vec<ListedPiece>) {
         let bases = || self.bases.keys().copied();
         let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
         // If the pieces after the chosen base end before `since_us`, that base restores no wanted moment. Keep the
         // first base after the gap instead, if there is one.
         if let Some(end) = kept
-            .map(|base| self.reach(base))
+            .map(|base| self.last_restorable_moment(base))
             .filter(|end| end.time_us < since_us)
         {
             kept = bases().find(|base| base.index > end.index).or(kept);
@@ -352,14 +359,14 @@ mod tests {
             .map(|last| Catalog::base_key(id, moment(*last, *last), None));
         let pieces = pieces.iter().map(|&(first, last)| {
             let end = moment(last, last);
-            Catalog::piece_key(id, Listed { first, end, bytes: 1 })
+            Catalog::piece_key(id, ListedPiece { first, end, bytes: 1 })
         });
         let others = [
             Catalog::base_key(id, moment(99, 99), Some(1)),
             "notes/todo.txt".to_owned(),
         ];
         let files: Vec<_> = bases.chain(pieces).chain(others).map(|key| (key, 1)).collect();
-        Catalog::of(id, &files)
+        Catalog::from_files(id, &files)
     }
 
     #[test]
@@ -393,7 +400,7 @@ mod tests {
     fn nothing_is_outdated_that_a_kept_moment_needs() {
         let catalog = catalog(&[10, 17, 40], &[(11, 15), (16, 20), (41, 45)]);
         let outdated = |since_us| {
-            let (bases, pieces) = catalog.outdated(since_us);
+            let (bases, pieces) = catalog.outdated_files(since_us);
             (bases.len(), pieces.len())
         };
         assert_eq!(

@@ -25,15 +25,15 @@ use super::{
 use crate::output::warn;
 
 /// The heartbeat interval for a bucket. A beat takes three requests, so the bucket gets 8,640 requests a day.
-const BUCKET_BEAT: Duration = Duration::from_secs(30);
-const FOLDER_BEAT: Duration = Duration::from_secs(2);
+const BUCKET_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
+const FOLDER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A writer counts as stopped if its head file in a bucket has not changed for this many seconds. Writers of older
 /// releases have no separate heartbeat interval for buckets, and use the one for folders.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
 /// How long a new writer waits to detect a competing writer. A writer that started at the same moment will have written
 /// the head file within this time.
-const SETTLING: Duration = Duration::from_millis(300);
+const COMPETITOR_WAIT: Duration = Duration::from_millis(300);
 
 /// An error that stops this writer, because continuing would mix two backups.
 #[derive(Debug, thiserror::Error)]
@@ -70,18 +70,18 @@ pub(super) struct WriterClaim {
     written: Option<Instant>,
 }
 
-static OWN: LazyLock<Writer> = LazyLock::new(Writer::own);
+static THIS_WRITER: LazyLock<Writer> = LazyLock::new(Writer::this_process);
 
 pub(super) fn beat_period(store: &Store) -> Duration {
     if store.is_metered() {
-        BUCKET_BEAT
+        BUCKET_HEARTBEAT_INTERVAL
     } else {
-        FOLDER_BEAT
+        FOLDER_HEARTBEAT_INTERVAL
     }
 }
 
 impl Writer {
-    fn own() -> Self {
+    fn this_process() -> Self {
         let text = |path| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
         let pids = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
         Self {
@@ -100,7 +100,7 @@ impl Writer {
         self == own || (is_here && (self.pid == own.pid || is_gone()))
     }
 
-    fn intrusion(&self, store: &Store) -> WouldMixBackups {
+    fn competing_writer_error(&self, store: &Store) -> WouldMixBackups {
         let Self { host, pid, .. } = self;
         WouldMixBackups(format!(
             "another `wiber backup --follow` writes to {store}: process {pid} on {host}; stop it, or use another place"
@@ -112,15 +112,19 @@ impl Writer {
 pub(super) fn check(store: &Store) -> anyhow::Result<()> {
     match Head::read(store)?.map(|head| head.map(|head| head.writer)) {
         None | Some(Ok(None)) => bail!(Changed::Head(store.to_string())),
-        Some(Ok(Some(writer))) if writer != *OWN => bail!(writer.intrusion(store)),
+        Some(Ok(Some(writer))) if writer != *THIS_WRITER => bail!(writer.competing_writer_error(store)),
         // Accept a damaged head file, because the next heartbeat replaces it.
         Some(_) => Ok(()),
     }
 }
 
 /// Waits until the writer that `head` names has stopped. Fails if that writer is still running.
-fn await_silence(store: &Store, head: &Head) -> anyhow::Result<()> {
-    let Some(writer) = head.writer.as_ref().filter(|writer| !writer.has_ended(&OWN)) else {
+fn await_writer_stopped(store: &Store, head: &Head) -> anyhow::Result<()> {
+    let Some(writer) = head
+        .writer
+        .as_ref()
+        .filter(|writer| !writer.has_ended(&THIS_WRITER))
+    else {
         return Ok(());
     };
     if let Some(seconds) = head.silence_s {
@@ -133,13 +137,13 @@ fn await_silence(store: &Store, head: &Head) -> anyhow::Result<()> {
         Instant::now(),
         Duration::from_secs(head.silence_s.unwrap_or(FOLDER_SILENCE_S).into()),
     );
-    while began.elapsed() < silence && !writer.has_ended(&OWN) {
+    while began.elapsed() < silence && !writer.has_ended(&THIS_WRITER) {
         thread::sleep(silence / 20);
         match Head::read(store)?.and_then(Result::ok) {
             Some(now) if now == *head => {}
             Some(Head {
                 writer: Some(writer), ..
-            }) => bail!(writer.intrusion(store)),
+            }) => bail!(writer.competing_writer_error(store)),
             _ => break,
         }
     }
@@ -160,22 +164,22 @@ impl WriterClaim {
         };
         refuse_other(old.as_ref().map(|head| head.cluster_id))?;
         if let Some(head) = &old {
-            await_silence(store, head)?;
+            await_writer_stopped(store, head)?;
         }
         let written = old.map(|_| Instant::now());
         let catalog = Catalog::read(store)?;
         refuse_other(catalog.as_ref().map(|catalog| catalog.cluster_id))?;
-        let catalog = catalog.unwrap_or_else(|| Catalog::of(cluster_id, &[]));
+        let catalog = catalog.unwrap_or_else(|| Catalog::from_files(cluster_id, &[]));
         let head = Head {
             cluster_id,
-            writer: Some(OWN.clone()),
+            writer: Some(THIS_WRITER.clone()),
             beat: rand::random::<u32>().into(),
             silence_s: store.is_metered().then_some(BUCKET_SILENCE_S),
             extent: catalog.extent,
         };
         let mut claim = Self { head, written };
-        claim.beat(store, catalog.extent)?;
-        thread::sleep(SETTLING);
+        claim.write_heartbeat(store, catalog.extent)?;
+        thread::sleep(COMPETITOR_WAIT);
         check(store)?;
         if store.sizes(&[HEAD])? == [None] {
             bail!(PermanentError(format!(
@@ -189,7 +193,7 @@ impl WriterClaim {
         self.head.extent
     }
 
-    pub(super) fn beat(&mut self, store: &Store, extent: Extent) -> anyhow::Result<()> {
+    pub(super) fn write_heartbeat(&mut self, store: &Store, extent: Extent) -> anyhow::Result<()> {
         if let Some(written) = self.written.filter(|_| store.is_metered()) {
             thread::sleep(WRITE_PAUSE.saturating_sub(written.elapsed()));
         }
@@ -203,6 +207,6 @@ impl WriterClaim {
     pub(super) fn release(mut self, store: &Store, extent: Extent) -> anyhow::Result<()> {
         check(store)?;
         self.head.writer = None;
-        self.beat(store, extent)
+        self.write_heartbeat(store, extent)
     }
 }

@@ -20,24 +20,24 @@ use wiber_state::Change;
 
 use super::{
     PAUSE,
-    catalog::{Catalog, Listed, Moment},
+    catalog::{Catalog, ListedPiece, Moment},
     claim::{self, Changed, OccupiedByOtherCluster, WouldMixBackups, WriterClaim},
     nodes::{self, Fetched},
     progress::Progress,
     roster::Roster,
     scrub::Scrub,
     store::Store,
-    troubles::{PermanentError, Troubles},
+    troubles::{PermanentError, RecurringErrorReporter},
 };
 use crate::{
-    end::End,
+    end::ShutdownSignals,
     output::{print, warn},
     runtime,
 };
 
-const ROUND: Duration = Duration::from_secs(2);
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How long storing the last entries may take after a signal.
-const LAST_ROUND: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// An idle cluster with timers writes ticks (entries that only advance its clock) up to once a second. A restored cluster
 /// fires the same timers without these entries. So a piece that contains only ticks is stored at most once per this period.
 const TICKS_PERIOD: Duration = Duration::from_mins(10);
@@ -56,9 +56,9 @@ pub(super) struct Follower<'a> {
 }
 
 pub(super) fn run(roster: Roster, store: Store, keep: Duration) -> anyhow::Result<()> {
-    let (runtime, stops) = (runtime::shared()?, Arc::new(AtomicBool::new(false)));
+    let (runtime, stops) = (runtime::shared_runtime()?, Arc::new(AtomicBool::new(false)));
     let mut end = runtime
-        .block_on(async { End::new() })
+        .block_on(async { ShutdownSignals::new() })
         .context("cannot wait for signals")?;
     let (handle, stopping, (done, mut result)) = (
         runtime.handle().clone(),
@@ -70,7 +70,7 @@ pub(super) fn run(roster: Roster, store: Store, keep: Duration) -> anyhow::Resul
     thread::spawn(move || drop(done.send(follow(&shared, &store, keep, &handle, &stopping))));
     let ended = runtime.block_on(async {
         tokio::select! {
-            ended = end.unless(&mut result) => if ended.is_some() {
+            ended = end.run_until_signal(&mut result) => if ended.is_some() {
                 return ended;
             },
             error = Box::pin(roster.follow()) => denial = Some(error),
@@ -78,7 +78,9 @@ pub(super) fn run(roster: Roster, store: Store, keep: Duration) -> anyhow::Resul
         stops.store(true, Relaxed);
         // Wait only a limited time for the last entries to be stored. Exiting in the middle of a write is safe, because
         // every file is written whole or not at all.
-        end.unless(tokio::time::timeout(LAST_ROUND, result)).await?.ok()
+        end.run_until_signal(tokio::time::timeout(SHUTDOWN_TIMEOUT, result))
+            .await?
+            .ok()
     });
     // Leak the runtime instead of dropping it, because the threads may still use it.
     std::mem::forget(runtime);
@@ -98,7 +100,7 @@ fn follow(
     runtime: &Handle,
     stops: &AtomicBool,
 ) -> anyhow::Result<()> {
-    let (mut troubles, mut has_begun, mut lost) = (Troubles::default(), false, None);
+    let (mut troubles, mut has_begun, mut lost) = (RecurringErrorReporter::default(), false, None);
     while !stops.load(Relaxed) {
         let begun = runtime
             .block_on(nodes::cluster_id(&roster.nodes()))
@@ -119,9 +121,9 @@ fn follow(
                 let pause = if error.is::<OccupiedByOtherCluster>() {
                     claim::beat_period(store)
                 } else {
-                    ROUND / 2
+                    ROUND_INTERVAL / 2
                 };
-                troubles.note(&Err(error), "");
+                troubles.report_result(&Err(error), "");
                 let since = Instant::now();
                 while since.elapsed() < pause && !stops.load(Relaxed) {
                     thread::sleep(PAUSE / 5);
@@ -144,18 +146,18 @@ fn follow(
             "backing up cluster {} to {store}\n",
             follower.cluster_id
         ))?;
-        let Err(error) = follower.work(claim, has_begun, stops) else {
+        let Err(error) = follower.run_threads(claim, has_begun, stops) else {
             break;
         };
         let changed = error.downcast::<Changed>()?;
         warn(&changed.to_string());
-        (has_begun, troubles) = (true, Troubles::default());
+        (has_begun, troubles) = (true, RecurringErrorReporter::default());
         if let Changed::Lost { key, .. } = changed {
             lost = Some(key);
         }
         // Pause before claiming the store again. The claim rewrites the head file, which may have been written just
         // now, and some servers refuse frequent writes of one key.
-        thread::sleep(ROUND / 2);
+        thread::sleep(ROUND_INTERVAL / 2);
     }
     Ok(())
 }
@@ -167,7 +169,7 @@ fn is_tick(entry: &Entry) -> bool {
 
 impl Follower<'_> {
     /// Runs the backup's threads under `claim`, until one of them ends.
-    fn work(&self, mut claim: WriterClaim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
+    fn run_threads(&self, mut claim: WriterClaim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
         let end = |result: anyhow::Result<()>| {
             self.has_ended.store(true, Relaxed);
             result
@@ -197,7 +199,7 @@ impl Follower<'_> {
     }
 
     fn store_pieces(&self, stops: impl Fn() -> bool) -> anyhow::Result<()> {
-        let (mut troubles, mut node, mut ticks_due) = (Troubles::default(), 0, Instant::now());
+        let (mut troubles, mut node, mut ticks_due) = (RecurringErrorReporter::default(), 0, Instant::now());
         while !self.has_ended.load(Relaxed) {
             let (began, is_last) = (Instant::now(), stops());
             let with_ticks = is_last || began >= ticks_due || !self.store.is_metered();
@@ -209,12 +211,12 @@ impl Follower<'_> {
                 Err(error) if is_last || error.is::<WouldMixBackups>() || error.is::<Changed>() => {
                     return Err(error);
                 }
-                Err(_) => Instant::now() + ROUND / 2,
+                Err(_) => Instant::now() + ROUND_INTERVAL / 2,
                 Ok(false) if is_last => break,
-                Ok(false) => began + ROUND,
+                Ok(false) => began + ROUND_INTERVAL,
                 Ok(true) => began,
             };
-            troubles.note(&round.map(drop), "the backup goes on");
+            troubles.report_result(&round.map(drop), "the backup goes on");
             while Instant::now() < until && !stops() && self.pause(PAUSE / 5) {}
         }
         Ok(())
@@ -227,7 +229,7 @@ impl Follower<'_> {
             return Ok(false);
         };
         let nodes = self.roster.nodes();
-        let fetch = nodes::piece(&nodes, node, self.cluster_id, (at.index, checksum));
+        let fetch = nodes::fetch_piece(&nodes, node, self.cluster_id, (at.index, checksum));
         let (piece, bytes) = match self.runtime.block_on(fetch)? {
             Fetched::Piece(piece, bytes) => (piece, bytes),
             Fetched::Deleted => {
@@ -256,7 +258,7 @@ impl Follower<'_> {
             index: last.map_or(at.index, |entry| entry.log_id.index),
             time_us: piece.time_us.max(at.time_us),
         };
-        let listed = last.map(|_| Listed {
+        let listed = last.map(|_| ListedPiece {
             first: piece.first_index,
             end,
             bytes: bytes.len() as u64,
@@ -264,12 +266,12 @@ impl Follower<'_> {
         if let Some(listed) = listed {
             self.store
                 .put(&Catalog::piece_key(self.cluster_id, listed), &bytes)
-                .inspect_err(|_| self.progress.lock().note_failed(listed))?;
+                .inspect_err(|_| self.progress.lock().record_failed_piece(listed))?;
         }
         let mut progress = self.progress.lock();
         progress.catalog.pieces.extend(listed);
         progress.position = Some((end, last.map_or(piece.previous, |entry| Some(entry.checksum()))));
-        progress.extend();
+        progress.update_extent();
         Ok(is_full)
     }
 
@@ -281,20 +283,20 @@ impl Follower<'_> {
             let progress = self.progress.lock();
             BackupEvent::Follows {
                 index: progress.position.map(|(moment, _)| moment.index),
-                time_us: progress.reached_us(),
+                time_us: progress.restorable_time_us(),
             }
         };
         // Ignore failures: a node that does not answer now gets the next report.
         drop(
             self.runtime
-                .block_on(nodes::tell(&self.roster.nodes(), self.cluster_id, event)),
+                .block_on(nodes::report_to_all(&self.roster.nodes(), self.cluster_id, event)),
         );
     }
 
     /// Keeps reporting to the nodes until the claim ends, even while requests to the store fail.
     fn keep_reporting(&self) {
         self.report();
-        while self.pause(ROUND / 2) {
+        while self.pause(ROUND_INTERVAL / 2) {
             self.report();
         }
     }

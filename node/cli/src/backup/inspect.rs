@@ -19,8 +19,8 @@ use super::{
 use crate::output::{print, warn};
 
 pub(super) fn list(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
-    let text = if Store::is_named_by(place) {
-        describe(&without_broken_ends(&Store::open(place, proxy)?)?)
+    let text = if Store::is_store_path(place) {
+        describe(&read_checked_catalog(&Store::open(place, proxy)?)?)
     } else {
         let file = open_file(place).with_context(|| format!("cannot read {}", place.display()))?;
         describe_file(&file.header)
@@ -30,10 +30,10 @@ pub(super) fn list(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
 
 /// Reads the catalog, and makes sure that each restorable range begins with a complete base (full backup) and ends with
 /// an intact piece (file of log entries).
-fn without_broken_ends(store: &Store) -> anyhow::Result<Catalog> {
-    let (mut catalog, mut checked) = (Catalog::existing(store)?, 0);
+fn read_checked_catalog(store: &Store) -> anyhow::Result<Catalog> {
+    let (mut catalog, mut checked) = (Catalog::read_existing(store)?, 0);
     while let Some(range) = catalog.ranges().get(checked) {
-        if let Some(fault) = catalog.fault_of(store, range.first)? {
+        if let Some(fault) = catalog.find_base_fault(store, range.first)? {
             warn(&fault);
             catalog.bases.remove(&range.first);
         } else if let Some(key) = scrub::damaged_piece(store, &catalog, range.last.index)? {
@@ -80,21 +80,21 @@ fn describe(catalog: &Catalog) -> String {
 }
 
 /// Fails if this version cannot decode the entry, as a restored node would have to.
-fn check(entry: &Entry) -> anyhow::Result<()> {
+fn check_decodable(entry: &Entry) -> anyhow::Result<()> {
     let decoded = Change::decode(entry).map(drop);
     decoded.with_context(|| format!("this version cannot read log entry {}", entry.log_id.index))
 }
 
 /// Checks that every entry of a backup file can be decoded, and returns the last entry.
 fn check_file(file: Reader<impl io::Read>) -> anyhow::Result<Option<Entry>> {
-    let mut entries = read::of_file(file, Until::End)?.entries;
+    let mut entries = read::backup_from_file(file, Until::End)?.entries;
     entries.try_fold(None, |_, entry| {
-        entry.and_then(|entry| check(&entry).map(|()| Some(entry)))
+        entry.and_then(|entry| check_decodable(&entry).map(|()| Some(entry)))
     })
 }
 
 pub(super) fn verify(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
-    if !Store::is_named_by(place) {
+    if !Store::is_store_path(place) {
         let checked = open_file(place).and_then(|file| {
             let text = describe_file(&file.header);
             check_file(file).map(|_| text)
@@ -103,10 +103,10 @@ pub(super) fn verify(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<()> {
         return print(&(text + "the backup is whole\n")).map(drop);
     }
     let store = Store::open(place, proxy)?;
-    let mut catalog = Catalog::existing(&store)?;
+    let mut catalog = Catalog::read_existing(&store)?;
     let mut faults = check_files(&store, &mut catalog);
     // Read the catalog again, because the writer may have deleted the oldest files during the check.
-    let now = Catalog::existing(&store)?;
+    let now = Catalog::read_existing(&store)?;
     let oldest = now
         .bases
         .keys()
@@ -162,7 +162,10 @@ fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
             let entries = read::continuation(piece, previous).filter(|_| fits_bases);
             let key = Catalog::piece_key(id, name);
             let mut entries = entries.with_context(|| format!("{store}/{key} has another history"))?;
-            entries.iter().try_for_each(check).map(|()| entries.pop())
+            entries
+                .iter()
+                .try_for_each(check_decodable)
+                .map(|()| entries.pop())
         });
         match checked {
             Ok(end) => last = end.or(last),
@@ -180,13 +183,13 @@ fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
         let next = listed.bases.keys().find(|base| base.index > range.last.index);
         let is_known = |base: &Moment| read::parts_of(store, id, *base).is_ok_and(|parts| parts.follows_gap);
         if !next.is_some_and(is_known) {
-            bad_pieces.push((range.last.index, listed.missing_behind(range.last.index)));
+            bad_pieces.push((range.last.index, listed.describe_gap_after(range.last.index)));
         }
     }
     let ranges = catalog.ranges();
     for (index, fault) in bad_pieces {
         let before = ranges.iter().rfind(|range| range.last.index <= index);
-        let moment = before.map(|range| format!("; {}", read::last_moment(range.last)));
+        let moment = before.map(|range| format!("; {}", read::last_moment_text(range.last)));
         faults.push((index, fault + &moment.unwrap_or_default()));
     }
     faults

@@ -50,7 +50,7 @@ pub(super) enum Fetched {
     OtherCluster,
 }
 
-fn none_of(what: &str, refusals: &[Refusal]) -> anyhow::Error {
+fn all_refused_error(what: &str, refusals: &[Refusal]) -> anyhow::Error {
     let reasons: Vec<_> = refusals.iter().map(|refusal| &*refusal.reason).collect();
     let text = format!("no node {what}: {}", reasons.join("; "));
     if refusals.iter().all(|refusal| refusal.is_lasting) {
@@ -66,18 +66,20 @@ impl Download {
         let (own, mut refusals) = (OwnCluster::new(nodes), Vec::new());
         for node in nodes {
             let begun = match own.check(node).await {
-                Ok(()) => Self::ask(node, admin::get("/backup"), BEGIN_TIMEOUT, PART_TIMEOUT).await,
-                Err(error) => Err(Refusal::of(node, None, &error)),
+                Ok(()) => {
+                    Self::request_from_node(node, admin::get("/backup"), BEGIN_TIMEOUT, PART_TIMEOUT).await
+                }
+                Err(error) => Err(Refusal::from_node(node, None, &error)),
             };
             match begun {
                 Ok(download) => return Ok(download),
                 Err(refusal) => refusals.push(refusal),
             }
         }
-        Err(none_of("makes a backup", &refusals))
+        Err(all_refused_error("makes a backup", &refusals))
     }
 
-    async fn ask(
+    async fn request_from_node(
         node: &NodeSpec,
         request: AdminRequest,
         wait: Duration,
@@ -86,7 +88,7 @@ impl Download {
         let answer = admin::send(&node.host, node.admin_port(), request, wait).await;
         let answer = answer.map_err(|error| Refusal {
             is_lasting: error.is_denied(),
-            ..Refusal::of(node, None, &error)
+            ..Refusal::from_node(node, None, &error)
         })?;
         let reason = match answer.response.status() {
             StatusCode::OK => {
@@ -100,7 +102,7 @@ impl Download {
             StatusCode::NOT_FOUND => {
                 return Err(Refusal {
                     is_lasting: true,
-                    ..Refusal::of(
+                    ..Refusal::from_node(
                         node,
                         None,
                         &"this node has an older version, which makes no such backups",
@@ -110,7 +112,7 @@ impl Download {
             status => (status, timeout(patience, answer.body()).await),
         };
         let text = reason.1.ok().and_then(Result::ok).unwrap_or_default();
-        Err(Refusal::of(
+        Err(Refusal::from_node(
             node,
             Some(reason.0),
             &String::from_utf8_lossy(&text).trim(),
@@ -118,7 +120,7 @@ impl Download {
     }
 
     /// Returns the next bytes, or `None` at the end.
-    pub(super) async fn next(&mut self) -> anyhow::Result<Option<Bytes>> {
+    pub(super) async fn next_chunk(&mut self) -> anyhow::Result<Option<Bytes>> {
         let frame = timeout(self.patience, self.answer.response.body_mut().frame()).await;
         let frame = frame.context("stopped: the node is silent").and_then(|frame| {
             let lost = "the connection was lost; if the node still runs, its log says why";
@@ -128,9 +130,9 @@ impl Download {
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 
-    async fn piece(mut self) -> anyhow::Result<Fetched> {
+    async fn read_piece(mut self) -> anyhow::Result<Fetched> {
         let mut bytes = BytesMut::new();
-        while let Some(part) = self.next().await? {
+        while let Some(part) = self.next_chunk().await? {
             bytes.extend_from_slice(&part);
         }
         let bytes = bytes.freeze();
@@ -139,7 +141,7 @@ impl Download {
 }
 
 impl Refusal {
-    fn of(node: &NodeSpec, status: Option<StatusCode>, reason: &dyn std::fmt::Display) -> Self {
+    fn from_node(node: &NodeSpec, status: Option<StatusCode>, reason: &dyn std::fmt::Display) -> Self {
         Self {
             status,
             reason: format!("{}: {reason:#}", node.id),
@@ -160,7 +162,7 @@ pub(super) async fn cluster_id(nodes: &[NodeSpec]) -> anyhow::Result<ClusterId> 
 
 /// Fetches the entries that follow `after`. Asks the node at index `first`, and then the others. Sets `first` to the index
 /// of the node that answered.
-pub(super) async fn piece(
+pub(super) async fn fetch_piece(
     nodes: &[NodeSpec],
     first: &mut usize,
     cluster_id: ClusterId,
@@ -175,14 +177,20 @@ pub(super) async fn piece(
     *first %= nodes.len();
     for _ in nodes {
         let node = &nodes[*first];
-        let fetched =
-            match Download::ask(node, admin::get_with(path.clone())?, PIECE_TIMEOUT, PIECE_TIMEOUT).await {
-                Ok(download) => download
-                    .piece()
-                    .await
-                    .map_err(|error| Refusal::of(node, None, &error)),
-                Err(refusal) => Err(refusal),
-            };
+        let fetched = match Download::request_from_node(
+            node,
+            admin::get_with_query(path.clone())?,
+            PIECE_TIMEOUT,
+            PIECE_TIMEOUT,
+        )
+        .await
+        {
+            Ok(download) => download
+                .read_piece()
+                .await
+                .map_err(|error| Refusal::from_node(node, None, &error)),
+            Err(refusal) => Err(refusal),
+        };
         match fetched {
             Ok(piece) => return Ok(piece),
             Err(refusal) => refusals.push(refusal),
@@ -203,15 +211,19 @@ pub(super) async fn piece(
         Ok(Fetched::Deleted)
     } else {
         refusals.sort_by(|a, b| a.reason.cmp(&b.reason));
-        Err(none_of("sends new log entries", &refusals))
+        Err(all_refused_error("sends new log entries", &refusals))
     }
 }
 
 /// Reports `event` to every node. Returns an error text for each node that did not accept the report.
-pub(super) async fn tell(nodes: &[NodeSpec], cluster_id: ClusterId, event: BackupEvent) -> Vec<String> {
+pub(super) async fn report_to_all(
+    nodes: &[NodeSpec],
+    cluster_id: ClusterId,
+    event: BackupEvent,
+) -> Vec<String> {
     let news = serde_json::json!(BackupNews { cluster_id, event }).to_string();
     let ask = |node| {
-        Download::ask(
+        Download::request_from_node(
             node,
             admin::post("/backup/news", news.clone()),
             PIECE_TIMEOUT / 2,

@@ -6,19 +6,19 @@ use std::time::Duration;
 use wiber_protocol::entry::Entry;
 
 use super::{
-    catalog::{Catalog, Listed, Moment},
+    catalog::{Catalog, ListedPiece, Moment},
     read, scrub,
     store::Store,
 };
 use crate::output::warn;
 
 /// A restore must read all pieces after its base. To limit that work, a new base is taken after this time, or when the
-/// pieces are larger than both the base and [`FEW_BYTES`].
+/// pieces are larger than both the base and [`MIN_BYTES_FOR_NEW_BASE`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
-const FEW_BYTES: u64 = 256 << 20;
+const MIN_BYTES_FOR_NEW_BASE: u64 = 256 << 20;
 /// Maximum number of pieces that are remembered because their upload failed. Such a piece may exist in the store
 /// anyway. Pieces beyond this limit are forgotten, and the next start finds them in the store.
-const MAX_DOUBTFUL: usize = 10_000;
+const MAX_FAILED_UPLOADS: usize = 10_000;
 
 pub(super) fn micros(time: Duration) -> i64 {
     time.as_micros().try_into().unwrap_or(i64::MAX)
@@ -43,12 +43,12 @@ pub(super) struct Progress {
     unread_from_us: Option<i64>,
     /// Pieces whose upload or deletion has failed. They may exist in the store, so they are deleted together with the other
     /// pieces of the same age.
-    doubtful: Vec<Listed>,
+    doubtful: Vec<ListedPiece>,
 }
 
 /// Deletes the piece `bad_key` and the damaged pieces at the end of the backup, so that their entries are fetched again if
 /// the cluster still has them. Returns the pieces that cannot be deleted.
-fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<Listed> {
+fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<ListedPiece> {
     let damaged_end = |catalog: &Catalog| {
         let found = scrub::damaged_piece(store, catalog, catalog.ranges().pop()?.last.index);
         let key = found.inspect_err(|error| warn(&format!("{error:#}"))).ok()??;
@@ -80,7 +80,7 @@ impl Progress {
             broken.map(|base| catalog.remove_base(base)).unwrap_or_default()
         });
         while let Some(base) = catalog.newest_base()
-            && let Some(fault) = catalog.fault_of(store, base).transpose()
+            && let Some(fault) = catalog.find_base_fault(store, base).transpose()
         {
             let broken = mending.get_or_insert_default();
             match fault {
@@ -129,7 +129,7 @@ impl Progress {
     }
 
     /// Returns the current position, if it can be restored from a base and the pieces after that base.
-    pub(super) fn restorable(&self) -> Option<Moment> {
+    pub(super) fn restorable_position(&self) -> Option<Moment> {
         let (base, (at, _)) = self.catalog.newest_base().zip(self.position)?;
         (base.index >= self.unbroken_from).then_some(at)
     }
@@ -139,34 +139,34 @@ impl Progress {
     }
 
     /// Stores the restorable position in the catalog, for the next write of the head.
-    pub(super) fn extend(&mut self) {
-        self.catalog.extent.newest = self.restorable().or(self.catalog.extent.newest);
+    pub(super) fn update_extent(&mut self) {
+        self.catalog.extent.newest = self.restorable_position().or(self.catalog.extent.newest);
     }
 
     /// Returns the time of the newest moment that a restore would reach.
-    pub(super) fn reached_us(&self) -> Option<i64> {
+    pub(super) fn restorable_time_us(&self) -> Option<i64> {
         let newest = || {
-            self.restorable()
-                .or_else(|| Some(self.catalog.reach(self.catalog.newest_base()?)))
+            self.restorable_position()
+                .or_else(|| Some(self.catalog.last_restorable_moment(self.catalog.newest_base()?)))
         };
-        self.doubted_from_us().or_else(|| Some(newest()?.time_us))
+        self.unverified_since_us().or_else(|| Some(newest()?.time_us))
     }
 
-    pub(super) fn note_failed(&mut self, piece: Listed) {
-        if self.doubtful.len() < MAX_DOUBTFUL {
+    pub(super) fn record_failed_piece(&mut self, piece: ListedPiece) {
+        if self.doubtful.len() < MAX_FAILED_UPLOADS {
             self.doubtful.push(piece);
         }
     }
 
-    pub(super) fn note_check(&mut self, has_passed: bool) {
-        self.unchecked_from_us = self.reached_us().filter(|_| !has_passed);
+    pub(super) fn record_check_result(&mut self, has_passed: bool) {
+        self.unchecked_from_us = self.restorable_time_us().filter(|_| !has_passed);
     }
 
-    pub(super) fn note_read(&mut self, has_passed: bool) {
-        self.unread_from_us = self.reached_us().filter(|_| !has_passed);
+    pub(super) fn record_read_result(&mut self, has_passed: bool) {
+        self.unread_from_us = self.restorable_time_us().filter(|_| !has_passed);
     }
 
-    fn doubted_from_us(&self) -> Option<i64> {
+    fn unverified_since_us(&self) -> Option<i64> {
         self.unchecked_from_us.or(self.unread_from_us)
     }
 
@@ -176,7 +176,7 @@ impl Progress {
             .bases
             .last_key_value()
             .filter(|_| self.mending.is_none());
-        let Some(((base, files), at)) = newest.zip(self.restorable()) else {
+        let Some(((base, files), at)) = newest.zip(self.restorable_position()) else {
             return true;
         };
         let later = self
@@ -187,7 +187,9 @@ impl Progress {
             .take_while(|piece| piece.end.index > base.index);
         let is_old = at.time_us - base.time_us > micros(keep.min(BASE_PERIOD));
         at.index > base.index
-            && (is_old || later.map(|piece| piece.bytes).sum::<u64>() > FEW_BYTES.max(files.values().sum()))
+            && (is_old
+                || later.map(|piece| piece.bytes).sum::<u64>()
+                    > MIN_BYTES_FOR_NEW_BASE.max(files.values().sum()))
     }
 
     /// Removes from the catalog the files that are not needed to restore any moment within `keep`. Returns their keys in the
@@ -196,11 +198,14 @@ impl Progress {
         let mut keys = std::mem::take(&mut self.catalog.leftovers);
         // Measure ages from the newest backed-up moment, not from the current time. So nothing expires while the backup
         // fails, or because this machine's clock is wrong.
-        let Some(newest) = self.restorable().filter(|_| self.doubted_from_us().is_none()) else {
+        let Some(newest) = self
+            .restorable_position()
+            .filter(|_| self.unverified_since_us().is_none())
+        else {
             return keys;
         };
         let catalog = &mut self.catalog;
-        let (bases, pieces) = catalog.outdated(newest.time_us.saturating_sub(micros(keep)));
+        let (bases, pieces) = catalog.outdated_files(newest.time_us.saturating_sub(micros(keep)));
         for base in bases {
             keys.extend(catalog.remove_base(base));
             catalog.extent.kept_from = catalog.bases.keys().next().map_or(0, |base| base.index);

@@ -6,10 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{PAUSE, store::Store, troubles::Troubles};
+use super::{PAUSE, store::Store, troubles::RecurringErrorReporter};
 
 /// The maximum duration of one round of deletions. A new base (full backup) that is due waits until the round ends.
-const TURN: Duration = Duration::from_secs(2);
+const MAX_ROUND_DURATION: Duration = Duration::from_secs(2);
 /// The maximum pause between retries of refused deletions.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// Maximum number of remembered files whose deletion was refused. Further such files are found again at the next start.
@@ -21,7 +21,7 @@ pub(super) struct Pruner {
     refused: VecDeque<String>,
     retry_at: Instant,
     pause: Duration,
-    troubles: Troubles,
+    troubles: RecurringErrorReporter,
 }
 
 impl Pruner {
@@ -31,19 +31,19 @@ impl Pruner {
             refused: VecDeque::new(),
             retry_at: Instant::now(),
             pause: PAUSE,
-            troubles: Troubles::default(),
+            troubles: RecurringErrorReporter::default(),
         }
     }
 
     /// Deletes files for one round, which lasts at most `TURN`.
-    pub(super) fn work(&mut self, store: &Store) {
+    pub(super) fn delete_due_files(&mut self, store: &Store) {
         let began = Instant::now();
-        while began.elapsed() < TURN
+        while began.elapsed() < MAX_ROUND_DURATION
             && let Some(key) = self.due.pop_front()
         {
             self.delete(store, key);
         }
-        while began.elapsed() < TURN
+        while began.elapsed() < MAX_ROUND_DURATION
             && self.retry_at <= began
             && let Some(key) = self.refused.pop_front()
         {
@@ -62,7 +62,8 @@ impl Pruner {
             self.refused.push_back(key);
         }
         if deleted.is_err() || self.refused.is_empty() {
-            self.troubles.note(&deleted, "old files are deleted again");
+            self.troubles
+                .report_result(&deleted, "old files are deleted again");
         }
         deleted.is_ok()
     }

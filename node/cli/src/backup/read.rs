@@ -10,13 +10,13 @@ use std::{
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::{Buf as _, Bytes};
 use wiber_folder::{
-    backup::{Kind, Piece, Reader, time_of},
+    backup::{BackupKind, Piece, Reader, arrival_time_us},
     restore::Backup,
 };
 use wiber_protocol::{entry::Entry, ids::ClusterId};
 
 use super::{
-    catalog::{Catalog, Listed, Moment, Parts},
+    catalog::{Catalog, ListedPiece, Moment, Parts},
     store::Store,
     time_text,
 };
@@ -88,7 +88,7 @@ pub(super) fn open_base(
     Ok(reader)
 }
 
-pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: Listed) -> anyhow::Result<Piece> {
+pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: ListedPiece) -> anyhow::Result<Piece> {
     let key = Catalog::piece_key(cluster_id, listed);
     let piece = Piece::decode(fetch(store, &key)?).with_context(|| format!("{store}/{key}"))?;
     let last = piece.entries.last().map(|entry| entry.log_id.index);
@@ -103,11 +103,11 @@ pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: Listed) -
 pub(super) fn read_pieces(
     store: &Store,
     cluster_id: ClusterId,
-    mut listed: VecDeque<Listed>,
-) -> impl Iterator<Item = (Listed, anyhow::Result<Piece>)> {
+    mut listed: VecDeque<ListedPiece>,
+) -> impl Iterator<Item = (ListedPiece, anyhow::Result<Piece>)> {
     let rounds = std::iter::from_fn(move || {
         let mut bytes = 0;
-        let fits = |piece: &&Listed| {
+        let fits = |piece: &&ListedPiece| {
             bytes += piece.bytes;
             bytes <= BYTES_AT_ONCE
         };
@@ -148,7 +148,7 @@ pub(super) fn continuation(piece: Piece, last: Option<&Entry>) -> Option<Vec<Ent
 pub(crate) struct Entries<'a, R> {
     base: Reader<R>,
     is_in_base: bool,
-    pieces: Box<dyn Iterator<Item = (Listed, anyhow::Result<Piece>)> + 'a>,
+    pieces: Box<dyn Iterator<Item = (ListedPiece, anyhow::Result<Piece>)> + 'a>,
     /// The unread entries of the current piece. `time_us` is the time of the current piece or base.
     rest: std::vec::IntoIter<Entry>,
     time_us: i64,
@@ -166,7 +166,10 @@ pub(crate) struct Entries<'a, R> {
 #[error("{0:#}")]
 pub(crate) struct BadBase(pub anyhow::Error);
 
-pub(crate) fn of_file<'a, R: Read>(base: Reader<R>, until: Until) -> anyhow::Result<Backup<Entries<'a, R>>> {
+pub(crate) fn backup_from_file<'a, R: Read>(
+    base: Reader<R>,
+    until: Until,
+) -> anyhow::Result<Backup<Entries<'a, R>>> {
     let (index, time_us) = (base.header.last_index, base.header.made_at_us);
     match until {
         Until::Time(us) if us > time_us => bail!("it ends at {}", time_text(time_us)),
@@ -175,30 +178,34 @@ pub(crate) fn of_file<'a, R: Read>(base: Reader<R>, until: Until) -> anyhow::Res
     }
 }
 
-pub(super) fn of_base<'a>(
+pub(super) fn backup_from_base<'a>(
     store: &'a Store,
     catalog: &Catalog,
     base: Moment,
     until: Until,
 ) -> Result<Backup<Entries<'a, impl Read + use<'a>>>, BadBase> {
     let reader = open_base(store, catalog.cluster_id, base).map_err(BadBase)?;
-    let pieces = read_pieces(store, catalog.cluster_id, catalog.chain(base.index).collect());
+    let pieces = read_pieces(
+        store,
+        catalog.cluster_id,
+        catalog.contiguous_pieces(base.index).collect(),
+    );
     Ok(Backup {
-        kind: Kind::Continuous,
+        kind: BackupKind::Continuous,
         ..backup(reader, Box::new(pieces), until)
     })
 }
 
 fn backup<'a, R: Read>(
     mut base: Reader<R>,
-    pieces: Box<dyn Iterator<Item = (Listed, anyhow::Result<Piece>)> + 'a>,
+    pieces: Box<dyn Iterator<Item = (ListedPiece, anyhow::Result<Piece>)> + 'a>,
     until: Until,
 ) -> Backup<Entries<'a, R>> {
     Backup {
         snapshot: std::mem::take(&mut base.snapshot),
         log_format: base.log_format,
         cut: base.last,
-        kind: Kind::File,
+        kind: BackupKind::File,
         entries: Entries {
             time_us: base.header.made_at_us,
             base,
@@ -249,7 +256,7 @@ impl<R: Read> Entries<'_, R> {
                 let key = Catalog::piece_key(piece.cluster_id, listed);
                 continuation(piece, self.last.as_ref()).with_context(|| format!("{key} has another history"))
             });
-            let entries = entries.map_err(|error| anyhow!("{error:#}; {}", last_moment(whole)))?;
+            let entries = entries.map_err(|error| anyhow!("{error:#}; {}", last_moment_text(whole)))?;
             (self.rest, self.time_us) = (entries.into_iter(), listed.end.time_us.max(time_us));
         }
     }
@@ -260,7 +267,7 @@ impl<R: Read> Entries<'_, R> {
         let (mut bytes, mut is_ready) = (0, !self.ahead.is_empty());
         while !is_ready {
             let entry = self.read()?;
-            let time_us = entry.as_ref().filter(|_| self.time_us > us).map(time_of);
+            let time_us = entry.as_ref().filter(|_| self.time_us > us).map(arrival_time_us);
             let Some(entry) = entry.filter(|_| time_us.flatten() <= Some(us)) else {
                 return match self.unconfirmed {
                     Some(index) if index > self.base.needed_index => {
@@ -319,7 +326,7 @@ impl<R: Read> Iterator for Entries<'_, R> {
     }
 }
 
-pub(super) fn last_moment(Moment { index, time_us }: Moment) -> String {
+pub(super) fn last_moment_text(Moment { index, time_us }: Moment) -> String {
     let time = time_text(time_us);
     format!(
         "the last moment before it is {time}, which --before-entry {} restores",
@@ -347,7 +354,7 @@ impl Catalog {
         let earlier = self.bases.keys().rev().filter(|base| is_before(**base));
         let mut bases: Vec<_> = earlier
             .copied()
-            .filter(|base| reaches(self.reach(*base)))
+            .filter(|base| reaches(self.last_restorable_moment(*base)))
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
             // Also try the first base that ends at or after the wanted entry. A base contains all log entries since its
@@ -380,14 +387,14 @@ impl Catalog {
             }
             Some(range) => bail!(
                 "{}; {}",
-                self.missing_behind(range.last.index),
-                last_moment(range.last)
+                self.describe_gap_after(range.last.index),
+                last_moment_text(range.last)
             ),
         }
     }
 
     /// Describes the entries that are missing after `index`.
-    pub(super) fn missing_behind(&self, index: u64) -> String {
+    pub(super) fn describe_gap_after(&self, index: u64) -> String {
         let starts = self.pieces.iter().map(|piece| piece.first.saturating_sub(1));
         let next = starts
             .chain(self.bases.keys().map(|base| base.index))

@@ -42,14 +42,14 @@ struct Answer {
     is_in_service: bool,
 }
 
-fn has(nodes: &[NodeSpec], node: &NodeSpec) -> bool {
+fn contains_address(nodes: &[NodeSpec], node: &NodeSpec) -> bool {
     nodes.iter().any(|other| is_same_address(other, node))
 }
 
 fn union<'a>(nodes: impl Iterator<Item = &'a NodeSpec>) -> Vec<NodeSpec> {
     let mut all = Vec::new();
     for node in nodes {
-        if !has(&all, node) {
+        if !contains_address(&all, node) {
             all.push(node.clone());
         }
     }
@@ -102,7 +102,7 @@ impl Roster {
     async fn refresh(&self, known: &mut FollowState) -> Option<AdminError> {
         let own = self.cluster_id.lock().map(|id| id.to_string());
         let asked = union(known.given.iter().chain(&known.members));
-        let answers = join_all(asked.iter().map(|node| ask(node, &asked))).await;
+        let answers = join_all(asked.iter().map(|node| query_membership(node, &asked))).await;
         let of_cluster = |is_in_service: bool| {
             let lines = asked.iter().zip(&answers).filter_map(move |(node, answer)| {
                 let answer = answer
@@ -119,17 +119,19 @@ impl Roster {
             let referred = of_cluster(false).flat_map(|(_, line)| &line.nodes);
             known.members = union(known.members.iter().chain(referred));
             let out_of_service = union(of_cluster(false).map(|(node, _)| node));
-            known.learned.retain(|node| !has(&out_of_service, node));
+            known
+                .learned
+                .retain(|node| !contains_address(&out_of_service, node));
         } else {
             known.learned = union(known.learned.iter().chain(of_cluster(true).map(|(node, _)| node)));
-            known.learned.retain(|node| has(&members, node));
+            known.learned.retain(|node| contains_address(&members, node));
             known.members = members;
         }
         // Once members have been learned from the cluster, use a configured node only if it is in service. The address
         // of a former member would add a timeout to each request. Former members could also outnumber the nodes of a
         // restored cluster, so that the wrong cluster is chosen.
         let given = asked.iter().zip(&answers).filter(|(node, answer)| {
-            has(&known.given, node)
+            contains_address(&known.given, node)
                 && (answer.as_ref().is_ok_and(|answer| answer.is_in_service) || known.learned.is_empty())
         });
         *self.used.lock() = union(known.learned.iter().chain(given.map(|(node, _)| node)));
@@ -140,7 +142,7 @@ impl Roster {
 
 /// Asks a node for its cluster id and the members. The client port reports more recent addresses, but a backup must also
 /// work without access to that port.
-async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> {
+async fn query_membership(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> {
     let (_, body) = admin::fetch(node, admin::get("/status"), TIMEOUT).await?;
     if let Ok(Some(line)) = timeout(TIMEOUT, ask_client_port(node)).await {
         return Ok(Answer {
@@ -157,7 +159,7 @@ async fn ask(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> 
         // Ignore the member list if none of its addresses is among the addresses that were asked. If a cluster was
         // copied to other machines, its status can still list the addresses of the original cluster.
         let lists_itself = line.nodes.iter().any(|member| member.id == status.id);
-        if lists_itself && !line.nodes.iter().any(|member| has(asked, member)) {
+        if lists_itself && !line.nodes.iter().any(|member| contains_address(asked, member)) {
             line.nodes.clear();
         }
         Some(line)

@@ -24,10 +24,10 @@ use url::Url;
 pub(super) use self::listing::FileMetadata;
 pub(crate) use self::proxy::ProxyOptions;
 use self::{
-    http::{CHECKSUM, Http, Upload},
+    http::{CHECKSUM_HEADER, Http, Upload},
     keys::Keys,
     listing::{NextPage, Page},
-    profile::{Profile, variable},
+    profile::{Profile, first_env_value},
     proxy::Proxy,
     refusal::{Cause, Refusal, backoff},
 };
@@ -35,14 +35,14 @@ use super::troubles::PermanentError;
 use crate::{output::warn, outside};
 
 /// How long a signature is valid. This time also allows for clock skew between this machine and the server.
-const SIGNED_FOR: Duration = Duration::from_mins(15);
+const SIGNATURE_VALIDITY: Duration = Duration::from_mins(15);
 /// The minimum time between two writes of the same key. Some servers refuse more frequent writes.
 pub(super) const WRITE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request is retried. A restore that takes hours should survive a restart of the server.
-const PATIENCE: Duration = Duration::from_mins(2);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(2);
 /// Replaces `PATIENCE` if the caller retries by itself, or if the server has never answered.
-pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
-const DOUBLED_SLASH: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
+pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
+const DOUBLED_SLASH_HINT: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
 
 pub(crate) struct Bucket {
     /// The bucket and the prefix, as the user wrote them.
@@ -54,7 +54,7 @@ pub(crate) struct Bucket {
     prefix: String,
     keys: Keys,
     http: Http,
-    /// See [`proxy::unused_hint`].
+    /// See [`proxy::unused_proxy_hint`].
     proxy_hint: Option<String>,
     /// Whether any request has succeeded, so that the address and the credentials were right.
     has_worked: AtomicBool,
@@ -64,12 +64,12 @@ pub(crate) struct Bucket {
 
 /// Returns the address of the bucket `name`.
 fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
-    let region = variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or(profile.get("region"));
+    let region = first_env_value(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or(profile.get("region"));
     let region = region.unwrap_or_else(|| "us-east-1".to_owned());
-    let endpoint = variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+    let endpoint = first_env_value(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
         .or(profile.get("s3.endpoint_url"))
         .or(profile.get("endpoint_url"));
-    let style = variable(&["AWS_S3_ADDRESSING_STYLE"]).or(profile.get("s3.addressing_style"));
+    let style = first_env_value(&["AWS_S3_ADDRESSING_STYLE"]).or(profile.get("s3.addressing_style"));
     let style = match style.as_deref().unwrap_or("auto") {
         "path" => UrlStyle::Path,
         // A bucket name with a dot needs the path style, because a certificate's wildcard does not match dots.
@@ -95,7 +95,7 @@ fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
 impl Bucket {
     /// `place` is `bucket/prefix`.
     pub(super) fn new(place: &str, proxy: &ProxyOptions) -> anyhow::Result<Self> {
-        let proxy = Proxy::of(proxy)?;
+        let proxy = Proxy::from_options(proxy)?;
         let place = place.trim_end_matches('/');
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         ensure!(!name.is_empty(), "expected s3://bucket/prefix");
@@ -111,18 +111,18 @@ impl Bucket {
         let keys = Keys::find()?;
         // If the credentials come from the environment, read a profile only if the user has selected one. Otherwise a
         // default file could direct these credentials to another server.
-        let profile = match (&keys, variable(&["AWS_PROFILE", "AWS_CONFIG_FILE"])) {
+        let profile = match (&keys, first_env_value(&["AWS_PROFILE", "AWS_CONFIG_FILE"])) {
             (Keys::Environment(_), None) => Profile::default(),
             _ => Profile::read()?,
         };
         let urls = locate(name, &profile)?;
-        let ca = variable(&["AWS_CA_BUNDLE"])
+        let ca = first_env_value(&["AWS_CA_BUNDLE"])
             .or(profile.get("ca_bundle"))
             .map(PathBuf::from);
         let tls = (urls.base_url().scheme() == "https").then(|| outside::tls(ca.as_deref(), None));
         Ok(Self {
             name: format!("s3://{place}"),
-            patience: PATIENCE,
+            patience: RETRY_TIMEOUT,
             urls,
             prefix: if prefix.is_empty() {
                 String::new()
@@ -130,7 +130,7 @@ impl Bucket {
                 format!("{prefix}/")
             },
             keys,
-            proxy_hint: proxy::unused_hint().filter(|_| proxy.is_none()),
+            proxy_hint: proxy::unused_proxy_hint().filter(|_| proxy.is_none()),
             http: Http::new(tls.transpose()?, proxy)?,
             has_worked: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
@@ -140,7 +140,7 @@ impl Bucket {
     pub(super) fn get(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
         let key = format!("{}{key}", self.prefix);
         self.request(&Method::GET, None, &|keys| {
-            self.urls.get_object(Some(keys), &key).sign(SIGNED_FOR)
+            self.urls.get_object(Some(keys), &key).sign(SIGNATURE_VALIDITY)
         })
     }
 
@@ -150,15 +150,15 @@ impl Bucket {
         let checksum = data_encoding::BASE64.encode(&md5::compute(bytes).0);
         let answer = self.request(&Method::PUT, Some((bytes, &checksum)), &|keys| {
             let mut action = self.urls.put_object(Some(keys), &key);
-            action.headers_mut().insert(CHECKSUM, &*checksum);
-            action.sign(SIGNED_FOR)
+            action.headers_mut().insert(CHECKSUM_HEADER, &*checksum);
+            action.sign(SIGNATURE_VALIDITY)
         })?;
         answer.map(drop).context("the server answers 404")
     }
 
     pub(super) fn delete(&self, key: &str) -> anyhow::Result<()> {
         let key = format!("{}{key}", self.prefix);
-        let sign = |keys: &Credentials| self.urls.delete_object(Some(keys), &key).sign(SIGNED_FOR);
+        let sign = |keys: &Credentials| self.urls.delete_object(Some(keys), &key).sign(SIGNATURE_VALIDITY);
         self.request(&Method::DELETE, None, &sign).map(drop)
     }
 
@@ -167,18 +167,18 @@ impl Bucket {
     }
 
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
-        let (files, _) = self.pages(None)?;
+        let (files, _) = self.list_pages(None)?;
         // Reject a prefix with a doubled slash only if it has no files. Some servers keep the doubled slash in keys,
         // and an existing backup under such a prefix must stay usable.
         if files.is_empty() && self.has_doubled_slash() {
-            bail!(PermanentError(DOUBLED_SLASH.to_owned()));
+            bail!(PermanentError(DOUBLED_SLASH_HINT.to_owned()));
         }
         Ok(files.into_iter().map(|(key, about)| (key, about.bytes)).collect())
     }
 
     /// See [`super::store::Store::sizes`].
     pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<FileMetadata>>> {
-        let (mut files, is_complete) = self.pages(keys.first().copied())?;
+        let (mut files, is_complete) = self.list_pages(keys.first().copied())?;
         files.sort_unstable();
         let is_covered =
             |key: &&str| is_complete || files.last().is_some_and(|(last, _)| *key <= last.as_str());
@@ -187,7 +187,7 @@ impl Bucket {
     }
 
     /// Lists all files, or only the page that begins at the key `from`. Also returns whether no page follows.
-    fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, FileMetadata)>, bool)> {
+    fn list_pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, FileMetadata)>, bool)> {
         let (mut files, mut next) = (Vec::<(String, FileMetadata)>::new(), None::<NextPage>);
         loop {
             let body = self.request(&Method::GET, None, &|keys| {
@@ -207,7 +207,7 @@ impl Bucket {
                     }
                     (None, None) => {}
                 }
-                listing.sign(SIGNED_FOR)
+                listing.sign(SIGNATURE_VALIDITY)
             })?;
             let page = Page::parse(&body.context("the server answers 404")?)
                 .context("the server's answer is not a listing")?;
@@ -256,8 +256,11 @@ impl Bucket {
             let (error, patience, asked) = match self.http.send(method, &sign(&keys), upload) {
                 Ok(answer) if answer.status().is_success() => return succeed(Some(answer.into_body())),
                 Ok(answer) => {
-                    let Refusal { cause, reason, pause } =
-                        Refusal::of(&answer, &self.http.answerer(), method == Method::DELETE);
+                    let Refusal { cause, reason, pause } = Refusal::from_response(
+                        &answer,
+                        &self.http.responder_name(),
+                        method == Method::DELETE,
+                    );
                     match cause {
                         Cause::Missing => return succeed(None),
                         Cause::Passing => {}
@@ -274,7 +277,7 @@ impl Bucket {
                             has_replaced = true;
                         }
                         Cause::Lasting if !has_worked && self.has_doubled_slash() => {
-                            bail!(PermanentError(format!("{reason} ({DOUBLED_SLASH})")));
+                            bail!(PermanentError(format!("{reason} ({DOUBLED_SLASH_HINT})")));
                         }
                         // Add the proxy hint, because a firewall or the bucket's policy may admit only requests through
                         // the proxy.
@@ -288,12 +291,14 @@ impl Bucket {
                     (anyhow!(reason), self.patience, pause)
                 }
                 Err(error) if has_worked => (self.with_hint(error), self.patience, Duration::ZERO),
-                Err(error) => (self.with_hint(error), SHORT_PATIENCE, Duration::ZERO),
+                Err(error) => (self.with_hint(error), SHORT_RETRY_TIMEOUT, Duration::ZERO),
             };
             if failures > 0 && began.elapsed() >= patience {
                 return Err(error);
             }
-            if (SHORT_PATIENCE..patience).contains(&began.elapsed()) && !self.has_warned.swap(true, Relaxed) {
+            if (SHORT_RETRY_TIMEOUT..patience).contains(&began.elapsed())
+                && !self.has_warned.swap(true, Relaxed)
+            {
                 warn(&format!(
                     "{}: {error:#}; trying again for up to {} s",
                     self.name,

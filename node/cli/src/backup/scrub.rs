@@ -39,7 +39,7 @@ pub(super) struct Scrub {
 }
 
 impl Scrub {
-    pub(super) fn note(&mut self, base: Moment, key: &str, written_us: i64) {
+    pub(super) fn record_listed_file(&mut self, base: Moment, key: &str, written_us: i64) {
         if std::mem::replace(&mut self.base, base) != base {
             self.files.clear();
         }

@@ -8,23 +8,23 @@ use super::{
     claim::Changed,
     follow::Follower,
     scrub::{is_damaged, is_whole_piece},
-    troubles::Troubles,
+    troubles::RecurringErrorReporter,
 };
 use crate::output::warn;
 
 /// `(time between two reads, bytes per second)`. At this pace, a bucket gets 720 requests a day, which read about 1 GB.
 const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
 
-const FOLDER_PACE: (Duration, u64) = (TURN, 120_000);
+const FOLDER_PACE: (Duration, u64) = (CHECK_INTERVAL, 120_000);
 
-const TURN: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A new base is taken after this many failed reads of one file. The threshold triples with each such base. Otherwise a
 /// store in which every read fails would fill up with bases.
-const FAILED_READS: u32 = 3;
+const FAILED_READS_BEFORE_BASE: u32 = 3;
 
-/// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS`].
-const CALM: Duration = Duration::from_hours(24);
+/// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS_BEFORE_BASE`].
+const THRESHOLD_RESET_TIME: Duration = Duration::from_hours(24);
 
 impl Follower<'_> {
     /// Runs until the claim ends. It has its own thread, because a slow download must delay neither a beat nor a piece.
@@ -36,11 +36,13 @@ impl Follower<'_> {
             FOLDER_PACE
         };
         let is_newest = |base| self.progress.lock().catalog.newest_base() == Some(base);
-        let (mut troubles, mut pause, mut due) = (Troubles::default(), TURN, Instant::now());
+        let (mut troubles, mut pause, mut due) =
+            (RecurringErrorReporter::default(), CHECK_INTERVAL, Instant::now());
         let mut checksums = None::<(Moment, Vec<u32>)>;
-        let (mut unread, mut failures, mut patience) = (None::<(Moment, String)>, 0, FAILED_READS);
+        let (mut unread, mut failures, mut patience) =
+            (None::<(Moment, String)>, 0, FAILED_READS_BEFORE_BASE);
         let mut last_failure = Instant::now();
-        while self.pause(std::mem::replace(&mut pause, TURN)) {
+        while self.pause(std::mem::replace(&mut pause, CHECK_INTERVAL)) {
             let mut scrub = self.scrub.lock();
             let (base, list) = (scrub.base, Catalog::base_key(self.cluster_id, scrub.base, None));
             checksums = checksums.filter(|(of, _)| *of == base);
@@ -76,21 +78,21 @@ impl Follower<'_> {
                 self.scrub.lock().found = Some(Changed::Lost { key, fault });
                 return;
             }
-            self.progress.lock().note_read(checked.is_ok());
-            troubles.note(&checked.map(drop), "files are read again");
+            self.progress.lock().record_read_result(checked.is_ok());
+            troubles.report_result(&checked.map(drop), "files are read again");
             pause = period;
             if troubles.has_any() {
-                if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > CALM {
-                    patience = FAILED_READS;
+                if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > THRESHOLD_RESET_TIME {
+                    patience = FAILED_READS_BEFORE_BASE;
                 }
                 // Count the failure only if the head is readable, because a new base does not help if the whole store fails.
                 failures += u32::from(Head::read(store).is_ok());
                 if failures >= patience {
                     warn(&format!("{store}/{key} cannot be read; taking a new base"));
                     self.progress.lock().mending.get_or_insert_default();
-                    patience = patience.saturating_mul(FAILED_READS);
+                    patience = patience.saturating_mul(FAILED_READS_BEFORE_BASE);
                 }
-                pause = period.min(2 * TURN * (failures + 1));
+                pause = period.min(2 * CHECK_INTERVAL * (failures + 1));
                 unread = Some((base, key));
             }
         }

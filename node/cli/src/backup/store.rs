@@ -16,13 +16,13 @@ use wiber_folder::atomic_file::sync_folder;
 use wiber_protocol::ids::ClusterId;
 
 use super::{
-    s3::{Bucket, FileMetadata, ProxyOptions, SHORT_PATIENCE},
+    s3::{Bucket, FileMetadata, ProxyOptions, SHORT_RETRY_TIMEOUT},
     troubles::PermanentError,
 };
-use crate::exit::usage;
+use crate::exit::usage_error;
 
 /// The extension that a file in a folder has while it is being written.
-pub(super) const PARTIAL: &str = "partial";
+pub(super) const PARTIAL_EXTENSION: &str = "partial";
 /// Reads are retried, because a network folder may fail for a moment.
 const READ_ATTEMPTS: u32 = 5;
 
@@ -33,27 +33,29 @@ pub(crate) enum Store {
 
 impl Store {
     /// Returns whether `place` names a store rather than a backup file.
-    pub(crate) fn is_named_by(place: &Path) -> bool {
+    pub(crate) fn is_store_path(place: &Path) -> bool {
         place.is_dir() || place.to_string_lossy().contains("://")
     }
 
     pub(crate) fn open(place: &Path, proxy: &ProxyOptions) -> anyhow::Result<Self> {
         Ok(match place.to_string_lossy().split_once("://") {
-            Some(("s3", rest)) => Self::Bucket(Box::new(Bucket::new(rest, proxy).map_err(usage)?)),
-            Some(_) => anyhow::bail!(usage(
+            Some(("s3", rest)) => Self::Bucket(Box::new(Bucket::new(rest, proxy).map_err(usage_error)?)),
+            Some(_) => anyhow::bail!(usage_error(
                 "a place is a folder or s3://bucket/prefix; name the server in AWS_ENDPOINT_URL"
             )),
             None if place.starts_with("s3:") => {
-                anyhow::bail!(usage("a bucket is named s3://bucket/prefix, with two slashes"))
+                anyhow::bail!(usage_error(
+                    "a bucket is named s3://bucket/prefix, with two slashes"
+                ))
             }
             None => Self::Folder(place.to_owned()),
         })
     }
 
     /// Makes requests fail after a few seconds, for a caller that reports the error and tries again.
-    pub(super) fn impatient(mut self) -> Self {
+    pub(super) fn with_short_retries(mut self) -> Self {
         if let Self::Bucket(bucket) = &mut self {
-            bucket.patience = SHORT_PATIENCE;
+            bucket.patience = SHORT_RETRY_TIMEOUT;
         }
         self
     }
@@ -73,7 +75,7 @@ impl Store {
 
     pub(super) fn put(&self, key: &str, bytes: &Bytes) -> anyhow::Result<()> {
         let written = match self {
-            Self::Folder(root) => write(&root.join(key), bytes).map_err(classify),
+            Self::Folder(root) => write(&root.join(key), bytes).map_err(classify_io_error),
             Self::Bucket(bucket) => bucket.put(key, bytes),
         };
         written.with_context(|| format!("cannot write {self}/{key}"))
@@ -83,7 +85,7 @@ impl Store {
         let deleted = match self {
             Self::Folder(root) => {
                 let path = root.join(key);
-                let deleted = unless_missing(fs::remove_file(&path)).map(drop);
+                let deleted = none_if_missing(fs::remove_file(&path)).map(drop);
                 // Ignore the error: removing a base's folder succeeds only once its last file is deleted.
                 drop(
                     path.parent()
@@ -120,7 +122,7 @@ impl Store {
                         .saturating_mul(1_000_000)
                         .saturating_add(file.mtime_nsec() / 1_000),
                 };
-                let size = |key| unless_missing(fs::metadata(root.join(key)).map(about));
+                let size = |key| none_if_missing(fs::metadata(root.join(key)).map(about));
                 keys.iter().map(size).collect()
             }
             Self::Bucket(bucket) => bucket.sizes(keys),
@@ -138,7 +140,7 @@ impl fmt::Display for Store {
     }
 }
 
-fn classify(error: io::Error) -> anyhow::Error {
+fn classify_io_error(error: io::Error) -> anyhow::Error {
     match error.kind() {
         ErrorKind::PermissionDenied | ErrorKind::NotADirectory | ErrorKind::ReadOnlyFilesystem => {
             PermanentError(error.to_string()).into()
@@ -147,21 +149,21 @@ fn classify(error: io::Error) -> anyhow::Error {
     }
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> anyhow::Result<Option<T>> {
+fn none_if_missing<T>(result: io::Result<T>) -> anyhow::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some).map_err(classify),
+        result => result.map(Some).map_err(classify_io_error),
     }
 }
 
 fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     for attempt in 1..READ_ATTEMPTS {
-        match unless_missing(fs::read(path)) {
+        match none_if_missing(fs::read(path)) {
             Err(error) if !error.is::<PermanentError>() => thread::sleep(attempt * super::PAUSE),
             read => return read,
         }
     }
-    unless_missing(fs::read(path))
+    none_if_missing(fs::read(path))
 }
 
 /// Writes a file that only its owner may read, because a backup contains all messages.
@@ -169,7 +171,7 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     let new: Vec<_> = folder.ancestors().take_while(|folder| !folder.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let partial = path.with_added_extension(format!("{}.{PARTIAL}", std::process::id()));
+    let partial = path.with_added_extension(format!("{}.{PARTIAL_EXTENSION}", std::process::id()));
     let written = File::options()
         .write(true)
         .create(true)
@@ -186,13 +188,13 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn walk(root: &Path, prefix: &str, all: &mut Vec<(String, u64)>) -> anyhow::Result<()> {
-    for entry in unless_missing(fs::read_dir(root.join(prefix)))?
+    for entry in none_if_missing(fs::read_dir(root.join(prefix)))?
         .into_iter()
         .flatten()
     {
         let entry = entry?;
         let key = format!("{prefix}{}", entry.file_name().to_string_lossy());
-        match unless_missing(fs::metadata(entry.path()))? {
+        match none_if_missing(fs::metadata(entry.path()))? {
             Some(about) if about.is_file() => all.push((key, about.len())),
             Some(_) if !prefix.is_empty() || key.parse::<ClusterId>().is_ok() => {
                 walk(root, &(key + "/"), all)?;

@@ -9,14 +9,14 @@ pub(super) struct PermanentError(pub(super) String);
 
 /// Reports a recurring error only once, and reports when it has ended.
 #[derive(Default)]
-pub(super) struct Troubles(Option<String>);
+pub(super) struct RecurringErrorReporter(Option<String>);
 
-impl Troubles {
+impl RecurringErrorReporter {
     pub(super) fn has_any(&self) -> bool {
         self.0.is_some()
     }
 
-    pub(super) fn note(&mut self, result: &anyhow::Result<()>, recovered: &str) {
+    pub(super) fn report_result(&mut self, result: &anyhow::Result<()>, recovered: &str) {
         // Compare only the root cause, because the file names in the full error differ between attempts.
         let cause = result.as_ref().err().map(|error| error.root_cause().to_string());
         match result {

@@ -13,7 +13,7 @@ use super::{
     PAUSE,
     claim::{self, Changed, WouldMixBackups, WriterClaim},
     follow::Follower,
-    troubles::Troubles,
+    troubles::RecurringErrorReporter,
 };
 
 /// A page of a listing has at most this many files.
@@ -44,7 +44,7 @@ impl Follower<'_> {
     /// Renews the claim and checks the files, until the claim ends. Fails if the store has another writer or has lost a
     /// file.
     pub(super) fn watch(&self, claim: &mut WriterClaim) -> anyhow::Result<()> {
-        let (mut troubles, mut cursor) = (Troubles::default(), Cursor::default());
+        let (mut troubles, mut cursor) = (RecurringErrorReporter::default(), Cursor::default());
         let period = claim::beat_period(self.store);
         let mut due = Instant::now() + period;
         while self.pause(PAUSE) {
@@ -58,7 +58,7 @@ impl Follower<'_> {
             }
             let mut written = Ok(());
             let checked = claim::check(self.store).and_then(|()| {
-                written = claim.beat(self.store, extent);
+                written = claim.write_heartbeat(self.store, extent);
                 self.check_files(&mut cursor)
             });
             if checked
@@ -67,8 +67,8 @@ impl Follower<'_> {
             {
                 return checked;
             }
-            self.progress.lock().note_check(checked.is_ok());
-            troubles.note(&checked.and(written), "the place is checked again");
+            self.progress.lock().record_check_result(checked.is_ok());
+            troubles.report_result(&checked.and(written), "the place is checked again");
             due = Instant::now()
                 + if troubles.has_any() {
                     RETRY_PAUSE.min(period)
@@ -88,7 +88,7 @@ impl Follower<'_> {
             .progress
             .lock()
             .catalog
-            .needed(base, cursor.next, PAGE_FILES + 1);
+            .needed_files(base, cursor.next, PAGE_FILES + 1);
         let keys: Vec<_> = needed
             .iter()
             .take(PAGE_FILES)
@@ -98,7 +98,7 @@ impl Follower<'_> {
         cursor.advance(sizes.len(), sizes.len() < needed.len());
         for (key, found) in keys.iter().zip(&sizes) {
             if let Some(found) = found {
-                self.scrub.lock().note(base, key, found.written_us);
+                self.scrub.lock().record_listed_file(base, key, found.written_us);
             }
         }
         let lost = needed

@@ -53,14 +53,14 @@ fn parse(line: &[u8]) -> Option<Ack<'_>> {
     if let Some(rest) = line.strip_prefix(b"OK published ") {
         let mut fields = rest.split(|byte| *byte == b' ');
         let id = fields.next().filter(|id| !id.is_empty())?;
-        let offset = fields.next().and_then(number);
+        let offset = fields.next().and_then(parse_decimal);
         return Some(Ack { id, offset });
     }
     let id = line.strip_prefix(b"OK REDIRECTED ")?;
     (!id.is_empty()).then_some(Ack { id, offset: None })
 }
 
-pub fn number(digits: &[u8]) -> Option<u64> {
+pub fn parse_decimal(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }
@@ -103,9 +103,9 @@ mod tests {
 
     #[test]
     fn numbers_are_decimal_and_fit_64_bits() {
-        assert_eq!(number(b"18446744073709551615"), Some(u64::MAX));
+        assert_eq!(parse_decimal(b"18446744073709551615"), Some(u64::MAX));
         for wrong in ["", "18446744073709551616", "-1", "1a"] {
-            assert_eq!(number(wrong.as_bytes()), None, "{wrong}");
+            assert_eq!(parse_decimal(wrong.as_bytes()), None, "{wrong}");
         }
     }
 }

@@ -81,7 +81,7 @@ impl Connection {
     }
 
     /// Returns how many more messages may be sent now.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn free_slots(&self) -> usize {
         self.window - self.in_flight
     }
 

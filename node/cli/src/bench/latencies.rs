@@ -5,14 +5,14 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 /// Maximum latency that the histogram can store. Longer latencies are recorded with this value.
-const LONGEST: Duration = Duration::from_mins(10);
+const MAX_LATENCY: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Debug)]
 pub struct Latencies(Histogram<u64>);
 
 impl Default for Latencies {
     fn default() -> Self {
-        let bounds = Histogram::new_with_bounds(1, nanos(LONGEST), 3);
+        let bounds = Histogram::new_with_bounds(1, nanos(MAX_LATENCY), 3);
         Self(bounds.expect("the bounds are in order and three digits are allowed"))
     }
 }
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn very_long_latencies_count_as_the_longest() {
         let mut latencies = Latencies::default();
-        latencies.add(LONGEST * 3, 1);
-        assert!((latencies.max_us() - LONGEST.as_secs_f64() * 1e6).abs() < 1e6);
+        latencies.add(MAX_LATENCY * 3, 1);
+        assert!((latencies.max_us() - MAX_LATENCY.as_secs_f64() * 1e6).abs() < 1e6);
     }
 }

@@ -1,7 +1,7 @@
 //! Generates the lines of a load quickly, by copying a prepared line and changing only its sequence number.
 
 /// The number of hexadecimal digits of a sequence number.
-const DIGITS: usize = 12;
+const SEQUENCE_DIGITS: usize = 12;
 /// The characters of the generated message text. The text is hard to compress, and is the same in every run.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-";
 
@@ -12,7 +12,7 @@ pub const NATS_INBOX: &str = "answers";
 pub(super) struct Lines {
     line: Vec<u8>,
     /// The positions of the sequence number in the line: in the message's id if the load chooses the ids, and in its
-    /// text if that has at least [`DIGITS`] bytes.
+    /// text if that has at least [`SEQUENCE_DIGITS`] bytes.
     numbers: Vec<usize>,
 }
 
@@ -25,10 +25,10 @@ impl Lines {
         if let Some(prefix) = own_ids {
             line.extend_from_slice(format!("--id {prefix}-").as_bytes());
             numbers.push(line.len());
-            line.extend_from_slice(&[b'0'; DIGITS]);
+            line.extend_from_slice(&[b'0'; SEQUENCE_DIGITS]);
             line.push(b' ');
         }
-        if size_bytes >= DIGITS {
+        if size_bytes >= SEQUENCE_DIGITS {
             numbers.push(line.len());
         }
         line.extend(text(size_bytes));
@@ -37,7 +37,7 @@ impl Lines {
     }
 
     /// Prepares messages of `size_bytes` in the protocol of NATS. They are not numbered.
-    pub(super) fn of_nats(subject: &str, size_bytes: usize) -> Self {
+    pub(super) fn for_nats(subject: &str, size_bytes: usize) -> Self {
         let mut line = format!("PUB {subject} {NATS_INBOX} {size_bytes}\r\n").into_bytes();
         line.extend(text(size_bytes).chain(*b"\r\n"));
         Self {
@@ -52,7 +52,7 @@ impl Lines {
             let start = out.len();
             out.extend_from_slice(&self.line);
             for at in &self.numbers {
-                put_number(&mut out[start + at..start + at + DIGITS], number);
+                put_number(&mut out[start + at..start + at + SEQUENCE_DIGITS], number);
             }
         }
     }
@@ -66,8 +66,8 @@ fn put_number(digits: &mut [u8], mut number: u64) {
 }
 
 /// Returns the sequence number at the start of a message's text, or `None` if there is none.
-pub fn number_of(text: &[u8]) -> Option<u64> {
-    let digits = std::str::from_utf8(text.get(..DIGITS)?).ok()?;
+pub fn parse_sequence_number(text: &[u8]) -> Option<u64> {
+    let digits = std::str::from_utf8(text.get(..SEQUENCE_DIGITS)?).ok()?;
     u64::from_str_radix(digits, 16).ok()
 }
 
@@ -111,7 +111,10 @@ mod tests {
                     id.map(str::to_owned),
                     ids.map(|prefix| format!("{prefix}-{number:012x}"))
                 );
-                assert_eq!(number_of(text.as_bytes()), (size >= DIGITS).then_some(number));
+                assert_eq!(
+                    parse_sequence_number(text.as_bytes()),
+                    (size >= SEQUENCE_DIGITS).then_some(number)
+                );
             }
         }
     }

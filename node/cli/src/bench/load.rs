@@ -79,7 +79,7 @@ pub fn publish(load: &Load, nodes: &[NodeSpec], observer: &mut impl Observer) ->
     let lines = Lines::new(&load.topic, load.size_bytes, load.own_ids.as_deref());
     let connections = (0..load.conns)
         .zip(nodes.iter().cycle())
-        .map(|(at, node)| Connection::open(node, share(load.inflight, load.conns, at)))
+        .map(|(at, node)| Connection::open(node, even_share(load.inflight, load.conns, at)))
         .collect::<anyhow::Result<Vec<_>>>()?;
     Ok(run(load, lines, connections, observer))
 }
@@ -91,7 +91,7 @@ pub fn publish_to_nats(
     observer: &mut impl Observer,
 ) -> anyhow::Result<Outcome> {
     let connection = Connection::new(Socket::plain(stream)?, Protocol::Nats, load.inflight);
-    let lines = Lines::of_nats(&load.topic, load.size_bytes);
+    let lines = Lines::for_nats(&load.topic, load.size_bytes);
     Ok(run(load, lines, vec![connection], observer))
 }
 
@@ -124,7 +124,7 @@ fn run(load: &Load, lines: Lines, mut connections: Vec<Connection>, observer: &m
 }
 
 /// Divides `whole` into `parts` almost equal numbers, and returns the one at index `at`.
-fn share(whole: usize, parts: usize, at: usize) -> usize {
+fn even_share(whole: usize, parts: usize, at: usize) -> usize {
     whole / parts + usize::from(at < whole % parts)
 }
 
@@ -173,7 +173,9 @@ impl Run<'_> {
             _ if !observer.goes_on() => 0,
             _ => self.load.count - self.next,
         };
-        let count = connection.room().min(usize::try_from(left).unwrap_or(usize::MAX));
+        let count = connection
+            .free_slots()
+            .min(usize::try_from(left).unwrap_or(usize::MAX));
         connection
             .send(&self.lines, self.next, count, now)
             .context("sending failed")?;
@@ -205,7 +207,7 @@ mod tests {
     #[test]
     fn connections_share_the_whole_window() {
         for (whole, parts) in [(256, 1), (4096, 8), (10, 3), (3, 3)] {
-            let shares: Vec<usize> = (0..parts).map(|at| share(whole, parts, at)).collect();
+            let shares: Vec<usize> = (0..parts).map(|at| even_share(whole, parts, at)).collect();
             assert_eq!(shares.iter().sum::<usize>(), whole);
             assert!(shares.iter().max().unwrap() - shares.iter().min().unwrap() <= 1);
         }

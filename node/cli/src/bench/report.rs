@@ -16,7 +16,7 @@ impl<'a> Report<'a> {
         Self { load, nodes, outcome }
     }
 
-    fn via(&self) -> Vec<String> {
+    fn node_addresses(&self) -> Vec<String> {
         let address = |node: &NodeSpec| format!("{}:{}", node.host, node.port);
         self.nodes.iter().map(address).collect()
     }
@@ -42,7 +42,7 @@ impl<'a> Report<'a> {
                 "connections"
             },
             outcome.elapsed.as_secs_f64(),
-            self.via().join(", "),
+            self.node_addresses().join(", "),
         )
     }
 
@@ -60,7 +60,7 @@ impl<'a> Report<'a> {
             "inflight": load.inflight,
             "conns": load.conns,
             "elapsed_s": outcome.elapsed.as_secs_f64(),
-            "via": self.via(),
+            "via": self.node_addresses(),
         })
     }
 }

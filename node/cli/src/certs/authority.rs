@@ -10,7 +10,7 @@ use rcgen::{
 use wiber_net::tls::NodeTls;
 use wiber_protocol::config::{NodeEntry, TlsDir};
 
-use super::files::{self, Draft, PUBLIC, SECRET};
+use super::files::{self, PUBLIC_FILE_MODE, SECRET_FILE_MODE, TempFile};
 
 /// How long the CA's own certificate is valid.
 pub(super) const CA_DAYS: u64 = 3_650;
@@ -24,10 +24,15 @@ impl<'a> Authority<'a> {
     /// Writes the CA's certificate. Also writes a new key if the CA has none yet.
     pub(super) fn create(dir: &'a TlsDir) -> anyhow::Result<()> {
         if !dir.ca_key().exists() {
-            Draft::write(&dir.ca_key(), &KeyPair::generate()?.serialize_pem(), SECRET)?.commit()?;
+            TempFile::write(
+                &dir.ca_key(),
+                &KeyPair::generate()?.serialize_pem(),
+                SECRET_FILE_MODE,
+            )?
+            .commit()?;
         }
         let certificate = ca_params()?.self_signed(Self::open(dir)?.issuer.key())?;
-        Draft::write(&dir.ca(), &certificate.pem(), PUBLIC)?.commit()
+        TempFile::write(&dir.ca(), &certificate.pem(), PUBLIC_FILE_MODE)?.commit()
     }
 
     pub(super) fn open(dir: &'a TlsDir) -> anyhow::Result<Self> {
@@ -64,12 +69,12 @@ impl<'a> Authority<'a> {
         ];
         params.use_authority_key_identifier_extension = true;
         let pair = KeyPair::generate()?;
-        let cert = Draft::write(
+        let cert = TempFile::write(
             &self.dir.node_cert(id),
             &params.signed_by(&pair, &self.issuer)?.pem(),
-            PUBLIC,
+            PUBLIC_FILE_MODE,
         )?;
-        let key = Draft::write(&self.dir.node_key(id), &pair.serialize_pem(), SECRET)?;
+        let key = TempFile::write(&self.dir.node_key(id), &pair.serialize_pem(), SECRET_FILE_MODE)?;
         NodeTls::load(&self.dir.ca(), &cert.path, &key.path, &host).with_context(|| {
             format!(
                 "a new certificate for {id} would not work; ca.pem and ca.key must come from `wiber certs`"

@@ -9,16 +9,16 @@ use std::{
 
 use anyhow::Context as _;
 
-pub(super) const SECRET: u32 = 0o600;
-pub(super) const PUBLIC: u32 = 0o644;
+pub(super) const SECRET_FILE_MODE: u32 = 0o600;
+pub(super) const PUBLIC_FILE_MODE: u32 = 0o644;
 
 /// A complete file under a temporary name. Dropping this value deletes the file.
-pub(super) struct Draft {
+pub(super) struct TempFile {
     pub(super) path: PathBuf,
     target: PathBuf,
 }
 
-impl Draft {
+impl TempFile {
     pub(super) fn write(target: &Path, text: &str, mode: u32) -> anyhow::Result<Self> {
         let draft = Self {
             path: target.with_added_extension(format!("{:08x}", rand::random::<u32>())),
@@ -39,13 +39,13 @@ impl Draft {
 
     /// Replaces the target by this file.
     pub(super) fn commit(self) -> anyhow::Result<()> {
-        inherit(&self.path, &self.target)?;
+        copy_owner_and_mode(&self.path, &self.target)?;
         fs::rename(&self.path, &self.target)
             .with_context(|| format!("cannot write {}", self.target.display()))
     }
 }
 
-impl Drop for Draft {
+impl Drop for TempFile {
     fn drop(&mut self) {
         // Ignore the error, because after a commit the temporary file no longer exists.
         drop(fs::remove_file(&self.path));
@@ -58,13 +58,13 @@ pub(super) fn create_dir(dir: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    Draft::write(&dir.join(".gitignore"), "*.key\n*.password\n", PUBLIC)?.commit()
+    TempFile::write(&dir.join(".gitignore"), "*.key\n*.password\n", PUBLIC_FILE_MODE)?.commit()
 }
 
 /// Writes a secret of 256 random bits, as hexadecimal digits.
 pub(crate) fn write_random(path: &Path) -> anyhow::Result<()> {
     let (high, low): (u128, u128) = rand::random();
-    Draft::write(path, &format!("{high:032x}{low:032x}\n"), SECRET)?.commit()
+    TempFile::write(path, &format!("{high:032x}{low:032x}\n"), SECRET_FILE_MODE)?.commit()
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
@@ -72,7 +72,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
 }
 
 /// Gives a file the owner and the mode of the one that it replaces, so that the service can still read it.
-pub(super) fn inherit(new: &Path, old: &Path) -> anyhow::Result<()> {
+pub(super) fn copy_owner_and_mode(new: &Path, old: &Path) -> anyhow::Result<()> {
     let Ok(before) = old.metadata() else { return Ok(()) };
     chown(new, Some(before.uid()), Some(before.gid()))
         .and_then(|()| fs::set_permissions(new, before.permissions()))

@@ -4,7 +4,7 @@ use wiber_protocol::status::{ClockPeer, ProbeState};
 
 use super::{Answer, NodeClock};
 use crate::{
-    grid::{BAD, Cell, Column, FAINT, GOOD, ODD, Style, grid},
+    grid::{Cell, Column, ERROR_STYLE, FAINT_STYLE, GOOD_STYLE, Style, WARNING_STYLE, grid},
     units,
 };
 
@@ -39,34 +39,34 @@ pub(super) fn table(nodes: &[NodeClock], style: Style) -> String {
 
 fn row(id: &str, peer: &ClockPeer) -> [Cell; 13] {
     [
-        Cell::words(&format!("{id} → {}", peer.id)),
-        Cell::new(peer.state.as_str()).look(match peer.state {
-            ProbeState::Unknown => FAINT,
-            ProbeState::Good => GOOD,
-            ProbeState::False => BAD,
-            ProbeState::Silent => ODD,
+        Cell::from_untrusted_text(&format!("{id} → {}", peer.id)),
+        Cell::new(peer.state.as_str()).with_style(match peer.state {
+            ProbeState::Unknown => FAINT_STYLE,
+            ProbeState::Good => GOOD_STYLE,
+            ProbeState::False => ERROR_STYLE,
+            ProbeState::Silent => WARNING_STYLE,
         }),
-        Cell::known(peer.offset_ms, units::offset),
-        Cell::known_or_blank(peer.error_bound_ms, units::bound),
-        Cell::known(peer.truth_ms, units::offset),
-        inside(peer),
-        Cell::known(peer.delay_ms, units::span),
-        Cell::known(peer.drift_ppm, units::ppm),
-        Cell::known_or_blank(peer.drift_bound_ppm, units::ppm_bound),
-        Cell::known(peer.age_ms, units::whole_span),
-        Cell::known(peer.suspicion, |phi| format!("{phi:.1}")),
+        Cell::value_or_dash(peer.offset_ms, units::offset),
+        Cell::value_or_blank(peer.error_bound_ms, units::bound),
+        Cell::value_or_dash(peer.truth_ms, units::offset),
+        within_bounds_cell(peer),
+        Cell::value_or_dash(peer.delay_ms, units::span),
+        Cell::value_or_dash(peer.drift_ppm, units::ppm),
+        Cell::value_or_blank(peer.drift_bound_ppm, units::ppm_bound),
+        Cell::value_or_dash(peer.age_ms, units::span_from_millis),
+        Cell::value_or_dash(peer.suspicion, |phi| format!("{phi:.1}")),
         Cell::new(format!("{}/{}", peer.answered, peer.sent)),
         remarks(peer),
     ]
 }
 
 /// Formats how many of the checked measurements were within their error bounds, for example `119/120`.
-fn inside(peer: &ClockPeer) -> Cell {
+fn within_bounds_cell(peer: &ClockPeer) -> Cell {
     match (peer.truth_inside, peer.truth_checked) {
         (_, 0) => Cell::new("-"),
         (inside, checked) => {
-            let look = if inside < checked { BAD } else { GOOD };
-            Cell::new(format!("{inside}/{checked}")).look(look)
+            let look = if inside < checked { ERROR_STYLE } else { GOOD_STYLE };
+            Cell::new(format!("{inside}/{checked}")).with_style(look)
         }
     }
 }
@@ -82,5 +82,5 @@ fn remarks(peer: &ClockPeer) -> Cell {
         counted(peer.restarts, "restart", "restarts"),
     ];
     let all: Vec<String> = all.into_iter().flatten().collect();
-    Cell::new(all.join(", ")).look(ODD)
+    Cell::new(all.join(", ")).with_style(WARNING_STYLE)
 }

@@ -4,7 +4,7 @@ use wiber_protocol::status::{ClockState, ClockStatus, InjectedFault};
 
 use super::{Answer, NodeClock};
 use crate::{
-    grid::{BAD, Cell, Column, GOOD, ODD, Style, grid},
+    grid::{Cell, Column, ERROR_STYLE, GOOD_STYLE, Style, WARNING_STYLE, grid},
     units,
 };
 
@@ -26,9 +26,12 @@ pub(super) fn table(nodes: &[NodeClock], style: Style) -> String {
 }
 
 fn row(node: &NodeClock) -> Vec<Cell> {
-    let id = Cell::words(&node.id);
+    let id = Cell::from_untrusted_text(&node.id);
     match &node.answer {
-        Answer::Error(reason) => vec![id, Cell::words(&format!("no answer: {reason}")).look(BAD)],
+        Answer::Error(reason) => vec![
+            id,
+            Cell::from_untrusted_text(&format!("no answer: {reason}")).with_style(ERROR_STYLE),
+        ],
         Answer::Clock(clock) => {
             let mut row = vec![id];
             row.extend(clock_cells(clock));
@@ -40,16 +43,20 @@ fn row(node: &NodeClock) -> Vec<Cell> {
 fn clock_cells(clock: &ClockStatus) -> [Cell; 8] {
     let steps = |count: u64| {
         let cell = Cell::new(count.to_string());
-        if count > 0 { cell.look(ODD) } else { cell }
+        if count > 0 {
+            cell.with_style(WARNING_STYLE)
+        } else {
+            cell
+        }
     };
     [
-        Cell::new(clock.state.as_str()).look(match clock.state {
-            ClockState::Synchronised => GOOD,
-            ClockState::Unsynchronised => BAD,
+        Cell::new(clock.state.as_str()).with_style(match clock.state {
+            ClockState::Synchronised => GOOD_STYLE,
+            ClockState::Unsynchronised => ERROR_STYLE,
         }),
-        Cell::known(clock.offset_ms, units::offset),
-        Cell::known_or_blank(clock.error_bound_ms, units::bound),
-        Cell::known(clock.drift_ppm, units::ppm),
+        Cell::value_or_dash(clock.offset_ms, units::offset),
+        Cell::value_or_blank(clock.error_bound_ms, units::bound),
+        Cell::value_or_dash(clock.drift_ppm, units::ppm),
         Cell::new(clock.lamport.to_string()),
         steps(clock.clock_steps),
         steps(clock.cluster_steps),
@@ -66,26 +73,30 @@ fn remarks(clock: &ClockStatus) -> Cell {
             "{count} messages received at a Lamport time not after their sending"
         )),
     };
-    let look = if violations.is_some() { BAD } else { ODD };
+    let look = if violations.is_some() {
+        ERROR_STYLE
+    } else {
+        WARNING_STYLE
+    };
     let all = [
         violations,
-        clock.injected.as_ref().map(injected),
+        clock.injected.as_ref().map(injected_fault_text),
         clock.reason.clone(),
     ];
     let all: Vec<String> = all.into_iter().flatten().collect();
-    Cell::words(&all.join("; ")).look(look)
+    Cell::from_untrusted_text(&all.join("; ")).with_style(look)
 }
 
-fn injected(fault: &InjectedFault) -> String {
+fn injected_fault_text(fault: &InjectedFault) -> String {
     let mut chosen = Vec::new();
     // Print the skew if it is not 0. Also print it if both skew and drift are 0, so that the text is not empty.
     if fault.skew_ms != 0.0 || fault.drift_ppm == 0.0 {
-        chosen.push(units::chosen_offset(fault.skew_ms));
+        chosen.push(units::user_set_offset(fault.skew_ms));
     }
     if fault.drift_ppm != 0.0 {
         chosen.push(format!("{} ppm", fault.drift_ppm));
     }
-    let now = units::chosen_offset(fault.offset_ms);
+    let now = units::user_set_offset(fault.offset_ms);
     format!("injected {}; now {now}", chosen.join(", "))
 }
 
@@ -101,7 +112,7 @@ mod tests {
                 drift_ppm,
                 offset_ms,
             };
-            assert_eq!(injected(&fault), expected);
+            assert_eq!(injected_fault_text(&fault), expected);
         };
         check(250.0, 30.0, 251.2, "injected +250 ms, 30 ppm; now +251.2 ms");
         check(0.0, -12.5, -0.7, "injected -12.5 ppm; now -700 µs");

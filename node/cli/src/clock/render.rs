@@ -2,7 +2,7 @@
 
 use super::{Answer, NodeClock, matrix, nodes};
 use crate::{
-    grid::{BAD, Cell, Column, Style, grid},
+    grid::{Cell, Column, ERROR_STYLE, Style, grid},
     units,
 };
 
@@ -13,7 +13,7 @@ pub(super) fn render(nodes: &[NodeClock], style: Style) -> String {
         "{}\n{}\n{}",
         nodes::table(nodes, style),
         matrix::table(nodes, style),
-        falsetickers(nodes, style)
+        falsetickers_table(nodes, style)
     )
 }
 
@@ -26,7 +26,7 @@ const COLUMNS: [Column; 4] = [
 
 /// Formats the table of clocks that at least one node considers false. Several nodes may list the same clock, with
 /// different reasons.
-fn falsetickers(nodes: &[NodeClock], style: Style) -> String {
+fn falsetickers_table(nodes: &[NodeClock], style: Style) -> String {
     let mut rows = Vec::new();
     for node in nodes {
         let Answer::Clock(clock) = &node.answer else {
@@ -34,10 +34,10 @@ fn falsetickers(nodes: &[NodeClock], style: Style) -> String {
         };
         rows.extend(clock.falsetickers.iter().map(|falseticker| {
             vec![
-                Cell::words(&falseticker.id).look(BAD),
+                Cell::from_untrusted_text(&falseticker.id).with_style(ERROR_STYLE),
                 Cell::new(units::offset(falseticker.off_ms)),
-                Cell::words(&node.id),
-                Cell::words(&falseticker.reason),
+                Cell::from_untrusted_text(&node.id),
+                Cell::from_untrusted_text(&falseticker.reason),
             ]
         }));
     }

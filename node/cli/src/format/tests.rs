@@ -18,7 +18,7 @@ fn record(text: &str) -> RecordLine {
     }
 }
 
-fn written(form: Form, for_terminal: bool, text: &str) -> String {
+fn format_text_record(form: FormatKind, for_terminal: bool, text: &str) -> String {
     let mut out = Vec::new();
     let format = Format { form, for_terminal };
     format.write(&record(text).into(), &mut out).unwrap();
@@ -27,7 +27,7 @@ fn written(form: Form, for_terminal: bool, text: &str) -> String {
 
 fn by_template(template: &str, text: &str) -> Result<String, String> {
     let pieces = parse(template).map_err(|error| error.to_string())?;
-    Ok(written(Form::Template(pieces), false, text))
+    Ok(format_text_record(FormatKind::Template(pieces), false, text))
 }
 
 #[test]
@@ -52,20 +52,20 @@ fn an_invalid_template_is_rejected() {
 
 #[test]
 fn a_terminal_gets_no_control_characters_and_a_pipe_gets_every_byte() {
-    let template = || Form::Template(parse("%s").unwrap());
+    let template = || FormatKind::Template(parse("%s").unwrap());
     let text = "it\x1b[2J\tis\nlate\u{9b}\u{202e}\r";
-    assert_eq!(written(template(), true, text), "it[2J\tis late");
-    assert_eq!(written(template(), false, text), text);
-    let readable = written(Form::Readable(Readable::default()), true, text);
+    assert_eq!(format_text_record(template(), true, text), "it[2J\tis late");
+    assert_eq!(format_text_record(template(), false, text), text);
+    let readable = format_text_record(FormatKind::Readable(ReadableLineOptions::default()), true, text);
     assert!(readable.ends_with("  it[2J\tis late\n"), "{readable:?}");
-    let piped = written(Form::Readable(Readable::default()), false, text);
+    let piped = format_text_record(FormatKind::Readable(ReadableLineOptions::default()), false, text);
     assert!(piped.contains(text), "{piped:?}");
 }
 
 #[test]
 fn json_is_one_line_with_escaped_control_characters() {
     let text = "a\nb\x1b\x7f\u{9b}µ";
-    let json = written(Form::Json, false, text);
+    let json = format_text_record(FormatKind::Json, false, text);
     assert!(json.ends_with("}\n"), "{json}");
     assert!(!json.trim_end().contains(char::is_control), "{json:?}");
     assert_eq!(serde_json::from_str::<RecordLine>(&json).unwrap(), record(text));
@@ -93,11 +93,11 @@ fn optional_fields_are_printed_for_records_that_have_them() {
         String::from_utf8(out).unwrap()
     };
     let template = parse("%B %h %d").unwrap();
-    assert_eq!(written(Form::Template(template)), "1.000250 a=1,b=x y 2");
-    let readable = written(Form::Readable(Readable {
+    assert_eq!(written(FormatKind::Template(template)), "1.000250 a=1,b=x y 2");
+    let readable = written(FormatKind::Readable(ReadableLineOptions {
         headers: true,
         topics: true,
-        ..Readable::default()
+        ..ReadableLineOptions::default()
     }));
     assert!(
         readable.ends_with("  lobby  delivery 2  a=1,b=x y  hi\n"),
@@ -118,10 +118,10 @@ fn binary_data_is_its_bytes_in_a_pipe_and_a_byte_count_for_people() {
             .unwrap();
         out
     };
-    let template = || Form::Template(parse("%s").unwrap());
+    let template = || FormatKind::Template(parse("%s").unwrap());
     assert_eq!(written(template(), false), [0xff, 0]);
     assert_eq!(written(template(), true), "\u{fffd}".as_bytes());
-    let readable = written(Form::Readable(Readable::default()), false);
+    let readable = written(FormatKind::Readable(ReadableLineOptions::default()), false);
     assert!(readable.ends_with(b"  (2 bytes)\n"), "{readable:?}");
 }
 
@@ -130,10 +130,13 @@ fn a_key_is_safe_text_in_every_format() {
     let mut record = RecordDetails::from(record(""));
     (record.key, record.ends_key) = (Some("=a\n\u{9b}".to_owned()), true);
     for (form, expected) in [
-        (Form::Readable(Readable::default()), r"  [=a\u000a\u009b] (ended)"),
-        (Form::Template(parse("%K|%E").unwrap()), "=a |1"),
-        (Form::Json, r#""key":"=a\n\u009b","ends_key":true}"#),
-        (Form::Csv, ",\"'=a\n\",\"ended\""),
+        (
+            FormatKind::Readable(ReadableLineOptions::default()),
+            r"  [=a\u000a\u009b] (ended)",
+        ),
+        (FormatKind::Template(parse("%K|%E").unwrap()), "=a |1"),
+        (FormatKind::Json, r#""key":"=a\n\u009b","ends_key":true}"#),
+        (FormatKind::Csv, ",\"'=a\n\",\"ended\""),
     ] {
         let (mut out, for_terminal) = (Vec::new(), true);
         Format { form, for_terminal }.write(&record, &mut out).unwrap();

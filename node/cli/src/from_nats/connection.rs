@@ -25,7 +25,7 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// Maximum number of received messages in the queue. While the queue is full, the socket is not read. The requests limit the
 /// size of these messages.
-const QUEUED: usize = 16_384;
+const MAX_QUEUED_MESSAGES: usize = 16_384;
 
 /// A transient failure: a retry on a new connection may succeed.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ pub(super) struct Info {
     nonce: String,
 }
 
-pub(super) struct Received {
+pub(super) struct ReceivedMessage {
     pub subject: String,
     pub reply: String,
     pub headers: Bytes,
@@ -57,18 +57,18 @@ pub(super) struct Connection {
     inbox: String,
     replies: u64,
     writer: Writer,
-    received: mpsc::Receiver<anyhow::Result<Received>>,
+    received: mpsc::Receiver<anyhow::Result<ReceivedMessage>>,
     _reader: JoinSet<()>,
 }
 
-impl Received {
+impl ReceivedMessage {
     /// Returns the code of a status such as `404 No Messages`.
     pub(super) fn status(&self) -> Option<&str> {
         str::from_utf8(self.headers.strip_prefix(b"NATS/1.0 ")?.get(..3)?).ok()
     }
 }
 
-async fn line(input: impl AsyncBufRead + Unpin) -> anyhow::Result<String> {
+async fn read_line(input: impl AsyncBufRead + Unpin) -> anyhow::Result<String> {
     let mut line = Vec::new();
     input.take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await?;
     ensure!(line.ends_with(b"\n"), "the server has closed the connection");
@@ -76,9 +76,9 @@ async fn line(input: impl AsyncBufRead + Unpin) -> anyhow::Result<String> {
         .context("the server has sent a subject that is no UTF-8, which Wiber cannot store")
 }
 
-async fn greeting(socket: &mut dyn Socket) -> anyhow::Result<Info> {
+async fn read_greeting(socket: &mut dyn Socket) -> anyhow::Result<Info> {
     // Buffering loses no data here, because the server sends nothing after its greeting until the client answers.
-    let line = line(BufReader::new(socket)).await?;
+    let line = read_line(BufReader::new(socket)).await?;
     let info = line
         .strip_prefix("INFO ")
         .and_then(|json| serde_json::from_str(json).ok());
@@ -113,7 +113,7 @@ impl Connection {
         let host = server.host_str().unwrap_or_default();
         let mut plain = outside::connect(host, server.port().unwrap_or(4222)).await?;
         let (mut socket, info): (Box<dyn Socket>, _) =
-            match timeout(GREETING_TIMEOUT, greeting(&mut plain)).await {
+            match timeout(GREETING_TIMEOUT, read_greeting(&mut plain)).await {
                 Ok(Ok(info)) if !info.tls_required && !login.demands_tls(server) => (Box::new(plain), info),
                 Ok(info) => {
                     let info = info?;
@@ -121,21 +121,21 @@ impl Connection {
                         info.tls_required || info.tls_available,
                         "the server offers no TLS"
                     );
-                    (outside::secure(plain, host, &login.tls()?).await?, info)
+                    (outside::tls_handshake(plain, host, &login.tls()?).await?, info)
                 }
                 Err(_) => {
                     // Open a new connection for the TLS handshake, because the server's handshake timeout may have
                     // passed while this client waited for a greeting.
                     let plain = outside::connect(host, server.port().unwrap_or(4222)).await?;
-                    let mut socket = outside::secure(plain, host, &login.tls()?)
+                    let mut socket = outside::tls_handshake(plain, host, &login.tls()?)
                         .await
                         .context("no greeting")?;
-                    let info = greeting(&mut *socket).await?;
+                    let info = read_greeting(&mut *socket).await?;
                     (socket, info)
                 }
             };
         let inbox = format!("{}.{:016x}", login.inbox, rand::random::<u64>());
-        let options = login.options(server, &info.nonce);
+        let options = login.connect_options(server, &info.nonce);
         socket
             .write_all(format!("CONNECT {options}\r\nSUB {inbox}.* 1\r\nPING\r\n").as_bytes())
             .await?;
@@ -146,7 +146,7 @@ impl Connection {
             Arc::new(Mutex::new(writer)),
         );
         loop {
-            match line(&mut input).await?.trim() {
+            match read_line(&mut input).await?.trim() {
                 "PONG" => break,
                 line if let Some(reason) = line.strip_prefix("-ERR ") => {
                     bail!("{reason}; see --help for logins")
@@ -155,7 +155,7 @@ impl Connection {
             }
         }
         let ((sender, received), mut reader, answering) =
-            (mpsc::channel(QUEUED), JoinSet::new(), writer.clone());
+            (mpsc::channel(MAX_QUEUED_MESSAGES), JoinSet::new(), writer.clone());
         reader.spawn(async move {
             loop {
                 let next = receive(&mut input, &answering).await;
@@ -204,7 +204,7 @@ impl Connection {
     }
 
     /// Returns the next message, or `None` after `wait`.
-    pub(super) async fn next(&mut self, wait: Duration) -> anyhow::Result<Option<Received>> {
+    pub(super) async fn next_message(&mut self, wait: Duration) -> anyhow::Result<Option<ReceivedMessage>> {
         let Ok(received) = timeout(wait, self.received.recv()).await else {
             return Ok(None);
         };
@@ -214,14 +214,17 @@ impl Connection {
 }
 
 /// Reads up to the next message.
-async fn receive(input: &mut (impl AsyncBufRead + Unpin), writer: &Writer) -> anyhow::Result<Received> {
+async fn receive(
+    input: &mut (impl AsyncBufRead + Unpin),
+    writer: &Writer,
+) -> anyhow::Result<ReceivedMessage> {
     let lost = |error: &dyn std::fmt::Display| {
         anyhow!(Transient(format!(
             "the connection to the source is lost: {error}"
         )))
     };
     loop {
-        let line = match line(&mut *input).await {
+        let line = match read_line(&mut *input).await {
             Err(error) if !error.is::<std::string::FromUtf8Error>() => return Err(lost(&error)),
             line => line?,
         };
@@ -238,7 +241,7 @@ async fn receive(input: &mut (impl AsyncBufRead + Unpin), writer: &Writer) -> an
             // Return a refusal as an answer instead of failing: the server keeps the connection open, and some requests
             // of `Source` are optional.
             ["-ERR", ..] if line.contains("Permissions Violation") => {
-                return Ok(Received {
+                return Ok(ReceivedMessage {
                     subject: String::new(),
                     reply: String::new(),
                     headers: Bytes::new(),
@@ -259,7 +262,7 @@ async fn receive(input: &mut (impl AsyncBufRead + Unpin), writer: &Writer) -> an
             .await
             .map_err(|error| lost(&error))?;
         let content = Bytes::from(content);
-        return Ok(Received {
+        return Ok(ReceivedMessage {
             subject: subject.to_owned(),
             reply: reply.to_owned(),
             headers: content.slice(..header_bytes),

@@ -10,10 +10,10 @@ use tokio_rustls::TlsConnector;
 use url::Url;
 
 use super::FromNatsOptions;
-use crate::{exit::usage, outside};
+use crate::{exit::usage_error, outside};
 
 /// The first byte of a user's public key.
-const USER_KEY: u8 = 20 << 3;
+const USER_KEY_PREFIX: u8 = 20 << 3;
 
 pub(super) struct Login {
     pub servers: Vec<Url>,
@@ -32,7 +32,7 @@ impl Login {
             // Do not quote the URL in the error, because it may contain a password.
             url.filter(|url| matches!(url.scheme(), "nats" | "tls") && url.has_host())
                 .ok_or_else(|| {
-                    usage("--from needs a URL such as nats://10.0.0.1:4222 or tls://nats.example.org")
+                    usage_error("--from needs a URL such as nats://10.0.0.1:4222 or tls://nats.example.org")
                 })
         };
         let mut login = Self {
@@ -47,7 +47,7 @@ impl Login {
             let read = fs::read_to_string(path)
                 .map_err(Into::into)
                 .and_then(|text| login.read_credentials(&text));
-            read.map_err(|error| usage(format_args!("cannot use {}: {error:#}", path.display())))?;
+            read.map_err(|error| usage_error(format_args!("cannot use {}: {error:#}", path.display())))?;
         }
         Ok(login)
     }
@@ -80,7 +80,7 @@ impl Login {
     }
 
     /// Returns the options of `CONNECT` for a server that has sent this nonce.
-    pub(super) fn options(&self, server: &Url, nonce: &str) -> Value {
+    pub(super) fn connect_options(&self, server: &Url, nonce: &str) -> Value {
         let mut options = json!({
             "name": "wiber import", "verbose": false, "headers": true, "no_responders": true, "protocol": 1,
         });
@@ -110,7 +110,7 @@ impl Login {
             if let Some(jwt) = &self.jwt {
                 options["jwt"] = json!(jwt);
             } else {
-                let public = with_checksum(&[&[USER_KEY], key.public_key().as_ref()].concat());
+                let public = with_checksum(&[&[USER_KEY_PREFIX], key.public_key().as_ref()].concat());
                 options["nkey"] = BASE32_NOPAD.encode(&public).into();
             }
         }

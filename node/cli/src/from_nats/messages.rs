@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use wiber_protocol::import::Message;
 
 use super::{
-    connection::{Received, Transient},
+    connection::{ReceivedMessage, Transient},
     source::{self, Refused, Source, Stream, Time},
 };
 
@@ -24,8 +24,8 @@ const PULLED_BYTES: u64 = 4 << 20;
 const PULL_SILENCE: Duration = Duration::from_secs(3);
 /// Maximum total size of the answers to the requests in flight. It must stay below 64 MiB, at which the source
 /// disconnects a client.
-const ASKED_BYTES: u64 = 36 << 20;
-const NO_MESSAGE: u16 = 10_037;
+const MAX_REQUESTED_BYTES: u64 = 36 << 20;
+const NO_MESSAGE_CODE: u16 = 10_037;
 
 pub(super) struct Messages {
     stream: String,
@@ -40,12 +40,12 @@ pub(super) struct Messages {
 }
 
 #[derive(Deserialize)]
-struct Got {
-    message: Stored,
+struct GetMessageResponse {
+    message: StoredMessage,
 }
 
 #[derive(Deserialize)]
-struct Stored {
+struct StoredMessage {
     subject: String,
     seq: u64,
     time: Time,
@@ -74,7 +74,7 @@ impl Messages {
                 "mem_storage": true, "num_replicas": 1, "inactive_threshold": minute_ns.min(limit.unwrap_or(minute_ns)),
             }});
             consumer = match source
-                .ask::<Value>(&format!("CONSUMER.CREATE.{}", stream.name()), request)
+                .request::<Value>(&format!("CONSUMER.CREATE.{}", stream.name()), request)
                 .await
             {
                 Err(error) if error.is::<Refused>() => None,
@@ -92,7 +92,7 @@ impl Messages {
     }
 
     /// Returns the next messages in their order, or `None` at the end of the range.
-    pub(super) async fn next(&mut self, source: &mut Source) -> anyhow::Result<Option<Vec<Message>>> {
+    pub(super) async fn next_batch(&mut self, source: &mut Source) -> anyhow::Result<Option<Vec<Message>>> {
         let mut messages = Vec::new();
         if self.next <= self.last {
             messages = self.pull(source).await?;
@@ -106,7 +106,7 @@ impl Messages {
                 && messages.len() < PULLED_MESSAGES / 4
                 && size(&messages) < PULLED_BYTES
             {
-                messages.extend(self.get(source).await?);
+                messages.extend(self.get_by_sequence(source).await?);
             }
         }
         self.next = self.next.max(messages.last().map_or(0, |last| last.sequence + 1));
@@ -122,7 +122,7 @@ impl Messages {
             return Ok(());
         };
         match source
-            .ask::<Value>(&format!("CONSUMER.DELETE.{}.{name}", self.stream), Value::Null)
+            .request::<Value>(&format!("CONSUMER.DELETE.{}.{name}", self.stream), Value::Null)
             .await
         {
             // Ignore a refusal, because the temporary consumer expires by itself.
@@ -141,10 +141,10 @@ impl Messages {
         let request = json!({ "batch": PULLED_MESSAGES, "max_bytes": bytes, "no_wait": true });
         let replies = source.connection.send(&subject, &[request.to_string()]).await?;
         while messages.len() < PULLED_MESSAGES
-            && let Some(received) = source.connection.next(PULL_SILENCE).await?
+            && let Some(received) = source.connection.next_message(PULL_SILENCE).await?
         {
             if received.reply.starts_with("$JS.ACK.") {
-                messages.push(self.delivered(received)?);
+                messages.push(self.parse_delivery(received)?);
             } else if received.subject.is_empty() || replies.contains(&received.subject) {
                 break;
             }
@@ -152,7 +152,7 @@ impl Messages {
         Ok(messages)
     }
 
-    fn delivered(&mut self, received: Received) -> anyhow::Result<Message> {
+    fn parse_delivery(&mut self, received: ReceivedMessage) -> anyhow::Result<Message> {
         let parts: Vec<_> = received.reply.split('.').collect();
         // The reply subject has two forms. The longer form has a domain and an account before the stream.
         let numbers = parts
@@ -178,7 +178,7 @@ impl Messages {
     }
 
     /// Sends one request for each of the next `window` sequences. Each asks for the first message at or after its sequence.
-    async fn get(&mut self, source: &mut Source) -> anyhow::Result<Vec<Message>> {
+    async fn get_by_sequence(&mut self, source: &mut Source) -> anyhow::Result<Vec<Message>> {
         let sequences = self.next..(self.next + self.window).min(self.last + 1);
         let requests: Vec<_> = sequences
             .clone()
@@ -186,15 +186,15 @@ impl Messages {
             .collect();
         let (mut found, mut next) = (BTreeMap::new(), sequences.end);
         for answer in source
-            .ask_all(&format!("STREAM.MSG.GET.{}", self.stream), &requests)
+            .request_all(&format!("STREAM.MSG.GET.{}", self.stream), &requests)
             .await?
         {
-            match source::parse::<Got>(&answer) {
-                Ok(Got { message }) => drop(found.insert(message.seq, message)),
+            match source::parse::<GetMessageResponse>(&answer) {
+                Ok(GetMessageResponse { message }) => drop(found.insert(message.seq, message)),
                 Err(error)
                     if error
                         .downcast_ref::<Refused>()
-                        .is_some_and(|of| of.err_code == NO_MESSAGE) =>
+                        .is_some_and(|of| of.err_code == NO_MESSAGE_CODE) =>
                 {
                     next = u64::MAX;
                 }
@@ -204,7 +204,7 @@ impl Messages {
         self.next = next.max(found.keys().next_back().map_or(0, |last| last + 1));
         // Size the next window by the number of distinct messages found, because all requests within a gap return the
         // same message.
-        let most = (ASKED_BYTES / source.max_payload().max(1)).clamp(1, 256);
+        let most = (MAX_REQUESTED_BYTES / source.max_payload().max(1)).clamp(1, 256);
         self.window = (2 * found.len() as u64).clamp(1, most);
         let decode = |text: &str| {
             BASE64
@@ -212,7 +212,7 @@ impl Messages {
                 .map(Bytes::from)
                 .context("cannot read a message")
         };
-        let convert = |stored: Stored| {
+        let convert = |stored: StoredMessage| {
             Ok(Message {
                 sequence: stored.seq,
                 time_us: stored.time.0,

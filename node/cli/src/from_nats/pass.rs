@@ -31,31 +31,31 @@ const EXPIRY_DELAY: Duration = Duration::from_secs(2);
 /// How often a progress line is printed if there is no terminal.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
-pub(super) struct Done {
+pub(super) struct PassResult {
     copied: u64,
     messages: u64,
-    pub origin: Origin,
+    pub origin: SourceState,
 }
 
 /// The source at the start of a pass.
-pub(super) struct Origin {
+pub(super) struct SourceState {
     stream: Stream,
     consumers: Vec<Consumer>,
 }
 
-impl Origin {
+impl SourceState {
     /// Returns whether the source's clients have changed anything since the start of the pass.
     pub(super) async fn has_changed(&self, source: &mut Source) -> anyhow::Result<bool> {
         let (then, name) = (&self.stream, self.stream.name());
         let now = source.stream(name, false).await?;
         Ok(now.state.last_seq != then.state.last_seq
-            || (now.state.messages != then.state.messages && !then.has_ages())
+            || (now.state.messages != then.state.messages && !then.has_expiry())
             || now.config != then.config
             || source.consumers(name).await?.durable != self.consumers)
     }
 }
 
-impl fmt::Display for Done {
+impl fmt::Display for PassResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self { copied, messages, .. }, consumers) = (self, self.origin.consumers.len());
         let plural = |count: u64| if count == 1 { "" } else { "s" };
@@ -67,7 +67,7 @@ impl fmt::Display for Done {
     }
 }
 
-pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::Result<Done> {
+pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::Result<PassResult> {
     let consumers = source.consumers(name).await?;
     let is_open = |consumer: &Consumer| consumer.num_ack_pending + consumer.num_redelivered > 0;
     let states = if consumers.durable.iter().any(is_open) {
@@ -82,12 +82,12 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
     let placed = consumers
         .durable
         .iter()
-        .map(|consumer| place(consumer, states.get(&consumer.name)));
+        .map(|consumer| consumer_position(consumer, states.get(&consumer.name)));
     let size = |consumer: &SourceConsumer| {
         consumer.config.len()
             + 40 * (consumer.position.unacknowledged.len() + consumer.position.given_up.len())
     };
-    for consumers in requests(placed.collect(), size) {
+    for consumers in split_into_batches(placed.collect(), size) {
         for remark in target.step(&stream, Step::Consumers { consumers }).await?.remarks {
             warn(&format!("{name}: {remark}"));
         }
@@ -107,8 +107,8 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
         last_us: Some(stream.state.last_ts.0).filter(|us| *us > 0),
     };
     let copy = target.step(&stream, end).await?;
-    let (messages, is_exact) = (stream.state.messages, !stream.has_ages() && copy.can_continue);
-    let origin = Origin {
+    let (messages, is_exact) = (stream.state.messages, !stream.has_expiry() && copy.can_continue);
+    let origin = SourceState {
         stream,
         consumers: consumers.durable,
     };
@@ -117,7 +117,7 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
         "the source has {messages} messages, but Wiber has {}",
         copy.messages
     );
-    Ok(Done {
+    Ok(PassResult {
         copied,
         messages: copy.messages,
         origin,
@@ -196,7 +196,7 @@ async fn delete(
             Messages::open(source, &stream, (first, last), false).await?,
             first,
         );
-        while let Some(messages) = stored.next(source).await? {
+        while let Some(messages) = stored.next_batch(source).await? {
             for message in messages {
                 gap(next, message.sequence - 1);
                 next = message.sequence + 1;
@@ -228,14 +228,14 @@ async fn append(
     let (first, last) = (stream.state.first_seq.max(after + 1), stream.state.last_seq);
     let mut reader = Messages::open(source, stream, (first, last), true).await?;
     let mut progress = Progress::new(Some((last + 1).saturating_sub(first))).with_verb("copied");
-    let (mut copied, mut said, mut next) = (0, Instant::now(), reader.next(source).await?);
+    let (mut copied, mut said, mut next) = (0, Instant::now(), reader.next_batch(source).await?);
     let result = async {
         while let Some(messages) = next.take() {
             let store = async {
                 let size = |message: &Message| {
                     32 + message.subject.len() + message.headers.len() + message.body.len()
                 };
-                for messages in requests(messages, size) {
+                for messages in split_into_batches(messages, size) {
                     let (last, count) = (messages[messages.len() - 1].sequence, messages.len() as u64);
                     ensure!(
                         size(&messages[0]) < MAX_REQUEST_BYTES - (64 << 10),
@@ -257,7 +257,7 @@ async fn append(
                 }
                 Ok(())
             };
-            let (stored, read) = tokio::join!(store, reader.next(source));
+            let (stored, read) = tokio::join!(store, reader.next_batch(source));
             next = stored.and(read)?;
             progress.show(copied, after + 1 - first);
             if !io::stderr().is_terminal() && said.elapsed() > PROGRESS_PERIOD {
@@ -283,7 +283,7 @@ async fn append(
 }
 
 /// Splits `items` into batches, one for each request. A large item gets a batch of its own.
-fn requests<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+fn split_into_batches<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut lists, mut bytes): (Vec<Vec<T>>, _) = (Vec::new(), 0);
     for item in items {
         bytes += size(&item);
@@ -295,7 +295,7 @@ fn requests<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     lists
 }
 
-fn place(consumer: &Consumer, state: Option<&ConsumerState>) -> SourceConsumer {
+fn consumer_position(consumer: &Consumer, state: Option<&ConsumerState>) -> SourceConsumer {
     let state = state.filter(|state| {
         !state.pending.is_empty() || (consumer.num_ack_pending == 0 && state.delivered == consumer.delivered)
     });

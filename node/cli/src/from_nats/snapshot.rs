@@ -14,7 +14,7 @@ use wiber_protocol::codec::{DecodeError, Reader};
 
 use super::{
     connection::TIMEOUT,
-    source::{self, Pair, Refused, Source},
+    source::{self, Refused, SequencePair, Source},
 };
 
 const MAGIC: &[u8] = b"NATSARC1";
@@ -23,8 +23,8 @@ const MAX_BYTES: usize = 256 << 20;
 
 #[derive(Deserialize)]
 pub(super) struct ConsumerState {
-    pub delivered: Pair,
-    pub ack_floor: Pair,
+    pub delivered: SequencePair,
+    pub ack_floor: SequencePair,
     #[serde(default)]
     pub pending: BTreeMap<u64, Pending>,
     /// The number of deliveries after the first, by sequence.
@@ -62,7 +62,7 @@ pub(super) async fn consumer_states(source: &mut Source, stream: &str) -> anyhow
         .await?;
     let (mut compressed, mut archive) = (Vec::new(), Archive::default());
     while !archive.is_past_consumers
-        && let Some(received) = source.connection.next(TIMEOUT).await?
+        && let Some(received) = source.connection.next_message(TIMEOUT).await?
     {
         if received.subject == subject {
             if !received.reply.is_empty() {
@@ -99,7 +99,7 @@ impl Archive {
     /// Reads the entries that have arrived whole.
     fn read(&mut self) -> anyhow::Result<()> {
         #[derive(Deserialize)]
-        struct Saved {
+        struct SavedConsumer {
             state: ConsumerState,
         }
         ensure!(
@@ -120,7 +120,7 @@ impl Archive {
                 break;
             }
             if let Some(name) = str::from_utf8(&rest[start..content])?.strip_prefix("consumers/") {
-                let saved: Saved = serde_json::from_slice(&rest[content..end])?;
+                let saved: SavedConsumer = serde_json::from_slice(&rest[content..end])?;
                 self.states.insert(name.to_owned(), saved.state);
             }
             self.at += end;
@@ -156,30 +156,30 @@ fn unpack(compressed: &mut Vec<u8>, out: &mut Vec<u8>) -> anyhow::Result<()> {
 
 /// Decodes a Snappy block with the S2 extension: a copy with the distance 0 reuses the previous distance.
 fn decode_block(mut block: &[u8], out: &mut Vec<u8>) -> anyhow::Result<()> {
-    fn number(block: &mut &[u8], bytes: usize) -> anyhow::Result<usize> {
+    fn read_uint(block: &mut &[u8], bytes: usize) -> anyhow::Result<usize> {
         Ok(usize::try_from(block.try_get_uint_le(bytes)?)?)
     }
     // Skip the decoded length at the start of the block. It needs no check, because the checksum covers it as well.
     while block.try_get_u8()? >= 0x80 {}
     let (start, mut distance) = (out.len(), 0);
     while !block.is_empty() {
-        let tag = number(&mut block, 1)?;
+        let tag = read_uint(&mut block, 1)?;
         let len = match (tag & 3, tag >> 2) {
             (0, short) => {
                 let len = if short < 60 {
                     short
                 } else {
-                    number(&mut block, short - 59)?
+                    read_uint(&mut block, short - 59)?
                 } + 1;
                 let (literal, rest) = block.split_at_checked(len).context("cut off")?;
                 out.extend_from_slice(literal);
                 block = rest;
                 continue;
             }
-            (1, bits) => match ((bits >> 3) << 8 | number(&mut block, 1)?, bits & 7) {
-                (0, 5) => number(&mut block, 1)? + 8,
-                (0, 6) => number(&mut block, 2)? + (1 << 8) + 4,
-                (0, 7) => number(&mut block, 3)? + (1 << 16) + 4,
+            (1, bits) => match ((bits >> 3) << 8 | read_uint(&mut block, 1)?, bits & 7) {
+                (0, 5) => read_uint(&mut block, 1)? + 8,
+                (0, 6) => read_uint(&mut block, 2)? + (1 << 8) + 4,
+                (0, 7) => read_uint(&mut block, 3)? + (1 << 16) + 4,
                 (0, len) => len + 4,
                 (new, len) => {
                     distance = new;
@@ -187,7 +187,7 @@ fn decode_block(mut block: &[u8], out: &mut Vec<u8>) -> anyhow::Result<()> {
                 }
             },
             (kind, len) => {
-                distance = number(&mut block, if kind == 2 { 2 } else { 4 })?;
+                distance = read_uint(&mut block, if kind == 2 { 2 } else { 4 })?;
                 len + 1
             }
         };

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     FromNatsOptions,
-    connection::{Connection, Received, TIMEOUT, Transient},
+    connection::{Connection, ReceivedMessage, TIMEOUT, Transient},
 };
 
 /// The source has refused a request.
@@ -58,7 +58,7 @@ pub(super) struct State {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Pair {
+pub(super) struct SequencePair {
     pub consumer_seq: u64,
     pub stream_seq: u64,
 }
@@ -68,8 +68,8 @@ pub(super) struct Consumer {
     pub name: String,
     pub config: Value,
     pub created: Time,
-    pub delivered: Pair,
-    pub ack_floor: Pair,
+    pub delivered: SequencePair,
+    pub ack_floor: SequencePair,
     pub num_ack_pending: u64,
     pub num_redelivered: u64,
 }
@@ -86,17 +86,17 @@ impl Stream {
     }
 
     /// Returns whether messages expire.
-    pub(super) fn has_ages(&self) -> bool {
+    pub(super) fn has_expiry(&self) -> bool {
         self.config["max_age"].as_u64() > Some(0) || self.config["allow_msg_ttl"] == true
     }
 
     /// Returns an error text if the stream's messages would exceed its `max_bytes` in Wiber. That can happen to a
     /// memory stream, because Wiber counts each message with the larger overhead of a file stream.
-    pub(super) fn misfit(&self) -> Option<String> {
-        const MORE_PER_MESSAGE: u64 = 18;
+    pub(super) fn size_limit_problem(&self) -> Option<String> {
+        const EXTRA_BYTES_PER_MESSAGE: u64 = 18;
         let (most, needed) = (
             self.config["max_bytes"].as_u64()?,
-            self.state.bytes + MORE_PER_MESSAGE * self.state.messages,
+            self.state.bytes + EXTRA_BYTES_PER_MESSAGE * self.state.messages,
         );
         (self.config["storage"] == "memory" && needed > most)
             .then(|| format!("max_bytes is {most}, but Wiber counts up to {needed} bytes for these messages"))
@@ -104,7 +104,7 @@ impl Stream {
 }
 
 /// Reads the answer to a request.
-pub(super) fn parse<T: DeserializeOwned>(answer: &Received) -> anyhow::Result<T> {
+pub(super) fn parse<T: DeserializeOwned>(answer: &ReceivedMessage) -> anyhow::Result<T> {
     #[derive(Deserialize)]
     struct Failure {
         error: Option<Refused>,
@@ -145,7 +145,11 @@ impl Source {
     }
 
     /// Sends requests at once. Returns their answers in any order.
-    pub(super) async fn ask_all(&mut self, call: &str, bodies: &[String]) -> anyhow::Result<Vec<Received>> {
+    pub(super) async fn request_all(
+        &mut self,
+        call: &str,
+        bodies: &[String],
+    ) -> anyhow::Result<Vec<ReceivedMessage>> {
         let replies = self
             .connection
             .send(&format!("{}.{call}", self.api), bodies)
@@ -153,7 +157,7 @@ impl Source {
         let mut answers = Vec::new();
         while answers.len() < replies.len() {
             let silent = || Transient(format!("the source does not answer {call}"));
-            let answer = self.connection.next(TIMEOUT).await?.ok_or_else(silent)?;
+            let answer = self.connection.next_message(TIMEOUT).await?.ok_or_else(silent)?;
             // Ignore other answers, because they belong to requests that have ended.
             if answer.subject.is_empty() || replies.contains(&answer.subject) {
                 answers.push(answer);
@@ -162,19 +166,23 @@ impl Source {
         Ok(answers)
     }
 
-    pub(super) async fn ask<T: DeserializeOwned>(&mut self, call: &str, body: Value) -> anyhow::Result<T> {
+    pub(super) async fn request<T: DeserializeOwned>(
+        &mut self,
+        call: &str,
+        body: Value,
+    ) -> anyhow::Result<T> {
         let body = if body.is_null() {
             String::new()
         } else {
             body.to_string()
         };
-        parse(&self.ask_all(call, &[body]).await?[0])
+        parse(&self.request_all(call, &[body]).await?[0])
     }
 
     async fn list<T: DeserializeOwned>(&mut self, call: &str, key: &str) -> anyhow::Result<Vec<T>> {
         let mut all = Vec::new();
         loop {
-            let mut page: Value = self.ask(call, json!({ "offset": all.len() })).await?;
+            let mut page: Value = self.request(call, json!({ "offset": all.len() })).await?;
             if let Some(missing) = page["missing"].as_array().filter(|missing| !missing.is_empty()) {
                 bail!(Transient(format!(
                     "the source cannot describe {}",
@@ -226,7 +234,7 @@ impl Source {
     /// between the first and the last message.
     pub(super) async fn stream(&mut self, name: &str, lists_deleted: bool) -> anyhow::Result<Stream> {
         let request = json!({ "deleted_details": lists_deleted });
-        let mut stream: Stream = self.ask(&format!("STREAM.INFO.{name}"), request).await?;
+        let mut stream: Stream = self.request(&format!("STREAM.INFO.{name}"), request).await?;
         self.drop_settings(&mut stream.config);
         Ok(stream)
     }

@@ -15,11 +15,11 @@ use wiber_protocol::{
 };
 
 use super::source::Stream;
-use crate::{admin::ask_within, nodes::OwnCluster};
+use crate::{admin::request_json_within, nodes::OwnCluster};
 
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 /// The import gives up if no node completes a step for this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Target<'a> {
@@ -44,9 +44,9 @@ impl<'a> Target<'a> {
     pub(super) async fn step(&self, stream: &Stream, step: Step) -> anyhow::Result<Answer> {
         // Do not retry the first request for long, because the cluster may not be running at all.
         let patience = if self.current.get().is_some() {
-            PATIENCE
+            RETRY_TIMEOUT
         } else {
-            PATIENCE / 10
+            RETRY_TIMEOUT / 10
         };
         let (mut body, until) = (BytesMut::new(), Instant::now() + patience);
         let request = Request {
@@ -69,8 +69,8 @@ impl<'a> Target<'a> {
             };
             let reason = match checked {
                 Ok(()) => {
-                    let request = self.attempt(body.clone(), &mut lost)?;
-                    match ask_within::<Answer>(node, request, STEP_TIMEOUT).await {
+                    let request = self.build_attempt(body.clone(), &mut lost)?;
+                    match request_json_within::<Answer>(node, request, STEP_TIMEOUT).await {
                         Ok(answer) => {
                             self.current.set(Some(at));
                             self.applied_index.set(answer.applied_index);
@@ -91,7 +91,7 @@ impl<'a> Target<'a> {
     }
 
     /// Returns a request that revokes the attempts in `lost`. Also adds the new attempt's name to `lost`.
-    fn attempt(&self, body: Bytes, lost: &mut Vec<String>) -> anyhow::Result<admin::AdminRequest> {
+    fn build_attempt(&self, body: Bytes, lost: &mut Vec<String>) -> anyhow::Result<admin::AdminRequest> {
         let mut request = admin::post_bytes("/import", body);
         let headers = request.headers_mut();
         if !lost.is_empty() {

@@ -11,7 +11,7 @@ use wiber_protocol::jobs::{QUEUE_GROUP, REPLAY_WARNING};
 use super::{
     jobs::{Consumer, JobsAction},
     lanes::LanesAction,
-    settings::{SettingsOptions, described},
+    settings::{SettingsOptions, describe_settings},
 };
 use crate::{
     exit_codes,
@@ -28,7 +28,7 @@ pub(super) enum Change {
     #[command(after_help = exit_codes!("if the group has these settings", "if not"))]
     Set {
         #[command(flatten)]
-        names: Names,
+        names: TopicAndGroup,
         #[command(flatten)]
         settings: SettingsOptions,
     },
@@ -38,12 +38,12 @@ pub(super) enum Change {
     #[command(after_help = exit_codes!("if the group was changed", "if not"))]
     Seek {
         #[command(flatten)]
-        names: Names,
+        names: TopicAndGroup,
         /// The offset of the next record to deliver (the first offset is 1). An offset beyond the end means the next new record
         #[arg(required_unless_present = "since")]
         offset: Option<u64>,
         /// Continue at this time instead, such as `14:38`, `yesterday` or `10m`
-        #[arg(long, value_name = "TIME", conflicts_with = "offset", value_parser = when::since, allow_hyphen_values = true)]
+        #[arg(long, value_name = "TIME", conflicts_with = "offset", value_parser = when::parse_since, allow_hyphen_values = true)]
         since: Option<i64>,
     },
     #[command(flatten)]
@@ -58,11 +58,11 @@ pub(super) enum Change {
     Drop(DeadLetters),
     /// Delete a group and its position
     #[command(after_help = exit_codes!("if the group was changed", "if not"))]
-    Delete(Names),
+    Delete(TopicAndGroup),
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Names {
+pub(super) struct TopicAndGroup {
     /// The topic
     #[arg(value_parser = topic::topic_name)]
     topic: String,
@@ -145,7 +145,7 @@ impl Change {
             Self::Lanes(action) => action.apply(client, is_json).await,
             Self::Jobs(action) => action.apply(client, is_json).await,
             Self::Set {
-                names: Names { topic, group },
+                names: TopicAndGroup { topic, group },
                 settings,
             } => {
                 let config = client
@@ -158,7 +158,7 @@ impl Change {
                 report(summary(&config), json!(config))
             }
             Self::Seek {
-                names: Names { topic, group },
+                names: TopicAndGroup { topic, group },
                 offset,
                 since,
             } => {
@@ -177,7 +177,7 @@ impl Change {
                     json!({"topic": topic, "group": group, "action": "moved", "offset": offset}),
                 )
             }
-            Self::Delete(Names { topic, group }) => {
+            Self::Delete(TopicAndGroup { topic, group }) => {
                 client.delete_group(topic, group, CHANGE_TIMEOUT).await?;
                 report(
                     format!("deleted {group} of {topic}"),
@@ -222,7 +222,7 @@ fn summary(config: &GroupConfig) -> String {
         config.group,
         config.topic,
         config.next_offset,
-        described(&config.settings()),
+        describe_settings(&config.settings()),
     )
 }
 

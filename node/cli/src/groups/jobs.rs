@@ -18,7 +18,7 @@ use wiber_protocol::{
 use crate::{
     exit::one_line,
     exit_codes,
-    format::{escaped, zoned_time},
+    format::{escape_json_controls, zoned_time},
     grid::{Cell, Column},
     listing::Listing,
     output::{self, print},
@@ -36,7 +36,7 @@ pub(super) enum JobsAction {
         #[command(flatten)]
         of: Consumer,
         /// List only the jobs in this state
-        #[arg(long, value_parser = PossibleValuesParser::new(JobState::ALL.map(JobState::word)).try_map(state))]
+        #[arg(long, value_parser = PossibleValuesParser::new(JobState::ALL.map(JobState::word)).try_map(parse_job_state))]
         state: Option<JobState>,
         /// List only the jobs of this lane
         #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
@@ -120,7 +120,7 @@ pub(crate) struct Harms {
 }
 
 impl Harms {
-    pub(crate) fn named(&self) -> Vec<Harm> {
+    pub(crate) fn parse_harms(&self) -> Vec<Harm> {
         self.harms.iter().filter_map(|word| Harm::named(word)).collect()
     }
 }
@@ -149,7 +149,7 @@ impl Consumer {
     }
 
     /// Returns the number of sleeping jobs, which the reports of a group count as retrying.
-    pub(super) async fn sleeping(&self, client: &Client) -> u64 {
+    pub(super) async fn sleeping_job_count(&self, client: &Client) -> u64 {
         if self.nats || self.group != QUEUE_GROUP {
             return 0;
         }
@@ -180,7 +180,7 @@ impl Consumer {
     }
 }
 
-fn state(word: String) -> serde_json::Result<JobState> {
+fn parse_job_state(word: String) -> serde_json::Result<JobState> {
     serde_json::from_value(word.into())
 }
 
@@ -198,7 +198,7 @@ impl JobsAction {
             topic::warn_of_delayed(client, &of.topic).await;
         }
         let text = if is_json {
-            escaped(&document.to_string())
+            escape_json_controls(&document.to_string())
         } else {
             text
         };
@@ -230,14 +230,14 @@ impl JobsAction {
                 let list = handle.jobs(query).await?;
                 let sleeping = match list.counts.retrying {
                     0 => 0,
-                    most => of.sleeping(client).await.min(most),
+                    most => of.sleeping_job_count(client).await.min(most),
                 };
                 (report(&list, sleeping), json!(list))
             }
             Self::Pause(_) => handle.pause().await.map(|()| changed("paused"))?,
             Self::Resume(_) => handle.resume().await.map(|()| changed("resumed"))?,
             Self::Dismiss { harms, .. } => {
-                let harms = harms.named();
+                let harms = harms.parse_harms();
                 handle.dismiss(&harms).await?;
                 counted("dismissed", harms.len() as u64)
             }
@@ -275,13 +275,13 @@ fn row(job: &ListedJob) -> Vec<Cell> {
         } else {
             job.state.word()
         }),
-        Cell::known(job.id.as_deref(), one_line),
-        Cell::known(job.key.as_deref(), one_line),
+        Cell::value_or_dash(job.id.as_deref(), one_line),
+        Cell::value_or_dash(job.key.as_deref(), one_line),
         Cell::new(job.attempt.to_string()),
-        Cell::known(job.next_attempt_ms, zoned_time),
-        Cell::known(job.worker.as_deref(), one_line),
-        Cell::known(job.dead_offset, |offset| offset.to_string()),
-        Cell::known(job.error.as_deref(), error_end),
+        Cell::value_or_dash(job.next_attempt_ms, zoned_time),
+        Cell::value_or_dash(job.worker.as_deref(), one_line),
+        Cell::value_or_dash(job.dead_offset, |offset| offset.to_string()),
+        Cell::value_or_dash(job.error.as_deref(), error_end),
     ]
 }
 

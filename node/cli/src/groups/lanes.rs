@@ -1,19 +1,19 @@
 //! The actions `lanes` and `lane` of `wiber groups` and `wiber queues`.
 
 use clap::{Args, Subcommand};
-use wiber_api::attention::obstacle;
+use wiber_api::attention::describe_lane_wait;
 use wiber_client::{Client, LanePolicy, ListedLane, QUEUE_GROUP};
 use wiber_protocol::lanes::LISTED_LANES;
 
 use super::jobs::Consumer;
 use crate::{
-    exit::{one_line, usage},
+    exit::{one_line, usage_error},
     exit_codes,
-    format::{escaped, zoned_time},
+    format::{escape_json_controls, zoned_time},
     grid::{Cell, Column},
     listing::Listing,
     output::print,
-    settings::{LaneValues, shown},
+    settings::{LaneValues, format_value},
     topic,
 };
 
@@ -71,14 +71,18 @@ fn row(group: &str, lane: &ListedLane) -> Vec<Cell> {
     let mut cells = vec![Cell::new(one_line(&lane.lane))];
     cells.extend([lane.waiting, lane.running, lane.retrying].map(|count| Cell::new(count.to_string())));
     let settings = lane.settings.all().0.into_iter();
-    cells.extend(
-        settings.map(|(field, value)| {
-            Cell::known(Some(value).filter(|of| !of.is_null()), |of| shown(field, &of))
-        }),
-    );
+    cells.extend(settings.map(|(field, value)| {
+        Cell::value_or_dash(Some(value).filter(|of| !of.is_null()), |of| {
+            format_value(field, &of)
+        })
+    }));
     let until = lane.until_ms.map(|ms| format!(", until {}", zoned_time(ms)));
-    cells.push(Cell::known(lane.why, |why| {
-        format!("{}{}", obstacle(group, why), until.as_deref().unwrap_or_default())
+    cells.push(Cell::value_or_dash(lane.why, |why| {
+        format!(
+            "{}{}",
+            describe_lane_wait(group, why),
+            until.as_deref().unwrap_or_default()
+        )
     }));
     cells
 }
@@ -103,7 +107,7 @@ impl LanesAction {
                 if of.group == QUEUE_GROUP {
                     listing.row = |lane| row(QUEUE_GROUP, lane);
                 }
-                if !is_json && of.sleeping(client).await > 0 {
+                if !is_json && of.sleeping_job_count(client).await > 0 {
                     listing.columns = &const { columns("sleeping or retrying") };
                 }
                 listing.print_pages(page, is_json).await
@@ -120,7 +124,7 @@ impl LanesAction {
                 settings
                     .0
                     .check()
-                    .map_err(|error| usage(topic::in_words(error)))?;
+                    .map_err(|error| usage_error(topic::error_text(error)))?;
                 let values = if *reset {
                     LanePolicy::DEFAULT.with(&settings.0).all()
                 } else {
@@ -131,11 +135,15 @@ impl LanesAction {
                 let all = config.settings().all().0.into_iter();
                 let all: Vec<_> = all
                     .map(|(field, value)| {
-                        format!("{} {}", field.option.replace('-', " "), shown(field, &value))
+                        format!(
+                            "{} {}",
+                            field.option.replace('-', " "),
+                            format_value(field, &value)
+                        )
                     })
                     .collect();
                 let text = if is_json {
-                    escaped(&serde_json::to_string(&config)?)
+                    escape_json_controls(&serde_json::to_string(&config)?)
                 } else {
                     format!("set lane {}: {}", one_line(lane), all.join(", "))
                 };

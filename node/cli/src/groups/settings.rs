@@ -6,7 +6,7 @@ use wiber_protocol::settings::ALL_KEYS;
 
 use crate::{
     exit::one_line,
-    settings::{GroupValues, shown},
+    settings::{GroupValues, format_value},
     topic, when,
 };
 
@@ -22,7 +22,7 @@ pub(crate) struct SettingsOptions {
     #[arg(long, alias = "from", value_name = "N", group = "first")]
     offset: Option<u64>,
     /// Start a new group at this time, such as `14:38`, `yesterday` or `10m`
-    #[arg(long, value_name = "TIME", group = "first", value_parser = when::since, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", group = "first", value_parser = when::parse_since, allow_hyphen_values = true)]
     since: Option<i64>,
     #[command(flatten)]
     named: GroupValues,
@@ -45,7 +45,7 @@ impl SettingsOptions {
     /// Fails with the text for the user if a setting is out of its range.
     pub(crate) fn changes(&self) -> Result<GroupChanges, String> {
         let changes = GroupChanges::from(&self.named.0);
-        changes.check().map_err(topic::in_words)?;
+        changes.check().map_err(topic::error_text)?;
         Ok(changes)
     }
 
@@ -59,14 +59,14 @@ impl SettingsOptions {
 }
 
 /// Lists the settings of a group in one line.
-pub(crate) fn described(settings: &GroupPolicy) -> String {
+pub(crate) fn describe_settings(settings: &GroupPolicy) -> String {
     let chosen = settings.chosen().0;
     let settings = settings
         .all()
         .0
         .into_iter()
         .filter(|named| !named.0.is_about_lanes() || chosen.contains(named));
-    let settings = settings.map(|(field, value)| match (field.name, shown(field, &value)) {
+    let settings = settings.map(|(field, value)| match (field.name, format_value(field, &value)) {
         ("max_deliveries", count) if count == "1" => "1 attempt".to_owned(),
         ("max_deliveries", count) => format!("{count} attempts"),
         ("keys", keys) if keys == ALL_KEYS => "keys all".to_owned(),

@@ -22,7 +22,7 @@ kill -s KILL -- $all"#;
 pub(super) struct Reaper(Option<ChildStdin>);
 
 /// A guard that kills a job and all its child processes when it is dropped, unless the job has ended by itself.
-pub(super) struct Running<'a> {
+pub(super) struct RunningJobGuard<'a> {
     reaper: &'a Reaper,
     group: Option<Pid>,
     pub has_ended: bool,
@@ -46,19 +46,19 @@ impl Reaper {
     }
 
     /// Registers `job` to be killed if the worker dies. `job` must be the leader of its process group.
-    pub(super) fn watch(&self, job: &tokio::process::Child) -> Running<'_> {
-        let running = Running {
+    pub(super) fn watch(&self, job: &tokio::process::Child) -> RunningJobGuard<'_> {
+        let running = RunningJobGuard {
             reaper: self,
             group: job.id().and_then(|id| Pid::from_raw(id.cast_signed())),
             has_ended: false,
         };
-        running.tell("add");
+        running.notify_reaper("add");
         running
     }
 }
 
-impl Running<'_> {
-    fn tell(&self, change: &str) {
+impl RunningJobGuard<'_> {
+    fn notify_reaper(&self, change: &str) {
         if let Some((mut pipe, group)) = self.reaper.0.as_ref().zip(self.group) {
             // Ignore a write error. It means that the shell is gone, for example because a supervisor has killed it
             // while stopping the worker. Such a supervisor kills the jobs, too.
@@ -67,13 +67,13 @@ impl Running<'_> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningJobGuard<'_> {
     fn drop(&mut self) {
         if let Some(group) = self.group.filter(|_| !self.has_ended)
             && let Err(error) = kill_process_group(group, Signal::KILL)
         {
             warn(&format!("cannot kill a job: {error}"));
         }
-        self.tell("remove");
+        self.notify_reaper("remove");
     }
 }

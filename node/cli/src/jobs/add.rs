@@ -18,7 +18,7 @@ use super::{queue::QueueName, wait::print_results};
 use crate::{
     declaration,
     end::Interrupt,
-    exit::{Interrupted, UsageError, one_line, usage},
+    exit::{Interrupted, UsageError, one_line, usage_error},
     format::print_json,
     output::{print, warn},
     publish::{
@@ -60,7 +60,7 @@ pub(super) struct AddOptions {
     #[arg(long, value_name = "TIME", value_parser = when::span_ms)]
     delay: Option<u64>,
     /// Run the job only at this time, such as `14:38` or `tomorrow 9:00`
-    #[arg(long, value_name = "TIME", value_parser = when::due, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = when::parse_due_time, conflicts_with = "delay")]
     at: Option<i64>,
     /// From -2 to 2. Within a lane, higher priorities start first
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
@@ -92,11 +92,11 @@ impl AddOptions {
     pub(super) fn check(&self) -> Result<(), UsageError> {
         declaration::changes(&self.queue.name, GroupChanges::default(), None)?;
         let checked = check_headers(&self.headers)
-            .and(self.of_message().check(None))
-            .and(self.of_job().check());
-        checked.map_err(|error| usage(topic::in_words(error)))?;
+            .and(self.publish_options().check(None))
+            .and(self.job_options().check());
+        checked.map_err(|error| usage_error(topic::error_text(error)))?;
         if self.text().is_none() && !self.whole && (self.id.is_some() || self.unique.is_some()) {
-            return Err(usage(
+            return Err(usage_error(
                 "--id and --unique need a single job: words on the command line, or --whole",
             ));
         }
@@ -112,7 +112,7 @@ impl AddOptions {
         self.file.as_deref().filter(|path| *path != Path::new("-"))
     }
 
-    fn of_message(&self) -> PublishOptions {
+    fn publish_options(&self) -> PublishOptions {
         PublishOptions {
             key: self.key.clone(),
             delay: self.delay.map(Delay::ForMs).or(self.at.map(Delay::UntilUs)),
@@ -120,7 +120,7 @@ impl AddOptions {
         }
     }
 
-    fn of_job(&self) -> JobOptions {
+    fn job_options(&self) -> JobOptions {
         let mut options = JobOptions::default();
         (options.name, options.unique) = (self.name.clone(), self.unique.clone());
         (options.priority, options.max_deliveries) = (self.priority, self.max_deliveries);
@@ -133,14 +133,14 @@ impl AddOptions {
 
     fn job(&self, data: Vec<u8>) -> NewJob {
         let message = Publish::new(&self.queue.name, data)
-            .options(self.of_message())
+            .options(self.publish_options())
             .deadline(self.timeout.unwrap_or(DEFAULT_PUBLISH_DEADLINE));
         let message = self
             .headers
             .iter()
             .fold(message, |message, (key, value)| message.header(key, value))
             .traced(|name| std::env::var(name.to_ascii_uppercase()).ok());
-        NewJob::from(self.id.iter().fold(message, Publish::id)).options(self.of_job())
+        NewJob::from(self.id.iter().fold(message, Publish::id)).options(self.job_options())
     }
 
     pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
@@ -163,10 +163,12 @@ impl AddOptions {
                 print(&(one_line(job.id()) + "\n")).map(drop)
             }
         };
-        let added = interrupt.unless(Box::pin(self.add(client, report))).await;
+        let added = interrupt
+            .run_until_ctrl_c(Box::pin(self.add(client, report)))
+            .await;
         added.ok_or_else(|| Interrupted(format!("{count} jobs are stored, and the next ones may be")))??;
         let waited = interrupt
-            .unless(print_results(&self.queue, &awaited, self.timeout, is_json))
+            .run_until_ctrl_c(print_results(&self.queue, &awaited, self.timeout, is_json))
             .await;
         let has_all = waited.ok_or_else(|| Interrupted("the jobs are stored, and go on".to_owned()))??;
         ensure!(has_all || self.keep_result == Some(0), "a result is missing");

@@ -7,9 +7,9 @@ use wiber_protocol::jobs::{LISTED_JOBS, MAX_LISTED_JOBS};
 
 use super::{
     filter::states,
-    list::{MAX_LIMIT, cause, start},
+    list::{MAX_LIMIT, cause, truncated_line},
     queue::QueueName,
-    steps::counted,
+    steps::format_child_counts,
 };
 use crate::{
     exit::one_line,
@@ -44,7 +44,7 @@ pub(super) struct ChildrenOptions {
 impl ChildrenOptions {
     pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
         let (job, gone) = (client.job(&self.queue.name, &self.id), || {
-            self.queue.lacks(&self.id)
+            self.queue.job_not_found_text(&self.id)
         });
         let record = job
             .get()
@@ -53,7 +53,7 @@ impl ChildrenOptions {
             .with_context(gone)?;
         let (job, join, mut all) = (
             job.with_serial(record.serial),
-            self.join_of(&record)?,
+            self.selected_join(&record)?,
             ChildPage::default(),
         );
         all.next = Some(self.from);
@@ -74,7 +74,11 @@ impl ChildrenOptions {
             return print_json(&all);
         }
         CHILDREN.print(&all.children, false)?;
-        print(&format!("{}: {}\n", one_line(join), counted(all.counts)))?;
+        print(&format!(
+            "{}: {}\n",
+            one_line(join),
+            format_child_counts(all.counts)
+        ))?;
         if let Some(next) = all.next {
             warn(&format!(
                 "more children may follow: raise --limit, or add --from {next}"
@@ -83,7 +87,7 @@ impl ChildrenOptions {
         Ok(())
     }
 
-    fn join_of<'a>(&self, job: &'a JobRecord) -> anyhow::Result<&'a str> {
+    fn selected_join<'a>(&self, job: &'a JobRecord) -> anyhow::Result<&'a str> {
         let joins = job.steps.iter().filter(|step| step.kind == StepKind::Join);
         let names: Vec<_> = joins.map(|join| join.name.as_str()).collect();
         match names
@@ -114,17 +118,17 @@ fn row(child: &ChildJob) -> Vec<Cell> {
     let error = cause(child.error.as_deref(), child.error_kind.as_deref());
     vec![
         Cell::new(child.position.to_string()),
-        Cell::known(child.queue.as_deref(), one_line),
-        Cell::known(child.id.as_deref(), one_line),
+        Cell::value_or_dash(child.queue.as_deref(), one_line),
+        Cell::value_or_dash(child.id.as_deref(), one_line),
         Cell::new(child.state.word()),
-        Cell::known(child.name.as_deref(), one_line),
-        Cell::known(
+        Cell::value_or_dash(child.name.as_deref(), one_line),
+        Cell::value_or_dash(
             child
                 .result
                 .as_deref()
                 .or(error.as_deref())
                 .or(child.result_missing.as_deref()),
-            start,
+            truncated_line,
         ),
     ]
 }

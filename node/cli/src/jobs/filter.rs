@@ -7,7 +7,7 @@ use clap::{
 use wiber_client::{JobFilter, JobStatus};
 
 use crate::{
-    exit::{UsageError, usage},
+    exit::{UsageError, usage_error},
     topic, when,
 };
 
@@ -37,7 +37,7 @@ pub(super) struct FilterOptions {
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     find: Option<String>,
     /// Only the jobs that were added since this time, such as `14:38`, `yesterday` or `10m`
-    #[arg(long, value_name = "TIME", value_parser = when::since, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = when::parse_since, allow_hyphen_values = true)]
     since: Option<i64>,
 }
 
@@ -49,7 +49,9 @@ impl FilterOptions {
         (filter.name, filter.key, filter.find) = (self.name.clone(), self.key.clone(), self.find.clone());
         (filter.lane, filter.unique) = (self.lane.clone(), self.unique.clone());
         filter.since_ms = self.since.map(|us| u64::try_from(us / 1_000).unwrap_or(0));
-        filter.check().map_err(|error| usage(topic::in_words(error)))?;
+        filter
+            .check()
+            .map_err(|error| usage_error(topic::error_text(error)))?;
         Ok(filter)
     }
 }

@@ -54,7 +54,7 @@ impl ListOptions {
         if is_json {
             return print_json(&serde_json::json!({"jobs": jobs, "next": filter.next}));
         }
-        JOBS.print_with_rare_column(&jobs, false, |job| steps::standing(job).is_some())?;
+        JOBS.print_with_rare_column(&jobs, false, |job| steps::describe_progress(job).is_some())?;
         if let Some(next) = filter.next {
             warn(&format!(
                 "older jobs may follow: raise --limit, or add --next {next}"
@@ -83,30 +83,33 @@ const JOBS: Listing<JobRecord> = Listing {
 
 fn row(job: &JobRecord) -> Vec<Cell> {
     vec![
-        Cell::words(&job.id),
+        Cell::from_untrusted_text(&job.id),
         Cell::new(job.state.word()),
-        Cell::known(job.name.as_deref(), one_line),
-        Cell::known(job.key.as_deref(), one_line),
-        Cell::known(job.attempts.last(), |last| last.attempt.to_string()),
-        Cell::known(job.enqueued_ms, zoned_time),
-        Cell::known(job.due_ms, zoned_time),
-        Cell::known(job.text.as_deref(), start),
-        Cell::known(job.result.as_deref().or(headline(job).as_deref()), start),
-        Cell::known(steps::standing(job).as_deref(), one_line),
+        Cell::value_or_dash(job.name.as_deref(), one_line),
+        Cell::value_or_dash(job.key.as_deref(), one_line),
+        Cell::value_or_dash(job.attempts.last(), |last| last.attempt.to_string()),
+        Cell::value_or_dash(job.enqueued_ms, zoned_time),
+        Cell::value_or_dash(job.due_ms, zoned_time),
+        Cell::value_or_dash(job.text.as_deref(), truncated_line),
+        Cell::value_or_dash(
+            job.result.as_deref().or(error_cause_line(job).as_deref()),
+            truncated_line,
+        ),
+        Cell::value_or_dash(steps::describe_progress(job).as_deref(), one_line),
     ]
 }
 
 /// Returns the line of a job's error that has the cause.
-pub(super) fn headline(job: &JobRecord) -> Option<String> {
+pub(super) fn error_cause_line(job: &JobRecord) -> Option<String> {
     cause(job.error.as_deref(), job.error_kind.as_deref())
 }
 
-/// Like [`headline`], but takes the error and its kind instead of a job.
+/// Like [`error_cause_line`], but takes the error and its kind instead of a job.
 pub(super) fn cause(error: Option<&str>, kind: Option<&str>) -> Option<String> {
     Some(error_cause(error?, kind))
 }
 
-pub(super) fn start(text: &str) -> String {
+pub(super) fn truncated_line(text: &str) -> String {
     let text = one_line(text);
     match text.char_indices().nth(SHOWN_CHARS - 1) {
         Some((at, _)) => format!("{}…", &text[..at]),

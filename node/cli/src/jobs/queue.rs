@@ -14,19 +14,19 @@ pub(crate) struct QueueName {
 }
 
 impl QueueName {
-    pub(crate) fn missing(&self) -> String {
+    pub(crate) fn queue_not_found_text(&self) -> String {
         format!("there is no queue {}; `wiber queues` lists them", self.name)
     }
 
     pub(super) fn explain(&self, error: WorkError) -> anyhow::Error {
         match error {
-            WorkError::NoSuchGroup => anyhow!(self.missing()),
+            WorkError::NoSuchGroup => anyhow!(self.queue_not_found_text()),
             other => other.into(),
         }
     }
 
     /// Returns the error message for a job that the cluster does not know.
-    pub(super) fn lacks(&self, id: &str) -> String {
+    pub(super) fn job_not_found_text(&self, id: &str) -> String {
         format!(
             "{0} has no job with the id {id}, or keeps it no longer; `wiber jobs list {0}` lists its jobs",
             self.name

@@ -31,7 +31,7 @@ impl ShowOptions {
         let found = client.job(&self.queue.name, &self.id).get().await;
         let mut job = found
             .map_err(|error| self.queue.explain(error))?
-            .with_context(|| self.queue.lacks(&self.id))?;
+            .with_context(|| self.queue.job_not_found_text(&self.id))?;
         if self.values {
             job.steps = self.steps_with_values(client, job.serial).await?;
         }
@@ -52,7 +52,7 @@ impl ShowOptions {
                     Err(error) => warn(&format!("it is not known why the job waits: {error}")),
                 }
             }
-            print(&described(&job)).map(drop)
+            print(&describe_job(&job)).map(drop)
         }
     }
 
@@ -63,7 +63,7 @@ impl ShowOptions {
             let page = job
                 .steps(None, from)
                 .await?
-                .with_context(|| self.queue.lacks(&self.id))?;
+                .with_context(|| self.queue.job_not_found_text(&self.id))?;
             steps.extend(page.steps);
             next = page.next;
         }
@@ -71,7 +71,7 @@ impl ShowOptions {
     }
 }
 
-fn described(job: &JobRecord) -> String {
+fn describe_job(job: &JobRecord) -> String {
     let binary = |base64: &Option<String>| {
         let bytes = base64.as_ref()?.trim_end_matches('=').len() * 3 / 4;
         Some(format!("({bytes} bytes that are no text; --json has them)"))
@@ -82,7 +82,7 @@ fn described(job: &JobRecord) -> String {
     let fields = [
         ("id", Some(job.id.clone())),
         ("state", Some(job.state.word().to_owned())),
-        ("sleeps for", job.sleeps_in.as_ref().map(steps::awaited)),
+        ("sleeps for", job.sleeps_in.as_ref().map(steps::describe_wait)),
         ("held up", job.held_up.clone()),
         ("progress", job.progress.as_ref().map(steps::progress)),
         ("parent", job.parent.as_ref().map(steps::parent)),
@@ -105,7 +105,10 @@ fn described(job: &JobRecord) -> String {
         .into_iter()
         .filter_map(|(label, value)| Some(field(label, &value?)));
     let steps = job.steps.iter().map(|step| {
-        let ((label, line), value) = (steps::described(step), step.text.clone().or(binary(&step.base64)));
+        let ((label, line), value) = (
+            steps::describe_step(step),
+            step.text.clone().or(binary(&step.base64)),
+        );
         field(label, &format!("{line}\n{}", value.unwrap_or_default()))
     });
     known
@@ -137,7 +140,7 @@ fn attempt(attempt: &Attempt) -> String {
         Some(AttemptOutcome::OtherChildren) => "listed other children",
         Some(_) => "ended",
     };
-    let took = |ended: i64| units::whole_span(u64::try_from(ended - attempt.started_ms).unwrap_or(0));
+    let took = |ended: i64| units::span_from_millis(u64::try_from(ended - attempt.started_ms).unwrap_or(0));
     let parts = [
         Some(outcome.to_owned()),
         attempt.error_kind.as_ref().map(|kind| format!(" ({kind})")),

@@ -44,11 +44,11 @@ impl SignalOptions {
             .signal(&signal)
             .await
             .map_err(|error| self.queue.explain(error))?;
-        ensure!(is_known, self.queue.lacks(&self.id));
+        ensure!(is_known, self.queue.job_not_found_text(&self.id));
         if let Some(step) = asleep.filter(|step| step.name != self.name || step.children.is_some()) {
             warn(&format!(
                 "the job keeps this signal, but still sleeps for {}",
-                super::steps::awaited(&step)
+                super::steps::describe_wait(&step)
             ));
         }
         if is_json {

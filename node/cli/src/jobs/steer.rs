@@ -6,7 +6,7 @@ use wiber_client::{Client, JobFilter, JobStatus, Steered, Steering};
 
 use super::{filter::FilterOptions, queue::QueueName};
 use crate::{
-    exit::{UsageError, usage},
+    exit::{UsageError, usage_error},
     format::print_json,
     output::{print, warn},
     topic,
@@ -34,7 +34,7 @@ impl SteerOptions {
         if selects == self.ids.is_empty() {
             Ok(())
         } else {
-            Err(usage(
+            Err(usage_error(
                 "name the jobs either by their ids, or by options such as --state, --key or --all",
             ))
         }
@@ -125,7 +125,7 @@ impl SteerOptions {
                 _ if step.skipped > 0 => {
                     format!("the job {id} stays dead, because another job has its unique name")
                 }
-                (_, None) => self.queue.lacks(id),
+                (_, None) => self.queue.job_not_found_text(id),
 (Steering::Retry, Some(JobStatus::Sleeping)) => format!("the job {id} sleeps, and a retry does not wake it; `wiber jobs show` says what it waits for"),
                 (Steering::Retry, Some(state)) if state.has_ended() => {
                     format!(

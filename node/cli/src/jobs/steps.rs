@@ -27,7 +27,7 @@ pub(super) fn parent(
 }
 
 /// Describes what a job is waiting for while it sleeps in `step`.
-pub(super) fn awaited(step: &JobStep) -> String {
+pub(super) fn describe_wait(step: &JobStep) -> String {
     match step.children {
         Some(counts) => format!(
             "{} of the {} children of {}",
@@ -38,16 +38,16 @@ pub(super) fn awaited(step: &JobStep) -> String {
 }
 
 /// Describes the progress of an unfinished job, if it is known.
-pub(super) fn standing(job: &JobRecord) -> Option<String> {
+pub(super) fn describe_progress(job: &JobRecord) -> Option<String> {
     let sleep = job
         .sleeps_in
         .as_ref()
-        .map(|step| format!("sleeps for {}", awaited(step)));
+        .map(|step| format!("sleeps for {}", describe_wait(step)));
     let parts: Vec<_> = job.progress.iter().map(progress).chain(sleep).collect();
     (!parts.is_empty() && !job.state.has_ended()).then(|| parts.join("; "))
 }
 
-pub(super) fn counted(of: ChildCounts) -> String {
+pub(super) fn format_child_counts(of: ChildCounts) -> String {
     let states = [
         (of.open, "open"),
         (of.done, "done"),
@@ -67,7 +67,7 @@ pub(super) fn counted(of: ChildCounts) -> String {
 }
 
 /// Returns the label and the line of a step.
-pub(super) fn described(step: &JobStep) -> (&'static str, String) {
+pub(super) fn describe_step(step: &JobStep) -> (&'static str, String) {
     let (label, done) = match step.kind {
         StepKind::Wait => ("wait", "signalled"),
         StepKind::Join => ("join", "complete"),
@@ -77,7 +77,7 @@ pub(super) fn described(step: &JobStep) -> (&'static str, String) {
         .ended_ms
         .and_then(|ended| u64::try_from(ended - step.started_ms).ok());
     let (took, started) = (
-        units::whole_span(took_ms.unwrap_or(0)),
+        units::span_from_millis(took_ms.unwrap_or(0)),
         zoned_time(step.started_ms),
     );
     let ended = |how| match took_ms {
@@ -90,7 +90,9 @@ pub(super) fn described(step: &JobStep) -> (&'static str, String) {
         StepState::Early => format!("not reached yet, signalled {started}"),
         _ => format!("not finished, started {started}"),
     };
-    let children = step.children.map(|counts| format!("; {}", counted(counts)));
+    let children = step
+        .children
+        .map(|counts| format!("; {}", format_child_counts(counts)));
     (
         label,
         format!("{}: {state}{}", step.name, children.unwrap_or_default()),

@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 use wiber_client::{Client, JobHandle, JobRecord, JobStatus, ResultError};
 
-use super::{list::headline, queue::QueueName};
+use super::{list::error_cause_line, queue::QueueName};
 use crate::{
     format::{print_json, without_controls},
     output::{print_bytes, warn},
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Maximum number of concurrent waits. Each further wait begins when an earlier one ends.
-const OPEN_WAITS: usize = 64;
+const MAX_CONCURRENT_WAITS: usize = 64;
 const NO_TIMEOUT: Duration = Duration::from_hours(24 * 365 * 10);
 
 #[derive(Clone, Debug, Args)]
@@ -62,11 +62,11 @@ pub(super) async fn print_results(
     let until = Instant::now() + timeout.unwrap_or(NO_TIMEOUT);
     let mut ends = stream::iter(jobs)
         .map(|job| async move { (job.id(), Box::pin(job.wait(until - Instant::now())).await) })
-        .buffered(OPEN_WAITS);
+        .buffered(MAX_CONCURRENT_WAITS);
     let (mut failed, mut has_all) = (0, true);
     while let Some((id, end)) = ends.next().await {
         let problem = match end {
-            Err(ResultError::NoSuchJob) => Some(queue.lacks(id)),
+            Err(ResultError::NoSuchJob) => Some(queue.job_not_found_text(id)),
             end => {
                 let job = end.with_context(|| format!("the job {id}"))?;
                 if is_json {
@@ -95,7 +95,7 @@ pub(super) async fn print_results(
 }
 
 fn why_not_done(job: &JobRecord) -> String {
-    match (&job.successor, headline(job)) {
+    match (&job.successor, error_cause_line(job)) {
         (Some(successor), _) => format!("the job {} was replaced by {successor}", job.id),
         (_, Some(error)) if job.state == JobStatus::Dead => format!("the job {} is dead: {error}", job.id),
         _ => format!("the job {} is {}", job.id, job.state.word()),

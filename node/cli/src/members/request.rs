@@ -24,9 +24,9 @@ use crate::{
 /// Timeout for the answer to a change. It is longer than the nodes need for any change.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
 /// How often the command asks for the progress of a change.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node counts as failed if it does not report the progress of the change for this long.
-const SILENCE: Duration = Duration::from_secs(5);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The command gives up if for this time no node answers, or there is no majority.
 const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the command waits for a new node to ask to join, if that node is not in the configuration.
@@ -44,14 +44,14 @@ struct Detail {
 /// The time since which a change has been continuously blocked. Brief blocks are normal: a new leader has heard from no
 /// member yet, so it reports a lost majority for a moment.
 #[derive(Default)]
-struct Holdup(Option<Instant>);
+struct BlockedSince(Option<Instant>);
 
-impl Holdup {
+impl BlockedSince {
     /// Records whether the change is blocked at `now`. Returns whether it has been blocked long enough to tell the
     /// user.
-    fn lasts(&mut self, is_held_up: bool, now: Instant) -> bool {
+    fn is_blocked_long(&mut self, is_held_up: bool, now: Instant) -> bool {
         self.0 = is_held_up.then(|| self.0.unwrap_or(now));
-        self.0.is_some_and(|since| now - since >= LOOK_PAUSE)
+        self.0.is_some_and(|since| now - since >= PROGRESS_POLL_INTERVAL)
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn list(nodes: &[NodeSpec], timeout: Duration) -> anyhow::Resul
     for node in nodes {
         let (node, own) = (node.clone(), own.clone());
         requests.spawn(async move {
-            let answer = own_list_of(&node, &own, timeout).await;
+            let answer = list_if_own_cluster(&node, &own, timeout).await;
             answer.map_err(|reason| format!("{}: {reason}", node.id))
         });
     }
@@ -95,13 +95,17 @@ pub(super) async fn list(nodes: &[NodeSpec], timeout: Duration) -> anyhow::Resul
         })
 }
 
-/// Like [`list_of`], but fails for a node of another cluster.
-async fn own_list_of(node: &NodeSpec, own: &OwnCluster, timeout: Duration) -> Result<Members, NodeError> {
-    let members = list_of(node, timeout).await?;
+/// Like [`list_from_node`], but fails for a node of another cluster.
+async fn list_if_own_cluster(
+    node: &NodeSpec,
+    own: &OwnCluster,
+    timeout: Duration,
+) -> Result<Members, NodeError> {
+    let members = list_from_node(node, timeout).await?;
     own.check(node).await.map(|()| members)
 }
 
-async fn list_of(node: &NodeSpec, timeout: Duration) -> Result<Members, NodeError> {
+async fn list_from_node(node: &NodeSpec, timeout: Duration) -> Result<Members, NodeError> {
     match admin::fetch(node, admin::get("/members"), timeout).await {
         Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(NodeError::Json),
         Ok((StatusCode::NOT_FOUND, _)) => Err(NodeError::OldVersion),
@@ -120,13 +124,13 @@ pub(super) async fn change(
     nodes.sort_by_key(|node| node.id == request.id);
     let own = OwnCluster::new(&nodes);
     let mut failing_since = Instant::now();
-    let (mut reported, mut holdup) = (None, Holdup::default());
+    let (mut reported, mut holdup) = (None, BlockedSince::default());
     loop {
         let (mut reasons, mut no_majority) = (Vec::new(), None);
         // `is_denied`: some node has denied access. `may_pass`: another node may still carry out the change.
         let (mut is_denied, mut may_pass) = (false, false);
         for node in &nodes {
-            let answer = ask(node, &own, &request, hint).await?;
+            let answer = request_change(node, &own, &request, hint).await?;
             may_pass |= !matches!(&answer, Answer::NotSent(error) if !matches!(error, NodeError::NoLeader));
             is_denied |= matches!(&answer, Answer::NotSent(NodeError::Request(error)) if error.is_denied());
             let reason = match answer {
@@ -140,7 +144,7 @@ pub(super) async fn change(
                 Answer::Lost(reason) => {
                     request.again = true;
                     // The node failed during the change, so restart the timeout for the other nodes.
-                    (failing_since, holdup) = (Instant::now(), Holdup::default());
+                    (failing_since, holdup) = (Instant::now(), BlockedSince::default());
                     reason
                 }
             };
@@ -153,7 +157,7 @@ pub(super) async fn change(
             bail!(reason);
         }
         // Report only a lasting problem, because a new leader is usually elected quickly.
-        if holdup.lasts(true, Instant::now()) && reported.as_ref() != Some(&reason) {
+        if holdup.is_blocked_long(true, Instant::now()) && reported.as_ref() != Some(&reason) {
             warn(&format!("waiting: {reason}"));
             reported = Some(reason);
         }
@@ -175,7 +179,7 @@ enum Answer {
 }
 
 /// Requests a change from a node. Returns an error if the cluster refuses the change.
-async fn ask(
+async fn request_change(
     node: &NodeSpec,
     own: &OwnCluster,
     request: &ChangeRequest,
@@ -184,7 +188,7 @@ async fn ask(
     // First check that the node answers and knows a leader. The change request itself can take long, so it would not
     // reveal these problems quickly.
     let unchanged = true;
-    let seen_index = match own_list_of(node, own, LOOK_PAUSE).await {
+    let seen_index = match list_if_own_cluster(node, own, PROGRESS_POLL_INTERVAL).await {
         Err(reason) => return Ok(Answer::NotSent(reason)),
         Ok(members) => {
             if let Some(reason) = members.lost_majority() {
@@ -202,9 +206,9 @@ async fn ask(
         biased;
         answer = admin::fetch(node, post, CHANGE_TIMEOUT) => answer,
         end = watch(node, hint) => match end {
-            End::Silent => return Ok(Answer::Lost("it no longer answers".to_owned())),
+            GiveUpReason::Silent => return Ok(Answer::Lost("it no longer answers".to_owned())),
             // Returning drops the pending HTTP request, which cancels the change.
-            End::UnknownNode(reason) => bail!(reason),
+            GiveUpReason::UnknownNode(reason) => bail!(reason),
         },
     };
     let (code, body) = match answer {
@@ -229,7 +233,7 @@ async fn ask(
 }
 
 /// Why the command no longer waits for the answer to a change.
-enum End {
+enum GiveUpReason {
     /// The node no longer answers.
     Silent,
     /// The new member has not asked to join, and probably does not exist.
@@ -237,31 +241,31 @@ enum End {
 }
 
 /// Prints what the change waits for, whenever that changes, until the command gives up.
-async fn watch(node: &NodeSpec, hint: Option<&StartHint>) -> End {
+async fn watch(node: &NodeSpec, hint: Option<&StartHint>) -> GiveUpReason {
     let started = Instant::now();
     let mut answered = started;
-    let (mut reported, mut holdup) = (None, Holdup::default());
-    while answered.elapsed() < SILENCE {
-        sleep(LOOK_PAUSE).await;
-        let Ok(members) = list_of(node, LOOK_PAUSE).await else {
+    let (mut reported, mut holdup) = (None, BlockedSince::default());
+    while answered.elapsed() < SILENCE_TIMEOUT {
+        sleep(PROGRESS_POLL_INTERVAL).await;
+        let Ok(members) = list_from_node(node, PROGRESS_POLL_INTERVAL).await else {
             continue;
         };
         answered = Instant::now();
         let mut progress = members.lost_majority().map(|reason| format!("waiting: {reason}"));
-        if !holdup.lasts(progress.is_some(), answered) && progress.is_some() {
+        if !holdup.is_blocked_long(progress.is_some(), answered) && progress.is_some() {
             continue;
         }
         if let Some(hint) = hint.filter(|_| progress.is_none()) {
             progress = hint.progress(&members);
             if hint.awaits_start(&members) {
                 if let Some(unknown) = hint
-                    .unknown()
+                    .unknown_member_text()
                     .filter(|_| started.elapsed() >= UNKNOWN_NODE_TIMEOUT)
                 {
-                    return End::UnknownNode(unknown);
+                    return GiveUpReason::UnknownNode(unknown);
                 }
                 if let Some(status) = status_of(hint).await {
-                    progress = Some(hint.runs(&status));
+                    progress = Some(hint.running_member_text(&status));
                 }
             }
         }
@@ -272,13 +276,15 @@ async fn watch(node: &NodeSpec, hint: Option<&StartHint>) -> End {
             reported = progress;
         }
     }
-    End::Silent
+    GiveUpReason::Silent
 }
 
 /// Returns the status of the new member if it runs.
 async fn status_of(hint: &StartHint) -> Option<NodeStatus> {
     let node = hint.node.as_ref()?;
-    let (_, body) = admin::fetch(node, admin::get("/status"), LOOK_PAUSE).await.ok()?;
+    let (_, body) = admin::fetch(node, admin::get("/status"), PROGRESS_POLL_INTERVAL)
+        .await
+        .ok()?;
     let status: NodeStatus = serde_json::from_slice(&body).ok()?;
     (status.id == node.id).then_some(status)
 }
@@ -289,10 +295,10 @@ mod tests {
 
     #[test]
     fn a_majority_that_is_missed_only_once_is_not_reported() {
-        let (mut holdup, mut now) = (Holdup::default(), Instant::now());
+        let (mut holdup, mut now) = (BlockedSince::default(), Instant::now());
         let told = [true, false, true, true].map(|is_held_up| {
-            now += LOOK_PAUSE;
-            holdup.lasts(is_held_up, now)
+            now += PROGRESS_POLL_INTERVAL;
+            holdup.is_blocked_long(is_held_up, now)
         });
         assert_eq!(told, [false, false, false, true]);
     }

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    grid::{BAD, Cell, Column, ODD, Style, grid},
+    grid::{Cell, Column, ERROR_STYLE, Style, WARNING_STYLE, grid},
     nodes::{self, NodesOptions},
 };
 
@@ -31,17 +31,17 @@ pub(super) fn table(members: &Members, style: Style) -> String {
         } else if member.voter {
             Cell::new("voter")
         } else {
-            Cell::new("learner, no vote yet").look(ODD)
+            Cell::new("learner, no vote yet").with_style(WARNING_STYLE)
         };
         let alive = match line.alive {
-            Some(false) => Cell::new("does not answer").look(BAD),
+            Some(false) => Cell::new("does not answer").with_style(ERROR_STYLE),
             Some(true) | None => Cell::default(),
         };
         vec![
-            Cell::words(&member.id),
-            Cell::words(&host_and_port(&member.host, member.port)),
+            Cell::from_untrusted_text(&member.id),
+            Cell::from_untrusted_text(&host_and_port(&member.host, member.port)),
             role,
-            Cell::known(line.behind, |entries| entries.to_string()),
+            Cell::value_or_dash(line.behind, |entries| entries.to_string()),
             alive,
         ]
     };
@@ -80,7 +80,7 @@ fn summary(members: &Members) -> String {
 }
 
 /// Says that a change is complete.
-pub(super) fn done(change: &Change) -> String {
+pub(super) fn completion_text(change: &Change) -> String {
     match change {
         Change::Add { id } => format!("{id} is a member"),
         Change::Remove { id } => format!("{id} is no longer a member"),
@@ -139,7 +139,7 @@ impl StartHint {
     }
 
     /// Describes what the cluster is waiting for when the new member is already running. `status` is that member's status.
-    pub(super) fn runs(&self, status: &NodeStatus) -> String {
+    pub(super) fn running_member_text(&self, status: &NodeStatus) -> String {
         let id = &self.id;
         match (&status.formation, status.warnings.last()) {
             (Formation::Waiting { missing }, _) if !missing.is_empty() => {
@@ -153,7 +153,7 @@ impl StartHint {
 
     /// Returns the explanation for a new member that does not ask to join and probably does not exist. Returns `None` if the
     /// member is in the configuration.
-    pub(super) fn unknown(&self) -> Option<String> {
+    pub(super) fn unknown_member_text(&self) -> Option<String> {
         let (id, config) = (&self.id, self.lacking.as_ref()?);
         Some(format!(
             "{id} does not ask to join, and {config} does not name it: is the name right? If so, start {id} first, or add \
@@ -163,7 +163,7 @@ impl StartHint {
 }
 
 /// Returns the node that was probably meant by `id`, if the configuration does not name `id`.
-pub(super) fn similar<'a>(id: &str, nodes: &'a [NodeSpec]) -> Option<&'a str> {
+pub(super) fn similar_node_id<'a>(id: &str, nodes: &'a [NodeSpec]) -> Option<&'a str> {
     let names = || nodes.iter().map(|node| node.id.as_str());
     let similar = names().find(|name| name.eq_ignore_ascii_case(id));
     similar.filter(|_| names().all(|name| name != id))
@@ -259,22 +259,29 @@ adding n4
             "n4 is copying the log"
         );
         assert_eq!(hint.progress(&members(&["n1", "n4"])), None);
-        assert_eq!(hint.unknown(), None);
-        assert_eq!(similar("N4", &[node("n1"), node("n4")]), Some("n4"));
-        assert_eq!(similar("n4", &[node("N4"), node("n4")]), None);
+        assert_eq!(hint.unknown_member_text(), None);
+        assert_eq!(similar_node_id("N4", &[node("n1"), node("n4")]), Some("n4"));
+        assert_eq!(similar_node_id("n4", &[node("N4"), node("n4")]), None);
         let mut status = NodeStatus {
             formation: Formation::Waiting { missing: Vec::new() },
             warnings: vec!["n1 is in cluster a, n2 in cluster b".to_owned()],
             ..NodeStatus::default()
         };
         assert_eq!(
-            hint.runs(&status),
+            hint.running_member_text(&status),
             "n4 runs, but cannot join: n1 is in cluster a, n2 in cluster b"
         );
         status.formation = Formation::Joining;
-        assert_eq!(hint.runs(&status), "n4 runs; waiting until it joins");
+        assert_eq!(
+            hint.running_member_text(&status),
+            "n4 runs; waiting until it joins"
+        );
         let hint = StartHint::new("n4", &options("my.yaml"), &[node("n1")]);
-        assert!(hint.unknown().unwrap().contains("my.yaml does not name it"));
+        assert!(
+            hint.unknown_member_text()
+                .unwrap()
+                .contains("my.yaml does not name it")
+        );
         assert_eq!(
             hint.text,
             "waiting for n4; start it with: wiber-node --id n4 --config my.yaml (first add n4 to `nodes` in my.yaml)"

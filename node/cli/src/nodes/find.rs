@@ -54,12 +54,12 @@ pub(super) fn find() -> anyhow::Result<Source> {
     if let Some(path) = config_in_current_folder().filter(|_| running.iter().all(|up| up.folder != here)) {
         return Ok(Source::File(path));
     }
-    of_this_machine(&running, &here, Path::new(SYSTEM_CONFIG))
+    choose_local_cluster(&running, &here, Path::new(SYSTEM_CONFIG))
 }
 
 /// Chooses a cluster on this machine. Prefers the `wiber up` in the nearest folder that contains `here`, then the only
 /// running `wiber up`, then the system's cluster.
-fn of_this_machine(running: &[RunningCluster], here: &Path, system: &Path) -> anyhow::Result<Source> {
+fn choose_local_cluster(running: &[RunningCluster], here: &Path, system: &Path) -> anyhow::Result<Source> {
     let nearest = here
         .ancestors()
         .find(|folder| running.iter().any(|up| up.folder == *folder));
@@ -109,7 +109,7 @@ mod tests {
                 config: Path::new(folder).join("c"),
                 data_root: PathBuf::new(),
             };
-            match of_this_machine(
+            match choose_local_cluster(
                 &folders.iter().map(up).collect::<Vec<_>>(),
                 Path::new(here),
                 &path,

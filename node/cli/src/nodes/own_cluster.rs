@@ -71,12 +71,12 @@ impl OwnCluster {
         if self.nodes.len() == 1 {
             return Ok(());
         }
-        let answer = timeout(ANSWER_TIMEOUT, ask(node)).await;
+        let answer = timeout(ANSWER_TIMEOUT, query_cluster(node)).await;
         let Some(line) = answer.map_err(|_| NodeError::NoAnswer)? else {
             return Ok(());
         };
         let count = async || {
-            let census = self.count(node, line.clone()).await;
+            let census = self.take_census(node, line.clone()).await;
             census.choice().map(|_| census)
         };
         let census = self.census.get_or_try_init(count).await;
@@ -90,11 +90,13 @@ impl OwnCluster {
     }
 
     /// Asks the other nodes, after `node` has answered with `line`.
-    async fn count(&self, node: &NodeSpec, line: NodesLine) -> Census {
+    async fn take_census(&self, node: &NodeSpec, line: NodesLine) -> Census {
         let mut census = Census::new(self.nodes.iter());
         census.note(node, line);
         let others = census.silent().cloned();
-        let mut answers: JoinSet<_> = others.map(|node| async { (ask(&node).await, node) }).collect();
+        let mut answers: JoinSet<_> = others
+            .map(|node| async { (query_cluster(&node).await, node) })
+            .collect();
         let mut until = Instant::now() + CENSUS_TIMEOUT;
         loop {
             match census.progress() {
@@ -115,11 +117,11 @@ impl OwnCluster {
 /// Returns the id of the cluster that `nodes` belong to. Returns `None` if no node answers or the nodes disagree. The
 /// command's own requests then report the problem.
 pub(crate) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
-    let ask = |node: NodeSpec| async { (timeout(ANSWER_TIMEOUT, ask(&node)).await, node) };
+    let ask = |node: NodeSpec| async { (timeout(ANSWER_TIMEOUT, query_cluster(&node)).await, node) };
     let mut answers: JoinSet<_> = nodes.iter().cloned().map(ask).collect();
     while let Some(answer) = answers.join_next().await {
         if let Ok((Ok(Some(line)), node)) = answer {
-            let census = OwnCluster::new(nodes).count(&node, line).await;
+            let census = OwnCluster::new(nodes).take_census(&node, line).await;
             return Some(census.choice().ok()??.cluster_id);
         }
     }
@@ -128,7 +130,7 @@ pub(crate) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
 
 /// Asks a node for its cluster id, on both the client port and the admin port. Both are needed: the first release
 /// reports the id only on the admin port, but some users have no right to read that port.
-async fn ask(node: &NodeSpec) -> Option<NodesLine> {
+async fn query_cluster(node: &NodeSpec) -> Option<NodesLine> {
     tokio::select! {
         biased;
         Some(line) = ask_client_port(node) => Some(line),

@@ -69,7 +69,7 @@ async fn send(
     let again = format!("send the batch again with --id {id}");
     let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
     let sent = interrupt
-        .unless(client.send_batch(&batch.messages, options.timeout))
+        .run_until_ctrl_c(client.send_batch(&batch.messages, options.timeout))
         .await;
     let sent = sent.ok_or_else(|| Interrupted(format!("the result is unknown; {again}")))?;
     let mut report = Report::new(options.json, true, false);

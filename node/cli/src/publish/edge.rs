@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// neither line.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "export", rename_all = "lowercase")]
-pub(super) enum Edge {
+pub(super) enum ExportBoundary {
     Start,
     End { records: u64 },
 }

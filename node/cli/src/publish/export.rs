@@ -12,10 +12,10 @@ use wiber_protocol::{
     settings::Retention,
 };
 
-use super::edge::Edge;
+use super::edge::ExportBoundary;
 use crate::{
     exit_codes,
-    format::escaped,
+    format::escape_json_controls,
     nodes::NodesOptions,
     output::{print, warn},
     progress::Progress,
@@ -36,10 +36,10 @@ pub(crate) struct ExportOptions {
 }
 
 /// In a topic where a new record replaces the old one of its key, the export also reads the records that are written
-/// while it runs. So that it ends, it gives up after `CHASED_ROUNDS` times as many records as the topic has. A small
-/// topic counts as having [`CHASED_RECORDS`] records.
-const CHASED_ROUNDS: u64 = 4;
-const CHASED_RECORDS: u64 = 100_000;
+/// while it runs. So that it ends, it gives up after `MAX_CATCH_UP_FACTOR` times as many records as the topic has. A small
+/// topic counts as having [`MIN_CATCH_UP_RECORDS`] records.
+const MAX_CATCH_UP_FACTOR: u64 = 4;
+const MIN_CATCH_UP_RECORDS: u64 = 100_000;
 
 pub(crate) fn run(options: &ExportOptions) -> anyhow::Result<()> {
     options
@@ -54,15 +54,18 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     let mut queues = Vec::new();
     let (mut pages, mut is_found) = (client.topic_pages(Some(pattern)), false);
     while let Some(page) = pages.next().await? {
-        for topic in page.iter().filter(|topic| topic.topic != super::import::MARKS) {
+        for topic in page
+            .iter()
+            .filter(|topic| topic.topic != super::import::MARKS_TOPIC)
+        {
             if !std::mem::replace(&mut is_found, true) {
-                print_lines(&[Edge::Start])?;
+                print_lines(&[ExportBoundary::Start])?;
                 // Ignore an error: an older node cannot list queues. The warning then lacks the number of jobs.
                 queues = client.queues().await.unwrap_or_default();
             }
             warn_of_jobs(topic, &queues);
             let mut progress = if std::io::stdout().is_terminal() {
-                Progress::none()
+                Progress::disabled()
             } else {
                 Progress::new(Some(topic.records)).with_verb("exported")
             };
@@ -79,12 +82,12 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
         is_whole,
         "the export is incomplete; `wiber backup` copies everything"
     );
-    print_lines(&[Edge::End { records }])
+    print_lines(&[ExportBoundary::End { records }])
 }
 
 /// Warns about the jobs that an import would run again, because each imported record becomes a new job.
 fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
-    const ENDED: &str = "done, dead or cancelled";
+    const ENDED_STATES_TEXT: &str = "done, dead or cancelled";
     let ended = match queues
         .iter()
         .find(|queue| queue.name == topic.topic)
@@ -107,11 +110,15 @@ fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
     };
     let jobs = match (topic.records, ended) {
         (1, Some(0)) => "the job from its start".to_owned(),
-        (1, _) => format!("the job from its start, even if it is {ENDED}"),
+        (1, _) => format!("the job from its start, even if it is {ENDED_STATES_TEXT}"),
         (all, Some(0)) => format!("all {all} jobs from their start"),
-        (all, Some(1)) => format!("all {all} jobs from their start, including 1 that is {ENDED}"),
-        (all, Some(some)) => format!("all {all} jobs from their start, including {some} that are {ENDED}"),
-        (all, None) => format!("all {all} jobs from their start, including those that are {ENDED}"),
+        (all, Some(1)) => format!("all {all} jobs from their start, including 1 that is {ENDED_STATES_TEXT}"),
+        (all, Some(some)) => {
+            format!("all {all} jobs from their start, including {some} that are {ENDED_STATES_TEXT}")
+        }
+        (all, None) => {
+            format!("all {all} jobs from their start, including those that are {ENDED_STATES_TEXT}")
+        }
     };
     warn(&format!(
         "{}: an import runs {jobs}. States, steps, results, options and schedules are left out; `wiber backup` and \
@@ -167,7 +174,7 @@ async fn export_topic(
             end.filter(|_| !replaces).or(Some(page.high_watermark)),
         );
         for record in &page.records {
-            if let Some(problem) = problem(record) {
+            if let Some(problem) = import_problem(record) {
                 problems.entry(problem).or_insert(record.offset);
             }
         }
@@ -176,7 +183,7 @@ async fn export_topic(
         *total += page.records.len() as u64;
         if replaces
             && next <= page.high_watermark
-            && count > CHASED_ROUNDS * topic.records.max(CHASED_RECORDS)
+            && count > MAX_CATCH_UP_FACTOR * topic.records.max(MIN_CATCH_UP_RECORDS)
         {
             problems.insert(
                 "keys are written faster than they are exported, so later records are left out",
@@ -199,7 +206,7 @@ async fn export_topic(
 
 /// Returns a warning if an import could not restore `record` as it is. NATS messages and dead letters can exceed the
 /// limits of a publish.
-fn problem(record: &RecordDetails) -> Option<&'static str> {
+fn import_problem(record: &RecordDetails) -> Option<&'static str> {
     if record.more_headers {
         Some("an import will leave out some headers, because only NATS clients can publish them")
     } else if record.key.as_deref().is_some_and(|key| check_key(key).is_err()) {
@@ -214,7 +221,7 @@ fn problem(record: &RecordDetails) -> Option<&'static str> {
 fn print_lines(lines: &[impl Serialize]) -> anyhow::Result<()> {
     let lines = lines
         .iter()
-        .map(|line| Ok(escaped(&serde_json::to_string(line)?) + "\n"));
+        .map(|line| Ok(escape_json_controls(&serde_json::to_string(line)?) + "\n"));
     ensure!(
         print(&lines.collect::<anyhow::Result<String>>()?)?,
         "the output was closed before the end"

@@ -21,11 +21,11 @@ use serde_json::Value;
 use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
 use wiber_protocol::{config::NodeSpec, line::check_topic};
 
-pub(super) use self::mark::MARKS;
-use self::mark::{Line, Part};
+pub(super) use self::mark::MARKS_TOPIC;
+use self::mark::{Line, TopicImport};
 use super::{
     batch::input::Batch,
-    edge::Edge,
+    edge::ExportBoundary,
     lines::{Lines, NumberedLine},
 };
 use crate::{
@@ -42,7 +42,7 @@ use crate::{
 const BATCH_MESSAGES: usize = 998;
 /// The description that a topic has until the import sets its limits. A repeated import recognises an unfinished topic by
 /// this text.
-const UNFINISHED: &str = "`wiber import` has not finished this topic, so it has no limits yet";
+const UNFINISHED_DESCRIPTION: &str = "`wiber import` has not finished this topic, so it has no limits yet";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
@@ -73,7 +73,7 @@ struct SettingsLine {
 #[derive(Default)]
 struct Import {
     id: String,
-    parts: BTreeMap<String, Part>,
+    parts: BTreeMap<String, TopicImport>,
     /// `read` counts the records that were read. `skipped` counts how many of them an earlier import had already stored.
     read: u64,
     skipped: u64,
@@ -120,7 +120,7 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
         None
     };
     let lines = Lines::read(file, true);
-    let (mut lines, mut progress) = (lines.of_json(), Progress::new(bytes).with_verb("imported"));
+    let (mut lines, mut progress) = (lines.for_json(), Progress::new(bytes).with_verb("imported"));
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
     let mut import = Import {
         id: options.id.clone().unwrap_or_default(),
@@ -130,7 +130,7 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
         while let Some(lines_now) = lines.next().await.context("cannot read the records")? {
             for line in lines_now {
                 import
-                    .take(&client, &line)
+                    .import_line(&client, &line)
                     .await
                     .with_context(|| format!("line {}", line.number))?;
                 if import.numbers.len() + 2 * import.topics.len() >= BATCH_MESSAGES {
@@ -146,9 +146,9 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
     progress.clear();
     result?;
     ensure!(lines.number() > 0, "the input is empty");
-    ensure!(!import.is_open, "{}", import.broke_off());
+    ensure!(!import.is_open, "{}", import.truncated_export_error());
     import.finish_topics(&client).await?;
-    import.parts.values().try_for_each(Part::check_end)?;
+    import.parts.values().try_for_each(TopicImport::check_end)?;
     let (read, earlier) = (import.read, import.skipped);
     let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the other {earlier}"));
     print(&format!(
@@ -160,7 +160,7 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
 }
 
 impl Import {
-    fn broke_off(&self) -> String {
+    fn truncated_export_error(&self) -> String {
         format!(
             "the export is not whole: its last line is missing. The {} records before that are stored; export again, and \
              import that to continue",
@@ -177,7 +177,7 @@ impl Import {
         Ok(())
     }
 
-    async fn take(&mut self, client: &Client, line: &NumberedLine) -> anyhow::Result<()> {
+    async fn import_line(&mut self, client: &Client, line: &NumberedLine) -> anyhow::Result<()> {
         let text = line.text.as_deref().map_err(|reason| anyhow!(*reason))?.trim();
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(text).map_err(|error| {
             anyhow!(
@@ -188,12 +188,15 @@ impl Import {
         if fields.contains_key("export") {
             let edge = serde_json::from_value(fields.into())?;
             let read = self.read - std::mem::replace(&mut self.read_before, self.read);
-            match (edge, std::mem::replace(&mut self.is_open, edge == Edge::Start)) {
-                (Edge::Start, true) => {
+            match (
+                edge,
+                std::mem::replace(&mut self.is_open, edge == ExportBoundary::Start),
+            ) {
+                (ExportBoundary::Start, true) => {
                     self.send(client).await?;
-                    bail!(self.broke_off());
+                    bail!(self.truncated_export_error());
                 }
-                (Edge::End { records }, _) if records != read => {
+                (ExportBoundary::End { records }, _) if records != read => {
                     warn(&format!(
                         "the export had {records} records, but the input has {read}"
                     ));
@@ -212,19 +215,19 @@ impl Import {
             .context("`topic` must be the name of a topic")?
             .to_owned();
         check_topic(&topic).context("`topic`")?;
-        ensure!(topic != MARKS, "`topic`: {MARKS} is reserved");
-        let record = Line::of(&fields)?;
+        ensure!(topic != MARKS_TOPIC, "`topic`: {MARKS_TOPIC} is reserved");
+        let record = Line::from_fields(&fields)?;
         if self.parts.is_empty() {
             mark::create_topic(client)
                 .await
-                .with_context(|| format!("cannot create the topic {MARKS}"))?;
+                .with_context(|| format!("cannot create the topic {MARKS_TOPIC}"))?;
         }
         let part = match self.parts.entry(topic.clone()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(
-                Part::find(client, &topic, &record, &self.id)
+                TopicImport::find(client, &topic, &record, &self.id)
                     .await
-                    .with_context(|| format!("cannot look up earlier imports in {MARKS}"))?,
+                    .with_context(|| format!("cannot look up earlier imports in {MARKS_TOPIC}"))?,
             ),
         };
         self.read += 1;
@@ -269,7 +272,7 @@ impl Import {
                 failure.error
             ),
             None => bail!(
-                "cannot write to {MARKS}, perhaps because the same import runs twice: {}",
+                "cannot write to {MARKS_TOPIC}, perhaps because the same import runs twice: {}",
                 failure.error
             ),
         }
@@ -300,7 +303,8 @@ async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, 
         }
     };
     let mut unlimited = settings.clone();
-    (unlimited.max_bytes, unlimited.max_records, unlimited.description) = (None, None, UNFINISHED.to_owned());
+    (unlimited.max_bytes, unlimited.max_records, unlimited.description) =
+        (None, None, UNFINISHED_DESCRIPTION.to_owned());
     if settings.discard == Discard::New && is_created(unlimited).await? {
         let mut limits = TopicChanges::default();
         (limits.max_bytes, limits.max_records) = (Some(settings.max_bytes), Some(settings.max_records));

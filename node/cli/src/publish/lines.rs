@@ -10,8 +10,9 @@ use wiber_protocol::line::{InputLimits, Line, LineSplitter};
 use super::plain_text::{self, PlainText};
 use crate::output::warn;
 
-pub(super) const TOO_LONG: &str = "the message has more than 8 MiB; by default, a cluster takes 1 MiB";
-const NOT_TEXT: &str =
+pub(super) const LINE_TOO_LONG_ERROR: &str =
+    "the message has more than 8 MiB; by default, a cluster takes 1 MiB";
+const NOT_TEXT_ERROR: &str =
     "the message is not UTF-8 text; save the file as UTF-8, or publish its bytes with --whole";
 
 /// Maximum number of chunks that are read ahead.
@@ -55,14 +56,14 @@ impl Lines {
             read_bytes: 0,
             has_ended: false,
             warns_of_nul: true,
-            errors: [TOO_LONG, NOT_TEXT],
+            errors: [LINE_TOO_LONG_ERROR, NOT_TEXT_ERROR],
         }
     }
 
     /// Raises the line limit to fit the largest message as JSON, where escaping can turn one byte into six.
-    pub(super) fn of_json(self) -> Self {
+    pub(super) fn for_json(self) -> Self {
         Self {
-            plain: PlainText::of_json(),
+            plain: PlainText::for_json(),
             warns_of_nul: false,
             splitter: LineSplitter::new(8 * InputLimits::LARGEST.line_bytes()),
             errors: [
@@ -140,7 +141,7 @@ impl Lines {
                 warn(&format!(
                     "line {} is one message with its NUL bytes; {}",
                     self.number,
-                    plain_text::SPLIT_AT_NUL
+                    plain_text::NUL_SEPARATOR_HINT
                 ));
             }
             bytes += text.as_ref().map_or(0, String::len);
@@ -178,7 +179,7 @@ fn read_all(mut source: impl Read, sender: &mpsc::Sender<io::Result<Vec<u8>>>) {
 mod tests {
     use super::*;
 
-    async fn all(bytes: Vec<u8>) -> Vec<NumberedLine> {
+    async fn read_all_lines(bytes: Vec<u8>) -> Vec<NumberedLine> {
         let mut lines = Lines::read(io::Cursor::new(bytes), true);
         let mut all = Vec::new();
         while let Some(batch) = lines.next().await.unwrap() {
@@ -193,7 +194,7 @@ mod tests {
         let texts = |bytes: &[u8]| {
             let bytes = bytes.to_vec();
             async move {
-                let lines = all(bytes).await.into_iter();
+                let lines = read_all_lines(bytes).await.into_iter();
                 lines
                     .map(|line| (line.number, line.text.unwrap()))
                     .collect::<Vec<_>>()
@@ -209,18 +210,18 @@ mod tests {
     async fn an_invalid_line_does_not_hide_the_lines_after_it() {
         let mut bytes = vec![b'x'; 2 * InputLimits::LARGEST.line_bytes()];
         bytes.extend_from_slice(b"\n\xff\nb");
-        let lines = all(bytes).await;
+        let lines = read_all_lines(bytes).await;
         let text = |at: usize| lines[at].text.clone();
         assert_eq!(lines.len(), 3);
-        assert_eq!(text(0), Err(TOO_LONG));
-        assert_eq!(text(1), Err(NOT_TEXT));
+        assert_eq!(text(0), Err(LINE_TOO_LONG_ERROR));
+        assert_eq!(text(1), Err(NOT_TEXT_ERROR));
         assert_eq!((lines[2].number, text(2)), (3, Ok("b".to_owned())));
     }
 
     #[tokio::test]
     async fn many_lines_are_read_in_batches_without_a_loss() {
         let texts: Vec<String> = (1..=10_000).map(|number| format!("line {number}")).collect();
-        let lines = all(texts.join("\n").into_bytes()).await;
+        let lines = read_all_lines(texts.join("\n").into_bytes()).await;
         assert_eq!(lines.len(), 10_000);
         for (line, number) in lines.iter().zip(1..) {
             assert_eq!((line.number, &line.text), (number, &Ok(format!("line {number}"))));

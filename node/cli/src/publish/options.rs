@@ -17,7 +17,7 @@ use wiber_protocol::{
 
 use super::record_options::RecordOptions;
 use crate::{
-    exit::{UsageError, usage},
+    exit::{UsageError, usage_error},
     exit_codes,
     nodes::NodesOptions,
     topic, when,
@@ -116,7 +116,7 @@ impl PubOptions {
     pub(super) fn source(&self) -> Result<Source, UsageError> {
         let record = self.record.resolve();
         let checked = check_headers(&self.headers).and_then(|()| record.check(self.expect));
-        checked.map_err(|error| usage(topic::in_words(error)))?;
+        checked.map_err(|error| usage_error(topic::error_text(error)))?;
         let source = match self.text() {
             _ if self.whole => Source::Whole,
             None if record.ends_key && self.message.is_empty() && self.file.is_none() => {
@@ -125,25 +125,27 @@ impl PubOptions {
             Some(text) if record.key.is_some() && text.is_empty() => Source::Text(text),
             None => Source::Lines,
             Some(text) => {
-                check_text(&text).map_err(usage)?;
+                check_text(&text).map_err(usage_error)?;
                 Source::Text(text)
             }
         };
         if source == Source::Lines && (self.id.is_some() || self.expect.is_some()) {
-            return Err(usage(
+            return Err(usage_error(
                 "--id and --expect need a single message: words on the command line, or --whole",
             ));
         }
         if source == Source::Lines && (record.ends_key || record.expect_key.is_some()) {
-            return Err(usage(
+            return Err(usage_error(
                 "--end-key and --expect-key need a single message: words, or --whole",
             ));
         }
         if self.result.wait_result {
             if source == Source::Lines {
-                return Err(usage("--wait-result needs a single message: words, or --whole"));
+                return Err(usage_error(
+                    "--wait-result needs a single message: words, or --whole",
+                ));
             }
-            Client::check_result_topic(&self.topic).map_err(usage)?;
+            Client::check_result_topic(&self.topic).map_err(usage_error)?;
         }
         Ok(source)
     }
@@ -186,7 +188,7 @@ pub(super) fn check_text(text: &str) -> Result<(), &'static str> {
         Err(_) if text.trim().contains('\n') => {
             Err("the message has more than one line; add --whole to publish it as one message")
         }
-        Err(_) => Err(super::lines::TOO_LONG),
+        Err(_) => Err(super::lines::LINE_TOO_LONG_ERROR),
     }
 }
 
@@ -229,7 +231,7 @@ pub(super) struct ResultOptions {
 
 impl ResultOptions {
     /// Adds the header that asks for a result, if one is wanted.
-    pub(super) fn ask(&self, headers: &mut Vec<(String, String)>) {
+    pub(super) fn add_result_header(&self, headers: &mut Vec<(String, String)>) {
         let lacks_header = self.wait_result && !headers.iter().any(|(key, _)| key == HEADER_RESULT_TTL);
         let default_ms = lacks_header.then_some(DEFAULT_RESULT_TTL.as_millis());
         let ttl_ms = self.result_ttl.map(|ms| u128::from(ms.max(1))).or(default_ms);
@@ -244,13 +246,13 @@ mod tests {
     use super::*;
 
     #[derive(Debug, clap::Parser)]
-    struct Only {
+    struct TestArgs {
         #[command(flatten)]
         options: PubOptions,
     }
 
     fn options(words: &[&str]) -> Result<PubOptions, String> {
-        let parsed = Only::try_parse_from([&["pub"], words].concat());
+        let parsed = TestArgs::try_parse_from([&["pub"], words].concat());
         parsed.map(|only| only.options).map_err(|error| error.to_string())
     }
 

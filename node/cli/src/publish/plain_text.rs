@@ -7,11 +7,11 @@ use wiber_protocol::text::Decoder;
 use crate::output::warn;
 
 /// The length of the longest byte order mark.
-const MARK_BYTES: usize = 4;
+const MAX_BOM_BYTES: usize = 4;
 /// Input whose encoding is still in doubt after this many bytes is refused.
 const MAX_START_BYTES: usize = 64 << 10;
 
-pub(super) const SPLIT_AT_NUL: &str = r"if NUL separates the messages, pipe them through tr '\0' '\n'";
+pub(super) const NUL_SEPARATOR_HINT: &str = r"if NUL separates the messages, pipe them through tr '\0' '\n'";
 
 #[derive(Default)]
 pub(super) struct PlainText {
@@ -37,7 +37,7 @@ impl PlainText {
     }
 
     /// Creates a converter for JSON input. JSON has no NUL, so its encoding is never ambiguous.
-    pub(super) fn of_json() -> Self {
+    pub(super) fn for_json() -> Self {
         Self {
             is_json: true,
             ..Self::default()
@@ -50,7 +50,7 @@ impl PlainText {
             decoder.decode(piece, is_last)
         } else {
             self.start.extend_from_slice(piece);
-            if self.start.len() < MARK_BYTES && !self.start.contains(&b'\n') && !is_last {
+            if self.start.len() < MAX_BOM_BYTES && !self.start.contains(&b'\n') && !is_last {
                 return Ok(Vec::new());
             }
             if !self.is_json && Decoder::is_in_doubt(&self.start) {
@@ -58,7 +58,7 @@ impl PlainText {
                     return Ok(Vec::new());
                 }
                 return Err(io::Error::other(format!(
-                    "the input has NUL bytes, and may or may not be UTF-16; {SPLIT_AT_NUL}; convert UTF-16 with iconv; \
+                    "the input has NUL bytes, and may or may not be UTF-16; {NUL_SEPARATOR_HINT}; convert UTF-16 with iconv; \
                      --whole stores the bytes unchanged"
                 )));
             }

@@ -24,7 +24,7 @@ pub(super) struct RecordOptions {
     delay: Option<u64>,
     /// Add each message to the topic only at this time: `2030-01-01 09:00` (local, or with a zone), `14:38`,
     /// `tomorrow 9:00` or Unix seconds
-    #[arg(long, value_name = "TIME", value_parser = when::due, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = when::parse_due_time, conflicts_with = "delay")]
     at: Option<i64>,
 }
 

@@ -7,15 +7,15 @@ use wiber_client::{PublishError, Published};
 
 use super::LineResult;
 use crate::{
-    format::escaped,
+    format::escape_json_controls,
     output::{print, warn},
 };
 
 /// Maximum number of error messages about failed lines. Further failures are only counted in the summary.
-const MAX_REMARKS: u64 = 20;
+const MAX_ERROR_MESSAGES: u64 = 20;
 
 pub(super) struct Report {
-    form: Form,
+    form: OutputFormat,
     is_single: bool,
     /// Whether the program that reads stdout has closed it. Publishing then goes on without output.
     is_stdout_closed: bool,
@@ -75,7 +75,7 @@ impl FailedLines {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum OutputFormat {
     Silent,
     Lines,
     Json,
@@ -116,9 +116,9 @@ impl Report {
     pub(super) fn new(json: bool, lines: bool, is_single: bool) -> Self {
         Self {
             form: match (json, lines) {
-                (true, _) => Form::Json,
-                (false, true) => Form::Lines,
-                (false, false) => Form::Silent,
+                (true, _) => OutputFormat::Json,
+                (false, true) => OutputFormat::Lines,
+                (false, false) => OutputFormat::Silent,
             },
             is_single,
             is_stdout_closed: false,
@@ -135,7 +135,7 @@ impl Report {
         self.stored
     }
 
-    pub(super) fn is_good(&self) -> bool {
+    pub(super) fn is_success(&self) -> bool {
         self.failed + self.unknown == 0
     }
 
@@ -146,10 +146,10 @@ impl Report {
         };
         self.stored += 1;
         match self.form {
-            Form::Silent => Ok(()),
-            Form::Lines => self.print(&line(published)),
-            Form::Json => self.print_json(&JsonResult {
-                line: self.line(result),
+            OutputFormat::Silent => Ok(()),
+            OutputFormat::Lines => self.print(&line(published)),
+            OutputFormat::Json => self.print_json(&JsonResult {
+                line: self.line_number(result),
                 state: if published.is_delayed() {
                     State::Delayed
                 } else if published.duplicate {
@@ -180,11 +180,11 @@ impl Report {
                 last: at,
             });
         }
-        if self.form != Form::Json {
+        if self.form != OutputFormat::Json {
             return Ok(());
         }
         self.print_json(&JsonResult {
-            line: self.line(result),
+            line: self.line_number(result),
             state,
             id: &result.id,
             offset: None,
@@ -201,7 +201,7 @@ impl Report {
         }
         if let Some(run) = self.pending.take() {
             self.remarks += 1;
-            if self.remarks <= MAX_REMARKS {
+            if self.remarks <= MAX_ERROR_MESSAGES {
                 warn(&format!("{}: {}", run.lines(), run.text()));
             }
         }
@@ -209,7 +209,7 @@ impl Report {
 
     /// Records that publishing stopped before the end of the input. `number` is the last line that was sent, or 0 if no
     /// line was sent.
-    pub(super) fn stopped_after(&mut self, number: u64) {
+    pub(super) fn set_stopped_after(&mut self, number: u64) {
         self.stopped_after = (number > 0).then_some(number);
     }
 
@@ -233,12 +233,12 @@ impl Report {
         all.into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
 
-    fn line(&self, result: &LineResult) -> Option<u64> {
+    fn line_number(&self, result: &LineResult) -> Option<u64> {
         (!self.is_single).then_some(result.number)
     }
 
     fn print_json(&mut self, said: &JsonResult<'_>) -> anyhow::Result<()> {
-        let json = escaped(&serde_json::to_string(said)?);
+        let json = escape_json_controls(&serde_json::to_string(said)?);
         self.print(&json)
     }
 
@@ -311,17 +311,17 @@ mod tests {
         let mut report = Report::new(false, false, false);
         let published = published(Some(1), Some(1), false);
         report.add(&result(1, Ok(published))).unwrap();
-        assert!(report.is_good());
+        assert!(report.is_success());
         let rejected = PublishError::Rejected("the message is empty".to_owned());
         report.add(&result(2, Err(rejected))).unwrap();
         report.add(&result(3, unknown())).unwrap();
         report.add(&result(4, unknown())).unwrap();
-        assert!(!report.is_good());
+        assert!(!report.is_success());
         assert_eq!(
             report.summary(),
             "1 line failed, 2 lines with unknown result, 1 stored"
         );
-        report.stopped_after(4);
+        report.set_stopped_after(4);
         assert!(report.summary().ends_with(", 1 stored, stopped after line 4"));
         let run = report.pending.as_ref().expect("not said yet");
         assert_eq!(run.lines(), "lines 3 to 4");

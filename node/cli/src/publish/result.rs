@@ -5,7 +5,7 @@ use wiber_client::{Client, Published};
 
 use super::PubOptions;
 use crate::{
-    format::escaped,
+    format::escape_json_controls,
     output::{print, print_bytes},
 };
 
@@ -23,7 +23,10 @@ pub(super) async fn print_result(
     let waited = awaited.wait(options.timeout).await;
     let result = waited.with_context(|| format!("published {}", job.id))?;
     if options.json {
-        print(&format!("{}\n", escaped(&serde_json::to_string(&result)?)))?;
+        print(&format!(
+            "{}\n",
+            escape_json_controls(&serde_json::to_string(&result)?)
+        ))?;
     } else {
         print_bytes(&result.body()?)?;
     }

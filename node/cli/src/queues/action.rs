@@ -8,7 +8,7 @@ use wiber_protocol::queue_list::QueueRow;
 
 use super::{removal, texts};
 use crate::{
-    exit::{UsageError, one_line, usage},
+    exit::{UsageError, one_line, usage_error},
     exit_codes,
     format::{print_json, zoned_time},
     groups::{
@@ -78,10 +78,12 @@ pub(super) enum QueueAction {
 impl QueueAction {
     pub(super) fn check(&self) -> Result<(), UsageError> {
         match self {
-            Self::Purge { queue, yes: false } | Self::Delete { queue, yes: false } => Err(usage(format!(
-                "this deletes the jobs of {} for ever; add --yes to confirm",
-                queue.name
-            ))),
+            Self::Purge { queue, yes: false } | Self::Delete { queue, yes: false } => {
+                Err(usage_error(format!(
+                    "this deletes the jobs of {} for ever; add --yes to confirm",
+                    queue.name
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -96,7 +98,10 @@ impl QueueAction {
         | Self::Lane { queue, .. }
         | Self::Dismiss { queue, .. }) = self;
         let name = &queue.name;
-        let found = client.find_queue(name).await?.with_context(|| queue.missing())?;
+        let found = client
+            .find_queue(name)
+            .await?
+            .with_context(|| queue.queue_not_found_text())?;
         let (group, of) = (client.group(name, QUEUE_GROUP), Consumer::of_queue(name));
         let action = match self.clone() {
             Self::Show(_) if is_json => return print_json(&found),
@@ -117,7 +122,7 @@ impl QueueAction {
                 }
                 "resumed"
             }
-            Self::Dismiss { harms, .. } => group.dismiss(&harms.named()).await.map(|()| "dismissed")?,
+            Self::Dismiss { harms, .. } => group.dismiss(&harms.parse_harms()).await.map(|()| "dismissed")?,
             Self::Purge { .. } => removal::purge(client, name).await.map(|()| "purged")?,
             Self::Delete { .. } => removal::delete(client, name).await.map(|()| "deleted")?,
         };

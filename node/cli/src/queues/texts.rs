@@ -6,14 +6,14 @@ use wiber_protocol::{
     settings::{GroupPolicy, Retention, TopicPolicy, Unit},
 };
 
-use crate::{exit::one_line, groups::settings::described, units};
+use crate::{exit::one_line, groups::settings::describe_settings, units};
 
 pub(super) fn settings(queue: &Queue) -> String {
     let kept = match queue.retention {
         Retention::Done => format!(", keep done {}", units::exact_span(queue.keep_done_ms)),
         _ => String::new(),
     };
-    described(&queue.settings) + &kept
+    describe_settings(&queue.settings) + &kept
 }
 
 /// Returns the [`differences`], and a line if ended jobs are deleted early.
@@ -22,7 +22,7 @@ pub(super) fn notes(queue: &Queue) -> String {
         format!(
             "{}: ended jobs stay for only {}, because of limits.max_ended_jobs, another limit or a full disk\n",
             one_line(&queue.name),
-            units::whole_span(ms).trim_end()
+            units::span_from_millis(ms).trim_end()
         )
     });
     differences(queue) + &early.unwrap_or_default()

@@ -29,7 +29,7 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    pub(super) fn of(backup: &AnyBackup<'_>) -> anyhow::Result<Self> {
+    pub(super) fn from_backup(backup: &AnyBackup<'_>) -> anyhow::Result<Self> {
         let checkpoint = backup
             .cut
             .map(|_| Snapshot::checkpoint_of(&backup.snapshot))
@@ -39,12 +39,12 @@ impl Gap {
             last: backup.cut,
             format: checkpoint.log_format(),
             clock_ms: checkpoint.clock_ms,
-            lead_ms: checkpoint.lead_ms(),
+            lead_ms: checkpoint.cluster_time_lead_ms(),
             sure_term: None,
         })
     }
 
-    pub(super) fn follow(&mut self, entry: &Entry) -> anyhow::Result<()> {
+    pub(super) fn observe_entry(&mut self, entry: &Entry) -> anyhow::Result<()> {
         let (payload, term) = (entry.payload(), Some(entry.log_id.term));
         self.last = Some(entry.log_id);
         if entry.kind == EntryKind::Records {

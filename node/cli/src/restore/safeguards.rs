@@ -16,7 +16,7 @@ use crate::{backup::time_text, output::warn, topic};
 pub(super) struct Deletions(BTreeMap<Arc<str>, (u64, i64)>);
 
 impl Deletions {
-    pub(super) fn follow(
+    pub(super) fn observe_entry(
         &mut self,
         topics: &[String],
         log_index: u64,
@@ -67,7 +67,7 @@ pub(super) async fn compare_leftovers(
     spool: &mut Spool,
 ) -> anyhow::Result<()> {
     let client = topic::client(nodes.to_vec());
-    for (old, new) in export.companions() {
+    for (old, new) in export.companion_topics() {
         let read = Read::new(&*new, ReadFrom::Last)
             .limit(1)
             .consistency(Consistency::Strong);

@@ -25,7 +25,7 @@ use wiber_state::{Address, State};
 /// are read out of order.
 const BLOCK_BYTES: usize = 64 << 10;
 const SMALL_BLOCK_BYTES: usize = 1 << 10;
-const RECORD_BYTES: usize = 64;
+const RECORD_OVERHEAD_BYTES: usize = 64;
 /// A block begins with the index of its entry and with its length.
 const HEAD_BYTES: usize = 16;
 
@@ -45,7 +45,7 @@ fn address(copied: &Copied) -> Address {
     }
 }
 
-fn cannot_write() -> String {
+fn write_error_text() -> String {
     format!(
         "cannot write a temporary file in {}; set TMPDIR to a folder with enough room",
         std::env::temp_dir().display()
@@ -55,7 +55,7 @@ fn cannot_write() -> String {
 impl Spool {
     /// Creates the spool. Its file has no name, so not even a crash leaves it behind.
     pub(super) fn new() -> anyhow::Result<Self> {
-        let file = BufWriter::new(tempfile::tempfile().with_context(cannot_write)?);
+        let file = BufWriter::new(tempfile::tempfile().with_context(write_error_text)?);
         Ok(Self {
             file,
             index: BTreeMap::new(),
@@ -76,7 +76,7 @@ impl Spool {
             };
             let (mut records, mut bytes) = (Vec::new(), 0);
             while let Some(copied) = all.next_if(|next| bytes < most && kind(next) == own) {
-                bytes += RECORD_BYTES + copied.record.size_bytes();
+                bytes += RECORD_OVERHEAD_BYTES + copied.record.size_bytes();
                 records.push(copied);
             }
             let block = Upkeep::Chunk(Chunk {
@@ -89,7 +89,7 @@ impl Spool {
                 &(block.len() as u64).to_le_bytes(),
                 &block,
             ] {
-                self.file.write_all(part).with_context(cannot_write)?;
+                self.file.write_all(part).with_context(write_error_text)?;
             }
         }
         Ok(())
@@ -97,7 +97,7 @@ impl Spool {
 
     /// Ends the writing, and finds the records that are live in `state`.
     pub(super) fn build_index(&mut self, state: &State) -> anyhow::Result<()> {
-        self.file.flush().with_context(cannot_write)?;
+        self.file.flush().with_context(write_error_text)?;
         let (mut position, end) = (0, self.file.get_ref().metadata()?.len());
         while position < end {
             let (records, next) = self.read(position, state)?;
@@ -127,7 +127,7 @@ impl Spool {
             state
                 .upkeep
                 .chunks
-                .covering(index)
+                .chunk_covering(index)
                 .map_or(index, |chunk| chunk.entry)
         };
         records.retain(|copied| state.is_live(copied) && home(copied.origin.log_index) == entry);

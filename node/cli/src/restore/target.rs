@@ -16,20 +16,22 @@ use wiber_protocol::{
     restore::{Request, Standing},
 };
 
-use crate::{admin::ask_within, end::End, exit::Interrupted, nodes::OwnCluster, runtime};
+use crate::{
+    admin::request_json_within, end::ShutdownSignals, exit::Interrupted, nodes::OwnCluster, runtime,
+};
 
 /// A request is sent when it has this size or this many batches.
 const REQUEST_BYTES: usize = 1 << 20;
 const REQUEST_BATCHES: usize = 64;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The restore gives up if no node accepts a request for this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) struct Target {
     runtime: Runtime,
     nodes: Nodes,
-    end: Option<End>,
+    end: Option<ShutdownSignals>,
     unsent: Request,
 }
 
@@ -49,7 +51,7 @@ impl Target {
             current: None,
         };
         let mut target = Self {
-            runtime: runtime::shared()?,
+            runtime: runtime::shared_runtime()?,
             nodes,
             end: None,
             unsent: Request::default(),
@@ -61,7 +63,7 @@ impl Target {
     /// From now on, Ctrl-C makes a request fail instead of ending the process.
     pub(super) fn catch_signals(&mut self) -> anyhow::Result<()> {
         let _within = self.runtime.enter();
-        self.end = Some(End::new().context("cannot wait for signals")?);
+        self.end = Some(ShutdownSignals::new().context("cannot wait for signals")?);
         Ok(())
     }
 
@@ -90,11 +92,11 @@ impl Target {
     pub(super) fn flush(&mut self) -> anyhow::Result<Standing> {
         let mut body = BytesMut::new();
         put!(&mut body, std::mem::take(&mut self.unsent));
-        let request = Box::pin(self.nodes.ask(body.freeze()));
+        let request = Box::pin(self.nodes.send_request(body.freeze()));
         match &mut self.end {
             Some(end) => self
                 .runtime
-                .block_on(end.unless(request))
+                .block_on(end.run_until_signal(request))
                 .ok_or_else(|| Interrupted("the restore is given up".to_owned()))?,
             None => self.runtime.block_on(request),
         }
@@ -102,13 +104,13 @@ impl Target {
 }
 
 impl Nodes {
-    async fn ask(&mut self, body: Bytes) -> anyhow::Result<Standing> {
+    async fn send_request(&mut self, body: Bytes) -> anyhow::Result<Standing> {
         // Do not retry the first request for long, because the cluster may not be running at all.
         let until = Instant::now()
             + if self.current.is_some() {
-                PATIENCE
+                RETRY_TIMEOUT
             } else {
-                PATIENCE / 10
+                RETRY_TIMEOUT / 10
             };
         let (mut at, mut attempts) = (self.current.unwrap_or(0), 0);
         loop {
@@ -121,7 +123,12 @@ impl Nodes {
             let reason = match checked {
                 Err(error) => format!("{}: {error}", node.id),
                 Ok(()) => {
-                    match ask_within(node, admin::post_bytes("/restore", body.clone()), REQUEST_TIMEOUT).await
+                    match request_json_within(
+                        node,
+                        admin::post_bytes("/restore", body.clone()),
+                        REQUEST_TIMEOUT,
+                    )
+                    .await
                     {
                         Ok(answer) => {
                             self.current = Some(at);

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     backup::{self, AnyBackup},
-    exit::usage,
+    exit::usage_error,
     nodes::quoted,
     output::{print, warn},
     progress::Progress,
@@ -65,7 +65,7 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     );
     ensure!(
         olds.len() == news.len(),
-        usage("give one --as for each --topic, in the same order")
+        usage_error("give one --as for each --topic, in the same order")
     );
     let names = olds
         .iter()
@@ -80,7 +80,7 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
             replay(backup, olds)
         })
         .with_context(cannot)?;
-    let moment = super::moment(time_us, &gap);
+    let moment = super::restored_moment_text(time_us, &gap);
     for name in olds {
         deletions.check(&state, name, options.replace)?;
     }
@@ -100,7 +100,10 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         records: 0,
     };
     let token = rand::random();
-    let Standing::Unfinished(begun) = transfer.target.commit(export.begin(token, options.replace))? else {
+    let Standing::Unfinished(begun) = transfer
+        .target
+        .commit(export.begin_record(token, options.replace))?
+    else {
         bail!("the topic was deleted meanwhile")
     };
     transfer.target.catch_signals()?;
@@ -115,14 +118,14 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         .and_then(|()| transfer.target.flush());
     transfer.progress.clear();
     if let Err(error) = sent
-        && !is_complete_after_abort(&mut transfer.target, export.abort(token), options.replace)
+        && !is_complete_after_abort(&mut transfer.target, export.abort_record(token), options.replace)
     {
         return Err(error);
     }
     print(&format!(
         "restored from the backup {moment}\n{}{}",
         report(&export)?,
-        rights(&export, olds, news)?
+        rights_warnings(&export, olds, news)?
     ))?;
     warn_of_losses(&export);
     Ok(())
@@ -147,7 +150,7 @@ fn is_complete_after_abort(target: &mut Target, abort: Record, replaces: bool) -
 
 fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Spool, Gap, Deletions)> {
     let mut deletions = Deletions::default();
-    let (mut gap, mut spool) = (Gap::of(&backup)?, Spool::new()?);
+    let (mut gap, mut spool) = (Gap::from_backup(&backup)?, Spool::new()?);
     let snapshot = backup
         .cut
         .map(|_| Snapshot::decode(&backup.snapshot))
@@ -155,12 +158,12 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
     let mut state = State::restore(StateLimits::default(), snapshot.unwrap_or_default(), [])?;
     for entry in backup.entries {
         let entry = entry?;
-        gap.follow(&entry)?;
+        gap.observe_entry(&entry)?;
         let (change, log_index) = (Change::decode(&entry)?, entry.log_id.index);
         let outcomes = state
             .replay(entry.log_id, entry.bytes().len() as u64, &change)
             .outcomes;
-        deletions.follow(topics, log_index, &change, &outcomes);
+        deletions.observe_entry(topics, log_index, &change, &outcomes);
         let copy = |(ordinal, (record, outcome))| Copied {
             origin: Origin { log_index, ordinal },
             term: entry.log_id.term,
@@ -188,7 +191,7 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
 /// Returns whether the restore may need `record`. May return true for a record that turns out not to be needed, because
 /// only the end of the backup shows which dead letters and results belong to `topics`.
 fn may_be_needed(record: &Record, topics: &[String]) -> bool {
-    let owner = match Command::of(record) {
+    let owner = match Command::classify(record) {
         _ if *record.topic != *NOTES_TOPIC => &record.topic,
         Command::Note { queue } => queue,
         Command::Step(op) => &op.queue,
@@ -254,7 +257,7 @@ fn report(export: &Export) -> anyhow::Result<String> {
 
 /// Returns a warning for each renamed topic. Rights are granted by topic name, so the rights for the old name do not
 /// apply to the new name.
-fn rights(export: &Export, olds: &[String], news: &[String]) -> anyhow::Result<String> {
+fn rights_warnings(export: &Export, olds: &[String], news: &[String]) -> anyhow::Result<String> {
     let mut text = String::new();
     for (old, new) in olds.iter().zip(news).filter(|(old, new)| old != new) {
         writeln!(
@@ -294,7 +297,7 @@ fn warn_of_losses(export: &Export) {
             topic.name
         ));
     }
-    for (queue, of) in export.relatives() {
+    for (queue, of) in export.omitted_related_queues() {
         let losses = [
             (of.open_children, "open children count as lost"),
             (of.ended_children, "ended children have no results"),

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wiber_api::{
-    attention::{Attention, AttentionItem, JobIds, named_job, outage},
+    attention::{Attention, AttentionItem, JobIds, mentioned_job_offset, outage_reason},
     words::group_name,
 };
 use wiber_net::admin;
@@ -21,7 +21,7 @@ use wiber_protocol::{
 };
 
 use super::{NodeRow, Report};
-use crate::{admin::ask, format::zoned_time, topic};
+use crate::{admin::request_json, format::zoned_time, topic};
 
 /// Maximum number of items that are shown below the table.
 const SHOWN_ITEMS: usize = 10;
@@ -42,7 +42,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn aim(&self, report: &Report<'_>) {
+    pub(super) fn choose_node(&self, report: &Report<'_>) {
         let answering = || {
             report
                 .rows
@@ -57,9 +57,9 @@ impl Watcher {
 
     /// Returns the last known findings, and chooses the node to ask next.
     pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
-        self.aim(report);
+        self.choose_node(report);
         let mut attention = self.known.borrow().clone();
-        if let Some(text) = outage(&report.verdict).filter(|_| !attention.items.is_empty()) {
+        if let Some(text) = outage_reason(&report.verdict).filter(|_| !attention.items.is_empty()) {
             attention.items.insert(0, AttentionItem::new(text, "/"));
             attention.count += 1;
         }
@@ -72,15 +72,15 @@ impl Watcher {
         };
         let asking = async {
             tokio::try_join!(
-                ask(&node, admin::get("/topics")),
-                ask(&node, admin::get("/group-list"))
+                request_json(&node, admin::get("/topics")),
+                request_json(&node, admin::get("/group-list"))
             )
         };
         let mut deferred = Vec::new();
         let attention = match timeout(TIMEOUT, asking).await {
             Ok(Ok((topics, groups))) => {
                 Box::pin(self.look_up_ids(&node, &groups)).await;
-                let attention = Attention::of(&topics, &groups, &self.ids.borrow());
+                let attention = Attention::from_reports(&topics, &groups, &self.ids.borrow());
                 GroupList { deferred, .. } = groups;
                 attention
             }
@@ -110,7 +110,7 @@ impl Watcher {
             for offset in progress
                 .harms
                 .iter()
-                .filter_map(|harm| named_job(*harm, &progress))
+                .filter_map(|harm| mentioned_job_offset(*harm, &progress))
             {
                 let key = (queue.topic.clone(), offset);
                 let mut id = known.remove(&key);

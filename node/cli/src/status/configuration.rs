@@ -6,7 +6,7 @@ use wiber_protocol::{
     upkeep::{ClusterLimits, PIN_VARIABLE, Policy},
 };
 
-use crate::format::escaped;
+use crate::format::escape_json_controls;
 
 /// Returns a node's version with its commit, and the pin of its log format.
 pub(super) fn version(status: &NodeStatus) -> String {
@@ -79,5 +79,10 @@ pub(super) fn lines(status: &NodeStatus) -> Option<String> {
     lines.extend((!used.is_empty()).then(|| format!("fixed limits: {}", used.join(", "))));
     lines.extend(status.zone_rules.as_ref().and_then(zones));
     lines.extend(configuration.differences.iter().map(ToString::to_string));
-    Some(lines.iter().map(|line| escaped(line) + "\n").collect())
+    Some(
+        lines
+            .iter()
+            .map(|line| escape_json_controls(line) + "\n")
+            .collect(),
+    )
 }

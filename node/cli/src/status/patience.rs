@@ -8,7 +8,7 @@ use wiber_protocol::{
 };
 
 /// If the user gives no time limit, the wait ends when no node has made progress in catching up for this long.
-const WITHOUT_PROGRESS: Duration = Duration::from_mins(5);
+const NO_PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 pub(super) struct WaitLimit {
     /// The time that the user has given.
@@ -41,7 +41,7 @@ impl WaitLimit {
                 (*lowest, self.progressed) = (lag, waited);
             }
         }
-        waited >= self.limit.unwrap_or(self.progressed + WITHOUT_PROGRESS)
+        waited >= self.limit.unwrap_or(self.progressed + NO_PROGRESS_TIMEOUT)
     }
 }
 
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     /// Returns after how many minutes the wait ends, if the leader and another node are at the given entries in each minute.
-    fn minutes(limit: Option<u64>, positions: impl Fn(u64) -> [u64; 2]) -> Option<u64> {
+    fn minutes_until_give_up(limit: Option<u64>, positions: impl Fn(u64) -> [u64; 2]) -> Option<u64> {
         let mut patience = WaitLimit::new(limit.map(Duration::from_mins));
         (0..100).find(|minute| {
             let [leader, other] = [0, 1].map(|at| {
@@ -71,12 +71,15 @@ mod tests {
     #[test]
     fn the_wait_lasts_while_a_copy_gains_unless_the_user_has_given_a_time() {
         let stops_after_30 = |minute: u64| [9_000, 1 + 100 * minute.min(30)];
-        assert_eq!(minutes(None, stops_after_30), Some(35));
-        assert_eq!(minutes(Some(2), stops_after_30), Some(2));
+        assert_eq!(minutes_until_give_up(None, stops_after_30), Some(35));
+        assert_eq!(minutes_until_give_up(Some(2), stops_after_30), Some(2));
         assert_eq!(
-            minutes(None, |minute| [9_000 + 200 * minute, 1 + 100 * minute]),
+            minutes_until_give_up(None, |minute| [9_000 + 200 * minute, 1 + 100 * minute]),
             Some(5)
         );
-        assert_eq!(minutes(None, |minute| [1 + 100 * minute; 2]), Some(5));
+        assert_eq!(
+            minutes_until_give_up(None, |minute| [1 + 100 * minute; 2]),
+            Some(5)
+        );
     }
 }

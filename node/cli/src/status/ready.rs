@@ -8,7 +8,7 @@ use wiber_protocol::{
     status::{MemberList, Role, Trouble},
 };
 
-use crate::format::escaped;
+use crate::format::escape_json_controls;
 
 /// A node answers `/readyz` within 5 seconds, also with `network: wan`.
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -47,55 +47,70 @@ pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<
 }
 
 /// Returns the members that still copy the log: learners, and voters that the leader cannot count on yet.
-pub(super) fn copying(report: &super::Report<'_>) -> Vec<String> {
+pub(super) fn members_catching_up(report: &super::Report<'_>) -> Vec<String> {
     let members = report.members.iter().flat_map(|members| &members.0);
     let learners = members.filter(|member| !member.voter);
     let learners = learners.map(|member| (&member.id, Trouble::Behind));
     let voters = report.verdict.voters.iter();
     let all = learners.chain(voters.filter_map(|voter| Some((&voter.id, voter.trouble?))));
     all.filter_map(|(id, trouble)| match trouble {
-        Trouble::Behind => Some(format!("{} has not copied the log yet", escaped(id))),
-        Trouble::CutOff | Trouble::TailInDoubt => Some(format!("{} {}", escaped(id), trouble.words())),
+        Trouble::Behind => Some(format!("{} has not copied the log yet", escape_json_controls(id))),
+        Trouble::CutOff | Trouble::TailInDoubt => {
+            Some(format!("{} {}", escape_json_controls(id), trouble.words()))
+        }
         _ => None,
     })
     .collect()
 }
 
 /// Returns the nodes that have not joined a restored cluster yet. Until they join, they are not members.
-pub(super) fn awaited(report: &super::Report<'_>, is_configured: bool) -> Vec<String> {
+pub(super) fn nodes_not_joined(report: &super::Report<'_>, is_configured: bool) -> Vec<String> {
     let statuses = report.rows.iter().filter_map(super::NodeRow::status);
     let advice = "start it with --rebuild, or take it out of cluster.yaml";
     statuses
         .flat_map(|status| &status.awaited)
         .filter(|id| !is_configured || report.rows.iter().any(|row| row.id == *id))
-        .map(|id| format!("{} has not joined the new cluster yet: {advice}", escaped(id)))
+        .map(|id| {
+            format!(
+                "{} has not joined the new cluster yet: {advice}",
+                escape_json_controls(id)
+            )
+        })
         .collect()
 }
 
 /// Returns the members whose `cluster.yaml` the leader has not yet compared with its own. Members that do not answer or
 /// do not report their configuration are left out. Until the comparison is done, the retention setting is not final.
-pub(super) fn not_compared(report: &super::Report<'_>) -> Vec<String> {
+pub(super) fn members_not_compared(report: &super::Report<'_>) -> Vec<String> {
     let statuses = || report.rows.iter().filter_map(super::NodeRow::status);
     let leaders = statuses().filter(|status| status.role == Role::Leader);
     let unknown =
         leaders.flat_map(|leader| leader.configuration.iter().flat_map(|known| &known.not_compared));
     unknown
         .filter(|id| statuses().any(|status| status.id == **id && status.configuration.is_some()))
-        .map(|id| format!("the leader has not read the cluster.yaml of {} yet", escaped(id)))
+        .map(|id| {
+            format!(
+                "the leader has not read the cluster.yaml of {} yet",
+                escape_json_controls(id)
+            )
+        })
         .collect()
 }
 
 /// Returns why the node is not ready, or `None` if it is.
 async fn problem(id: &str, node: &NodeSpec) -> Option<String> {
-    let reason = match tokio::time::timeout(TIMEOUT, refusal(node)).await {
+    let reason = match tokio::time::timeout(TIMEOUT, not_ready_reason(node)).await {
         Ok(Ok(refusal)) => refusal?,
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
     };
-    Some(format!("{id} is not ready: {}", escaped(reason.trim())))
+    Some(format!(
+        "{id} is not ready: {}",
+        escape_json_controls(reason.trim())
+    ))
 }
 
-async fn refusal(node: &NodeSpec) -> Result<Option<String>, AdminError> {
+async fn not_ready_reason(node: &NodeSpec) -> Result<Option<String>, AdminError> {
     let answer = admin::send(&node.host, node.admin_port(), admin::get("/readyz"), TIMEOUT).await?;
     if answer.response.status().is_success() {
         return Ok(None);

@@ -7,7 +7,7 @@ use wiber_protocol::status::{ClockState, Formation, NodeStatus, Outlook, Role, S
 
 use super::{Answer, NodeRow};
 use crate::{
-    grid::{BAD, Cell, Column, GOOD, ODD, Style, grid},
+    grid::{Cell, Column, ERROR_STYLE, GOOD_STYLE, Style, WARNING_STYLE, grid},
     units,
 };
 
@@ -43,11 +43,13 @@ pub(super) fn table(rows: &[NodeRow<'_>], verdict: &Verdict, style: Style) -> St
 
 fn cells(row: &NodeRow<'_>, committed: u64, verdict: &Verdict) -> Vec<Cell> {
     let mut cells = vec![
-        Cell::words(row.id),
+        Cell::from_untrusted_text(row.id),
         Cell::new(host_and_port(&row.address.host, row.address.port)),
     ];
     match row.answer {
-        Answer::Error(reason) => cells.push(Cell::words(&format!("no answer: {reason}")).look(BAD)),
+        Answer::Error(reason) => {
+            cells.push(Cell::from_untrusted_text(&format!("no answer: {reason}")).with_style(ERROR_STYLE))
+        }
         Answer::Status(status) => cells.extend(status_cells(row, status, committed, verdict)),
     }
     cells
@@ -55,16 +57,15 @@ fn cells(row: &NodeRow<'_>, committed: u64, verdict: &Verdict) -> Vec<Cell> {
 
 fn role(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
     match row.standing {
-        Standing::NotMember => Cell::new("not a member").look(BAD),
-        Standing::OutOfService => Cell::new("out of service").look(BAD),
-        _ if status.is_opening() => Cell::new("starting").look(ODD),
-        Standing::Unknown | Standing::Voter | Standing::Learner => {
-            Cell::new(status.role.as_str()).look(match status.role {
-                Role::Leader => GOOD,
+        Standing::NotMember => Cell::new("not a member").with_style(ERROR_STYLE),
+        Standing::OutOfService => Cell::new("out of service").with_style(ERROR_STYLE),
+        _ if status.is_opening() => Cell::new("starting").with_style(WARNING_STYLE),
+        Standing::Unknown | Standing::Voter | Standing::Learner => Cell::new(status.role.as_str())
+            .with_style(match status.role {
+                Role::Leader => GOOD_STYLE,
                 Role::Follower => Cell::PLAIN,
-                Role::Candidate | Role::Learner => ODD,
-            })
-        }
+                Role::Candidate | Role::Learner => WARNING_STYLE,
+            }),
     }
 }
 
@@ -78,25 +79,25 @@ fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64, verdict:
         role(row, status),
         number(status.term),
         match &status.leader {
-            Some(leader) => Cell::words(leader),
-            None => Cell::new("none").look(BAD),
+            Some(leader) => Cell::from_untrusted_text(leader),
+            None => Cell::new("none").with_style(ERROR_STYLE),
         },
         number(status.last_log_index),
         number(status.flushed_index),
         number(status.commit_index),
         number(status.applied_index),
-        number(behind).look(if behind > 0 { ODD } else { Cell::PLAIN }),
+        number(behind).with_style(if behind > 0 { WARNING_STYLE } else { Cell::PLAIN }),
         number(status.topic_count),
         number(status.record_count),
-        Cell::known(status.storage.fsync_p50_us, micros),
-        Cell::known(status.storage.fsync_p99_us, micros),
-        Cell::new(clock.state.as_str()).look(match clock.state {
-            ClockState::Synchronised => GOOD,
-            ClockState::Unsynchronised => BAD,
+        Cell::value_or_dash(status.storage.fsync_p50_us, micros),
+        Cell::value_or_dash(status.storage.fsync_p99_us, micros),
+        Cell::new(clock.state.as_str()).with_style(match clock.state {
+            ClockState::Synchronised => GOOD_STYLE,
+            ClockState::Unsynchronised => ERROR_STYLE,
         }),
-        Cell::known_or_blank(clock.error_bound_ms, units::bound),
+        Cell::value_or_blank(clock.error_bound_ms, units::bound),
         Cell::new(uptime(status.uptime_ms)),
-        Cell::words(&super::configuration::version(status)),
+        Cell::from_untrusted_text(&super::configuration::version(status)),
         remarks(row, status, verdict),
     ]
 }
@@ -130,19 +131,19 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
     };
     let cut_off = status
         .majority_lost_ms()
-        .map(|ms| format!("no majority for {}", units::whole_span(ms).trim_end()));
+        .map(|ms| format!("no majority for {}", units::span_from_millis(ms).trim_end()));
     let leads = row.standing.takes_part() && verdict.leader.as_ref() == Some(&status.id);
     let judged = leads.then(|| super::verdict::remarks(verdict));
     let look =
         if cut_off.is_some() || row.why_no_part.is_some() || (leads && verdict.outlook != Outlook::Stores) {
-            BAD
+            ERROR_STYLE
         } else if leads
             && status.warnings.is_empty()
             && verdict.voters.iter().all(|voter| voter.trouble.is_none())
         {
-            GOOD
+            GOOD_STYLE
         } else {
-            ODD
+            WARNING_STYLE
         };
     // Drop the node's own "no majority" warning if `cut_off` already says the same.
     let is_said = |warning: &&String| cut_off.is_some() && warning.starts_with("no majority");
@@ -159,7 +160,7 @@ fn remarks(row: &NodeRow<'_>, status: &NodeStatus, verdict: &Verdict) -> Cell {
         .chain(judged.into_iter().flatten())
         .chain(warnings)
         .collect();
-    Cell::words(&all.join("; ")).look(look)
+    Cell::from_untrusted_text(&all.join("; ")).with_style(look)
 }
 
 #[cfg(test)]

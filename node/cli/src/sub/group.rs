@@ -12,10 +12,10 @@ use wiber_client::{
 };
 
 use super::{ConnectionReport, Records};
-use crate::{end::End, output::warn, topic, when};
+use crate::{end::ShutdownSignals, output::warn, topic, when};
 
 /// Maximum number of records that are written together and then acknowledged together.
-const MAX_TOGETHER: usize = 256;
+const MAX_BATCH_RECORDS: usize = 256;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GroupArgs {
@@ -69,15 +69,15 @@ pub(super) async fn follow(
     start: SubscribeStart,
     client: &Client,
     mut records: Records,
-    end: &mut End,
+    end: &mut ShutdownSignals,
 ) -> anyhow::Result<()> {
     let group = args.group.as_deref().unwrap_or_default();
     let mut member = client
-        .join(topic, group, args.options(start, records.left()))
-        .map_err(|error| anyhow!(topic::in_words(error)))?;
+        .join(topic, group, args.options(start, records.remaining_count()))
+        .map_err(|error| anyhow!(topic::error_text(error)))?;
     let mut connection = ConnectionReport::default();
     loop {
-        let Some(events) = end.unless(ready(&mut member)).await else {
+        let Some(events) = end.run_until_signal(next_event_batch(&mut member)).await else {
             return Ok(());
         };
         let mut written = Vec::new();
@@ -89,7 +89,7 @@ pub(super) async fn follow(
                 }
                 Detailed::Record(record) => {
                     written.push(record.offset);
-                    goes_on = records.take(&record)?;
+                    goes_on = records.add_record(&record)?;
                 }
                 Detailed::Other(MemberEvent::Joined { node }) => {
                     end.has_connected = true;
@@ -130,9 +130,9 @@ pub(super) async fn follow(
     }
 }
 
-/// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_TOGETHER`] in total. The list
+/// Waits for an event. Returns it with the events that have already arrived, at most [`MAX_BATCH_RECORDS`] in total. The list
 /// always ends after a restart event.
-async fn ready(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
+async fn next_event_batch(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
     let ended = || MemberEvent::Ended {
         reason: "the group was deleted".to_owned(),
     };
@@ -142,7 +142,7 @@ async fn ready(member: &mut Member) -> Vec<Detailed<MemberEvent>> {
             .await
             .unwrap_or_else(|| Detailed::Other(ended())),
     ];
-    while events.len() < MAX_TOGETHER && member.restart().is_none() {
+    while events.len() < MAX_BATCH_RECORDS && member.restart().is_none() {
         tokio::select! {
             biased;
             Some(event) = member.next_detailed() => events.push(event),

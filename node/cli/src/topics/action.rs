@@ -5,7 +5,7 @@ use clap::Subcommand;
 use wiber_client::{TopicAction, TopicPolicy};
 
 use super::{TopicsOptions, change::Target, delayed, show};
-use crate::{exit::usage, exit_codes, settings::TopicValues, topic};
+use crate::{exit::usage_error, exit_codes, settings::TopicValues, topic};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
@@ -77,7 +77,7 @@ impl Action {
                 yes: false, target, ..
             }
             | Self::Delete { yes: false, target } => {
-                bail!(usage(format!(
+                bail!(usage_error(format!(
                     "this deletes records of {} for ever; add --yes to confirm",
                     target.topic
                 )));
@@ -91,7 +91,7 @@ impl Action {
                 (target, TopicAction::Create { settings, from_one })
             }
             Self::Set { settings, .. } if settings.0.0.is_empty() => {
-                bail!(usage(
+                bail!(usage_error(
                     "name at least one setting, such as --max-age 7d (see --help)"
                 ));
             }

@@ -10,8 +10,8 @@ use wiber_protocol::line::{Command, TopicCommand};
 
 use crate::{
     end::Interrupt,
-    exit::{Interrupted, usage},
-    format::escaped,
+    exit::{Interrupted, usage_error},
+    format::escape_json_controls,
     nodes::NodesOptions,
     output::print,
     publish::timeout,
@@ -41,7 +41,7 @@ impl Target {
         });
         command
             .write(&mut Vec::new())
-            .map_err(|error| usage(topic::in_words(error)))?;
+            .map_err(|error| usage_error(topic::error_text(error)))?;
         nodes.run(async |nodes| {
             let client = topic::client(topic::leader_first(nodes.to_vec()).await);
             self.send(op, json, &client)
@@ -55,7 +55,7 @@ impl Target {
         // Reject a pattern, because a deletion does not expand it. The pattern would count as an unknown topic, whose
         // deletion succeeds, and the user would think that the matching topics are gone.
         if *op == TopicAction::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
-            bail!(usage(format!(
+            bail!(usage_error(format!(
                 "`{name}` is a pattern; delete each topic by its name"
             )));
         }
@@ -63,7 +63,7 @@ impl Target {
         let change = TopicChange::new(name, op.clone()).id(&id).deadline(self.timeout);
         let again = format!("repeat the command with --id {id}");
         let mut interrupt = Interrupt::new().context("cannot wait for signals")?;
-        let removed = match interrupt.unless(client.change_topic(&change)).await {
+        let removed = match interrupt.run_until_ctrl_c(client.change_topic(&change)).await {
             None => bail!(Interrupted(format!("the result is unknown; {again}"))),
             Some(Err(error @ TopicError::Unknown(_))) => bail!("{error}; {again}"),
             Some(result) => result?,
@@ -71,7 +71,7 @@ impl Target {
         if matches!(op, TopicAction::Purge { before: None, .. }) {
             topic::warn_of_delayed(client, name).await;
         }
-        print(&(escaped(&result_line(name, op, removed, json)) + "\n")).map(drop)
+        print(&(escape_json_controls(&result_line(name, op, removed, json)) + "\n")).map(drop)
     }
 }
 

@@ -20,8 +20,8 @@ fn row(record: &DelayedRecord) -> Vec<Cell> {
     let due =
         chrono::DateTime::from_timestamp_millis(record.due_ms).map(|time| time.with_timezone(&chrono::Local));
     vec![
-        Cell::words(&record.id),
-        Cell::known(due, |time| time.format("%Y-%m-%d %H:%M:%S").to_string()),
+        Cell::from_untrusted_text(&record.id),
+        Cell::value_or_dash(due, |time| time.format("%Y-%m-%d %H:%M:%S").to_string()),
         Cell::new(record.bytes.to_string()),
     ]
 }

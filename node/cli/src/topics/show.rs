@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use wiber_client::TopicDetails;
 
 use super::TopicsOptions;
-use crate::{format::escaped, output::print, runtime, settings::shown, topic};
+use crate::{format::escape_json_controls, output::print, runtime, settings::format_value, topic};
 
 pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
     let nodes = options.nodes.resolve()?;
@@ -14,7 +14,7 @@ pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
         let topic =
             found.with_context(|| format!("there is no topic `{name}`; `wiber topics` lists them"))?;
         let text = if options.json {
-            escaped(&serde_json::to_string(&topic)?)
+            escape_json_controls(&serde_json::to_string(&topic)?)
         } else {
             lines(&topic).join("\n")
         };
@@ -23,7 +23,7 @@ pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
 }
 
 fn line(name: &str, value: impl std::fmt::Display) -> String {
-    escaped(format!("{name:<15} {value}").trim_end())
+    escape_json_controls(format!("{name:<15} {value}").trim_end())
 }
 
 fn lines(topic: &TopicDetails) -> Vec<String> {
@@ -42,7 +42,7 @@ fn lines(topic: &TopicDetails) -> Vec<String> {
                 .all()
                 .0
                 .iter()
-                .map(|(field, value)| line(field.option, shown(field, value))),
+                .map(|(field, value)| line(field.option, format_value(field, value))),
         ),
         None => lines.push(line("settings", "none; the cluster's retention applies")),
     }

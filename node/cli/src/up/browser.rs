@@ -13,7 +13,7 @@ use crate::output::warn;
 
 /// Starts a browser if the user has a desktop. Does not wait for the browser.
 pub(super) fn open(url: &str) {
-    let Some(program) = program() else { return };
+    let Some(program) = browser_program() else { return };
     let mut command = Command::new(&program);
     command
         .arg(url)
@@ -29,7 +29,7 @@ pub(super) fn open(url: &str) {
     }
 }
 
-fn program() -> Option<OsString> {
+fn browser_program() -> Option<OsString> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
     if let Some(browser) = variable("BROWSER") {
         return (browser != "none").then_some(browser);

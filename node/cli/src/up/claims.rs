@@ -21,7 +21,7 @@ pub(super) struct ClaimedResources {
 
 impl ClaimedResources {
     /// Claims a port. Returns false if another `wiber up` has claimed it. A port of another machine needs no claim.
-    pub(super) fn port(&mut self, host: &str, port: u16) -> bool {
+    pub(super) fn claim_port(&mut self, host: &str, port: u16) -> bool {
         match UdpSocket::bind((host, port)) {
             Ok(socket) => self.ports.push(socket),
             Err(error) => return error.kind() != ErrorKind::AddrInUse,
@@ -31,7 +31,7 @@ impl ClaimedResources {
 
     /// Creates and locks a folder. Returns false if another `wiber up` holds the lock. Other errors are ignored here,
     /// because the code that writes to the folder reports them.
-    pub(super) fn folder(&mut self, path: &Path) -> bool {
+    pub(super) fn claim_folder(&mut self, path: &Path) -> bool {
         let Ok(folder) = fs::create_dir_all(path).and_then(|()| File::open(path)) else {
             return true;
         };
@@ -41,7 +41,10 @@ impl ClaimedResources {
     }
 
     /// Runs `choose`. If `choose` fails, releases the ports that it has claimed.
-    pub(super) fn attempt<T, E>(&mut self, choose: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
+    pub(super) fn release_on_error<T, E>(
+        &mut self,
+        choose: impl FnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<T, E> {
         let before = self.ports.len();
         choose(self).inspect_err(|_| self.ports.truncate(before))
     }

@@ -20,14 +20,14 @@ use wiber_net::signals;
 
 use super::{UpOptions, browser};
 use crate::{
-    end::{End, Interrupt},
+    end::{Interrupt, ShutdownSignals},
     exit,
     nodes::running::RunningCluster,
 };
 
 const NAME: &str = "wiber-gateway";
 /// The gateway prints a line with this start when its nodes are ready.
-pub(super) const READY: &str = "Nodes: ";
+pub(super) const READY_LINE_PREFIX: &str = "Nodes: ";
 /// Maximum size of the output that is held back until the nodes are ready. More output is printed at once.
 const MAX_HELD_BYTES: usize = 16 << 10;
 
@@ -61,7 +61,7 @@ pub(super) fn command(
         .arg(config)
         .arg("--data-root")
         .arg(data_root)
-        .args(options.gateway.words(data_root)?)
+        .args(options.gateway.command_line_args(data_root)?)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .process_group(0);
@@ -76,7 +76,7 @@ pub(super) async fn run(
     port: u16,
     nats: &str,
 ) -> anyhow::Result<ExitCode> {
-    let mut end = End::new().context("cannot wait for signals")?;
+    let mut end = ShutdownSignals::new().context("cannot wait for signals")?;
     signals::ignore(SignalKind::user_defined1(), "SIGUSR1", crate::output::warn)?;
     signals::ignore(SignalKind::user_defined2(), "SIGUSR2", crate::output::warn)?;
     let mut child = command(binary, options, (&cluster.config, &cluster.data_root), port)?
@@ -86,11 +86,15 @@ pub(super) async fn run(
     let secret = options.gateway.app_secret(&cluster.data_root)?;
     let secret = secret.map(|file| format!("Secret for users' tokens: {}\n", file.display()));
     let ports = secret.unwrap_or_default() + nats;
-    let relayed = end.unless(relay(stdout, options, cluster, &ports)).await;
+    let relayed = end
+        .run_until_signal(relay(stdout, options, cluster, &ports))
+        .await;
     drop(child.stdin.take());
     let mut again = Interrupt::new().context("cannot wait for signals")?;
-    let Some(status) = again.unless(child.wait()).await.transpose()? else {
-        return Ok(exit::interrupted("the gateway is still stopping the nodes"));
+    let Some(status) = again.run_until_ctrl_c(child.wait()).await.transpose()? else {
+        return Ok(exit::report_interruption(
+            "the gateway is still stopping the nodes",
+        ));
     };
     relayed.transpose().context("cannot read the gateway's output")?;
     match status.code() {
@@ -122,7 +126,7 @@ async fn relay(
             return Ok(());
         };
         held.extend([&line, "\n"]);
-        if line.starts_with(READY) {
+        if line.starts_with(READY_LINE_PREFIX) {
             break;
         }
     }

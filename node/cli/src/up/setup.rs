@@ -28,9 +28,9 @@ use crate::{
 const MONITOR_OFFSET: u16 = 4_000;
 
 /// The start of a configuration that this command has written.
-const HEAD: &str =
+const GENERATED_CONFIG_HEADER: &str =
     "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\n";
-const NATS: &str =
+const NATS_CONFIG_LINES: &str =
     "# A node starts without a NATS port that another program has.\nnats: { optional: true }\n";
 const HOST: &str = "127.0.0.1";
 
@@ -46,7 +46,7 @@ pub(super) fn config(
         .or_else(config_in_current_folder)
         .unwrap_or(default.to_owned());
     let is_own = !is_named && path == default;
-    if is_own && !default.parent().is_none_or(|folder| claims.folder(folder)) {
+    if is_own && !default.parent().is_none_or(|folder| claims.claim_folder(folder)) {
         bail!("`wiber up` already runs with {DEFAULT_CONFIG}; for a second cluster, use another folder");
     }
     if is_own && !path.exists() {
@@ -54,7 +54,10 @@ pub(super) fn config(
             Some(port) => free_nodes([port], claims)?,
             None => free_nodes(first_ports(), claims)?,
         };
-        write(&path, &format!("{HEAD}{NATS}nodes:\n{nodes}"))?;
+        write(
+            &path,
+            &format!("{GENERATED_CONFIG_HEADER}{NATS_CONFIG_LINES}nodes:\n{nodes}"),
+        )?;
         return Ok((path, Vec::new()));
     }
     let (file, name) = (read_config(&path)?, path.display().to_string());
@@ -69,15 +72,15 @@ pub(super) fn config(
         .filter(|node| !is_running(&options.data_root, node))
         .collect();
     let may_move = is_own && options.node_port.is_none() && stopped.len() == file.nodes.len();
-    let generated = may_move.then(|| Generated::read(&path, &file)).flatten();
-    let claimed = claims.attempt(|claims| match claim_all(&file, claims) {
+    let generated = may_move.then(|| GeneratedConfig::read(&path, &file)).flatten();
+    let claimed = claims.release_on_error(|claims| match claim_all(&file, claims) {
         taken if taken.is_empty() => Ok(taken),
         taken => generated.map_or(Ok(taken), Err),
     });
     let taken = match claimed {
         Ok(taken) => taken,
-        Err(Generated { text, nodes }) => {
-            let free = free_nodes(near(file.nodes[0].port).chain(first_ports()), claims)?;
+        Err(GeneratedConfig { text, nodes }) => {
+            let free = free_nodes(port_candidates(file.nodes[0].port).chain(first_ports()), claims)?;
             write(&path, &text.replacen(&nodes, &free, 1))?;
             warn(&format!(
                 "another `wiber up` has ports of this cluster, so {name} now has other ones"
@@ -87,7 +90,7 @@ pub(super) fn config(
     };
     for node in stopped {
         let mut needed = once(node.port).chain(nats_ports(node).filter(|_| !file.nats.optional));
-        let untaken = without(node, &taken);
+        let untaken = without_nats_ports(node, &taken);
         if let Some(port) =
             (needed.find(|port| taken.contains(port))).or_else(|| port_in_use(&untaken, file.nats.optional))
         {
@@ -101,13 +104,13 @@ pub(super) fn config(
 }
 
 /// A configuration that this command has generated, and whose list of nodes has not been edited.
-struct Generated {
+struct GeneratedConfig {
     text: String,
     /// The lines of the nodes in `text`.
     nodes: String,
 }
 
-impl Generated {
+impl GeneratedConfig {
     fn read(path: &Path, file: &ConfigFile) -> Option<Self> {
         let [first, _, _] = &file.nodes[..] else {
             return None;
@@ -116,7 +119,7 @@ impl Generated {
             .nats
             .filter(|port| port.checked_add(MONITOR_OFFSET + 3).is_some())?;
         let (text, nodes) = (fs::read_to_string(path).ok()?, node_lines(first.port, nats));
-        (text.starts_with(HEAD) && text.contains(&nodes)).then_some(Self { text, nodes })
+        (text.starts_with(GENERATED_CONFIG_HEADER) && text.contains(&nodes)).then_some(Self { text, nodes })
     }
 }
 
@@ -147,7 +150,7 @@ fn first_ports() -> impl Iterator<Item = u16> {
 
 /// Returns the ports to try as a cluster's first port. If `first` is one of the default ports, it is the only
 /// candidate. Otherwise the user has chosen it, and `first + 3` and `first + 6` are tried as well.
-fn near(first: u16) -> impl Iterator<Item = u16> {
+fn port_candidates(first: u16) -> impl Iterator<Item = u16> {
     let count = if first_ports().any(|port| port == first) {
         1
     } else {
@@ -180,10 +183,10 @@ fn free_nodes(
             node_lines(first, unrelated_nats_ports(first).next().unwrap_or(4222))
         );
         let file = ConfigFile::parse_bytes(text.as_bytes(), DEFAULT_CONFIG)?;
-        let claimed = claims.attempt(|claims| {
+        let claimed = claims.release_on_error(|claims| {
             let in_use = file.nodes.iter().find_map(|node| {
-                let node = without(node, &nats_ports(node).collect::<Vec<_>>());
-                if claims.port(HOST, node.port) {
+                let node = without_nats_ports(node, &nats_ports(node).collect::<Vec<_>>());
+                if claims.claim_port(HOST, node.port) {
                     port_in_use(&node, true)
                 } else {
                     Some(node.port)
@@ -224,7 +227,7 @@ pub(super) fn temporary_config(claims: &mut ClaimedResources) -> anyhow::Result<
                 && file.nodes.iter().all(|node| port_in_use(node, false).is_none())
         };
         if claims
-            .attempt(|claims| are_free(claims).then_some(()).ok_or(()))
+            .release_on_error(|claims| are_free(claims).then_some(()).ok_or(()))
             .is_ok()
         {
             return Ok((text, file));
@@ -240,7 +243,7 @@ fn nats_ports(node: &NodeEntry) -> impl Iterator<Item = u16> {
 }
 
 /// Returns a node without some of its NATS ports.
-fn without(node: &NodeEntry, ports: &[u16]) -> NodeEntry {
+fn without_nats_ports(node: &NodeEntry, ports: &[u16]) -> NodeEntry {
     let mut node = node.clone();
     for port in [&mut node.nats, &mut node.nats_monitor, &mut node.nats_websocket] {
         port.take_if(|port| ports.contains(port));
@@ -255,7 +258,7 @@ fn claim_all(file: &ConfigFile, claims: &mut ClaimedResources) -> Vec<u16> {
             .chain(nats_ports(node))
             .map(|port| (node.host.as_str(), port))
     });
-    let taken = of_nodes.filter(|&(host, port)| !claims.port(host, port));
+    let taken = of_nodes.filter(|&(host, port)| !claims.claim_port(host, port));
     taken.map(|(_, port)| port).collect()
 }
 
@@ -294,7 +297,7 @@ fn first_nats_port(first: u16, claims: &mut ClaimedResources) -> anyhow::Result<
     let mut claim = |nats: &u16| {
         let all = |claims: &mut ClaimedResources| nats_block(*nats).all(|port| claim_free(port, claims));
         claims
-            .attempt(|claims| all(claims).then_some(()).ok_or(()))
+            .release_on_error(|claims| all(claims).then_some(()).ok_or(()))
             .is_ok()
     };
     let free = unrelated_nats_ports(first).find(|nats| claim(nats));
@@ -308,7 +311,8 @@ pub(super) fn nats_lines(config: &Path, data_root: &Path, taken: &[u16]) -> anyh
     let file = read_config(config)?;
     for node in &file.nodes {
         let Some(port) = node.nats else { continue };
-        let is_in_use = || taken.contains(&port) || port_in_use(&without(node, taken), false) == Some(port);
+        let is_in_use =
+            || taken.contains(&port) || port_in_use(&without_nats_ports(node, taken), false) == Some(port);
         if !is_running(data_root, node) && is_in_use() {
             writeln!(
                 warnings,
@@ -351,9 +355,12 @@ pub(super) fn gateway_port(claims: &mut ClaimedResources) -> u16 {
 }
 
 fn claim_free(port: u16, claims: &mut ClaimedResources) -> bool {
-    let claim =
-        |claims: &mut ClaimedResources| (claims.port(HOST, port) && is_free(port)).then_some(()).ok_or(());
-    claims.attempt(claim).is_ok()
+    let claim = |claims: &mut ClaimedResources| {
+        (claims.claim_port(HOST, port) && is_free(port))
+            .then_some(())
+            .ok_or(())
+    };
+    claims.release_on_error(claim).is_ok()
 }
 
 fn is_free(port: u16) -> bool {

@@ -30,9 +30,9 @@ use wiber_protocol::{
 };
 
 use super::{UpOptions, claims::ClaimedResources, gateway, setup};
-use crate::{end::End, output::warn};
+use crate::{end::ShutdownSignals, output::warn};
 
-const PREFIX: &str = "wiber-temporary-";
+const FOLDER_PREFIX: &str = "wiber-temporary-";
 const CONFIG: &str = "cluster.yaml";
 const GATEWAY_LOG: &str = "gateway.log";
 const POLL: Duration = Duration::from_millis(20);
@@ -54,7 +54,10 @@ fn parent_ids() -> (u32, Option<String>) {
 
 /// Runs the keeper until a signal arrives or the parent ends.
 pub(super) async fn run() -> anyhow::Result<ExitCode> {
-    let (parents, mut end) = (parent_ids(), End::new().context("cannot wait for signals")?);
+    let (parents, mut end) = (
+        parent_ids(),
+        ShutdownSignals::new().context("cannot wait for signals")?,
+    );
     let mut keeper = Command::new(env::current_exe().context("cannot find this program")?)
         .args(["up", "--keeper"])
         .args(env::args_os().skip_while(|word| word != "up").skip(1))
@@ -63,7 +66,7 @@ pub(super) async fn run() -> anyhow::Result<ExitCode> {
         .spawn()
         .context("cannot start the cluster")?;
     let pipe = keeper.stdin.take();
-    end.unless(async {
+    end.run_until_signal(async {
         while parent_ids() == parents && matches!(keeper.try_wait(), Ok(None)) {
             sleep(POLL).await;
         }
@@ -76,13 +79,13 @@ pub(super) async fn run() -> anyhow::Result<ExitCode> {
 }
 
 /// Runs a cluster until stdin is closed, and discards it.
-pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<ExitCode> {
+pub(super) async fn run_keeper(binary: &Path, options: &UpOptions) -> anyhow::Result<ExitCode> {
     let (mut end, mut claims) = (
-        End::new().context("cannot wait for signals")?,
+        ShutdownSignals::new().context("cannot wait for signals")?,
         ClaimedResources::default(),
     );
     let (text, config) = setup::temporary_config(&mut claims)?;
-    let folder = env::temp_dir().join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
+    let folder = env::temp_dir().join(format!("{FOLDER_PREFIX}{:016x}", rand::random::<u64>()));
     let cannot_create = || format!("cannot create {}; set TMPDIR to another folder", folder.display());
     DirBuilder::new()
         .mode(0o700)
@@ -115,9 +118,9 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
             return Err(error).with_context(|| format!("cannot start {}", binary.display()));
         }
     };
-    let served = end.unless(async {
+    let served = end.run_until_signal(async {
         tokio::select! {
-            () = stdin_closed() => Ok(()),
+            () = await_stdin_closed() => Ok(()),
             served = announce(&mut child, options, &config.nodes, &folder) => served,
         }
     });
@@ -136,7 +139,7 @@ pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<E
 
 /// Waits until stdin is closed. Reads on a plain thread, because Tokio's stdin reader would keep the runtime from
 /// ending.
-async fn stdin_closed() {
+async fn await_stdin_closed() {
     let (sender, closed) = oneshot::channel::<()>();
     std::thread::spawn(move || drop((io::copy(&mut io::stdin(), &mut io::sink()), sender)));
     drop(closed.await);
@@ -158,7 +161,7 @@ async fn announce(
             && let Some(file) = options.gateway.app_secret(folder)?
         {
             app = format!("WIBER_APP_URL={own}\nWIBER_APP_SECRET_FILE={}\n", file.display());
-        } else if line.starts_with(gateway::READY) {
+        } else if line.starts_with(gateway::READY_LINE_PREFIX) {
             let list = |of: fn(&NodeEntry) -> Option<String>| {
                 nodes.iter().filter_map(of).collect::<Vec<_>>().join(",")
             };
@@ -208,7 +211,7 @@ async fn discard(folder: &Path) {
 async fn discard_abandoned() {
     for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
         let path = entry.path();
-        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+        if entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX)
             && entry
                 .metadata()
                 .is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())

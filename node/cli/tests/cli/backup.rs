@@ -78,7 +78,7 @@ fn a_backup_under_load_has_everything_that_was_acknowledged_before() {
     assert_eq!(mode & 0o777, 0o600, "only its owner may read a backup");
     let original = cluster.run(&["history", "lines", "--offset", "1", "--json"]).1;
 
-    let mut restored = Cluster::of(3);
+    let mut restored = Cluster::configure(3);
     let (code, stdout, stderr) = restore(&restored, &file);
     assert_eq!(code, Some(0), "{stderr}");
     assert!(
@@ -146,7 +146,7 @@ fn only_a_whole_backup_is_restored_and_only_where_no_data_is() {
     assert_eq!(piped.status.code(), Some(0));
     let whole = piped.stdout;
 
-    let target = Cluster::of(3);
+    let target = Cluster::configure(3);
     let refused = |bytes: &[u8], reason: &str| {
         fs::write(&file, bytes).expect("a file");
         for (code, _, stderr) in [restore(&target, &file), restore_piped(&target, bytes)] {
@@ -188,7 +188,7 @@ fn only_a_whole_backup_is_restored_and_only_where_no_data_is() {
 fn a_restore_replaces_stopped_nodes_only_by_a_whole_backup_and_keeps_their_data() {
     use std::os::unix::fs::{MetadataExt as _, chown, symlink};
 
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::configure(3);
     let (disk, file) = (cluster.path("disk"), cluster.path("backup"));
     for folder in [&disk, &cluster.node_folder(0)] {
         fs::create_dir_all(folder).expect("a folder");

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::{
     cluster::{Cluster, TIMEOUT, wait_for},
-    jobs::{document, worker},
+    jobs::{json_output, worker},
 };
 
 pub(crate) fn files_with(cluster: &Cluster, text: &str) -> String {
@@ -73,7 +73,7 @@ fn cleaning_keeps_the_results_and_errors_of_jobs_and_erases_those_of_purged_ones
             "jobs", "add", "q", &data, "--id", &id, "--key", name, "--name", name, "--unique", name,
         ]);
         wait_for("the end of the attempt", TIMEOUT, || {
-            document(&cluster, &format!("jobs show q {id}"))["attempts"][0]["ended_ms"].as_i64()
+            json_output(&cluster, &format!("jobs show q {id}"))["attempts"][0]["ended_ms"].as_i64()
         });
     }
     drop(worker);

@@ -53,7 +53,7 @@ impl ScriptedNodes {
         for (id, node) in nodes {
             let port = match node {
                 Node::Says(text) => {
-                    let (port, listener) = next_free(&mut ports, bound);
+                    let (port, listener) = next_free(&mut ports, try_bind);
                     thread::spawn(move || {
                         for stream in listener.incoming().flatten() {
                             answer(stream, &text);
@@ -62,7 +62,7 @@ impl ScriptedNodes {
                     port
                 }
                 Node::Silent => {
-                    let (port, listener) = next_free(&mut ports, bound);
+                    let (port, listener) = next_free(&mut ports, try_bind);
                     silent.push(listener);
                     port
                 }
@@ -105,7 +105,7 @@ fn next_free<T>(ports: &mut impl Iterator<Item = u16>, take: impl Fn(u16) -> Opt
         .expect("a free port")
 }
 
-fn bound(port: u16) -> Option<TcpListener> {
+fn try_bind(port: u16) -> Option<TcpListener> {
     TcpListener::bind(("127.0.0.1", port)).ok()
 }
 
@@ -149,14 +149,14 @@ fn answering_node(id: &str, state: ClockState) -> Node {
     Node::Says(serde_json::to_string(&status).expect("JSON"))
 }
 
-fn well() -> ScriptedNodes {
+fn healthy_nodes() -> ScriptedNodes {
     let node = |id| (id, answering_node(id, ClockState::Synchronised));
     ScriptedNodes::start(vec![node("n1"), node("n2")])
 }
 
 #[test]
 fn synchronised_nodes_are_a_table_and_code_0() {
-    let (code, table, errors) = well().clock(&[]);
+    let (code, table, errors) = healthy_nodes().clock(&[]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     assert!(!table.contains('\x1b'), "no colours on a pipe: {table:?}");
     let lines: Vec<&str> = table.lines().collect();
@@ -237,7 +237,7 @@ fn json_has_a_clock_or_an_error_for_each_node() {
     assert_eq!(nodes[0]["clock"]["peers"][0]["offset_ms"], 250.013);
     assert_eq!(nodes[0].get("error"), None);
     assert_eq!(nodes[1], json!({"id": "n2", "error": "connection refused"}));
-    let (code, text, errors) = well().clock(&["--json"]);
+    let (code, text, errors) = healthy_nodes().clock(&["--json"]);
     assert_eq!((code, text.lines().count(), errors.as_str()), (Some(0), 1, ""));
 }
 
@@ -293,7 +293,7 @@ fn a_watch_on_a_pipe_runs_until_it_is_interrupted() {
 
 #[test]
 fn a_watch_ends_when_its_output_is_closed() {
-    let cluster = well();
+    let cluster = healthy_nodes();
     let mut watch = Process::spawn(cluster.command(&["--watch"]).stdout(Stdio::piped()));
     drop(watch.child.stdout.take());
     assert_eq!(watch.wait().code(), Some(0));
@@ -301,7 +301,7 @@ fn a_watch_ends_when_its_output_is_closed() {
 
 #[test]
 fn on_a_terminal_a_watch_redraws_in_place_and_restores_the_cursor() {
-    let cluster = well();
+    let cluster = healthy_nodes();
     let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
     grantpt(&terminal).expect("its other end");
     unlockpt(&terminal).expect("its other end");

@@ -24,7 +24,7 @@ pub(crate) struct Cluster(wiber_testkit::Cluster);
 
 impl Cluster {
     /// Writes a configuration with `count` nodes, without starting them.
-    pub(crate) fn of(count: usize) -> Self {
+    pub(crate) fn configure(count: usize) -> Self {
         Self(wiber_testkit::Cluster::new(node_binary(), count))
     }
 
@@ -36,7 +36,7 @@ impl Cluster {
     /// Like [`Self::start`], with additional settings in the configuration.
     pub(crate) fn start_with(count: usize, settings: &str) -> Self {
         let mut cluster = wiber_testkit::Cluster::new(node_binary(), count);
-        cluster.configure(settings);
+        cluster.append_config(settings);
         cluster.start();
         Self(cluster)
     }
@@ -120,6 +120,6 @@ pub(crate) fn code_and_output(output: &Output) -> (Option<i32>, String, String) 
 }
 
 /// Returns `count` numbered lines.
-pub(crate) fn numbered(count: u32) -> String {
+pub(crate) fn numbered_lines(count: u32) -> String {
     (1..=count).fold(String::new(), |text, number| text + &format!("line {number}\n"))
 }

@@ -106,13 +106,13 @@ impl Reader {
         }
     }
 
-    fn hears(&mut self, texts: &str) {
+    fn expect_lines(&mut self, texts: &str) {
         for text in texts.split(' ') {
             assert_eq!(self.lines.next().expect("a line").expect("UTF-8"), text);
         }
     }
 
-    fn reports(&self, words: &str) {
+    fn await_stderr(&self, words: &str) {
         wait_for(words, TIMEOUT, || {
             fs::read_to_string(&self.errors)
                 .expect("a file")
@@ -140,7 +140,7 @@ fn readers_report_a_restore_and_a_topic_that_began_again_and_miss_nothing() {
     publish(&cluster, "lost");
     // Suspend the readers until the restored topic has grown past their offsets.
     for reader in &mut readers {
-        reader.hears("kept lost");
+        reader.expect_lines("kept lost");
         reader.process.signal(Signal::STOP);
     }
     cluster.kill(0);
@@ -155,8 +155,8 @@ fn readers_report_a_restore_and_a_topic_that_began_again_and_miss_nothing() {
     publish(&cluster, "a b c");
     for (reader, texts) in readers.iter_mut().zip(["a b c", "a b c", "kept a b c"]) {
         reader.process.signal(Signal::CONT);
-        reader.reports("replaced by the new cluster");
-        reader.hears(texts);
+        reader.await_stderr("replaced by the new cluster");
+        reader.expect_lines(texts);
         reader.process.signal(Signal::STOP);
     }
 
@@ -169,9 +169,9 @@ fn readers_report_a_restore_and_a_topic_that_began_again_and_miss_nothing() {
         reader.process.signal(Signal::CONT);
     }
     let [topic, pattern, member] = &mut readers;
-    topic.reports("began at 1 again");
-    member.reports("began at 1 again");
+    topic.await_stderr("began at 1 again");
+    member.await_stderr("began at 1 again");
     for reader in [topic, pattern, member] {
-        reader.hears("1 2 3 4 5");
+        reader.expect_lines("1 2 3 4 5");
     }
 }

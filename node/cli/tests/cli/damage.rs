@@ -19,7 +19,7 @@ fn await_repairs(cluster: &Cluster, at: usize, count: usize) {
     });
 }
 
-fn with_cut(nodes: usize) -> Cluster {
+fn cluster_with_cut_log(nodes: usize) -> Cluster {
     let cluster = Cluster::start(nodes);
     cluster.ok("pub people --key ada kept");
     cluster.ok("clean --timeout 1m");
@@ -28,7 +28,7 @@ fn with_cut(nodes: usize) -> Cluster {
 
 #[test]
 fn a_single_node_writes_its_lost_files_again_from_memory() {
-    let mut cluster = with_cut(1);
+    let mut cluster = cluster_with_cut_log(1);
     let folder = cluster.node_folder(0);
     let (flipped, truncated) = (["origin.json"], ["identity.json", "log/committed", "log/deleted"]);
     // Delete `log/start` instead of flipping a bit in it. The node's disk check rewrites that file anyway, so a flipped
@@ -54,7 +54,7 @@ fn a_single_node_writes_its_lost_files_again_from_memory() {
 
 #[test]
 fn two_nodes_copy_their_snapshots_from_the_third_at_the_start() {
-    let mut cluster = with_cut(3);
+    let mut cluster = cluster_with_cut_log(3);
     cluster.kill_all();
     flip_bit(&cluster.node_folder(0).join("index/cut"));
     fs::remove_dir_all(cluster.node_folder(1).join("index")).expect("a folder to delete");
@@ -67,7 +67,7 @@ fn two_nodes_copy_their_snapshots_from_the_third_at_the_start() {
 
 #[test]
 fn a_node_takes_a_snapshot_from_beyond_the_end_of_its_log() {
-    let mut cluster = with_cut(3);
+    let mut cluster = cluster_with_cut_log(3);
     let away = cluster.wait_for_leader();
     cluster.kill(away);
     cluster.wait_for_leader();

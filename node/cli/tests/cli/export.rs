@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::cluster::{Cluster, numbered};
+use crate::cluster::{Cluster, numbered_lines};
 
 /// Returns the fields of each record that an export must preserve.
 fn content(cluster: &Cluster) -> Vec<[Value; 8]> {
@@ -45,7 +45,7 @@ fn an_import_continues_after_an_error_and_ends_equal() {
             &from.path("body").to_string_lossy(),
         ]);
     }
-    fs::write(from.path("body"), numbered(3_000)).unwrap();
+    fs::write(from.path("body"), numbered_lines(3_000)).unwrap();
     from.stdout_of(&["pub", "many", "--file", &from.path("body").to_string_lossy()]);
     let text = from.ok("export >");
     let (code, said) = import(&to, &text.replace(r#""offset":2500"#, r#""key":7"#));
@@ -106,7 +106,7 @@ fn a_later_export_continues_although_its_topic_has_lost_the_oldest_records() {
 #[test]
 fn an_export_without_its_end_fails_and_one_of_a_release_does_not() {
     let (from, to) = (Cluster::start(1), Cluster::start(1));
-    from.publish_lines(&["t"], numbered(3).as_bytes());
+    from.publish_lines(&["t"], numbered_lines(3).as_bytes());
     let text = from.ok("export t");
     let lines: Vec<_> = text.split_inclusive('\n').collect();
     for kept in 1..lines.len() {
@@ -126,7 +126,7 @@ fn a_topic_beyond_its_limit_is_imported_with_that_limit() {
     let (from, to) = (Cluster::start(1), Cluster::start(1));
     from.ok("topics create t --max-records 2 --discard new --description full");
     from.ok("pub t --delay 3s late");
-    from.publish_lines(&["t"], numbered(2).as_bytes());
+    from.publish_lines(&["t"], numbered_lines(2).as_bytes());
     from.await_output("history t -f %o,", "1,2,3,");
     let text = from.ok("export t");
     let start: String = text.split_inclusive('\n').take(3).collect();

@@ -8,7 +8,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Process, TIMEOUT, numbered, wait_for};
+use crate::cluster::{Cluster, Process, TIMEOUT, numbered_lines, wait_for};
 
 #[test]
 fn a_subscription_starts_with_new_records_and_exits_with_0_at_an_interrupt_or_a_closed_pipe() {
@@ -140,7 +140,7 @@ fn patterns_and_times_select_the_records() {
 #[test]
 fn a_member_of_a_group_acknowledges_the_records_that_it_prints() {
     let cluster = Cluster::start(3);
-    let (code, ..) = cluster.publish_lines(&["t"], numbered(10).as_bytes());
+    let (code, ..) = cluster.publish_lines(&["t"], numbered_lines(10).as_bytes());
     assert_eq!(code, Some(0));
     let member = ["sub", "t", "--group", "g", "--from-start", "-f", "%o %d\\n"];
     let show = |words: &[&str]| cluster.stdout_of(&[&member, words].concat());
@@ -189,7 +189,7 @@ fn a_member_of_a_group_acknowledges_the_records_that_it_prints() {
 #[test]
 fn a_member_with_a_count_uses_up_no_delivery_attempt_of_other_records() {
     let cluster = Cluster::start(3);
-    let (code, ..) = cluster.publish_lines(&["t"], numbered(12).as_bytes());
+    let (code, ..) = cluster.publish_lines(&["t"], numbered_lines(12).as_bytes());
     assert_eq!(code, Some(0));
     let mut shown = String::new();
     for count in ["1", "2", "1", "5", "3"] {

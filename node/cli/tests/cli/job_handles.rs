@@ -18,7 +18,7 @@ use crate::{
 
 type Checked<T = ()> = Result<T, Box<dyn Error>>;
 
-async fn receipt(client: &Client) -> Checked<String> {
+async fn pull_receipt(client: &Client) -> Checked<String> {
     let job = client.group("q", "workers").pull(1, TIMEOUT).await?.pop();
     Ok(job.and_then(|job| job.receipt).ok_or("no job")?)
 }
@@ -63,14 +63,19 @@ async fn a_dead_job_is_retried_and_enqueues_further_jobs_with_its_result() -> Ch
 
     let error = "é".repeat(4_000);
     group
-        .fail(&receipt(&client).await?, &JobFailure::new(&error))
+        .fail(&pull_receipt(&client).await?, &JobFailure::new(&error))
         .await?;
     assert_eq!(second.result(TIMEOUT).await, Err(ResultError::Dead(Some(error))));
     assert_eq!(first.retry().await?.count, 1);
 
     let parts = [job.clone().to("q"), job.to("new"), Publish::new("log", "done")];
     let stored = group
-        .done(&receipt(&client).await?, &JobValue::new(vec![0xff]), &parts, None)
+        .done(
+            &pull_receipt(&client).await?,
+            &JobValue::new(vec![0xff]),
+            &parts,
+            None,
+        )
         .await?;
     assert_eq!(first.result(TIMEOUT).await?, vec![0xff]);
     assert_eq!(
@@ -82,7 +87,7 @@ async fn a_dead_job_is_retried_and_enqueues_further_jobs_with_its_result() -> Ch
 
     group
         .done(
-            &receipt(&client).await?,
+            &pull_receipt(&client).await?,
             &JobValue::new(vec![b'x'; 2 << 20]),
             &[],
             None,
@@ -189,7 +194,7 @@ async fn ten_thousand_waits_and_their_enqueues_outlive_each_node() -> Checked {
 #[tokio::test]
 async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
     for is_frozen in [true, false] {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = Cluster::configure(3);
         (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
         cluster.wait_for_leader();
         let (waiter, worker) = (client(&cluster), client(&cluster));

@@ -4,16 +4,16 @@ use std::{fs, io::Write as _, net::TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Process, TIMEOUT, numbered, wait_for};
+use crate::cluster::{Cluster, Process, TIMEOUT, numbered_lines, wait_for};
 
 pub(crate) fn cluster_in_format(format: &str) -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.start_node_with(0, &["--first-log-format", format]);
     cluster.wait_for_leader();
     cluster
 }
 
-pub(crate) fn document(cluster: &Cluster, line: &str) -> Value {
+pub(crate) fn json_output(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&cluster.ok(&format!("{line} --json"))).expect("JSON")
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn worker(cluster: &Cluster, options: &str, script: &str) -> Process 
 
 /// Checks the exit code of a command, and a part of its stderr. Returns its stdout.
 #[track_caller]
-pub(crate) fn says(cluster: &Cluster, line: &str, code: i32, expected: &str) -> String {
+pub(crate) fn expect_exit(cluster: &Cluster, line: &str, code: i32, expected: &str) -> String {
     let (found, out, errors) = cluster.run(&line.split(' ').collect::<Vec<_>>());
     assert!(
         found == Some(code) && errors.contains(expected),
@@ -37,8 +37,8 @@ pub(crate) fn says(cluster: &Cluster, line: &str, code: i32, expected: &str) -> 
     out
 }
 
-fn listed(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
-    let page = document(cluster, line);
+fn listed_field(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
+    let page = json_output(cluster, line);
     page["jobs"]
         .as_array()
         .expect("a list")
@@ -53,13 +53,13 @@ fn the_record_of_a_job_has_its_worker_both_ends_of_its_error_and_its_result() {
     let script = r#"[ -e mended ] && exec printf %s "$WIBER_JOB_NAME $(cat)"
         { printf 'first\033[2J\n'; seq 20000; echo last; } >&2; exit 3"#;
     let _worker = worker(&cluster, "--worker-name w1 --worker-version v7", script);
-    says(
+    expect_exit(
         &cluster,
         "jobs add q -5 degrees --id a --name warn --max-deliveries 1 --wait --timeout 1m",
         1,
         "the job a is dead: last",
     );
-    let attempt = &document(&cluster, "jobs show q a")["attempts"][0];
+    let attempt = &json_output(&cluster, "jobs show q a")["attempts"][0];
     assert_eq!(
         [
             &attempt["worker"],
@@ -71,7 +71,7 @@ fn the_record_of_a_job_has_its_worker_both_ends_of_its_error_and_its_result() {
     let error = attempt["error"].as_str().unwrap();
     assert!(error.starts_with("first") && error.ends_with("20000\nlast") && error.len() > 16_000);
     assert_eq!(error.matches("bytes left out").count(), 1);
-    assert_eq!(listed(&cluster, "jobs q", "error"), ["last"]);
+    assert_eq!(listed_field(&cluster, "jobs q", "error"), ["last"]);
 
     fs::write(cluster.path("mended"), "").unwrap();
     assert_eq!(cluster.ok("jobs retry q a"), "retried: 1\n");
@@ -81,8 +81,8 @@ fn the_record_of_a_job_has_its_worker_both_ends_of_its_error_and_its_result() {
         shown.contains("first[2J") && shown.contains("result          warn -5 degrees\n"),
         "{shown}"
     );
-    says(&cluster, "jobs retry q a", 1, "is done, so it cannot run again");
-    says(&cluster, "jobs cancel q a", 1, "is done already");
+    expect_exit(&cluster, "jobs retry q a", 1, "is done, so it cannot run again");
+    expect_exit(&cluster, "jobs cancel q a", 1, "is done already");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn jobs_are_listed_newest_first_and_steered_by_ids_or_a_filter() {
         cluster.ok(&format!("jobs add q {job}"));
     }
     assert_eq!(
-        says(
+        expect_exit(
             &cluster,
             "jobs add q again --unique u",
             0,
@@ -105,22 +105,25 @@ fn jobs_are_listed_newest_first_and_steered_by_ids_or_a_filter() {
         "b\n"
     );
     assert_eq!(
-        document(&cluster, "jobs add q one --id a --key k"),
+        json_output(&cluster, "jobs add q one --id a --key k"),
         json!({"id": "a", "duplicate": true})
     );
-    assert_eq!(listed(&cluster, "jobs q", "id"), ["c", "b", "a"]);
+    assert_eq!(listed_field(&cluster, "jobs q", "id"), ["c", "b", "a"]);
     for (filter, id) in [
         ("--state delayed", "b"),
         ("--name n", "c"),
         ("--key k", "a"),
         ("--find TWO --since 1h", "b"),
     ] {
-        assert_eq!(listed(&cluster, &format!("jobs search q {filter}"), "id"), [id]);
+        assert_eq!(
+            listed_field(&cluster, &format!("jobs search q {filter}"), "id"),
+            [id]
+        );
     }
-    assert!(!says(&cluster, "jobs list q -n 1", 0, "add --next").contains('\x1b'));
-    let page = document(&cluster, "jobs q -n 1");
+    assert!(!expect_exit(&cluster, "jobs list q -n 1", 0, "add --next").contains('\x1b'));
+    let page = json_output(&cluster, "jobs q -n 1");
     assert_eq!(
-        listed(
+        listed_field(
             &cluster,
             &format!("jobs q --next {}", page["next"].as_str().unwrap()),
             "id"
@@ -129,16 +132,16 @@ fn jobs_are_listed_newest_first_and_steered_by_ids_or_a_filter() {
     );
 
     cluster.ok("jobs add q four --id d --delay 1h --unique u --on-duplicate replace --max-delay 2h");
-    says(&cluster, "jobs wait q b", 1, "was replaced by d");
-    says(&cluster, "jobs wait q a --timeout 200ms", 1, "in time");
+    expect_exit(&cluster, "jobs wait q b", 1, "was replaced by d");
+    expect_exit(&cluster, "jobs wait q a --timeout 200ms", 1, "in time");
     assert_eq!(cluster.ok("jobs retry q --state delayed"), "retried: 1\n");
     assert_eq!(
-        says(&cluster, "jobs cancel q 2 a", 1, "no job with the id 2"),
+        expect_exit(&cluster, "jobs cancel q 2 a", 1, "no job with the id 2"),
         "cancelled: 1\n"
     );
     assert_eq!(cluster.ok("jobs cancel q a"), "cancelled: 0\n");
     assert_eq!(cluster.ok("jobs cancel q --all"), "cancelled: 2\n");
-    says(&cluster, "jobs wait q nobody", 1, "no job with the id nobody");
+    expect_exit(&cluster, "jobs wait q nobody", 1, "no job with the id nobody");
 }
 
 #[test]
@@ -146,21 +149,21 @@ fn a_unique_name_selects_only_its_own_jobs_and_a_kill_can_follow_a_cancel() {
     let cluster = Cluster::start(1);
     cluster.ok("jobs add q x --id a --unique remind-1 --delay 1h");
     cluster.ok("jobs add q remind-1 --id b --unique remind-10");
-    assert_eq!(listed(&cluster, "jobs q --unique remind-1", "id"), ["a"]);
+    assert_eq!(listed_field(&cluster, "jobs q --unique remind-1", "id"), ["a"]);
     assert_eq!(cluster.ok("jobs cancel q --unique remind-1"), "cancelled: 1\n");
     assert_eq!(cluster.ok("jobs cancel q --unique remind-1"), "cancelled: 0\n");
 
-    says(&cluster, "jobs cancel q --all --kill", 2, "ID");
+    expect_exit(&cluster, "jobs cancel q --all --kill", 2, "ID");
     assert_eq!(cluster.ok("jobs cancel q b"), "cancelled: 1\n");
-    assert!(document(&cluster, "jobs show q b")["kill_requested"].is_null());
+    assert!(json_output(&cluster, "jobs show q b")["kill_requested"].is_null());
     cluster.ok("jobs cancel q b --kill");
-    assert_eq!(document(&cluster, "jobs show q b")["kill_requested"], true);
+    assert_eq!(json_output(&cluster, "jobs show q b")["kill_requested"], true);
 }
 
 #[test]
 fn the_list_of_queues_says_when_ended_jobs_go_early() {
     let cluster = Cluster::start_with(1, "limits: { max_ended_jobs: 1000 }\n");
-    cluster.publish_lines(&["q", "--queue"], numbered(3_000).as_bytes());
+    cluster.publish_lines(&["q", "--queue"], numbered_lines(3_000).as_bytes());
     assert!(!cluster.ok("queues").contains("stay"));
     assert_eq!(cluster.ok("jobs cancel q --all"), "cancelled: 3000\n");
     wait_for("the note", TIMEOUT, || {
@@ -173,7 +176,7 @@ fn the_list_of_queues_says_when_ended_jobs_go_early() {
 
 #[test]
 fn a_job_whose_key_its_output_cannot_have_is_dead_without_running() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
     cluster.start();
     let mut nats = TcpStream::connect(cluster.nats_address(0)).unwrap();
@@ -185,7 +188,7 @@ fn a_job_whose_key_its_output_cannot_have_is_dead_without_running() {
     )
     .unwrap();
     wait_for("the stream", TIMEOUT, || {
-        (document(&cluster, "topics q")["topic_count"] == 1).then_some(())
+        (json_output(&cluster, "topics q")["topic_count"] == 1).then_some(())
     });
     write!(nats, "PUB q.{} inbox 3\r\njob\r\n", "n".repeat(300)).unwrap();
     let _worker = worker(&cluster, "--group g --output out", "touch ran");
@@ -207,17 +210,21 @@ fn a_wrong_command_line_changes_nothing() {
         "add q.* x",
         "q --next x",
     ] {
-        says(&cluster, &format!("jobs {line}"), 2, "");
+        expect_exit(&cluster, &format!("jobs {line}"), 2, "");
     }
-    says(&cluster, "jobs show q a", 1, "there is no queue q");
+    expect_exit(&cluster, "jobs show q a", 1, "there is no queue q");
 }
 
 #[test]
 fn lines_are_added_in_order_up_to_the_first_bad_one() {
     let cluster = Cluster::start(1);
     let file = cluster.path("lines");
-    fs::write(&file, [numbered(2_500).as_bytes(), b"\xff\nlater\n"].concat()).unwrap();
-    let ids = says(
+    fs::write(
+        &file,
+        [numbered_lines(2_500).as_bytes(), b"\xff\nlater\n"].concat(),
+    )
+    .unwrap();
+    let ids = expect_exit(
         &cluster,
         &format!("jobs add many --file {}", file.display()),
         1,
@@ -225,7 +232,7 @@ fn lines_are_added_in_order_up_to_the_first_bad_one() {
     );
     assert_eq!(ids.lines().count(), 2_500);
     assert_eq!(
-        listed(&cluster, "jobs many -n 5000", "id"),
+        listed_field(&cluster, "jobs many -n 5000", "id"),
         ids.lines().rev().collect::<Vec<_>>()
     );
 
@@ -246,16 +253,16 @@ fn a_result_that_is_too_large_leaves_its_job_done_in_any_format() {
         let cluster = cluster_in_format(format);
         let _worker = worker(&cluster, "", "echo >> runs; head -c $(cat) /dev/zero");
         for bytes in [1_500_000, 2 << 20, 9 << 20] {
-            says(
+            expect_exit(
                 &cluster,
                 &format!("jobs add q {bytes} --wait --timeout 1m"),
                 1,
                 "done without its result",
             );
         }
-        says(&cluster, "pub q 2097152 --wait-result --timeout 1m", 1, "done");
+        expect_exit(&cluster, "pub q 2097152 --wait-result --timeout 1m", 1, "done");
         assert_eq!(cluster.ok("pub q 2 --wait-result --timeout 1m"), "\0\0");
-        assert_eq!(document(&cluster, "groups jobs q")["counts"]["done"], 5);
+        assert_eq!(json_output(&cluster, "groups jobs q")["counts"]["done"], 5);
         assert_eq!(fs::read(cluster.path("runs")).unwrap().len(), 5);
     }
 }
@@ -265,7 +272,7 @@ fn an_older_format_runs_named_jobs_and_a_worker_goes_on_through_the_switch() {
     let cluster = cluster_in_format("4");
     let _worker = worker(&cluster, "", "printf %s $WIBER_JOB_NAME");
     assert_eq!(cluster.ok("jobs add q x --name old --wait --timeout 1m"), "old");
-    says(&cluster, "jobs add q x --unique u", 1, "wiber switch-format");
+    expect_exit(&cluster, "jobs add q x --unique u", 1, "wiber switch-format");
     assert!(cluster.ok("switch-format").contains("from log format 4"));
     assert_eq!(
         cluster.ok("jobs add q x --name new --unique u --wait --timeout 1m"),
@@ -297,8 +304,8 @@ fn a_backup_has_the_records_of_jobs_and_an_export_says_that_it_lacks_them() {
     let mut cluster = Cluster::start(1);
     let _worker = worker(&cluster, "--backoff 0", "[ $WIBER_DELIVERY = 2 ] && tr a-z A-Z");
     cluster.ok("jobs add q secret --id a --name n --wait --timeout 1m");
-    let record = document(&cluster, "jobs show q a");
-    let export = says(&cluster, "export >", 0, "even if it is done");
+    let record = json_output(&cluster, "jobs show q a");
+    let export = expect_exit(&cluster, "export >", 0, "even if it is done");
     assert!(
         !export.contains("SECRET") && !export.contains(wiber_protocol::job_op::NOTES_TOPIC),
         "{export}"
@@ -307,13 +314,13 @@ fn a_backup_has_the_records_of_jobs_and_an_export_says_that_it_lacks_them() {
     fs::write(other.path("export"), export).unwrap();
     other.ok(&format!("import {}", other.path("export").display()));
     other.ok("queues set q");
-    assert_eq!(listed(&other, "jobs q --state waiting", "name"), ["n"]);
+    assert_eq!(listed_field(&other, "jobs q --state waiting", "name"), ["n"]);
 
     let backup = cluster.path("backup").display().to_string();
     cluster.ok(&format!("backup {backup}"));
     cluster.ok(&format!("backup --verify {backup}"));
     restore(&mut cluster, &backup);
-    assert_eq!(document(&cluster, "jobs show q a"), record);
+    assert_eq!(json_output(&cluster, "jobs show q a"), record);
 }
 
 #[test]
@@ -328,7 +335,10 @@ fn a_trace_passes_from_an_added_job_to_its_command_and_its_output() {
         add.env("TRACEPARENT", trace).output().unwrap().stdout,
         trace.as_bytes()
     );
-    assert_eq!(document(&cluster, "history out")["headers"]["traceparent"], trace);
+    assert_eq!(
+        json_output(&cluster, "history out")["headers"]["traceparent"],
+        trace
+    );
     assert_eq!(add.env_remove("TRACEPARENT").output().unwrap().stdout, b"none");
 }
 
@@ -336,14 +346,14 @@ fn a_trace_passes_from_an_added_job_to_its_command_and_its_output() {
 fn a_redrive_names_the_jobs_whose_unique_names_are_taken() {
     let cluster = Cluster::start(1);
     let _worker = worker(&cluster, "", "exit 1");
-    says(
+    expect_exit(
         &cluster,
         "jobs add q x --unique u --max-deliveries 1 --wait --timeout 1m",
         1,
         "is dead",
     );
     cluster.ok("jobs add q y --unique u --delay 1h");
-    says(&cluster, "groups redrive q workers --all", 1, "1 jobs stay dead");
+    expect_exit(&cluster, "groups redrive q workers --all", 1, "1 jobs stay dead");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wiber_protocol::{config::ConfigFile, upkeep::ClusterLimits};
 
-const FILE: &str = concat!(
+const MANIFESTS: &str = concat!(
     include_str!("../../../../config/kubernetes.yaml"),
     "---\n",
     include_str!("../../../../config/kubernetes-restore.yaml")
@@ -14,13 +14,13 @@ const SIZING: &str = include_str!("../../../../docs/performance.md");
 
 fn object(kind: &str) -> Value {
     let mut all =
-        serde_yaml::Deserializer::from_str(FILE).map(|text| Value::deserialize(text).expect("YAML"));
+        serde_yaml::Deserializer::from_str(MANIFESTS).map(|text| Value::deserialize(text).expect("YAML"));
     all.find(|object| object["kind"] == kind).expect("an object")
 }
 
 /// Fails if `object` has other keys than these.
 #[track_caller]
-fn has_only(object: &Value, allowed: &str) {
+fn assert_only_keys(object: &Value, allowed: &str) {
     for key in object.as_object().expect("an object").keys() {
         assert!(
             allowed.split(' ').any(|name| name == key),
@@ -52,28 +52,28 @@ fn no_machine_gets_two_nodes_and_no_other_pod_counts_as_one() {
 }
 
 fn check_restricted(template: &Value) {
-    has_only(&template["metadata"], "labels");
+    assert_only_keys(&template["metadata"], "labels");
     let (pod, context) = (&template["spec"], &template["spec"]["securityContext"]);
-    has_only(
+    assert_only_keys(
         pod,
         "automountServiceAccountToken enableServiceLinks restartPolicy securityContext affinity topologySpreadConstraints containers volumes",
     );
-    has_only(context, "runAsNonRoot seccompProfile fsGroup fsGroupChangePolicy");
+    assert_only_keys(context, "runAsNonRoot seccompProfile fsGroup fsGroupChangePolicy");
     assert_eq!(context["runAsNonRoot"], true);
     assert_eq!(context["seccompProfile"], json!({"type": "RuntimeDefault"}));
     for volume in pod["volumes"].as_array().expect("a list") {
-        has_only(
+        assert_only_keys(
             volume,
             "name configMap csi downwardAPI emptyDir ephemeral persistentVolumeClaim projected secret",
         );
     }
     for container in pod["containers"].as_array().expect("a list") {
-        has_only(
+        assert_only_keys(
             container,
             "name image imagePullPolicy command envFrom securityContext resources livenessProbe readinessProbe volumeMounts",
         );
         let context = &container["securityContext"];
-        has_only(
+        assert_only_keys(
             context,
             "readOnlyRootFilesystem allowPrivilegeEscalation capabilities",
         );
@@ -83,7 +83,7 @@ fn check_restricted(template: &Value) {
             .iter()
             .filter_map(|name| container.get(name))
         {
-            has_only(&probe["httpGet"], "path port");
+            assert_only_keys(&probe["httpGet"], "path port");
         }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) fn client(cluster: &Cluster) -> Client {
     Client::new(&config, options)
 }
 
-pub(crate) async fn in_time<T>(what: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
     timeout(TIMEOUT, what).await.expect("it happens in time")
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn publish_all(client: &Client, topic: &str, numbers: std::ops:
     }
 }
 
-pub(crate) async fn all(client: &Client, read: Read) -> Vec<RecordLine> {
+pub(crate) async fn read_all(client: &Client, read: Read) -> Vec<RecordLine> {
     let mut records = client.read_all(read);
     let mut all = Vec::new();
     while let Some(record) = records.next().await.expect("a record") {

@@ -15,31 +15,31 @@ use wiber_client::{
 };
 
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::library::{Throttle, all, body, client, in_time, publish_all};
+use crate::library::{Throttle, body, client, publish_all, read_all, with_timeout};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binary_messages_are_stored_once_during_failovers() {
-    const EACH: usize = 400;
+    const MESSAGES_EACH: usize = 400;
     let mut cluster = Cluster::start(3);
     let throttle = Throttle::new();
     let tasks: Vec<_> = (0..4)
         .map(|task| {
             let (client, throttle) = (client(&cluster), throttle.clone());
             tokio::spawn(async move {
-                for number in task * EACH..(task + 1) * EACH {
+                for number in task * MESSAGES_EACH..(task + 1) * MESSAGES_EACH {
                     throttle.step().await;
                     publish_all(&client, "t", number..number + 1).await;
                 }
             })
         })
         .collect();
-    throttle.kill_leaders(&mut cluster, 2, 4 * EACH);
+    throttle.kill_leaders(&mut cluster, 2, 4 * MESSAGES_EACH);
     for task in tasks {
-        in_time(task).await.expect("no panic");
+        with_timeout(task).await.expect("no panic");
     }
     let client = client(&cluster);
-    let records = all(&client, Read::new("t", ReadFrom::Offset(1)).max_bytes(20_000)).await;
-    assert_eq!(records.len(), 4 * EACH);
+    let records = read_all(&client, Read::new("t", ReadFrom::Offset(1)).max_bytes(20_000)).await;
+    assert_eq!(records.len(), 4 * MESSAGES_EACH);
     let mut numbers = BTreeSet::new();
     for (record, offset) in records.iter().zip(1..) {
         assert_eq!(record.offset, offset);
@@ -48,12 +48,12 @@ async fn binary_messages_are_stored_once_during_failovers() {
         assert_eq!(record.body().expect("base64"), body(number));
         assert!(numbers.insert(number), "{number} is stored twice");
     }
-    let middle = &records[2 * EACH];
-    let since = all(&client, Read::new("t", ReadFrom::Since(middle.corrected_us))).await;
+    let middle = &records[2 * MESSAGES_EACH];
+    let since = read_all(&client, Read::new("t", ReadFrom::Since(middle.corrected_us))).await;
     let before = records.len() - since.len();
     assert!(since[0].corrected_us >= middle.corrected_us);
     assert!(before == 0 || records[before - 1].corrected_us < middle.corrected_us);
-    let last = all(&client, Read::new("t", ReadFrom::Last).limit(7)).await;
+    let last = read_all(&client, Read::new("t", ReadFrom::Last).limit(7)).await;
     assert_eq!(last, records[records.len() - 7..]);
 }
 
@@ -61,12 +61,12 @@ async fn binary_messages_are_stored_once_during_failovers() {
 /// again with the next number.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_during_a_failover() {
-    const EACH: u64 = 40;
+    const INCREMENTS_EACH: u64 = 40;
     let mut cluster = Cluster::start(3);
     let throttle = Throttle::new();
     let raise = async |client: Client, throttle: Throttle| {
         let mut end = 0;
-        for _ in 0..EACH {
+        for _ in 0..INCREMENTS_EACH {
             throttle.step().await;
             loop {
                 let count = Publish::new("t", (end + 1).to_string())
@@ -87,12 +87,12 @@ async fn of_several_publishes_with_the_same_expected_offset_one_succeeds_even_du
     let tasks: Vec<_> = (0..3)
         .map(|_| tokio::spawn(raise(client(&cluster), throttle.clone())))
         .collect();
-    throttle.kill_leaders(&mut cluster, 1, usize::try_from(3 * EACH).unwrap());
+    throttle.kill_leaders(&mut cluster, 1, usize::try_from(3 * INCREMENTS_EACH).unwrap());
     for task in tasks {
-        in_time(task).await.expect("no panic");
+        with_timeout(task).await.expect("no panic");
     }
-    let records = all(&client(&cluster), Read::new("t", ReadFrom::Offset(1))).await;
-    assert_eq!(records.len() as u64, 3 * EACH);
+    let records = read_all(&client(&cluster), Read::new("t", ReadFrom::Offset(1))).await;
+    assert_eq!(records.len() as u64, 3 * INCREMENTS_EACH);
     for record in records {
         assert_eq!(record.text, record.offset.to_string());
     }
@@ -150,7 +150,7 @@ async fn subscriptions_have_no_gaps_or_repeats_during_failovers() {
             .await
             .expect("all records arrive");
     for task in publishing {
-        in_time(task).await.expect("no panic");
+        with_timeout(task).await.expect("no panic");
     }
     assert!(losses > 0, "the subscriber's node was killed");
     for (record, offset) in one.iter().zip(1..) {
@@ -200,7 +200,7 @@ async fn requests_are_answered_during_a_failover() {
         let groups = client.groups(Some("shout")).await.expect("a list");
         groups.first().is_some_and(|group| group.members == Some(2))
     };
-    in_time(async {
+    with_timeout(async {
         while !is_joined(&asker).await {
             sleep(Duration::from_millis(20)).await;
         }
@@ -216,7 +216,7 @@ async fn requests_are_answered_during_a_failover() {
         asker
     });
     throttle.kill_leaders(&mut cluster, 1, REQUESTS);
-    let asker = in_time(asking).await.expect("no panic");
+    let asker = with_timeout(asking).await.expect("no panic");
     for server in servers {
         assert!(!server.is_finished());
         server.abort();

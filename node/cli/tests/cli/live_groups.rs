@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use wiber_client::{GroupLine, GroupOptions, Member, MemberEvent, Read, ReadFrom, SubscribeStart};
 
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::library::{Throttle, all, body, client, in_time, publish_all};
+use crate::library::{Throttle, body, client, publish_all, read_all, with_timeout};
 
 /// Runs a member until `done` is true, and adds the offsets of its records to `seen`. Returns how often the connection
 /// was lost.
@@ -57,7 +57,7 @@ async fn a_group_processes_every_record_during_a_failover() {
             _ => sleep(Duration::from_millis(2)).await,
         }
     };
-    in_time(until(&|group| group.members == Some(3))).await;
+    with_timeout(until(&|group| group.members == Some(3))).await;
     let (publisher, throttle) = (client(&cluster), Throttle::new());
     let worker_throttle = throttle.clone();
     let publishing = tokio::spawn(async move {
@@ -67,9 +67,9 @@ async fn a_group_processes_every_record_during_a_failover() {
         }
     });
     throttle.kill_leaders(&mut cluster, 1, RECORDS);
-    in_time(publishing).await.expect("no panic");
+    with_timeout(publishing).await.expect("no panic");
     let client = client(&cluster);
-    let group = in_time(async {
+    let group = with_timeout(async {
         loop {
             match &client.groups(Some("t")).await.expect("a list")[..] {
                 [group] if group.lag == 0 && group.next_offset == RECORDS as u64 + 1 => {
@@ -84,7 +84,7 @@ async fn a_group_processes_every_record_during_a_failover() {
     assert_eq!(group.members, Some(3));
     done.store(true, Ordering::Relaxed);
     for worker in workers {
-        let losses = in_time(worker).await.expect("no panic");
+        let losses = with_timeout(worker).await.expect("no panic");
         assert!(losses > 0, "every member lost the leader");
     }
     let seen = seen.lock().expect("no panic").clone();
@@ -102,17 +102,17 @@ async fn a_record_nacked_too_often_becomes_a_dead_letter_and_groups_can_be_moved
         .max_deliveries(2);
     let mut member = client.join("t", "g", options).expect("a group");
     for delivery in [1, 2] {
-        let record = in_time(member.next_record()).await.expect("a record");
+        let record = with_timeout(member.next_record()).await.expect("a record");
         assert_eq!((record.offset, record.delivery), (1, Some(delivery)));
         member.nack(&record).await;
     }
-    let mut next = async || in_time(member.next_record()).await;
+    let mut next = async || with_timeout(member.next_record()).await;
     let second = next().await.expect("a record");
     assert_eq!((second.offset, second.delivery), (2, Some(1)));
     // Poll for the dead letter, because the group continues while the leader is still writing it.
-    let dead = in_time(async {
+    let dead = with_timeout(async {
         loop {
-            let dead = all(&client, Read::new("dead.t.g", ReadFrom::Last)).await;
+            let dead = read_all(&client, Read::new("dead.t.g", ReadFrom::Last)).await;
             if !dead.is_empty() {
                 break dead;
             }
@@ -128,7 +128,7 @@ async fn a_record_nacked_too_often_becomes_a_dead_letter_and_groups_can_be_moved
     let again = next().await.expect("a record");
     assert_eq!((again.offset, again.delivery), (1, Some(1)));
     client.delete_group("t", "g", TIMEOUT).await.expect("deleted");
-    in_time(async { while next().await.is_some() {} }).await;
+    with_timeout(async { while next().await.is_some() {} }).await;
     let left = client.groups(None).await.expect("a list");
     assert_eq!(left, []);
     let topics = client.topics(Some("dead.>")).await.expect("a list");

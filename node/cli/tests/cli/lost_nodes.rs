@@ -9,7 +9,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Process, TIMEOUT, numbered, wait_for};
+use crate::cluster::{Cluster, Process, TIMEOUT, numbered_lines, wait_for};
 
 #[test]
 fn without_a_majority_a_publish_fails_within_its_timeout_and_reports_what_is_known() {
@@ -33,7 +33,8 @@ fn without_a_majority_a_publish_fails_within_its_timeout_and_reports_what_is_kno
         errors.starts_with("wiber: line") && errors.ends_with(", 0 stored\n"),
         "{errors}"
     );
-    let (code, _, errors) = cluster.publish_lines(&["t", "--timeout", "500ms"], numbered(1000).as_bytes());
+    let (code, _, errors) =
+        cluster.publish_lines(&["t", "--timeout", "500ms"], numbered_lines(1000).as_bytes());
     assert_eq!(code, Some(1));
     assert!(
         errors.ends_with(", 0 stored, stopped after line 256\n"),
@@ -100,7 +101,9 @@ fn without_a_majority_the_error_starts_with_the_live_nodes_answer() {
             .stderr(Stdio::piped()),
     );
     let mut input = publisher.child.stdin.take().expect("piped");
-    input.write_all(numbered(10_000).as_bytes()).expect("it reads");
+    input
+        .write_all(numbered_lines(10_000).as_bytes())
+        .expect("it reads");
     publisher.signal(Signal::INT);
     let mut errors = String::new();
     let mut remarks = publisher.child.stderr.take().expect("piped");
@@ -180,7 +183,7 @@ fn ten_thousand_lines_survive_failovers_in_order_and_once_each() {
     assert_eq!(publisher.wait().code(), Some(0));
     assert_eq!(
         cluster.stdout_of(&["history", "t", "-n", "100000", "-f", "%s\\n"]),
-        numbered(LINES)
+        numbered_lines(LINES)
     );
     assert_eq!(subscriber.wait().code(), Some(0));
     let heard = heard.join().expect("no panic");

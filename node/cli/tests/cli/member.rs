@@ -9,7 +9,7 @@ use wiber_protocol::config::ClusterConfig;
 
 use crate::{
     cluster::{Cluster, TIMEOUT, wait_for},
-    library::in_time,
+    library::with_timeout,
 };
 
 fn client(cluster: &Cluster) -> Client {
@@ -67,7 +67,7 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     publish(&client, 4..=4).await;
     // Wait until the new leader has dropped the member. If the frozen node came back within a few election timeouts, it
     // would keep its members.
-    in_time(async {
+    with_timeout(async {
         while !client
             .groups(Some("t"))
             .await

@@ -101,7 +101,7 @@ fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
 
 #[test]
 fn the_log_format_is_switched_once_every_member_reads_it() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.start_node_with(0, &["--first-log-format", "1"]);
     cluster.wait_for_leader();
     cluster.stdout_of(&["pub", "t", "x"]);

@@ -12,7 +12,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, numbered, wait_for};
+use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, numbered_lines, wait_for};
 
 #[test]
 fn a_message_is_published_once_under_its_id_and_read_back() {
@@ -238,7 +238,7 @@ fn a_file_is_published_by_lines_and_read_by_offset() {
     let cluster = Cluster::start(1);
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("lines");
-    std::fs::write(&file, numbered(1000)).expect("a file");
+    std::fs::write(&file, numbered_lines(1000)).expect("a file");
     let file = file.to_str().expect("UTF-8");
     let said = cluster.stdout_of(&["pub", "t", "--file", file, "-v"]);
     assert_eq!(said.lines().count(), 1000);
@@ -248,7 +248,7 @@ fn a_file_is_published_by_lines_and_read_by_offset() {
         assert_eq!(cluster.stdout_of(&[words, &text].concat()), expected, "{words:?}");
     };
     check(&["history", "t", "-n", "2"], "line 999\nline 1000\n");
-    check(&["history", "t", "-n", "100000"], &numbered(1000));
+    check(&["history", "t", "-n", "100000"], &numbered_lines(1000));
     check(&["sub", "t", "--from-start", "--count", "2"], "line 1\nline 2\n");
     check(&["sub", "t", "--offset", "998", "--count", "1"], "line 998\n");
     check(

@@ -7,7 +7,7 @@ use wiber_client::{Client, GroupSetup, JobError, Order, Publish, Read, ReadFrom,
 
 use crate::{
     cluster::{Cluster, Process, TIMEOUT},
-    library::{all, client, in_time},
+    library::{client, read_all, with_timeout},
 };
 
 const ACCOUNTS: i64 = 1_000;
@@ -18,7 +18,7 @@ const TRANSFERS_PER_ROUND: i64 = 400;
 const CHAIN: [&str; 4] = ["transfers", "debits", "credits", "booked"];
 /// If this environment variable is set, the test program runs as a worker. The value has the worker's position in the
 /// chain, and the nodes' addresses.
-const WORKER: &str = "WIBER_TEST_WORKER";
+const WORKER_ENV_VAR: &str = "WIBER_TEST_WORKER";
 
 /// Returns the payer, the receiver and the amount of a transfer. Two transfers in a row have the same payer.
 fn transfer(number: i64) -> (i64, i64, i64) {
@@ -71,7 +71,11 @@ fn start_worker(cluster: &Cluster, stage: usize) -> Process {
         .map(|at| cluster.address((at + stage) % 3).to_string())
         .join(",");
     let mut command = Command::new(env::current_exe().expect("this program"));
-    Process::spawn(command.arg("money::").env(WORKER, format!("{stage} {addresses}")))
+    Process::spawn(
+        command
+            .arg("money::")
+            .env(WORKER_ENV_VAR, format!("{stage} {addresses}")),
+    )
 }
 
 /// Waits until `count` transfers are booked. Fails if there is no progress.
@@ -87,7 +91,7 @@ async fn await_booked(client: &Client, count: i64) {
     while let before = booked().await
         && before < count.cast_unsigned()
     {
-        in_time(async {
+        with_timeout(async {
             while booked().await <= before {
                 sleep(Duration::from_millis(10)).await;
             }
@@ -98,7 +102,7 @@ async fn await_booked(client: &Client, count: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_job_has_one_result_and_the_sum_stays() {
-    if let Ok(role) = env::var(WORKER) {
+    if let Ok(role) = env::var(WORKER_ENV_VAR) {
         let (stage, addresses) = role.split_once(' ').unwrap();
         return work(stage.parse().unwrap(), addresses).await;
     }
@@ -129,7 +133,7 @@ async fn every_job_has_one_result_and_the_sum_stays() {
     await_booked(&client, transfers.end).await;
 
     for topic in &CHAIN[1..] {
-        let records = all(&client, Read::new(*topic, ReadFrom::Offset(1))).await;
+        let records = read_all(&client, Read::new(*topic, ReadFrom::Offset(1))).await;
         let mut numbers: Vec<i64> = records
             .iter()
             .map(|record| record.text.parse().unwrap())

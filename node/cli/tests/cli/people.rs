@@ -10,7 +10,7 @@ use wiber_protocol::people::NewsPage;
 use crate::{
     clean::files_with,
     cluster::Cluster,
-    library::{client, in_time},
+    library::{client, with_timeout},
 };
 
 /// Reads pages until `is_enough` accepts their sum.
@@ -26,7 +26,7 @@ async fn gather(feed: &mut NewsFeed, is_enough: impl Fn(&NewsPage) -> bool) -> N
             }
         }
     };
-    in_time(reading).await;
+    with_timeout(reading).await;
     all
 }
 
@@ -77,7 +77,7 @@ async fn news_removals_and_relayed_texts_go_on_without_their_node() {
             }
         }
     };
-    assert_eq!(in_time(exchange).await, "from the other");
+    assert_eq!(with_timeout(exchange).await, "from the other");
 }
 
 #[tokio::test]
@@ -119,14 +119,14 @@ async fn erasing_leaves_no_text_and_no_marker_and_a_removal_outlasts_cleaning_an
     ] {
         cluster.ok(line);
     }
-    cluster.refuses(
+    cluster.expect_refusal(
         "users remove bob",
         1,
         "wiber: removed users are tracked records: raise",
     );
     cluster.ok("users remove ada");
-    cluster.refuses("users erase ada", 2, "--yes");
-    cluster.refuses("users erase ada --yes", 1, "dm:ada:law");
+    cluster.expect_refusal("users erase ada", 2, "--yes");
+    cluster.expect_refusal("users erase ada --yes", 1, "dm:ada:law");
     cluster.ok("clean --timeout 1m");
     for text in ["SECRET", "0 dm:ada:bob", "1 dm:ada:bob"] {
         assert_eq!(files_with(&cluster, text), "", "{text}");

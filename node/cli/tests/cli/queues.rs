@@ -11,18 +11,18 @@ use wiber_client::{
 
 use crate::{
     cluster::{Cluster, Process, TIMEOUT, wait_for},
-    jobs::says,
+    jobs::expect_exit,
 };
 
 const HOUR: Duration = Duration::from_hours(1);
 
-fn document(cluster: &Cluster, line: &str) -> Value {
+fn json_output(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&cluster.ok(&format!("{line} --json"))).expect("JSON")
 }
 
 fn await_count(cluster: &Cluster, state: &str, count: u64) {
     wait_for(&format!("{count} {state} jobs"), TIMEOUT, || {
-        (document(cluster, "groups jobs q")["counts"][state] == count).then_some(())
+        (json_output(cluster, "groups jobs q")["counts"][state] == count).then_some(())
     });
 }
 
@@ -36,7 +36,7 @@ fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
 fn a_command_defers_its_job_without_an_attempt_and_a_person_runs_it() {
     let cluster = Cluster::start(1);
     cluster.ok("pub --queue q first");
-    assert_eq!(document(&cluster, "topics show q")["retention"], "done");
+    assert_eq!(json_output(&cluster, "topics show q")["retention"], "done");
     let script = "echo $WIBER_DELIVERY >> attempts; [ -e open ] || { echo defer 1h >&2; exit 75; }";
     let _worker = worker(&cluster, "--max-deliveries 1 --jitter 50% --keep-done 0", script);
     await_count(&cluster, "retrying", 1);
@@ -53,7 +53,7 @@ fn a_command_defers_its_job_without_an_attempt_and_a_person_runs_it() {
     cluster.ok("groups resume q");
     await_count(&cluster, "done", 1);
     assert_eq!(fs::read_to_string(cluster.path("attempts")).unwrap(), "1\n1\n");
-    let queue = &document(&cluster, "queues")["queues"][0];
+    let queue = &json_output(&cluster, "queues")["queues"][0];
     assert_eq!(
         json!([queue["jitter"], queue["keep_done_ms"], queue["counts"]["done"]]),
         json!([0.5, 0, 1])
@@ -94,7 +94,7 @@ fn an_older_topic_is_converted_by_the_command_in_the_notice_and_mistakes_create_
         "{settings}{notice}"
     );
     assert_eq!(
-        document(&cluster, "groups cancel q --key none"),
+        json_output(&cluster, "groups cancel q --key none"),
         json!({"cancelled": 0})
     );
 
@@ -107,7 +107,7 @@ fn an_older_topic_is_converted_by_the_command_in_the_notice_and_mistakes_create_
         let (code, _, error) = cluster.run(&line.split(' ').collect::<Vec<_>>());
         assert!(code == Some(expected) && error.contains(cause), "{line}: {error}");
     }
-    assert_eq!(document(&cluster, "groups")["group_count"], 1);
+    assert_eq!(json_output(&cluster, "groups")["group_count"], 1);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn dead_jobs_are_named_by_their_own_offsets_and_a_new_group_mentions_those_that_
     let (code, _, error) = cluster.run(&["groups", "redrive", "q", "--jobs", "4"]);
     assert!(code == Some(1) && error.contains("no dead job"), "{error}");
     assert_eq!(
-        document(&cluster, "groups jobs q --state dead")["jobs"][0]["offset"],
+        json_output(&cluster, "groups jobs q --state dead")["jobs"][0]["offset"],
         5
     );
 
@@ -245,7 +245,7 @@ async fn the_library_defers_runs_cancels_and_lists_jobs() {
         list.deferred_until_ms.is_some() && list.jobs[0].key.as_deref() == Some("a"),
         "{list:?}"
     );
-    assert!(document(&cluster, "queues")["queues"][0]["deferred_until_ms"].is_i64());
+    assert!(json_output(&cluster, "queues")["queues"][0]["deferred_until_ms"].is_i64());
     assert!(cluster.ok("queues").contains("deferred until"));
     assert!(cluster.run(&["status"]).1.contains("deferred: q until 20"));
     assert!(
@@ -331,18 +331,18 @@ fn an_action_without_a_queue_lists_only_an_existing_queue_of_its_name() {
     let cluster = Cluster::start(1);
     cluster.ok("queues set q");
     assert_eq!(cluster.ok("queues list"), cluster.ok("queues"));
-    let bare = says(&cluster, "queues delete --json", 0, "needs the name of a queue");
+    let bare = expect_exit(&cluster, "queues delete --json", 0, "needs the name of a queue");
     assert_eq!(bare, cluster.ok("queues other --json"));
     assert_eq!(cluster.ok("queues ls"), "no queues match ls\n");
-    says(&cluster, "queues delete --yes", 2, "<QUEUE>");
+    expect_exit(&cluster, "queues delete --yes", 2, "<QUEUE>");
     for noun in ["topics", "groups"] {
-        says(&cluster, &format!("{noun} list"), 0, "name of a topic");
+        expect_exit(&cluster, &format!("{noun} list"), 0, "name of a topic");
     }
     for word in [
         "list", "show", "pause", "resume", "purge", "delete", "lanes", "lane", "dismiss",
     ] {
         cluster.ok(&format!("queues set {word}"));
-        let listed = says(&cluster, &format!("queues {word}"), 0, "listing the queue");
+        let listed = expect_exit(&cluster, &format!("queues {word}"), 0, "listing the queue");
         assert_eq!(listed, cluster.ok(&format!("queues list {word}")));
         assert_eq!(listed.lines().count(), 2);
     }
@@ -357,7 +357,7 @@ fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
     assert_eq!(cluster.ok("queues pause q"), "paused q\n");
     drop(failing);
     cluster.ok("jobs add q x --id held");
-    says(
+    expect_exit(
         &cluster,
         "jobs retry q held",
         0,
@@ -367,7 +367,7 @@ fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
     cluster.ok("jobs add q x --delay 1h");
     cluster.ok("queues dismiss q --harms dead");
     let state = || {
-        let of = document(&cluster, "queues show q");
+        let of = json_output(&cluster, "queues show q");
         json!([
             of["paused"],
             of["scheduled"],
@@ -377,14 +377,14 @@ fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
     };
     cluster.ok("groups set q audit");
     for action in ["purge", "delete"] {
-        says(&cluster, &format!("queues {action} q"), 2, "--yes");
-        says(
+        expect_exit(&cluster, &format!("queues {action} q"), 2, "--yes");
+        expect_exit(
             &cluster,
             &format!("queues {action} q --yes"),
             1,
             "audit also reads",
         );
-        says(
+        expect_exit(
             &cluster,
             &format!("queues {action} dead.q.workers --yes"),
             1,
@@ -411,7 +411,7 @@ fn a_lane_a_deferral_and_a_failing_job_need_no_command_for_groups() {
     await_count(&cluster, "retrying", 1);
     let lane = cluster.ok("jobs list q --lane acme");
     assert!(lane.contains("bad-7") && !lane.contains("later"), "{lane}");
-    says(&cluster, "queues resume q", 0, "add --now");
+    expect_exit(&cluster, "queues resume q", 0, "add --now");
     cluster.ok("queues resume q --now");
     wait_for("the status names the job", TIMEOUT, || {
         cluster

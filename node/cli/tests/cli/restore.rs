@@ -33,7 +33,7 @@ fn worker(cluster: &Cluster, queue: &str, script: &str) -> Process {
 }
 
 /// Creates the queue `mails`, in which each job's id is the name of its state. Returns the worker of the running job.
-fn fill(cluster: &Cluster) -> Process {
+fn create_mails_queue(cluster: &Cluster) -> Process {
     cluster.ok("queues set mails --backoff 1h --ack-timeout 1h --lanes 1");
     let worker = worker(
         cluster,
@@ -62,7 +62,7 @@ fn fill(cluster: &Cluster) -> Process {
 #[test]
 fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
     let cluster = Cluster::start(3);
-    let first = fill(&cluster);
+    let first = create_mails_queue(&cluster);
     let warning = cluster.run(&["export", "mails"]).2;
     assert!(
         warning.contains("all 6 jobs") && warning.contains("3 that are done, dead or cancelled"),
@@ -164,7 +164,7 @@ fn a_token_that_has_expired_since_the_backup_stays_expired() {
 
     cluster.ok(&format!("restore {} --topic tokens --as copy", file.display()));
     assert_eq!(cluster.ok("history copy -f %s"), "lasting");
-    let mut restored = Cluster::of(1);
+    let mut restored = Cluster::configure(1);
     assert_eq!(restore(&restored, &file).0, Some(0));
     restored.start_node(0);
     restored.wait_for_leader();

@@ -7,7 +7,7 @@ use wiber_protocol::jobs::JobsToCancel;
 
 use crate::{
     cluster::{Cluster, Process, TIMEOUT},
-    library::{client, in_time, kill_leader},
+    library::{client, kill_leader, with_timeout},
 };
 
 #[test]
@@ -86,7 +86,7 @@ async fn each_producer_gets_its_own_result_through_a_failover() {
     let worker = tokio::spawn(client.group("words", "g").worker().parallel(4).run(shout));
     for (number, wait) in waits.into_iter().enumerate() {
         assert_eq!(
-            in_time(wait).await.unwrap().unwrap().text,
+            with_timeout(wait).await.unwrap().unwrap().text,
             format!("JOB {number}")
         );
     }

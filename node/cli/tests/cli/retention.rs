@@ -9,7 +9,7 @@ use wiber_client::{
 };
 
 use crate::cluster::{Cluster, TIMEOUT, wait_for};
-use crate::library::{all, client, in_time};
+use crate::library::{client, read_all, with_timeout};
 
 /// Publishes 80 messages of almost 1 MiB each. This is more than the minimum that a node keeps, so retention deletes
 /// some of them.
@@ -24,7 +24,7 @@ async fn publish_large(client: &Client, topic: &str) {
 /// Waits for the next event that is not about the connection.
 async fn next_of(subscription: &mut Subscription) -> SubscriptionEvent {
     loop {
-        match in_time(subscription.next()).await {
+        match with_timeout(subscription.next()).await {
             SubscriptionEvent::Connected { .. }
             | SubscriptionEvent::ConnectedAfter { .. }
             | SubscriptionEvent::Lagging { .. } => {}
@@ -42,12 +42,12 @@ async fn deleted_records_are_reported_and_all_others_delivered() {
     let from_start = GroupOptions::new().start(SubscribeStart::Beginning);
     let mut member = client.join("a.large", "g", from_start).expect("a group");
     assert!(matches!(
-        in_time(member.next()).await,
+        with_timeout(member.next()).await,
         Some(MemberEvent::Joined { .. })
     ));
     drop(member);
     publish_large(&client, "a.large").await;
-    let start = in_time(async {
+    let start = with_timeout(async {
         loop {
             let page = client
                 .read("a.large", ReadFrom::Last, 1, Consistency::Strong)
@@ -59,7 +59,7 @@ async fn deleted_records_are_reported_and_all_others_delivered() {
         }
     })
     .await;
-    let kept = all(&client, Read::new("a.large", ReadFrom::Offset(1))).await;
+    let kept = read_all(&client, Read::new("a.large", ReadFrom::Offset(1))).await;
     assert_eq!(kept.first().map(|record| record.offset), Some(start));
     assert_eq!(kept.last().map(|record| record.offset), Some(80));
 
@@ -90,15 +90,15 @@ async fn deleted_records_are_reported_and_all_others_delivered() {
 
     let mut member = client.join("a.large", "g", from_start).expect("a group");
     assert!(matches!(
-        in_time(member.next()).await,
+        with_timeout(member.next()).await,
         Some(MemberEvent::Joined { .. })
     ));
     let last = start - 1;
     assert_eq!(
-        in_time(member.next()).await,
+        with_timeout(member.next()).await,
         Some(MemberEvent::Skipped { first: 1, last })
     );
-    let record = in_time(member.next_record()).await.expect("a record");
+    let record = with_timeout(member.next_record()).await.expect("a record");
     assert_eq!(record.offset, start);
 }
 

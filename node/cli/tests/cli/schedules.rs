@@ -101,7 +101,7 @@ fn a_restored_backup_goes_on_with_its_schedules_also_after_cleaning() {
     let (before, file) = (listed(&cluster), cluster.path("backup"));
     cluster.stdout_of(&["backup", file.to_str().unwrap()]);
 
-    let mut restored = Cluster::of(1);
+    let mut restored = Cluster::configure(1);
     let (code, _, stderr) = crate::backup::restore(&restored, &file);
     assert_eq!(code, Some(0), "{stderr}");
     restored.start();

@@ -18,15 +18,15 @@ use wiber_client::{Connector, Credentials};
 
 use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 
-const DOCUMENT: &str = include_str!("../../../../docs/rights.md");
+const RIGHTS_DOCUMENT: &str = include_str!("../../../../docs/rights.md");
 /// With this setting, the nodes do not trust the tests' connections, although the tests run on the nodes' machine.
-const STRICT: &str = ", trust_loopback: false";
+const DISTRUST_LOOPBACK: &str = ", trust_loopback: false";
 
 impl Cluster {
     /// Makes certificates and the users of the document. `switches` are further keys of `tls`.
-    fn secure(&self, switches: &str) {
+    fn enable_tls_and_users(&self, switches: &str) {
         self.stdout_of(&["certs"]);
-        let users = DOCUMENT.lines().filter_map(|line| {
+        let users = RIGHTS_DOCUMENT.lines().filter_map(|line| {
             let (name, _) = line.strip_prefix("  - { name: ")?.split_once(',')?;
             let entry = self.stdout_of(&["certs", "--user", name]);
             let hash = entry
@@ -34,15 +34,15 @@ impl Cluster {
                 .find(|word| word.starts_with("sha256:"))?;
             Some(line.replace("sha256:…", hash) + "\n")
         });
-        self.configure(&format!(
+        self.append_config(&format!(
             "tls: {{ dir: certs{switches} }}\nusers:\n{}",
             users.collect::<String>()
         ));
     }
 
     fn start_secure(count: usize, switches: &str) -> Self {
-        let mut cluster = Self::of(count);
-        cluster.secure(switches);
+        let mut cluster = Self::configure(count);
+        cluster.enable_tls_and_users(switches);
         (0..count).for_each(|at| cluster.start_node(at));
         cluster.wait_until_ready();
         cluster
@@ -64,7 +64,7 @@ impl Cluster {
         fs::write(self.config(), self.text_of("cluster.yaml").replace(old, new)).expect("a configuration");
     }
 
-    fn stranger(&self) -> Connector {
+    fn anonymous_connector(&self) -> Connector {
         Connector::tls(self.path("certs/ca.pem")).expect("a CA")
     }
 
@@ -74,7 +74,7 @@ impl Cluster {
 
     /// Runs `wiber` with the words of `line`. It must end by itself with `code`, and print `expected`.
     #[track_caller]
-    fn fails(&self, line: &str, code: i32, expected: &str) {
+    fn expect_failure(&self, line: &str, code: i32, expected: &str) {
         let log = fs::File::create(self.path("output")).expect("a file");
         let mut command = self.command(&line.split(' ').collect::<Vec<_>>());
         command

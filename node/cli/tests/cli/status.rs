@@ -66,7 +66,7 @@ fn a_running_node_that_is_no_member_is_a_problem() {
     let mut cluster = Cluster::start(3);
     let before = cluster.status(0).expect("n1 answers")["raft_id"].clone();
     cluster.kill(0);
-    let mut mistaken = Process::spawn(&mut cluster.twin_command(0));
+    let mut mistaken = Process::spawn(&mut cluster.duplicate_node_command(0));
     wait_for("n1 has joined with another data folder", TIMEOUT, || {
         let status = cluster.status(1)?;
         let members = status["members"].as_array()?;

@@ -7,7 +7,7 @@ use wiber_client::{Group, JobProgress, JobValue, NewJob, Piece, Step, Stepped, W
 use crate::{
     backup::restore,
     cluster::{Cluster, TIMEOUT},
-    jobs::{document, says},
+    jobs::{expect_exit, json_output},
     library::client,
 };
 
@@ -25,7 +25,7 @@ async fn pull(cluster: &Cluster, queue: &str) -> Checked<(Group, String)> {
     Ok((group, receipt.ok_or("no job")?))
 }
 
-fn pack() -> Step {
+fn pack_join_step() -> Step {
     Step::join(
         "pack",
         Piece::default(),
@@ -34,7 +34,7 @@ fn pack() -> Step {
 }
 
 #[track_caller]
-fn shows(cluster: &Cluster, line: &str, parts: &[&str]) {
+fn assert_output_contains(cluster: &Cluster, line: &str, parts: &[&str]) {
     let text = cluster.ok(line).split_whitespace().collect::<Vec<_>>().join(" ");
     for part in parts {
         assert!(text.contains(part), "{line}: {part}: {text}");
@@ -43,7 +43,7 @@ fn shows(cluster: &Cluster, line: &str, parts: &[&str]) {
 
 /// Sets up the job `a` with a step value, a progress and an early signal. One of its two children is done, and the job
 /// still sleeps for the other.
-async fn begin(cluster: &Cluster) -> Checked {
+async fn set_up_sleeping_job(cluster: &Cluster) -> Checked {
     cluster.ok("jobs add q x --id a");
     let (orders, receipt) = pull(cluster, "q").await?;
     let progress = JobProgress {
@@ -55,25 +55,25 @@ async fn begin(cluster: &Cluster) -> Checked {
         .with_progress(progress);
     orders.step(&receipt, &charge).await?;
     assert_eq!(orders.step(&receipt, &charge).await?, Stepped::Known);
-    assert_eq!(orders.step(&receipt, &pack()).await?, Stepped::Sleeping);
-    shows(cluster, "jobs show q a", &["held up"]);
-    says(
+    assert_eq!(orders.step(&receipt, &pack_join_step()).await?, Stepped::Sleeping);
+    assert_output_contains(cluster, "jobs show q a", &["held up"]);
+    expect_exit(
         cluster,
         "jobs signal q a signed Ada",
         0,
         "still sleeps for 2 of the 2 children of pack",
     );
-    says(cluster, "jobs signal q a signed Bob", 1, "other data");
-    says(cluster, "jobs signal q b signed", 1, "no job with the id b");
-    says(cluster, "jobs retry q a", 1, "does not wake it");
-    says(cluster, "jobs children q a other", 1, "only these joins: pack");
+    expect_exit(cluster, "jobs signal q a signed Bob", 1, "other data");
+    expect_exit(cluster, "jobs signal q b signed", 1, "no job with the id b");
+    expect_exit(cluster, "jobs retry q a", 1, "does not wake it");
+    expect_exit(cluster, "jobs children q a other", 1, "only these joins: pack");
     let (parts, receipt) = pull(cluster, "parts").await?;
     parts.done(&receipt, &JobValue::new("packed"), &[], None).await?;
     Ok(())
 }
 
-/// Checks what [`begin`] has left, and takes the job to its end.
-async fn go_on(cluster: &Cluster) -> Checked {
+/// Checks what [`set_up_sleeping_job`] has left, and takes the job to its end.
+async fn check_and_finish_job(cluster: &Cluster) -> Checked {
     let expected = [
         "state sleeping",
         "sleeps for 1 of the 2 children of pack",
@@ -83,28 +83,28 @@ async fn go_on(cluster: &Cluster) -> Checked {
         "wait signed: not reached yet",
         "Ada",
     ];
-    shows(cluster, "jobs show q a --values", &expected);
+    assert_output_contains(cluster, "jobs show q a --values", &expected);
     assert!(!cluster.ok("jobs show q a").contains("ch_17"));
-    shows(cluster, "jobs q --state sleeping", &["29%, packing; sleeps for"]);
-    shows(
+    assert_output_contains(cluster, "jobs q --state sleeping", &["29%, packing; sleeps for"]);
+    assert_output_contains(
         cluster,
         "jobs children q a",
         &["packed", "pack: 2 children, 1 open, 1 done"],
     );
-    shows(
+    assert_output_contains(
         cluster,
         "groups jobs q",
         &["0 retrying", "1 sleeping", "sleeping a"],
     );
-    shows(cluster, "queues show q", &["retrying 0", "sleeping 1"]);
-    shows(cluster, "queues q", &["sleeping", " 0 0 0 0 0 0 0 0 no - 1"]);
+    assert_output_contains(cluster, "queues show q", &["retrying 0", "sleeping 1"]);
+    assert_output_contains(cluster, "queues q", &["sleeping", " 0 0 0 0 0 0 0 0 no - 1"]);
     assert_eq!(
-        document(cluster, "queues mails")["queues"][0]["counts"]["waiting"],
+        json_output(cluster, "queues mails")["queues"][0]["counts"]["waiting"],
         1
     );
-    let open = document(cluster, "jobs children q a pack --state waiting");
+    let open = json_output(cluster, "jobs children q a pack --state waiting");
     let child = open["children"][0]["id"].as_str().ok_or("no child")?;
-    shows(
+    assert_output_contains(
         cluster,
         &format!("jobs show parts {child}"),
         &["parent a in q, at position 1 of its join pack"],
@@ -112,7 +112,7 @@ async fn go_on(cluster: &Cluster) -> Checked {
     cluster.ok(&format!("jobs cancel parts {child}"));
 
     let (orders, receipt) = pull(cluster, "q").await?;
-    for step in [pack(), Step::wait("signed", None)] {
+    for step in [pack_join_step(), Step::wait("signed", None)] {
         assert_ne!(orders.step(&receipt, &step).await?, Stepped::Sleeping);
     }
     assert_eq!(
@@ -122,7 +122,7 @@ async fn go_on(cluster: &Cluster) -> Checked {
         Some("Ada")
     );
     orders.ack(&receipt).await?;
-    shows(
+    assert_output_contains(
         cluster,
         "jobs show q a",
         &["state done", "2 children, 1 done, 1 cancelled"],
@@ -132,8 +132,8 @@ async fn go_on(cluster: &Cluster) -> Checked {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sleeping_job_goes_on_after_a_restart_and_after_a_restore() -> Checked {
-    let (mut cluster, mut restored) = (Cluster::start(1), Cluster::of(1));
-    begin(&cluster).await?;
+    let (mut cluster, mut restored) = (Cluster::start(1), Cluster::configure(1));
+    set_up_sleeping_job(&cluster).await?;
     let file = cluster.path("backup");
     cluster.stdout_of(&["backup", file.to_str().ok_or("no UTF-8")?]);
     let (code, _, errors) = restore(&restored, &file);
@@ -142,7 +142,7 @@ async fn a_sleeping_job_goes_on_after_a_restart_and_after_a_restore() -> Checked
     for cluster in [&mut cluster, &mut restored] {
         cluster.start_node(0);
         cluster.wait_for_leader();
-        go_on(cluster).await?;
+        check_and_finish_job(cluster).await?;
     }
     Ok(())
 }

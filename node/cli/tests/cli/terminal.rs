@@ -9,7 +9,7 @@ use std::{
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::cluster::{Cluster, Process, numbered};
+use crate::cluster::{Cluster, Process, numbered_lines};
 
 /// Runs a command on a terminal, and returns its output. Whenever output arrives, calls `look` with the whole output so
 /// far.
@@ -73,7 +73,7 @@ fn the_progress_line_on_a_terminal_is_removed_at_the_end() {
     let feeder = std::thread::spawn(move || {
         // Writes lines until the progress line appears, which takes some time.
         while counted.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
-            writer.write_all(numbered(10).as_bytes()).expect("it reads");
+            writer.write_all(numbered_lines(10).as_bytes()).expect("it reads");
         }
     });
     let seen = on_terminal(cluster.command(&["pub", "t"]).stdin(input), move |seen| {

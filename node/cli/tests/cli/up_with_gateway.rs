@@ -71,7 +71,7 @@ impl User {
     }
 }
 
-fn listens(port: u16) -> bool {
+fn is_listening(port: u16) -> bool {
     TcpStream::connect(("127.0.0.1", port)).is_ok()
 }
 
@@ -90,21 +90,21 @@ fn an_empty_folder_becomes_a_cluster_that_is_found_and_keeps_its_data() {
     };
     let url = wait_for("the browser opens", TIMEOUT, opened);
     assert!(greeting.starts_with(&format!("Wiber: {url}")), "{greeting}");
-    assert_eq!(ports.ports().filter(|port| listens(*port)).count(), 3);
+    assert_eq!(ports.ports().filter(|port| is_listening(*port)).count(), 3);
     user.check("elsewhere", &["pub", "t", "kept"], 0, "published");
     user.check("my demo", &["up"], 2, "already runs");
     up.signal(Signal::INT);
-    assert!(up.wait().success() && !ports.ports().any(listens));
+    assert!(up.wait().success() && !ports.ports().any(is_listening));
 
     let (mut up, _) = user.start(&mut user.command("my demo", &[WIBER, "up"]));
     user.check("elsewhere", &["history", "t"], 0, "kept");
     up.signal(Signal::HUP);
-    assert!(up.wait().success() && !ports.ports().any(listens));
+    assert!(up.wait().success() && !ports.ports().any(is_listening));
 }
 
 #[test]
 fn two_clusters_are_kept_apart_and_a_killed_one_is_stopped_and_forgotten() {
-    let (user, a, b) = (User::new(), Cluster::of(1), Cluster::of(1));
+    let (user, a, b) = (User::new(), Cluster::configure(1), Cluster::configure(1));
     let [mut first, mut second] = [("a", &a), ("b", &b)].map(|(folder, cluster)| {
         let mut command = user.command(folder, &["nohup", WIBER, "up"]);
         fs::copy(cluster.config(), user.path(folder).join("cluster.yaml")).unwrap();
@@ -121,7 +121,9 @@ fn two_clusters_are_kept_apart_and_a_killed_one_is_stopped_and_forgotten() {
     );
     first.kill();
     first.wait();
-    wait_for("the node stops", TIMEOUT, || (!listens(a.port(0))).then_some(()));
+    wait_for("the node stops", TIMEOUT, || {
+        (!is_listening(a.port(0))).then_some(())
+    });
     user.check("elsewhere", &["history", "t"], 0, "of b");
     user.check("a", &["status"], 1, "connection refused");
     second.signal(Signal::TERM);
@@ -130,7 +132,7 @@ fn two_clusters_are_kept_apart_and_a_killed_one_is_stopped_and_forgotten() {
 
 #[test]
 fn a_failed_start_names_its_cause() {
-    let (user, cluster) = (User::new(), Cluster::of(1));
+    let (user, cluster) = (User::new(), Cluster::configure(1));
     fs::copy(cluster.config(), user.path("cluster.yaml")).unwrap();
     user.check(
         "",
@@ -147,7 +149,7 @@ fn a_failed_start_names_its_cause() {
 
 #[test]
 fn a_closed_terminal_stops_the_gateway_and_its_nodes() {
-    let (user, cluster) = (User::new(), Cluster::of(1));
+    let (user, cluster) = (User::new(), Cluster::configure(1));
     let binary = node_binary().with_file_name("wiber-gateway");
     let mut command = user.command(
         "",
@@ -155,17 +157,17 @@ fn a_closed_terminal_stops_the_gateway_and_its_nodes() {
     );
     command.arg("--config").arg(cluster.config());
     let (mut gateway, _) = user.start(command.stdin(Stdio::piped()).stderr(Stdio::piped()));
-    assert!(listens(cluster.port(0)));
+    assert!(is_listening(cluster.port(0)));
     // Simulate a closed terminal: writes to it fail, and SIGHUP arrives twice.
     drop(gateway.child.stderr.take());
     gateway.signal(Signal::HUP);
     gateway.signal(Signal::HUP);
-    assert!(gateway.wait().success() && !listens(cluster.port(0)));
+    assert!(gateway.wait().success() && !is_listening(cluster.port(0)));
 }
 
 #[test]
 fn the_options_of_the_gateway_reach_it() {
-    let (user, cluster) = (User::new(), Cluster::of(1));
+    let (user, cluster) = (User::new(), Cluster::configure(1));
     fs::copy(cluster.config(), user.path("cluster.yaml")).unwrap();
     for option in ["--bind", "--public-url", "--log-format"] {
         user.check(

@@ -11,7 +11,7 @@ use wiber_client::{JobError, JobResults, Publish, RecordDetails};
 
 use crate::{
     cluster::{Cluster, TIMEOUT, wait_for},
-    jobs::{cluster_in_format, document},
+    jobs::{cluster_in_format, json_output},
     library::client,
 };
 
@@ -38,7 +38,7 @@ fn worker(
 
 fn await_count(cluster: &Cluster, state: &str, count: u64) {
     wait_for(&format!("{count} {state}"), TIMEOUT, || {
-        (document(cluster, "groups jobs q")["counts"][state] == count).then_some(())
+        (json_output(cluster, "groups jobs q")["counts"][state] == count).then_some(())
     });
 }
 
@@ -73,7 +73,7 @@ fn a_blocked_runtime_keeps_its_job_and_never_starts_one_that_went_to_another_wor
     drop((unblock, other));
     await_count(&cluster, "done", 2);
     wait_for("the other worker has left", TIMEOUT, || {
-        (document(&cluster, "queues")["queues"][0]["workers"] == 1).then_some(())
+        (json_output(&cluster, "queues")["queues"][0]["workers"] == 1).then_some(())
     });
     cluster.ok("pub q c");
     assert_eq!(started.recv_timeout(TIMEOUT).unwrap(), "first c Some(1)");
@@ -134,7 +134,7 @@ fn an_attempt_names_the_process_and_the_type_of_its_error() {
     assert_eq!(cluster.ok("jobs add q x --name 07 --wait --timeout 1m"), "7");
     cluster.ok("jobs add q x --id a --name seven --max-deliveries 1");
     await_count(&cluster, "dead", 1);
-    let attempt = &document(&cluster, "jobs show q a")["attempts"][0];
+    let attempt = &json_output(&cluster, "jobs show q a")["attempts"][0];
     assert_eq!(attempt["error_kind"], "ParseIntError");
     assert!(
         attempt["worker"]

@@ -18,14 +18,14 @@ const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// Why no command can be sent to a node.
 #[derive(Debug)]
-pub(crate) enum NotOpened {
+pub(crate) enum OpenError {
     /// The node does not serve clients now. It would answer each command with this line.
     Unavailable(String),
     Failed(ConnectionError),
 }
 
 /// A connection whose node has answered.
-pub(super) struct Greeted {
+pub(super) struct GreetedConnection {
     pub(super) incoming: Incoming,
     pub(super) outgoing: Outgoing,
     /// `None` for a node of the first release.
@@ -39,51 +39,51 @@ pub(super) async fn greet(
     node: &NodeSpec,
     options: &ClientOptions,
     name: Option<ConnectionName>,
-) -> Result<Greeted, NotOpened> {
+) -> Result<GreetedConnection, OpenError> {
     let connected = outside::connect(connecting, node, options.connect_timeout).await;
-    let (incoming, outgoing) = connected.map_err(NotOpened::Failed)?;
+    let (incoming, outgoing) = connected.map_err(OpenError::Failed)?;
     let limit = options.attempt_timeout.saturating_mul(2);
-    let greeted = timeout(limit, ask(incoming, outgoing, name)).await;
-    greeted.unwrap_or(Err(NotOpened::Failed(ConnectionError::NoAnswer(limit))))
+    let greeted = timeout(limit, exchange_greeting(incoming, outgoing, name)).await;
+    greeted.unwrap_or(Err(OpenError::Failed(ConnectionError::NoAnswer(limit))))
 }
 
 /// Sends `NODES` and the connection's name, and reads the answers. A node sends nothing after these answers, so no
 /// later bytes are lost.
-async fn ask(
+async fn exchange_greeting(
     mut incoming: Incoming,
     mut outgoing: Outgoing,
     mut name: Option<ConnectionName>,
-) -> Result<Greeted, NotOpened> {
+) -> Result<GreetedConnection, OpenError> {
     let mut commands = b"NODES\n".to_vec();
     if let Some(name) = name {
         ConnectionCommand::Name(name).write(&mut commands);
     }
-    let unsent = |error| NotOpened::Failed(ConnectionError::Send(error));
+    let unsent = |error| OpenError::Failed(ConnectionError::Send(error));
     outgoing.write_all(&commands).await.map_err(unsent)?;
     outgoing.flush().await.map_err(unsent)?;
     let mut received = Vec::with_capacity(512);
     let line = next_line(&mut incoming, &mut received)
         .await
-        .map_err(NotOpened::Failed)?;
+        .map_err(OpenError::Failed)?;
     let nodes = match NodesLine::parse(&line) {
         Some(nodes) => Some(nodes),
         None if line == "ERR unknown" => None,
         None if matches!(Reply::parse(&line), Some(Reply::Unavailable { .. })) => {
-            return Err(NotOpened::Unavailable(line));
+            return Err(OpenError::Unavailable(line));
         }
-        None => return Err(NotOpened::Failed(ConnectionError::of_answer(&line))),
+        None => return Err(OpenError::Failed(ConnectionError::from_answer(&line))),
     };
     if name.is_some() {
         let line = next_line(&mut incoming, &mut received)
             .await
-            .map_err(NotOpened::Failed)?;
+            .map_err(OpenError::Failed)?;
         if line == "ERR unknown" {
             name = None;
         } else if WorkReply::parse(&line) != Some(WorkReply::Named(true)) {
-            return Err(NotOpened::Failed(ConnectionError::of_answer(&line)));
+            return Err(OpenError::Failed(ConnectionError::from_answer(&line)));
         }
     }
-    Ok(Greeted {
+    Ok(GreetedConnection {
         incoming,
         outgoing,
         nodes,

@@ -11,7 +11,7 @@ use wiber_protocol::line::{Command, LineError, Reply};
 use super::{MemberHandle, deliveries::Outdated};
 use crate::{
     Client,
-    attempts::{GaveUp, Outcome, Repeat},
+    attempts::{GaveUp, Idempotency, Outcome},
     dialer::ClusterId,
     link::Answer,
 };
@@ -79,9 +79,9 @@ impl MemberHandle {
         id: Option<&str>,
         deadline: Duration,
     ) -> Result<(), AckError> {
-        let cluster = self.deliveries.cluster_of(*offsets.end(), id)?;
+        let cluster = self.deliveries.cluster_for_ack(*offsets.end(), id)?;
         self.client
-            .ack_in(cluster, &self.topic, &self.group, offsets, deadline)
+            .ack_in_cluster(cluster, &self.topic, &self.group, offsets, deadline)
             .await
     }
 }
@@ -101,11 +101,11 @@ impl Client {
         offsets: RangeInclusive<u64>,
         deadline: Duration,
     ) -> Result<(), AckError> {
-        self.ack_in(self.inner.dialer.cluster(), topic, group, offsets, deadline)
+        self.ack_in_cluster(self.inner.dialer.cluster(), topic, group, offsets, deadline)
             .await
     }
 
-    async fn ack_in(
+    async fn ack_in_cluster(
         &self,
         cluster: Option<ClusterId>,
         topic: &str,
@@ -121,7 +121,7 @@ impl Client {
         };
         tokio::select! {
             biased;
-            () = self.inner.dialer.left(cluster.clone()) => Err(AckError::NotDelivered { offset: *offsets.start() }),
+            () = self.inner.dialer.await_cluster_change(cluster.clone()) => Err(AckError::NotDelivered { offset: *offsets.start() }),
             acked = self.change_group(cluster.as_ref(), &command, deadline) => acked,
         }
     }
@@ -173,8 +173,8 @@ impl Client {
         let mut line = Vec::new();
         command.write(&mut line)?;
         let repeat = match command {
-            Command::Ack { .. } => Repeat::Idempotent,
-            _ => Repeat::NotIdempotent,
+            Command::Ack { .. } => Idempotency::Idempotent,
+            _ => Idempotency::NotIdempotent,
         };
         let judge = |answer: &Answer, may_be_done| match Reply::parse(&answer.reply) {
             Some(Reply::Acked { .. } | Reply::GroupDeleted { .. } | Reply::GroupMoved { .. }) => {
@@ -191,7 +191,7 @@ impl Client {
         };
         let until = Instant::now() + deadline;
         self.inner
-            .retry_in(cluster, &line.into(), repeat, until, judge)
+            .retry_in_cluster(cluster, &line.into(), repeat, until, judge)
             .await?
     }
 }

@@ -34,7 +34,7 @@ impl Deliveries {
     }
 
     /// Records the cluster of a new connection. `is_restart` means that all earlier records are outdated.
-    pub(super) fn connected(&self, cluster: Option<ClusterId>, is_restart: bool) {
+    pub(super) fn on_connected(&self, cluster: Option<ClusterId>, is_restart: bool) {
         let mut state = self.lock();
         state.cluster = cluster.or(state.cluster.take());
         if is_restart {
@@ -44,12 +44,12 @@ impl Deliveries {
     }
 
     /// Records that the program has received the event that reports a restart.
-    pub(super) fn told(&self) {
+    pub(super) fn on_restart_reported(&self) {
         self.lock().untold -= 1;
     }
 
     /// Records that the program has received `record`.
-    pub(super) fn taken(&self, record: &RecordLine) {
+    pub(super) fn on_record_taken(&self, record: &RecordLine) {
         let mut state = self.lock();
         let (0, Some(taken)) = (state.untold, &mut state.taken) else {
             return;
@@ -69,7 +69,11 @@ impl Deliveries {
 
     /// Returns the cluster in which the record at `offset` may be acknowledged. Fails if the record is outdated. `id` is
     /// the record's id, if the caller knows it.
-    pub(super) fn cluster_of(&self, offset: u64, id: Option<&str>) -> Result<Option<ClusterId>, Outdated> {
+    pub(super) fn cluster_for_ack(
+        &self,
+        offset: u64,
+        id: Option<&str>,
+    ) -> Result<Option<ClusterId>, Outdated> {
         let state = self.lock();
         let is_it = |known: &String| id.is_none_or(|id| id == known);
         match &state.taken {

@@ -56,7 +56,7 @@ impl HoldState {
     }
 
     /// Queues `HOLD` and the first confirmation, which follow the join. An older node refuses both, which does no harm.
-    pub(super) fn begin(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
+    pub(super) fn queue_hold(&self, wire: &mut Wire) -> Result<(), ConnectionError> {
         wire.queue_with(|line| JobsCommand::Hold(self.group.clone(), self.longest_ms).write(line))?;
         self.queue_confirmation(wire)
     }
@@ -77,12 +77,12 @@ impl HoldState {
     /// Waits for the next tick, and records that the member's task is running. Cancel safe.
     pub(super) async fn tick(&self) {
         let pulse = self.times().pulse;
-        pulse.due().await;
+        pulse.await_next_beat().await;
         self.times().pulse.beat();
     }
 
     /// Returns how long a job that arrives now may have waited for the member's task.
-    pub(super) fn pause(&self) -> Duration {
+    pub(super) fn possible_job_delay(&self) -> Duration {
         // Call `beat` on a copy, so that the real meter records no beat. This function runs outside the member's task,
         // so the call does not prove that the task is running.
         let mut pulse = self.times().pulse;

@@ -25,7 +25,7 @@ use self::waits::WantedDetails;
 use crate::{Client, DEFAULT_ACK_DEADLINE, Published, ResultError, WorkError};
 
 /// After a wait has timed out, a last request for the job's state may take this long.
-const LAST_QUESTION_TIME: Duration = Duration::from_millis(250);
+const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Names one job of a queue; made by [`Client::enqueue`] or [`Client::job`].
 ///
@@ -171,7 +171,9 @@ impl JobHandle {
     /// Below log format 5, the job must be delayed, or this handle must be the one that enqueuing the job returned.
     pub async fn cancel(&self) -> Result<Steered, WorkError> {
         match self.steer(Steering::Cancel).await {
-            Err(refusal) if refusal.needs_upgrade() => Box::pin(self.cancel_in_older()).await?.ok_or(refusal),
+            Err(refusal) if refusal.needs_upgrade() => {
+                Box::pin(self.cancel_in_older_format()).await?.ok_or(refusal)
+            }
             answered => answered,
         }
     }
@@ -208,16 +210,16 @@ impl JobHandle {
             Ok(Ok(Some(record))) => Ok(*record),
             Ok(Ok(None) | Err(WorkError::NoSuchGroup)) => Err(ResultError::NoSuchJob),
             Ok(Err(refusal)) if refusal.needs_upgrade() => {
-                Box::pin(self.wait_in_older(time.saturating_sub(began.elapsed()))).await
+                Box::pin(self.wait_in_older_format(time.saturating_sub(began.elapsed()))).await
             }
             Ok(Err(refusal)) => Err(ResultError::Rejected(refusal.to_string())),
-            Err(_) => Box::pin(self.last_question()).await,
+            Err(_) => Box::pin(self.read_after_timeout()).await,
         }
     }
 
     /// Like [`Self::wait`], and returns the value of a done job. It is empty if the handler has returned nothing.
     pub async fn result(&self, time: Duration) -> Result<Bytes, ResultError> {
-        value_of(self.wait(time).await?)
+        result_from_record(self.wait(time).await?)
     }
 
     /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the
@@ -230,9 +232,9 @@ impl JobHandle {
 
     /// Reads the job once more after a timeout. Returns the job's details if it has ended after all. Otherwise returns
     /// a timeout error that says what is known of the job.
-    pub(super) async fn last_question(&self) -> Result<JobRecord, ResultError> {
+    pub(super) async fn read_after_timeout(&self) -> Result<JobRecord, ResultError> {
         Err(ResultError::TimedOut(
-            match timeout(LAST_QUESTION_TIME, self.get()).await {
+            match timeout(FINAL_READ_TIMEOUT, self.get()).await {
                 Ok(Ok(Some(record))) => match (record.state, &record.error) {
                     (state, _) if state.has_ended() => return Ok(record),
                     (JobStatus::Waiting, _) => "the job is waiting for a worker".to_owned(),
@@ -250,7 +252,7 @@ impl JobHandle {
 }
 
 /// Returns the result of a job that has ended.
-fn value_of(record: JobRecord) -> Result<Bytes, ResultError> {
+fn result_from_record(record: JobRecord) -> Result<Bytes, ResultError> {
     match (record.state, record.result_missing, record.result_base64) {
         (JobStatus::Dead, ..) => Err(ResultError::Dead(record.error)),
         (JobStatus::Cancelled, ..) => Err(ResultError::Cancelled),

@@ -17,23 +17,23 @@ const EXTENSIONS_PER_TIMEOUT: u32 = 3;
 
 /// The pause between extensions after the loss of a node. It is short, because the cluster then waits only a few seconds for
 /// an extension.
-const HURRIED_PAUSE: Duration = Duration::from_millis(500);
+const FAILOVER_EXTENSION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A worker learns of a cancellation only from the reply to an extension. So work that can be cancelled is extended at least
 /// this often.
-const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
+const CANCELLATION_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// If a delivery is older than this, the worker first asks the cluster whether the job is still its own. The value is
 /// below 2 s, the earliest time at which a node takes back a job that has not reached its worker.
-const STALL: Duration = Duration::from_millis(1_500);
+const MAX_UNCHECKED_AGE: Duration = Duration::from_millis(1_500);
 
 /// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
 type LeaseTerms = (String, Duration, Duration);
 /// Identifies a record by its offset and its id. The offset alone is not enough, because in a new cluster it can belong
 /// to another record.
-type Name = (u64, String);
+type RecordIdentity = (u64, String);
 
-fn terms_of(record: &RecordDetails) -> Option<LeaseTerms> {
+fn lease_terms(record: &RecordDetails) -> Option<LeaseTerms> {
     Some((
         record.receipt.clone()?,
         Duration::from_millis(record.ack_timeout_ms?),
@@ -43,17 +43,17 @@ fn terms_of(record: &RecordDetails) -> Option<LeaseTerms> {
 
 /// The leases of one member.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leases(Arc<Mutex<BTreeMap<Name, watch::Sender<LeaseTerms>>>>);
+pub(super) struct Leases(Arc<Mutex<BTreeMap<RecordIdentity, watch::Sender<LeaseTerms>>>>);
 
 impl Leases {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, watch::Sender<LeaseTerms>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RecordIdentity, watch::Sender<LeaseTerms>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn take(&self, group: Group, record: &RecordDetails) -> Option<Lease> {
+    pub(super) fn create_lease(&self, group: Group, record: &RecordDetails) -> Option<Lease> {
         let (name, terms) = (
             (record.offset, record.id.clone()),
-            watch::Sender::new(terms_of(record)?),
+            watch::Sender::new(lease_terms(record)?),
         );
         self.lock().insert(name.clone(), terms.clone());
         Some(Lease {
@@ -65,10 +65,11 @@ impl Leases {
     }
 
     /// Shortens the pause between extensions for all leases. Called when the member's connection has ended.
-    pub(super) fn hurry(&self) {
+    pub(super) fn shorten_extension_pauses(&self) {
         for terms in self.lock().values() {
-            terms
-                .send_if_modified(|(.., longest)| std::mem::replace(longest, HURRIED_PAUSE) != HURRIED_PAUSE);
+            terms.send_if_modified(|(.., longest)| {
+                std::mem::replace(longest, FAILOVER_EXTENSION_INTERVAL) != FAILOVER_EXTENSION_INTERVAL
+            });
         }
     }
 
@@ -78,7 +79,7 @@ impl Leases {
         let lease = (!all.is_empty()).then(|| all.get(&(record.offset, record.id.clone())));
         lease
             .flatten()
-            .zip(terms_of(record))
+            .zip(lease_terms(record))
             .map(|(lease, terms)| lease.send_replace(terms))
             .is_some()
     }
@@ -92,7 +93,7 @@ impl Leases {
 pub struct Lease {
     group: Group,
     all: Leases,
-    name: Name,
+    name: RecordIdentity,
     terms: watch::Sender<LeaseTerms>,
 }
 
@@ -103,7 +104,7 @@ impl Lease {
     ///
     /// After an error, such as [`WorkError::ReceiptExpired`] or [`WorkError::Cancelled`], do not begin the work.
     pub async fn confirm(&self, mut age: Duration) -> Result<(), WorkError> {
-        let mut patience = STALL.min(self.terms.borrow().1 * 3 / 4);
+        let mut patience = MAX_UNCHECKED_AGE.min(self.terms.borrow().1 * 3 / 4);
         while age > patience {
             let (receipt, asked) = (self.receipt(), Moment::now());
             match Box::pin(self.group.extend(&receipt)).await {
@@ -114,7 +115,7 @@ impl Lease {
                 Err(_) if receipt != self.receipt() => {}
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {
                     tracing::debug!("cannot extend offset {} before its start: {reason}", self.name.0);
-                    sleep(HURRIED_PAUSE).await;
+                    sleep(FAILOVER_EXTENSION_INTERVAL).await;
                 }
                 Err(refusal) => return Err(refusal),
             }
@@ -142,7 +143,7 @@ impl Lease {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.extend(WATCHFUL_PAUSE) => None,
+            () = self.extend(CANCELLATION_POLL_INTERVAL) => None,
         }
     }
 

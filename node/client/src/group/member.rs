@@ -31,7 +31,7 @@ use crate::{
 
 /// The extra state of a group member that belongs to a worker loop.
 #[derive(Default)]
-pub(super) struct WorkerTerms {
+pub(super) struct WorkerState {
     /// Cancelled when the worker takes no further records.
     pub(super) drain: CancellationToken,
     pub(super) holding: Option<HoldState>,
@@ -39,14 +39,14 @@ pub(super) struct WorkerTerms {
 
 /// Which records the program gives back.
 #[derive(Debug)]
-pub(super) enum Returned {
+pub(super) enum ReturnedRecords {
     /// The record at this offset, whose processing has failed.
     Failed(u64),
     /// The records that the program has not taken, see [`StopCommand`].
     Untaken { after: Option<String>, detaches: bool },
 }
 
-pub(super) type Nack = (Returned, Waiter);
+pub(super) type Nack = (ReturnedRecords, Waiter);
 /// Tells the caller of a nack whether the node has accepted the nack. Dropping the sender ends the caller's wait.
 pub(super) type Waiter = Option<oneshot::Sender<bool>>;
 
@@ -96,7 +96,7 @@ impl From<ConnectionError> for Disconnect {
 impl MemberTask {
     pub(super) async fn run(mut self) {
         let mut backoff = self.client.backoff();
-        let mut node = self.client.preferred();
+        let mut node = self.client.preferred_node();
         let (mut reasons, mut denied_since) = (Reasons::default(), None);
         loop {
             if self.options.limit == Some(0) || self.drain.is_cancelled() {
@@ -112,23 +112,23 @@ impl MemberTask {
                 backoff.reset();
                 denied_since = None;
                 // Prefer another node, so that deadline extensions do not also wait for this failed node.
-                if self.client.preferred() == node {
-                    self.client.prefer(self.client.after(node));
+                if self.client.preferred_node() == node {
+                    self.client.set_preferred_node(self.client.next_node_after(node));
                 }
-                self.leases.hurry();
+                self.leases.shorten_extension_pauses();
                 self.was_member = true;
             }
             let (reason, leader) = match left {
                 Disconnect::Lost { reason, leader } => (reason, leader),
                 Disconnect::Ended(reason) => {
-                    let reason = self.client.named(node, &reason);
+                    let reason = self.client.prefix_node_name(node, &reason);
                     let _ = self.emit(MemberEvent::Ended { reason }).await;
                     return;
                 }
                 Disconnect::Dropped => return,
             };
             if self.is_shut_out(&reason, &mut denied_since) {
-                let reason = self.client.named(node, &reason.to_string());
+                let reason = self.client.prefix_node_name(node, &reason.to_string());
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
@@ -136,18 +136,18 @@ impl MemberTask {
             // collected denials after any other kind of failure: a node that is down now may accept the login later.
             if self.was_member && !matches!(reason, ConnectionError::Denied(_)) {
                 reasons.clear();
-            } else if let Some(reason) = reasons.note_end(node, &reason, self.client.nodes.count()) {
+            } else if let Some(reason) = reasons.record_disconnect(node, &reason, self.client.nodes.count()) {
                 let _ = self.emit(MemberEvent::Ended { reason }).await;
                 return;
             }
             // Do not report a redirect to the leader: it is normal.
             if leader.is_none() {
-                let reason = self.client.named(node, &reason.to_string());
+                let reason = self.client.prefix_node_name(node, &reason.to_string());
                 if self.emit(MemberEvent::Disconnected { reason }).await.is_err() {
                     return;
                 }
             }
-            node = leader.unwrap_or_else(|| self.client.after(node));
+            node = leader.unwrap_or_else(|| self.client.next_node_after(node));
             let factor = self.meter.as_ref().map_or(1, |meter| meter.backoff_factor());
             self.wait(backoff.next() * factor).await;
         }
@@ -202,7 +202,7 @@ impl MemberTask {
         wire: &mut Wire,
         event: Detailed<MemberEvent>,
     ) -> Result<(), Disconnect> {
-        let event = event.queued(self.meter.as_ref());
+        let event = event.into_queued(self.meter.as_ref());
         loop {
             let nack = tokio::select! {
                 biased;
@@ -221,8 +221,8 @@ impl MemberTask {
         self.unanswered.push_back(waiter);
         let (topic, group) = (&self.topic, &self.group);
         match returned {
-            Returned::Failed(offset) => wire.queue(&Command::Nack { topic, group, offset }),
-            Returned::Untaken { after, detaches } => {
+            ReturnedRecords::Failed(offset) => wire.queue(&Command::Nack { topic, group, offset }),
+            ReturnedRecords::Untaken { after, detaches } => {
                 let (mut line, stop) = (
                     Vec::new(),
                     StopCommand {
@@ -239,7 +239,7 @@ impl MemberTask {
         }
     }
 
-    fn answered(&mut self, is_accepted: bool) {
+    fn complete_oldest_nack(&mut self, is_accepted: bool) {
         if let Some(waiter) = self.unanswered.pop_front().flatten() {
             // Ignore a failed send, because the program may have stopped waiting.
             let _ = waiter.send(is_accepted);
@@ -253,8 +253,9 @@ impl MemberTask {
         if !self.was_member {
             self.origin.clear();
         }
-        let restart = self.origin.check(wire.cluster.as_ref(), line);
-        self.deliveries.connected(wire.cluster.clone(), restart.is_some());
+        let restart = self.origin.detect_restart(wire.cluster.as_ref(), line);
+        self.deliveries
+            .on_connected(wire.cluster.clone(), restart.is_some());
         let Some((restart, unseen)) = restart else {
             return Ok(());
         };
@@ -313,7 +314,7 @@ impl MemberTask {
             self.options.command(&self.topic, &self.group)
         })?;
         if let Some(holding) = &self.holding {
-            holding.begin(&mut wire)?;
+            holding.queue_hold(&mut wire)?;
         }
         loop {
             let line = tokio::select! {
@@ -334,7 +335,7 @@ impl MemberTask {
                 client
                     .dialer
                     .lost
-                    .note_unless_decided(wire.name, line.as_deref().ok());
+                    .mark_lost_unless_decided(wire.name, line.as_deref().ok());
             }
             let line = line?;
             let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
@@ -352,7 +353,7 @@ impl MemberTask {
                     if let Some(holding) = &self.holding {
                         holding.confirm(&mut wire).await?;
                     }
-                    self.origin.note_record(record);
+                    self.origin.update_from_record(record);
                     self.options.limit = self.options.limit.map(|left| left.saturating_sub(1));
                     if self.leases.renew(record) {
                         continue;
@@ -409,12 +410,12 @@ impl MemberTask {
             }
             // These lines answer a nack. The program needs no event for them.
             Some(reply @ (Reply::Nacked { .. } | Reply::NotDelivered { .. })) if *joined => {
-                self.answered(matches!(reply, Reply::Nacked { .. }));
+                self.complete_oldest_nack(matches!(reply, Reply::Nacked { .. }));
                 return Ok(None);
             }
             // Some earlier releases do not know `STOP`, `HOLD` and `TAKEN`.
             _ if *joined && line == "ERR unknown" => {
-                self.answered(false);
+                self.complete_oldest_nack(false);
                 return Ok(None);
             }
             Some(Reply::Skipped { first, last, .. }) => MemberEvent::Skipped { first, last },
@@ -432,19 +433,19 @@ impl MemberTask {
             }
             None if let Some(reply) = WorkReply::parse(line) => {
                 if let WorkReply::Stopped(has_stopped) = reply {
-                    self.answered(has_stopped);
+                    self.complete_oldest_nack(has_stopped);
                 }
                 return Ok(None);
             }
             None if *joined && !line.starts_with("ENDED ") => {
-                return Ok(Some(Detailed::Record(Box::new(self.record(line)?))));
+                return Ok(Some(Detailed::Record(Box::new(self.parse_record(line)?))));
             }
-            _ => return Err(ConnectionError::of_answer(line).into()),
+            _ => return Err(ConnectionError::from_answer(line).into()),
         };
         Ok(Some(Detailed::Other(event)))
     }
 
-    fn record(&self, line: &str) -> Result<RecordDetails, ConnectionError> {
+    fn parse_record(&self, line: &str) -> Result<RecordDetails, ConnectionError> {
         let record = RecordDetails::parse(line)?;
         if record.topic != self.topic || record.group.as_ref() != Some(&self.group) {
             return Err(ConnectionError::Unexpected(format!(

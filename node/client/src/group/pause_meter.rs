@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 const TICK: Duration = Duration::from_millis(500);
 /// A job that arrives within this time after a pause may have been waiting for the whole pause.
-const CATCHING_UP: Duration = Duration::from_millis(1_500);
+const CATCH_UP_WINDOW: Duration = Duration::from_millis(1_500);
 
 /// A point in time whose age includes the time that the machine was suspended. Only the wall clock advances during a
 /// suspend.
@@ -61,7 +61,7 @@ impl PauseMeter {
     }
 
     /// Waits until the next beat is due. Cancel safe.
-    pub(crate) async fn due(self) {
+    pub(crate) async fn await_next_beat(self) {
         sleep_until(self.last_beat.of_runtime + TICK).await;
     }
 
@@ -70,7 +70,7 @@ impl PauseMeter {
         let moment = Moment::now();
         let (now, pause) = (moment.of_runtime, moment.since(self.last_beat));
         self.last_beat = moment;
-        if pause >= self.longest.0 || now - self.longest.1 > CATCHING_UP {
+        if pause >= self.longest.0 || now - self.longest.1 > CATCH_UP_WINDOW {
             self.longest = (pause, now);
         }
         self.longest.0

@@ -22,7 +22,7 @@ use wiber_protocol::{
     work_op::Verdict,
 };
 
-use self::parts::Parts;
+use self::parts::BatchParts;
 pub use self::{
     error::WorkError,
     outcome::{JobFailure, JobValue},
@@ -32,9 +32,9 @@ pub use self::{
 };
 use crate::{
     Client, DEFAULT_ACK_DEADLINE, Publish, Published,
-    attempts::{Outcome, Repeat},
-    batch::with_messages,
-    link::{Answer, JobVerbs},
+    attempts::{Idempotency, Outcome},
+    batch::append_messages,
+    link::{Answer, FormatRequirement},
 };
 
 /// A consumer group of a topic; made by [`Client::group`]. Clones are cheap.
@@ -73,11 +73,11 @@ impl Client {
     }
 }
 
-pub(super) fn millis(time: Duration) -> u64 {
+pub(super) fn duration_to_ms(time: Duration) -> u64 {
     time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }
 
-fn after_lost_attempt(error: &WorkError) -> WorkError {
+fn unknown_after_lost_attempt(error: &WorkError) -> WorkError {
     WorkError::Unknown(format!(
         "an attempt got no reply, and the next one failed: {error}"
     ))
@@ -96,7 +96,7 @@ impl Group {
             start: setup.start.unwrap_or_default(),
             changes: setup.changes.clone(),
         };
-        self.ask(request, Repeat::Idempotent, |line| {
+        self.send_request(request, Idempotency::Idempotent, |line| {
             match WorkReply::parse(line)? {
                 WorkReply::GroupSet(config) => Some(config),
                 _ => None,
@@ -108,9 +108,9 @@ impl Group {
     /// Moves the group to the first record at or after a cluster time, in microseconds since the Unix epoch, and returns its
     /// offset. Like [`Client::seek_group`], it is not repeated if a node may already have done it.
     pub async fn seek_since(&self, corrected_us: i64) -> Result<u64, WorkError> {
-        self.ask(
+        self.send_request(
             WorkRequest::SeekSince(corrected_us),
-            Repeat::NotIdempotent,
+            Idempotency::NotIdempotent,
             |line| match Reply::parse(line)? {
                 Reply::GroupMoved { next_offset, .. } => Some(next_offset),
                 _ => None,
@@ -137,7 +137,7 @@ impl Group {
         error: Option<&str>,
     ) -> Result<(), WorkError> {
         let verdict = Verdict::Nack {
-            delay_ms: delay.map(millis),
+            delay_ms: delay.map(duration_to_ms),
             error: error.map(str::to_owned),
         };
         self.end_delivery(receipt, verdict, LastAnswer::Nacked).await
@@ -146,7 +146,7 @@ impl Group {
     /// Asks for the job again after `delay`, without costing an attempt. With [`DeferScope::Group`], no other job of the group
     /// starts until then. It needs log format 4.
     pub async fn defer(&self, receipt: &str, delay: Duration, scope: DeferScope) -> Result<(), WorkError> {
-        let delay_ms = millis(delay);
+        let delay_ms = duration_to_ms(delay);
         self.end_delivery(receipt, Verdict::Defer { delay_ms, scope }, LastAnswer::Deferred)
             .await
     }
@@ -169,7 +169,7 @@ impl Group {
             receipt: receipt.to_owned(),
             verdict: Verdict::Extend,
         };
-        self.ask(request, Repeat::Idempotent, |line| {
+        self.send_request(request, Idempotency::Idempotent, |line| {
             match WorkReply::parse(line)? {
                 WorkReply::Extended(ms) => Some(Duration::from_millis(ms)),
                 _ => None,
@@ -187,23 +187,26 @@ impl Group {
         if messages.is_empty() {
             return self.ack(receipt).await.map(|()| Vec::new());
         }
-        let line = self.line(WorkRequest::Finish {
+        let line = self.encode_request(WorkRequest::Finish {
             receipt: receipt.to_owned(),
             count: messages.len(),
         })?;
-        let mut parts = Parts::new(&self.client, messages, self.deadline);
+        let mut parts = BatchParts::new(&self.client, messages, self.deadline);
         loop {
             match self
-                .send_finish(line.clone(), parts.verbs(), receipt, &parts.messages)
+                .send_finish(line.clone(), parts.format_requirement(), receipt, &parts.messages)
                 .await
             {
-                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused))
+                Err(WorkError::Message(refused)) => Box::pin(parts.fix_refusal_cause(refused))
                     .await
-                    .map_err(WorkError::of_remedy)?,
-                Err(refusal) if refusal.needs_upgrade() && parts.verbs() == JobVerbs::Preferred => {
+                    .map_err(WorkError::from_failed_remedy)?,
+                Err(refusal)
+                    if refusal.needs_upgrade()
+                        && parts.format_requirement() == FormatRequirement::Preferred =>
+                {
                     Box::pin(parts.make_plain())
                         .await
-                        .map_err(|error| WorkError::of_remedy(error.into()))?;
+                        .map_err(|error| WorkError::from_failed_remedy(error.into()))?;
                 }
                 answered => return answered,
             }
@@ -214,11 +217,11 @@ impl Group {
     async fn send_finish(
         &self,
         head: Vec<u8>,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         receipt: &str,
         messages: &[Publish],
     ) -> Result<Vec<Published>, WorkError> {
-        let command = with_messages(
+        let command = append_messages(
             head,
             messages.iter().map(|message| (message, message.id.as_deref())),
         )?;
@@ -240,7 +243,7 @@ impl Group {
                 Some((WorkRefusal::ReceiptExpired | WorkRefusal::Cancelled | WorkRefusal::NeedsUpgrade, _)),
                 _,
             ) => self.judge_refusal(&answer.reply, may_be_stored),
-            _ if answer.parts.is_empty() || self.is_missing(&answer.reply) => {
+            _ if answer.parts.is_empty() || self.reports_missing_group(&answer.reply) => {
                 self.judge_refusal(&answer.reply, may_be_stored)
             }
             // This attempt was refused, but report an unknown outcome. An earlier attempt may still be on its way, and
@@ -260,23 +263,24 @@ impl Group {
 
     /// Returns whether `line` reports that this group does not exist. Returns false if it reports a missing queue for a job
     /// that a finish adds.
-    fn is_missing(&self, line: &str) -> bool {
+    fn reports_missing_group(&self, line: &str) -> bool {
         matches!(Reply::parse(line), Some(Reply::NoSuchGroup { topic, group }) if topic == &*self.topic && group == &*self.name)
     }
 
     /// Sends an answer that ends the job's delivery, after which the receipt is no longer valid.
     async fn end_delivery(&self, receipt: &str, verdict: Verdict, own: LastAnswer) -> Result<(), WorkError> {
-        let command = Bytes::from(self.line(WorkRequest::Answer {
+        let command = Bytes::from(self.encode_request(WorkRequest::Answer {
             receipt: receipt.to_owned(),
             verdict,
         })?);
-        self.send_verdict(&command, JobVerbs::Unused, receipt, own).await
+        self.send_verdict(&command, FormatRequirement::Unused, receipt, own)
+            .await
     }
 
     async fn send_verdict(
         &self,
         command: &Bytes,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         receipt: &str,
         own: LastAnswer,
     ) -> Result<(), WorkError> {
@@ -296,7 +300,7 @@ impl Group {
     async fn send_answer<T>(
         &self,
         command: &Bytes,
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
         receipt: &str,
         own: LastAnswer,
         if_own: Option<T>,
@@ -305,12 +309,12 @@ impl Group {
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         let judge =
             |answer: &Answer, may_be_done| judge(answer, may_be_done).map(|result| (result, may_be_done));
-        let expired = match inner.retry_verbs(command, verbs, until, judge).await? {
+        let expired = match inner.retry_job_command(command, verbs, until, judge).await? {
             (Err(expired), true) if expired.ends_receipt() => expired,
             (result, _) => return result,
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
-            (last, own) if last == own => if_own.ok_or_else(|| after_lost_attempt(&expired)),
+            (last, own) if last == own => if_own.ok_or_else(|| unknown_after_lost_attempt(&expired)),
             // In these cases, the lost attempt certainly had no effect. Either the job has no answer at all, or the
             // attempt was an acknowledgement or a rejection and the job's last answer is a different one. Those two
             // answers are final, so they would still be the last answer. Only a nack or a deferral leaves the receipt
@@ -320,7 +324,7 @@ impl Group {
                 LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,
                 LastAnswer::Acked | LastAnswer::Rejected,
             ) => Err(expired),
-            _ => Err(after_lost_attempt(&expired)),
+            _ => Err(unknown_after_lost_attempt(&expired)),
         }
     }
 
@@ -338,30 +342,31 @@ impl Group {
         }
         let judge = |answer: &Answer, _| match WorkReply::parse(&answer.reply) {
             Some(WorkReply::Receipt(last)) => Outcome::Done(last),
-            _ if WorkError::of(&answer.reply).is_some() => Outcome::Done(LastAnswer::Unknown),
+            _ if WorkError::from_refusal_line(&answer.reply).is_some() => Outcome::Done(LastAnswer::Unknown),
             _ => inner.judge_failure(&answer.reply),
         };
         let last = inner
-            .retry_until(&line.into(), Repeat::Idempotent, until, judge)
+            .retry_until(&line.into(), Idempotency::Idempotent, until, judge)
             .await;
         last.unwrap_or(LastAnswer::Unknown)
     }
 
     /// Sends a request that the node answers without waiting. `result` parses a successful reply, and returns `None`
     /// for any other line.
-    async fn ask<T>(
+    async fn send_request<T>(
         &self,
         request: WorkRequest,
-        repeat: Repeat,
+        repeat: Idempotency,
         result: impl Fn(&str) -> Option<T>,
     ) -> Result<T, WorkError> {
-        self.ask_line(&self.line(request)?.into(), repeat, result).await
+        self.send_encoded_request(&self.encode_request(request)?.into(), repeat, result)
+            .await
     }
 
-    async fn ask_line<T>(
+    async fn send_encoded_request<T>(
         &self,
         command: &Bytes,
-        repeat: Repeat,
+        repeat: Idempotency,
         result: impl Fn(&str) -> Option<T>,
     ) -> Result<T, WorkError> {
         let judge = |answer: &Answer, may_be_done| match result(&answer.reply) {
@@ -374,7 +379,7 @@ impl Group {
             .await?
     }
 
-    fn line(&self, request: WorkRequest) -> Result<Vec<u8>, WorkError> {
+    fn encode_request(&self, request: WorkRequest) -> Result<Vec<u8>, WorkError> {
         let mut line = Vec::new();
         Command::Work(WorkCommand {
             topic: &self.topic,
@@ -388,9 +393,9 @@ impl Group {
     /// Turns a refusal into an outcome. If `may_be_done` is set, an earlier attempt may have succeeded despite this refusal.
     /// For an expired receipt, the caller checks whether it did.
     pub(super) fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
-        match WorkError::of(line) {
+        match WorkError::from_refusal_line(line) {
             Some(error) if may_be_done && !error.ends_receipt() => {
-                Outcome::Done(Err(after_lost_attempt(&error)))
+                Outcome::Done(Err(unknown_after_lost_attempt(&error)))
             }
             Some(error) => Outcome::Done(Err(error)),
             None => self.client.inner.judge_failure(line),

@@ -18,9 +18,9 @@ use wiber_protocol::{
 pub use self::handler::{JobError, JobResults};
 use super::{
     holding::HoldState,
-    member::WorkerTerms,
+    member::WorkerState,
     pause_meter::{Moment, PauseMeter},
-    work::{Group, GroupSetup, WorkError, millis},
+    work::{Group, GroupSetup, WorkError, duration_to_ms},
 };
 use crate::{
     Detailed, GroupChanges, GroupOptions, MemberEvent, QueueHandle, RecordDetails, SubscribeStart, WorkerInfo,
@@ -101,7 +101,7 @@ impl Group {
 }
 
 impl Worker {
-    fn of_queue(self, changes: QueueChanges, by: Option<Declarer>) -> Self {
+    fn for_queue(self, changes: QueueChanges, by: Option<Declarer>) -> Self {
         Self {
             queue: Some((changes, by)),
             ..self
@@ -197,8 +197,8 @@ impl Worker {
             (&self.group, GroupOptions::new().max_in_flight(self.parallel));
         let holding = self
             .holds
-            .then(|| HoldState::new(topic, name, millis(self.max_run).min(MAX_DELAY_MS)));
-        let terms = WorkerTerms {
+            .then(|| HoldState::new(topic, name, duration_to_ms(self.max_run).min(MAX_DELAY_MS)));
+        let terms = WorkerState {
             drain: drain.clone(),
             holding: holding.clone(),
         };
@@ -216,7 +216,7 @@ impl Worker {
                 }
                 Some(()) = jobs.next() => continue,
                 event = member.next_detailed() => event,
-                () = pulse.due() => {
+                () = pulse.await_next_beat() => {
                     pulse.beat();
                     if drain.is_cancelled() && jobs.len() == self.stuck.receiver_count() {
                         self.stuck.send_replace(());
@@ -229,25 +229,25 @@ impl Worker {
                 Detailed::Record(job) => {
                     let pause = holding
                         .iter()
-                        .map(HoldState::pause)
+                        .map(HoldState::possible_job_delay)
                         .fold(pulse.beat(), Duration::max);
                     let arrival = (Moment::now(), pause);
                     let lease = handle.lease(&job);
                     jobs.extend(lease.map(|lease| self.run_job(&handler, &places, lease, *job, arrival)));
                 }
-                Detailed::Other(event) => self.pass_on(event)?,
+                Detailed::Other(event) => self.report_member_event(event)?,
                 Detailed::Live => {}
             }
         }
     }
 
     /// Reports an event of the member. Fails if the event says that the membership has ended.
-    fn pass_on(&self, event: MemberEvent) -> Result<(), WorkError> {
+    fn report_member_event(&self, event: MemberEvent) -> Result<(), WorkError> {
         match event {
             MemberEvent::Joined { node } => (self.report)(WorkerEvent::Joined(node)),
             MemberEvent::Disconnected { reason } => (self.report)(WorkerEvent::Disconnected(reason)),
             MemberEvent::Skipped { first, last } => {
-                self.problem(format!(
+                self.report_problem(format!(
                     "offsets {first} to {last} were deleted before their delivery"
                 ));
             }
@@ -280,12 +280,12 @@ impl Worker {
         changes.group = GroupChanges::from(&values);
         let queue = self.group.declare(changes, by).await?;
         if let Some(notice) = queue.notice {
-            self.problem(notice);
+            self.report_problem(notice);
         }
         Ok(queue.settings.backoff_ms)
     }
 
-    fn problem(&self, text: String) {
+    fn report_problem(&self, text: String) {
         (self.report)(WorkerEvent::Problem(text));
     }
 }
@@ -295,6 +295,6 @@ impl QueueHandle {
     pub fn worker(&self) -> Worker {
         self.group
             .worker()
-            .of_queue(QueueChanges::clone(&self.changes), self.by)
+            .for_queue(QueueChanges::clone(&self.changes), self.by)
     }
 }

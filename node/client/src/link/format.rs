@@ -12,11 +12,11 @@ use wiber_protocol::{job::JOBS_FORMAT, line::JobReply};
 pub(crate) const OLDER_FORMAT: &str = "ERR needs_upgrade this request needs log format 5; upgrade all nodes, and then run `wiber switch-format`";
 
 /// How long requests that have a fallback rely on a cached answer that the log format is below 5.
-const OLDER_LIFETIME: Duration = Duration::from_secs(2);
+const OLDER_FORMAT_CACHE_TIME: Duration = Duration::from_secs(2);
 
 /// How a request depends on log format 5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum JobVerbs {
+pub(crate) enum FormatRequirement {
     Unused,
     /// The request has a fallback: after a refusal, the caller sends older commands instead.
     Preferred,
@@ -26,15 +26,15 @@ pub(crate) enum JobVerbs {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Format {
+pub(super) enum KnownFormat {
     Unknown,
     /// The format was below 5 at this time.
     Older(Instant),
     HasJobs,
 }
 
-impl Format {
-    pub(super) fn of_answer(line: &str) -> Self {
+impl KnownFormat {
+    pub(super) fn from_answer(line: &str) -> Self {
         match JobReply::parse(line) {
             Some(JobReply::Format(JOBS_FORMAT..)) => Self::HasJobs,
             Some(JobReply::Format(_)) => Self::Older(Instant::now()),
@@ -44,10 +44,12 @@ impl Format {
     }
 
     /// Returns whether a request may be sent, or `None` if the node must be asked first.
-    pub(super) fn allows(self, verbs: JobVerbs) -> Option<bool> {
+    pub(super) fn allows(self, verbs: FormatRequirement) -> Option<bool> {
         match (self, verbs) {
-            (Self::HasJobs, _) | (_, JobVerbs::Unused) => Some(true),
-            (Self::Older(at), JobVerbs::Preferred) if at.elapsed() < OLDER_LIFETIME => Some(false),
+            (Self::HasJobs, _) | (_, FormatRequirement::Unused) => Some(true),
+            (Self::Older(at), FormatRequirement::Preferred) if at.elapsed() < OLDER_FORMAT_CACHE_TIME => {
+                Some(false)
+            }
             _ => None,
         }
     }

@@ -7,8 +7,8 @@ use wiber_protocol::job::{
     DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_RESULT_TTL, JobOptions, OnDuplicate, keep_result_ms,
 };
 
-use super::{Publish, options::millis};
-use crate::link::JobVerbs;
+use super::{Publish, options::duration_to_ms};
+use crate::link::FormatRequirement;
 
 /// A job for [`crate::Client::enqueue`]. Its data may be any bytes.
 ///
@@ -34,7 +34,7 @@ impl NewJob {
         Publish::new("", data).into()
     }
 
-    fn with(self, change: impl FnOnce(Publish) -> Publish) -> Self {
+    fn map_message(self, change: impl FnOnce(Publish) -> Publish) -> Self {
         Self {
             message: change(self.message),
             ..self
@@ -43,32 +43,32 @@ impl NewJob {
 
     /// Sets the id, which guards against sending the job twice, like [`Publish::id`].
     pub fn id(self, id: impl Into<String>) -> Self {
-        self.with(|message| message.id(id))
+        self.map_message(|message| message.id(id))
     }
 
     /// Sets the key, by which a queue can order its jobs and choose their lanes.
     pub fn key(self, key: impl Into<String>) -> Self {
-        self.with(|message| message.key(key))
+        self.map_message(|message| message.key(key))
     }
 
     /// Adds a header, like [`Publish::header`].
     pub fn header(self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.with(|message| message.header(key, value))
+        self.map_message(|message| message.header(key, value))
     }
 
     /// Delays the job's start by this duration. Only time during which the cluster is running counts.
     pub fn delay(self, delay: Duration) -> Self {
-        self.with(|message| message.delay(delay))
+        self.map_message(|message| message.delay(delay))
     }
 
     /// Like [`Self::delay`], but until this cluster time.
     pub fn at(self, time: SystemTime) -> Self {
-        self.with(|message| message.at(time))
+        self.map_message(|message| message.at(time))
     }
 
     /// Sets how long the client retries the enqueue, like [`Publish::deadline`].
     pub fn deadline(self, deadline: Duration) -> Self {
-        self.with(|message| message.deadline(deadline))
+        self.map_message(|message| message.deadline(deadline))
     }
 
     /// Names the kind of the job. Its worker finds the name in the header `job-name`.
@@ -104,13 +104,13 @@ impl NewJob {
     /// Limits how far replacements can postpone a unique job: a replacement is due at most this long after the first of
     /// the replaced jobs was enqueued.
     pub fn max_delay(mut self, delay: Duration) -> Self {
-        self.options.max_delay_ms = Some(millis(delay));
+        self.options.max_delay_ms = Some(duration_to_ms(delay));
         self
     }
 
     /// Sets how long the result is kept, by default an hour. With zero, no result is kept.
     pub fn keep_result(mut self, time: Duration) -> Self {
-        self.options.keep_result_ms = Some(millis(time));
+        self.options.keep_result_ms = Some(duration_to_ms(time));
         self
     }
 
@@ -132,13 +132,13 @@ impl NewJob {
 }
 
 impl Publish {
-    pub(crate) fn job_verbs(&self) -> JobVerbs {
+    pub(crate) fn format_requirement(&self) -> FormatRequirement {
         match &self.job {
-            None => JobVerbs::Unused,
+            None => FormatRequirement::Unused,
             Some(job) if job.priority == 0 && job.unique.is_none() && job.max_deliveries.is_none() => {
-                JobVerbs::Preferred
+                FormatRequirement::Preferred
             }
-            Some(_) => JobVerbs::Required,
+            Some(_) => FormatRequirement::Required,
         }
     }
 

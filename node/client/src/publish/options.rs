@@ -30,7 +30,7 @@ impl Publish {
     /// Deletes the record after this much of the cluster's running time, rounded up to milliseconds.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.ttl_ms = Some(millis(ttl));
+        self.options.ttl_ms = Some(duration_to_ms(ttl));
         self
     }
 
@@ -38,7 +38,7 @@ impl Publish {
     /// [`crate::Client::cancel`] can delete it. A delayed message cannot have an expectation.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.options.delay = Some(Delay::ForMs(millis(delay)));
+        self.options.delay = Some(Delay::ForMs(duration_to_ms(delay)));
         self
     }
 
@@ -61,6 +61,6 @@ impl Publish {
     }
 }
 
-pub(super) fn millis(time: Duration) -> u64 {
+pub(super) fn duration_to_ms(time: Duration) -> u64 {
     time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }

@@ -5,7 +5,7 @@ use wiber_protocol::line::check_headers;
 use super::Publish;
 
 /// The space to leave for the up to three headers that a node adds to a job: the job's name and two numbers.
-const ADDED_BYTES: [usize; 3] = [270, 30, 40];
+const NODE_HEADER_BYTES: [usize; 3] = [270, 30, 40];
 
 impl Publish {
     /// Continues a trace: adds the headers `traceparent` and `tracestate` with the values that `header` returns for
@@ -19,7 +19,7 @@ impl Publish {
             let Some(value) = header(name).filter(|value| !value.is_empty()) else {
                 break;
             };
-            let added = ADDED_BYTES.map(|bytes| (format!("_{bytes}"), " ".repeat(bytes)));
+            let added = NODE_HEADER_BYTES.map(|bytes| (format!("_{bytes}"), " ".repeat(bytes)));
             self.headers.push((name.to_owned(), value));
             if check_headers(&[&self.headers[..], &added].concat()).is_err() {
                 self.headers.pop();

@@ -13,14 +13,14 @@ use crate::{
     dialer::ClusterId,
     link::Answer,
     reasons::{Reason, Reasons},
-    refusal::explained,
+    refusal::explain_answer,
 };
 
 /// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
 pub(crate) type ReadVerdict<T> = Result<Result<T, Reason>, ReadError>;
 
 /// The node that has answered a read.
-pub(crate) struct Source {
+pub(crate) struct AnsweringNode {
     pub(super) node: usize,
     pub(crate) cluster: Option<ClusterId>,
 }
@@ -34,7 +34,7 @@ impl Inner {
     /// old for this request.
     pub(crate) async fn origin_at(
         &self,
-        source: &Source,
+        source: &AnsweringNode,
         topic: &str,
     ) -> Result<Option<OriginLine>, ReadError> {
         if source.cluster.is_none() {
@@ -51,18 +51,21 @@ impl Inner {
                 Reason::Said(ConnectionError::ClusterReplaced.to_string())
             }
             Ok(answer) => match OriginLine::parse(&answer.reply) {
-                None if answer.reply != "ERR unknown" => Reason::said(&answer.reply),
+                None if answer.reply != "ERR unknown" => Reason::from_error_line(&answer.reply),
                 origin => return Ok(origin),
             },
             Err(reason) => reason,
         };
         Err(ReadError::Unavailable(
-            self.named(source.node, &reason.to_string()),
+            self.prefix_node_name(source.node, &reason.to_string()),
         ))
     }
 
-    pub(crate) async fn read_with_source(&self, read: &Read) -> Result<(DetailedPage, Source), ReadError> {
-        let command = read.command()?;
+    pub(crate) async fn read_with_source(
+        &self,
+        read: &Read,
+    ) -> Result<(DetailedPage, AnsweringNode), ReadError> {
+        let command = read.encode()?;
         let until = Instant::now() + self.options.read_timeout;
         // Retries end at this time, because an election is normally over by then.
         let again_until = until.min(Instant::now() + self.options.attempt_timeout);
@@ -73,18 +76,18 @@ impl Inner {
         loop {
             let judge = |mut answer: Answer| {
                 let cluster = answer.cluster.take();
-                Ok(judge(&read.topic, answer)?.map(|page| (page, cluster)))
+                Ok(judge_page_answer(&read.topic, answer)?.map(|page| (page, cluster)))
             };
             let reasons = match self.ask_each(&command, read.consistency, until, judge).await? {
-                Ok(((page, cluster), node)) => return Ok((page, Source { node, cluster })),
+                Ok(((page, cluster), node)) => return Ok((page, AnsweringNode { node, cluster })),
                 Err(reasons) => reasons,
             };
             let left = again_until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(self.unavailable(&failed.unwrap_or(reasons)));
+                return Err(self.unavailable_error(&failed.unwrap_or(reasons)));
             }
             if !reasons.is_any_reached() {
-                return Err(self.unavailable(&reasons));
+                return Err(self.unavailable_error(&reasons));
             }
             failed = Some(reasons);
             sleep(backoff.next().min(left)).await;
@@ -102,11 +105,11 @@ impl Inner {
         let asked = self.ask_each(command, consistency, until, judge).await?;
         asked
             .map(|(found, _)| found)
-            .map_err(|reasons| self.unavailable(&reasons))
+            .map_err(|reasons| self.unavailable_error(&reasons))
     }
 
-    fn unavailable(&self, reasons: &Reasons) -> ReadError {
-        ReadError::Unavailable(self.in_words(reasons))
+    fn unavailable_error(&self, reasons: &Reasons) -> ReadError {
+        ReadError::Unavailable(self.format_reasons(reasons))
     }
 
     /// Asks each node once, in turn, until one answers. Each node gets an equal share of the remaining time, so a
@@ -119,7 +122,7 @@ impl Inner {
         mut judge: impl FnMut(Answer) -> ReadVerdict<T>,
     ) -> Result<Result<(T, usize), Reasons>, ReadError> {
         let mut reasons = Reasons::default();
-        let mut node = self.preferred();
+        let mut node = self.preferred_node();
         for left in (1..=self.nodes.count()).rev() {
             let share =
                 until.saturating_duration_since(Instant::now()) / u32::try_from(left).unwrap_or(u32::MAX);
@@ -129,12 +132,12 @@ impl Inner {
             };
             match found {
                 Ok(found) => {
-                    self.prefer(node);
+                    self.set_preferred_node(node);
                     return Ok(Ok((found, node)));
                 }
-                Err(reason) => reasons.note(node, reason),
+                Err(reason) => reasons.record_no_effect(node, reason),
             }
-            node = self.after(node);
+            node = self.next_node_after(node);
         }
         match reasons.denial(self.nodes.count()) {
             Some(denial) => Err(ReadError::Rejected(denial)),
@@ -150,7 +153,7 @@ impl Inner {
         longest: Duration,
     ) -> Result<Answer, Reason> {
         let node = self.nodes.get(node);
-        match timeout(longest, node.reads(consistency).ask(command.clone(), None)).await {
+        match timeout(longest, node.read_link(consistency).ask(command.clone(), None)).await {
             Ok(answered) => Ok(answered?),
             Err(_) => Err(Reason::no_answer_in_time()),
         }
@@ -158,21 +161,26 @@ impl Inner {
 
     /// Checks that a node has every committed record, with a strong read that returns no records. `topic` can also be a
     /// pattern. Returns the reason if the node cannot confirm it.
-    pub(crate) async fn has_newest(&self, node: usize, topic: &str, key: Option<&str>) -> Result<(), Reason> {
+    pub(crate) async fn check_up_to_date(
+        &self,
+        node: usize,
+        topic: &str,
+        key: Option<&str>,
+    ) -> Result<(), Reason> {
         let read = key
             .into_iter()
             .fold(Read::new(topic, ReadFrom::Last).limit(0), Read::key);
-        let Ok(command) = read.command() else {
+        let Ok(command) = read.encode() else {
             return Ok(());
         };
         let longest = self.options.attempt_timeout;
         let answer = self.ask_node(node, &command, read.consistency, longest).await?;
         // Treat a rejection of the read itself as success, because it does not show that the node is behind.
-        judge(topic, answer).map_or(Ok(()), |judged| judged.map(|_| ()))
+        judge_page_answer(topic, answer).map_or(Ok(()), |judged| judged.map(|_| ()))
     }
 }
 
-fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> ReadVerdict<DetailedPage> {
+fn judge_page_answer(topic: &str, Answer { records, reply, .. }: Answer) -> ReadVerdict<DetailedPage> {
     let page = match Reply::parse(&reply) {
         Some(Reply::ReadEnd {
             high_watermark,
@@ -191,10 +199,10 @@ fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> ReadVerdict<Deta
         }
         // The node cannot read its disk. Ask another node, which has the same records.
         Some(Reply::Refused { text }) if text.starts_with("cannot_read") => {
-            return Ok(Err(Reason::said(&reply)));
+            return Ok(Err(Reason::from_error_line(&reply)));
         }
-        Some(Reply::Refused { .. }) => return Err(ReadError::Rejected(explained(&reply))),
-        _ => return Ok(Err(Reason::said(&reply))),
+        Some(Reply::Refused { .. }) => return Err(ReadError::Rejected(explain_answer(&reply))),
+        _ => return Ok(Err(Reason::from_error_line(&reply))),
     };
     let offsets = page.records.iter().map(|record| record.offset);
     let is_rising = offsets.chain([page.next_offset]).is_sorted_by(|a, b| a < b);

@@ -12,22 +12,24 @@ use crate::{DetailedPage, Inner, Meter, Need, Room};
 /// See [`Need::Page`].
 const SMALL_PAGE_BYTES: usize = 1 << 20;
 /// The longest wait for a memory reservation. The gateway may need 8 s to reclaim memory from clients that do not read.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// If no strong read receives a record for this long, the cluster may have no majority. A strong read then releases its
 /// reserved memory, or stops waiting for memory.
-const MAJORITY_PATIENCE: Duration = Duration::from_millis(200);
-const NO_ROOM: &str = "other reads and slow clients use up the memory for pages; try again later";
+const STRONG_READ_STALL_TIMEOUT: Duration = Duration::from_millis(200);
+const NO_MEMORY_MESSAGE: &str = "other reads and slow clients use up the memory for pages; try again later";
 
 impl Inner {
     /// Waits until `meter` has reserved memory for the record of a job, or for a page of jobs.
-    pub(crate) async fn room_for_jobs(&self, meter: &dyn Meter) -> Result<impl Send, &'static str> {
+    pub(crate) async fn reserve_memory_for_jobs(&self, meter: &dyn Meter) -> Result<impl Send, &'static str> {
         let room = async {
             (
                 self.job_read_turns.acquire().await,
                 meter.room(Need::Record).await,
             )
         };
-        timeout(ROOM_TIMEOUT, room).await.map_err(|_| NO_ROOM)
+        timeout(RESERVATION_TIMEOUT, room)
+            .await
+            .map_err(|_| NO_MEMORY_MESSAGE)
     }
 
     /// Reads a page within the meter's budget. While the cluster has no majority, a strong read waits without reserving
@@ -38,21 +40,24 @@ impl Inner {
         read: &Read,
     ) -> Result<DetailedPage, ReadError> {
         if read.consistency == Consistency::Strong {
-            if let Some(result) = self.while_records_arrive(self.read_in_room(meter, read)).await {
+            if let Some(result) = self
+                .while_records_arrive(self.read_with_reservation(meter, read))
+                .await
+            {
                 return result;
             }
             self.read_page(&Read::new(&read.topic, ReadFrom::Last).limit(0))
                 .await?;
         }
-        self.read_in_room(meter, read).await
+        self.read_with_reservation(meter, read).await
     }
 
     async fn while_records_arrive<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
         let mut reading = pin!(reading);
         loop {
-            let before = self.nodes.strongly_read_records();
-            let result = timeout(MAJORITY_PATIENCE, &mut reading).await.ok();
-            if result.is_some() || self.nodes.strongly_read_records() == before {
+            let before = self.nodes.strong_read_progress();
+            let result = timeout(STRONG_READ_STALL_TIMEOUT, &mut reading).await.ok();
+            if result.is_some() || self.nodes.strong_read_progress() == before {
                 return result;
             }
         }
@@ -61,22 +66,22 @@ impl Inner {
     /// Reserves memory for a page, and reads the page. If memory for a large page is not available at once, first tries
     /// a small page, because most pages are far below their size limit. Waits for the large reservation only if the
     /// small page was not enough.
-    async fn read_in_room(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
+    async fn read_with_reservation(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
         if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
-            let _room = await_room(meter, Need::Page).await?;
+            let _room = reserve_memory(meter, Need::Page).await?;
             return self.read_page(read).await;
         }
         let large = Need::LargePage(read.max_bytes.min(MAX_READ_BYTES));
         let _room = if let Some(room) = meter.room(large).now_or_never() {
             room
         } else {
-            let room = await_room(meter, Need::Page).await?;
+            let room = reserve_memory(meter, Need::Page).await?;
             let page = self.read_page(&read.clone().max_bytes(SMALL_PAGE_BYTES)).await?;
             if !read.may_have_more_than(&page) {
                 return Ok(page);
             }
             drop((page, room));
-            await_room(meter, large).await?
+            reserve_memory(meter, large).await?
         };
         self.read_page(read).await
     }
@@ -91,8 +96,8 @@ impl Read {
     }
 }
 
-async fn await_room(meter: &dyn Meter, need: Need) -> Result<Room, ReadError> {
-    timeout(ROOM_TIMEOUT, meter.room(need))
+async fn reserve_memory(meter: &dyn Meter, need: Need) -> Result<Room, ReadError> {
+    timeout(RESERVATION_TIMEOUT, meter.room(need))
         .await
-        .map_err(|_| ReadError::Unavailable(NO_ROOM.to_owned()))
+        .map_err(|_| ReadError::Unavailable(NO_MEMORY_MESSAGE.to_owned()))
 }

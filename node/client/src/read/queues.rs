@@ -41,9 +41,10 @@ impl Inner {
                 self.options.attempt_timeout,
             )
             .await;
-        let answer = asked.map_err(|reason| ReadError::Unavailable(self.named(node, &reason.to_string())))?;
+        let answer = asked
+            .map_err(|reason| ReadError::Unavailable(self.prefix_node_name(node, &reason.to_string())))?;
         if !matches!(Reply::parse(&answer.reply), Some(Reply::GroupsEnd { .. })) {
-            return Err(ReadError::Unavailable(self.named(node, &answer.reply)));
+            return Err(ReadError::Unavailable(self.prefix_node_name(node, &answer.reply)));
         }
         Ok(answer
             .groups

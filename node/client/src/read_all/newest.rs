@@ -24,13 +24,13 @@ impl ReadAll {
         }
         if self.read.select == ReadSelect::All {
             let mut read = self.read.clone().from(ReadFrom::Offset(guess));
-            let page = self.page(&mut read).await?;
+            let page = self.read_remaining_page(&mut read).await?;
             let has_no_older = read.from != ReadFrom::Offset(guess);
             if has_no_older || page.records.len() as u64 == count || self.is_gapless(end).await {
                 return Ok((guess, Some(page)));
             }
         }
-        let newest = self.page(&mut self.read.clone()).await?;
+        let newest = self.read_remaining_page(&mut self.read.clone()).await?;
         let mut missing = count.saturating_sub(newest.records.len() as u64);
         let (mut before, mut width, mut first) = (newest.first_offset(), count, None);
         while missing > 0 && before > start {
@@ -57,7 +57,9 @@ impl ReadAll {
         let mut offsets = VecDeque::new();
         while !range.is_empty() {
             let read = self.read.clone().from(ReadFrom::Offset(range.start));
-            let page = self.page(&mut read.limit(range.end - range.start)).await?;
+            let page = self
+                .read_remaining_page(&mut read.limit(range.end - range.start))
+                .await?;
             for record in page.records.iter().filter(|record| record.offset < range.end) {
                 if offsets.len() as u64 == count {
                     offsets.pop_front();

@@ -37,14 +37,14 @@ pub(crate) struct Inbox {
 #[derive(Debug)]
 pub(super) struct OpenInbox {
     pub(super) topic: String,
-    waiting: Waiting,
+    waiting: WaitingRequests,
     /// `Ok` after the first successful connection. Before that, the latest connection errors.
     ready: watch::Receiver<Result<(), String>>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// The requests that wait for a reply, by correlation id. Dropping a [`WaitingFor`] removes its request.
-type Waiting = Arc<Mutex<HashMap<String, oneshot::Sender<RecordLine>>>>;
+/// The requests that wait for a reply, by correlation id. Dropping a [`PendingRequest`] removes its request.
+type WaitingRequests = Arc<Mutex<HashMap<String, oneshot::Sender<RecordLine>>>>;
 
 impl Inbox {
     /// Starts the subscription to the inbox if necessary, and waits until it is ready.
@@ -72,9 +72,9 @@ impl OpenInbox {
             Some(user) => format!("_inbox.{user}.{:x}", client.producer & 0xf),
             None => format!("_inbox.{:02x}", client.producer & 0xff),
         };
-        let waiting = Waiting::default();
+        let waiting = WaitingRequests::default();
         let (tell_ready, ready) = watch::channel(Err("no answer in time".to_owned()));
-        let task = Dispatch {
+        let task = ReplyDispatcher {
             client: Arc::clone(client),
             topic: topic.clone(),
             waiting: Arc::clone(&waiting),
@@ -89,10 +89,10 @@ impl OpenInbox {
     }
 
     /// Registers a request with the correlation id `id`. The returned value receives the reply.
-    pub(super) fn wait_for(&self, id: &str) -> WaitingFor {
+    pub(super) fn wait_for(&self, id: &str) -> PendingRequest {
         let (sender, receiver) = oneshot::channel();
         lock(&self.waiting).insert(id.to_owned(), sender);
-        WaitingFor {
+        PendingRequest {
             id: id.to_owned(),
             waiting: Arc::clone(&self.waiting),
             receiver,
@@ -109,14 +109,14 @@ fn lock(
 
 /// The task that reads the inbox, and passes each reply to the request that waits for it. Drops replies that belong to
 /// another client or that arrive too late.
-struct Dispatch {
+struct ReplyDispatcher {
     client: Arc<Inner>,
     topic: String,
-    waiting: Waiting,
+    waiting: WaitingRequests,
     ready: watch::Sender<Result<(), String>>,
 }
 
-impl Dispatch {
+impl ReplyDispatcher {
     async fn run(self) {
         let mut subscription = self.subscribe(SubscribeStart::New);
         // The latest connection error of each node. Errors are collected only until the first connection succeeds.
@@ -189,13 +189,13 @@ impl Dispatch {
 }
 
 /// A request that waits for its reply. Dropping this value removes the request from the inbox.
-pub(super) struct WaitingFor {
+pub(super) struct PendingRequest {
     id: String,
-    waiting: Waiting,
+    waiting: WaitingRequests,
     receiver: oneshot::Receiver<RecordLine>,
 }
 
-impl WaitingFor {
+impl PendingRequest {
     /// Waits for the first reply. Cancel safe. Must not be called again after it has returned.
     pub(super) async fn reply(&mut self) -> RecordLine {
         match (&mut self.receiver).await {
@@ -206,7 +206,7 @@ impl WaitingFor {
     }
 }
 
-impl Drop for WaitingFor {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         lock(&self.waiting).remove(&self.id);
     }

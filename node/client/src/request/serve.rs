@@ -32,12 +32,12 @@ pub enum ServeError {
     Ack(#[from] AckError),
 }
 
-fn key_of(request: &RecordLine) -> (u64, String) {
+fn request_identity(request: &RecordLine) -> (u64, String) {
     (request.offset, request.id.clone())
 }
 
 /// Computes an answer, and meanwhile extends the deadline of its request.
-async fn extended<T>(lease: Option<Lease>, answer: impl Future<Output = T>) -> T {
+async fn run_with_lease<T>(lease: Option<Lease>, answer: impl Future<Output = T>) -> T {
     match lease {
         Some(lease) => lease.during_at_most(DEFAULT_MAX_RUN, answer).await,
         None => answer.await,
@@ -94,14 +94,14 @@ impl Client {
                 // Limit the concurrent answers here, too. After a reconnect, the node does not count the answers that
                 // are still being computed.
                 event = member.next_detailed(), if answers.len() < most => event,
-                () = pulse.due() => {
+                () = pulse.await_next_beat() => {
                     pulse.beat();
                     continue;
                 }
             };
             match event {
                 // The request was delivered again after a reconnect. Its answer is already being computed.
-                Some(Detailed::Record(request)) if computing.contains(&key_of(&request)) => {}
+                Some(Detailed::Record(request)) if computing.contains(&request_identity(&request)) => {}
                 Some(Detailed::Record(request)) => {
                     let lease = handle.lease(&request);
                     let confirmed = {
@@ -122,9 +122,9 @@ impl Client {
                         tracing::debug!("offset {} is not answered: {lost}", request.offset);
                         continue;
                     }
-                    computing.insert(key_of(&request));
+                    computing.insert(request_identity(&request));
                     let body = answer(request.line.clone());
-                    answers.push(self.answer_one(&handle, request, extended(lease, body)));
+                    answers.push(self.answer_one(&handle, request, run_with_lease(lease, body)));
                 }
                 Some(Detailed::Other(MemberEvent::Ended { reason })) => {
                     return Err(ServeError::Ended(reason));
@@ -141,7 +141,10 @@ impl Client {
         request: Box<RecordDetails>,
         body: impl Future<Output = Option<B>>,
     ) -> ((u64, String), Result<(), ServeError>) {
-        (key_of(&request), self.try_answer(handle, &request, body).await)
+        (
+            request_identity(&request),
+            self.try_answer(handle, &request, body).await,
+        )
     }
 
     async fn try_answer<B: Into<Bytes>>(

@@ -48,7 +48,7 @@ impl From<LineError> for ScheduleError {
 
 impl ScheduleError {
     /// Returns the error for a definite refusal.
-    pub(super) fn of(line: &str) -> Option<Self> {
+    pub(super) fn from_refusal_line(line: &str) -> Option<Self> {
         Some(match (ScheduleReply::parse(line), WorkRefusal::parse(line)) {
             (Some(ScheduleReply::NoSchedule(_)), _) => Self::NoSuchSchedule,
             (Some(ScheduleReply::BadSchedule(cause)), _) => Self::Invalid(cause),

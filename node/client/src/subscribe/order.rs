@@ -17,22 +17,22 @@ use crate::meter::{HeldMemory, Holding, Meter, record_bytes};
 const MAX_HELD_RECORDS: usize = 65_536;
 const MAX_HELD_BYTES: usize = 64 << 20;
 
-type HeldBack = (Box<RecordDetails>, Option<HeldMemory>);
+type HeldRecord = (Box<RecordDetails>, Option<HeldMemory>);
 
 /// The buffer of records that are held back until they can be delivered in order.
-pub(super) struct Order {
-    buffer: Reorder<HeldBack>,
+pub(super) struct ReorderBuffer {
+    buffer: Reorder<HeldRecord>,
     meter: Option<Arc<dyn Meter>>,
     /// When the buffer was created. Hold times are measured in microseconds since then.
     begun: Instant,
     hold: Duration,
 }
 
-impl Order {
+impl ReorderBuffer {
     pub(super) fn new(hold: Duration, meter: Option<Arc<dyn Meter>>) -> Self {
         Self {
             buffer: Reorder::new(ReorderLimits {
-                hold_us: micros(hold),
+                hold_us: duration_to_us(hold),
                 records: MAX_HELD_RECORDS,
                 bytes: MAX_HELD_BYTES,
             }),
@@ -43,7 +43,7 @@ impl Order {
     }
 
     /// Returns a new, empty buffer with the same hold time, which remembers none of the earlier records.
-    pub(super) fn renewed(&self) -> Self {
+    pub(super) fn empty_copy(&self) -> Self {
         Self::new(self.hold, self.meter.clone())
     }
 
@@ -54,22 +54,23 @@ impl Order {
             node: record.node.as_str().into(),
         };
         let bytes = record_bytes(&record);
-        let held = (self.meter.as_ref()).map(|meter| HeldMemory::record(meter, Holding::HeldBack, &record));
+        let held =
+            (self.meter.as_ref()).map(|meter| HeldMemory::for_record(meter, Holding::HeldBack, &record));
         self.buffer.push(self.now_us(), origin, bytes, (record, held));
     }
 
     /// Removes and returns the next record that is due, if there is one. While the memory budget is scarce, every
     /// record counts as due.
-    pub(super) fn pop(&mut self) -> Option<Box<RecordDetails>> {
+    pub(super) fn pop_due(&mut self) -> Option<Box<RecordDetails>> {
         if (self.meter.as_ref()).is_some_and(|meter| meter.is_scarce(Holding::HeldBack)) {
             return self.pop_any();
         }
-        self.buffer.pop(self.now_us()).map(marked)
+        self.buffer.pop(self.now_us()).map(set_late_flag)
     }
 
     /// Removes and returns the next record, whether it is due or not.
     pub(super) fn pop_any(&mut self) -> Option<Box<RecordDetails>> {
-        self.buffer.pop_any().map(marked)
+        self.buffer.pop_any().map(set_late_flag)
     }
 
     /// Returns when to deliver the next held-back record. A record that arrives later may be due earlier.
@@ -79,16 +80,16 @@ impl Order {
     }
 
     fn now_us(&self) -> u64 {
-        micros(self.begun.elapsed())
+        duration_to_us(self.begun.elapsed())
     }
 }
 
-fn marked(released: Released<HeldBack>) -> Box<RecordDetails> {
+fn set_late_flag(released: Released<HeldRecord>) -> Box<RecordDetails> {
     let (mut record, _) = released.item;
     record.line.late = released.late;
     record
 }
 
-fn micros(time: Duration) -> u64 {
+fn duration_to_us(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

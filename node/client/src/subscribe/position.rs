@@ -27,7 +27,7 @@ impl Position {
     }
 
     /// Returns the offset or the Lamport time.
-    pub(super) fn number(self) -> Option<u64> {
+    pub(super) fn offset_or_time(self) -> Option<u64> {
         match self {
             Self::Asked { .. } => None,
             Self::Offset(number) | Self::After(number) => Some(number),
@@ -44,7 +44,7 @@ impl Position {
     }
 
     /// Accepts the start position that a node reports. Returns an error if the client expected another one.
-    pub(super) fn begin(&mut self, node: Self) -> Result<(), ConnectionError> {
+    pub(super) fn accept_start(&mut self, node: Self) -> Result<(), ConnectionError> {
         match (*self, node) {
             (Self::Asked { is_topic: true, .. }, Self::Offset(_))
             | (Self::Asked { is_topic: false, .. }, Self::After(_)) => *self = node,
@@ -78,7 +78,7 @@ impl Position {
 
     /// Moves the position past `end`, the last offset of a table. The node may have left out the last records before
     /// that offset.
-    pub(super) fn pass(&mut self, end: u64) {
+    pub(super) fn advance_past_table(&mut self, end: u64) {
         if let Self::Offset(next) = self {
             *next = end.saturating_add(1).max(*next);
         }
@@ -132,18 +132,21 @@ mod tests {
     fn a_topic_continues_at_the_next_offset_and_a_pattern_after_the_last_lamport_time() {
         let mut topic = Position::new(true, SubscribeStart::Since(5));
         assert_eq!(topic.start(), SubscribeStart::Since(5));
-        assert!(topic.begin(Position::After(7)).is_err());
-        topic.begin(Position::Offset(3)).unwrap();
+        assert!(topic.accept_start(Position::After(7)).is_err());
+        topic.accept_start(Position::Offset(3)).unwrap();
         assert!(topic.accept(&record(2, 9)).is_err());
         topic.accept(&record(3, 9)).unwrap();
         assert_eq!(topic.start(), SubscribeStart::From(4));
-        assert!(topic.begin(Position::Offset(5)).is_err());
+        assert!(topic.accept_start(Position::Offset(5)).is_err());
         let mut pattern = Position::new(false, SubscribeStart::New);
-        pattern.begin(Position::After(7)).unwrap();
+        pattern.accept_start(Position::After(7)).unwrap();
         assert!(pattern.accept(&record(1, 7)).is_err());
         pattern.accept(&record(1, 9)).unwrap();
         assert_eq!(pattern.start(), SubscribeStart::After(9));
-        assert!(pattern.begin(Position::After(10)).is_err(), "an unreported gap");
+        assert!(
+            pattern.accept_start(Position::After(10)).is_err(),
+            "an unreported gap"
+        );
     }
 
     #[test]

@@ -18,7 +18,7 @@ use wiber_protocol::{
 };
 
 use self::restart::PendingRestart;
-use super::{SubscriptionEvent, order::Order, position::Position};
+use super::{SubscriptionEvent, order::ReorderBuffer, position::Position};
 use crate::{
     Detailed, Inner, Meter, Refusal, Restart,
     connection_error::ConnectionError,
@@ -27,7 +27,7 @@ use crate::{
     nodes::Node,
     origin::Origin,
     reasons::{Reason, Reasons},
-    refusal::{explained, is_from_old_node},
+    refusal::{explain_answer, is_from_old_node},
     wire::{InputMeter, Wire},
 };
 
@@ -68,7 +68,7 @@ pub(super) struct SubscriptionTask {
     /// `SUBSCRIBE`, because the topic can be recreated just before the node starts the subscription.
     pub(super) unconfirmed: Option<Origin>,
     pub(super) pending_restart: Option<PendingRestart>,
-    pub(super) order: Option<Order>,
+    pub(super) order: Option<ReorderBuffer>,
     pub(super) is_table: bool,
     /// `None` unless the application has asked for reports of deleted records in a pattern subscription.
     pub(super) deletions: Option<DeletionLines>,
@@ -82,24 +82,24 @@ pub(super) struct SubscriptionTask {
 impl SubscriptionTask {
     pub(super) async fn run(mut self) {
         let mut backoff = self.client.backoff();
-        let mut node = self.client.preferred();
+        let mut node = self.client.preferred_node();
         let mut reasons = Reasons::default();
         loop {
             let before = self.position;
-            let (reason, next) = match self.follow(node).await {
-                Err(Disconnect::Lost(reason)) => (reason, self.client.after(node)),
+            let (reason, next) = match self.receive_from_node(node).await {
+                Err(Disconnect::Lost(reason)) => (reason, self.client.next_node_after(node)),
                 Err(Disconnect::Behind(reason, better)) => {
                     (ConnectionError::Refused(reason.to_string()), better)
                 }
                 Err(Disconnect::Moved) => continue,
                 Ok(()) | Err(Disconnect::Dropped) => return,
             };
-            let of_connection = reasons.note_end(node, &reason, self.client.nodes.count());
+            let of_connection = reasons.record_disconnect(node, &reason, self.client.nodes.count());
             let is_final = |text| denial::is_of_command(text) || Refusal::of(text).is_some();
             let of_command = matches!(&reason, ConnectionError::Refused(text) if is_final(text))
                 .then(|| reason.to_string());
             self.denial.send_replace(of_connection.or(of_command));
-            let reason = self.client.named(node, &reason.to_string());
+            let reason = self.client.prefix_node_name(node, &reason.to_string());
             let emitted = self
                 .emit(Detailed::Other(SubscriptionEvent::Disconnected { reason }))
                 .await;
@@ -108,7 +108,7 @@ impl SubscriptionTask {
             }
             node = next;
             let pause = backoff.next() * self.meter.as_ref().map_or(1, |meter| meter.backoff_factor());
-            if emitted.is_err() || self.release_until(sleep(pause)).await.is_err() {
+            if emitted.is_err() || self.deliver_due_until(sleep(pause)).await.is_err() {
                 return;
             }
         }
@@ -116,39 +116,39 @@ impl SubscriptionTask {
 
     pub(super) async fn emit(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
         self.events
-            .send(event.queued(self.meter.as_ref()))
+            .send(event.into_queued(self.meter.as_ref()))
             .await
             .map_err(|_| Disconnect::Dropped)
     }
 
     /// Delivers a record, or holds it back if the subscription is ordered.
-    async fn pass(&mut self, record: Box<RecordDetails>) -> Result<(), Disconnect> {
+    async fn deliver_or_hold(&mut self, record: Box<RecordDetails>) -> Result<(), Disconnect> {
         let Some(order) = &mut self.order else {
             return self.emit(Detailed::Record(record)).await;
         };
         order.push(record);
-        self.release().await
+        self.deliver_due().await
     }
 
     /// Delivers the held-back records that are due.
-    async fn release(&mut self) -> Result<(), Disconnect> {
-        while let Some(record) = self.order.as_mut().and_then(Order::pop) {
+    async fn deliver_due(&mut self) -> Result<(), Disconnect> {
+        while let Some(record) = self.order.as_mut().and_then(ReorderBuffer::pop_due) {
             self.emit(Detailed::Record(record)).await?;
         }
         Ok(())
     }
 
     /// Delivers held-back records until the future `what` completes, and returns its result.
-    async fn release_until<T>(&mut self, what: impl Future<Output = T>) -> Result<T, Disconnect> {
+    async fn deliver_due_until<T>(&mut self, what: impl Future<Output = T>) -> Result<T, Disconnect> {
         let mut what = pin!(what);
         loop {
-            let Some(due) = self.order.as_ref().and_then(Order::next_due) else {
+            let Some(due) = self.order.as_ref().and_then(ReorderBuffer::next_due) else {
                 return Ok(what.await);
             };
             tokio::select! {
                 biased;
                 done = &mut what => return Ok(done),
-                () = sleep_until(due) => self.release().await?,
+                () = sleep_until(due) => self.deliver_due().await?,
             }
         }
     }
@@ -179,10 +179,10 @@ impl SubscriptionTask {
     async fn connect(&mut self, client: &Inner, node: &Node) -> Result<Wire, Disconnect> {
         let pattern = self.pattern.as_str().to_owned();
         let mut wire = self
-            .release_until(Wire::connect(client, node, ConnectionPurpose::Reads))
+            .deliver_due_until(Wire::connect(client, node, ConnectionPurpose::Reads))
             .await??;
         wire.intake = self.meter.as_ref().map(InputMeter::for_records);
-        let line = self.release_until(wire.origin(&pattern)).await??;
+        let line = self.deliver_due_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
         self.deletions = self.deletions.and(Some(DeletionLines::Asked));
@@ -192,13 +192,13 @@ impl SubscriptionTask {
 
     /// Handles the answer to the `ORIGIN` that follows a `SUBSCRIBE`. Restarts the subscription if the topic was
     /// recreated meanwhile.
-    fn confirm(&mut self, line: OriginLine) -> Result<(), Disconnect> {
+    fn confirm_origin(&mut self, line: OriginLine) -> Result<(), Disconnect> {
         if (self.unconfirmed.as_ref()).is_some_and(|origin| origin.has_restarted(line)) {
             self.origin.clear_topic();
             self.restart(Restart::Topic, SubscribeStart::Beginning);
             return Err(Disconnect::Moved);
         }
-        self.origin.note(line);
+        self.origin.update_from_line(line);
         Ok(())
     }
 
@@ -221,9 +221,9 @@ impl SubscriptionTask {
     }
 
     /// Handles a line about the topic's origin or about deletions. Returns false for other lines.
-    async fn take_side_line(&mut self, wire: &mut Wire, line: &str) -> Result<bool, Disconnect> {
+    async fn handle_control_line(&mut self, wire: &mut Wire, line: &str) -> Result<bool, Disconnect> {
         if let Some(origin) = OriginLine::parse(line) {
-            self.confirm(origin)?;
+            self.confirm_origin(origin)?;
         } else if line.starts_with("DELETED ")
             && let Position::After(to) = self.position
         {
@@ -239,7 +239,7 @@ impl SubscriptionTask {
     }
 
     /// Receives records from one node until the connection ends.
-    async fn follow(&mut self, at: usize) -> Result<(), Disconnect> {
+    async fn receive_from_node(&mut self, at: usize) -> Result<(), Disconnect> {
         let client = Arc::clone(&self.client);
         let pattern = self.pattern.as_str().to_owned();
         let (node, keys) = (client.nodes.get(at), self.keys.clone());
@@ -257,9 +257,9 @@ impl SubscriptionTask {
                     (reason, better) = client.await_newer_node(at, &pattern, key, is_shared) => Err(Disconnect::Behind(reason, better)),
                 }
             };
-            let line = self.release_until(next).await??;
+            let line = self.deliver_due_until(next).await??;
             let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
-            if self.take_side_line(&mut wire, line).await? {
+            if self.handle_control_line(&mut wire, line).await? {
                 continue;
             }
             let event = match Reply::parse(line) {
@@ -268,7 +268,7 @@ impl SubscriptionTask {
                     ..
                 }) if !connected => {
                     connected = true;
-                    self.begin(Position::Offset(next_offset)).await?;
+                    self.accept_node_start(Position::Offset(next_offset)).await?;
                     SubscriptionEvent::Connected {
                         node: node.spec.id.clone(),
                         next_offset,
@@ -277,13 +277,13 @@ impl SubscriptionTask {
                 Some(Reply::SubscribedTable { next_offset, end, .. }) if !connected => {
                     connected = true;
                     self.end_table_at(end)?;
-                    self.begin(Position::Offset(next_offset)).await?;
+                    self.accept_node_start(Position::Offset(next_offset)).await?;
                     let node = node.spec.id.clone();
                     SubscriptionEvent::Connected { node, next_offset }
                 }
                 Some(Reply::Live { .. }) if connected && let Some(end) = self.table_end => {
                     self.table_end = None;
-                    self.position.pass(end);
+                    self.position.advance_past_table(end);
                     self.emit(Detailed::Live).await?;
                     continue;
                 }
@@ -295,7 +295,7 @@ impl SubscriptionTask {
                         self.emit(Detailed::Other(SubscriptionEvent::Skipped { from, to }))
                             .await?;
                     }
-                    self.begin(Position::After(logical_time)).await?;
+                    self.accept_node_start(Position::After(logical_time)).await?;
                     SubscriptionEvent::ConnectedAfter {
                         node: node.spec.id.clone(),
                         logical_time,
@@ -318,25 +318,25 @@ impl SubscriptionTask {
                         deleted = Some((after, start));
                         self.subscribe(&mut wire, true)?;
                     } else {
-                        self.skip(&mut wire, start, was_connected).await?;
+                        self.skip_deleted(&mut wire, start, was_connected).await?;
                     }
                     continue;
                 }
                 _ if is_from_old_node(line)
                     && let Some((_, start)) = deleted.take() =>
                 {
-                    self.skip(&mut wire, start, false).await?;
+                    self.skip_deleted(&mut wire, start, false).await?;
                     continue;
                 }
                 None if connected => {
                     let record = Box::new(self.accept(line)?);
-                    self.pass(record).await?;
+                    self.deliver_or_hold(record).await?;
                     continue;
                 }
                 _ if (self.table_end.is_some() || key.is_some()) && is_from_old_node(line) => {
-                    return Err(ConnectionError::Refused(explained(line)).into());
+                    return Err(ConnectionError::Refused(explain_answer(line)).into());
                 }
-                _ => return Err(ConnectionError::of_answer(line).into()),
+                _ => return Err(ConnectionError::from_answer(line).into()),
             };
             self.denial.send_replace(None);
             self.emit(Detailed::Other(event)).await?;
@@ -344,7 +344,12 @@ impl SubscriptionTask {
     }
 
     /// Subscribes again at `start`, because the records before it are deleted.
-    async fn skip(&mut self, wire: &mut Wire, start: u64, was_connected: bool) -> Result<(), Disconnect> {
+    async fn skip_deleted(
+        &mut self,
+        wire: &mut Wire,
+        start: u64,
+        was_connected: bool,
+    ) -> Result<(), Disconnect> {
         self.denial.send_replace(None);
         // If `start` is not ahead of the position, the topic was deleted and created again from offset 1. Report a
         // restart.
@@ -372,7 +377,7 @@ impl SubscriptionTask {
             )));
         }
         self.position.accept(&record)?;
-        self.origin.note_record(&record);
+        self.origin.update_from_record(&record);
         Ok(record)
     }
 }

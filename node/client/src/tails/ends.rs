@@ -20,22 +20,22 @@ use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose,
 
 /// Maximum number of requests that are answered together, and the capacity of their queue. Callers wait while the queue is
 /// full.
-pub(super) const MAX_TOGETHER: usize = 512;
+pub(super) const MAX_BATCHED_REQUESTS: usize = 512;
 /// How long the preferred node has to confirm that it is current. The same timeout then applies to asking all nodes at once.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
-type Answer = oneshot::Sender<Result<TopicEnd, EndError>>;
-pub(super) type Question = (String, Answer);
+type EndSender = oneshot::Sender<Result<TopicEnd, EndError>>;
+pub(super) type EndRequest = (String, EndSender);
 /// The callers that wait, by topic.
-type Open = BTreeMap<String, Vec<Answer>>;
+type WaitingCallers = BTreeMap<String, Vec<EndSender>>;
 
-pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Question>) {
+pub(super) async fn serve_end_requests(client: Arc<Inner>, mut questions: mpsc::Receiver<EndRequest>) {
     let mut kept = None;
     loop {
         let mut asked = Vec::new();
         match timeout(
             client.options.keepalive,
-            questions.recv_many(&mut asked, MAX_TOGETHER),
+            questions.recv_many(&mut asked, MAX_BATCHED_REQUESTS),
         )
         .await
         {
@@ -46,7 +46,7 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
                 continue;
             }
         }
-        let mut open = Open::new();
+        let mut open = WaitingCallers::new();
         for (topic, answer) in asked {
             open.entry(topic).or_default().push(answer);
         }
@@ -57,7 +57,7 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
             Ok(connection) => kept = Some(connection),
             Err(error) => {
                 while !open.is_empty() {
-                    answer_first(&mut open, &Err(error.clone()));
+                    answer_first_topic(&mut open, &Err(error.clone()));
                 }
             }
         }
@@ -67,16 +67,17 @@ pub(super) async fn answer(client: Arc<Inner>, mut questions: mpsc::Receiver<Que
 /// Makes a node that confirms a strong read the preferred one. A node that is cut off from the majority also accepts
 /// subscriptions, but would report outdated end offsets. So such a node must be used only if no node can confirm.
 async fn prefer_current_node(client: &Inner, topic: &str) {
-    let confirm =
-        |node: usize| Box::pin(async move { client.has_newest(node, topic, None).await.map(|()| node) });
-    let (first, count) = (client.preferred(), client.nodes.count());
+    let confirm = |node: usize| {
+        Box::pin(async move { client.check_up_to_date(node, topic, None).await.map(|()| node) })
+    };
+    let (first, count) = (client.preferred_node(), client.nodes.count());
     if count < 2 || matches!(timeout(CONFIRM_TIMEOUT, confirm(first)).await, Ok(Ok(_))) {
         return;
     }
-    let nodes = std::iter::successors(Some(first), |node| Some(client.after(*node)));
+    let nodes = std::iter::successors(Some(first), |node| Some(client.next_node_after(*node)));
     let confirming = select_ok(nodes.take(count).map(confirm));
     if let Ok(Ok((node, _))) = timeout(CONFIRM_TIMEOUT, confirming).await {
-        client.prefer(node);
+        client.set_preferred_node(node);
     }
 }
 
@@ -84,39 +85,39 @@ async fn prefer_current_node(client: &Inner, topic: &str) {
 async fn ask_in_turn(
     client: &Inner,
     kept: Option<(usize, Wire)>,
-    open: &mut Open,
+    open: &mut WaitingCallers,
 ) -> Result<(usize, Wire), EndError> {
-    let (mut node, mut reasons) = (client.preferred(), Vec::new());
+    let (mut node, mut reasons) = (client.preferred_node(), Vec::new());
     if let Some((_, mut wire)) = kept.filter(|(kept, _)| *kept == node) {
-        if ask(&mut wire, open).await.is_ok() {
+        if request_topic_ends(&mut wire, open).await.is_ok() {
             return Ok((node, wire));
         }
         // The kept connection failed, so ignore its error and go on with the next node. The loop below tries this node
         // last, on a new connection, and records any error then.
-        node = client.after(node);
+        node = client.next_node_after(node);
     }
     for _ in 0..client.nodes.count() {
         let error = match Wire::connect(client, &client.nodes.get(node), ConnectionPurpose::Reads).await {
             Ok(wire) if wire.cluster.is_none() => {
                 let reason = "the node is too old to name its cluster: upgrade it";
-                return Err(EndError::Refused(client.named(node, reason)));
+                return Err(EndError::Refused(client.prefix_node_name(node, reason)));
             }
-            Ok(mut wire) => match ask(&mut wire, open).await {
+            Ok(mut wire) => match request_topic_ends(&mut wire, open).await {
                 Ok(()) => {
-                    client.prefer(node);
+                    client.set_preferred_node(node);
                     return Ok((node, wire));
                 }
                 Err(error) => error,
             },
             Err(error) => error,
         };
-        reasons.push(client.named(node, &error.to_string()));
-        node = client.after(node);
+        reasons.push(client.prefix_node_name(node, &error.to_string()));
+        node = client.next_node_after(node);
     }
     Err(EndError::Unavailable(reasons.join("; ")))
 }
 
-async fn ask(wire: &mut Wire, open: &mut Open) -> Result<(), ConnectionError> {
+async fn request_topic_ends(wire: &mut Wire, open: &mut WaitingCallers) -> Result<(), ConnectionError> {
     while let Some(pattern) = open.keys().next() {
         wire.queue(&Command::Subscribe(SubscribeCommand::new(
             pattern,
@@ -127,7 +128,7 @@ async fn ask(wire: &mut Wire, open: &mut Open) -> Result<(), ConnectionError> {
         if subscribed.starts_with("OK ") {
             break;
         }
-        answer_first(open, &Err(EndError::Refused(subscribed)));
+        answer_first_topic(open, &Err(EndError::Refused(subscribed)));
     }
     for topic in open.keys() {
         wire.queue(&Command::Origin { topic })?;
@@ -138,15 +139,15 @@ async fn ask(wire: &mut Wire, open: &mut Open) -> Result<(), ConnectionError> {
     }
     while !open.is_empty() {
         let (origin, read) = (next_answer(wire).await?, next_answer(wire).await?);
-        answer_first(
+        answer_first_topic(
             open,
-            &end_of(wire.cluster.clone().unwrap_or_default(), origin, read),
+            &parse_topic_end(wire.cluster.clone().unwrap_or_default(), origin, read),
         );
     }
     Ok(())
 }
 
-fn end_of(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
+fn parse_topic_end(cluster: Arc<str>, origin: String, read: String) -> Result<TopicEnd, EndError> {
     let origin = OriginLine::parse(&origin).ok_or(EndError::Refused(origin))?;
     let (log_start_offset, next_offset) = match Reply::parse(&read) {
         // `ORIGIN` found no topic, so report it as empty even if the read found records. The topic may have been
@@ -176,7 +177,7 @@ async fn next_answer(wire: &mut Wire) -> Result<String, ConnectionError> {
             Reply::parse(line),
             Some(Reply::Unavailable { .. } | Reply::NotLeader)
         ) {
-            return Err(ConnectionError::of_answer(line));
+            return Err(ConnectionError::from_answer(line));
         }
         if line.starts_with("OK ") || line.starts_with("ERR ") {
             return Ok(line.to_owned());
@@ -184,7 +185,7 @@ async fn next_answer(wire: &mut Wire) -> Result<String, ConnectionError> {
     }
 }
 
-fn answer_first(open: &mut Open, result: &Result<TopicEnd, EndError>) {
+fn answer_first_topic(open: &mut WaitingCallers, result: &Result<TopicEnd, EndError>) {
     for answer in open.pop_first().into_iter().flat_map(|(_, answers)| answers) {
         // An error means that the caller no longer waits.
         drop(answer.send(result.clone()));

@@ -16,7 +16,7 @@ use super::{TailEvent, TopicEnd};
 use crate::{Restart, connection_error::ConnectionError, dialer::ClusterId, origin::Origin};
 
 /// The state of one tail, which is the subscription to one topic.
-pub(super) struct Followed {
+pub(super) struct TailState {
     id: u64,
     next_offset: u64,
     origin: Origin,
@@ -37,10 +37,10 @@ enum Phase {
     Lost,
 }
 
-impl Followed {
+impl TailState {
     pub(super) fn new(id: u64, end: &TopicEnd, tell: Box<dyn Fn(TailEvent) + Send>) -> Self {
         let mut origin = Origin::new(false);
-        origin.check(Some(&end.cluster), Some(end.origin));
+        origin.detect_restart(Some(&end.cluster), Some(end.origin));
         Self {
             id,
             next_offset: end.next_offset,
@@ -54,7 +54,7 @@ impl Followed {
 }
 
 /// A command whose answer has not arrived.
-enum Awaited {
+enum PendingCommand {
     Origin,
     Subscribed,
     /// The `ORIGIN` after a `SUBSCRIBE`, with the origin as it was known before any record of this subscription.
@@ -63,11 +63,11 @@ enum Awaited {
 
 #[derive(Default)]
 pub(super) struct Positions {
-    tails: BTreeMap<Arc<str>, Box<Followed>>,
+    tails: BTreeMap<Arc<str>, Box<TailState>>,
     /// The connected node and its cluster.
     node: Option<(Arc<str>, Option<ClusterId>)>,
     /// The commands that await an answer, each with its topic and attempt. `None` stands for an `UNSUB`.
-    awaited: VecDeque<Option<(Awaited, Arc<str>, u64)>>,
+    awaited: VecDeque<Option<(PendingCommand, Arc<str>, u64)>>,
     last_attempt: u64,
     /// Whether a tail has to wait for [`Self::subscribe_rest`], because the node lags and still has an earlier topic of
     /// the same name.
@@ -81,25 +81,25 @@ impl Positions {
         self.tails.keys().next().cloned().unwrap_or_default()
     }
 
-    pub(super) fn add(&mut self, topic: &Arc<str>, followed: Box<Followed>) {
-        self.end(topic, None);
+    pub(super) fn add(&mut self, topic: &Arc<str>, followed: Box<TailState>) {
+        self.end_tail(topic, None);
         self.tails.insert(topic.clone(), followed);
         self.subscribe(topic);
     }
 
     pub(super) fn remove(&mut self, topic: &str, id: u64) {
         if self.tails.get(topic).is_some_and(|tail| tail.id == id) {
-            self.end(topic, None);
+            self.end_tail(topic, None);
         }
     }
 
-    pub(super) fn connected(&mut self, node: &str, cluster: Option<ClusterId>) {
+    pub(super) fn on_connected(&mut self, node: &str, cluster: Option<ClusterId>) {
         self.node = Some((node.into(), cluster));
         self.subscribe_rest();
     }
 
     /// Reports a lost connection to the tails that have not been told yet. With `repeats`, reports it to all tails.
-    pub(super) fn disconnected(&mut self, reason: &Arc<str>, repeats: bool) {
+    pub(super) fn on_disconnected(&mut self, reason: &Arc<str>, repeats: bool) {
         (self.node, self.awaited, self.out) = Default::default();
         for tail in self.tails.values_mut() {
             tail.attempt = 0;
@@ -131,19 +131,19 @@ impl Positions {
             Command::Origin { topic },
         ];
         if commands.iter().any(|command| command.write(&mut lines).is_err()) {
-            return self.end(topic, None);
+            return self.end_tail(topic, None);
         }
         self.out.append(&mut lines);
         let answers = [
-            Awaited::Origin,
-            Awaited::Subscribed,
-            Awaited::Confirmation(tail.origin.clone().into()),
+            PendingCommand::Origin,
+            PendingCommand::Subscribed,
+            PendingCommand::Confirmation(tail.origin.clone().into()),
         ];
         self.awaited
             .extend(answers.map(|answer| Some((answer, topic.clone(), tail.attempt))));
     }
 
-    fn end(&mut self, pattern: &str, restart: Option<Restart>) {
+    fn end_tail(&mut self, pattern: &str, restart: Option<Restart>) {
         let Some(tail) = self.tails.remove(pattern) else {
             return;
         };
@@ -154,9 +154,9 @@ impl Positions {
     }
 
     /// Handles a line from the node. After an error, the caller must close the connection.
-    pub(super) fn take(&mut self, line: &str) -> Result<(), ConnectionError> {
+    pub(super) fn handle_line(&mut self, line: &str) -> Result<(), ConnectionError> {
         if line.starts_with("RECORD ") {
-            return self.take_record(RecordDetails::parse(line)?);
+            return self.handle_record(RecordDetails::parse(line)?);
         }
         match Reply::parse(line) {
             Some(Reply::Lag { .. }) => {}
@@ -164,31 +164,31 @@ impl Positions {
                 pattern,
                 reason: Ended::OffsetOutOfRange { start, .. },
             }) => {
-                if self.live(pattern).is_some() {
-                    self.skip(&pattern.into(), start);
+                if self.live_tail(pattern).is_some() {
+                    self.skip_deleted(&pattern.into(), start);
                 }
             }
             Some(Reply::Unavailable { .. } | Reply::NotLeader | Reply::Ended { .. }) => {
-                return Err(ConnectionError::of_answer(line));
+                return Err(ConnectionError::from_answer(line));
             }
             _ => {
                 let awaited = self.awaited.pop_front();
                 if let Some((awaited, topic, attempt)) =
-                    awaited.ok_or_else(|| ConnectionError::of_answer(line))?
+                    awaited.ok_or_else(|| ConnectionError::from_answer(line))?
                 {
-                    self.take_answer(awaited, &topic, attempt, line);
+                    self.handle_answer(awaited, &topic, attempt, line);
                 }
             }
         }
         Ok(())
     }
 
-    fn live(&mut self, topic: &str) -> Option<&mut Box<Followed>> {
+    fn live_tail(&mut self, topic: &str) -> Option<&mut Box<TailState>> {
         self.tails.get_mut(topic).filter(|tail| tail.phase == Phase::Live)
     }
 
-    fn take_record(&mut self, record: RecordDetails) -> Result<(), ConnectionError> {
-        let Some(tail) = self.live(&record.topic) else {
+    fn handle_record(&mut self, record: RecordDetails) -> Result<(), ConnectionError> {
+        let Some(tail) = self.live_tail(&record.topic) else {
             return Ok(());
         };
         if record.offset < tail.next_offset {
@@ -198,29 +198,33 @@ impl Positions {
             )));
         }
         tail.next_offset = record.offset + 1;
-        tail.origin.note_record(&record);
+        tail.origin.update_from_record(&record);
         (tail.tell)(TailEvent::Record(Box::new(record)));
         Ok(())
     }
 
-    fn take_answer(&mut self, awaited: Awaited, topic: &Arc<str>, attempt: u64, line: &str) {
+    fn handle_answer(&mut self, awaited: PendingCommand, topic: &Arc<str>, attempt: u64, line: &str) {
         let tail = self.tails.get_mut(topic).filter(|tail| tail.attempt == attempt);
         let (Some(tail), Some((node, cluster))) = (tail, &self.node) else {
             return;
         };
         match (awaited, OriginLine::parse(line), Reply::parse(line)) {
-            (Awaited::Origin, Some(origin), _) if tail.origin.is_outdated(cluster.as_ref(), origin) => {
+            (PendingCommand::Origin, Some(origin), _)
+                if tail.origin.is_outdated(cluster.as_ref(), origin) =>
+            {
                 (tail.attempt, self.has_postponed) = (0, true);
             }
-            (Awaited::Origin, Some(origin), _) => match tail.origin.check(cluster.as_ref(), Some(origin)) {
-                Some((restart, _)) => self.end(topic, Some(restart)),
-                None => tail.applied_index = origin.applied_index,
-            },
-            (Awaited::Confirmation(before), Some(origin), _) if before.has_restarted(origin) => {
-                self.end(topic, Some(Restart::Topic));
+            (PendingCommand::Origin, Some(origin), _) => {
+                match tail.origin.detect_restart(cluster.as_ref(), Some(origin)) {
+                    Some((restart, _)) => self.end_tail(topic, Some(restart)),
+                    None => tail.applied_index = origin.applied_index,
+                }
             }
-            (Awaited::Confirmation(_), Some(origin), _) => tail.origin.note(origin),
-            (Awaited::Subscribed, _, Some(Reply::Subscribed { next_offset, .. }))
+            (PendingCommand::Confirmation(before), Some(origin), _) if before.has_restarted(origin) => {
+                self.end_tail(topic, Some(Restart::Topic));
+            }
+            (PendingCommand::Confirmation(_), Some(origin), _) => tail.origin.update_from_line(origin),
+            (PendingCommand::Subscribed, _, Some(Reply::Subscribed { next_offset, .. }))
                 if next_offset == Some(tail.next_offset) =>
             {
                 tail.phase = Phase::Live;
@@ -230,19 +234,21 @@ impl Positions {
                     log_index: tail.applied_index,
                 });
             }
-            (Awaited::Subscribed, _, Some(Reply::OffsetOutOfRange { start, .. })) => self.skip(topic, start),
-            _ => self.end(topic, None),
+            (PendingCommand::Subscribed, _, Some(Reply::OffsetOutOfRange { start, .. })) => {
+                self.skip_deleted(topic, start)
+            }
+            _ => self.end_tail(topic, None),
         }
     }
 
     /// Subscribes again at `start`, because the records before it are deleted.
-    fn skip(&mut self, topic: &Arc<str>, start: u64) {
+    fn skip_deleted(&mut self, topic: &Arc<str>, start: u64) {
         match self.tails.get_mut(topic) {
             Some(tail) if start > tail.next_offset => {
                 (tail.next_offset, tail.phase) = (start, Phase::Starting);
                 self.subscribe(topic);
             }
-            _ => self.end(topic, Some(Restart::Topic)),
+            _ => self.end_tail(topic, Some(Restart::Topic)),
         }
     }
 }
@@ -253,7 +259,7 @@ mod tests {
 
     use super::*;
 
-    const ORIGIN: &str = "OK origin 10 20 0";
+    const ORIGIN_ANSWER: &str = "OK origin 10 20 0";
 
     /// Follows the topic `t`, which was created at entry 10, from offset 5.
     fn follow(positions: &mut Positions, id: u64) -> Receiver<TailEvent> {
@@ -261,30 +267,30 @@ mod tests {
         let end = TopicEnd {
             log_start_offset: 1,
             next_offset: 5,
-            origin: OriginLine::parse(ORIGIN).unwrap(),
+            origin: OriginLine::parse(ORIGIN_ANSWER).unwrap(),
             cluster: "c".into(),
         };
         positions.add(
             &"t".into(),
-            Followed::new(id, &end, Box::new(move |event| tell.send(event).unwrap())).into(),
+            TailState::new(id, &end, Box::new(move |event| tell.send(event).unwrap())).into(),
         );
         told
     }
 
-    fn connected() -> (Positions, Receiver<TailEvent>) {
+    fn connected_positions() -> (Positions, Receiver<TailEvent>) {
         let mut positions = Positions::default();
         let told = follow(&mut positions, 1);
-        positions.connected("n1", Some("c".into()));
+        positions.on_connected("n1", Some("c".into()));
         (positions, told)
     }
 
-    fn answer(positions: &mut Positions, origin: &str, subscribed: &str) {
+    fn answer_subscribe(positions: &mut Positions, origin: &str, subscribed: &str) {
         for line in [origin, subscribed, origin] {
-            positions.take(line).unwrap();
+            positions.handle_line(line).unwrap();
         }
     }
 
-    fn at(next_offset: u64) -> TailEvent {
+    fn connected_at(next_offset: u64) -> TailEvent {
         TailEvent::Connected {
             node: "n1".into(),
             next_offset,
@@ -294,31 +300,31 @@ mod tests {
 
     #[test]
     fn the_lines_of_an_earlier_tail_do_not_reach_its_successor() {
-        let (mut positions, _earlier) = connected();
+        let (mut positions, _earlier) = connected_positions();
         let told = follow(&mut positions, 2);
         positions.remove("t", 1);
-        answer(&mut positions, ORIGIN, "OK subscribed t 5");
-        positions.take("ENDED t offset_out_of_range 1 0").unwrap();
-        positions.take("ERR not_subscribed t").unwrap();
-        answer(&mut positions, ORIGIN, "ERR offset_out_of_range 8 9");
-        answer(&mut positions, ORIGIN, "OK subscribed t 8");
-        assert_eq!(told.try_iter().collect::<Vec<_>>(), [at(8)]);
+        answer_subscribe(&mut positions, ORIGIN_ANSWER, "OK subscribed t 5");
+        positions.handle_line("ENDED t offset_out_of_range 1 0").unwrap();
+        positions.handle_line("ERR not_subscribed t").unwrap();
+        answer_subscribe(&mut positions, ORIGIN_ANSWER, "ERR offset_out_of_range 8 9");
+        answer_subscribe(&mut positions, ORIGIN_ANSWER, "OK subscribed t 8");
+        assert_eq!(told.try_iter().collect::<Vec<_>>(), [connected_at(8)]);
     }
 
     #[test]
     fn a_tail_waits_for_a_node_with_an_earlier_topic_and_ends_at_a_later_one() {
-        let (mut positions, told) = connected();
-        answer(&mut positions, "OK origin 3 9 0", "OK subscribed t 5");
+        let (mut positions, told) = connected_positions();
+        answer_subscribe(&mut positions, "OK origin 3 9 0", "OK subscribed t 5");
         assert!(positions.has_postponed);
         positions.subscribe_rest();
-        answer(&mut positions, ORIGIN, "OK subscribed t 5");
+        answer_subscribe(&mut positions, ORIGIN_ANSWER, "OK subscribed t 5");
         for reason in ["lost", "still lost"] {
-            positions.disconnected(&reason.into(), false);
+            positions.on_disconnected(&reason.into(), false);
         }
-        positions.connected("n2", Some("c".into()));
-        answer(&mut positions, "OK origin 30 40 0", "OK subscribed t 5");
+        positions.on_connected("n2", Some("c".into()));
+        answer_subscribe(&mut positions, "OK origin 30 40 0", "OK subscribed t 5");
         let expected = [
-            at(5),
+            connected_at(5),
             TailEvent::Disconnected("lost".into()),
             TailEvent::Ended(Some(Restart::Topic)),
         ];

@@ -14,28 +14,28 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::positions::{Followed, Positions};
+use super::positions::{Positions, TailState};
 use crate::{Inner, connection_error::ConnectionError, dialer::ConnectionPurpose, wire::Wire};
 
 /// During an outage, the latest error is reported to the tails at this interval.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 /// After this many bytes, the trunk yields, so that the tasks woken by the records can run.
-const TURN_BYTES: usize = 64 << 10;
+const YIELD_AFTER_BYTES: usize = 64 << 10;
 
-pub(super) enum Change {
-    Add(Arc<str>, Box<Followed>),
+pub(super) enum TailChange {
+    Add(Arc<str>, Box<TailState>),
     Remove(Arc<str>, u64),
 }
 
 /// The changes that wait for the task, at most two for each tail.
 #[derive(Default)]
-struct Changes {
-    waiting: Mutex<Vec<Change>>,
+struct PendingChanges {
+    waiting: Mutex<Vec<TailChange>>,
     added: Notify,
 }
 
-impl Changes {
-    fn waiting(&self) -> MutexGuard<'_, Vec<Change>> {
+impl PendingChanges {
+    fn waiting(&self) -> MutexGuard<'_, Vec<TailChange>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -43,8 +43,8 @@ impl Changes {
         let changes = std::mem::take(&mut *self.waiting());
         for change in changes {
             match change {
-                Change::Add(topic, followed) => positions.add(&topic, followed),
-                Change::Remove(topic, id) => positions.remove(&topic, id),
+                TailChange::Add(topic, followed) => positions.add(&topic, followed),
+                TailChange::Remove(topic, id) => positions.remove(&topic, id),
             }
         }
     }
@@ -53,13 +53,13 @@ impl Changes {
 /// One connection that many tails share. Dropping this value closes the connection.
 pub(super) struct Trunk {
     pub first_node: usize,
-    changes: Arc<Changes>,
+    changes: Arc<PendingChanges>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Trunk {
     pub(super) fn open(client: Arc<Inner>, first_node: usize) -> Self {
-        let changes = Arc::<Changes>::default();
+        let changes = Arc::<PendingChanges>::default();
         Self {
             _task: AbortOnDropHandle::new(tokio::spawn(run(client, first_node, changes.clone()))),
             first_node,
@@ -67,22 +67,22 @@ impl Trunk {
         }
     }
 
-    pub(super) fn change(&self, change: Change) {
+    pub(super) fn queue_change(&self, change: TailChange) {
         self.changes.waiting().push(change);
         self.changes.added.notify_one();
     }
 }
 
 /// Why a connection has ended, and the node to try next, if one is known to be more up to date.
-struct Lost(ConnectionError, Option<usize>);
+struct LostConnection(ConnectionError, Option<usize>);
 
-impl From<ConnectionError> for Lost {
+impl From<ConnectionError> for LostConnection {
     fn from(error: ConnectionError) -> Self {
         Self(error, None)
     }
 }
 
-async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
+async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<PendingChanges>) {
     let (mut positions, mut backoff) = (Positions::default(), client.backoff());
     let (mut node, mut reminded_at) = (first_node, Instant::now());
     // At the start, try the other nodes before reporting a failed connect to the tails. The first node was chosen only
@@ -92,14 +92,14 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
         let (began, target) = (Instant::now(), client.nodes.get(node));
         let connected = Wire::connect(&client, &target, ConnectionPurpose::Reads).await;
         changes.apply(&mut positions);
-        let Err(Lost(error, better)) = match connected {
+        let Err(LostConnection(error, better)) = match connected {
             Ok(wire) => {
                 untold_attempts = 0;
-                positions.connected(&target.spec.id, wire.cluster.clone());
-                follow(&client, node, wire, &changes, &mut positions).await
+                positions.on_connected(&target.spec.id, wire.cluster.clone());
+                receive_from_node(&client, node, wire, &changes, &mut positions).await
             }
             Err(_) if untold_attempts > 0 => {
-                (untold_attempts, node) = (untold_attempts - 1, client.after(node));
+                (untold_attempts, node) = (untold_attempts - 1, client.next_node_after(node));
                 continue;
             }
             Err(error) => Err(error.into()),
@@ -108,7 +108,7 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
         if repeats {
             reminded_at = Instant::now();
         }
-        positions.disconnected(&client.named(node, &error.to_string()).into(), repeats);
+        positions.on_disconnected(&client.prefix_node_name(node, &error.to_string()).into(), repeats);
         if began.elapsed() >= client.options.keepalive {
             backoff.reset();
         }
@@ -118,19 +118,19 @@ async fn run(client: Arc<Inner>, first_node: usize, changes: Arc<Changes>) {
         node = better.unwrap_or_else(|| {
             client
                 .nodes
-                .used_from(if is_away { first_node } else { node + 1 })
+                .first_used_from(if is_away { first_node } else { node + 1 })
         });
         sleep(backoff.next()).await;
     }
 }
 
-async fn follow(
+async fn receive_from_node(
     client: &Inner,
     node: usize,
     mut wire: Wire,
-    changes: &Changes,
+    changes: &PendingChanges,
     positions: &mut Positions,
-) -> Result<Infallible, Lost> {
+) -> Result<Infallible, LostConnection> {
     let watch = |topic: Arc<str>| async move { client.await_newer_node(node, &topic, None, true).await };
     let (mut newer, mut watched_since) = (pin!(watch(positions.any_topic())), Instant::now());
     let mut added = pin!(changes.added.notified());
@@ -152,16 +152,16 @@ async fn follow(
             }
             line = wire.next() => {
                 let line = line?;
-                positions.take(str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?)?;
+                positions.handle_line(str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?)?;
                 turn_bytes += line.len();
                 if line.starts_with(b"RECORD ") && watched_since.elapsed() >= client.options.keepalive / 2 {
                     newer.set(watch(positions.any_topic()));
                     watched_since = Instant::now();
                 }
             }
-            (reason, better) = &mut newer => return Err(Lost(ConnectionError::Refused(reason.to_string()), Some(better))),
+            (reason, better) = &mut newer => return Err(LostConnection(ConnectionError::Refused(reason.to_string()), Some(better))),
         }
-        if turn_bytes >= TURN_BYTES {
+        if turn_bytes >= YIELD_AFTER_BYTES {
             turn_bytes = 0;
             tokio::task::yield_now().await;
         }

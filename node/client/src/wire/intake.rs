@@ -12,7 +12,7 @@ use crate::meter::{HeldMemory, Holding, Meter, Need, Room};
 /// How many bytes to read while no line has partly arrived. The buffer for this read does not count towards the meter.
 const IDLE_READ_BYTES: usize = 1 << 10;
 /// While memory is scarce, a line of at least this size needs a reservation.
-const SMALL_BYTES: usize = 4 << 10;
+const RESERVATION_THRESHOLD_BYTES: usize = 4 << 10;
 /// The size of a read that has a reservation, while memory is scarce. Bytes read past the end of the line stay in the buffer
 /// without a reservation.
 const SCARCE_READ_BYTES: usize = 16 << 10;
@@ -46,7 +46,7 @@ impl InputMeter {
 
     /// Returns the meter if the connection must ask it before taking the next line from `buffer`. Returns `None` if
     /// `buffer` is empty, the line has a reservation, or it is part of a multi-line answer.
-    pub(super) fn pacing(&self, buffer: &BytesMut) -> Option<Arc<dyn Meter>> {
+    pub(super) fn pacing_meter(&self, buffer: &BytesMut) -> Option<Arc<dyn Meter>> {
         (!buffer.is_empty() && self.room.is_none() && self.answer.is_none()).then(|| self.meter.clone())
     }
 
@@ -56,7 +56,7 @@ impl InputMeter {
     }
 
     /// Updates the counts after a line was removed from `buffer`.
-    pub(super) fn took(&mut self, line_bytes: usize, buffer: &mut BytesMut) {
+    pub(super) fn on_line_taken(&mut self, line_bytes: usize, buffer: &mut BytesMut) {
         match &mut self.answer {
             Some(answer) => answer.set(answer.bytes() + line_bytes),
             None => self.room = None,
@@ -73,7 +73,14 @@ impl InputMeter {
             return IDLE_READ_BYTES;
         }
         let is_scarce = self.meter.is_scarce(Holding::Receiving);
-        if self.room.is_none() && unfinished >= if is_scarce { SMALL_BYTES } else { READ_CHUNK_BYTES } {
+        if self.room.is_none()
+            && unfinished
+                >= if is_scarce {
+                    RESERVATION_THRESHOLD_BYTES
+                } else {
+                    READ_CHUNK_BYTES
+                }
+        {
             self.compact(buffer);
             let need = self.answer.as_ref().map_or(Need::Record, |_| Need::Jobs);
             self.room = Some(self.meter.room(need).await);
@@ -90,6 +97,7 @@ impl InputMeter {
     /// Frees the memory that `buffer` shares with earlier lines.
     fn compact(&mut self, buffer: &mut BytesMut) {
         *buffer = BytesMut::from(&buffer[..]);
-        self.buffer.set(buffer.len().saturating_sub(SMALL_BYTES));
+        self.buffer
+            .set(buffer.len().saturating_sub(RESERVATION_THRESHOLD_BYTES));
     }
 }

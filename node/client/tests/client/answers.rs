@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use wiber_client::{DeferScope, Group, JobQuery, JobsToCancel, Letters, PublishError, WorkError};
 
-use crate::support::{FakeNode, client, options, soon};
+use crate::support::{FakeNode, client, options, within_timeout};
 
-const EXPIRED: &str = "ERR receipt_expired the record is done or is a dead letter, or its group was moved";
+const EXPIRED_REPLY: &str =
+    "ERR receipt_expired the record is done or is a dead letter, or its group was moved";
 
 /// Runs `request` against a node that loses the first attempt, and then gives these `replies`.
 async fn after_a_lost_attempt<T>(
@@ -24,7 +25,10 @@ async fn after_a_lost_attempt<T>(
         }
         connection
     };
-    match soon(async { tokio::join!(request(group), script) }).await.0 {
+    match within_timeout(async { tokio::join!(request(group), script) })
+        .await
+        .0
+    {
         Ok(_) => "done",
         Err(WorkError::ReceiptExpired(_)) => "expired",
         Err(WorkError::Cancelled) => "cancelled",
@@ -51,7 +55,7 @@ async fn an_expired_receipt_is_a_success_only_if_its_own_answer_took_effect() {
                 _ => group.reject("r", None).await,
             };
             let command = format!("{verb} t g --receipt r");
-            let replies = [(&*command, EXPIRED), ("RECEIPT t g --receipt r", reply)];
+            let replies = [(&*command, EXPIRED_REPLY), ("RECEIPT t g --receipt r", reply)];
             assert_eq!(
                 after_a_lost_attempt(answer, &replies).await,
                 expected,
@@ -78,8 +82,8 @@ async fn a_repeat_that_is_refused_or_counts_too_few_has_an_unknown_outcome() {
 async fn a_deferral_and_a_cancel_stay_true_after_a_lost_attempt() {
     let cancelled = "ERR cancelled the job was cancelled";
     for (refusal, last, expected) in [
-        (EXPIRED, "deferred", "done"),
-        (EXPIRED, "acked", "unknown"),
+        (EXPIRED_REPLY, "deferred", "done"),
+        (EXPIRED_REPLY, "acked", "unknown"),
         (cancelled, "deferred", "done"),
         (cancelled, "unanswered", "cancelled"),
     ] {
@@ -111,9 +115,9 @@ async fn an_old_node_refuses_queues_with_the_way_out_and_gets_no_job() {
         connection.send("ERR unknown").await;
         connection
     };
-    let (sent, _open) = soon(async { tokio::join!(queue.enqueue("job"), refuse("QUEUE q")) }).await;
+    let (sent, _open) = within_timeout(async { tokio::join!(queue.enqueue("job"), refuse("QUEUE q")) }).await;
     assert!(matches!(sent, Err(PublishError::Rejected(text)) if text.contains("upgrade all nodes")));
     let jobs = queue.group().jobs(JobQuery::default());
-    let (listed, _open) = soon(async { tokio::join!(jobs, refuse("JOBS q workers")) }).await;
+    let (listed, _open) = within_timeout(async { tokio::join!(jobs, refuse("JOBS q workers")) }).await;
     assert!(matches!(listed, Err(WorkError::Refused(_, text)) if text.contains("upgrade all nodes")));
 }

@@ -5,9 +5,9 @@ use wiber_client::{
     Subscription, SubscriptionEvent,
 };
 
-use crate::support::{FakeNode, NodeConnection, client, options, record, soon};
+use crate::support::{FakeNode, NodeConnection, client, options, record, within_timeout};
 
-async fn node_in(id: &str, cluster: &str) -> FakeNode {
+async fn node_in_cluster(id: &str, cluster: &str) -> FakeNode {
     let node = FakeNode::start(id).await;
     node.greet_with(&format!("OK nodes {cluster}"));
     node
@@ -23,9 +23,9 @@ async fn accept_reader(node: &FakeNode, created: u64, now: u64) -> NodeConnectio
 }
 
 /// Returns the next event that is not about the connection.
-async fn next(subscription: &mut Subscription) -> SubscriptionEvent {
+async fn next_data_event(subscription: &mut Subscription) -> SubscriptionEvent {
     loop {
-        match soon(subscription.next()).await {
+        match within_timeout(subscription.next()).await {
             SubscriptionEvent::Connected { .. } | SubscriptionEvent::Disconnected { .. } => {}
             event => return event,
         }
@@ -33,7 +33,7 @@ async fn next(subscription: &mut Subscription) -> SubscriptionEvent {
 }
 
 /// Lets a subscription receive offset 5 of a topic that was created at the log entry 7, and ends the connection.
-async fn subscribed(node: &FakeNode) -> Subscription {
+async fn subscribe_and_disconnect(node: &FakeNode) -> Subscription {
     let client = client(&[&node.spec], options());
     let mut subscription = client.subscribe_to(&Subscribe::new("t")).expect("a topic");
     let mut conn = accept_reader(node, 7, 1).await;
@@ -41,7 +41,7 @@ async fn subscribed(node: &FakeNode) -> Subscription {
     conn.expect("ORIGIN t").await;
     conn.send(&format!("OK subscribed t 5\n{}", record("t", 5))).await;
     assert!(matches!(
-        next(&mut subscription).await,
+        next_data_event(&mut subscription).await,
         SubscriptionEvent::Record(_)
     ));
     subscription
@@ -50,10 +50,10 @@ async fn subscribed(node: &FakeNode) -> Subscription {
 #[tokio::test]
 async fn a_node_of_another_cluster_gets_no_message_and_a_silent_node_delays_nothing() {
     let (stranger, n2, n3, n4) = tokio::join!(
-        node_in("n1", "b"),
-        node_in("n2", "a"),
-        node_in("n3", "a"),
-        node_in("n4", "a")
+        node_in_cluster("n1", "b"),
+        node_in_cluster("n2", "a"),
+        node_in_cluster("n3", "a"),
+        node_in_cluster("n4", "a")
     );
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0))
         .await
@@ -76,7 +76,7 @@ async fn a_node_of_another_cluster_gets_no_message_and_a_silent_node_delays_noth
 
 #[tokio::test]
 async fn a_tie_is_refused_with_both_clusters() {
-    let (n1, n2) = tokio::join!(node_in("n1", "a"), node_in("n2", "b"));
+    let (n1, n2) = tokio::join!(node_in_cluster("n1", "a"), node_in_cluster("n2", "b"));
     let addresses = format!("127.0.0.1:{},127.0.0.1:{}", n1.spec.port, n2.spec.port);
     let error = Client::connect_with(addresses, options())
         .await
@@ -91,9 +91,9 @@ async fn a_tie_is_refused_with_both_clusters() {
 #[tokio::test]
 async fn only_a_majority_moves_a_running_client_to_another_cluster() {
     let nodes = <[_; 3]>::from(tokio::join!(
-        node_in("n1", "a"),
-        node_in("n2", "a"),
-        node_in("n3", "a")
+        node_in_cluster("n1", "a"),
+        node_in_cluster("n2", "a"),
+        node_in_cluster("n3", "a")
     ));
     let client = client(&[&nodes[0].spec, &nodes[1].spec, &nodes[2].spec], options());
     let mut subscription = client.subscribe("t", Some(1)).expect("a topic");
@@ -102,10 +102,12 @@ async fn only_a_majority_moves_a_running_client_to_another_cluster() {
     nodes[1].greet_with("ERR unavailable starting");
     nodes[2].greet_with("ERR unavailable starting");
     drop(conn);
-    while !format!("{:?}", soon(subscription.next()).await).contains("another cluster (b) than before (a)") {}
+    while !format!("{:?}", within_timeout(subscription.next()).await)
+        .contains("another cluster (b) than before (a)")
+    {}
     assert!(nodes[0].is_unused().await);
     nodes[1].greet_with("OK nodes b");
-    soon(async {
+    within_timeout(async {
         tokio::select! {
             _ = nodes[0].accept() => {}
             _ = nodes[1].accept() => {}
@@ -117,13 +119,13 @@ async fn only_a_majority_moves_a_running_client_to_another_cluster() {
 
 #[tokio::test]
 async fn a_topic_that_began_again_during_a_disconnect_is_delivered_from_its_start() {
-    let node = node_in("n1", "a").await;
-    let mut subscription = subscribed(&node).await;
+    let node = node_in_cluster("n1", "a").await;
+    let mut subscription = subscribe_and_disconnect(&node).await;
     let mut conn = accept_reader(&node, 50, 2).await;
     conn.expect("SUBSCRIBE t --start").await;
     conn.send("OK subscribed t 1").await;
     assert_eq!(
-        next(&mut subscription).await,
+        next_data_event(&mut subscription).await,
         SubscriptionEvent::Skipped { from: None, to: 1 }
     );
     assert_eq!(subscription.restart(), Some(&Restart::Topic));
@@ -131,8 +133,8 @@ async fn a_topic_that_began_again_during_a_disconnect_is_delivered_from_its_star
 
 #[tokio::test]
 async fn a_topic_that_begins_again_just_before_the_subscription_is_noticed() {
-    let node = node_in("n1", "a").await;
-    let _subscription = subscribed(&node).await;
+    let node = node_in_cluster("n1", "a").await;
+    let _subscription = subscribe_and_disconnect(&node).await;
     let mut conn = accept_reader(&node, 7, 2).await;
     conn.expect("SUBSCRIBE t --from 6").await;
     conn.send("OK subscribed t 6\nOK origin 50 99 1").await;
@@ -144,14 +146,14 @@ async fn a_topic_that_begins_again_just_before_the_subscription_is_noticed() {
 
 #[tokio::test]
 async fn a_new_cluster_also_delivers_the_records_of_its_backup_that_were_not_received() {
-    let node = node_in("n1", "a").await;
-    let mut subscription = subscribed(&node).await;
+    let node = node_in_cluster("n1", "a").await;
+    let mut subscription = subscribe_and_disconnect(&node).await;
     node.greet_with("OK nodes b");
     let mut conn = accept_reader(&node, 7, 2).await;
     conn.expect("SUBSCRIBE t --since 1729459201.000001").await;
     conn.send("OK subscribed t 20").await;
     assert_eq!(
-        next(&mut subscription).await,
+        next_data_event(&mut subscription).await,
         SubscriptionEvent::Skipped { from: None, to: 6 }
     );
     assert!(matches!(subscription.restart(), Some(Restart::Cluster { .. })));
@@ -163,7 +165,7 @@ async fn a_new_cluster_also_delivers_the_records_of_its_backup_that_were_not_rec
 
 #[tokio::test]
 async fn a_record_of_the_old_cluster_does_not_acknowledge_its_offset_in_the_new_one() {
-    let node = node_in("n1", "a").await;
+    let node = node_in_cluster("n1", "a").await;
     let client = client(&[&node.spec], options());
     let mut member = client.join("t", "g", GroupOptions::new()).expect("a group");
     let delivery = |id: &str| {
@@ -174,23 +176,23 @@ async fn a_record_of_the_old_cluster_does_not_acknowledge_its_offset_in_the_new_
     let mut conn = accept_reader(&node, 7, 1).await;
     conn.expect("SUBSCRIBE t --group g").await;
     conn.send(&delivery("old")).await;
-    let old = soon(member.next_record()).await.expect("a record");
+    let old = within_timeout(member.next_record()).await.expect("a record");
     node.greet_with("OK nodes b");
     // The acknowledgement is refused, because the client detects the new cluster while sending it.
     let refused = Err(AckError::NotDelivered { offset: 1 });
-    assert_eq!(soon(member.ack(&old)).await, refused);
+    assert_eq!(within_timeout(member.ack(&old)).await, refused);
     let mut conn = accept_reader(&node, 7, 2).await;
     conn.expect("SUBSCRIBE t --since 1729459201.000001 --group g")
         .await;
     conn.send(&delivery("new")).await;
     while member.restart().is_none() {
         assert!(matches!(
-            soon(member.next()).await,
+            within_timeout(member.next()).await,
             Some(MemberEvent::Disconnected { .. })
         ));
     }
-    let new = soon(member.next_record()).await.expect("a record");
-    assert_eq!(soon(member.ack(&old)).await, refused);
+    let new = within_timeout(member.next_record()).await.expect("a record");
+    assert_eq!(within_timeout(member.ack(&old)).await, refused);
     assert!(node.is_unused().await);
     let (acked, _conn) = tokio::join!(member.ack(&new), async {
         let mut conn = node.accept().await;
@@ -203,7 +205,7 @@ async fn a_record_of_the_old_cluster_does_not_acknowledge_its_offset_in_the_new_
 
 #[tokio::test]
 async fn a_read_does_not_join_the_pages_of_two_topics() {
-    let node = node_in("n1", "a").await;
+    let node = node_in_cluster("n1", "a").await;
     let client = client(&[&node.spec], options());
     let mut records = client.read_all(Read::new("t", ReadFrom::Offset(1)));
     let (read, _conns) = tokio::join!(records.next(), async {

@@ -4,9 +4,9 @@ use wiber_client::{
     Declarer, JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal, Step, Stepped, WorkError,
 };
 
-use crate::support::{DEADLINE, FakeNode, NodeConnection, client, options, soon};
+use crate::support::{DEADLINE, FakeNode, NodeConnection, client, options, within_timeout};
 
-async fn answer(connection: &mut NodeConnection, command: &str, reply: &str) {
+async fn expect_and_reply(connection: &mut NodeConnection, command: &str, reply: &str) {
     connection.expect(command).await;
     connection.send(reply).await;
 }
@@ -30,17 +30,17 @@ async fn an_older_node_gets_no_body_of_a_new_verb_and_each_refusal_is_current() 
     let script = async {
         let mut connection = node.accept().await;
         for format in ["ERR unknown", "OK format 4", "OK format 5"] {
-            answer(&mut connection, "FORMAT", format).await;
+            expect_and_reply(&mut connection, "FORMAT", format).await;
         }
         connection.expect("ENQUEUE q 1 --id j --priority 1").await;
-        answer(
+        expect_and_reply(
             &mut connection,
             "x",
             r#"OK enqueued {"id":"j","duplicate":false,"serial":2}"#,
         )
         .await;
     };
-    soon(async { tokio::join!(calls, script) }).await;
+    within_timeout(async { tokio::join!(calls, script) }).await;
 }
 
 #[tokio::test]
@@ -50,11 +50,11 @@ async fn the_repeat_of_a_lost_enqueue_is_no_duplicate() {
     let script = async {
         for is_lost in [true, false] {
             let mut connection = node.accept().await;
-            answer(&mut connection, "FORMAT", "OK format 5").await;
+            expect_and_reply(&mut connection, "FORMAT", "OK format 5").await;
             let line = connection.receive().await.expect("the enqueue");
             let id = line.rsplit(' ').next().expect("an id");
             if !is_lost {
-                answer(
+                expect_and_reply(
                     &mut connection,
                     "x",
                     &format!(r#"OK enqueued {{"id":"{id}","duplicate":true}}"#),
@@ -63,7 +63,8 @@ async fn the_repeat_of_a_lost_enqueue_is_no_duplicate() {
             }
         }
     };
-    let (job, ()) = soon(async { tokio::join!(client.enqueue("q", NewJob::new("x")), script) }).await;
+    let (job, ()) =
+        within_timeout(async { tokio::join!(client.enqueue("q", NewJob::new("x")), script) }).await;
     assert!(!job.expect("a job").duplicate());
 }
 
@@ -84,25 +85,25 @@ async fn a_result_and_an_error_reach_an_older_node_by_its_own_verbs() {
     };
     let script = async {
         let mut connection = node.accept().await;
-        answer(&mut connection, "FORMAT", "ERR unknown").await;
-        answer(
+        expect_and_reply(&mut connection, "FORMAT", "ERR unknown").await;
+        expect_and_reply(
             &mut connection,
             "BATCH 1 --ack q workers --receipt r",
             "OK batch 1",
         )
         .await;
         connection.expect("PUBLISH results.q 1").await;
-        answer(&mut connection, "x", "OK published r.1 1 1").await;
+        expect_and_reply(&mut connection, "x", "OK published r.1 1 1").await;
         let mut connection = node.accept().await;
-        answer(&mut connection, "FORMAT", "ERR unknown").await;
-        answer(
+        expect_and_reply(&mut connection, "FORMAT", "ERR unknown").await;
+        expect_and_reply(
             &mut connection,
             "NACK q workers --receipt r --error bad",
             "OK nacked q workers 1",
         )
         .await;
     };
-    soon(async { tokio::join!(calls, script) }).await;
+    within_timeout(async { tokio::join!(calls, script) }).await;
 }
 
 #[tokio::test]
@@ -113,18 +114,18 @@ async fn waits_share_a_connection_and_only_the_open_ones_are_sent_again() {
     let script = async {
         let accept = async {
             let mut connection = node.accept().await;
-            answer(&mut connection, "WAIT q a --tag 1", "OK waiting 1").await;
-            answer(&mut connection, "WAIT q b --tag 2", "ERR too_many_waits").await;
-            answer(&mut connection, "WAIT q c --tag 3", "OK waiting 3").await;
+            expect_and_reply(&mut connection, "WAIT q a --tag 1", "OK waiting 1").await;
+            expect_and_reply(&mut connection, "WAIT q b --tag 2", "ERR too_many_waits").await;
+            expect_and_reply(&mut connection, "WAIT q c --tag 3", "OK waiting 3").await;
             connection
         };
         let mut connection = tokio::select! {
             connection = accept => connection,
             ended = left.ended() => panic!("{ended:?}"),
         };
-        answer(&mut connection, "UNWAIT 3", "ERR unavailable shutting down").await;
+        expect_and_reply(&mut connection, "UNWAIT 3", "ERR unavailable shutting down").await;
         let mut connection = node.accept().await;
-        answer(&mut connection, "WAIT q a --tag 1", "OK waiting 1").await;
+        expect_and_reply(&mut connection, "WAIT q a --tag 1", "OK waiting 1").await;
         connection
             .send(r#"JOBEND 1 {"id":"a","state":"dead","attempts":[]}"#)
             .await;
@@ -147,7 +148,7 @@ async fn the_worker_of_a_handle_declares_as_the_handle_does() {
         .declared_by(Declarer::Use)
         .worker();
     let working = tokio::spawn(worker.run(async |_| Ok(())));
-    soon(async { node.accept().await.expect("QUEUE q --by use").await }).await;
+    within_timeout(async { node.accept().await.expect("QUEUE q --by use").await }).await;
     working.abort();
 }
 
@@ -162,11 +163,11 @@ async fn a_wait_whose_reply_was_lost_sleeps_only_if_the_cluster_says_so() {
         let script = async {
             for is_lost in [true, false] {
                 let mut connection = node.accept().await;
-                answer(&mut connection, "FORMAT", "OK format 5").await;
+                expect_and_reply(&mut connection, "FORMAT", "OK format 5").await;
                 connection.expect("STEP q 0 --receipt r --wait w").await;
                 if !is_lost {
-                    answer(&mut connection, "", "ERR receipt_expired it is over").await;
-                    answer(
+                    expect_and_reply(&mut connection, "", "ERR receipt_expired it is over").await;
+                    expect_and_reply(
                         &mut connection,
                         "RECEIPT q workers --receipt r",
                         &format!("OK receipt {last_answer:?}"),
@@ -175,7 +176,7 @@ async fn a_wait_whose_reply_was_lost_sleeps_only_if_the_cluster_says_so() {
                 }
             }
         };
-        let (result, ()) = soon(async { tokio::join!(group.step("r", &wait), script) }).await;
+        let (result, ()) = within_timeout(async { tokio::join!(group.step("r", &wait), script) }).await;
         assert!(
             matches!(
                 (&result, has_slept),

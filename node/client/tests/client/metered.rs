@@ -6,13 +6,13 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::sync::Semaphore;
 use wiber_client::{Client, Consistency, Holding, Meter, Need, ReadFrom, Room};
 
-use crate::support::{FakeNode, client, options, record, soon};
+use crate::support::{FakeNode, client, options, record, within_timeout};
 
 /// A meter that grants memory to one answer at a time.
 #[derive(Debug)]
-struct OneRoom(Arc<Semaphore>);
+struct SingleAnswerMeter(Arc<Semaphore>);
 
-impl Meter for OneRoom {
+impl Meter for SingleAnswerMeter {
     fn add(&self, _: Holding, _: usize) {}
 
     fn release(&self, _: Holding, _: usize) {}
@@ -35,14 +35,14 @@ impl Meter for OneRoom {
     }
 }
 
-fn metered(node: &FakeNode) -> Client {
-    client(&[&node.spec], options()).metered(Arc::new(OneRoom(Arc::new(Semaphore::new(1)))))
+fn metered_client(node: &FakeNode) -> Client {
+    client(&[&node.spec], options()).metered(Arc::new(SingleAnswerMeter(Arc::new(Semaphore::new(1)))))
 }
 
 #[tokio::test]
 async fn a_read_that_waits_for_a_majority_leaves_its_room_to_a_local_read() {
     let node = FakeNode::start("n1").await;
-    let client = metered(&node);
+    let client = metered_client(&node);
     let read = |consistency| {
         let client = client.clone();
         tokio::spawn(async move { client.read("t", ReadFrom::Last, 1, consistency).await })
@@ -54,7 +54,7 @@ async fn a_read_that_waits_for_a_majority_leaves_its_room_to_a_local_read() {
     let mut conn = node.accept().await;
     conn.expect("READ t --last 1 --local").await;
     conn.send("OK read_end 0 1 local 1").await;
-    soon(local).await.expect("no panic").expect("a page");
+    within_timeout(local).await.expect("no panic").expect("a page");
     waiting.expect("READ t --last 0 --strong").await;
     waiting
         .send("OK read_end 0 1 strong 1\nOK read_end 0 1 strong 1")
@@ -63,14 +63,14 @@ async fn a_read_that_waits_for_a_majority_leaves_its_room_to_a_local_read() {
     waiting
         .send(&format!("{}\nOK read_end 1 1 strong 2", record("t", 1)))
         .await;
-    let page = soon(strong).await.expect("no panic").expect("a page");
+    let page = within_timeout(strong).await.expect("no panic").expect("a page");
     assert_eq!(page.records.len(), 1);
 }
 
 #[tokio::test]
 async fn a_pull_on_its_own_connection_asks_once() {
     let node = FakeNode::start("n1").await;
-    let group = metered(&node).group("t", "g");
+    let group = metered_client(&node).group("t", "g");
     let _pull = tokio::spawn(async move { group.pull(1, Duration::from_mins(1)).await });
     let request = node.accept().await.receive().await.expect("a request");
     assert!(request.ends_with("--wait 2500"), "{request}");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wiber_client::{Message, PublishError};
 
-use crate::support::{DEADLINE, FakeNode, client, dead_node, options, soon};
+use crate::support::{DEADLINE, FakeNode, client, dead_node, options, within_timeout};
 
 fn messages(numbers: impl IntoIterator<Item = u32>) -> Vec<Message> {
     let message = |number| Message {
@@ -15,7 +15,7 @@ fn messages(numbers: impl IntoIterator<Item = u32>) -> Vec<Message> {
     numbers.into_iter().map(message).collect()
 }
 
-fn line(number: u32) -> String {
+fn pub_line(number: u32) -> String {
     format!("PUB t --id m-{number} text {number}")
 }
 
@@ -27,24 +27,24 @@ async fn messages_are_sent_in_batches_after_the_first_is_stored() {
         .expect("a topic");
     let script = async {
         let mut conn = node.accept().await;
-        conn.expect(&line(1)).await;
+        conn.expect(&pub_line(1)).await;
         conn.send("OK published m-1 1 1").await;
         for number in 2..=4 {
-            conn.expect(&line(number)).await;
+            conn.expect(&pub_line(number)).await;
         }
         for number in 2..=4 {
             conn.send(&format!("OK published m-{number} {number} {number}"))
                 .await;
         }
         // The first call waited until its first message was stored. The second call sends all its messages at once.
-        conn.expect(&line(5)).await;
-        conn.expect(&line(6)).await;
+        conn.expect(&pub_line(5)).await;
+        conn.expect(&pub_line(6)).await;
         conn.send("OK published m-5 5 5\nOK published m-6 6 6").await;
     };
     let call = async {
         for numbers in [1..=4, 5..=6] {
             let count = numbers.clone().count();
-            let results = soon(publisher.publish(&messages(numbers), DEADLINE)).await;
+            let results = within_timeout(publisher.publish(&messages(numbers), DEADLINE)).await;
             assert_eq!(results.len(), count);
             assert!(results.iter().all(Result::is_ok), "{results:?}");
         }
@@ -59,26 +59,26 @@ async fn lost_messages_are_sent_again_in_order_starting_with_a_single_one() {
     let mut publisher = client.publish_in_order("t").expect("a topic");
     let script = async {
         let mut conn = first.accept().await;
-        conn.expect(&line(1)).await;
+        conn.expect(&pub_line(1)).await;
         conn.send("OK published m-1 1 1").await;
         for number in 2..=5 {
-            conn.expect(&line(number)).await;
+            conn.expect(&pub_line(number)).await;
         }
         conn.send("OK published m-2 2 2").await;
         drop(conn);
         let mut conn = second.accept().await;
-        conn.expect(&line(3)).await;
+        conn.expect(&pub_line(3)).await;
         conn.send("ERR not_leader").await;
         let mut talk_again = first.accept().await;
-        talk_again.expect(&line(3)).await;
+        talk_again.expect(&pub_line(3)).await;
         talk_again.send("OK duplicate m-3").await;
-        talk_again.expect(&line(4)).await;
-        talk_again.expect(&line(5)).await;
+        talk_again.expect(&pub_line(4)).await;
+        talk_again.expect(&pub_line(5)).await;
         talk_again.send("OK duplicate m-4\nOK published m-5 5 5").await;
         conn
     };
     let call = async {
-        let results = soon(publisher.publish(&messages(1..=5), DEADLINE)).await;
+        let results = within_timeout(publisher.publish(&messages(1..=5), DEADLINE)).await;
         let duplicates: Vec<bool> = results
             .into_iter()
             .map(|result| result.expect("published").duplicate)
@@ -100,13 +100,13 @@ async fn a_rejected_message_does_not_stop_the_others() {
     messages[1].text = "a\nPUB t b".to_owned();
     let script = async {
         let mut conn = node.accept().await;
-        conn.expect(&line(1)).await;
+        conn.expect(&pub_line(1)).await;
         conn.send("ERR id_conflict m-1").await;
-        conn.expect(&line(3)).await;
+        conn.expect(&pub_line(3)).await;
         conn.send("OK published m-3 1 1").await;
     };
     let call = async {
-        let results = soon(publisher.publish(&messages, DEADLINE)).await;
+        let results = within_timeout(publisher.publish(&messages, DEADLINE)).await;
         let id = "m-1".to_owned();
         assert_eq!(results[0], Err(PublishError::IdConflict { id }));
         assert!(
@@ -128,18 +128,18 @@ async fn an_expired_id_is_final_and_its_result_is_unknown_only_after_an_attempt_
         .expect("a topic");
     let script = async {
         let mut conn = node.accept().await;
-        conn.expect(&line(1)).await;
+        conn.expect(&pub_line(1)).await;
         conn.send("ERR id_expired m-1").await;
-        conn.expect(&line(2)).await;
+        conn.expect(&pub_line(2)).await;
         conn.send("ERR timeout_waiting_commit").await;
-        conn.expect(&line(2)).await;
+        conn.expect(&pub_line(2)).await;
         conn.send("ERR id_expired m-2").await;
         // The messages after a message with an expired id are still published.
-        conn.expect(&line(3)).await;
+        conn.expect(&pub_line(3)).await;
         conn.send("OK published m-3 1 1").await;
     };
     let messages = messages(1..=3);
-    let ((), results) = tokio::join!(script, soon(publisher.publish(&messages, DEADLINE)));
+    let ((), results) = tokio::join!(script, within_timeout(publisher.publish(&messages, DEADLINE)));
     let id = "m-1".to_owned();
     assert_eq!(results[0], Err(PublishError::IdExpired { id }));
     let reason = "n1: not committed in time".to_owned();
@@ -155,12 +155,12 @@ async fn at_the_timeout_sent_messages_are_unknown_and_the_others_unavailable() {
     let script = async {
         let mut conn = node.accept().await;
         while let Some(heard) = conn.receive().await {
-            assert_eq!(heard, line(1), "nothing goes out past what is unknown");
+            assert_eq!(heard, pub_line(1), "nothing goes out past what is unknown");
             conn.send("ERR timeout_waiting_commit").await;
         }
     };
     let call = async {
-        let results = soon(publisher.publish(&messages(1..=2), Duration::from_millis(150))).await;
+        let results = within_timeout(publisher.publish(&messages(1..=2), Duration::from_millis(150))).await;
         let reason = || "n1: not committed in time; n2: cannot be reached".to_owned();
         assert_eq!(results[0], Err(PublishError::Unknown(reason())));
         assert_eq!(results[1], Err(PublishError::Unavailable(reason())));
@@ -176,21 +176,21 @@ async fn an_unknown_result_keeps_its_reason_if_other_messages_of_the_batch_succe
     let mut publisher = client.publish_in_order("t").expect("a topic");
     let script = async {
         let mut conn = first.accept().await;
-        conn.expect(&line(1)).await;
+        conn.expect(&pub_line(1)).await;
         conn.send("OK published m-1 1 1").await;
-        conn.expect(&line(2)).await;
-        conn.expect(&line(3)).await;
+        conn.expect(&pub_line(2)).await;
+        conn.expect(&pub_line(3)).await;
         drop((conn, first));
         let mut conn = second.accept().await;
-        conn.expect(&line(2)).await;
+        conn.expect(&pub_line(2)).await;
         conn.send("OK duplicate m-2 2").await;
         while let Some(heard) = conn.receive().await {
-            assert_eq!(heard, line(3));
+            assert_eq!(heard, pub_line(3));
             conn.send("ERR not_leader").await;
         }
     };
     let call = async {
-        let results = soon(publisher.publish(&messages(1..=3), Duration::from_millis(150))).await;
+        let results = within_timeout(publisher.publish(&messages(1..=3), Duration::from_millis(150))).await;
         assert!(results[..2].iter().all(Result::is_ok), "{results:?}");
         let Err(PublishError::Unknown(reason)) = &results[2] else {
             panic!("{results:?}")
@@ -218,14 +218,14 @@ async fn messages_with_and_without_headers_can_be_mixed() {
     let all = [messages([1]), vec![with_header], messages([3])].concat();
     let script = async {
         let mut conn = node.accept().await;
-        conn.expect(&line(1)).await;
+        conn.expect(&pub_line(1)).await;
         conn.send("OK published m-1 1 1").await;
         conn.expect("PUBLISH t 6 --id m-2 --header kind=a%20b").await;
         conn.expect("text 2").await;
-        conn.expect(&line(3)).await;
+        conn.expect(&pub_line(3)).await;
         conn.send("OK published m-2 2 2\nOK published m-3 3 3").await;
     };
-    let ((), results) = tokio::join!(script, soon(publisher.publish(&all, DEADLINE)));
+    let ((), results) = tokio::join!(script, within_timeout(publisher.publish(&all, DEADLINE)));
     let offsets: Vec<_> = results
         .into_iter()
         .map(|result| result.expect("published").offset)

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use wiber_client::{Client, ClientOptions, PublishError, Published};
 
-use crate::support::{DEADLINE, FakeNode, client, dead_node, options, soon};
+use crate::support::{DEADLINE, FakeNode, client, dead_node, options, within_timeout};
 
 /// Publishes `hi` to `t` with the id `m-1`, in the background.
 async fn publish(client: &Client, deadline: Duration) -> Result<Published, PublishError> {
-    soon(client.publish("t", "hi", Some("m-1".to_owned()), deadline)).await
+    within_timeout(client.publish("t", "hi", Some("m-1".to_owned()), deadline)).await
 }
 
 fn published(line: &str, offset: Option<u64>, logical_time: Option<u64>) -> Published {
@@ -75,7 +75,7 @@ async fn ids_are_unique_and_publishes_are_pipelined_on_one_connection() {
         }
         ids
     };
-    let call = || soon(client.publish("t", "hi", None, DEADLINE));
+    let call = || within_timeout(client.publish("t", "hi", None, DEADLINE));
     let (ids, a, b, c) = tokio::join!(script, call(), call(), call());
     let mut told: Vec<String> = [a, b, c]
         .into_iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_client::{ClientOptions, Consistency, Read, ReadAll, ReadError, ReadFrom};
 
-use crate::support::{FakeNode, NodeConnection, client, dead_node, options, record, soon};
+use crate::support::{FakeNode, NodeConnection, client, dead_node, options, record, within_timeout};
 
 #[tokio::test]
 async fn a_read_becomes_a_read_command() {
@@ -25,14 +25,14 @@ async fn a_read_becomes_a_read_command() {
         conn.send("OK read_end 3 2 local 5").await;
     };
     let calls = async {
-        let page = soon(client.read("t", ReadFrom::Last, 2, Consistency::Strong))
+        let page = within_timeout(client.read("t", ReadFrom::Last, 2, Consistency::Strong))
             .await
             .expect("a page");
         let texts: Vec<_> = page.records.iter().map(|record| record.text.as_str()).collect();
         assert_eq!(texts, ["text 6", "text 7"]);
         assert_eq!((page.high_watermark, page.log_start_offset), (7, 1));
         assert_eq!(page.consistency, Consistency::Strong);
-        let page = soon(client.read("t", ReadFrom::Offset(5), u64::MAX, Consistency::Local))
+        let page = within_timeout(client.read("t", ReadFrom::Offset(5), u64::MAX, Consistency::Local))
             .await
             .expect("a page");
         assert_eq!(
@@ -73,7 +73,7 @@ async fn nodes_are_asked_in_turn_until_one_returns_a_valid_page() {
         conn.send(&format!("{}\nOK read_end 1 1 strong 2", record("t", 1)))
             .await;
     };
-    let call = soon(client.read("t", ReadFrom::Last, 9, Consistency::Strong));
+    let call = within_timeout(client.read("t", ReadFrom::Last, 9, Consistency::Strong));
     let ((), page) = tokio::join!(script, call);
     assert_eq!(page.expect("a page").records.len(), 1);
 }
@@ -94,19 +94,19 @@ async fn all_nodes_are_asked_again_during_an_election() {
             conn.send("ERR not_leader").await;
         }
         conn.expect("READ t --last 9 --strong").await;
-        say_page(&mut conn, 1..3, 2).await;
+        send_page(&mut conn, 1..3, 2).await;
         conn.expect("READ t --last 9 --strong").await;
         conn.send("ERR usage: something else").await;
     };
     let calls = async {
-        let page = soon(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
+        let page = within_timeout(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
         assert_eq!(page.expect("a page").records.len(), 2);
-        let result = soon(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
+        let result = within_timeout(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
         assert_eq!(
             result,
             Err(ReadError::Rejected("ERR usage: something else".to_owned()))
         );
-        let result = soon(client.read("no topic", ReadFrom::Last, 9, Consistency::Strong)).await;
+        let result = within_timeout(client.read("no topic", ReadFrom::Last, 9, Consistency::Strong)).await;
         assert!(matches!(result, Err(ReadError::Rejected(_))), "{result:?}");
     };
     tokio::join!(script, calls);
@@ -120,7 +120,7 @@ async fn a_read_that_reaches_no_node_fails_at_once() {
         ..options()
     };
     let client = client(&[&a.spec, &b.spec], forever);
-    let result = soon(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
+    let result = within_timeout(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
     assert!(matches!(result, Err(ReadError::Unavailable(_))), "{result:?}");
 }
 
@@ -150,12 +150,12 @@ async fn without_a_majority_the_error_starts_with_the_live_nodes_answer() {
             .await;
     };
     let calls = async {
-        let read = soon(quick.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
+        let read = within_timeout(quick.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
         let failed = |why: &str| ReadError::Unavailable(format!("n2: {why}; n1, n3: cannot be reached"));
         assert_eq!(read, Err(failed("no majority answered in time")));
         let why = "this node has not loaded its log yet";
-        assert_eq!(soon(client.topics(None)).await, Err(failed(why)));
-        assert_eq!(soon(client.groups(None)).await, Err(failed(why)));
+        assert_eq!(within_timeout(client.topics(None)).await, Err(failed(why)));
+        assert_eq!(within_timeout(client.groups(None)).await, Err(failed(why)));
     };
     tokio::join!(script, calls);
 }
@@ -176,7 +176,7 @@ async fn silent_nodes_do_not_delay_a_read_beyond_its_timeout() {
     };
     let call = async {
         let started = Instant::now();
-        let result = soon(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
+        let result = within_timeout(client.read("t", ReadFrom::Last, 9, Consistency::Strong)).await;
         (result, started.elapsed())
     };
     let (_, (result, took)) = tokio::join!(script, call);
@@ -211,7 +211,7 @@ async fn a_local_read_does_not_wait_for_strong_reads() {
             conn.send(&format!("{}\nOK read_end 1 1 local 2", record("t", 1)))
                 .await;
         };
-        let (page, ()) = tokio::join!(soon(local), answers);
+        let (page, ()) = tokio::join!(within_timeout(local), answers);
         assert_eq!(page.expect("a page").records.len(), 1);
         for _ in 0..6 {
             waiting.send("ERR unavailable no majority answered in time").await;
@@ -219,12 +219,12 @@ async fn a_local_read_does_not_wait_for_strong_reads() {
     }
     // The node stops, so the strong reads fail.
     drop(node);
-    let pages = soon(strong.join_all()).await;
+    let pages = within_timeout(strong.join_all()).await;
     assert!(pages.iter().all(Result::is_err), "{pages:?}");
 }
 
 /// Answers a read with records at `offsets`. `end` is the topic's newest offset.
-async fn say_page(conn: &mut NodeConnection, offsets: std::ops::Range<u64>, end: u64) {
+async fn send_page(conn: &mut NodeConnection, offsets: std::ops::Range<u64>, end: u64) {
     let next = offsets.end;
     for offset in offsets {
         conn.send(&record("t", offset)).await;
@@ -232,9 +232,9 @@ async fn say_page(conn: &mut NodeConnection, offsets: std::ops::Range<u64>, end:
     conn.send(&format!("OK read_end {end} 1 strong {next}")).await;
 }
 
-async fn rest(mut records: ReadAll) -> Result<Vec<u64>, ReadError> {
+async fn remaining_offsets(mut records: ReadAll) -> Result<Vec<u64>, ReadError> {
     let mut offsets = Vec::new();
-    while let Some(record) = soon(records.next()).await? {
+    while let Some(record) = within_timeout(records.next()).await? {
         offsets.push(record.offset);
     }
     Ok(offsets)
@@ -248,27 +248,27 @@ async fn reading_all_records_ends_at_the_offset_that_was_the_newest_at_the_start
         let mut conn = node.accept().await;
         conn.expect("READ t --since 5.000000 --limit 1 --bytes 200 --strong")
             .await;
-        say_page(&mut conn, 3..4, 7).await;
+        send_page(&mut conn, 3..4, 7).await;
         conn.expect("READ t --from 3 --limit 5 --bytes 200 --strong")
             .await;
-        say_page(&mut conn, 3..5, 7).await;
+        send_page(&mut conn, 3..5, 7).await;
         conn.expect("READ t --from 5 --limit 3 --bytes 200 --strong")
             .await;
         // The topic has grown from offset 7 to 9 since the read began. The read must still end at 7.
-        say_page(&mut conn, 5..8, 9).await;
+        send_page(&mut conn, 5..8, 9).await;
         conn.expect("READ t --last 1 --strong").await;
-        say_page(&mut conn, 9..10, 9).await;
+        send_page(&mut conn, 9..10, 9).await;
         conn.expect("READ t --from 6 --limit 4 --strong").await;
         conn.send("ERR offset_out_of_range 8 9").await;
         conn.expect("READ t --from 8 --limit 4 --strong").await;
-        say_page(&mut conn, 8..10, 9).await;
+        send_page(&mut conn, 8..10, 9).await;
     };
     let calls = async {
         let read = Read::new("t", ReadFrom::Since(5_000_000)).max_bytes(200);
-        let look = rest(client.read_all(read)).await;
+        let look = remaining_offsets(client.read_all(read)).await;
         assert_eq!(look, Ok(vec![3, 4, 5, 6, 7]));
         let read = Read::new("t", ReadFrom::Last).limit(4);
-        assert_eq!(rest(client.read_all(read)).await, Ok(vec![8, 9]));
+        assert_eq!(remaining_offsets(client.read_all(read)).await, Ok(vec![8, 9]));
     };
     tokio::join!(script, calls);
 }
@@ -303,9 +303,9 @@ async fn topics_are_listed_page_by_page_and_groups_by_the_leader() {
         second.send(&format!("{}\nOK groups_end 1", group("2"))).await;
     };
     let calls = async {
-        let topics = soon(client.topics(Some("a.*"))).await.expect("a list");
+        let topics = within_timeout(client.topics(Some("a.*"))).await.expect("a list");
         assert_eq!((topics.len(), topics[1000].topic.as_str()), (1001, "a.1001"));
-        let groups = soon(client.groups(None)).await.expect("a list");
+        let groups = within_timeout(client.groups(None)).await.expect("a list");
         assert_eq!((groups.len(), groups[0].members), (1, Some(2)));
     };
     tokio::join!(script, calls);

@@ -5,9 +5,11 @@ use std::{sync::Mutex, time::Duration};
 use tokio::sync::Notify;
 use wiber_client::{GroupOptions, RecordLine, ReplyError, RequestError, ServeError};
 
-use crate::support::{DEADLINE, FakeNode, NodeConnection, client, dead_node, options, record, soon};
+use crate::support::{
+    DEADLINE, FakeNode, NodeConnection, client, dead_node, options, record, within_timeout,
+};
 
-fn with_headers(topic: &str, offset: u64, headers: &[(&str, &str)]) -> String {
+fn record_with_headers(topic: &str, offset: u64, headers: &[(&str, &str)]) -> String {
     let headers: Vec<String> = headers
         .iter()
         .map(|(key, value)| format!(r#""{key}":"{value}""#))
@@ -19,7 +21,7 @@ fn with_headers(topic: &str, offset: u64, headers: &[(&str, &str)]) -> String {
 }
 
 /// Receives a request. Returns its inbox and its id.
-async fn hear_request(conn: &mut NodeConnection) -> (String, String) {
+async fn receive_request(conn: &mut NodeConnection) -> (String, String) {
     let line = conn.receive().await.expect("a request");
     let words: Vec<&str> = line.split(' ').collect();
     let (inbox, id) = (words[6], words[8]);
@@ -46,33 +48,35 @@ async fn a_reply_is_recognised_by_its_correlation_id() {
         );
         inbox.send(&format!("OK subscribed {topic} 5")).await;
         let mut conn = node.accept().await;
-        let (reply_to, id) = hear_request(&mut conn).await;
+        let (reply_to, id) = receive_request(&mut conn).await;
         assert_eq!(reply_to, topic);
         inbox.send(&record(&topic, 5)).await;
-        let other = with_headers(&topic, 6, &[("correlation-id", "another's")]);
+        let other = record_with_headers(&topic, 6, &[("correlation-id", "another's")]);
         inbox.send(&other).await;
         // The reply may arrive before the request is acknowledged.
         inbox
-            .send(&with_headers(&topic, 7, &[("correlation-id", &id)]))
+            .send(&record_with_headers(&topic, 7, &[("correlation-id", &id)]))
             .await;
-        let (_, id) = hear_request(&mut conn).await;
+        let (_, id) = receive_request(&mut conn).await;
         // The client loses the connection on which it waits for the reply.
         drop(inbox);
         let mut inbox = node.accept().await;
         inbox.expect(&format!("SUBSCRIBE {topic} --from 8")).await;
         inbox.send(&format!("OK subscribed {topic} 8")).await;
-        let reply = with_headers(&topic, 8, &[("correlation-id", &id)]);
+        let reply = record_with_headers(&topic, 8, &[("correlation-id", &id)]);
         inbox.send(&reply).await;
-        hear_request(&mut conn).await;
+        receive_request(&mut conn).await;
         conn
     };
     let calls = async {
         for offset in [7, 8] {
-            let reply = soon(client.request("t", "hi", DEADLINE)).await.expect("a reply");
+            let reply = within_timeout(client.request("t", "hi", DEADLINE))
+                .await
+                .expect("a reply");
             assert_eq!(reply.offset, offset);
         }
         let late = client.request("t", "hi", Duration::from_millis(200));
-        assert_eq!(soon(late).await, Err(RequestError::NoReply));
+        assert_eq!(within_timeout(late).await, Err(RequestError::NoReply));
     };
     tokio::join!(script, calls);
 }
@@ -88,7 +92,7 @@ async fn replies_arrive_after_the_cluster_was_replaced_by_an_empty_one() {
         let topic = line.strip_prefix("SUBSCRIBE ").expect(&line).to_owned();
         inbox.send(&format!("OK subscribed {topic} 8")).await;
         let mut conn = node.accept().await;
-        let (_, id) = hear_request(&mut conn).await;
+        let (_, id) = receive_request(&mut conn).await;
         drop(inbox);
         let mut inbox = node.accept().await;
         inbox.expect(&format!("SUBSCRIBE {topic} --from 8")).await;
@@ -106,12 +110,14 @@ async fn replies_arrive_after_the_cluster_was_replaced_by_an_empty_one() {
         inbox
             .send(&format!("OK subscribed {topic} 1\n{}", record(&topic, 1)))
             .await;
-        let reply = with_headers(&topic, 2, &[("correlation-id", &id)]);
+        let reply = record_with_headers(&topic, 2, &[("correlation-id", &id)]);
         inbox.send(&reply).await;
         (inbox, conn)
     };
     let call = async {
-        let reply = soon(client.request("t", "hi", DEADLINE)).await.expect("a reply");
+        let reply = within_timeout(client.request("t", "hi", DEADLINE))
+            .await
+            .expect("a reply");
         assert_eq!(reply.offset, 2);
     };
     tokio::join!(script, call);
@@ -122,7 +128,7 @@ async fn without_an_inbox_the_request_is_not_published() {
     let dead = dead_node("n1");
     let client = client(&[&dead.spec], options());
     let asked = client.request("t", "hi", Duration::from_millis(200));
-    let Err(RequestError::NoInbox(reason)) = soon(asked).await else {
+    let Err(RequestError::NoInbox(reason)) = within_timeout(asked).await else {
         panic!("there is no node")
     };
     assert!(reason.contains("cannot connect"), "{reason}");
@@ -140,12 +146,12 @@ async fn dropping_the_client_closes_its_inbox() {
         let topic = line.strip_prefix("SUBSCRIBE ").expect(&line);
         inbox.send(&format!("OK subscribed {topic} 5")).await;
         let mut conn = node.accept().await;
-        hear_request(&mut conn).await;
+        receive_request(&mut conn).await;
         inbox.expect_end().await;
     };
     let call = async {
         let asked = client.request("t", "hi", Duration::from_millis(200));
-        assert_eq!(soon(asked).await, Err(RequestError::NoReply));
+        assert_eq!(within_timeout(asked).await, Err(RequestError::NoReply));
         drop(client);
     };
     tokio::join!(script, call);
@@ -160,7 +166,7 @@ async fn a_request_is_acknowledged_when_its_reply_is_stored() {
         member.expect("SUBSCRIBE t --group g").await;
         member.send("OK subscribed t group g").await;
         let headers = [("reply-to", "_inbox.07"), ("correlation-id", "c-1")];
-        let request = with_headers("t", 1, &headers);
+        let request = record_with_headers("t", 1, &headers);
         let delivered = |line: String| line.replace("\"text\":", r#""group":"g","delivery":1,"text":"#);
         member.send(&delivered(request)).await;
         let mut conn = node.accept().await;
@@ -238,7 +244,7 @@ async fn a_reply_that_its_topic_refuses_does_not_end_the_service() {
         let mut member = node.accept().await;
         member.expect("SUBSCRIBE t --group g").await;
         member.send("OK subscribed t group g").await;
-        let request = with_headers("t", 1, &[("reply-to", "closed"), ("correlation-id", "c-1")])
+        let request = record_with_headers("t", 1, &[("reply-to", "closed"), ("correlation-id", "c-1")])
             .replace("\"text\":", r#""group":"g","delivery":1,"text":"#);
         member.send(&request).await;
         let mut conn = node.accept().await;

@@ -7,11 +7,11 @@ use wiber_protocol::revocation::REVOKED_REASON;
 
 use crate::support::{FakeNode, NodeConnection, client, options};
 
-const PAUSE: &str = "PAUSE t g";
+const PAUSE_COMMAND: &str = "PAUSE t g";
 
 async fn two_nodes() -> [FakeNode; 2] {
     let nodes = [FakeNode::start("n1").await, FakeNode::start("n2").await];
-    nodes.iter().for_each(FakeNode::take_names);
+    nodes.iter().for_each(FakeNode::accept_connection_names);
     nodes
 }
 
@@ -34,7 +34,7 @@ async fn a_change_is_repeated_only_after_its_first_connection_is_revoked() {
         let group = client(&[&first.spec, &second.spec], options).group("t", "g");
         let nodes = async {
             let mut lost = first.accept().await;
-            lost.expect(PAUSE).await;
+            lost.expect(PAUSE_COMMAND).await;
             let name = lost.name.clone();
             match failure {
                 "silence" => {}
@@ -42,7 +42,7 @@ async fn a_change_is_repeated_only_after_its_first_connection_is_revoked() {
                 line => lost.send(line).await,
             }
             let mut conn = accept_revocation(&second, &name).await;
-            conn.expect(PAUSE).await;
+            conn.expect(PAUSE_COMMAND).await;
             conn.send("OK paused true").await;
         };
         assert_eq!(tokio::join!(group.pause(), nodes).0, Ok(()), "{failure}");
@@ -56,7 +56,7 @@ async fn a_change_is_not_repeated_while_the_revocation_fails() {
     let group = group.deadline(Duration::from_secs(3));
     let refusing = async {
         let mut conn = node.accept().await;
-        conn.expect(PAUSE).await;
+        conn.expect(PAUSE_COMMAND).await;
         conn.send("ERR timeout_waiting_commit").await;
         loop {
             conn.expect(&format!("REVOKE {}", conn.name)).await;
@@ -75,12 +75,12 @@ async fn a_revoked_connection_is_replaced_and_its_call_goes_on() {
     let group = client(&[&node.spec], options()).group("t", "g");
     let answering = async {
         let mut revoked = node.accept().await;
-        revoked.expect(PAUSE).await;
+        revoked.expect(PAUSE_COMMAND).await;
         revoked.send(&format!("ERR unavailable {REVOKED_REASON}")).await;
         revoked.expect_end().await;
         let mut conn = node.accept().await;
         assert_ne!(conn.name, revoked.name);
-        conn.expect(PAUSE).await;
+        conn.expect(PAUSE_COMMAND).await;
         conn.send("OK paused true").await;
     };
     assert_eq!(tokio::join!(group.pause(), answering).0, Ok(()));

@@ -4,7 +4,7 @@ mod topics;
 
 use wiber_client::{Publish, PublishError};
 
-use crate::support::{DEADLINE, FakeNode, client, options, soon};
+use crate::support::{DEADLINE, FakeNode, client, options, within_timeout};
 
 fn message() -> Publish {
     Publish::new("t", "hi").id("m-1").deadline(DEADLINE)
@@ -37,9 +37,9 @@ async fn a_body_follows_its_line_and_each_rejection_is_an_error_of_its_own() {
     let calls = async {
         let message = message().header("a", "%").expect(7);
         for (_, error) in &answers {
-            assert_eq!(soon(client.send(&message)).await.as_ref(), Err(error));
+            assert_eq!(within_timeout(client.send(&message)).await.as_ref(), Err(error));
         }
-        let stored = soon(client.send(&message)).await.expect("published");
+        let stored = within_timeout(client.send(&message)).await.expect("published");
         assert_eq!((stored.offset, stored.duplicate), (Some(7), true));
     };
     tokio::join!(script, calls);
@@ -71,9 +71,12 @@ async fn an_offset_mismatch_after_an_attempt_without_an_answer_is_final_only_bey
     let calls = async {
         let message = message().expect(7);
         let mismatch = PublishError::OffsetMismatch { end: 9 };
-        assert_eq!(soon(client.send(&message)).await, Err(mismatch));
+        assert_eq!(within_timeout(client.send(&message)).await, Err(mismatch));
         assert_eq!(
-            soon(client.send(&message)).await.expect("published").offset,
+            within_timeout(client.send(&message))
+                .await
+                .expect("published")
+                .offset,
             Some(8)
         );
     };

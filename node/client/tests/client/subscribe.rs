@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use wiber_client::{ClientOptions, Subscribe, SubscribeStart, Subscription, SubscriptionEvent};
 
-use crate::support::{FakeNode, client, dead_node, options, record, soon};
+use crate::support::{FakeNode, client, dead_node, options, record, within_timeout};
 
 async fn expect_connected(subscription: &mut Subscription, node: &str, next_offset: u64) {
     let node = node.to_owned();
     assert_eq!(
-        soon(subscription.next()).await,
+        within_timeout(subscription.next()).await,
         SubscriptionEvent::Connected { node, next_offset }
     );
 }
 
 async fn expect_record(subscription: &mut Subscription, offset: u64) {
-    let event = soon(subscription.next()).await;
+    let event = within_timeout(subscription.next()).await;
     let SubscriptionEvent::Record(record) = event else {
         panic!("{event:?} instead of record {offset}")
     };
@@ -23,7 +23,7 @@ async fn expect_record(subscription: &mut Subscription, offset: u64) {
 }
 
 async fn expect_disconnected(subscription: &mut Subscription, words: &str) {
-    let event = soon(subscription.next()).await;
+    let event = within_timeout(subscription.next()).await;
     let SubscriptionEvent::Disconnected { reason } = event else {
         panic!("{event:?} instead of a lost connection")
     };
@@ -142,12 +142,12 @@ async fn deleted_records_are_reported_and_skipped() {
         expect_disconnected(&mut subscription, "answered `OK subscribed t`").await;
         expect_disconnected(&mut subscription, "skipped from offset 3 back to").await;
         let skipped = |from, to| SubscriptionEvent::Skipped { from: Some(from), to };
-        assert_eq!(soon(subscription.next()).await, skipped(3, 100));
+        assert_eq!(within_timeout(subscription.next()).await, skipped(3, 100));
         expect_connected(&mut subscription, "n1", 100).await;
         expect_record(&mut subscription, 100).await;
         let lagging = SubscriptionEvent::Lagging { records: 5000 };
-        assert_eq!(soon(subscription.next()).await, lagging);
-        assert_eq!(soon(subscription.next()).await, skipped(101, 200));
+        assert_eq!(within_timeout(subscription.next()).await, lagging);
+        assert_eq!(within_timeout(subscription.next()).await, skipped(101, 200));
         expect_connected(&mut subscription, "n1", 200).await;
         expect_record(&mut subscription, 200).await;
     };
@@ -192,25 +192,25 @@ async fn a_pattern_continues_after_the_last_lamport_time() {
         logical_time,
     };
     let events = async {
-        assert_eq!(soon(subscription.next()).await, after("n1", 4));
+        assert_eq!(within_timeout(subscription.next()).await, after("n1", 4));
         expect_record(&mut subscription, 7).await;
         expect_record(&mut subscription, 9).await;
         expect_disconnected(&mut subscription, "instead of a Lamport time above 9").await;
-        assert_eq!(soon(subscription.next()).await, after("n2", 9));
+        assert_eq!(within_timeout(subscription.next()).await, after("n2", 9));
         expect_disconnected(&mut subscription, "`b.x` instead of `a.*`").await;
         let skipped = SubscriptionEvent::Skipped {
             from: Some(9),
             to: 20,
         };
-        assert_eq!(soon(subscription.next()).await, skipped);
-        assert_eq!(soon(subscription.next()).await, after("n1", 20));
+        assert_eq!(within_timeout(subscription.next()).await, skipped);
+        assert_eq!(within_timeout(subscription.next()).await, after("n1", 20));
         expect_record(&mut subscription, 21).await;
         let skipped = SubscriptionEvent::Skipped {
             from: Some(21),
             to: 40,
         };
-        assert_eq!(soon(subscription.next()).await, skipped);
-        assert_eq!(soon(subscription.next()).await, after("n1", 21));
+        assert_eq!(within_timeout(subscription.next()).await, skipped);
+        assert_eq!(within_timeout(subscription.next()).await, after("n1", 21));
         expect_record(&mut subscription, 25).await;
     };
     tokio::join!(script, events);
@@ -246,7 +246,7 @@ async fn held_back_records_survive_a_lost_connection() {
     let mut given = Vec::new();
     let events = async {
         while given.len() < 4 {
-            if let SubscriptionEvent::Record(record) = soon(subscription.next()).await {
+            if let SubscriptionEvent::Record(record) = within_timeout(subscription.next()).await {
                 given.push((record.logical_time, record.late));
             }
         }
@@ -312,7 +312,7 @@ async fn a_silent_node_gets_a_ping_before_the_subscription_changes_to_another() 
 /// The node is alive and sends no records, because its disk is full or it has no leader.
 #[tokio::test]
 async fn a_subscription_leaves_a_node_that_lacks_the_newest_records() {
-    const IS_CURRENT: &str = "READ t --last 0 --strong";
+    const UP_TO_DATE_CHECK: &str = "READ t --last 0 --strong";
     let (behind, good) = (FakeNode::start("n1").await, FakeNode::start("n2").await);
     let options = ClientOptions {
         keepalive: Duration::from_millis(200),
@@ -334,13 +334,13 @@ async fn a_subscription_leaves_a_node_that_lacks_the_newest_records() {
             let (mut first, mut second) = (behind.accept().await, None);
             // While the second node is not up to date either, the subscription stays with the first node.
             for answer in ["ERR unavailable no leader is known", "OK read_end 2 1 strong 3"] {
-                first.expect(IS_CURRENT).await;
+                first.expect(UP_TO_DATE_CHECK).await;
                 first.send("ERR unavailable the disk is full").await;
                 if second.is_none() {
                     second = Some(good.accept().await);
                 }
                 let second = second.as_mut().expect("a connection");
-                second.expect(IS_CURRENT).await;
+                second.expect(UP_TO_DATE_CHECK).await;
                 second.send(answer).await;
             }
             (first, second)
@@ -362,7 +362,7 @@ async fn a_subscription_leaves_a_node_that_lacks_the_newest_records() {
 
 #[tokio::test]
 async fn a_slow_consumer_receives_every_record() {
-    const RECORDS: u64 = 20_000;
+    const RECORD_COUNT: u64 = 20_000;
     let node = FakeNode::start("n1").await;
     let client = client(&[&node.spec], options());
     let mut subscription = client.subscribe("t", Some(1)).expect("a topic");
@@ -370,14 +370,14 @@ async fn a_slow_consumer_receives_every_record() {
         let mut conn = node.accept().await;
         conn.expect("SUBSCRIBE t --from 1").await;
         conn.send("OK subscribed t 1").await;
-        for offset in 1..=RECORDS {
+        for offset in 1..=RECORD_COUNT {
             conn.send(&record("t", offset)).await;
         }
         conn
     };
     let events = async {
         expect_connected(&mut subscription, "n1", 1).await;
-        for offset in 1..=RECORDS {
+        for offset in 1..=RECORD_COUNT {
             if offset % 500 == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }

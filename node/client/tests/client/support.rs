@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Waits for a future, and fails after [`TIMEOUT`].
-pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
+pub(crate) async fn within_timeout<T>(what: impl Future<Output = T>) -> T {
     timeout(TIMEOUT, what).await.expect("it happens in time")
 }
 
@@ -82,13 +82,13 @@ impl FakeNode {
         self.greeting.send_replace(answer.to_owned());
     }
 
-    pub(crate) fn take_names(&self) {
+    pub(crate) fn accept_connection_names(&self) {
         self.takes_names.store(true, Relaxed);
     }
 
     /// Accepts the next connection that the client uses for a command.
     pub(crate) async fn accept(&self) -> NodeConnection {
-        soon(self.connections.lock().await.recv())
+        within_timeout(self.connections.lock().await.recv())
             .await
             .expect("a connection")
     }
@@ -179,7 +179,7 @@ impl NodeConnection {
     /// Receives the next line; `None` after the connection was closed.
     pub(crate) async fn receive(&mut self) -> Option<String> {
         let mut line = String::new();
-        soon(self.stream.read_line(&mut line))
+        within_timeout(self.stream.read_line(&mut line))
             .await
             .ok()
             .filter(|count| *count > 0)?;

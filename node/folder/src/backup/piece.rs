@@ -83,7 +83,7 @@ impl Piece {
 
 /// Returns the cluster time at which the last record of an entry has arrived, in microseconds since the Unix epoch. The
 /// commit follows within milliseconds. `None` for an entry without such a record.
-pub fn time_of(entry: &Entry) -> Option<i64> {
+pub fn arrival_time_us(entry: &Entry) -> Option<i64> {
     let batch = (entry.kind == EntryKind::Records).then(|| Batch::decode(entry.payload()).ok())??;
     let own = batch.records.iter().filter(|record| !record.extras().is_copy());
     let (_, time_us) = own

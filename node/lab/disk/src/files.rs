@@ -16,16 +16,16 @@ impl Disk for MemoryDisk {
         if inner.names.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        inner.change()?;
+        inner.count_change()?;
         let file = inner.files.len();
         inner.files.push(Content::default());
-        inner.rename(path, NameChange::Linked(file));
-        Ok(self.handle(file, inner.epoch))
+        inner.apply_name_change(path, NameChange::Linked(file));
+        Ok(self.open_handle(file, inner.epoch))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let inner = self.inner.lock();
-        Ok(self.handle(inner.find(path)?, inner.epoch))
+        Ok(self.open_handle(inner.find(path)?, inner.epoch))
     }
 
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
@@ -41,23 +41,23 @@ impl Disk for MemoryDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
         let file = inner.find(from)?;
-        inner.change()?;
+        inner.count_change()?;
         if let Ok(replaced) = inner.find(to) {
             inner.release_beyond(replaced, 0);
         }
         // After a simulated crash, the file may have both names or neither. That cannot happen on a real file system,
         // so the tests are stricter than reality.
-        inner.rename(to, NameChange::Linked(file));
-        inner.rename(from, NameChange::Unlinked);
+        inner.apply_name_change(to, NameChange::Linked(file));
+        inner.apply_name_change(from, NameChange::Unlinked);
         Ok(())
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
         let file = inner.find(path)?;
-        inner.change()?;
+        inner.count_change()?;
         inner.release_beyond(file, 0);
-        inner.rename(path, NameChange::Unlinked);
+        inner.apply_name_change(path, NameChange::Unlinked);
         Ok(())
     }
 
@@ -82,9 +82,9 @@ impl Disk for MemoryDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut inner = self.inner.lock();
-        inner.change()?;
+        inner.count_change()?;
         inner.counts.dir_syncs += 1;
-        inner.fails(DiskOp::DirSync)?;
+        inner.fail_if_injected(DiskOp::DirSync)?;
         let (here, elsewhere) = std::mem::take(&mut inner.unsynced_names)
             .into_iter()
             .partition(|(path, _)| path.parent() == Some(dir));
@@ -121,7 +121,7 @@ pub(super) struct MemoryFile {
 }
 
 impl MemoryFile {
-    fn with<T>(&self, run: impl FnOnce(&mut Inner, usize) -> io::Result<T>) -> io::Result<T> {
+    fn with_locked_disk<T>(&self, run: impl FnOnce(&mut Inner, usize) -> io::Result<T>) -> io::Result<T> {
         let mut inner = self.disk.inner.lock();
         if inner.epoch != self.epoch {
             return Err(io::Error::other(
@@ -131,17 +131,17 @@ impl MemoryFile {
         run(&mut inner, self.file)
     }
 
-    fn change(&self, mut change: Change) -> io::Result<()> {
-        self.with(|inner, file| {
+    fn apply_change(&self, mut change: Change) -> io::Result<()> {
+        self.with_locked_disk(|inner, file| {
             inner.take_free_bytes(file, &change)?;
-            let outcome = inner.fails(DiskOp::Write);
+            let outcome = inner.fail_if_injected(DiskOp::Write);
             if outcome.is_err() {
-                change = change.half(inner.files[file].now.len());
+                change = change.partial_effect(inner.files[file].now.len());
             }
             if let Change::SetLen(len) = &change {
                 inner.release_beyond(file, *len);
             }
-            let powered = inner.change();
+            let powered = inner.count_change();
             if powered.is_ok() || inner.changes_left == Some(0) {
                 change.apply(&mut inner.files[file].now);
                 inner.files[file].unsynced.push(change);
@@ -154,11 +154,11 @@ impl MemoryFile {
 
 impl DiskFile for MemoryFile {
     fn size_bytes(&self) -> io::Result<u64> {
-        self.with(|inner, file| Ok(inner.files[file].now.len() as u64))
+        self.with_locked_disk(|inner, file| Ok(inner.files[file].now.len() as u64))
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<()> {
-        self.with(|inner, file| {
+        self.with_locked_disk(|inner, file| {
             inner.counts.reads += 1;
             inner.counts.read_bytes += buf.len() as u64;
             let start = to_usize(position)?;
@@ -174,7 +174,7 @@ impl DiskFile for MemoryFile {
         if self.is_direct && ![position, buf.len(), buf.as_ptr().addr()].iter().all(is_aligned) {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        self.change(Change::Write {
+        self.apply_change(Change::Write {
             position,
             bytes: buf.to_vec(),
         })
@@ -182,19 +182,19 @@ impl DiskFile for MemoryFile {
 
     fn reserve(&self, size_bytes: u64) -> io::Result<()> {
         let size = to_usize(size_bytes)?;
-        self.with(|inner, file| inner.reserve(file, size))
+        self.with_locked_disk(|inner, file| inner.reserve(file, size))
     }
 
     fn set_len(&self, size_bytes: u64) -> io::Result<()> {
-        self.change(Change::SetLen(to_usize(size_bytes)?))
+        self.apply_change(Change::SetLen(to_usize(size_bytes)?))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.with(|inner, file| {
-            inner.change()?;
+        self.with_locked_disk(|inner, file| {
+            inner.count_change()?;
             inner.counts.syncs += 1;
             let unsynced = std::mem::take(&mut inner.files[file].unsynced);
-            inner.fails(DiskOp::Sync)?;
+            inner.fail_if_injected(DiskOp::Sync)?;
             for change in unsynced {
                 change.apply(&mut inner.files[file].durable);
             }

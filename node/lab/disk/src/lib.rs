@@ -106,7 +106,7 @@ impl MemoryDisk {
     }
 
     /// Cancels injected failures that have not happened yet, including a power failure.
-    pub fn fail_no_more(&self) {
+    pub fn cancel_injected_failures(&self) {
         let mut inner = self.inner.lock();
         inner.fail_next = None;
         if inner.changes_left != Some(0) {
@@ -126,7 +126,7 @@ impl MemoryDisk {
 
     /// Makes each overwrite need free space, even within reserved space, as on a copy-on-write file system. The space of
     /// the overwritten bytes is free afterwards.
-    pub fn copy_on_write(&self, is_copy_on_write: bool) {
+    pub fn set_copy_on_write(&self, is_copy_on_write: bool) {
         self.inner.lock().is_copy_on_write = is_copy_on_write;
     }
 
@@ -136,7 +136,7 @@ impl MemoryDisk {
     }
 
     /// Returns whether the power has failed because of [`MemoryDisk::cut_power_after`].
-    pub fn is_off(&self) -> bool {
+    pub fn is_powered_off(&self) -> bool {
         self.inner.lock().changes_left == Some(0)
     }
 
@@ -163,7 +163,7 @@ impl MemoryDisk {
             let unsynced = std::mem::take(&mut content.unsynced);
             let mut survived = std::mem::take(&mut content.durable);
             for change in unsynced {
-                for part in change.in_pieces(piece_bytes) {
+                for part in change.split_into_pieces(piece_bytes) {
                     if rng.below(100) < keep_percent {
                         part.apply(&mut survived);
                     }
@@ -186,7 +186,7 @@ impl MemoryDisk {
     }
 
     /// Makes the next [`Self::crash`] lose all writes that are unsynced now.
-    pub fn doom_unsynced(&self) {
+    pub fn lose_unsynced_on_crash(&self) {
         for content in &mut self.inner.lock().files {
             content.unsynced.clear();
         }
@@ -285,7 +285,7 @@ impl MemoryDisk {
         inner.durable_names.remove(path);
     }
 
-    fn handle(&self, file: usize, epoch: u64) -> Arc<dyn DiskFile> {
+    fn open_handle(&self, file: usize, epoch: u64) -> Arc<dyn DiskFile> {
         Arc::new(MemoryFile {
             disk: self.clone(),
             file,
@@ -297,7 +297,7 @@ impl MemoryDisk {
 
 impl Inner {
     /// Counts a change of the disk. Returns an error if the power has already failed.
-    fn change(&mut self) -> io::Result<()> {
+    fn count_change(&mut self) -> io::Result<()> {
         self.now_us += 10;
         match &mut self.changes_left {
             Some(0) => Err(io::Error::other("simulated power failure")),
@@ -309,7 +309,7 @@ impl Inner {
         }
     }
 
-    fn fails(&mut self, op: DiskOp) -> io::Result<()> {
+    fn fail_if_injected(&mut self, op: DiskOp) -> io::Result<()> {
         if self.fail_next != Some(op) {
             return Ok(());
         }
@@ -365,7 +365,7 @@ impl Inner {
         }
     }
 
-    fn rename(&mut self, path: &Path, change: NameChange) {
+    fn apply_name_change(&mut self, path: &Path, change: NameChange) {
         change.apply(path, &mut self.names);
         self.unsynced_names.push((path.to_owned(), change));
     }
@@ -406,7 +406,7 @@ impl Change {
 
     /// Returns what a failed change still does: a write stores its first half, and a size change keeps the current size
     /// `len`.
-    fn half(self, len: usize) -> Self {
+    fn partial_effect(self, len: usize) -> Self {
         match self {
             Self::Write { position, mut bytes } => {
                 bytes.truncate(bytes.len() / 2);
@@ -417,7 +417,7 @@ impl Change {
     }
 
     /// Splits a write at multiples of `piece_bytes`, because a crash can lose one piece and keep another.
-    fn in_pieces(self, piece_bytes: usize) -> Vec<Self> {
+    fn split_into_pieces(self, piece_bytes: usize) -> Vec<Self> {
         let Self::Write { position, bytes } = self else {
             return vec![self];
         };

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tokio::task::JoinHandle;
-use wiber_api::recording::Told;
+use wiber_api::recording::ClientRequest;
 use wiber_sim::clients::Wire;
 
 pub(crate) const TOPIC: &str = "orders";
 /// The client's timeout for an answer. It is longer than any timeout of a node.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request. A message's text is also its id.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Client {
         self.calls.push(Call {
             request,
             node: wire.node.clone(),
-            task: tokio::spawn(exchange(wire, request)),
+            task: tokio::spawn(send_and_await_answer(wire, request)),
             answer: None,
         });
     }
@@ -91,7 +91,7 @@ impl Client {
     }
 
     /// Checks the last answer against the earlier ones. The last request must have been a read.
-    pub(crate) fn harm(&self) -> Result<Option<Harm>> {
+    pub(crate) fn detect_harm(&self) -> Result<Option<Harm>> {
         let Some(Answer::Messages(read)) = self.last_answer() else {
             anyhow::bail!("the last answer is no read: {:?}", self.last_answer());
         };
@@ -104,8 +104,8 @@ impl Client {
     }
 
     /// Describes all calls of the client. If `harm` is given, marks the OK answer of the message that was harmed.
-    pub(crate) fn told(&self, harm: Option<Harm>) -> Vec<Told> {
-        let describe = |call: &Call| Told {
+    pub(crate) fn describe_calls(&self, harm: Option<Harm>) -> Vec<ClientRequest> {
+        let describe = |call: &Call| ClientRequest {
             request: match call.request {
                 Request::Publish(message) => format!("publish {message} to {}", call.node),
                 Request::Read => format!("read from {}", call.node),
@@ -128,14 +128,14 @@ impl Call {
     }
 }
 
-async fn exchange(mut wire: Wire, request: Request) -> Result<Answer> {
+async fn send_and_await_answer(mut wire: Wire, request: Request) -> Result<Answer> {
     let command = match request {
         Request::Publish(id) => format!("PUBLISH {TOPIC} {} --id {id}\n{id}", id.len()),
         Request::Read => format!("READ {TOPIC} --from 1 --strong"),
     };
     wire.send(&command).await.context("the node does not listen")?;
     let mut texts = Vec::new();
-    while let Some(line) = wire.line(PATIENCE).await {
+    while let Some(line) = wire.read_line(ANSWER_TIMEOUT).await {
         match line.split_once(' ') {
             Some(("RECORD", record)) => {
                 let record: serde_json::Value = serde_json::from_str(record)?;

@@ -16,18 +16,18 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use wiber_api::recording::{Cursor, EXTENSION, Lesson, Recording};
 use wiber_sim::run::{Plan, catch_panics, run_in};
-use wiber_state::mutant::{Mutant, break_promise};
+use wiber_state::mutant::{Mutant, set_active_mutant};
 
 use self::{
-    scripts::{SCRIPTS, Script, opening},
+    scripts::{SCRIPTS, Script, play_opening},
     stage::Stage,
 };
 
 /// The maximum size of a lesson's file. It is limited because every gateway embeds the files.
-const MAX_BYTES: usize = 128_000;
+const MAX_FILE_BYTES: usize = 128_000;
 /// The phrase with which the nodes and the gateway report that a discarded entry does no harm. It must not appear in a
 /// deliberately broken run.
-const REASSURANCE: &str = "publisher got an OK";
+const HARMLESS_DISCARD_PHRASE: &str = "publisher got an OK";
 
 /// Record the lessons, and check that each run has its ending
 #[derive(Parser)]
@@ -65,7 +65,7 @@ fn main() -> Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     for (name, script, bug) in runs {
         let path = args.folder.join(&name).with_extension(EXTENSION);
-        match record(script, bug, &args).and_then(|bytes| keep(bytes, &path, args.check)) {
+        match record(script, bug, &args).and_then(|bytes| write_or_compare(bytes, &path, args.check)) {
             Ok(ending) => println!("{name}: {ending}"),
             Err(error) => {
                 println!("{name} FAILED: {error:#}\nreplay: ./dev lessons --check --trace {name}");
@@ -88,8 +88,8 @@ fn record(script: &Script, bug: Option<(Mutant, &str)>, args: &Args) -> Result<V
     let outcome = run_in(plan, async |world| {
         let played = async {
             let mut stage = Stage::new(world, script.nodes).await?;
-            opening(&mut stage).await?;
-            break_promise(mutant);
+            play_opening(&mut stage).await?;
+            set_active_mutant(mutant);
             (script.play)(&mut stage, mutant.is_some()).await?;
             stage.save(script.title, script.rule, instead)
         };
@@ -103,7 +103,7 @@ fn record(script: &Script, bug: Option<(Mutant, &str)>, args: &Args) -> Result<V
 }
 
 /// Writes the file, or compares it with the existing one. Returns the run's last sentence.
-fn keep(bytes: Vec<u8>, path: &Path, only_checks: bool) -> Result<String> {
+fn write_or_compare(bytes: Vec<u8>, path: &Path, only_checks: bool) -> Result<String> {
     let mut lesson = replay(bytes.clone())?;
     if only_checks {
         let kept = replay(fs::read(path).with_context(|| format!("cannot read {}", path.display()))?)?;
@@ -122,13 +122,13 @@ fn keep(bytes: Vec<u8>, path: &Path, only_checks: bool) -> Result<String> {
 /// with any timing.
 fn replay(bytes: Vec<u8>) -> Result<Lesson> {
     ensure!(
-        bytes.len() <= MAX_BYTES,
+        bytes.len() <= MAX_FILE_BYTES,
         "the file has {} bytes: shorten the script",
         bytes.len()
     );
     let recording = Recording::open(bytes)?;
     let mut lesson = recording
-        .about()
+        .metadata()
         .lesson
         .clone()
         .context("the file is no lesson")?;
@@ -145,8 +145,11 @@ fn replay(bytes: Vec<u8>) -> Result<Lesson> {
             "the gateway's own events are missing"
         );
         if is_broken {
-            let texts = serde_json::to_string(&(&frame.view, recording.about()))?;
-            ensure!(!texts.contains(REASSURANCE), "the narration denies the loss");
+            let texts = serde_json::to_string(&(&frame.view, recording.metadata()))?;
+            ensure!(
+                !texts.contains(HARMLESS_DISCARD_PHRASE),
+                "the narration denies the loss"
+            );
         } else {
             let mut lights = frame.checks.iter().flat_map(|checks| &checks.lights);
             ensure!(

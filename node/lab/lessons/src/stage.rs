@@ -8,14 +8,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use wiber_api::recording::{About, Caption, Lesson, Recorder};
+use wiber_api::recording::{Caption, Lesson, Recorder, RecordingMetadata};
 use wiber_gateway::Observer;
 use wiber_protocol::{config::Retention, status::NodeStatus, upkeep::NEWEST_LOG_FORMAT};
 use wiber_sim::{
     clients::Wire,
     clock::true_time_us,
     cluster::Cluster,
-    host::{End, Host},
+    host::{Host, ProcessEnd},
     network::Noise,
     world::World,
 };
@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// The time that a frame takes from one node to another.
-const DISTANCE_MS: u64 = 5;
+const LINK_LATENCY_MS: u64 = 5;
 /// The interval of the nodes' statuses.
-const STATUS_MS: u64 = 100;
+const STATUS_INTERVAL_MS: u64 = 100;
 /// A script fails if it waits longer than this for a condition.
 const MAX_WAIT_MS: u64 = 20_000;
 /// Within this time, the followers learn of a commit.
@@ -60,10 +60,11 @@ impl Stage {
     /// Forms a cluster. The oracle does not watch the logs. In a run with a deliberate bug, it would fail the
     /// simulation before the client could observe the broken guarantee.
     pub(crate) async fn new(world: &World, size: u16) -> Result<Self> {
-        let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+        let cluster =
+            Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
         cluster.heal();
         cluster.network.set_noise(Noise {
-            distance_ms: DISTANCE_MS,
+            distance_ms: LINK_LATENCY_MS,
             ..Noise::default()
         });
         let mut watchers = Vec::new();
@@ -84,7 +85,7 @@ impl Stage {
             elapsed_ms: 0,
         };
         stage
-            .until("the cluster forms", |stage| {
+            .wait_until("the cluster forms", |stage| {
                 stage.cluster.has_formed() && stage.cluster.is_synchronised()
             })
             .await?;
@@ -106,7 +107,7 @@ impl Stage {
     }
 
     /// Returns `N` nodes, with the leader first.
-    pub(crate) fn roles<const N: usize>(&self) -> Result<[Node; N]> {
+    pub(crate) fn nodes_leader_first<const N: usize>(&self) -> Result<[Node; N]> {
         let mut nodes: Vec<_> = (0..self.watchers.len()).map(Node).collect();
         nodes.sort_by_key(|node| !self.leads(*node));
         ensure!(self.leads(nodes[0]), "no node leads");
@@ -118,7 +119,7 @@ impl Stage {
 
     /// Waits until one of the nodes leads, and returns them with the leader first.
     pub(crate) async fn elect<const N: usize>(&mut self, mut nodes: [Node; N]) -> Result<[Node; N]> {
-        self.until("a node leads", |stage| {
+        self.wait_until("a node leads", |stage| {
             nodes.iter().any(|node| stage.leads(*node))
         })
         .await?;
@@ -128,16 +129,16 @@ impl Stage {
 
     /// Waits until the nodes have applied the leader's whole log.
     pub(crate) async fn catch_up(&mut self, leader: Node, nodes: &[Node]) -> Result<()> {
-        self.until("the followers catch up", |stage| {
+        self.wait_until("the followers catch up", |stage| {
             let leader = stage.status(leader);
             let mut statuses = nodes.iter().map(|node| stage.status(*node));
             statuses.all(|status| (status.term, status.applied_index) == (leader.term, leader.last_log_index))
         })
         .await?;
-        self.settle().await
+        self.wait_for_commit_propagation().await
     }
 
-    pub(crate) async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<()> {
+    pub(crate) async fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<()> {
         for _ in 0..MAX_WAIT_MS {
             if holds(self) {
                 return Ok(());
@@ -147,7 +148,7 @@ impl Stage {
         bail!("waited in vain until {what}")
     }
 
-    pub(crate) async fn settle(&mut self) -> Result<()> {
+    pub(crate) async fn wait_for_commit_propagation(&mut self) -> Result<()> {
         self.wait(SETTLE_MS).await
     }
 
@@ -156,7 +157,7 @@ impl Stage {
             tokio::time::sleep(Duration::from_millis(1)).await;
             self.elapsed_ms += 1;
             self.client.receive().await?;
-            self.report(self.elapsed_ms.is_multiple_of(STATUS_MS))?;
+            self.report(self.elapsed_ms.is_multiple_of(STATUS_INTERVAL_MS))?;
         }
         Ok(())
     }
@@ -196,18 +197,18 @@ impl Stage {
         for node in nodes {
             self.watchers[node.0].read_log(&self.client)?;
             let host = self.host(*node);
-            host.disk().doom_unsynced();
+            host.disk().lose_unsynced_on_crash();
             host.held_down.store(true, Relaxed);
-            host.order(End::PowerLoss);
+            host.end_process(ProcessEnd::PowerLoss);
         }
-        self.settle().await
+        self.wait_for_commit_propagation().await
     }
 
     pub(crate) async fn power_on(&mut self, nodes: &[Node]) -> Result<()> {
         for node in nodes {
-            self.host(*node).release();
+            self.host(*node).allow_restart();
         }
-        self.until("the nodes start", |stage| {
+        self.wait_until("the nodes start", |stage| {
             nodes.iter().all(|node| stage.status(*node).term > 0)
         })
         .await
@@ -220,9 +221,9 @@ impl Stage {
         Ok(())
     }
 
-    pub(crate) async fn ask(&mut self, node: Node, request: Request) -> Result<Answer> {
+    pub(crate) async fn send_and_wait(&mut self, node: Node, request: Request) -> Result<Answer> {
         self.send(node, request)?;
-        self.until("the node answers", |stage| stage.client.last_answer().is_some())
+        self.wait_until("the node answers", |stage| stage.client.last_answer().is_some())
             .await?;
         self.client
             .last_answer()
@@ -231,35 +232,35 @@ impl Stage {
     }
 
     /// Publishes a message, which must be acknowledged.
-    pub(crate) async fn store(&mut self, node: Node, message: &'static str) -> Result<()> {
-        let answer = self.ask(node, Request::Publish(message)).await?;
+    pub(crate) async fn publish_acknowledged(&mut self, node: Node, message: &'static str) -> Result<()> {
+        let answer = self.send_and_wait(node, Request::Publish(message)).await?;
         ensure!(
             matches!(answer, Answer::Stored(_)),
             "{node} answered {message} with {answer:?}"
         );
-        self.settle().await
+        self.wait_for_commit_propagation().await
     }
 
     /// Adds a step to the lesson, which shows the current moment with `sentence` as its caption.
-    pub(crate) fn say(&mut self, sentence: impl Into<String>) -> Result<()> {
-        self.caption(sentence.into(), None)
+    pub(crate) fn add_step(&mut self, sentence: impl Into<String>) -> Result<()> {
+        self.add_caption(sentence.into(), None)
     }
 
     /// Reads from a node, and adds the last step. Fails unless the client's answers show exactly the `expected` harm.
-    pub(crate) async fn end(
+    pub(crate) async fn read_and_conclude(
         &mut self,
         node: Node,
         expected: Option<Harm>,
         sentence: impl Into<String>,
     ) -> Result<()> {
-        self.ask(node, Request::Read).await?;
-        self.settle().await?;
-        let harm = self.client.harm()?;
+        self.send_and_wait(node, Request::Read).await?;
+        self.wait_for_commit_propagation().await?;
+        let harm = self.client.detect_harm()?;
         ensure!(harm == expected, "the harm is {harm:?} instead of {expected:?}");
-        self.caption(sentence.into(), harm)
+        self.add_caption(sentence.into(), harm)
     }
 
-    fn caption(&mut self, sentence: String, harm: Option<Harm>) -> Result<()> {
+    fn add_caption(&mut self, sentence: String, harm: Option<Harm>) -> Result<()> {
         wiber_sim::say!(self.cluster.world, "STEP", "{sentence}");
         self.recorder.get_or_insert_with(|| self.observer.recorder());
         self.report(true)?;
@@ -270,7 +271,7 @@ impl Stage {
         self.captions.push(Caption {
             frame: self.recorder.as_ref().map_or(0, Recorder::last_frame),
             sentence,
-            told: self.client.told(harm),
+            told: self.client.describe_calls(harm),
             harm: harm.is_some(),
             logs: logs.collect::<Result<_>>()?,
         });
@@ -279,7 +280,7 @@ impl Stage {
 
     /// Ends the recording, and returns the bytes of the lesson's file.
     pub(crate) fn save(self, title: &str, rule: &str, broken: Option<&str>) -> Result<Vec<u8>> {
-        let about = About {
+        let about = RecordingMetadata {
             title: title.to_owned(),
             elections: self.observer.elections(),
             lesson: Some(Lesson {

@@ -38,7 +38,7 @@ impl Watcher {
         let node = self.host.index;
         let Some(session) = self.host.replica().and(self.host.session()) else {
             if self.reported.take().is_some() {
-                observer.ended(node, "power failure");
+                observer.on_node_ended(node, "power failure");
             }
             return Ok(());
         };
@@ -46,11 +46,11 @@ impl Watcher {
         let before = self.reported.replace(report.role_and_term());
         if before.is_none() {
             self.pid += 1;
-            observer.started(node, self.pid);
+            observer.on_node_started(node, self.pid);
             let (observer, (_, mut trace)) = (observer.clone(), report.trace());
             tokio::spawn(async move {
                 loop {
-                    observer.trace(node, trace.next_batch().await);
+                    observer.add_trace_batch(node, trace.next_batch().await);
                 }
             });
         }
@@ -64,7 +64,7 @@ impl Watcher {
                 heartbeat_ms: self.host.timings.heartbeat.as_millis().try_into()?,
             });
             status.pid = self.pid;
-            observer.status(node, status);
+            observer.update_status(node, status);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use wiber_protocol::{
     entry::{Entry, EntryKind},
     upkeep::Upkeep,
 };
-use wiber_state::Job;
+use wiber_state::IndexFileJob;
 
 use crate::{cluster::Cluster, count::Count, dice::Dice, process::Death, wait::until};
 
@@ -35,7 +35,7 @@ const STEPS: [(CleaningPhase, Count); 6] = [
 ];
 
 /// Crashes one leader after the other. Runs forever.
-pub(crate) async fn interrupt(cluster: Cluster) {
+pub(crate) async fn crash_leaders_during_cleaning(cluster: Cluster) {
     let dice = Dice::new(cluster.world.seed(), "cleaning", 0);
     loop {
         sleep(Duration::from_millis(100)).await;
@@ -50,11 +50,11 @@ pub(crate) async fn interrupt(cluster: Cluster) {
             count,
             takes_power: dice.permille(500),
         };
-        process.die_when(Some((death, Box::new(watch(step, replica)))));
+        process.die_when(Some((death, Box::new(phase_detector(step, replica)))));
         until(|| !host.leads()).await;
         process.die_when(None);
         // Pause for a random time, so that the next leader sometimes completes the round of cleaning.
-        sleep(dice.pause(0, 2_000)).await;
+        sleep(dice.duration_between(0, 2_000)).await;
     }
 }
 
@@ -79,7 +79,12 @@ pub(crate) async fn check_erasure(cluster: &Cluster) {
             .iter()
             .filter_map(|host| host.replica())
             .filter(|replica| replica.out_of_service().is_none());
-        serving.all(|replica| replica.log().first_in_files().is_ok_and(|first| first >= index))
+        serving.all(|replica| {
+            replica
+                .log()
+                .first_index_in_files()
+                .is_ok_and(|first| first >= index)
+        })
     };
     if tokio::time::timeout(Duration::from_mins(2), until(is_done))
         .await
@@ -102,7 +107,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn of(replica: &Replica) -> Self {
+    fn from_replica(replica: &Replica) -> Self {
         let state = replica.state();
         Self {
             appended: replica.log().last().map_or(0, |(_, index)| index),
@@ -111,7 +116,7 @@ impl Progress {
             cut_entry: state.upkeep.cut_entry,
             writes_snapshot: matches!(
                 state.index.jobs().1,
-                Some(Job::Cut {
+                Some(IndexFileJob::Cut {
                     cut_entry: Some(_),
                     ..
                 })
@@ -121,12 +126,13 @@ impl Progress {
 }
 
 /// Returns a function that tells whether the node has done `step` since the previous call.
-fn watch(step: CleaningPhase, replica: Arc<Replica>) -> impl FnMut() -> bool {
-    let mut previous = Progress::of(&replica);
+fn phase_detector(step: CleaningPhase, replica: Arc<Replica>) -> impl FnMut() -> bool {
+    let mut previous = Progress::from_replica(&replica);
     move || {
-        let now = Progress::of(&replica);
+        let now = Progress::from_replica(&replica);
         let before = std::mem::replace(&mut previous, now);
-        let mut appended = (before.appended + 1..=now.appended).filter_map(|index| upkeep(&replica, index));
+        let mut appended =
+            (before.appended + 1..=now.appended).filter_map(|index| read_upkeep_entry(&replica, index));
         let has_copied = now.copied_bytes > before.copied_bytes;
         let ends_segment = || {
             now.uncleaned > before.uncleaned
@@ -147,7 +153,7 @@ fn watch(step: CleaningPhase, replica: Arc<Replica>) -> impl FnMut() -> bool {
     }
 }
 
-fn upkeep(replica: &Replica, index: u64) -> Option<Upkeep> {
+fn read_upkeep_entry(replica: &Replica, index: u64) -> Option<Upkeep> {
     let stored = replica.log().read(index, index + 1, 1).ok()?.pop()?;
     let entry = Entry::decode(stored.bytes)
         .ok()

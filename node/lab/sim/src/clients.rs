@@ -43,7 +43,7 @@ const PATTERNS: [&str; 2] = ["in.*", ">"];
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Clients with this number or a higher one only check whether the cluster makes progress.
-const PROBE: u64 = 1_000;
+const FIRST_PROBE_NUMBER: u64 = 1_000;
 
 /// The state shared by all clients.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ pub struct Clients {
 
 impl Clients {
     pub fn start(cluster: &Cluster, publishers: u64, readers: u64) -> Self {
-        let clients = Self::idle(cluster, publishers);
+        let clients = Self::without_tasks(cluster, publishers);
         let format_2_after = cluster.world.settings().format_2_after;
         if let Some(delay) = format_2_after {
             clients.start_format_2(delay);
@@ -71,7 +71,7 @@ impl Clients {
         for number in 0..readers {
             tokio::spawn(clients.reader(number).run());
         }
-        tokio::spawn(clients.historian().run());
+        tokio::spawn(clients.history_reader().run());
         tokio::spawn(clients.follower().run());
         let members = clients.members();
         if let Some(operator) = clients.operator(&members) {
@@ -97,30 +97,34 @@ impl Clients {
     /// Publishes records through the node `host`, and retries until the result of each is known. Records without an id
     /// are sent only once.
     pub async fn publish_through(&self, host: usize) {
-        self.publisher(self.probe()).publish_through(host).await;
+        self.publisher(self.next_probe_number())
+            .publish_through(host)
+            .await;
     }
 
     /// Sends records to the node `host`, without retries. Returns whether the node answered every record, even if it
     /// stored none.
     pub async fn publish_once(&self, host: usize) -> bool {
-        self.publisher(self.probe()).publish_once(host).await
+        self.publisher(self.next_probe_number()).publish_once(host).await
     }
 
     /// Reads every topic through the node `host`, with strong and then with local consistency. Retries until the node
     /// answers. `has_all` returns whether the node has all committed records. If not, the strong read is skipped.
     pub async fn read_through(&self, host: usize, has_all: impl Fn() -> bool) {
-        self.reader(self.probe()).read_through(host, has_all).await;
+        self.reader(self.next_probe_number())
+            .read_through(host, has_all)
+            .await;
     }
 
     /// Starts a strong read of every topic through the node `host`, without retries.
     pub fn start_strong_reads(&self, host: usize) {
         for topic in TOPICS {
-            tokio::spawn(self.reader(self.probe()).read_once(host, topic));
+            tokio::spawn(self.reader(self.next_probe_number()).read_once(host, topic));
         }
     }
 
-    fn probe(&self) -> u64 {
-        PROBE + self.probes.fetch_add(1, Relaxed)
+    fn next_probe_number(&self) -> u64 {
+        FIRST_PROBE_NUMBER + self.probes.fetch_add(1, Relaxed)
     }
 
     fn dice(&self, name: &str, number: u64) -> Dice {
@@ -132,13 +136,13 @@ impl Clients {
     }
 
     /// Counts an operation that a node has answered.
-    fn operation(&self) {
+    fn count_operation(&self) {
         self.cluster.world.count(Count::Operations);
     }
 
     /// Fails the simulation if a node reported a wrong lag to a subscriber. `behind` returns the largest correct lag.
-    fn lags(&self, wire: &Wire, records: u64, behind: impl FnOnce() -> u64) {
-        self.cluster.look();
+    fn check_reported_lag(&self, wire: &Wire, records: u64, behind: impl FnOnce() -> u64) {
+        self.cluster.run_oracle_checks();
         let most = behind();
         self.cluster.world.count(Count::Lag);
         // Compare with `most` only if the process that the client connected to still runs. Once that process has ended,
@@ -216,7 +220,7 @@ impl Wire {
 
     /// Returns the next line from the node. Returns `None` if the connection has ended or no line arrived within
     /// `patience`. Also returns `None` if the node reports a read error that an injected bit flip caused.
-    pub async fn line(&mut self, patience: Duration) -> Option<String> {
+    pub async fn read_line(&mut self, patience: Duration) -> Option<String> {
         let mut line = String::new();
         let read = timeout(patience, self.read.read_line(&mut line))
             .await

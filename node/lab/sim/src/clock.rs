@@ -3,7 +3,7 @@
 
 use parking_lot::Mutex;
 use wiber_broker::clock::Clock;
-use wiber_time::drifted;
+use wiber_time::drift_offset_ns;
 
 use crate::world::World;
 
@@ -40,8 +40,8 @@ impl SimClock {
     }
 
     /// Sets the wall clock to the true time.
-    pub fn set_right(&self) {
-        *self.offset_ns.lock() = -drifted(self.world.now_ns(), self.rate_ppb);
+    pub fn reset_to_true_time(&self) {
+        *self.offset_ns.lock() = -drift_offset_ns(self.world.now_ns(), self.rate_ppb);
     }
 }
 
@@ -52,10 +52,10 @@ impl Clock for SimClock {
 
     fn monotonic_ns(&self) -> i64 {
         let now_ns = self.world.now_ns();
-        now_ns + drifted(now_ns, self.rate_ppb)
+        now_ns + drift_offset_ns(now_ns, self.rate_ppb)
     }
 
     fn injected_ns(&self) -> i64 {
-        *self.offset_ns.lock() + drifted(self.world.now_ns(), self.rate_ppb)
+        *self.offset_ns.lock() + drift_offset_ns(self.world.now_ns(), self.rate_ppb)
     }
 }

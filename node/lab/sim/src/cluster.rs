@@ -20,12 +20,12 @@ use crate::{
 };
 
 /// The interval between the oracle's regular checks of all nodes. Clients may ask the oracle for further checks.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const ORACLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The oracle checks the nodes' measurements of each other's clocks once in this many regular checks.
-const STATUS_LOOKS: u64 = 20;
+const CHECKS_PER_CLOCK_CHECK: u64 = 20;
 /// Maximum error of cluster time while all clocks are right, in microseconds. The nodes correct cluster time once its
 /// error exceeds a second. The other 100 ms allow for the error of their measurements.
-const MAX_ERROR_US: i64 = 1_100_000;
+const MAX_CLUSTER_TIME_ERROR_US: i64 = 1_100_000;
 
 #[derive(Clone)]
 pub struct Cluster {
@@ -49,24 +49,24 @@ impl Cluster {
             stale_node,
             ..
         } = *world.settings();
-        let mut cluster = Self::calm(world, size, retention, window);
+        let mut cluster = Self::formed_together(world, size, retention, window);
         for host in cluster.hosts.iter() {
             host.first_log_format.store(first_log_format, Relaxed);
             host.has_stale_file.store(stale_node == Some(host.index), Relaxed);
         }
         if has_latecomer {
-            cluster.forms_without_the_last();
+            cluster.make_last_node_latecomer();
         }
         cluster
     }
 
     /// Creates a cluster that all nodes form together.
-    pub fn calm(world: World, size: u16, retention: Retention, window: WindowLimits) -> Self {
-        Self::calm_on(NetworkKind::Lan, world, size, retention, window)
+    pub fn formed_together(world: World, size: u16, retention: Retention, window: WindowLimits) -> Self {
+        Self::formed_together_on(NetworkKind::Lan, world, size, retention, window)
     }
 
-    /// Like [`Self::calm`], with the given `network` setting in the nodes' configuration.
-    pub fn calm_on(
+    /// Like [`Self::formed_together`], with the given `network` setting in the nodes' configuration.
+    pub fn formed_together_on(
         network: NetworkKind,
         world: World,
         size: u16,
@@ -86,7 +86,7 @@ impl Cluster {
             retention,
             limits: Limits::default(),
         };
-        let timings = Timings::of(network);
+        let timings = Timings::for_network(network);
         world.oracle().expects_retention(config.retention);
         world.oracle().expects_window(window);
         let network = Network::new(world.clone(), names);
@@ -110,7 +110,7 @@ impl Cluster {
         }
     }
 
-    fn forms_without_the_last(&mut self) {
+    fn make_last_node_latecomer(&mut self) {
         let late = self.hosts.len() - 1;
         self.hosts[late].held_down.store(true, Relaxed);
         for host in &self.hosts[..late] {
@@ -122,7 +122,7 @@ impl Cluster {
     /// Starts all nodes, and restarts a node whenever its process ends. The oracle does not check the nodes.
     pub fn start_unwatched(&self) {
         for host in self.hosts.iter() {
-            tokio::spawn(host.clone().keep());
+            tokio::spawn(host.clone().supervise());
         }
     }
 
@@ -135,25 +135,25 @@ impl Cluster {
         let cluster = self.clone();
         tokio::spawn(async move {
             for look in 0_u64.. {
-                tokio::time::sleep(LOOK_PAUSE).await;
-                cluster.look();
-                cluster.look_at_clocks(look.is_multiple_of(STATUS_LOOKS));
+                tokio::time::sleep(ORACLE_CHECK_INTERVAL).await;
+                cluster.run_oracle_checks();
+                cluster.check_clocks(look.is_multiple_of(CHECKS_PER_CLOCK_CHECK));
             }
         });
     }
 
     /// Lets the oracle check the log of every node. Then repeats earlier checks that were impossible because the oracle
     /// did not know enough of the log.
-    pub fn look(&self) {
+    pub fn run_oracle_checks(&self) {
         for host in self.hosts.iter() {
-            host.look();
+            host.check_log();
         }
-        self.world.oracle().look_again(&self.world);
+        self.world.oracle().retry_deferred_checks(&self.world);
     }
 
     /// Lets the oracle check the cluster time of every node. If `whole` is true, the oracle also checks the nodes'
     /// measurements of each other's clocks, and the Lamport times.
-    pub fn look_at_clocks(&self, whole: bool) {
+    pub fn check_clocks(&self, whole: bool) {
         let clocks = self
             .hosts
             .iter()
@@ -164,13 +164,13 @@ impl Cluster {
             .map(|(name, clock)| (name.clone(), clock.moment()))
             .collect();
         let oracle = self.world.oracle();
-        oracle.moments(&self.world, &moments);
+        oracle.check_cluster_times(&self.world, &moments);
         if whole {
             for (name, clock) in &clocks {
-                oracle.clocks(&self.world, name, &clock.status());
+                oracle.check_clock_measurements(&self.world, name, &clock.status());
             }
             for host in self.hosts.iter() {
-                oracle.receives(&self.world, &host.name, host.lamport_violations());
+                oracle.check_lamport_violations(&self.world, &host.name, host.lamport_violations());
             }
         }
     }
@@ -189,18 +189,18 @@ impl Cluster {
         self.cluster_time_errors_us().count() == self.hosts.len()
     }
 
-    /// Returns whether the cluster time of a synchronised node is ahead of the true time by more than `MAX_ERROR_US`.
+    /// Returns whether the cluster time of a synchronised node is ahead of the true time by more than `MAX_CLUSTER_TIME_ERROR_US`.
     /// The nodes must set such a time back once the wall clocks are right.
-    pub fn is_ahead(&self) -> bool {
+    pub fn is_cluster_time_ahead(&self) -> bool {
         self.cluster_time_errors_us()
-            .any(|error_us| error_us > MAX_ERROR_US)
+            .any(|error_us| error_us > MAX_CLUSTER_TIME_ERROR_US)
     }
 
     /// Returns whether all nodes are synchronised and have the right cluster time.
     pub fn has_right_time(&self) -> bool {
         let right = self
             .cluster_time_errors_us()
-            .filter(|error_us| error_us.abs() <= MAX_ERROR_US);
+            .filter(|error_us| error_us.abs() <= MAX_CLUSTER_TIME_ERROR_US);
         right.count() == self.hosts.len()
     }
 
@@ -219,18 +219,18 @@ impl Cluster {
         host.sync_ms.store(1, Relaxed);
         host.disk_hangs.store(false, Relaxed);
         host.set_free_bytes(None);
-        host.disk().fail_no_more();
-        host.release();
-        host.clock.set_right();
+        host.disk().cancel_injected_failures();
+        host.allow_restart();
+        host.clock.reset_to_true_time();
         if let Some(process) = host.process() {
-            process.live_on();
+            process.cancel_planned_crashes();
             process.resume();
         }
     }
 
     /// Returns whether all nodes have joined: every node must know all nodes as voters, under their current identities.
-    pub fn is_whole(&self) -> bool {
-        is_cluster(&self.hosts)
+    pub fn all_nodes_joined(&self) -> bool {
+        all_are_voters(&self.hosts)
     }
 
     /// Returns whether a majority of the nodes have full disks, so that the cluster refuses messages.
@@ -244,16 +244,18 @@ impl Cluster {
 
     /// Returns whether the remaining nodes still form a majority if one node loses its data or is removed.
     pub fn may_lose_a_node(&self) -> bool {
-        self.is_whole() && !self.is_changing.load(Relaxed) && self.hosts.iter().all(|host| host.is_sound())
+        self.all_nodes_joined()
+            && !self.is_changing.load(Relaxed)
+            && self.hosts.iter().all(|host| host.is_sound())
     }
 
     /// Returns whether the nodes have formed a cluster, and know each other as voters. Ignores a node that joins later.
     pub fn has_formed(&self) -> bool {
-        is_cluster(&self.hosts[..self.latecomer.unwrap_or(self.hosts.len())])
+        all_are_voters(&self.hosts[..self.latecomer.unwrap_or(self.hosts.len())])
     }
 }
 
-fn is_cluster(hosts: &[Arc<Host>]) -> bool {
+fn all_are_voters(hosts: &[Arc<Host>]) -> bool {
     hosts.iter().all(|host| {
         host.replica().is_some_and(|replica| {
             let state = replica.state();
@@ -261,7 +263,7 @@ fn is_cluster(hosts: &[Arc<Host>]) -> bool {
             let is_voter = |other: &Arc<Host>| {
                 other
                     .replica()
-                    .is_some_and(|other| sets[0].contains(&other.own()))
+                    .is_some_and(|other| sets[0].contains(&other.own_id()))
             };
             sets.len() == 1 && sets[0].len() == hosts.len() && hosts.iter().all(is_voter)
         })

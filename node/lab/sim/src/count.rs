@@ -318,7 +318,7 @@ impl Counters {
 
     /// Returns the names of the counters that are zero. If `scenario` is `steps` or `pairs`, checks only that scenario's
     /// counters. Otherwise checks all other counters.
-    pub fn zeros(&self, scenario: Option<&str>) -> Vec<&'static str> {
+    pub fn zero_counter_names(&self, scenario: Option<&str>) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
         zero.map(|count| count.text())
             .filter(|text| ["steps", "pairs"].into_iter().find(|name| text.starts_with(name)) == scenario)

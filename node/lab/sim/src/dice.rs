@@ -20,7 +20,7 @@ impl Dice {
         Self(Mutex::new(SmallRng::seed_from_u64(mixed)))
     }
 
-    pub fn word(&self) -> u64 {
+    pub fn random_u64(&self) -> u64 {
         self.0.lock().next_u64()
     }
 
@@ -43,7 +43,7 @@ impl Dice {
     }
 
     /// Returns a random duration of at least `from_ms` and less than `to_ms` milliseconds.
-    pub fn pause(&self, from_ms: u64, to_ms: u64) -> std::time::Duration {
+    pub fn duration_between(&self, from_ms: u64, to_ms: u64) -> std::time::Duration {
         std::time::Duration::from_millis(self.between(from_ms, to_ms))
     }
 }

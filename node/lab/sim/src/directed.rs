@@ -13,7 +13,7 @@ use crate::{
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    host::{End, Host, Place},
+    host::{DamagePlace, Host, ProcessEnd},
     say,
 };
 
@@ -22,7 +22,7 @@ const TICK: Duration = Duration::from_millis(1);
 const OPERATOR_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns whether `holds` becomes true within `ms`.
-async fn within(ms: u64, mut holds: impl FnMut() -> bool) -> bool {
+async fn becomes_true_within(ms: u64, mut holds: impl FnMut() -> bool) -> bool {
     let held = async {
         while !holds() {
             sleep(TICK).await;
@@ -36,7 +36,7 @@ fn last_index(host: &Host) -> Option<u64> {
 }
 
 /// Returns the leader and the other hosts. The list of other hosts starts at a random one.
-fn roles<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host, Vec<&'a Host>)> {
+fn leader_and_others<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host, Vec<&'a Host>)> {
     let (leaders, mut others): (Vec<&Host>, Vec<&Host>) = cluster
         .hosts
         .iter()
@@ -51,7 +51,7 @@ fn roles<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<(&'a Host, Vec<&'a Hos
 /// sends strong reads to the old leader, and releases the answers one by one.
 pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     let (cluster, network) = (&clients.cluster, &clients.cluster.network);
-    let Some((old, others)) = roles(cluster, dice) else {
+    let Some((old, others)) = leader_and_others(cluster, dice) else {
         return;
     };
     read_in_minority(cluster, old, &others).await;
@@ -59,13 +59,13 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
     for other in &others {
         network.block(other.index, old.index);
     }
-    within(200, || others.iter().all(|other| last_index(other) > before)).await;
+    becomes_true_within(200, || others.iter().all(|other| last_index(other) > before)).await;
     for other in &others {
         network.block(old.index, other.index);
     }
     // Wait less than two seconds for a new leader, because the old leader's append times out after that.
     let succeeded = async {
-        within(1_500, || others.iter().any(|other| other.leads())).await;
+        becomes_true_within(1_500, || others.iter().any(|other| other.leads())).await;
         let new = others.iter().find(|other| other.leads())?;
         Some(clients.publish_once(new.index).await)
     };
@@ -77,7 +77,7 @@ pub(crate) async fn hold_answers(clients: &Clients, dice: &Dice) {
         clients.start_strong_reads(old.index);
         tokio::spawn(check_read_index(cluster.clone(), old.index));
         for _ in 0..8 * others.len() {
-            sleep(dice.pause(1, 6)).await;
+            sleep(dice.duration_between(1, 6)).await;
             network.release_answer(others[dice.index(others.len())].index, old.index);
         }
     }
@@ -96,15 +96,15 @@ async fn read_in_minority(cluster: &Cluster, leader: &Host, others: &[&Host]) ->
         follower.process()? as Arc<dyn runtime::Process>,
     );
     let is_quiet = || last_index(leader) == Some(leading.applied_index());
-    (leading.voters().len() == 5 && within(200, is_quiet).await).then_some(())?;
-    let healings = cluster.network.healings();
+    (leading.voters().len() == 5 && becomes_true_within(200, is_quiet).await).then_some(())?;
+    let healings = cluster.network.heal_count();
     for host in majority {
         cluster.network.block(leader.index, host.index);
         cluster.network.block(follower.index, host.index);
     }
     let read = runtime::spawn_in(&process, async move { replica.read_index().await });
     if let Ok(Ok(Ok(_))) = timeout(Duration::from_millis(50), read).await
-        && cluster.network.healings() == healings
+        && cluster.network.heal_count() == healings
     {
         cluster
             .world
@@ -121,8 +121,11 @@ pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
     let (Some(replica), Some(process)) = (host.replica(), host.process()) else {
         return;
     };
-    cluster.look();
-    let (committed, process) = (world.oracle().committed(), process as Arc<dyn runtime::Process>);
+    cluster.run_oracle_checks();
+    let (committed, process) = (
+        world.oracle().committed_entry_count(),
+        process as Arc<dyn runtime::Process>,
+    );
     let read = runtime::spawn_in(&process, async move { replica.read_index().await });
     let Ok(Ok(at)) = read.await else { return };
     world.count(Count::ReadIndex);
@@ -137,7 +140,8 @@ pub(crate) async fn check_read_index(cluster: Cluster, host: usize) {
 /// Lets a bare majority commit an entry. Damages the entry on a follower that does not know of the commit yet, and
 /// keeps the other nodes that have the entry down for a while.
 pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
-    let Some((leader, others)) = roles(cluster, dice).filter(|_| cluster.may_lose_a_node()) else {
+    let Some((leader, others)) = leader_and_others(cluster, dice).filter(|_| cluster.may_lose_a_node())
+    else {
         return;
     };
     let (followers, behind) = others.split_at(cluster.hosts.len() / 2);
@@ -157,16 +161,19 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
     };
     // Do nothing if the fault phase has ended during the wait (`hurry` is set), because nothing would restart the
     // nodes.
-    if within(400, is_newly_committed).await && cluster.may_lose_a_node() && !leader.hurry.load(Relaxed) {
+    if becomes_true_within(400, is_newly_committed).await
+        && cluster.may_lose_a_node()
+        && !leader.hurry.load(Relaxed)
+    {
         cluster.world.count(Count::LastEntryDamaged);
-        damaged.damage(Place::LastEntry);
-        damaged.order(End::Kill);
+        damaged.damage(DamagePlace::LastEntry);
+        damaged.end_process(ProcessEnd::Kill);
         let down = || intact.iter().chain([&leader]);
         for host in down() {
             host.held_down.store(true, Relaxed);
-            host.order(End::PowerLoss);
+            host.end_process(ProcessEnd::PowerLoss);
         }
-        within(3_000, || {
+        becomes_true_within(3_000, || {
             damaged.leads() || behind.iter().any(|host| host.leads())
         })
         .await;
@@ -174,7 +181,7 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
         // down on purpose.
         down()
             .filter(|host| !host.hurry.load(Relaxed))
-            .for_each(|host| host.release());
+            .for_each(|host| host.allow_restart());
     }
     cluster.network.unblock_all();
 }
@@ -186,7 +193,7 @@ pub(crate) async fn give_up_torn_entries(cluster: Cluster) {
     loop {
         let before: Vec<_> = cluster.hosts.iter().map(doubt).collect();
         sleep(OPERATOR_PAUSE).await;
-        let is_stuck = !cluster.is_whole() && !cluster.hosts.iter().any(|host| host.leads());
+        let is_stuck = !cluster.all_nodes_joined() && !cluster.hosts.iter().any(|host| host.leads());
         if !is_stuck || cluster.hosts.iter().any(|host| host.is_damaged()) {
             continue;
         }
@@ -215,7 +222,7 @@ pub(crate) async fn update_blank_nodes(cluster: Cluster) {
         sleep(2 * OPERATOR_PAUSE).await;
         for host in cluster.hosts.iter().filter(is_blank) {
             say!(cluster.world, "RUN", "{} gets a new cluster.yaml", host.name);
-            host.order(End::Kill);
+            host.end_process(ProcessEnd::Kill);
         }
     }
 }

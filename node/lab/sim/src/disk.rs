@@ -28,7 +28,7 @@ pub struct SimDisk {
 impl SimDisk {
     /// Called after a disk operation, and returns its result `outcome` unchanged. Reports an injected failure to the
     /// simulated process. Crashes the process if the simulated power has failed.
-    fn seen<T>(&self, path: &Path, outcome: io::Result<T>) -> io::Result<T> {
+    fn observe_outcome<T>(&self, path: &Path, outcome: io::Result<T>) -> io::Result<T> {
         if let Some(op) = self.memory.take_failed() {
             self.world.count(match op {
                 DiskOp::Write => Count::FailedWrite,
@@ -41,9 +41,9 @@ impl SimDisk {
                 "injected failure: {op:?} of {}",
                 path.display()
             );
-            self.process.disk_fails(op, may_be_tried_again(path));
+            self.process.record_disk_failure(op, may_be_tried_again(path));
         }
-        if self.memory.is_off() {
+        if self.memory.is_powered_off() {
             self.process.die(Death::AtDiskStep);
         }
         outcome
@@ -60,12 +60,12 @@ impl SimDisk {
 
 impl Disk for SimDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.seen(path, self.memory.create(path))?;
+        let file = self.observe_outcome(path, self.memory.create(path))?;
         Ok(self.file(path, file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.seen(path, self.memory.open(path))?;
+        let file = self.observe_outcome(path, self.memory.open(path))?;
         Ok(self.file(path, file))
     }
 
@@ -74,11 +74,11 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.seen(to, self.memory.rename(from, to))
+        self.observe_outcome(to, self.memory.rename(from, to))
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        self.seen(path, self.memory.unlink(path))
+        self.observe_outcome(path, self.memory.unlink(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -94,7 +94,7 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.seen(dir, self.memory.sync_dir(dir))
+        self.observe_outcome(dir, self.memory.sync_dir(dir))
     }
 
     fn size(&self, dir: &Path) -> io::Result<DiskSize> {
@@ -126,7 +126,7 @@ struct SimFile {
 impl SimFile {
     /// Returns true if this sync must be skipped. This simulates a bug that loses data, and the simulator's checks must
     /// find it. The first sync of a new log segment is never skipped, because that loss would be too easy to find.
-    fn is_skipped(&self) -> bool {
+    fn should_skip_sync(&self) -> bool {
         let is_entries = self.path.extension().is_some_and(|extension| extension == "seg");
         // Compare the file stem, because a newly created vote file still has its temporary path here, `vote.tmp`.
         let is_vote = self.path.file_stem().is_some_and(|name| name == "vote");
@@ -145,25 +145,28 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
-        self.disk.seen(&self.path, self.file.write_at(buf, position))
+        self.disk
+            .observe_outcome(&self.path, self.file.write_at(buf, position))
     }
 
     fn reserve(&self, size_bytes: u64) -> io::Result<()> {
-        self.disk.seen(&self.path, self.file.reserve(size_bytes))
+        self.disk
+            .observe_outcome(&self.path, self.file.reserve(size_bytes))
     }
 
     fn set_len(&self, size_bytes: u64) -> io::Result<()> {
-        self.disk.seen(&self.path, self.file.set_len(size_bytes))
+        self.disk
+            .observe_outcome(&self.path, self.file.set_len(size_bytes))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.is_skipped() {
+        if self.should_skip_sync() {
             return Ok(());
         }
-        self.disk.seen(&self.path, self.file.sync_data())
+        self.disk.observe_outcome(&self.path, self.file.sync_data())
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.disk.seen(&self.path, self.file.sync_all())
+        self.disk.observe_outcome(&self.path, self.file.sync_all())
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     count::Count,
     dice::Dice,
     directed,
-    host::{End, Host, Place},
+    host::{DamagePlace, Host, ProcessEnd},
     members,
     network::Noise,
     say,
@@ -46,14 +46,14 @@ impl Faults {
         let faults = Arc::new(self);
         let settings = faults.cluster.world.settings();
         loop {
-            sleep(faults.dice.pause(5, settings.fault_pause_ms)).await;
+            sleep(faults.dice.duration_between(5, settings.fault_pause_ms)).await;
             let fault = faults.dice.pick(&settings.faults);
             tokio::spawn(directed::check_read_index(
                 faults.cluster.clone(),
                 faults.some_host().index,
             ));
             let striking = faults.clone();
-            tokio::spawn(async move { striking.strike(fault).await });
+            tokio::spawn(async move { striking.inject_fault(fault).await });
         }
     }
 
@@ -65,7 +65,7 @@ impl Faults {
         self.cluster.world.count(count);
     }
 
-    async fn strike(&self, fault: Fault) {
+    async fn inject_fault(&self, fault: Fault) {
         let host = self.some_host();
         say!(
             self.cluster.world,
@@ -74,9 +74,9 @@ impl Faults {
             host.name
         );
         match fault {
-            Fault::Crash => self.end(host, End::Kill, Count::CrashAnywhere),
-            Fault::PowerLoss => self.end(host, End::PowerLoss, Count::PowerLossOne),
-            Fault::Restart => self.end(host, End::Orderly, Count::Restart),
+            Fault::Crash => self.end_node_process(host, ProcessEnd::Kill, Count::CrashAnywhere),
+            Fault::PowerLoss => self.end_node_process(host, ProcessEnd::PowerLoss, Count::PowerLossOne),
+            Fault::Restart => self.end_node_process(host, ProcessEnd::Orderly, Count::Restart),
             Fault::CrashAtAwait => {
                 if let Some(process) = host.process() {
                     process.die_after_polls(self.dice.between(0, 300));
@@ -87,15 +87,15 @@ impl Faults {
             Fault::PowerLossOfAll => {
                 self.count(Count::PowerLossAll);
                 for host in self.cluster.hosts.iter() {
-                    host.order(End::PowerLoss);
+                    host.end_process(ProcessEnd::PowerLoss);
                 }
             }
             Fault::Wipe => {
                 if self.cluster.may_lose_a_node() {
-                    self.end(host, End::Wipe, Count::Wipe);
+                    self.end_node_process(host, ProcessEnd::Wipe, Count::Wipe);
                 }
             }
-            Fault::Rebuild if self.cluster.may_lose_a_node() => host.order(End::Rebuild),
+            Fault::Rebuild if self.cluster.may_lose_a_node() => host.end_process(ProcessEnd::Rebuild),
             Fault::FileDamage | Fault::FileRot if self.cluster.may_lose_a_node() => {
                 host.damage_file(fault == Fault::FileDamage);
             }
@@ -108,14 +108,14 @@ impl Faults {
             Fault::SlowDisk => {
                 self.count(Count::SlowDisk);
                 host.sync_ms.store(self.dice.between(5, 400), Relaxed);
-                self.while_it_lasts(2_000).await;
+                self.sleep_for_fault_duration(2_000).await;
                 host.sync_ms.store(1, Relaxed);
             }
             Fault::HungDisk => self.hang(host).await,
             Fault::FullDisk => {
                 self.count(Count::FullDisk);
                 host.set_free_bytes(Some(self.dice.between(0, 30_000)));
-                self.while_it_lasts(3_000).await;
+                self.sleep_for_fault_duration(3_000).await;
                 host.set_free_bytes(None);
             }
             Fault::FailedSync => host.fail_next(DiskOp::Sync),
@@ -123,35 +123,35 @@ impl Faults {
             Fault::FailedWrite => host.fail_next(DiskOp::Write),
             Fault::ClockJump => {
                 self.count(Count::ClockJump);
-                let by_us = self.some_jump_us();
+                let by_us = self.random_clock_jump_us();
                 // Clocks are corrected more often than they are set wrong, so that usually a majority of them agrees.
                 if self.dice.permille(600) {
-                    host.clock.set_right();
+                    host.clock.reset_to_true_time();
                 } else {
                     host.clock.jump(by_us);
                 }
             }
             Fault::ClocksJump => {
                 self.count(Count::ClocksJump);
-                let by_us = self.some_jump_us();
+                let by_us = self.random_clock_jump_us();
                 for host in self.cluster.hosts.iter() {
-                    host.clock.set_right();
+                    host.clock.reset_to_true_time();
                     host.clock.jump(by_us);
                 }
                 // Cluster time follows the wall clocks after some seconds. It must return to the true time once they are
                 // corrected.
-                self.while_it_lasts(12_000).await;
+                self.sleep_for_fault_duration(12_000).await;
                 for host in self.cluster.hosts.iter() {
-                    host.clock.set_right();
-                    self.while_it_lasts(500).await;
+                    host.clock.reset_to_true_time();
+                    self.sleep_for_fault_duration(500).await;
                 }
             }
             Fault::Noise => {
-                self.cluster.network.set_noise(self.noise());
-                self.while_it_lasts(4_000).await;
+                self.cluster.network.set_noise(self.random_noise());
+                self.sleep_for_fault_duration(4_000).await;
                 self.cluster.network.set_noise(Noise::default());
             }
-            Fault::Reset => self.cluster.network.reset_some(),
+            Fault::Reset => self.cluster.network.reset_random_connection(),
             Fault::Split | Fault::OneWay | Fault::Bridge => self.partition(fault).await,
         }
     }
@@ -165,38 +165,38 @@ impl Faults {
         if fault == Fault::Rot {
             let leader = self.cluster.hosts.iter().find(|host| host.leads());
             let leader = leader.filter(|_| self.dice.permille(500));
-            return leader.map_or(host, Arc::as_ref).damage(Place::AnySegment);
+            return leader.map_or(host, Arc::as_ref).damage(DamagePlace::AnySegment);
         }
         host.damage(self.dice.pick(&[
-            Place::AnySegment,
-            Place::AnySegment,
-            Place::LastEntry,
-            Place::Slot,
+            DamagePlace::AnySegment,
+            DamagePlace::AnySegment,
+            DamagePlace::LastEntry,
+            DamagePlace::Slot,
         ]));
-        host.order(End::Kill);
+        host.end_process(ProcessEnd::Kill);
     }
 
-    fn end(&self, host: &Host, end: End, count: Count) {
+    fn end_node_process(&self, host: &Host, end: ProcessEnd, count: Count) {
         if host.is_running() {
             self.count(count);
-            host.order(end);
+            host.end_process(end);
         }
     }
 
     /// Returns a random number of microseconds, up to an hour in either direction.
-    fn some_jump_us(&self) -> i64 {
+    fn random_clock_jump_us(&self) -> i64 {
         i64::try_from(self.dice.between(0, 7_200_000_000)).unwrap_or(0) - 3_600_000_000
     }
 
-    async fn while_it_lasts(&self, longest_ms: u64) {
-        sleep(self.dice.pause(10, longest_ms)).await;
+    async fn sleep_for_fault_duration(&self, longest_ms: u64) {
+        sleep(self.dice.duration_between(10, longest_ms)).await;
     }
 
     /// Makes the host's disk hang for a random time. Some hangs end before the node notices them.
     async fn hang(&self, host: &Host) {
         self.count(Count::HungDisk);
         host.disk_hangs.store(true, Relaxed);
-        let lasts = self.dice.pause(10, self.dice.pick(&[2_000, 15_000]));
+        let lasts = self.dice.duration_between(10, self.dice.pick(&[2_000, 15_000]));
         // Stop waiting early if the end of the fault phase has already healed the disk. If this task slept on, the line
         // after the wait could end a hang that a later scenario injects.
         drop(timeout(lasts, until(|| !host.disk_hangs.load(Relaxed))).await);
@@ -207,11 +207,11 @@ impl Faults {
         let Some(process) = host.process() else { return };
         self.count(Count::Pause);
         process.pause();
-        self.while_it_lasts(2_000).await;
+        self.sleep_for_fault_duration(2_000).await;
         process.resume();
     }
 
-    fn noise(&self) -> Noise {
+    fn random_noise(&self) -> Noise {
         let chance = |most| {
             if self.dice.permille(500) {
                 self.dice.between(0, most)
@@ -259,7 +259,7 @@ impl Faults {
                 network.block(other, lonely);
             }
         }
-        self.while_it_lasts(4_000).await;
+        self.sleep_for_fault_duration(4_000).await;
         network.unblock_all();
     }
 }

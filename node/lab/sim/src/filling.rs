@@ -12,21 +12,21 @@ use wiber_protocol::{config::Retention, upkeep::NEWEST_LOG_FORMAT};
 use wiber_state::WindowLimits;
 
 use crate::{
-    clients::Wire, cluster::Cluster, dice::Dice, host::End, say, settings::SMALL_RESERVE_BYTES, wait::until,
-    world::World,
+    clients::Wire, cluster::Cluster, dice::Dice, host::ProcessEnd, say, settings::SMALL_RESERVE_BYTES,
+    wait::until, world::World,
 };
 
 const BODY_BYTES: u64 = 2_000;
 /// The timeout of each step.
-const STEP: Duration = Duration::from_mins(2);
-const ANSWER: Duration = Duration::from_secs(7);
+const STEP_TIMEOUT: Duration = Duration::from_mins(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(500);
 /// After this many refusals of one message, the disks count as full: by then the cluster has tried other leaders.
-const REFUSALS: u32 = 24;
+const REFUSALS_UNTIL_FULL: u32 = 24;
 
 /// What fills the disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
+enum FillCause {
     Messages,
     /// The first nodes have disks of half the size.
     MessagesOnUnequalDisks,
@@ -38,7 +38,7 @@ enum Cause {
 pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "filling cluster", 0);
     let size = dice.pick(&[1, 3, 3]);
-    let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+    let cluster = Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
     let format = dice.pick(&[3, 4, 5, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
@@ -79,9 +79,9 @@ impl Scenario<'_> {
     async fn check(&mut self) -> Result<(), &'static str> {
         let (hosts, dice) = (&self.cluster.hosts, &self.dice);
         let cause = dice.pick(&[
-            Cause::Messages,
-            Cause::MessagesOnUnequalDisks,
-            Cause::OtherProgram,
+            FillCause::Messages,
+            FillCause::MessagesOnUnequalDisks,
+            FillCause::OtherProgram,
         ]);
         let (disk_bytes, small_disks) = (dice.between(500_000, 800_000), dice.index(2) + 1);
         let (are_kept_first, crashes) = (dice.permille(500), dice.permille(400));
@@ -91,24 +91,24 @@ impl Scenario<'_> {
             "{cause:?}, {disk_bytes} bytes, {small_disks} small, kept first: {are_kept_first}"
         );
         let mut to_keep = disk_bytes / 3 / BODY_BYTES;
-        if cause != Cause::OtherProgram {
+        if cause != FillCause::OtherProgram {
             for (at, host) in hosts.iter().enumerate() {
-                let is_small = cause == Cause::MessagesOnUnequalDisks && at < small_disks;
+                let is_small = cause == FillCause::MessagesOnUnequalDisks && at < small_disks;
                 host.set_free_bytes(Some(disk_bytes >> u32::from(is_small)));
             }
-            to_keep >>= u32::from(cause == Cause::MessagesOnUnequalDisks);
+            to_keep >>= u32::from(cause == FillCause::MessagesOnUnequalDisks);
             // Wait until the nodes have measured their free disk space.
             sleep(Duration::from_secs(11)).await;
         }
         let refused = loop {
-            if cause == Cause::OtherProgram && self.sent == disk_bytes / BODY_BYTES {
+            if cause == FillCause::OtherProgram && self.sent == disk_bytes / BODY_BYTES {
                 sleep(PAUSE).await;
                 hosts.iter().for_each(|host| host.set_free_bytes(Some(0)));
             }
             let is_kept = to_keep > 0 && (are_kept_first || self.dice.permille(400));
             to_keep -= u64::from(is_kept);
             let message = self.message(is_kept);
-            match timeout(STEP, self.ask(&message, REFUSALS)).await {
+            match timeout(STEP_TIMEOUT, self.retry_command(&message, REFUSALS_UNTIL_FULL)).await {
                 Ok(true) if self.sent < 2 * disk_bytes / BODY_BYTES => {}
                 Ok(false) => break is_kept.then_some(message),
                 _ => return Err("the disks do not become full, or the cluster does not say so"),
@@ -120,19 +120,23 @@ impl Scenario<'_> {
             "the disks are full after {} messages",
             self.sent
         );
-        let deletion = timeout(STEP, self.ask("TOPIC doomed --delete --id once", u32::MAX)).await;
+        let deletion = timeout(
+            STEP_TIMEOUT,
+            self.retry_command("TOPIC doomed --delete --id once", u32::MAX),
+        )
+        .await;
         deletion.map_err(|_| "a topic cannot be deleted on full disks")?;
         if crashes {
-            sleep(self.dice.pause(0, 1_500)).await;
-            hosts[self.dice.index(hosts.len())].order(End::PowerLoss);
+            sleep(self.dice.duration_between(0, 1_500)).await;
+            hosts[self.dice.index(hosts.len())].end_process(ProcessEnd::PowerLoss);
         }
         let further: Vec<_> = (0..10).map(|_| self.message(true)).collect();
         for message in refused.iter().chain(&further) {
-            let stored = timeout(STEP, self.ask(message, u32::MAX)).await;
+            let stored = timeout(STEP_TIMEOUT, self.retry_command(message, u32::MAX)).await;
             stored.map_err(|_| "publishing does not resume after a deletion")?;
         }
         let have_room = until(|| hosts.iter().all(|host| host.log_has_disk_space() == Some(true)));
-        timeout(STEP, have_room)
+        timeout(STEP_TIMEOUT, have_room)
             .await
             .map_err(|_| "a member stays full after a deletion")?;
         for at in 0..hosts.len() {
@@ -141,7 +145,7 @@ impl Scenario<'_> {
                     sleep(PAUSE).await;
                 }
             };
-            timeout(STEP, has_all)
+            timeout(STEP_TIMEOUT, has_all)
                 .await
                 .map_err(|_| "a member lacks kept messages")?;
         }
@@ -167,12 +171,12 @@ impl Scenario<'_> {
     }
 
     /// Repeats a command until it succeeds. Returns `false` if full disks have refused it `refusals` times.
-    async fn ask(&self, command: &str, mut refusals: u32) -> bool {
+    async fn retry_command(&self, command: &str, mut refusals: u32) -> bool {
         while refusals > 0 {
             let attempt = async {
                 let mut wire = Wire::connect(self.cluster, self.dice.index(self.cluster.hosts.len()))?;
                 wire.send(command).await?;
-                wire.line(ANSWER).await
+                wire.read_line(ANSWER_TIMEOUT).await
             };
             match attempt.await {
                 Some(answer) if answer.starts_with("OK") => return true,
@@ -188,7 +192,10 @@ impl Scenario<'_> {
         let mut wire = Wire::connect(self.cluster, host)?;
         wire.send("HISTORY kept 10000").await?;
         for id in &self.kept {
-            wire.line(ANSWER).await?.ends_with(&body(id)).then_some(())?;
+            wire.read_line(ANSWER_TIMEOUT)
+                .await?
+                .ends_with(&body(id))
+                .then_some(())?;
         }
         Some(
             self.cluster.hosts[host]

@@ -10,19 +10,19 @@ use crate::{
     cluster::Cluster,
     count::Count,
     say,
-    steady::{self, followed_by_all},
+    steady::{self, unanimous_leader},
 };
 
 /// How long the firewall is enabled. This is several times the longest election timeout.
-const LASTS: Duration = Duration::from_secs(3);
+const FIREWALL_DURATION: Duration = Duration::from_secs(3);
 /// Timeout for a publish through the leader while the firewall is enabled.
-const BOUND: Duration = Duration::from_secs(2);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Enables the firewall in front of the leader, publishes through the leader, and disables the firewall. Fails the
 /// simulation if the leader loses its leadership.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     let world = &cluster.world;
-    let Some((leader, term)) = steady::leader(cluster).await else {
+    let Some((leader, term)) = steady::wait_for_stable_leader(cluster).await else {
         return world.fail("the nodes of a healthy cluster do not all follow one leader".to_owned());
     };
     say!(
@@ -31,11 +31,14 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
         "firewall enabled in front of n{}, the leader of term {term}",
         leader + 1
     );
-    cluster.network.reject(leader, true);
+    cluster.network.set_firewall(leader, true);
     world.count(Count::Firewall);
     let began = Instant::now();
-    while began.elapsed() < LASTS {
-        if timeout(BOUND, clients.publish_through(leader)).await.is_err() {
+    while began.elapsed() < FIREWALL_DURATION {
+        if timeout(PUBLISH_TIMEOUT, clients.publish_through(leader))
+            .await
+            .is_err()
+        {
             return world.fail(format!(
                 "leader n{} did not acknowledge a publish in time behind a firewall",
                 leader + 1
@@ -43,12 +46,12 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    if followed_by_all(cluster) != Some((leader, term)) {
+    if unanimous_leader(cluster) != Some((leader, term)) {
         return world.fail(format!(
             "n{} was healthy but no longer leads term {term}",
             leader + 1
         ));
     }
-    cluster.network.reject(leader, false);
+    cluster.network.set_firewall(leader, false);
     world.count(Count::KeepsLeading);
 }

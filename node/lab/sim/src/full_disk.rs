@@ -21,17 +21,17 @@ use crate::{
     dice::Dice,
     host::Host,
     say,
-    steady::{self, progress},
-    wait::{PROGRESS, until},
+    steady::{self, check_progress},
+    wait::{PROGRESS_TIMEOUT, until},
 };
 
 /// Timeout for filling the disks. The clients publish until the log of at least one node reports that its disk is full.
-const FILLING: Duration = Duration::from_secs(10);
+const FILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for reads while disks are full, and for publishes while only the leader's disk is full. The leader tries to
 /// hand leadership over every five seconds, so the timeout must be longer.
-const BOUND: Duration = Duration::from_secs(12);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long copy-on-write disks stay full. This is longer than an election, so that the nodes must also save votes.
-const FULL: Duration = Duration::from_secs(5);
+const FULL_DISK_DURATION: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The nodes whose disks are full.
@@ -45,7 +45,7 @@ enum FullNodes {
 /// Fills some disks of a healthy cluster, checks the cluster, and frees the disks again.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let world = &cluster.world;
-    let Some((leader, _)) = steady::leader(cluster).await else {
+    let Some((leader, _)) = steady::wait_for_stable_leader(cluster).await else {
         return world.fail("a healthy cluster lacks a voter or a leader".to_owned());
     };
     let whose = dice.pick(&[FullNodes::Leader, FullNodes::Majority, FullNodes::All]);
@@ -66,7 +66,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         "full disks: {whose:?}, {full:?}, copy-on-write: {is_copy_on_write}"
     );
     for host in &full {
-        cluster.hosts[*host].disk().copy_on_write(is_copy_on_write);
+        cluster.hosts[*host].disk().set_copy_on_write(is_copy_on_write);
         cluster.hosts[*host].set_free_bytes(Some(0));
     }
     // Waits until the first of these disks is full. The others may never fill up, because no more records are committed
@@ -75,7 +75,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         full.iter()
             .any(|host| cluster.hosts[*host].log_has_disk_space() == Some(false))
     };
-    if timeout(FILLING, until(some_full)).await.is_err() {
+    if timeout(FILL_TIMEOUT, until(some_full)).await.is_err() {
         let logs = full.iter().filter_map(|host| cluster.hosts[*host].replica());
         let reserved: Vec<_> = logs
             .map(|of| (of.log().spare_bytes(), of.log().reserve_bytes()))
@@ -99,7 +99,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     }
     if is_copy_on_write {
         world.count(Count::FullCopyOnWriteDisk);
-        tokio::time::sleep(FULL).await;
+        tokio::time::sleep(FULL_DISK_DURATION).await;
         check_former_leader(cluster).await;
     } else {
         world.count(Count::FullDiskAlone);
@@ -107,10 +107,13 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     }
     free_disks(cluster, &full);
     say!(world, "RUN", "disks have free space again");
-    if timeout(PROGRESS, progress(cluster, clients, None)).await.is_err() {
+    if timeout(PROGRESS_TIMEOUT, check_progress(cluster, clients, None))
+        .await
+        .is_err()
+    {
         return world.fail(format!(
             "a publish was not acknowledged within {} s after the disks had free space",
-            PROGRESS.as_secs()
+            PROGRESS_TIMEOUT.as_secs()
         ));
     }
     world.count(Count::RecoversFromFullDisks);
@@ -133,7 +136,7 @@ pub async fn check_former_leader(cluster: &Cluster) {
         let mut terms = newest.terms.iter();
         !terms.any(|run| run.term == newest.term && run.first_index <= newest.commit_index)
     };
-    if timeout(BOUND, until(is_settled)).await.is_err() {
+    if timeout(ANSWER_TIMEOUT, until(is_settled)).await.is_err() {
         cluster
             .world
             .fail("a node with a full disk still claims to lead beside its successor".to_owned());
@@ -151,7 +154,10 @@ async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, f
             host + 1
         );
         if whose == FullNodes::Leader {
-            if timeout(BOUND, clients.publish_through(host)).await.is_err() {
+            if timeout(ANSWER_TIMEOUT, clients.publish_through(host))
+                .await
+                .is_err()
+            {
                 return world.fail(format!(
                     "n{} did not acknowledge a publish in time, although another node could lead",
                     host + 1
@@ -165,9 +171,12 @@ async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, f
         let has_all = || {
             let node = &cluster.hosts[host];
             let applied = node.replica().map_or(0, |replica| replica.applied_index() + 1);
-            !full.contains(&host) || applied >= world.oracle().committed()
+            !full.contains(&host) || applied >= world.oracle().committed_entry_count()
         };
-        if timeout(BOUND, clients.read_through(host, has_all)).await.is_err() {
+        if timeout(ANSWER_TIMEOUT, clients.read_through(host, has_all))
+            .await
+            .is_err()
+        {
             return world.fail(format!("n{} did not answer a read with full disks", host + 1));
         }
         let explains = async {
@@ -175,7 +184,7 @@ async fn check_answers(cluster: &Cluster, clients: &Clients, whose: FullNodes, f
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        if timeout(BOUND, explains).await.is_err() {
+        if timeout(ANSWER_TIMEOUT, explains).await.is_err() {
             return world.fail(format!(
                 "n{} neither answers a strong read nor says that its disk is full",
                 host + 1
@@ -196,6 +205,6 @@ async fn reads_or_names_full_disk(cluster: &Cluster, host: usize) -> bool {
 fn free_disks(cluster: &Cluster, full: &[usize]) {
     for host in full {
         cluster.hosts[*host].set_free_bytes(None);
-        cluster.hosts[*host].disk().copy_on_write(false);
+        cluster.hosts[*host].disk().set_copy_on_write(false);
     }
 }

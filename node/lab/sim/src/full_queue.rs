@@ -24,12 +24,12 @@ use wiber_client::{
 use wiber_protocol::{config::Retention, job::JOBS_FORMAT, upkeep::NEWEST_LOG_FORMAT};
 use wiber_state::WindowLimits;
 
-use self::worker::{Results, WorkerRun};
+use self::worker::{ResultSize, WorkerRun};
 use crate::{
     clients::{Clients, Wire},
     cluster::Cluster,
     dice::Dice,
-    host::End,
+    host::ProcessEnd,
     say,
     settings::SMALL_RESERVE_BYTES,
     world::World,
@@ -37,32 +37,32 @@ use crate::{
 
 const QUEUE: &str = "jobs";
 /// The topic of a publisher that takes all the space that the queue frees.
-const NEIGHBOUR: &str = "logs";
+const NEIGHBOUR_TOPIC: &str = "logs";
 /// A large topic that is never deleted. To reclaim the space that the workers use, log cleaning must copy this topic.
 /// Its usual rules would never copy so much data for so little gain.
-const ARCHIVE: &str = "archive";
+const ARCHIVE_TOPIC: &str = "archive";
 const ARCHIVE_RECORDS: usize = 2_000;
 const ARCHIVE_RECORD_BYTES: usize = 4_000;
 /// One in this many seeds has the `ARCHIVE` topic. These seeds take longer.
 const SEEDS_PER_ARCHIVE: u64 = 20;
 const KEYS: [&str; 5] = ["a.1", "a.2", "b.1", "b.2", "c"];
 /// The timeout of one request with all its repeats, and of the whole backlog.
-const STEP: Duration = Duration::from_mins(1);
-const BACKLOG: Duration = Duration::from_mins(3);
-const ANSWER: Duration = Duration::from_secs(7);
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
+const BACKLOG_TIMEOUT: Duration = Duration::from_mins(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The operator deletes the competing publisher's topic after this time, because dead letters and delayed jobs may be
 /// waiting for its disk space.
-const CROWDING: Duration = Duration::from_secs(40);
+const NEIGHBOUR_LIFETIME: Duration = Duration::from_secs(40);
 /// How long workers write without ending any job, in the seeds that test this. The time is enough to use up their part of
 /// the reserve.
-const WASTE: Duration = Duration::from_secs(6);
+const WASTED_WRITES_DURATION: Duration = Duration::from_secs(6);
 
 /// Creates the cluster of this scenario.
 pub(crate) fn cluster(world: &World) -> Cluster {
     let dice = Dice::new(world.seed(), "full queue cluster", 0);
     let size = dice.pick(&[1, 3]);
-    let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+    let cluster = Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
     let newer = Dice::new(world.seed(), "format", 0).pick(&[JOBS_FORMAT, NEWEST_LOG_FORMAT]);
     let format = dice.pick(&[4, newer]);
     for host in cluster.hosts.iter() {
@@ -74,23 +74,28 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     cluster
 }
 
-fn has_records(cluster: &Cluster) -> bool {
+fn supports_job_records(cluster: &Cluster) -> bool {
     cluster.hosts[0].first_log_format.load(Relaxed) >= JOBS_FORMAT
 }
 
 pub(crate) async fn run(cluster: &Cluster) {
     let dice = Dice::new(cluster.world.seed(), "full queue", 0);
-    let client = Clients::idle(cluster, 0).library_client("fullq", 0);
+    let client = Clients::without_tasks(cluster, 0).library_client("fullq", 0);
     let scenario = Scenario {
         cluster,
         group: client.group(QUEUE, QUEUE_GROUP),
         client,
         job_bytes: dice.pick(&[100, 700, 2_000]),
-        results: dice.pick(&[Results::None, Results::Small, Results::Echo, Results::Large]),
+        results: dice.pick(&[
+            ResultSize::None,
+            ResultSize::Small,
+            ResultSize::Echo,
+            ResultSize::Large,
+        ]),
         has_neighbour: dice.permille(400),
         delays: dice.permille(400),
         has_archive: cluster.world.seed().is_multiple_of(SEEDS_PER_ARCHIVE),
-        enqueues: has_records(cluster) && !cluster.world.seed().is_multiple_of(3),
+        enqueues: supports_job_records(cluster) && !cluster.world.seed().is_multiple_of(3),
         dice,
         jobs: Cell::new(0),
     };
@@ -111,7 +116,7 @@ struct Scenario<'a> {
     group: Group,
     dice: Dice,
     job_bytes: usize,
-    results: Results,
+    results: ResultSize,
     has_neighbour: bool,
     has_archive: bool,
     /// Whether some jobs are delayed until the disks are full.
@@ -123,7 +128,7 @@ struct Scenario<'a> {
 }
 
 /// Repeats a request until it succeeds. Fails if the cluster cannot do `what`.
-async fn insist<T, E>(what: &str, request: impl AsyncFn() -> Result<T, E>) -> Result<T, String> {
+async fn retry_until_ok<T, E>(what: &str, request: impl AsyncFn() -> Result<T, E>) -> Result<T, String> {
     let repeated = async {
         loop {
             if let Ok(answer) = request().await {
@@ -132,7 +137,7 @@ async fn insist<T, E>(what: &str, request: impl AsyncFn() -> Result<T, E>) -> Re
             sleep(PAUSE).await;
         }
     };
-    (timeout(STEP, Box::pin(repeated)).await).map_err(|_| format!("the cluster does not {what}"))
+    (timeout(STEP_TIMEOUT, Box::pin(repeated)).await).map_err(|_| format!("the cluster does not {what}"))
 }
 
 impl Scenario<'_> {
@@ -149,8 +154,8 @@ impl Scenario<'_> {
             self.enqueues
         );
         let declare = async || self.client.declare_queue(QUEUE, settings.clone()).await;
-        insist("declare a queue", declare).await?;
-        insist("pause a queue", async || self.group.pause().await).await?;
+        retry_until_ok("declare a queue", declare).await?;
+        retry_until_ok("pause a queue", async || self.group.pause().await).await?;
         let shift = Arc::new(WorkerRun::new(self.cluster, self.results));
         let mut work = Box::pin(shift.clone().work());
         let is_early = dice.permille(300) && !self.has_archive;
@@ -161,17 +166,18 @@ impl Scenario<'_> {
         }
         say!(world, "RUN", "the disks are full with {} jobs", self.jobs.get());
         let rest = async {
-            self.steer(settings.group.lanes > Some(0)).await?;
+            self.send_operator_commands(settings.group.lanes > Some(0))
+                .await?;
             if !is_early && (dice.permille(500) || self.has_archive) {
-                drop(timeout(WASTE, shift.waste()).await);
+                drop(timeout(WASTED_WRITES_DURATION, shift.write_without_progress()).await);
                 say!(world, "RUN", "the workers no longer write in vain");
             }
             Ok::<_, String>(())
         };
         let crowd = async {
             if self.has_neighbour {
-                drop(timeout(CROWDING, self.crowd()).await);
-                self.delete(NEIGHBOUR).await;
+                drop(timeout(NEIGHBOUR_LIFETIME, self.consume_free_space()).await);
+                self.delete(NEIGHBOUR_TOPIC).await;
             }
             std::future::pending().await
         };
@@ -193,19 +199,19 @@ impl Scenario<'_> {
             self.check_results(done, &shift).await?;
         }
         if self.has_neighbour {
-            self.delete(NEIGHBOUR).await;
+            self.delete(NEIGHBOUR_TOPIC).await;
         }
         if self.has_archive {
-            self.delete(ARCHIVE).await;
+            self.delete(ARCHIVE_TOPIC).await;
         }
         // Before log format 5, delete the results topic, because results that are larger than their jobs may fill the
         // disks by themselves. From format 5 on, the cluster deletes such results early.
-        if self.results == Results::Large && !has_records(self.cluster) {
+        if self.results == ResultSize::Large && !supports_job_records(self.cluster) {
             self.delete(&format!("results.{QUEUE}")).await;
         }
         let message = Publish::new("later", "x").id("later");
         let publish = async || self.client.send(&message).await;
-        insist("take messages after its backlog is gone", publish)
+        retry_until_ok("take messages after its backlog is gone", publish)
             .await
             .map(drop)
     }
@@ -241,16 +247,16 @@ impl Scenario<'_> {
     async fn send(&self, command: &str) -> Option<bool> {
         let mut wire = Wire::connect(self.cluster, self.dice.index(self.cluster.hosts.len()))?;
         wire.send(command).await?;
-        let answer = wire.line(ANSWER).await?;
+        let answer = wire.read_line(ANSWER_TIMEOUT).await?;
         (answer.starts_with("OK") || answer.contains("disk is full")).then(|| answer.starts_with("OK"))
     }
 
     async fn fill(&self) -> Result<(), String> {
         let mut disk_bytes = 2 * self.dice.between(200_000, 250_000);
         if self.has_archive {
-            let record = Publish::new(ARCHIVE, "a".repeat(ARCHIVE_RECORD_BYTES));
+            let record = Publish::new(ARCHIVE_TOPIC, "a".repeat(ARCHIVE_RECORD_BYTES));
             for _ in 0..ARCHIVE_RECORDS {
-                insist("take a message", async || self.client.send(&record).await).await?;
+                retry_until_ok("take a message", async || self.client.send(&record).await).await?;
             }
             disk_bytes /= 6;
         }
@@ -269,9 +275,9 @@ impl Scenario<'_> {
                     ""
                 };
                 let (verb, result) = match (self.enqueues, self.results) {
-                    (true, Results::None) => ("ENQUEUE", " --keep-result 0"),
+                    (true, ResultSize::None) => ("ENQUEUE", " --keep-result 0"),
                     (true, _) => ("ENQUEUE", ""),
-                    (false, Results::None) => ("PUBLISH", ""),
+                    (false, ResultSize::None) => ("PUBLISH", ""),
                     (false, _) => ("PUBLISH", " --header result-ttl-ms=3600000"),
                 };
                 let (bytes, body) = (self.job_bytes, "j".repeat(self.job_bytes));
@@ -286,12 +292,12 @@ impl Scenario<'_> {
                 }
             }
         };
-        (timeout(BACKLOG, fill).await).map_err(|_| "the disks do not become full".to_owned())
+        (timeout(BACKLOG_TIMEOUT, fill).await).map_err(|_| "the disks do not become full".to_owned())
     }
 
     /// Publishes to the `NEIGHBOUR` topic whenever the disks have free space. Never returns.
-    async fn crowd(&self) {
-        let message = format!("PUB {NEIGHBOUR} {}", "n".repeat(1_000));
+    async fn consume_free_space(&self) {
+        let message = format!("PUB {NEIGHBOUR_TOPIC} {}", "n".repeat(1_000));
         loop {
             if self.send(&message).await != Some(true) {
                 sleep(PAUSE).await;
@@ -307,38 +313,38 @@ impl Scenario<'_> {
     }
 
     /// Sends an operator's commands while the disks are still full.
-    async fn steer(&self, has_lanes: bool) -> Result<(), String> {
+    async fn send_operator_commands(&self, has_lanes: bool) -> Result<(), String> {
         let (group, hosts) = (&self.group, &self.cluster.hosts);
         if self.dice.permille(400) {
-            hosts[self.dice.index(hosts.len())].order(End::PowerLoss);
+            hosts[self.dice.index(hosts.len())].end_process(ProcessEnd::PowerLoss);
         }
         let mut changes = QueueChanges::default();
         changes.group.max_deliveries = Some(999_999);
         let declare = async || self.client.declare_queue(QUEUE, changes.clone()).await;
-        insist("change a full queue", declare).await?;
+        retry_until_ok("change a full queue", declare).await?;
         let schedule = Schedule::every(QUEUE, Duration::from_hours(24));
         let set = async || self.client.set_schedule(QUEUE, &schedule).await;
-        insist("set the schedule of a full queue", set).await?;
-        if has_records(self.cluster) {
+        retry_until_ok("set the schedule of a full queue", set).await?;
+        if supports_job_records(self.cluster) {
             let schedules = self.client.queue_schedules(QUEUE);
             let steer = async || {
                 schedules.declare(QUEUE, &schedule).await?;
                 schedules.pause(QUEUE).await?;
                 schedules.resume(QUEUE).await
             };
-            insist("steer the schedule of a full queue", steer).await?;
+            retry_until_ok("steer the schedule of a full queue", steer).await?;
         }
         if has_lanes {
             let (mut lane, mut limit) = (LaneChanges::default(), GroupChanges::default());
             (lane.weight, limit.lane_max_running) = (Some(3), Some(Some(2)));
             let set = async || group.set_lane("a", lane.clone()).await;
-            insist("change a lane of a full queue", set).await?;
+            retry_until_ok("change a lane of a full queue", set).await?;
             let raise = async || group.set(&limit.clone().into()).await;
-            insist("change a limit of a full queue", raise).await?;
+            retry_until_ok("change a limit of a full queue", raise).await?;
         }
         let cancel = async || group.cancel(JobsToCancel::Offsets(vec![2])).await;
-        insist("cancel a job of a full queue", cancel).await?;
-        insist("resume a full queue", async || group.resume().await).await
+        retry_until_ok("cancel a job of a full queue", cancel).await?;
+        retry_until_ok("resume a full queue", async || group.resume().await).await
     }
 
     /// Redrives or drops dead letters, and runs deferred jobs, until all jobs have ended. Returns the number of done
@@ -367,7 +373,7 @@ impl Scenario<'_> {
                 }
             }
         };
-        let Ok(counts) = timeout(BACKLOG, Box::pin(end)).await else {
+        let Ok(counts) = timeout(BACKLOG_TIMEOUT, Box::pin(end)).await else {
             return Err(format!("a queue on full disks is not worked off: {last:?}"));
         };
         // Allow one job more than was counted, because the last job may be stored although its publish got no answer.

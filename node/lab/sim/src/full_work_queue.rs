@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The timeout of each step.
-const STEP: Duration = Duration::from_mins(1);
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(cluster: &Cluster) {
@@ -36,13 +36,16 @@ pub(crate) async fn run(cluster: &Cluster) {
         return cluster.world.fail(reason.to_owned());
     }
     cluster.world.count(Count::FullQueueConsumed);
-    cluster.look();
-    cluster.world.oracle().settle(&cluster.world);
+    cluster.run_oracle_checks();
+    cluster.world.oracle().run_final_checks(&cluster.world);
 }
 
 async fn check(cluster: &Cluster) -> Result<(), &'static str> {
-    let (world, mut program) = (&cluster.world, Clients::idle(cluster, 0).nats("nqueue"));
-    let created = timeout(STEP, program.create_all()).await;
+    let (world, mut program) = (
+        &cluster.world,
+        Clients::without_tasks(cluster, 0).nats_program("nqueue"),
+    );
+    let created = timeout(STEP_TIMEOUT, program.create_all()).await;
     created.map_err(|_| "a healthy cluster creates no stream")?;
     let free_bytes = Dice::new(world.seed(), "full work queue", 0).between(150_000, 300_000);
     for host in cluster.hosts.iter() {
@@ -58,14 +61,14 @@ async fn check(cluster: &Cluster) -> Result<(), &'static str> {
     let fill = async {
         loop {
             let mut burst = program.burst(QUEUE, 8);
-            program.attempt(&mut burst).await;
+            program.send_burst_once(&mut burst).await;
             if burst.has_met_full_disk && 2 * full_disks() > cluster.hosts.len() {
                 return;
             }
             sleep(PAUSE).await;
         }
     };
-    timeout(STEP, fill)
+    timeout(STEP_TIMEOUT, fill)
         .await
         .map_err(|_| "the disks do not become full")?;
     say!(
@@ -81,17 +84,17 @@ async fn check(cluster: &Cluster) -> Result<(), &'static str> {
             }
         }
     };
-    timeout(STEP, consume)
+    timeout(STEP_TIMEOUT, consume)
         .await
         .map_err(|_| "a work queue on full disks cannot be consumed to its end")?;
     let mut burst = program.burst(QUEUE, 1);
     let publish = async {
         while !burst.is_stored() {
-            program.attempt(&mut burst).await;
+            program.send_burst_once(&mut burst).await;
             sleep(PAUSE).await;
         }
     };
-    timeout(STEP, publish)
+    timeout(STEP_TIMEOUT, publish)
         .await
         .map_err(|_| "the work queue is empty, but the disks stay full")
 }

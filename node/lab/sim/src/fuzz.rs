@@ -23,14 +23,14 @@ use crate::{cluster::Cluster, count::Count, dice::Dice, say};
 /// Timeout for a whole session, from the first byte until the node has sent all answers and closed the connection.
 const SESSION_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum number of mutations in one session.
-const MUTATIONS: u64 = 8;
+const MAX_MUTATIONS: u64 = 8;
 /// Maximum number of corpus entries that are joined into one session.
-const ENTRIES: u64 = 4;
+const MAX_CORPUS_ENTRIES: u64 = 4;
 /// Maximum size of a session in bytes. It is small, so that many sessions can be tested in a short time.
 const SESSION_BYTES: usize = 8 << 10;
 
 /// Lines that begin like this do not count as answers. They are a part of a longer answer or belong to a subscription.
-const NO_ANSWERS: [&str; 10] = [
+const NON_ANSWER_PREFIXES: [&str; 10] = [
     "LIVE ",
     "RECORD ",
     "MSG ",
@@ -84,7 +84,7 @@ const TOKENS: [&str; 32] = [
 pub(crate) async fn run(cluster: &Cluster, corpus: &[Vec<u8>], sessions: u64) {
     let dice = Dice::new(cluster.world.seed(), "fuzz", 0);
     for session in 0..sessions {
-        let bytes = make(corpus, &dice);
+        let bytes = mutated_session(corpus, &dice);
         let host = dice.index(cluster.hosts.len());
         check(cluster, host, &bytes, session, &dice).await;
         if cluster.world.failure().is_some() {
@@ -107,7 +107,7 @@ async fn check(cluster: &Cluster, host: usize, bytes: &[u8], session: u64, dice:
         return;
     };
     let (mut read, mut write) = tokio::io::split(stream);
-    let pieces = pieces(bytes, dice);
+    let pieces = split_randomly(bytes, dice);
     let say_all = async move {
         for piece in pieces {
             // The write fails if the node has already closed the connection. The node's last lines tell the reason and
@@ -124,9 +124,12 @@ async fn check(cluster: &Cluster, host: usize, bytes: &[u8], session: u64, dice:
     let both = async { tokio::join!(say_all, read.read_to_end(&mut heard)) };
     let ended = timeout(SESSION_TIMEOUT, both).await;
     let answers = heard.split(|byte| *byte == b'\n').filter(|line| {
-        !line.is_empty() && !NO_ANSWERS.iter().any(|start| line.starts_with(start.as_bytes()))
+        !line.is_empty()
+            && !NON_ANSWER_PREFIXES
+                .iter()
+                .any(|start| line.starts_with(start.as_bytes()))
     });
-    let (found, expected) = (answers.count(), commands(bytes));
+    let (found, expected) = (answers.count(), expected_answer_count(bytes));
     for _ in 0..found {
         world.count(Count::Operations);
     }
@@ -156,10 +159,12 @@ async fn check(cluster: &Cluster, host: usize, bytes: &[u8], session: u64, dice:
     }
 }
 
-fn make(corpus: &[Vec<u8>], dice: &Dice) -> Vec<u8> {
+fn mutated_session(corpus: &[Vec<u8>], dice: &Dice) -> Vec<u8> {
     let entry = || corpus.get(dice.index(corpus.len())).cloned().unwrap_or_default();
-    let mut bytes: Vec<u8> = (0..dice.between(1, ENTRIES + 1)).flat_map(|_| entry()).collect();
-    for _ in 0..dice.between(0, MUTATIONS + 1) {
+    let mut bytes: Vec<u8> = (0..dice.between(1, MAX_CORPUS_ENTRIES + 1))
+        .flat_map(|_| entry())
+        .collect();
+    for _ in 0..dice.between(0, MAX_MUTATIONS + 1) {
         let at = dice.index(bytes.len() + 1).min(bytes.len());
         let until = (at + dice.index(16)).min(bytes.len());
         match dice.index(7) {
@@ -184,7 +189,7 @@ fn make(corpus: &[Vec<u8>], dice: &Dice) -> Vec<u8> {
     bytes
 }
 
-fn pieces(bytes: &[u8], dice: &Dice) -> Vec<Vec<u8>> {
+fn split_randomly(bytes: &[u8], dice: &Dice) -> Vec<Vec<u8>> {
     let longest = dice.pick(&[1, 7, 100, usize::MAX]);
     let mut pieces = Vec::new();
     let mut rest = bytes;
@@ -198,7 +203,7 @@ fn pieces(bytes: &[u8], dice: &Dice) -> Vec<Vec<u8>> {
 }
 
 /// Returns the number of answers that a node must send if it receives `bytes` on a new connection.
-fn commands(bytes: &[u8]) -> usize {
+fn expected_answer_count(bytes: &[u8]) -> usize {
     let (mut rest, mut owed, mut is_first) = (bytes, 0, true);
     // How many commands still belong to a batch.
     let mut parts = 0;
@@ -305,7 +310,7 @@ mod tests {
             (b"PUBLISH t\nPING\n", 1),
             (b"PUBLISH t 1\nx\rPING\n", 2),
         ] {
-            assert_eq!(commands(bytes), owed, "{}", bytes.escape_ascii());
+            assert_eq!(expected_answer_count(bytes), owed, "{}", bytes.escape_ascii());
         }
     }
 }

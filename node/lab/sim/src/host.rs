@@ -4,7 +4,7 @@ mod damage;
 mod files;
 mod life;
 
-pub use self::{damage::Place, life::LAG_RECORDS};
+pub use self::{damage::DamagePlace, life::LAG_RECORDS};
 
 use std::{
     sync::{
@@ -39,13 +39,13 @@ use crate::{
 };
 
 /// How long a node may take to stop by itself. After this time, its process is killed.
-const ORDERLY_END: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node must end within this time after its disk failed. Otherwise the simulation fails.
-const GIVING_UP: Duration = Duration::from_secs(5);
+const DISK_FAILURE_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a node's process ends, and what happens to its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ProcessEnd {
     /// `kill -9`: the process ends at once. Unsynced writes are not lost, because the machine keeps running.
     Kill,
     /// A power failure of the machine, which loses unsynced writes.
@@ -98,12 +98,12 @@ pub struct Host {
     pub form_without: Mutex<Vec<String>>,
     /// Whether the oracle checks the node's log.
     pub is_watched: AtomicBool,
-    /// Whether the node stays stopped until [`Self::release`] is called.
+    /// Whether the node stays stopped until [`Self::allow_restart`] is called.
     pub held_down: AtomicBool,
     /// Whether the node restarts without a delay after its process has ended.
     pub hurry: AtomicBool,
-    running: Mutex<Option<Running>>,
-    orders: Mutex<Option<End>>,
+    running: Mutex<Option<RunningNode>>,
+    orders: Mutex<Option<ProcessEnd>>,
     ordered: Notify,
     released: Notify,
     runs: AtomicU64,
@@ -111,7 +111,7 @@ pub struct Host {
 
 /// The node's current process, with handles to its parts.
 #[derive(Clone)]
-struct Running {
+struct RunningNode {
     process: Arc<SimProcess>,
     broker: Arc<Mutex<Option<Arc<Broker>>>>,
     cluster_clock: Arc<ClusterClock>,
@@ -186,7 +186,7 @@ impl Host {
     }
 
     /// Ends the node's current process in the given way. Does nothing if no process is running.
-    pub fn order(&self, end: End) {
+    pub fn end_process(&self, end: ProcessEnd) {
         *self.orders.lock() = Some(end);
         self.ordered.notify_one();
     }
@@ -210,7 +210,7 @@ impl Host {
     pub fn replica(&self) -> Option<Arc<wiber_broker::Replica>> {
         let running = self.running.lock().clone()?;
         let broker = running.broker.lock().clone()?;
-        broker.inspect()
+        broker.inspect_replica()
     }
 
     /// Opens a session with all rights at the node's current process.
@@ -242,11 +242,11 @@ impl Host {
         let running = self.running.lock().clone();
         let healthy = running.filter(|running| running.process.disk_failure().is_none());
         let lamport = healthy.and_then(|running| running.lamport.lock().clone());
-        lamport.map_or(0, |lamport| lamport.behind())
+        lamport.map_or(0, |lamport| lamport.violation_count())
     }
 
     /// Adds the number of times that this process suspected a failed leader to the simulation's counter.
-    fn count_suspicions(&self, running: &Running) {
+    fn count_suspicions(&self, running: &RunningNode) {
         if let Some(counters) = running.broker.lock().as_ref().map(|broker| broker.counters()) {
             let many = counters.leaders_suspected.load(Relaxed);
             self.world.counters().add_many(Count::LeaderSuspected, many);
@@ -275,7 +275,7 @@ impl Host {
     }
 
     /// Lets the oracle check the log of the node's current process. Does nothing if the oracle does not check this node.
-    pub fn look(&self) {
+    pub fn check_log(&self) {
         if !self.is_watched.load(Relaxed) {
             return;
         }
@@ -283,9 +283,12 @@ impl Host {
             return;
         };
         if let Some(replica) = self.replica() {
-            self.world
-                .oracle()
-                .look(&self.world, &self.name, &replica, &mut running.cursor.lock());
+            self.world.oracle().compare_node_log(
+                &self.world,
+                &self.name,
+                &replica,
+                &mut running.cursor.lock(),
+            );
         }
     }
 
@@ -308,13 +311,13 @@ impl Host {
         self.disk().fail_next(op);
     }
 
-    pub fn release(&self) {
+    pub fn allow_restart(&self) {
         self.held_down.store(false, Relaxed);
         self.released.notify_one();
     }
 
     /// Runs the node for ever: whenever its process has ended, starts a new one.
-    pub async fn keep(self: Arc<Self>) {
+    pub async fn supervise(self: Arc<Self>) {
         let _vacated = NodeGuard(&self);
         loop {
             while self.held_down.load(Relaxed) {
@@ -324,7 +327,7 @@ impl Host {
             let pause = if self.hurry.load(Relaxed) {
                 Duration::from_millis(1)
             } else {
-                self.dice.pause(1, self.dice.pick(&[10, 300, 3_000]))
+                self.dice.duration_between(1, self.dice.pick(&[10, 300, 3_000]))
             };
             tokio::time::sleep(pause).await;
         }
@@ -335,7 +338,7 @@ impl Host {
         let process = SimProcess::new(&self.name, Dice::new(self.world.seed(), &self.name, run));
         self.orders.lock().take();
         self.excused.store(self.is_full.load(Relaxed), Relaxed);
-        let running = Running {
+        let running = RunningNode {
             process: process.clone(),
             broker: Arc::default(),
             cluster_clock: self.cluster_clock(&process),
@@ -346,17 +349,17 @@ impl Host {
         };
         *self.running.lock() = Some(running.clone());
         say!(self.world, self.name, "starts, run {run}");
-        let mut life = self.begin(&running);
+        let mut life = self.spawn_node(&running);
         let (end, death) = tokio::select! {
             biased;
-            death = process.died() => (self.end_of(death), Some(death)),
-            ended = &mut life => (self.ended_by_itself(&process, ended.unwrap_or(Ok(()))), None),
-            op = process.outlives_disk(GIVING_UP) => (self.goes_on(op), None),
-            end = self.next_order() => (end, None),
+            death = process.died() => (self.end_for_death(death), Some(death)),
+            ended = &mut life => (self.check_spontaneous_exit(&process, ended.unwrap_or(Ok(()))), None),
+            op = process.survived_disk_failure(DISK_FAILURE_EXIT_TIMEOUT) => (self.fail_for_surviving(op), None),
+            end = self.next_end_request() => (end, None),
         };
         // The oracle must also check what the process stored just before it ended.
-        self.look();
-        if end == End::Orderly && death.is_none() {
+        self.check_log();
+        if end == ProcessEnd::Orderly && death.is_none() {
             running.stop.cancel();
             let orderly = async {
                 let outcome = (&mut life).await;
@@ -370,14 +373,14 @@ impl Host {
                 biased;
                 _ = process.died() => {}
                 _ = orderly => {}
-                () = tokio::time::sleep(ORDERLY_END) => {}
+                () = tokio::time::sleep(SHUTDOWN_TIMEOUT) => {}
             }
-            self.look();
+            self.check_log();
         }
         self.remove_ended(&running, end).await;
     }
 
-    async fn next_order(&self) -> End {
+    async fn next_end_request(&self) -> ProcessEnd {
         loop {
             if let Some(end) = self.orders.lock().take() {
                 return end;
@@ -386,7 +389,7 @@ impl Host {
         }
     }
 
-    fn end_of(&self, death: Death) -> End {
+    fn end_for_death(&self, death: Death) -> ProcessEnd {
         let (count, takes_power) = match death {
             Death::AtAwait => (Count::CrashAtAwait, false),
             Death::AtDiskStep if self.step_takes_power.load(Relaxed) => (Count::PowerLossAtDiskStep, true),
@@ -395,15 +398,19 @@ impl Host {
         };
         say!(self.world, self.name, "{}", count.text());
         self.world.count(count);
-        if takes_power { End::PowerLoss } else { End::Kill }
+        if takes_power {
+            ProcessEnd::PowerLoss
+        } else {
+            ProcessEnd::Kill
+        }
     }
 
     /// Fails the simulation if the node ended by itself without a disk fault, or if its error does not name the file.
-    fn ended_by_itself(&self, process: &SimProcess, outcome: Result<(), String>) -> End {
+    fn check_spontaneous_exit(&self, process: &SimProcess, outcome: Result<(), String>) -> ProcessEnd {
         let text = outcome.err().unwrap_or_else(|| "no error".to_owned());
         say!(self.world, self.name, "ended by itself: {text}");
-        if self.has_met_damage(&text) {
-            return End::Kill;
+        if self.is_error_about_damage(&text) {
+            return ProcessEnd::Kill;
         }
         let names_file = text.contains(&format!("/{}", self.name));
         match process.disk_failure() {
@@ -417,20 +424,20 @@ impl Host {
                 .world
                 .fail(format!("{} ended without a disk fault: {text}", self.name)),
         }
-        End::Kill
+        ProcessEnd::Kill
     }
 
     /// Fails the simulation, because the node kept running after a failed disk operation. A node must end then, because
     /// it no longer knows what is on the disk.
-    fn goes_on(&self, op: DiskOp) -> End {
+    fn fail_for_surviving(&self, op: DiskOp) -> ProcessEnd {
         self.world
             .fail(format!("{} continued after a failed {op:?}", self.name));
-        End::Kill
+        ProcessEnd::Kill
     }
 
     /// Removes the ended process, and changes the disk as `end` says.
-    async fn remove_ended(&self, running: &Running, end: End) {
-        let silent = matches!(end, End::PowerLoss | End::Wipe);
+    async fn remove_ended(&self, running: &RunningNode, end: ProcessEnd) {
+        let silent = matches!(end, ProcessEnd::PowerLoss | ProcessEnd::Wipe);
         say!(self.world, self.name, "ends: {end:?}");
         self.count_suspicions(running);
         self.network.unlisten(self.index, silent);
@@ -440,18 +447,18 @@ impl Host {
         tokio::time::sleep(Duration::from_millis(1)).await;
         let disk = self.disk();
         match end {
-            End::Kill | End::Orderly => disk.end_process(),
-            End::Rebuild => {
+            ProcessEnd::Kill | ProcessEnd::Orderly => disk.end_process(),
+            ProcessEnd::Rebuild => {
                 disk.end_process();
-                self.set_aside();
+                self.move_data_folder_aside();
             }
-            End::PowerLoss => disk.crash(self.dice.word()),
-            End::Wipe => {
+            ProcessEnd::PowerLoss => disk.crash(self.dice.random_u64()),
+            ProcessEnd::Wipe => {
                 *self.disk.lock() = blank_disk(self.index);
                 self.is_full.store(false, Relaxed);
             }
         }
-        if matches!(end, End::Wipe | End::Rebuild) {
+        if matches!(end, ProcessEnd::Wipe | ProcessEnd::Rebuild) {
             self.damaged_file.lock().take();
         }
         self.rebuild_if_needed();

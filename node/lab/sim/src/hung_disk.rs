@@ -17,18 +17,18 @@ use crate::{
     count::Count,
     dice::Dice,
     say,
-    steady::{self, progress},
-    wait::PROGRESS,
+    steady::{self, check_progress},
+    wait::PROGRESS_TIMEOUT,
 };
 
 /// The time in which a cluster must have noticed the disk, and replaced its leader.
-const NOTICED: Duration = Duration::from_secs(14);
-const REFUSED: Duration = Duration::from_secs(1);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(14);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes the disk of the leader or of a follower hang, checks the cluster, and lets the disk work again.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let world = &cluster.world;
-    let Some((leader, _)) = steady::leader(cluster).await else {
+    let Some((leader, _)) = steady::wait_for_stable_leader(cluster).await else {
         return world.fail("a healthy cluster lacks a voter or a leader".to_owned());
     };
     let hung = (leader + dice.pick(&[0, 0, 1])) % cluster.hosts.len();
@@ -42,14 +42,17 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
             sleep(Duration::from_millis(250)).await;
         }
     };
-    if timeout(NOTICED, reported).await.is_err() {
+    if timeout(DETECTION_TIMEOUT, reported).await.is_err() {
         return world.fail(format!("the disk of {} hangs, but {last}", host.name));
     }
     if let Err(wrong) = check_service(cluster, clients, hung).await {
         return world.fail(format!("the disk of {} hangs, and {wrong}", host.name));
     }
     host.disk_hangs.store(false, Relaxed);
-    if timeout(PROGRESS, progress(cluster, clients, None)).await.is_err() {
+    if timeout(PROGRESS_TIMEOUT, check_progress(cluster, clients, None))
+        .await
+        .is_err()
+    {
         return world.fail(format!("{} did not come back with its disk", host.name));
     }
     world.count(Count::SurvivesHungDisk);
@@ -81,13 +84,13 @@ fn check_verdict(cluster: &Cluster, hung: usize) -> Result<(), String> {
 }
 
 async fn check_service(cluster: &Cluster, clients: &Clients, hung: usize) -> Result<(), String> {
-    let served = timeout(PROGRESS, progress(cluster, clients, Some(hung))).await;
+    let served = timeout(PROGRESS_TIMEOUT, check_progress(cluster, clients, Some(hung))).await;
     served.map_err(|_| "the other nodes store no messages")?;
     let session = cluster.hosts[hung].session().ok_or("the node has ended")?;
     let not_ready = session.why_not_ready().await;
     let mut wire = Wire::connect(cluster, hung).ok_or("the node takes no connection")?;
     wire.send("PUB refused x").await;
-    for answer in [not_ready, wire.line(REFUSED).await] {
+    for answer in [not_ready, wire.read_line(REFUSAL_TIMEOUT).await] {
         if !answer
             .as_ref()
             .is_some_and(|text| text.contains("the disk hangs"))

@@ -10,7 +10,7 @@ use clap::Parser;
 use parking_lot::Mutex;
 use wiber_sim::{
     count::{Count, Counters},
-    run::{self, OPERATIONS, Outcome, Plan, catch_panics},
+    run::{self, MIN_OPERATIONS, Outcome, Plan, catch_panics},
 };
 use wiber_state::mutant::Mutant;
 
@@ -64,8 +64,8 @@ fn main() -> ExitCode {
     let args = Args::parse();
     catch_panics();
     match args.seed {
-        Some(seed) => one(seed, &args),
-        None => many(&args),
+        Some(seed) => run_one_seed(seed, &args),
+        None => run_many_seeds(&args),
     }
 }
 
@@ -102,7 +102,7 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
     }
 }
 
-fn one(seed: u64, args: &Args) -> ExitCode {
+fn run_one_seed(seed: u64, args: &Args) -> ExitCode {
     let plan = Plan {
         seed,
         broken: args.broken,
@@ -110,7 +110,7 @@ fn one(seed: u64, args: &Args) -> ExitCode {
     };
     let outcome = simulate(plan, args);
     print!("{}", outcome.trace);
-    summary(&outcome.counters);
+    print_summary(&outcome.counters);
     println!(
         "seed {seed}: {} lines, hash {:016x}, {:.1} s simulated",
         outcome.trace_lines,
@@ -137,7 +137,7 @@ struct Shared {
     failed: Mutex<Option<(u64, String)>>,
 }
 
-fn many(args: &Args) -> ExitCode {
+fn run_many_seeds(args: &Args) -> ExitCode {
     let shared = Shared {
         next: AtomicU64::new(args.from),
         done: AtomicU64::new(0),
@@ -156,7 +156,7 @@ fn many(args: &Args) -> ExitCode {
     let started = Stopwatch::start();
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            scope.spawn(|| work(&shared, args, end, &started));
+            scope.spawn(|| run_seeds_in_thread(&shared, args, end, &started));
         }
     });
     let done = shared.done.load(Relaxed);
@@ -179,7 +179,9 @@ fn many(args: &Args) -> ExitCode {
         println!("FAILED: seed {seed}: {failure}\nreplay: ./dev sim{scenario} --seed {seed}");
         return ExitCode::FAILURE;
     }
-    let zeros = shared.counters.zeros(args.scenario().strip_prefix(" --"));
+    let zeros = shared
+        .counters
+        .zero_counter_names(args.scenario().strip_prefix(" --"));
     if done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
         println!(
             "FAILED: these faults or checks never occurred, so the run does not cover them: {}",
@@ -200,7 +202,7 @@ fn many(args: &Args) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn work(shared: &Shared, args: &Args, end: u64, started: &Stopwatch) {
+fn run_seeds_in_thread(shared: &Shared, args: &Args, end: u64, started: &Stopwatch) {
     let most = args.most_seconds.map_or(Duration::MAX, Duration::from_secs);
     while !shared.stop.load(Relaxed) && started.elapsed() < most {
         let seed = shared.next.fetch_add(1, Relaxed);
@@ -217,7 +219,7 @@ fn work(shared: &Shared, args: &Args, end: u64, started: &Stopwatch) {
         for count in Count::ALL {
             shared.seeds.add_many(*count, outcome.counters.get(*count).min(1));
         }
-        if let Some(failure) = verdict(&outcome, args) {
+        if let Some(failure) = failure_reason(&outcome, args) {
             shared.stop.store(true, Relaxed);
             let mut failed = shared.failed.lock();
             if failed.as_ref().is_none_or(|(known, _)| seed < *known) {
@@ -231,16 +233,16 @@ fn work(shared: &Shared, args: &Args, end: u64, started: &Stopwatch) {
     }
 }
 
-fn verdict(outcome: &Outcome, args: &Args) -> Option<String> {
+fn failure_reason(outcome: &Outcome, args: &Args) -> Option<String> {
     let operations = outcome.counters.get(Count::Operations);
     outcome.failure.clone().or_else(|| {
-        (operations < OPERATIONS && args.scenario().is_empty()).then(|| {
-            format!("only {operations} operations were completed, but at least {OPERATIONS} are required")
+        (operations < MIN_OPERATIONS && args.scenario().is_empty()).then(|| {
+            format!("only {operations} operations were completed, but at least {MIN_OPERATIONS} are required")
         })
     })
 }
 
-fn summary(counters: &Counters) {
+fn print_summary(counters: &Counters) {
     for count in Count::ALL {
         println!("{:>12}  {}", counters.get(*count), count.text());
     }

@@ -16,12 +16,12 @@ use crate::{
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    host::{End, Host},
+    host::{Host, ProcessEnd},
     say,
 };
 
 /// How long the operator tries to remove a node before giving up.
-const REMOVING: Duration = Duration::from_secs(3);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Removes a node, checks that it stays out, and adds it again. Sometimes its machine is replaced meanwhile.
@@ -29,24 +29,24 @@ pub(crate) async fn remove_and_add(cluster: &Cluster, host: &Host, dice: &Dice) 
     if !cluster.may_lose_a_node() || cluster.is_changing.swap(true, Relaxed) {
         return;
     }
-    let until = Instant::now() + REMOVING;
+    let until = Instant::now() + REMOVAL_TIMEOUT;
     if let Some(without) = request(cluster, Action::Remove, &host.name, Some(until)).await {
         cluster.world.count(Count::Removed);
         if dice.permille(300) {
-            host.order(End::Wipe);
+            host.end_process(ProcessEnd::Wipe);
         }
-        sleep(dice.pause(10, 4_000)).await;
-        stays_out(cluster, host, &without);
+        sleep(dice.duration_between(10, 4_000)).await;
+        check_stays_removed(cluster, host, &without);
     }
     request(cluster, Action::Add, &host.name, None).await;
-    while !cluster.is_whole() {
+    while !cluster.all_nodes_joined() {
         sleep(RETRY_PAUSE).await;
     }
     cluster.is_changing.store(false, Relaxed);
 }
 
 /// Fails the simulation if the removed node is a member again. `without` is the membership after the removal.
-fn stays_out(cluster: &Cluster, host: &Host, without: &Members) {
+fn check_stays_removed(cluster: &Cluster, host: &Host, without: &Members) {
     let operators = cluster.hosts.iter().filter_map(|host| host.operator());
     let newer = operators
         .map(|operator| operator.members())
@@ -74,7 +74,7 @@ async fn request(cluster: &Cluster, action: Action, id: &str, until: Option<Inst
     };
     loop {
         // Give each request a deadline and then look for the leader again, because a deposed leader may never answer.
-        let deadline = until.unwrap_or_else(|| Instant::now() + REMOVING);
+        let deadline = until.unwrap_or_else(|| Instant::now() + REMOVAL_TIMEOUT);
         if let Some(answer) = ask_leader(cluster, &request, deadline).await {
             say!(cluster.world, "members", "{action:?} {id}: {answer:?}");
             match answer {
@@ -97,13 +97,16 @@ async fn ask_leader(
     deadline: Instant,
 ) -> Option<Result<Members, ChangeError>> {
     let (process, operator) = cluster.hosts.iter().find_map(|host| {
-        let operator = host.operator().filter(|operator| operator.leads())?;
+        let operator = host.operator().filter(|operator| operator.is_leader())?;
         Some((host.process()?, operator))
     })?;
     let process: Arc<dyn Process> = process;
     let request = request.clone();
     let mut change = runtime::spawn_in(&process, async move {
-        operator.change(&request).await.map(|()| operator.members())
+        operator
+            .change_members(&request)
+            .await
+            .map(|()| operator.members())
     });
     let answer = timeout_at(deadline, &mut change).await;
     change.abort();

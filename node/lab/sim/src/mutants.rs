@@ -12,7 +12,7 @@ use wiber_state::{
 
 use crate::{
     feature::{Feature, Pair},
-    settings::{Cause, Fault, Nats, Settings, Sweeps, Tasks},
+    settings::{Fault, Nats, Settings, StuckCause, Sweeps, Tasks},
 };
 
 /// The broken invariants that the simulated clients expose. The tests of `wiber-state` cover all invariants.
@@ -61,7 +61,7 @@ fn needs_format_2(mutant: Mutant) -> bool {
 }
 
 /// Returns the faults that expose the mutant, and the longest pause between them. `None` if it has a scenario or a test of its own.
-fn faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
+fn exposing_faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
     Some(match mutant {
         Mutant::NoFsyncBeforeAck | Mutant::VoteNotSynced => {
             (&[Fault::PowerLoss, Fault::PowerLossOfAll], 1_500)
@@ -157,7 +157,7 @@ fn faults(mutant: Mutant) -> Option<(&'static [Fault], u64)> {
 }
 
 /// Returns the pairs that expose the mutant with `--pairs`.
-fn pairs(mutant: Mutant) -> Option<&'static [Pair]> {
+fn exposing_pairs(mutant: Mutant) -> Option<&'static [Pair]> {
     use Feature::{
         Cancel, FullDisk, HeldKeys, Join, Limits, Order, Priority, Replace, Signal, Step, Timeout, Unique,
     };
@@ -186,14 +186,14 @@ fn pairs(mutant: Mutant) -> Option<&'static [Pair]> {
 }
 
 /// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
-pub(crate) fn expose(mutant: Mutant, settings: &mut Settings) {
-    if let Some(pairs) = pairs(mutant).filter(|_| !settings.pairs.is_empty()) {
+pub(crate) fn choose_exposing_settings(mutant: Mutant, settings: &mut Settings) {
+    if let Some(pairs) = exposing_pairs(mutant).filter(|_| !settings.pairs.is_empty()) {
         settings.use_steps(Sweeps::Usual);
         settings.pairs = pairs.iter().copied().cycle().take(6).collect();
         (settings.faults, settings.nodes) = (vec![Fault::Reset], 3);
         return;
     }
-    let Some((faults, fault_pause_ms)) = faults(mutant) else {
+    let Some((faults, fault_pause_ms)) = exposing_faults(mutant) else {
         return;
     };
     let needs_format_2 = needs_format_2(mutant);
@@ -249,9 +249,9 @@ fn choose_workload(mutant: Mutant, settings: &mut Settings) {
         Mutant::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
         Mutant::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),
         Mutant::BehindNodePulls | Mutant::GrantToLaterPull => {
-            settings.use_nats(Nats::StuckFollower(Cause::CutOff));
+            settings.use_nats(Nats::StuckFollower(StuckCause::CutOff));
         }
-        Mutant::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
+        Mutant::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(StuckCause::FullDisk)),
         Mutant::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
         Mutant::ReadWithoutMajority => settings.nodes = 5,
         Mutant::SettingNotInCheckpoint

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Session,
     platform::{
-        probe_socket::Received,
+        probe_socket::ReceivedDatagram,
         runtime::{self, Process},
         transport::{Connecting, Connection, Transport},
     },
@@ -39,7 +39,7 @@ const CLIENT_BUFFER_BYTES: usize = 64 << 10;
 /// The client port of the first host. Each further host has the next port.
 pub const FIRST_PORT: u16 = 9_101;
 /// The difference between the old and the new port of a host that was moved.
-const MOVE: u16 = 100;
+const MOVED_PORT_OFFSET: u16 = 100;
 
 /// The simulated network of one cluster. All clones refer to the same network.
 #[derive(Clone)]
@@ -67,9 +67,9 @@ struct State {
 
 #[derive(Default)]
 struct HostState {
-    listening: Option<Listening>,
+    listening: Option<NodeServices>,
     /// Delivers datagrams to the host's current process.
-    inbox: Option<mpsc::Sender<Received>>,
+    inbox: Option<mpsc::Sender<ReceivedDatagram>>,
     /// True from a power failure until the machine runs again. During this time, peers do not notice that their
     /// connections are broken.
     silent: bool,
@@ -85,7 +85,7 @@ struct HostState {
 
 /// The services that a running node offers on the network, for other nodes and for clients.
 #[derive(Clone)]
-pub struct Listening {
+pub struct NodeServices {
     pub process: Arc<dyn Process>,
     pub broker: Arc<Broker>,
     pub clients: Arc<Clients>,
@@ -133,11 +133,11 @@ impl Network {
     /// Writes the current ports of all hosts to `config`.
     pub fn update_ports(&self, config: &mut ClusterConfig) {
         for (node, host) in config.nodes.iter_mut().zip(&self.0.state.lock().hosts) {
-            node.port += host.moves * MOVE;
+            node.port += host.moves * MOVED_PORT_OFFSET;
         }
     }
 
-    pub fn listen(&self, host: usize, listening: Listening) {
+    pub fn listen(&self, host: usize, listening: NodeServices) {
         let mut state = self.0.state.lock();
         state.hosts[host].listening = Some(listening);
         if std::mem::take(&mut state.hosts[host].silent) {
@@ -145,7 +145,10 @@ impl Network {
             // now.
             let pipes = state.pipes.clone();
             drop(state);
-            for pipe in pipes.iter().filter(|pipe| pipe.touches(host) && pipe.is_lost()) {
+            for pipe in pipes
+                .iter()
+                .filter(|pipe| pipe.connects_host(host) && pipe.is_lost())
+            {
                 pipe.reset();
             }
         }
@@ -210,7 +213,7 @@ impl Network {
     }
 
     /// Returns how often all partitions were ended.
-    pub fn healings(&self) -> u64 {
+    pub fn heal_count(&self) -> u64 {
         self.0.state.lock().healings
     }
 
@@ -237,7 +240,7 @@ impl Network {
 
     /// Refuses new connections to a host, like a firewall, or allows them again. Refusing also breaks the existing
     /// connections to the host.
-    pub fn reject(&self, host: usize, rejects: bool) {
+    pub fn set_firewall(&self, host: usize, rejects: bool) {
         let pipes = {
             let mut state = self.0.state.lock();
             state.hosts[host].rejects = rejects;
@@ -273,7 +276,7 @@ impl Network {
     }
 
     /// Breaks a random connection between two nodes.
-    pub fn reset_some(&self) {
+    pub fn reset_random_connection(&self) {
         let connection = {
             let mut state = self.0.state.lock();
             state.pipes.retain(|pipe| !pipe.is_over());
@@ -321,7 +324,7 @@ impl Network {
             (state.hosts[to].listening.clone(), state.connections)
         };
         let moves = self.0.state.lock().hosts[to].moves;
-        let port = FIRST_PORT + u16::try_from(to).unwrap_or(u16::MAX) + moves * MOVE;
+        let port = FIRST_PORT + u16::try_from(to).unwrap_or(u16::MAX) + moves * MOVED_PORT_OFFSET;
         if member.port != port || self.0.state.lock().hosts[to].rejects {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
@@ -340,7 +343,7 @@ impl Network {
             "connects to {} (connection {connection})",
             names[to]
         );
-        let far = self.ends(&there, &back);
+        let far = self.connection_over_pipes(&there, &back);
         let ended = listening.ended.clone();
         runtime::spawn_in(&listening.process, async move {
             tokio::select! {
@@ -349,11 +352,11 @@ impl Network {
                 _ = listening.broker.serve_peer(far) => {}
             }
         });
-        Ok(self.ends(&back, &there))
+        Ok(self.connection_over_pipes(&back, &there))
     }
 
     /// Returns one side of a connection, which reads from `incoming` and writes to `outgoing`.
-    fn ends(&self, incoming: &Arc<Pipe>, outgoing: &Arc<Pipe>) -> Connection {
+    fn connection_over_pipes(&self, incoming: &Arc<Pipe>, outgoing: &Arc<Pipe>) -> Connection {
         let reader = ReaderEnd::new(self.clone(), incoming.clone());
         let writer = WriterEnd::new(self.clone(), outgoing.clone());
         Connection {

@@ -19,20 +19,20 @@ use crate::{process, say, world::World};
 /// which differs between two runs with the same seed.
 const TARGETS: [&str; 5] = ["node", "raft", "rpc", "storage", "publish"];
 
-struct Printed(World);
+struct TraceLogger(World);
 
 /// Writes this thread's log messages into the trace until the guard is dropped.
 pub(crate) fn install(world: &World) -> DefaultGuard {
     // Register a second, silent subscriber. While only one subscriber exists, `tracing` lets the first thread that
     // reaches a log statement decide for all threads whether the statement is enabled. A thread without a trace would
     // disable it for all.
-    static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
-    SECOND.get_or_init(|| {
+    static SILENT_SUBSCRIBER: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+    SILENT_SUBSCRIBER.get_or_init(|| {
         Registry::default()
             .with(tracing::level_filters::LevelFilter::OFF)
             .into()
     });
-    tracing::subscriber::set_default(Registry::default().with(Printed(world.clone())))
+    tracing::subscriber::set_default(Registry::default().with(TraceLogger(world.clone())))
 }
 
 struct Message(String);
@@ -46,7 +46,7 @@ impl Visit for Message {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Printed {
+impl<S: Subscriber> Layer<S> for TraceLogger {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         *metadata.level() <= Level::INFO && TARGETS.contains(&metadata.target())
     }
@@ -54,6 +54,6 @@ impl<S: Subscriber> Layer<S> for Printed {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut message = Message(String::new());
         event.record(&mut message);
-        say!(self.0, process::running(), "logs: {}", message.0);
+        say!(self.0, process::current_node_name(), "logs: {}", message.0);
     }
 }

@@ -16,16 +16,16 @@ use wiber_memory_disk::DiskOp;
 use crate::{count::Count, dice::Dice};
 
 /// Handles of finished tasks are dropped only when the process has at least this many handles.
-const HANDLES: usize = 256;
-/// How often [`SimProcess::outlives_disk`] checks whether the process is paused.
-const LOOK: Duration = Duration::from_millis(100);
+const HANDLE_PRUNE_THRESHOLD: usize = 256;
+/// How often [`SimProcess::survived_disk_failure`] checks whether the process is paused.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 thread_local! {
     static RUNNING: RefCell<Arc<str>> = RefCell::new(Arc::from(""));
 }
 
 /// Returns the name of the node whose task was polled last.
-pub fn running() -> Arc<str> {
+pub fn current_node_name() -> Arc<str> {
     RUNNING.with_borrow(Arc::clone)
 }
 
@@ -72,7 +72,7 @@ impl SimProcess {
             name: Arc::from(name),
             dice,
             state: Mutex::new(State {
-                prune_at: HANDLES,
+                prune_at: HANDLE_PRUNE_THRESHOLD,
                 ..State::default()
             }),
             planned: Mutex::default(),
@@ -111,7 +111,7 @@ impl SimProcess {
     }
 
     /// Cancels all planned crashes.
-    pub fn live_on(&self) {
+    pub fn cancel_planned_crashes(&self) {
         self.die_when(None);
         self.state.lock().polls_left = None;
     }
@@ -126,7 +126,7 @@ impl SimProcess {
     }
 
     /// Records that a disk operation failed. If the operation may not be tried again, the process must end.
-    pub fn disk_fails(&self, op: DiskOp, may_be_tried_again: bool) {
+    pub fn record_disk_failure(&self, op: DiskOp, may_be_tried_again: bool) {
         let mut state = self.state.lock();
         state.disk_failure.get_or_insert(op);
         if !may_be_tried_again {
@@ -141,7 +141,7 @@ impl SimProcess {
 
     /// Waits until the process has run for the time `longest` after a disk failure that should have ended it. Returns
     /// the failed disk operation. Pauses do not count.
-    pub async fn outlives_disk(&self, longest: Duration) -> DiskOp {
+    pub async fn survived_disk_failure(&self, longest: Duration) -> DiskOp {
         let op = loop {
             if let Some(op) = self.state.lock().last_failure {
                 break op;
@@ -150,9 +150,9 @@ impl SimProcess {
         };
         let mut ran = Duration::ZERO;
         while ran < longest {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
             if !self.state.lock().paused {
-                ran += LOOK;
+                ran += PAUSE_POLL_INTERVAL;
             }
         }
         op
@@ -183,7 +183,7 @@ impl Process for SimProcess {
         }
         if state.tasks.len() >= state.prune_at {
             state.tasks.retain(|task| !task.is_finished());
-            state.prune_at = HANDLES.max(state.tasks.len() * 2);
+            state.prune_at = HANDLE_PRUNE_THRESHOLD.max(state.tasks.len() * 2);
         }
         state.tasks.push(task);
     }
@@ -213,6 +213,6 @@ impl Process for SimProcess {
     }
 
     fn random_u64(&self) -> u64 {
-        self.dice.word()
+        self.dice.random_u64()
     }
 }

@@ -32,7 +32,7 @@ use crate::{
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    host::{End, Host},
+    host::{Host, ProcessEnd},
     say,
     settings::SMALL_RESERVE_BYTES,
     wait::until,
@@ -41,8 +41,8 @@ use crate::{
 
 const QUEUE: &str = "mails";
 /// The timeout of one attempt, and of a request with all its repeats.
-const ANSWER: Duration = Duration::from_secs(7);
-const PATIENCE: Duration = Duration::from_mins(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(200);
 
 type Checked<T = ()> = Result<T, String>;
@@ -62,7 +62,7 @@ enum RestoreEnd {
 }
 
 pub(crate) fn cluster(world: &World) -> Cluster {
-    let cluster = Cluster::calm(world.clone(), 3, Retention::default(), WindowLimits::DEFAULT);
+    let cluster = Cluster::formed_together(world.clone(), 3, Retention::default(), WindowLimits::DEFAULT);
     let format = Dice::new(world.seed(), "format", 0).pick(&[JOBS_FORMAT, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
@@ -106,7 +106,7 @@ async fn check(cluster: &Cluster) -> Checked {
     restorer.restore(3, RestoreEnd::Complete).await?;
     restorer.heal().await?;
     restorer.oracle.check_complete().await?;
-    Box::pin(jobs.work_off(cluster, name))
+    Box::pin(jobs.drain_restored_queue(cluster, name))
         .await
         .map_err(|error| format!("after the restore: {error:#}"))
 }
@@ -129,13 +129,13 @@ async fn send(host: &Host, records: &[Record]) -> Option<Result<Standing, Restor
         batches: vec![batch.encode()],
     };
     let answer = runtime::spawn_in(&process, async move { session.restore(request).await });
-    timeout(ANSWER, answer).await.ok()?.ok()
+    timeout(ANSWER_TIMEOUT, answer).await.ok()?.ok()
 }
 
 impl Restorer<'_> {
     async fn restore(&self, token: u64, ending: RestoreEnd) -> Checked {
         let (dice, export) = (&self.dice, &self.backup.export);
-        let first = [export.begin(token, true)];
+        let first = [export.begin_record(token, true)];
         let Standing::Unfinished(begun) = self.commit(&first).await? else {
             return Err("a restore does not begin".to_owned());
         };
@@ -159,7 +159,7 @@ impl Restorer<'_> {
             if faults.contains(&at) {
                 self.heal().await?;
                 self.oracle.check_unfinished().await?;
-                self.disturb(batch).await?;
+                self.inject_fault(batch).await?;
             }
             standing = self.commit(batch).await?;
         }
@@ -167,7 +167,7 @@ impl Restorer<'_> {
             RestoreEnd::Complete if standing == Standing::Complete => return Ok(()),
             RestoreEnd::Complete => return Err(format!("a restore ends as {standing:?}")),
             RestoreEnd::Killed => return Ok(()),
-            RestoreEnd::Interrupted => _ = self.commit(&[export.abort(token)]).await?,
+            RestoreEnd::Interrupted => _ = self.commit(&[export.abort_record(token)]).await?,
             RestoreEnd::Deleted => {
                 self.heal().await?;
                 self.oracle.delete().await?;
@@ -176,7 +176,7 @@ impl Restorer<'_> {
                 self.heal().await?;
                 self.fill_disks(sent.last().map_or(&first[..], Vec::as_slice))
                     .await?;
-                self.commit(&[export.abort(token)]).await?;
+                self.commit(&[export.abort_record(token)]).await?;
             }
         }
         // Resend earlier requests of the abandoned restore: late copies must not revive it.
@@ -202,7 +202,7 @@ impl Restorer<'_> {
     /// Repeats a request until a node has committed it. Sometimes two copies are under way.
     async fn commit(&self, records: &[Record]) -> Checked<Standing> {
         let (began, mut reason) = (Instant::now(), "no answer".to_owned());
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < REQUEST_TIMEOUT {
             let copies = (0..self.dice.pick(&[1, 1, 1, 2])).map(|_| send(self.any_host(), records));
             let mut committed = None;
             for answer in join_all(copies).await.into_iter().flatten() {
@@ -225,26 +225,29 @@ impl Restorer<'_> {
     async fn heal(&self) -> Checked {
         self.cluster.heal();
         sleep(PAUSE).await;
-        timeout(PATIENCE, until(|| self.cluster.is_whole()))
+        timeout(REQUEST_TIMEOUT, until(|| self.cluster.all_nodes_joined()))
             .await
             .map_err(|_| "the cluster does not recover")?;
         self.oracle.await_service().await
     }
 
     /// Injects one fault around the `next` batch.
-    async fn disturb(&self, next: &[Record]) -> Checked {
+    async fn inject_fault(&self, next: &[Record]) -> Checked {
         let (cluster, dice, hosts) = (self.cluster, &self.dice, &self.cluster.hosts);
         let leader = hosts.iter().find(|host| host.leads()).unwrap_or(&hosts[0]);
-        let under_way = async || drop(timeout(dice.pause(0, 6), send(self.any_host(), next)).await);
+        let under_way =
+            async || drop(timeout(dice.duration_between(0, 6), send(self.any_host(), next)).await);
         match dice.between(0, 5) {
             0 => {
                 under_way().await;
                 leader.held_down.store(true, Relaxed);
-                leader.order(dice.pick(&[End::Kill, End::PowerLoss]));
+                leader.end_process(dice.pick(&[ProcessEnd::Kill, ProcessEnd::PowerLoss]));
             }
             1 => {
                 under_way().await;
-                hosts.iter().for_each(|host| host.order(End::PowerLoss));
+                hosts
+                    .iter()
+                    .for_each(|host| host.end_process(ProcessEnd::PowerLoss));
             }
             2 => {
                 under_way().await;
@@ -265,11 +268,11 @@ impl Restorer<'_> {
                 let is_cut =
                     |host: &Arc<Host>| host.replica().and_then(|of| Some(of.log().purged()?.1)) >= end;
                 if cleaning::erase(cluster).await.is_some() {
-                    timeout(PATIENCE, until(|| hosts.iter().all(is_cut)))
+                    timeout(REQUEST_TIMEOUT, until(|| hosts.iter().all(is_cut)))
                         .await
                         .map_err(|_| "the log is not cut during a restore")?;
                 }
-                self.any_host().order(End::Wipe);
+                self.any_host().end_process(ProcessEnd::Wipe);
             }
         }
         Ok(())
@@ -286,7 +289,7 @@ impl Restorer<'_> {
             if answer.is_some_and(|line| line.contains("disk is full")) {
                 break;
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > REQUEST_TIMEOUT {
                 return Err("the disks do not become full".to_owned());
             }
             sleep(PAUSE / 10).await;

@@ -20,17 +20,17 @@ use crate::{
     clients::Wire,
     cluster::Cluster,
     dice::Dice,
-    host::{End, Host},
+    host::{Host, ProcessEnd},
     say,
-    wait::{PROGRESS, until},
+    wait::{PROGRESS_TIMEOUT, until},
     world::World,
 };
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 /// The interval of the checks.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, all nodes must have noticed that their histories differ.
-const SETTLED: Duration = Duration::from_secs(15);
+const DIVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of one read from a node's log, in bytes.
 const READ_BYTES: usize = 1 << 20;
 
@@ -66,7 +66,7 @@ pub(crate) async fn run(cluster: &Cluster, retention: Retention) -> bool {
     tokio::select! {
         biased;
         ended = scenario.restore_some() => ended,
-        () = scenario.look_regularly() => false,
+        () = scenario.check_periodically() => false,
     }
 }
 
@@ -85,21 +85,21 @@ impl Scenario<'_> {
         for at in restored {
             self.stop(*at).await;
             copies.insert(*at, hosts[*at].disk().copy());
-            hosts[*at].release();
-            sleep(self.dice.pause(1, 3_000)).await;
+            hosts[*at].allow_restart();
+            sleep(self.dice.duration_between(1, 3_000)).await;
         }
         // Sometimes publish nothing, so that the restored nodes forget only their votes.
         if self.dice.permille(750) {
             self.publish_some().await;
         }
-        self.agree().await;
+        self.wait_for_same_log().await;
         if self.dice.permille(300) {
             say!(self.world, "RUN", "restores the nodes {restored:?} one by one");
             for at in restored {
                 self.stop(*at).await;
                 self.restore(&hosts[*at], &copies[at]);
-                hosts[*at].release();
-                sleep(self.dice.pause(1, 3_000)).await;
+                hosts[*at].allow_restart();
+                sleep(self.dice.duration_between(1, 3_000)).await;
                 self.publish(None).await;
             }
         } else {
@@ -117,9 +117,9 @@ impl Scenario<'_> {
                 if let Some(copy) = copies.get(&at) {
                     self.restore(&hosts[at], copy);
                 }
-                hosts[at].release();
+                hosts[at].allow_restart();
                 if self.dice.permille(700) {
-                    sleep(self.dice.pause(1, 4_000)).await;
+                    sleep(self.dice.duration_between(1, 4_000)).await;
                     self.publish(None).await;
                 }
                 if self.has_retention && self.dice.permille(300) {
@@ -132,9 +132,9 @@ impl Scenario<'_> {
 
     async fn finish(&self) -> bool {
         let began = Instant::now();
-        while began.elapsed() < SETTLED {
+        while began.elapsed() < DIVERGENCE_TIMEOUT {
             self.publish(None).await;
-            sleep(self.dice.pause(1, 1_000)).await;
+            sleep(self.dice.duration_between(1, 1_000)).await;
         }
         let replicas = self.cluster.hosts.iter().map(|host| host.replica());
         let out: Vec<bool> = replicas
@@ -144,7 +144,7 @@ impl Scenario<'_> {
         if out.iter().filter(|out| !**out).count() * 2 > out.len() {
             for at in (0..out.len()).filter(|at| !out[*at]) {
                 let published = until_published(self, at);
-                if timeout(PROGRESS, published).await.is_err() {
+                if timeout(PROGRESS_TIMEOUT, published).await.is_err() {
                     let name = &self.cluster.hosts[at].name;
                     self.world.fail(format!(
                         "{name} is in service with a majority, but accepts no message"
@@ -152,11 +152,11 @@ impl Scenario<'_> {
                 }
             }
         }
-        self.look();
+        self.check_committed_entries();
         if !self.has_retention {
-            self.nothing_is_lost();
+            self.check_nothing_is_lost();
         }
-        self.no_second_history(&out);
+        self.check_single_history(&out);
         out.contains(&true)
     }
 
@@ -181,7 +181,7 @@ impl Scenario<'_> {
         let Some(()) = wire.send(&format!("PUB t {text}")).await else {
             return false;
         };
-        let Some(line) = wire.line(ANSWER_TIMEOUT).await else {
+        let Some(line) = wire.read_line(ANSWER_TIMEOUT).await else {
             return false;
         };
         say!(self.world, "CLIENT", "{} {text}: {line}", wire.node);
@@ -193,7 +193,7 @@ impl Scenario<'_> {
     }
 
     /// Waits until all nodes have the same committed log, so that each has all acknowledged messages.
-    async fn agree(&self) {
+    async fn wait_for_same_log(&self) {
         let agreed = until(|| {
             let applied = self.cluster.hosts.iter().map(|host| {
                 let replica = host.replica()?;
@@ -203,7 +203,7 @@ impl Scenario<'_> {
             let applied: Vec<_> = applied.collect();
             applied[0].is_some() && applied.windows(2).all(|pair| pair[0] == pair[1])
         });
-        if timeout(PROGRESS, agreed).await.is_err() {
+        if timeout(PROGRESS_TIMEOUT, agreed).await.is_err() {
             self.world
                 .fail("the nodes of a healthy cluster have different logs".to_owned());
         }
@@ -212,7 +212,7 @@ impl Scenario<'_> {
     async fn stop(&self, at: usize) {
         let host = &self.cluster.hosts[at];
         host.held_down.store(true, Relaxed);
-        host.order(End::Kill);
+        host.end_process(ProcessEnd::Kill);
         until(|| !host.is_running()).await;
     }
 
@@ -221,16 +221,16 @@ impl Scenario<'_> {
         self.known.lock().committed.remove(&host.name);
     }
 
-    async fn look_regularly(&self) {
+    async fn check_periodically(&self) {
         loop {
-            sleep(LOOK).await;
-            self.look();
+            sleep(CHECK_INTERVAL).await;
+            self.check_committed_entries();
             self.compare_clients_view().await;
         }
     }
 
     /// Checks that no node has replaced a committed entry.
-    fn look(&self) {
+    fn check_committed_entries(&self) {
         for host in self.cluster.hosts.iter() {
             let Some(replica) = host.replica() else { continue };
             let log = replica.log();
@@ -274,7 +274,7 @@ impl Scenario<'_> {
         wire.send("HISTORY t 100000").await?;
         let mut lines = Vec::new();
         loop {
-            let line = wire.line(ANSWER_TIMEOUT).await?;
+            let line = wire.read_line(ANSWER_TIMEOUT).await?;
             match Reply::parse(&line) {
                 Some(Reply::HistoryEnd) => return Some(lines),
                 Some(_) => return None,
@@ -285,7 +285,7 @@ impl Scenario<'_> {
 
     /// Checks that if two nodes committed different entries at the same index, one of them is out of service. `out` says
     /// which nodes are out of service.
-    fn no_second_history(&self, out: &[bool]) {
+    fn check_single_history(&self, out: &[bool]) {
         let known = self.known.lock();
         let hosts = self.cluster.hosts.iter().zip(out);
         let serving = hosts.filter(|(_, out)| !**out).map(|(host, _)| &host.name);
@@ -303,7 +303,7 @@ impl Scenario<'_> {
     }
 
     /// Checks that every acknowledged message is still in the log of some node.
-    fn nothing_is_lost(&self) {
+    fn check_nothing_is_lost(&self) {
         let mut stored: Vec<u8> = Vec::new();
         for replica in self.cluster.hosts.iter().filter_map(|host| host.replica()) {
             let (log, mut next) = (replica.log(), 0);
@@ -327,6 +327,6 @@ impl Scenario<'_> {
 
 async fn until_published(scenario: &Scenario<'_>, at: usize) {
     while !scenario.publish(Some(at)).await {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }

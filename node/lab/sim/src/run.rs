@@ -29,18 +29,18 @@ use crate::{
     process, restore_queue, restored, say,
     settings::{Nats, Settings, Sweeps},
     settle,
-    steady::progress,
+    steady::check_progress,
     step_faults, stuck_follower,
-    wait::{PROGRESS, until},
+    wait::{PROGRESS_TIMEOUT, until},
     world::World,
 };
 
 /// The clients complete at least this many operations, even if the faults end earlier.
-pub const OPERATIONS: u64 = 500;
+pub const MIN_OPERATIONS: u64 = 500;
 /// How long faults are injected, in simulated time.
-const FAULTS: Duration = Duration::from_secs(10);
+const FAULT_PHASE_DURATION: Duration = Duration::from_secs(10);
 /// How long healthy machines may take to form a cluster.
-const FORMING: Duration = Duration::from_secs(20);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The settings of a simulation.
 #[derive(Clone, Copy, Debug)]
@@ -77,21 +77,21 @@ pub fn catch_panics() {
         if !IS_RUNNING.get() {
             return otherwise(panic);
         }
-        let text = format!("{} panicked: {panic}", process::running());
+        let text = format!("{} panicked: {panic}", process::current_node_name());
         PANIC.with_borrow_mut(|kept| _ = kept.get_or_insert(text));
     }));
 }
 
 /// Simulates a cluster with clients and faults, and checks its guarantees.
 pub fn run(plan: Plan) -> Outcome {
-    run_in(plan, async |world| whole(world).await)
+    run_in(plan, async |world| run_full_simulation(world).await)
 }
 
 /// Like [`run`], with clients that use steps, signals and children.
 pub fn steps(plan: Plan) -> Outcome {
     in_own_thread(move || {
         run_with(Settings::with_steps(plan.seed), plan, async |world| {
-            whole(world).await;
+            run_full_simulation(world).await;
         })
     })
 }
@@ -99,7 +99,7 @@ pub fn steps(plan: Plan) -> Outcome {
 /// Like [`run`], with clients that test pairs of job features together.
 pub fn pairs(plan: Plan) -> Outcome {
     run_with(Settings::with_pairs(plan.seed), plan, async |world| {
-        whole(world).await;
+        run_full_simulation(world).await;
     })
 }
 
@@ -109,7 +109,10 @@ pub fn restore_queue(plan: Plan) -> Outcome {
         run_with(Settings::with_restores(plan.seed), plan, async |world| {
             let cluster = restore_queue::cluster(world);
             cluster.start_unwatched();
-            if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+            if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+                .await
+                .is_err()
+            {
                 return world.fail("the cluster did not form in time".to_owned());
             }
             restore_queue::run(&cluster).await;
@@ -148,10 +151,13 @@ pub fn restored(plan: Plan) -> (Outcome, bool) {
             max_bytes: dice.permille(400).then_some(1),
             ..Retention::default()
         };
-        let cluster = Cluster::calm(world.clone(), size, retention, WindowLimits::DEFAULT);
+        let cluster = Cluster::formed_together(world.clone(), size, retention, WindowLimits::DEFAULT);
         world.oracle().expects_forgotten_votes();
         cluster.start_unwatched();
-        if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+        if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+            .await
+            .is_err()
+        {
             return world.fail("the cluster did not form in time".to_owned());
         }
         has_conflict.set(restored::run(&cluster, retention).await);
@@ -164,7 +170,10 @@ pub fn filling(plan: Plan) -> Outcome {
     run_in(plan, async |world| {
         let cluster = filling::cluster(world);
         cluster.start_unwatched();
-        if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+        if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+            .await
+            .is_err()
+        {
             return world.fail("the cluster did not form in time".to_owned());
         }
         filling::run(&cluster).await;
@@ -176,7 +185,10 @@ pub fn full_queue(plan: Plan) -> Outcome {
     run_in(plan, async |world| {
         let cluster = full_queue::cluster(world);
         cluster.start_unwatched();
-        if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+        if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+            .await
+            .is_err()
+        {
             return world.fail("the cluster did not form in time".to_owned());
         }
         full_queue::run(&cluster).await;
@@ -184,15 +196,16 @@ pub fn full_queue(plan: Plan) -> Outcome {
 }
 
 /// Calls `what` with a healthy cluster of `size` nodes. Retention deletes nothing.
-pub fn healthy(seed: u64, size: u16, what: impl AsyncFnOnce(&Cluster)) -> Outcome {
-    let make =
-        |world: &World| Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+pub fn with_healthy_cluster(seed: u64, size: u16, what: impl AsyncFnOnce(&Cluster)) -> Outcome {
+    let make = |world: &World| {
+        Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT)
+    };
     run_healthy(seed, make, what)
 }
 
 /// Calls `what` with a healthy cluster of `size` nodes that have the word `network` in their configuration. Every frame
 /// between two nodes takes `distance_ms`, and every sync up to `sync_ms`.
-pub fn distant(
+pub fn with_distant_cluster(
     seed: u64,
     network: NetworkKind,
     size: u16,
@@ -201,7 +214,7 @@ pub fn distant(
 ) -> Outcome {
     let make = |world: &World| {
         let (retention, window) = (Retention::default(), WindowLimits::DEFAULT);
-        let cluster = Cluster::calm_on(network, world.clone(), size, retention, window);
+        let cluster = Cluster::formed_together_on(network, world.clone(), size, retention, window);
         cluster.network.set_noise(Noise {
             distance_ms,
             ..Noise::default()
@@ -225,7 +238,10 @@ fn run_healthy(seed: u64, make: impl FnOnce(&World) -> Cluster, what: impl Async
     run_in(plan, async |world| {
         let cluster = make(world);
         cluster.start_unwatched();
-        if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+        if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+            .await
+            .is_err()
+        {
             return world.fail("the cluster did not form in time".to_owned());
         }
         what(&cluster).await;
@@ -234,11 +250,11 @@ fn run_healthy(seed: u64, make: impl FnOnce(&World) -> Cluster, what: impl Async
 
 /// Calls `what` in a new simulation. The simulation ends when `what` returns or a check fails.
 pub fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
-    run_with(Settings::of(plan.seed), plan, what)
+    run_with(Settings::from_seed(plan.seed), plan, what)
 }
 
 fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
-    mutant::break_promise(plan.broken);
+    mutant::set_active_mutant(plan.broken);
     PANIC.with_borrow_mut(Option::take);
     IS_RUNNING.set(true);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -272,7 +288,7 @@ fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> O
     }
     drop(runtime);
     IS_RUNNING.set(false);
-    mutant::break_promise(None);
+    mutant::set_active_mutant(None);
     let (trace_hash, trace_lines, trace) = world.trace();
     let counters = Counters::default();
     counters.merge(world.counters());
@@ -287,7 +303,7 @@ fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> O
     }
 }
 
-async fn whole(world: &World) {
+async fn run_full_simulation(world: &World) {
     let dice = Dice::new(world.seed(), "run", 0);
     let size = world.settings().nodes;
     let cluster = Cluster::new(world.clone(), size);
@@ -296,9 +312,12 @@ async fn whole(world: &World) {
             host.clock.jump(60_000_000);
         }
     }
-    step_faults::prepare(&cluster);
+    step_faults::shrink_reserve(&cluster);
     cluster.start();
-    if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+    if timeout(FORMATION_TIMEOUT, until(|| cluster.has_formed()))
+        .await
+        .is_err()
+    {
         return world.fail("the cluster did not form in time".to_owned());
     }
     say!(
@@ -309,10 +328,10 @@ async fn whole(world: &World) {
     );
     if let Some(late) = cluster.latecomer {
         world.count(Count::FormedWithout);
-        let (host, delay) = (cluster.hosts[late].clone(), dice.pause(0, 5_000));
+        let (host, delay) = (cluster.hosts[late].clone(), dice.duration_between(0, 5_000));
         tokio::spawn(async move {
             sleep(delay).await;
-            host.release();
+            host.allow_restart();
         });
     }
     if world.settings().nats == Some(Nats::FullWorkQueue) {
@@ -334,16 +353,16 @@ async fn whole(world: &World) {
     let faults = tokio::spawn(Faults::new(&clients).run());
     let erases = world.seed().is_multiple_of(3);
     let erasure = async {
-        sleep(FAULTS / 2).await;
+        sleep(FAULT_PHASE_DURATION / 2).await;
         cleaning::erase(&cluster).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
-        () = sleep(FAULTS) => {}
+        () = sleep(FAULT_PHASE_DURATION) => {}
         () = erasure, if erases => {}
         () = switch_format(&cluster) => {}
-        () = cleaning::interrupt(cluster.clone()), if world.settings().interrupts_cleaning => {}
+        () = cleaning::crash_leaders_during_cleaning(cluster.clone()), if world.settings().interrupts_cleaning => {}
     }
     faults.abort();
     if !world.settings().pairs.is_empty() {
@@ -362,14 +381,14 @@ async fn whole(world: &World) {
 /// progress without it.
 async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     let world = &cluster.world;
-    let was_ahead = cluster.is_ahead();
+    let was_ahead = cluster.is_cluster_time_ahead();
     // While a node rejoins after its disk was deleted, all other nodes may be needed for a majority. So none of them is
     // stopped.
     let absent = (dice.permille(500) && cluster.may_lose_a_node()).then(|| dice.index(cluster.hosts.len()));
     if let Some(absent) = absent {
         let host = &cluster.hosts[absent];
         host.held_down.store(true, std::sync::atomic::Ordering::Relaxed);
-        host.order(crate::host::End::PowerLoss);
+        host.end_process(crate::host::ProcessEnd::PowerLoss);
         until(|| !host.is_running()).await;
     }
     cluster.network.unblock_all();
@@ -383,25 +402,25 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     tokio::spawn(crate::directed::give_up_torn_entries(cluster.clone()));
     tokio::spawn(crate::directed::update_blank_nodes(cluster.clone()));
     say!(world, "RUN", "faults ended, except for node {absent:?}");
-    if timeout(PROGRESS, progress(cluster, clients, absent))
+    if timeout(PROGRESS_TIMEOUT, check_progress(cluster, clients, absent))
         .await
         .is_err()
     {
         return world.fail(format!(
             "a publish was not acknowledged within {} s after the faults ended",
-            PROGRESS.as_secs()
+            PROGRESS_TIMEOUT.as_secs()
         ));
     }
-    if timeout(PROGRESS, clients.get_reply()).await.is_err() {
+    if timeout(PROGRESS_TIMEOUT, clients.get_reply()).await.is_err() {
         return world.fail(format!(
             "a request got no reply within {} s after the faults ended",
-            PROGRESS.as_secs()
+            PROGRESS_TIMEOUT.as_secs()
         ));
     }
     cluster.heal();
     // Wait for any membership change to end: the scenarios below need a stable leader, and the operator may still be
     // removing the leader.
-    if timeout(PROGRESS, until(|| !cluster.is_changing.load(Relaxed)))
+    if timeout(PROGRESS_TIMEOUT, until(|| !cluster.is_changing.load(Relaxed)))
         .await
         .is_err()
     {
@@ -426,18 +445,18 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     {
         hung_disk::run(cluster, clients, &hanging).await;
     }
-    let enough = until(|| world.counters().get(Count::Operations) >= OPERATIONS);
-    if timeout(PROGRESS, enough).await.is_err() {
+    let enough = until(|| world.counters().get(Count::Operations) >= MIN_OPERATIONS);
+    if timeout(PROGRESS_TIMEOUT, enough).await.is_err() {
         return world.fail(format!(
             "too few operations {} s after the faults ended",
-            PROGRESS.as_secs()
+            PROGRESS_TIMEOUT.as_secs()
         ));
     }
     clients
         .winding_down
         .store(true, std::sync::atomic::Ordering::Relaxed);
     if timeout(
-        PROGRESS,
+        PROGRESS_TIMEOUT,
         until(|| clients.busy.load(std::sync::atomic::Ordering::Relaxed) == 0),
     )
     .await
@@ -445,7 +464,7 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     {
         return world.fail(format!(
             "publishers still wait for answers {} s after the faults ended",
-            PROGRESS.as_secs()
+            PROGRESS_TIMEOUT.as_secs()
         ));
     }
     settle::run(cluster, clients, was_ahead).await;

@@ -25,7 +25,7 @@ pub(crate) enum Nats {
     /// Like `Clients`, with the clients for the stream features of log format 3.
     Shop,
     /// Like `Clients`, and after the other faults a follower cannot write.
-    StuckFollower(Cause),
+    StuckFollower(StuckCause),
     /// The scenario of [`crate::full_work_queue`] replaces all clients and faults.
     FullWorkQueue,
 }
@@ -92,12 +92,12 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let mut settings = Self::without_nats(seed);
         match Dice::new(seed, "nats", 0).between(0, 100) {
             0..8 => settings.use_nats(Nats::Clients),
-            8..12 => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
-            12..16 => settings.use_nats(Nats::StuckFollower(Cause::CutOff)),
+            8..12 => settings.use_nats(Nats::StuckFollower(StuckCause::FullDisk)),
+            12..16 => settings.use_nats(Nats::StuckFollower(StuckCause::CutOff)),
             16..19 => settings.use_nats(Nats::FullWorkQueue),
             19..31 => settings.use_workers(Duration::ZERO),
             31..37 => settings.use_workers(Duration::from_secs(3)),
@@ -108,7 +108,7 @@ impl Settings {
             }
             48..64 => {
                 let dice = Dice::new(seed, "queues", 0);
-                settings.use_queues(dice.pause(1_000, 6_000));
+                settings.use_queues(dice.duration_between(1_000, 6_000));
                 settings.has_lanes = dice.permille(600);
                 settings.has_priorities = dice.permille(500);
             }
@@ -127,7 +127,7 @@ impl Settings {
             settings.first_log_format = Dice::new(seed, "founding", 0).pick(&formats);
         }
         let switches = dice.permille(700) || settings.tasks.is_some();
-        settings.switches_after = switches.then(|| dice.pause(500, 7_000));
+        settings.switches_after = switches.then(|| dice.duration_between(500, 7_000));
         if settings.tasks.is_some_and(|tasks| tasks != Tasks::WithSwitch) {
             settings.choose_formats(seed);
         }
@@ -165,7 +165,10 @@ impl Settings {
     fn choose_formats(&mut self, turn: u64) {
         (self.first_log_format, self.switches_after) = match turn % 3 {
             0 => (NEWEST_LOG_FORMAT, None),
-            1 => (JOBS_FORMAT, Some(Dice::new(turn, "switch", 0).pause(500, 7_000))),
+            1 => (
+                JOBS_FORMAT,
+                Some(Dice::new(turn, "switch", 0).duration_between(500, 7_000)),
+            ),
             _ => (JOBS_FORMAT, None),
         };
     }
@@ -245,7 +248,7 @@ impl Settings {
         let format_2_after = dice
             .pick(&[None, None, None, Some(0), Some(0), Some(4)])
             .map(Duration::from_secs);
-        let mut retention = retention(&dice);
+        let mut retention = random_retention(&dice);
         if format_2_after > Some(Duration::ZERO) {
             // Use a small size limit, so that retention has already cut the log when the format switches later.
             retention.max_bytes = Some(dice.pick(&[1, 10_000]));
@@ -273,8 +276,8 @@ impl Settings {
             clocks_are_ahead: dice.permille(150),
             retention,
             stale_node: None,
-            window: window(&dice),
-            faults: mixture(&dice),
+            window: random_window_limits(&dice),
+            faults: random_fault_mix(&dice),
             fault_pause_ms: dice.pick(fault_pauses_ms),
             format_2_after,
             first_log_format: if format_2_after == Some(Duration::ZERO) {
@@ -287,7 +290,7 @@ impl Settings {
     }
 }
 
-fn mixture(dice: &Dice) -> Vec<Fault> {
+fn random_fault_mix(dice: &Dice) -> Vec<Fault> {
     let shares = |fault| std::iter::repeat_n(fault, dice.pick(&[0, 1, 1, 2, 4]));
     let mixture: Vec<_> = fault::ALL.into_iter().flat_map(shares).collect();
     if mixture.is_empty() {
@@ -299,7 +302,7 @@ fn mixture(dice: &Dice) -> Vec<Fault> {
 
 /// Returns how many message ids the nodes remember to detect duplicates, and for how long. Some simulations use low
 /// limits, so that ids soon expire.
-fn window(dice: &Dice) -> WindowLimits {
+fn random_window_limits(dice: &Dice) -> WindowLimits {
     if !dice.permille(300) {
         return WindowLimits::DEFAULT;
     }
@@ -311,7 +314,7 @@ fn window(dice: &Dice) -> WindowLimits {
 
 /// Returns random limits for the age and the size of the log. With a size limit of 1 byte, records are deleted as soon
 /// as possible.
-fn retention(dice: &Dice) -> Retention {
+fn random_retention(dice: &Dice) -> Retention {
     let by_bytes = dice.permille(550);
     let by_age = dice.permille(if by_bytes { 200 } else { 600 });
     Retention {
@@ -322,7 +325,7 @@ fn retention(dice: &Dice) -> Retention {
 
 /// Why the follower cannot write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum StuckCause {
     FullDisk,
     CutOff,
 }

@@ -10,13 +10,13 @@ use crate::{
     cluster::Cluster,
     count::Count,
     settings::Nats,
-    wait::{PROGRESS, until},
+    wait::{PROGRESS_TIMEOUT, until},
 };
 
 /// How long healthy nodes may take until all have the same log.
-const CONVERGENCE: Duration = Duration::from_secs(30);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the nodes may take to have the right cluster time after all wall clocks were set right.
-const CLOCKS: Duration = Duration::from_secs(20);
+const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the final checks. `was_ahead` tells whether cluster time was ahead when the faults ended.
 pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
@@ -34,24 +34,30 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     }
     if world.settings().nats == Some(Nats::Shop) {
         let debt = || {
-            cluster.look();
-            world.oracle().shop_debt()
+            cluster.run_oracle_checks();
+            world.oracle().unfinished_shop_work()
         };
-        if timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
+        if timeout(CONVERGENCE_TIMEOUT, until(|| debt().is_none()))
+            .await
+            .is_err()
+        {
             return world.fail(debt().unwrap_or_default());
         }
-    } else if has_nats && let Err(reason) = clients.settle_nats().await {
+    } else if has_nats && let Err(reason) = clients.wait_for_nats_drain().await {
         return world.fail(reason);
     }
     if has_queues {
         let debt = || {
-            cluster.look();
+            cluster.run_oracle_checks();
             world.oracle().open_job().or_else(|| world.oracle().leftover())
         };
         // Wait as long as the number of open jobs falls between two timeouts, because a rate or a limit can slow the
         // jobs down. Fail only if they make no progress.
         let mut open = usize::MAX;
-        while timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
+        while timeout(CONVERGENCE_TIMEOUT, until(|| debt().is_none()))
+            .await
+            .is_err()
+        {
             if std::mem::replace(&mut open, world.oracle().open_job_count()) <= open {
                 return world.fail(debt().unwrap_or_default());
             }
@@ -60,14 +66,14 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     }
     if has_tasks || has_steps {
         let debt = || {
-            cluster.look();
+            cluster.run_oracle_checks();
             if has_tasks {
-                world.oracle().task_debt()
+                world.oracle().unfinished_task_work()
             } else {
-                world.oracle().step_debt()
+                world.oracle().unfinished_step_work()
             }
         };
-        if timeout(2 * CONVERGENCE, until(|| debt().is_none()))
+        if timeout(2 * CONVERGENCE_TIMEOUT, until(|| debt().is_none()))
             .await
             .is_err()
         {
@@ -80,29 +86,29 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {
         return world.fail(reason);
     }
-    if let Err(reason) = settle(cluster).await {
+    if let Err(reason) = wait_until_settled(cluster).await {
         return world.fail(reason);
     }
     world.count(Count::ClocksAgain);
     if was_ahead {
         world.count(Count::SetBack);
     }
-    cluster.look_at_clocks(true);
-    cluster.look();
+    cluster.check_clocks(true);
+    cluster.run_oracle_checks();
     world.count(Count::Converged);
-    same_start(cluster);
-    records_everywhere(cluster).await;
+    check_same_start_offsets(cluster);
+    check_records_on_all_nodes(cluster).await;
     // Check the records that group members have received since the last check.
-    cluster.look();
-    world.oracle().settle(world);
+    cluster.run_oracle_checks();
+    world.oracle().run_final_checks(world);
 }
 
 /// Waits until the consumer groups are done with all records, all nodes have the same log, and all nodes have
 /// the right cluster time. Returns an error if one of these takes too long.
-async fn settle(cluster: &Cluster) -> Result<(), String> {
+async fn wait_until_settled(cluster: &Cluster) -> Result<(), String> {
     let world = &cluster.world;
     if timeout(
-        CONVERGENCE,
+        CONVERGENCE_TIMEOUT,
         until(|| !cluster.hosts.iter().any(|host| host.is_damaged())),
     )
     .await
@@ -110,46 +116,49 @@ async fn settle(cluster: &Cluster) -> Result<(), String> {
     {
         return Err(format!(
             "a flipped bit is not repaired {} s after the faults ended",
-            CONVERGENCE.as_secs()
+            CONVERGENCE_TIMEOUT.as_secs()
         ));
     }
     let unrepaired = || cluster.hosts.iter().find_map(|host| host.unrepaired_file());
-    if timeout(CONVERGENCE, until(|| unrepaired().is_none()))
+    if timeout(CONVERGENCE_TIMEOUT, until(|| unrepaired().is_none()))
         .await
         .is_err()
     {
-        let (path, seconds) = (unrepaired().unwrap_or_default(), CONVERGENCE.as_secs());
+        let (path, seconds) = (unrepaired().unwrap_or_default(), CONVERGENCE_TIMEOUT.as_secs());
         return Err(format!(
             "the file {} is not repaired {seconds} s after the faults ended",
             path.display()
         ));
     }
     let groups_are_done = || {
-        cluster.look();
+        cluster.run_oracle_checks();
         world.oracle().groups_are_done()
     };
-    if timeout(PROGRESS, until(groups_are_done)).await.is_err() {
+    if timeout(PROGRESS_TIMEOUT, until(groups_are_done)).await.is_err() {
         return Err(format!(
             "{} s after the faults ended: {}",
-            PROGRESS.as_secs(),
-            world.oracle().undone()
+            PROGRESS_TIMEOUT.as_secs(),
+            world.oracle().describe_group_positions()
         ));
     }
     world.count(Count::GroupsDone);
-    if timeout(CLOCKS, until(|| cluster.has_right_time())).await.is_err() {
+    if timeout(CLOCK_SYNC_TIMEOUT, until(|| cluster.has_right_time()))
+        .await
+        .is_err()
+    {
         return Err(format!(
             "a node does not have the right cluster time {} s after the faults ended",
-            CLOCKS.as_secs()
+            CLOCK_SYNC_TIMEOUT.as_secs()
         ));
     }
     // Compare the logs last, because the leader may append further entries at any time.
-    if timeout(CONVERGENCE, until(|| has_converged(cluster)))
+    if timeout(CONVERGENCE_TIMEOUT, until(|| has_converged(cluster)))
         .await
         .is_err()
     {
         return Err(format!(
             "the nodes' logs differ {} s after the faults ended",
-            CONVERGENCE.as_secs()
+            CONVERGENCE_TIMEOUT.as_secs()
         ));
     }
     Ok(())
@@ -158,22 +167,25 @@ async fn settle(cluster: &Cluster) -> Result<(), String> {
 /// Waits for the timers and for cleaning, and then reads the remaining records from every node.
 async fn settle_format_2(cluster: &Cluster, clients: &Clients) -> Result<(), String> {
     let (world, oracle) = (&cluster.world, cluster.world.oracle());
-    cluster.look();
-    timeout(CONVERGENCE, until(|| oracle.topics_with_timers().is_empty()))
-        .await
-        .map_err(|_| {
-            format!(
-                "records of {:?} do not expire or are not delivered",
-                oracle.topics_with_timers()
-            )
-        })?;
+    cluster.run_oracle_checks();
+    timeout(
+        CONVERGENCE_TIMEOUT,
+        until(|| oracle.topics_with_timers().is_empty()),
+    )
+    .await
+    .map_err(|_| {
+        format!(
+            "records of {:?} do not expire or are not delivered",
+            oracle.topics_with_timers()
+        )
+    })?;
     world.count(Count::TimersDone);
     for host in cluster.hosts.iter() {
         let excess = || host.replica().map(|replica| oracle.excess_bytes(&replica));
-        timeout(CONVERGENCE, until(|| excess() == Some(0)))
+        timeout(CONVERGENCE_TIMEOUT, until(|| excess() == Some(0)))
             .await
             .map_err(|_| format!("cleaning leaves too many bytes on {}: {:?}", host.name, excess()))?;
-        timeout(PROGRESS, clients.read_topics_with_gaps(host.index))
+        timeout(PROGRESS_TIMEOUT, clients.read_topics_with_gaps(host.index))
             .await
             .map_err(|_| format!("{} does not answer reads after the faults ended", host.name))?;
     }
@@ -182,18 +194,18 @@ async fn settle_format_2(cluster: &Cluster, clients: &Clients) -> Result<(), Str
 }
 
 fn has_converged(cluster: &Cluster) -> bool {
-    cluster.look();
-    let committed = cluster.world.oracle().committed();
-    cluster.is_whole()
+    cluster.run_oracle_checks();
+    let committed = cluster.world.oracle().committed_entry_count();
+    cluster.all_nodes_joined()
         && cluster.hosts.iter().all(|host| {
             host.replica().is_some_and(|replica| {
-                replica.applied_index() + 1 == committed && !replica.state().is_walking()
+                replica.applied_index() + 1 == committed && !replica.state().has_entry_steps_left()
             })
         })
 }
 
 /// Checks that every topic starts at the same offset on every node, because all nodes must delete the same old records.
-fn same_start(cluster: &Cluster) {
+fn check_same_start_offsets(cluster: &Cluster) {
     for topic in &cluster.world.oracle().topics() {
         let starts: Vec<u64> = cluster
             .hosts
@@ -211,7 +223,7 @@ fn same_start(cluster: &Cluster) {
 
 /// Reads every record from every node, and compares it with the oracle's log. The reads run in the node's simulated
 /// process. Outside it, they would start real threads.
-async fn records_everywhere(cluster: &Cluster) {
+async fn check_records_on_all_nodes(cluster: &Cluster) {
     for host in cluster.hosts.iter() {
         let (Some(replica), Some(process)) = (host.replica(), host.process()) else {
             continue;

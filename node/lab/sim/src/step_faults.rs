@@ -11,20 +11,20 @@ use crate::{
     cluster::Cluster,
     count::Count,
     feature::Feature,
-    host::End,
+    host::ProcessEnd,
     say,
     settings::SMALL_RESERVE_BYTES,
-    steady::progress,
-    wait::{PROGRESS, until},
+    steady::check_progress,
+    wait::{PROGRESS_TIMEOUT, until},
 };
 
 /// The longest wait for full disks, and how long they then stay full.
-const FILLING: Duration = Duration::from_secs(30);
-const FULL: Duration = Duration::from_secs(3);
+const FILL_TIMEOUT: Duration = Duration::from_secs(30);
+const FULL_DISK_DURATION: Duration = Duration::from_secs(3);
 /// Disks that are full for this long drop even the results that parents need.
-const LONG_FULL: Duration = Duration::from_secs(35);
+const LONG_FULL_DISK_DURATION: Duration = Duration::from_secs(35);
 /// The timeout for both features of each pair to take effect, and then for the pairs' jobs to end.
-const MEETING: Duration = Duration::from_secs(40);
+const PAIRS_TIMEOUT: Duration = Duration::from_secs(40);
 const CROWDING_PAUSE: Duration = Duration::from_millis(30);
 
 fn fills_disks(cluster: &Cluster) -> bool {
@@ -38,7 +38,7 @@ fn fills_disks(cluster: &Cluster) -> bool {
 
 /// Shrinks the reserve, because the few jobs of a simulation could not use up the usual one. Call this before the nodes
 /// start.
-pub(crate) fn prepare(cluster: &Cluster) {
+pub(crate) fn shrink_reserve(cluster: &Cluster) {
     if fills_disks(cluster) {
         for host in cluster.hosts.iter() {
             host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
@@ -54,7 +54,10 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients) {
     } else if cluster.world.seed().is_multiple_of(3) {
         replace_leader(cluster).await;
     }
-    if timeout(PROGRESS, progress(cluster, clients, None)).await.is_err() {
+    if timeout(PROGRESS_TIMEOUT, check_progress(cluster, clients, None))
+        .await
+        .is_err()
+    {
         cluster
             .world
             .fail("the cluster does not recover from full disks or a lost leader".to_owned());
@@ -71,11 +74,11 @@ async fn await_pairs(cluster: &Cluster, counts: &[Count]) {
             .map(|count| world.counters().get(*count))
             .sum::<u64>()
     };
-    if timeout(MEETING, until(|| reached() >= pairs.len() as u64))
+    if timeout(PAIRS_TIMEOUT, until(|| reached() >= pairs.len() as u64))
         .await
         .is_err()
     {
-        let debt = world.oracle().step_debt().unwrap_or_default();
+        let debt = world.oracle().unfinished_step_work().unwrap_or_default();
         world.fail(format!(
             "only {} of {pairs:?} reach {counts:?}, and {debt}",
             reached()
@@ -100,14 +103,19 @@ async fn fill_disks(cluster: &Cluster, clients: &Clients) {
             sleep(CROWDING_PAUSE / 3).await;
         }
     };
-    let are_full = timeout(FILLING, filling).await.is_ok();
+    let are_full = timeout(FILL_TIMEOUT, filling).await.is_ok();
     say!(cluster.world, "RUN", "the disks are full: {are_full}");
     let world = &cluster.world;
     let is_long = world
         .settings()
         .pairs
         .contains(&[Feature::Join, Feature::FullDisk]);
-    let end = Instant::now() + if is_long { LONG_FULL } else { FULL };
+    let end = Instant::now()
+        + if is_long {
+            LONG_FULL_DISK_DURATION
+        } else {
+            FULL_DISK_DURATION
+        };
     while Instant::now() < end {
         crowd();
         sleep(CROWDING_PAUSE).await;
@@ -126,9 +134,12 @@ async fn replace_leader(cluster: &Cluster) {
         return;
     };
     let before = snapshots();
-    leader.order(End::Wipe);
+    leader.end_process(ProcessEnd::Wipe);
     sleep(Duration::from_millis(100)).await;
-    if timeout(PROGRESS, until(|| cluster.is_whole())).await.is_err() {
+    if timeout(PROGRESS_TIMEOUT, until(|| cluster.all_nodes_joined()))
+        .await
+        .is_err()
+    {
         cluster
             .world
             .fail(format!("{} does not rejoin with an empty disk", leader.name));

@@ -23,52 +23,52 @@ use crate::{
     dice::Dice,
     host::Host,
     say,
-    settings::Cause,
-    steady::followed_by_all,
-    wait::{PROGRESS, until},
+    settings::StuckCause,
+    steady::unanimous_leader,
+    wait::{PROGRESS_TIMEOUT, until},
 };
 
 const PAUSE: Duration = Duration::from_millis(50);
 /// The time for the clients to connect to the follower, and for the effects of earlier faults to end.
-const CALM: Duration = Duration::from_secs(1);
+const CALM_PERIOD: Duration = Duration::from_secs(1);
 /// The time for the follower to refuse NATS clients, and then for each consumer to deliver the messages.
-const BOUND: Duration = Duration::from_secs(10);
+const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
+pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: StuckCause) {
     let (world, dice) = (
         &cluster.world,
         Dice::new(cluster.world.seed(), "stuck follower", 0),
     );
     let mut agreed = None;
     let is_ready = until(|| {
-        agreed = followed_by_all(cluster)
+        agreed = unanimous_leader(cluster)
             .filter(|_| cluster.may_lose_a_node() && world.oracle().nats_end(STREAM) > 0);
         agreed.is_some()
     });
-    let (Ok(()), Some((leader, term))) = (timeout(PROGRESS, is_ready).await, agreed) else {
+    let (Ok(()), Some((leader, term))) = (timeout(PROGRESS_TIMEOUT, is_ready).await, agreed) else {
         return world.fail("a healthy cluster has no leader, or stores no NATS messages".to_owned());
     };
     let size = cluster.hosts.len();
     let follower = (leader + 1 + dice.index(size - 1)) % size;
     let host = &cluster.hosts[follower];
     let program = |kind| {
-        let mut program = clients.nats(kind);
+        let mut program = clients.nats_program(kind);
         program.home = Some(follower);
         program
     };
-    let workers = Consumer::OF_STREAM.map(|consumer| tokio::spawn(program("nwork").work(consumer)));
+    let workers = Consumer::STREAM_CONSUMERS.map(|consumer| tokio::spawn(program("nwork").work(consumer)));
     let watcher = tokio::spawn(program("nwatch").watch());
     let _stay_until_the_end: Vec<_> = workers
         .into_iter()
         .chain([watcher])
         .map(AbortOnDropHandle::new)
         .collect();
-    sleep(CALM).await;
+    sleep(CALM_PERIOD).await;
 
     let first = world.oracle().nats_end(STREAM) + 1;
     say!(world, "RUN", "{} cannot write: {cause:?}", host.name);
     let checked = match cause {
-        Cause::FullDisk => {
+        StuckCause::FullDisk => {
             world.count(Count::FollowerFull);
             tokio::select! {
                 biased;
@@ -76,15 +76,15 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
                 checked = check(cluster, host, first) => checked,
             }
         }
-        Cause::CutOff => {
+        StuckCause::CutOff => {
             world.count(Count::FollowerCutOff);
             // Cut the follower off three times. Each cut outlasts the acknowledgement timeout, and mostly ends before
             // the follower gives back the deliveries that it was granted.
             for _ in 0..3 {
                 cut_off(cluster, host).await;
-                sleep(dice.pause(200, 600)).await;
-                cluster.network.reject(follower, false);
-                sleep(CALM).await;
+                sleep(dice.duration_between(200, 600)).await;
+                cluster.network.set_firewall(follower, false);
+                sleep(CALM_PERIOD).await;
             }
             cut_off(cluster, host).await;
             check(cluster, host, first).await
@@ -94,14 +94,14 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
     // at most once.
     let is_same_term = cluster.hosts[leader]
         .replica()
-        .is_some_and(|replica| replica.followed() == Leader::Own { term });
+        .is_some_and(|replica| replica.followed_leader() == Leader::Own { term });
     if is_same_term && let Err(reason) = checked {
         return world.fail(format!("{} cannot write, and {reason}", host.name));
     }
-    cluster.network.reject(follower, false);
+    cluster.network.set_firewall(follower, false);
     host.set_free_bytes(None);
     say!(world, "RUN", "{} can write again", host.name);
-    if timeout(PROGRESS, await_accepting(cluster, host, true))
+    if timeout(PROGRESS_TIMEOUT, await_accepting(cluster, host, true))
         .await
         .is_err()
     {
@@ -116,7 +116,7 @@ async fn keep_full(host: &Host) -> ! {
         let log = host.replica().map(|replica| replica.log().clone());
         let _loan = log.filter(wiber_storage::Log::has_disk_space).map(|log| {
             let ahead_bytes = log.spare_bytes().saturating_sub(log.reserve_bytes());
-            log.lend(ahead_bytes, Box::new(drop))
+            log.lend_reserved_space(ahead_bytes, Box::new(drop))
         });
         host.set_free_bytes(Some(0));
         sleep(Duration::from_millis(5)).await;
@@ -129,36 +129,36 @@ async fn keep_full(host: &Host) -> ! {
 async fn cut_off(cluster: &Cluster, host: &Host) {
     let end = || Some(host.replica()?.state().topics.high_watermark(STREAM));
     let (before, began) = (end(), Instant::now());
-    while end() == before && began.elapsed() < CALM {
+    while end() == before && began.elapsed() < CALM_PERIOD {
         sleep(Duration::from_millis(1)).await;
     }
-    cluster.network.reject(host.index, true);
+    cluster.network.set_firewall(host.index, true);
 }
 
 /// Checks the follower's refusal, and the deliveries of the messages from `first` on.
 async fn check(cluster: &Cluster, host: &Host, first: u64) -> Result<(), String> {
     let oracle = cluster.world.oracle();
-    let refusal = timeout(BOUND, await_accepting(cluster, host, false)).await;
+    let refusal = timeout(REACTION_TIMEOUT, await_accepting(cluster, host, false)).await;
     refusal.map_err(|_| "still accepts NATS clients")?;
     cluster.world.count(Count::NatsSentAway);
     for topic in [STREAM, "in.*"] {
         check_subscription(cluster, host, topic).await?;
     }
     let sequences = first..=oracle.nats_end(STREAM);
-    for consumer in Consumer::OF_STREAM {
+    for consumer in Consumer::STREAM_CONSUMERS {
         let lost = || oracle.nats_undelivered(consumer.name(), sequences.clone());
-        let delivered = timeout(BOUND, until(|| lost().is_none())).await;
+        let delivered = timeout(REACTION_TIMEOUT, until(|| lost().is_none())).await;
         delivered.map_err(|_| format!("{consumer:?} has sent message {:?} to no client", lost()))?;
     }
     Ok(())
 }
 
 async fn check_subscription(cluster: &Cluster, host: &Host, topic: &str) -> Result<(), String> {
-    let committed = cluster.world.oracle().committed();
+    let committed = cluster.world.oracle().committed_entry_count();
     let ask = async {
         let mut wire = Wire::connect(cluster, host.index)?;
         wire.send(&format!("SUBSCRIBE {topic}")).await?;
-        wire.line(BOUND).await
+        wire.read_line(REACTION_TIMEOUT).await
     };
     let answer = ask.await.ok_or("does not answer a subscription")?;
     let is_behind = host

@@ -1,25 +1,32 @@
 //! The names and constants that the oracle shares with the clients of topics with settings.
 
 /// Keeps the newest records of each key.
-pub(crate) const TABLE: &str = "own.set.table";
+pub(crate) const TABLE_TOPIC: &str = "own.set.table";
 
 /// Has `max_bytes` and `max_records`.
-pub(crate) const BOUNDED: &str = "own.set.bounded";
+pub(crate) const SIZE_LIMITED_TOPIC: &str = "own.set.bounded";
 
 /// Has `max_age`.
-pub(crate) const AGING: &str = "own.set.aging";
+pub(crate) const MAX_AGE_TOPIC: &str = "own.set.aging";
 
 /// Is deleted and created again, with and without settings.
-pub(crate) const REUSED: &str = "own.any.reused";
+pub(crate) const RECREATED_TOPIC: &str = "own.any.reused";
 
 /// Has no settings, so the cluster's retention applies.
-pub(crate) const BARE: &str = "own.any.bare";
+pub(crate) const NO_SETTINGS_TOPIC: &str = "own.any.bare";
 
 /// Keeps its few records for ever, so cleaning copies them again and again.
-pub(crate) const CHAT: &str = "dm:ada:bob";
+pub(crate) const CHAT_TOPIC: &str = "dm:ada:bob";
 
 /// The topics of these clients. Only these topics have gaps.
-pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, BARE, CHAT];
+pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [
+    TABLE_TOPIC,
+    SIZE_LIMITED_TOPIC,
+    MAX_AGE_TOPIC,
+    RECREATED_TOPIC,
+    NO_SETTINGS_TOPIC,
+    CHAT_TOPIC,
+];
 
 /// A delay that is longer than any simulation.
 pub(crate) const NEVER_MS: u64 = 3_600_000;
@@ -28,18 +35,18 @@ pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
 /// The queue whose jobs clients name by their ids.
 pub(crate) const TASKS: &str = "tasks";
 /// The queues whose jobs have steps and children. The producer uses the first.
-pub(crate) const FLOWS: [&str; 2] = ["flows", "parts"];
+pub(crate) const FLOW_QUEUES: [&str; 2] = ["flows", "parts"];
 /// One queue for each pair of features in a simulation.
 pub(crate) const PAIRS: [&str; 11] = [
     "pair0", "pair1", "pair2", "pair3", "pair4", "pair5", "pair6", "pair7", "pair8", "pair9", "pair10",
 ];
 /// The key of the jobs that no worker does.
-pub(crate) const STUCK: &str = "stuck";
+pub(crate) const STUCK_JOB_KEY: &str = "stuck";
 /// The jobs of the workers, whose group has order by key.
 pub(crate) const JOBS: &str = "work.jobs";
 /// The runs of schedules.
-pub(crate) const RUNS: &str = "work.runs";
+pub(crate) const SCHEDULE_RUNS_TOPIC: &str = "work.runs";
 /// Queues without workers, whose schedules have the same name.
-pub(crate) const SCHEDULED: [&str; 2] = ["cron.a", "cron.b"];
+pub(crate) const SCHEDULED_QUEUES: [&str; 2] = ["cron.a", "cron.b"];
 /// The topic of a group whose setting counts one program's calls. It has no records.
-pub(crate) const CALLS: &str = "once.calls";
+pub(crate) const CALL_COUNTER_TOPIC: &str = "once.calls";

@@ -51,7 +51,7 @@ impl World {
             ..Trace::default()
         };
         if let Some(broken) = broken {
-            mutants::expose(broken, &mut settings);
+            mutants::choose_exposing_settings(broken, &mut settings);
         }
         Self(Arc::new(Inner {
             settings,
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Adds a line to the trace. `who` is the source of the line, and `what` its text.
-    pub fn say(&self, who: &str, what: fmt::Arguments<'_>) {
+    pub fn trace_line(&self, who: &str, what: fmt::Arguments<'_>) {
         let now_us = self.now_us();
         let mut trace = self.0.trace.lock();
         let trace = &mut *trace;
@@ -119,7 +119,7 @@ impl World {
 
     /// Reports a failed check. The first failed check ends the simulation.
     pub fn fail(&self, what: String) {
-        self.say("ORACLE", format_args!("{what}"));
+        self.trace_line("ORACLE", format_args!("{what}"));
         let mut failure = self.0.failure.lock();
         if failure.is_none() {
             *failure = Some(what);
@@ -150,6 +150,6 @@ impl World {
 #[macro_export]
 macro_rules! say {
     ($world:expr, $who:expr, $($text:tt)*) => {
-        $world.say(&$who, format_args!($($text)*))
+        $world.trace_line(&$who, format_args!($($text)*))
     };
 }

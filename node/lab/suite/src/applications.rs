@@ -12,22 +12,22 @@ use super::{
     Figure, Row,
     figures::Results,
     guard::Guard,
-    home::Home,
+    home::BenchEnvironment,
     jetstream::{SERVER, Servers, start_wiber},
     machine,
     plan::Plan,
-    say,
+    print_line,
 };
 
 enum System {
-    Wiber(Arc<Home>),
+    Wiber(Arc<BenchEnvironment>),
     Nats { flushes: bool },
 }
 
 pub(super) fn measure(
     plan: &Plan,
     base: Option<&Path>,
-    home: &Arc<Home>,
+    home: &Arc<BenchEnvironment>,
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
@@ -39,7 +39,7 @@ pub(super) fn measure(
                 .map(|(name, flushes)| (name, System::Nats { flushes })),
         );
     } else {
-        say(format_args!("  without a peer: {SERVER} is not on PATH"));
+        print_line(format_args!("  without a peer: {SERVER} is not on PATH"));
     }
     let mut all = vec![Vec::new(); systems.len()];
     for round in 0..plan.rounds {
@@ -58,7 +58,7 @@ pub(super) fn measure(
                 median(rounds, |measured| measured.processor_us),
             );
             let figure = Figure::new(Row::Applications, format!("{job}: {name}"), value, unit);
-            results.note(figure.noting(format!("the servers take {processor_us:.1} µs each")));
+            results.record_figure(figure.with_note(format!("the servers take {processor_us:.1} µs each")));
         }
     }
     Ok(())
@@ -68,7 +68,7 @@ fn run(
     system: &System,
     round: usize,
     plan: &Plan,
-    home: &Home,
+    home: &BenchEnvironment,
     guard: &Arc<Guard>,
 ) -> anyhow::Result<Vec<Measured>> {
     match system {

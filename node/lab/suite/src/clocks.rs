@@ -21,8 +21,8 @@ use wiber_protocol::{
 };
 
 use self::bounds::Bounds;
-use super::{Bench, Figure, Row, cluster::NodeOptions, figures::thousands, speed::load, wait_for};
-use crate::numbers::count;
+use super::{Bench, Figure, Row, cluster::NodeOptions, figures::format_number, speed::load, wait_for};
+use crate::numbers::format_count;
 
 /// The options that set each node's clock wrong. `--allow-faults` lets the suite change a clock's error later.
 pub(super) const NODE_OPTIONS: NodeOptions = [
@@ -31,8 +31,8 @@ pub(super) const NODE_OPTIONS: NodeOptions = [
     &["--clock-drift-ppm", "30", "--allow-faults"],
 ];
 /// The position of the node whose clock is set wrong during the measurement.
-const WRONG: usize = 2;
-/// The error in milliseconds that the clock of node [`WRONG`] gets.
+const WRONG_CLOCK_NODE: usize = 2;
+/// The error in milliseconds that the clock of node [`WRONG_CLOCK_NODE`] gets.
 const WRONG_BY_MS: f64 = 5_000.0;
 /// Timeout for each step of the measurement. No successful step takes this long.
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -42,50 +42,50 @@ const IDLE_READINGS: usize = 20;
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    synchronised(bench)?;
-    idle(bench)?;
-    loaded(bench)?;
-    named(bench)?;
+    measure_time_to_sync(bench)?;
+    measure_idle_bounds(bench)?;
+    measure_bounds_under_load(bench)?;
+    measure_falseticker_detection(bench)?;
     stamps::measure(bench)?;
-    truth(bench)
+    check_bounds_were_correct(bench)
 }
 
 /// Reads the clock status of all nodes; `None` if a node does not answer.
-fn clocks(nodes: &[NodeSpec]) -> Option<Vec<ClockStatus>> {
+fn read_clock_statuses(nodes: &[NodeSpec]) -> Option<Vec<ClockStatus>> {
     let clock = |node| admin::status(node).map(|status| status.clock);
     nodes.iter().map(clock).collect()
 }
 
-fn synchronised(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_time_to_sync(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let nodes = bench.cluster.nodes();
     wait_for("all clocks are synchronised", STEP_TIMEOUT, || {
         let is_synchronised = |clock: &ClockStatus| clock.state == ClockState::Synchronised;
-        Ok(clocks(nodes).filter(|clocks| clocks.iter().all(is_synchronised)))
+        Ok(read_clock_statuses(nodes).filter(|clocks| clocks.iter().all(is_synchronised)))
     })?;
     let took = bench.cluster.started_at().elapsed();
     bench.cluster.await_settled()?;
     let name = "from the last start until all are synchronised";
-    bench.note(Figure::new(Row::Clocks, name, took.as_secs_f64(), "s"));
+    bench.record_figure(Figure::new(Row::Clocks, name, took.as_secs_f64(), "s"));
     Ok(())
 }
 
-fn idle(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_idle_bounds(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let settled_at = bench.cluster.started_at() + bench.plan.clocks_settle;
     thread::sleep(settled_at.saturating_duration_since(Instant::now()));
     let age_s = bench.cluster.started_at().elapsed().as_secs();
     let mut bounds = Bounds::default();
     for _ in 0..IDLE_READINGS {
-        bounds.add(clocks(bench.cluster.nodes()).as_deref());
+        bounds.add(read_clock_statuses(bench.cluster.nodes()).as_deref());
         thread::sleep(READ_EVERY);
     }
     let name = format!("worst bound of cluster time, idle, after {age_s} s");
-    bench.note(
+    bench.record_figure(
         bounds
-            .of_cluster_time(name)?
+            .cluster_time_figure(name)?
             .at_most(200.0)
-            .noting(bounds.to_string()),
+            .with_note(bounds.to_string()),
     );
-    bench.note(bounds.of_measurements("worst bound of a measured offset, idle")?);
+    bench.record_figure(bounds.peer_measurement_figure("worst bound of a measured offset, idle")?);
     processor_time(bench);
     if let Some(memory) = bench
         .cluster
@@ -96,7 +96,7 @@ fn idle(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         #[expect(clippy::cast_precision_loss, reason = "no memory comes near 53 bits")]
         let [resident, anonymous] = [memory.resident, memory.anonymous].map(|bytes| bytes as f64 / 1e6);
         let figure = Figure::new(Row::Clocks, "resident memory of an idle node", resident, "MB");
-        bench.note(figure.noting(format!("largest of three; anonymous {anonymous:.1}")));
+        bench.record_figure(figure.with_note(format!("largest of three; anonymous {anonymous:.1}")));
     }
     Ok(())
 }
@@ -119,10 +119,10 @@ fn processor_time(bench: &mut Bench<'_>) {
     let each: Vec<String> = used_ms_per_s.iter().map(|one| format!("{one:.1}")).collect();
     let figure = Figure::new(Row::Clocks, "processor time of an idle node", largest, "ms/s");
     let note = format!("largest of {} over {elapsed_s:.0} s", each.join(", "));
-    bench.note(figure.noting(note));
+    bench.record_figure(figure.with_note(note));
 }
 
-fn loaded(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_bounds_under_load(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let nodes = bench.cluster.nodes().to_vec();
     let load = Load {
         time_limit: Some(bench.plan.clocks_load),
@@ -133,7 +133,7 @@ fn loaded(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         let reader = scope.spawn(|| {
             let mut bounds = Bounds::default();
             while !is_over.load(Relaxed) {
-                bounds.add(clocks(&nodes).as_deref());
+                bounds.add(read_clock_statuses(&nodes).as_deref());
                 thread::sleep(READ_EVERY);
             }
             bounds
@@ -142,37 +142,42 @@ fn loaded(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         is_over.store(true, Relaxed);
         (outcome, reader.join().expect("reading bounds does not panic"))
     });
-    let note = format!("{} msg/s; {bounds}", thousands(outcome?.per_second()));
-    let figure = bounds.of_cluster_time("worst bound of cluster time, under load")?;
-    bench.note(figure.noting(note));
-    bench.note(bounds.of_measurements("worst bound of a measured offset, under load")?);
+    let note = format!("{} msg/s; {bounds}", format_number(outcome?.per_second()));
+    let figure = bounds.cluster_time_figure("worst bound of cluster time, under load")?;
+    bench.record_figure(figure.with_note(note));
+    bench.record_figure(bounds.peer_measurement_figure("worst bound of a measured offset, under load")?);
     Ok(())
 }
 
-fn named(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_falseticker_detection(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let nodes = bench.cluster.nodes();
-    let names = |clock: &ClockStatus| clock.falsetickers.iter().any(|one| one.id == nodes[WRONG].id);
+    let names = |clock: &ClockStatus| {
+        clock
+            .falsetickers
+            .iter()
+            .any(|one| one.id == nodes[WRONG_CLOCK_NODE].id)
+    };
     let mut latencies = Latencies::default();
     for _ in 0..bench.plan.clock_faults {
         let began = Instant::now();
-        set_clock(&nodes[WRONG], WRONG_BY_MS)?;
+        set_clock(&nodes[WRONG_CLOCK_NODE], WRONG_BY_MS)?;
         wait_for(
             "all nodes report the wrong clock as a falseticker",
             STEP_TIMEOUT,
-            || Ok(clocks(nodes).filter(|clocks| clocks.iter().all(names))),
+            || Ok(read_clock_statuses(nodes).filter(|clocks| clocks.iter().all(names))),
         )?;
         latencies.add(began.elapsed(), 1);
-        set_clock(&nodes[WRONG], 0.0)?;
+        set_clock(&nodes[WRONG_CLOCK_NODE], 0.0)?;
         wait_for(
             "no node reports the corrected clock as a falseticker",
             STEP_TIMEOUT,
-            || Ok(clocks(nodes).filter(|clocks| !clocks.iter().any(names))),
+            || Ok(read_clock_statuses(nodes).filter(|clocks| !clocks.iter().any(names))),
         )?;
     }
     let name = "clock set wrong by 5 s, until all name it: max";
     let figure = Figure::new(Row::Clocks, name, latencies.max_us() / 1e3, "ms").at_most(3_000.0);
     let note = format!("p50 {:.0} ms of {}", latencies.p50_us() / 1e3, latencies.count());
-    bench.note(figure.noting(note));
+    bench.record_figure(figure.with_note(note));
     Ok(())
 }
 
@@ -189,8 +194,8 @@ fn set_clock(node: &NodeSpec, skew_ms: f64) -> anyhow::Result<()> {
 
 /// Checks that all error bounds since the start of the nodes were correct.
 #[expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
-fn truth(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let clocks = clocks(bench.cluster.nodes()).context("a node does not answer")?;
+fn check_bounds_were_correct(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let clocks = read_clock_statuses(bench.cluster.nodes()).context("a node does not answer")?;
     let peers = || clocks.iter().flat_map(|clock| &clock.peers);
     let checked: u64 = peers().map(|peer| peer.truth_checked).sum();
     let inside: u64 = peers().map(|peer| peer.truth_inside).sum();
@@ -200,7 +205,7 @@ fn truth(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     }
     let name = "measurements that held the truth";
     let figure = Figure::new(Row::Clocks, name, 100.0 * inside as f64 / checked as f64, "%");
-    let note = format!("{} of {}", count(inside), count(checked));
-    bench.promise(figure.at_least(100.0).noting(note));
+    let note = format!("{} of {}", format_count(inside), format_count(checked));
+    bench.record_required_figure(figure.at_least(100.0).with_note(note));
     Ok(())
 }

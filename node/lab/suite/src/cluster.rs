@@ -17,7 +17,7 @@ use wiber_protocol::{
 
 use super::{
     guard::Guard,
-    home::{self, Home},
+    home::{self, BenchEnvironment},
     machine::{self, Memory},
     wait_for,
 };
@@ -42,7 +42,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts three nodes without waiting until they are ready. `settings` has further lines of `cluster.yaml`.
     pub(super) fn start(
-        home: &Home,
+        home: &BenchEnvironment,
         guard: Arc<Guard>,
         options: NodeOptions,
         has_nats: bool,
@@ -54,7 +54,7 @@ impl Cluster {
         if has_nats {
             launcher.open_nats_ports();
         }
-        launcher.configure(settings);
+        launcher.append_config(settings);
         let node = |at| NodeSpec {
             id: wiber_testkit::node_id(at),
             host: launcher.address(at).ip().to_string(),
@@ -133,20 +133,20 @@ impl Cluster {
     /// Waits until all nodes follow the same leader. Returns the leader's position.
     pub(super) fn leader(&self) -> anyhow::Result<usize> {
         wait_for("all nodes follow the same leader", CHANGE_TIMEOUT, || {
-            Ok(self.settled(false))
+            Ok(self.agreed_leader(false))
         })
     }
 
     /// Waits until all nodes follow the same leader and have applied its whole log. Returns the leader's position.
     pub(super) fn await_settled(&self) -> anyhow::Result<usize> {
         wait_for("all nodes have applied the same log", RESTART_TIMEOUT, || {
-            Ok(self.settled(true))
+            Ok(self.agreed_leader(true))
         })
     }
 
     /// Waits until no node suspects that another node has failed. Shortly after a start, a node may suspect a healthy
     /// node.
-    pub(super) fn await_hearing(&self) -> anyhow::Result<()> {
+    pub(super) fn await_no_suspicions(&self) -> anyhow::Result<()> {
         wait_for(
             "no node suspects another one to have failed",
             RESTART_TIMEOUT,
@@ -161,7 +161,7 @@ impl Cluster {
         )
     }
 
-    fn settled(&self, level: bool) -> Option<usize> {
+    fn agreed_leader(&self, level: bool) -> Option<usize> {
         let statuses = (0..self.nodes.len())
             .map(|at| self.status(at))
             .collect::<Option<Vec<_>>>()?;
@@ -212,7 +212,7 @@ impl Cluster {
     }
 
     /// Makes all nodes run again after a failed measurement: restarts ended nodes, and resumes frozen ones.
-    pub(super) fn revive(&mut self) -> anyhow::Result<()> {
+    pub(super) fn restart_and_resume_nodes(&mut self) -> anyhow::Result<()> {
         for at in 0..self.nodes.len() {
             if self.pid(at).is_err() {
                 self.start_node(at)?;

@@ -20,9 +20,10 @@ use serde_json::Value;
 use wiber_cli::admin;
 
 use super::{
-    Cluster, Figure, Guard, Home, Plan, Results, Row, conn::Conn, figures::median, machine, wait_for,
+    BenchEnvironment, Cluster, Figure, Guard, Plan, Results, Row, conn::Conn, figures::median, machine,
+    wait_for,
 };
-use crate::numbers::count;
+use crate::numbers::format_count;
 
 /// The number of messages in each conversation.
 const MESSAGES: u64 = 50;
@@ -30,19 +31,19 @@ const BODY_BYTES: usize = 200;
 const BATCH: u64 = 500;
 const READS: usize = 400;
 /// Once a node's index has not changed for this long, the node has finished writing its locator files.
-const QUIET: Duration = Duration::from_secs(3);
+const INDEX_QUIET_PERIOD: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_mins(15);
 
 pub(super) fn measure(
     plan: &Plan,
-    home: &Arc<Home>,
+    home: &Arc<BenchEnvironment>,
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
     // Leave out the case of ten times as many messages with one commit each, because it would take too long.
     for (times, per_commit) in [(1, 1), (1, BATCH), (10, 10), (10, BATCH)] {
         let conversations = times * plan.conversations;
-        let among = format!("last {MESSAGES} among {}", count(conversations));
+        let among = format!("last {MESSAGES} among {}", format_count(conversations));
         let name = format!("{among}, {per_commit} in a commit");
         if !plan.has_load(&name) {
             continue;
@@ -108,7 +109,7 @@ fn await_index(cluster: &Cluster) -> anyhow::Result<Duration> {
         if std::mem::replace(&mut known, bytes) != bytes {
             changed = Instant::now();
         }
-        Ok((changed.elapsed() > QUIET).then(|| changed - began))
+        Ok((changed.elapsed() > INDEX_QUIET_PERIOD).then(|| changed - began))
     })
 }
 
@@ -135,12 +136,12 @@ fn read_after_restart(
     let figure = |what, value, unit| Figure::new(Row::Conversations, format!("{name}: {what}"), value, unit);
     let share = 100 * cluster.disk_bytes("index")? / cluster.disk_bytes("log")?;
     let note = format!("the index has {share} % of the log's size, and was complete after {waited:.1?}");
-    results.note(figure("p50", p50_ms, "ms").at_most(2.0).noting(note));
+    results.record_figure(figure("p50", p50_ms, "ms").at_most(2.0).with_note(note));
     // Only Linux reports the processor time and the bytes read.
     if let Some((before, after)) = before.zip(spent()) {
         let (reads, time) = (chosen.len() as f64, after.0.saturating_sub(before.0));
-        results.note(figure("processor time", time.as_secs_f64() * 1e3 / reads, "ms").at_most(2.0));
-        results.note(figure("read", (after.1 - before.1) as f64 / 1e3 / reads, "kB").at_most(1e3));
+        results.record_figure(figure("processor time", time.as_secs_f64() * 1e3 / reads, "ms").at_most(2.0));
+        results.record_figure(figure("read", (after.1 - before.1) as f64 / 1e3 / reads, "kB").at_most(1e3));
     }
     Ok(())
 }

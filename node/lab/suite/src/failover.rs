@@ -24,22 +24,22 @@ const MAX_ATTEMPTS: usize = 256;
 /// Timeout for a single failover.
 const FAILOVER_TIMEOUT: Duration = Duration::from_mins(1);
 
-pub(super) fn killed_and_stopped(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+pub(super) fn measure_kill_and_stop(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (kills, stops) = (bench.plan.kills, bench.plan.stops);
-    let killed = repeat(bench, kills, Signal::KILL)?;
+    let killed = measure_failovers(bench, kills, Signal::KILL)?;
     let floor_ms = bench.results.floor.commit_us() / 1e3;
     let ms = |us: f64| us / 1e3;
     let figure = Figure::new(Row::Failover, "leader killed: p50", ms(killed.p50_us()), "ms")
         .at_most(50.0)
-        .beside(floor_ms)
-        .noting(spread(&killed));
-    bench.note(figure);
+        .with_floor(floor_ms)
+        .with_note(format_percentiles(&killed));
+    bench.record_figure(figure);
     let figure = Figure::new(Row::Failover, "leader killed: p99", ms(killed.p99_us()), "ms")
         .at_most(1000.0)
-        .beside(floor_ms)
-        .noting(format!("of {kills}"));
-    bench.note(figure);
-    let stopped = repeat(bench, stops, Signal::TERM)?;
+        .with_floor(floor_ms)
+        .with_note(format!("of {kills}"));
+    bench.record_figure(figure);
+    let stopped = measure_failovers(bench, stops, Signal::TERM)?;
     let figure = Figure::new(
         Row::Failover,
         "leader stopped in good order: p50",
@@ -47,24 +47,24 @@ pub(super) fn killed_and_stopped(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         "ms",
     )
     .at_most(50.0)
-    .beside(floor_ms)
-    .noting(spread(&stopped));
-    bench.note(figure);
+    .with_floor(floor_ms)
+    .with_note(format_percentiles(&stopped));
+    bench.record_figure(figure);
     Ok(())
 }
 
-pub(super) fn silent(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+pub(super) fn measure_frozen_leader(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let silences = bench.plan.silences;
-    let silent = repeat(bench, silences, Signal::STOP)?;
+    let silent = measure_failovers(bench, silences, Signal::STOP)?;
     let figure = Figure::new(Row::Silence, "leader silent: max", silent.max_us() / 1e3, "ms")
         .at_most(1000.0)
-        .beside(bench.results.floor.commit_us() / 1e3)
-        .noting(spread(&silent));
-    bench.note(figure);
+        .with_floor(bench.results.floor.commit_us() / 1e3)
+        .with_note(format_percentiles(&silent));
+    bench.record_figure(figure);
     Ok(())
 }
 
-fn spread(latencies: &Latencies) -> String {
+fn format_percentiles(latencies: &Latencies) -> String {
     format!(
         "p50 {:.0} p99 {:.0} max {:.0} ms of {}",
         latencies.p50_us() / 1e3,
@@ -76,11 +76,11 @@ fn spread(latencies: &Latencies) -> String {
 
 /// Sends `signal` to the leader `count` times, and measures each failover. Before each signal, waits until all nodes
 /// are running and have the same log.
-fn repeat(bench: &mut Bench<'_>, count: usize, signal: Signal) -> anyhow::Result<Latencies> {
+fn measure_failovers(bench: &mut Bench<'_>, count: usize, signal: Signal) -> anyhow::Result<Latencies> {
     let mut latencies = Latencies::default();
     for time in 0..count {
         if signal == Signal::STOP {
-            bench.cluster.await_hearing()?;
+            bench.cluster.await_no_suspicions()?;
         }
         let leader = bench.cluster.await_settled()?;
         let others: Vec<SocketAddr> = bench
@@ -139,11 +139,11 @@ fn first_acknowledged(
             if attempts.len() == MAX_ATTEMPTS {
                 attempts.remove(0);
             }
-            attempts.extend(turn.next().and_then(|node| attempt(*node, line)));
+            attempts.extend(turn.next().and_then(|node| send_attempt(*node, line)));
         }
         let mut next = Vec::with_capacity(attempts.len() + 1);
         for mut attempt in attempts {
-            match answer(&mut attempt) {
+            match poll_answer(&mut attempt) {
                 Answer::NotYet => next.push(attempt),
                 Answer::Line(answer) if acknowledges(&answer, id) => return Ok(began.elapsed()),
                 Answer::Line(answer) => last_answer = answer,
@@ -163,7 +163,7 @@ fn acknowledges(answer: &str, id: &str) -> bool {
         && words.next().is_some_and(|word| word.trim_end() == id)
 }
 
-fn attempt(node: SocketAddr, line: &str) -> Option<TcpStream> {
+fn send_attempt(node: SocketAddr, line: &str) -> Option<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&node, Duration::from_millis(100)).ok()?;
     stream.set_nodelay(true).ok()?;
     stream.write_all(line.as_bytes()).ok()?;
@@ -177,7 +177,7 @@ enum Answer {
     Gone,
 }
 
-fn answer(stream: &mut TcpStream) -> Answer {
+fn poll_answer(stream: &mut TcpStream) -> Answer {
     // Answers are short and arrive in one piece, so one read is enough.
     let mut bytes = [0; 1024];
     match stream.read(&mut bytes) {

@@ -4,12 +4,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    floor::Floor,
+    floor::HardwareFloor,
     machine,
     plan::{Row, Scale},
     readback::ReadBack,
 };
-use crate::numbers::group;
+use crate::numbers::group_digits;
 
 /// The highest or lowest acceptable value of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -27,7 +27,7 @@ pub(super) struct Figure {
     pub(super) value: f64,
     pub(super) unit: &'static str,
     pub(super) target: Option<Target>,
-    /// The measured value divided by the best possible value on this machine (see [`Floor`]).
+    /// The measured value divided by the best possible value on this machine (see [`HardwareFloor`]).
     pub(super) floor_ratio: Option<f64>,
     pub(super) note: String,
 }
@@ -56,18 +56,18 @@ impl Figure {
     }
 
     /// Sets `floor_ratio` to the value divided by `floor`, which must have the same unit.
-    pub(super) fn beside(self, floor: f64) -> Self {
+    pub(super) fn with_floor(self, floor: f64) -> Self {
         let ratio = self.value / floor;
-        self.times_floor(ratio)
+        self.with_floor_ratio(ratio)
     }
 
     /// Sets `floor_ratio` directly, for a figure whose unit differs from the unit of its floor.
-    pub(super) fn times_floor(mut self, ratio: f64) -> Self {
+    pub(super) fn with_floor_ratio(mut self, ratio: f64) -> Self {
         self.floor_ratio = Some(ratio);
         self
     }
 
-    pub(super) fn noting(mut self, note: impl Into<String>) -> Self {
+    pub(super) fn with_note(mut self, note: impl Into<String>) -> Self {
         self.note = note.into();
         self
     }
@@ -84,29 +84,33 @@ impl Figure {
         })
     }
 
-    pub(super) fn measured(&self) -> String {
-        format!("{} {}", thousands(self.value), self.unit)
+    pub(super) fn value_text(&self) -> String {
+        format!("{} {}", format_number(self.value), self.unit)
     }
 
-    pub(super) fn aimed(&self) -> String {
+    pub(super) fn target_text(&self) -> String {
         match self.target {
             None => String::new(),
-            Some(Target::AtMost(bound)) => format!("≤ {}", thousands(bound)),
-            Some(Target::AtLeast(bound)) => format!("≥ {}", thousands(bound)),
+            Some(Target::AtMost(bound)) => format!("≤ {}", format_number(bound)),
+            Some(Target::AtLeast(bound)) => format!("≥ {}", format_number(bound)),
         }
     }
 
     pub(super) fn line(&self) -> String {
         let verdict = match self.is_met() {
             None => String::new(),
-            Some(met) => format!(" ({}, {})", self.aimed(), if met { "met" } else { "NOT met" }),
+            Some(met) => format!(
+                " ({}, {})",
+                self.target_text(),
+                if met { "met" } else { "NOT met" }
+            ),
         };
         let note = if self.note.is_empty() {
             String::new()
         } else {
             format!("; {}", self.note)
         };
-        format!("{}: {}{verdict}{note}", self.name, self.measured())
+        format!("{}: {}{verdict}{note}", self.name, self.value_text())
     }
 }
 
@@ -116,7 +120,7 @@ pub(super) fn median(mut values: Vec<f64>) -> f64 {
 }
 
 /// Formats a number with thousands separators, and with decimals only for small values.
-pub(super) fn thousands(value: f64) -> String {
+pub(super) fn format_number(value: f64) -> String {
     let decimals = match value.abs() {
         small if small < 10.0 => 2,
         medium if medium < 1000.0 => 1,
@@ -124,12 +128,12 @@ pub(super) fn thousands(value: f64) -> String {
     };
     let text = format!("{value:.decimals$}");
     let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
-    group(whole) + rest
+    group_digits(whole) + rest
 }
 
 /// The results of one run of the suite.
 pub(super) struct Results {
-    pub(super) floor: Floor,
+    pub(super) floor: HardwareFloor,
     pub(super) scale: Scale,
     pub(super) figures: Vec<Figure>,
     /// The guarantees of the cluster that were violated.
@@ -142,7 +146,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    pub(super) fn new(floor: Floor, scale: Scale) -> Self {
+    pub(super) fn new(floor: HardwareFloor, scale: Scale) -> Self {
         Self {
             floor,
             scale,
@@ -156,8 +160,8 @@ impl Results {
     }
 
     /// Prints and records a figure.
-    pub(super) fn note(&mut self, figure: Figure) {
-        super::say(format_args!("  {}", figure.line()));
+    pub(super) fn record_figure(&mut self, figure: Figure) {
+        super::print_line(format_args!("  {}", figure.line()));
         self.figures.push(figure);
     }
 
@@ -165,13 +169,13 @@ impl Results {
         self.load_after = machine::load_average();
     }
 
-    pub(super) fn readback(&mut self, read: ReadBack) {
+    pub(super) fn record_readback(&mut self, read: ReadBack) {
         self.broken.extend(read.broken.iter().cloned());
         self.readbacks.push(read);
     }
 
     /// Records that a row could not be measured, and why.
-    pub(super) fn failed(&mut self, row: Row, reason: String) {
+    pub(super) fn record_failure(&mut self, row: Row, reason: String) {
         self.failed.push((row.name(), reason));
     }
 
@@ -197,7 +201,7 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::numbers::count;
+    use crate::numbers::format_count;
 
     #[test]
     fn a_target_is_met_at_its_bound() {
@@ -219,10 +223,10 @@ mod tests {
             (1_234_567.0, "1,234,567"),
             (-1234.0, "-1,234"),
         ] {
-            assert_eq!(thousands(value), text);
+            assert_eq!(format_number(value), text);
         }
         assert_eq!(
-            [0, 13, 1_000, 10_000_000].map(count),
+            [0, 13, 1_000, 10_000_000].map(format_count),
             ["0", "13", "1,000", "10,000,000"]
         );
     }

@@ -25,7 +25,7 @@ const PING_BYTES: usize = 256;
 const CHUNK_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Floor {
+pub(super) struct HardwareFloor {
     /// The median time to append 4 KiB and call `fdatasync`.
     pub(super) flush_us: f64,
     pub(super) flush_p99_us: f64,
@@ -37,15 +37,16 @@ pub(super) struct Floor {
     pub(super) write_mb_per_s: f64,
 }
 
-impl Floor {
+impl HardwareFloor {
     pub(super) fn measure(folder: &Path, write_bytes: usize) -> anyhow::Result<Self> {
-        let flushes = flushes(folder).context("measuring flushes")?;
+        let flushes = measure_flushes(folder).context("measuring flushes")?;
         Ok(Self {
             flush_us: flushes.p50_us(),
             flush_p99_us: flushes.p99_us(),
-            shared_flush_us: shared_flushes(folder).context("measuring flushes of several writers")?,
-            round_trip_us: round_trips().context("measuring the loopback")?.p50_us(),
-            write_mb_per_s: sequential(folder, write_bytes).context("measuring writes")?,
+            shared_flush_us: measure_concurrent_flushes(folder)
+                .context("measuring flushes of several writers")?,
+            round_trip_us: measure_round_trips().context("measuring the loopback")?.p50_us(),
+            write_mb_per_s: measure_sequential_write(folder, write_bytes).context("measuring writes")?,
         })
     }
 
@@ -55,12 +56,12 @@ impl Floor {
     }
 
     /// The disk throughput for each of the three nodes, in MB/s.
-    pub(super) fn share_mb_per_s(&self) -> f64 {
+    pub(super) fn per_node_mb_per_s(&self) -> f64 {
         self.write_mb_per_s / 3.0
     }
 }
 
-impl fmt::Display for Floor {
+impl fmt::Display for HardwareFloor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -70,7 +71,7 @@ impl fmt::Display for Floor {
     }
 }
 
-fn flushes(folder: &Path) -> anyhow::Result<Latencies> {
+fn measure_flushes(folder: &Path) -> anyhow::Result<Latencies> {
     let path = folder.join("floor-flushes");
     let mut file = File::create(&path)?;
     let block = [0x5a; BLOCK_BYTES];
@@ -87,7 +88,7 @@ fn flushes(folder: &Path) -> anyhow::Result<Latencies> {
 
 /// Lets one writer for each node flush at the same time, in many rounds. Returns the median, over the rounds, of each
 /// round's slowest flush, in microseconds. Like a node, each writer overwrites zeros that it has written in advance.
-fn shared_flushes(folder: &Path) -> anyhow::Result<f64> {
+fn measure_concurrent_flushes(folder: &Path) -> anyhow::Result<f64> {
     const SHARED_FLUSHES: usize = 4 * FLUSHES;
     let paths: Vec<_> = (0..NODES)
         .map(|at| folder.join(format!("floor-shared-{at}")))
@@ -130,7 +131,7 @@ fn shared_flushes(folder: &Path) -> anyhow::Result<f64> {
     Ok(slowest[SHARED_FLUSHES / 2].as_secs_f64() * 1e6)
 }
 
-fn round_trips() -> anyhow::Result<Latencies> {
+fn measure_round_trips() -> anyhow::Result<Latencies> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let address = listener.local_addr()?;
     let echo = thread::spawn(move || -> std::io::Result<()> {
@@ -161,7 +162,7 @@ fn round_trips() -> anyhow::Result<Latencies> {
     clippy::cast_precision_loss,
     reason = "a file has fewer than 53 bits of bytes"
 )]
-fn sequential(folder: &Path, bytes: usize) -> anyhow::Result<f64> {
+fn measure_sequential_write(folder: &Path, bytes: usize) -> anyhow::Result<f64> {
     let path = folder.join("floor-writes");
     let mut file = File::create(&path)?;
     let chunk = vec![0x5a; CHUNK_BYTES];
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn the_floor_is_measured_in_the_given_folder_and_leaves_no_file() {
         let folder = tempfile::tempdir().unwrap();
-        let floor = Floor::measure(folder.path(), 4 << 20).unwrap();
+        let floor = HardwareFloor::measure(folder.path(), 4 << 20).unwrap();
         assert!(floor.flush_us > 0.0 && floor.round_trip_us > 0.0 && floor.write_mb_per_s > 0.0);
         assert!(floor.commit_us() > floor.flush_us && floor.shared_flush_us > 0.0);
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);

@@ -6,15 +6,15 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use memchr::memmem;
-use wiber_cli::bench::number;
+use wiber_cli::bench::parse_decimal;
 
 use super::{
     Bench, Figure, Row,
     conn::Conn,
     speed::load,
-    topics::{largest_memory_bytes, leader, send_all},
+    topics::{connect_to_leader, largest_memory_bytes, send_all},
 };
-use crate::numbers::count;
+use crate::numbers::format_count;
 
 const KEYS: u64 = 10_000;
 /// The number of groups that read past the same backlog of a locked key. With several groups, any state that grows with
@@ -28,23 +28,23 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     bench.publish(&load("groups", 256, 256, 1, many))?;
     for (in_flight, records) in [(1, few), (1_024, many)] {
         let rate = process(
-            &mut leader(bench)?,
+            &mut connect_to_leader(bench)?,
             "groups",
             &format!("g{in_flight}"),
             in_flight,
             records,
         )?;
         let name = format!("one member, {in_flight} in flight, one ACK for each record");
-        bench.note(Figure::new(Row::Groups, name, rate, "msg/s"));
+        bench.record_figure(Figure::new(Row::Groups, name, rate, "msg/s"));
     }
     Ok(())
 }
 
-pub(super) fn work(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    order(bench)?;
-    lanes(bench)?;
-    hot_key(bench)?;
-    idle_groups(bench)
+pub(super) fn measure_work_row(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    measure_order_by_key(bench)?;
+    measure_lanes(bench)?;
+    measure_hot_key(bench)?;
+    measure_idle_groups(bench)
 }
 
 fn ask(conn: &mut Conn, command: &str) -> anyhow::Result<String> {
@@ -58,21 +58,21 @@ fn median(values: &mut [f64]) -> f64 {
 
 /// Compares the speed of a group with order by key and a group without order, as in the row `groups`. The two alternate
 /// for three rounds.
-fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_order_by_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (few, many) = (bench.plan.latency_messages, 100 * bench.plan.latency_messages);
     // The keys are spread like random ones, so some records meet a locked key.
     let key = |n: u64| (n.wrapping_mul(n).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % KEYS;
-    send_all(&mut leader(bench)?, many, |n| {
+    send_all(&mut connect_to_leader(bench)?, many, |n| {
         format!("PUBLISH none 256\n{n:0256}\n")
     })?;
-    send_all(&mut leader(bench)?, many, |n| {
+    send_all(&mut connect_to_leader(bench)?, many, |n| {
         format!("PUBLISH key 256 --key k{}\n{n:0256}\n", key(n))
     })?;
     for (in_flight, records) in [(1, few), (1_024, many)] {
         let mut rates = [[0.0; 3]; 2];
         for round in 0..3 {
             for (order, rates) in ["none", "key"].into_iter().zip(&mut rates) {
-                let (mut conn, group) = (leader(bench)?, format!("g{in_flight}-{round}"));
+                let (mut conn, group) = (connect_to_leader(bench)?, format!("g{in_flight}-{round}"));
                 ask(
                     &mut conn,
                     &format!("GROUP {order} {group} --set --start --order {order}"),
@@ -81,26 +81,30 @@ fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             }
         }
         let [plain, ordered] = rates.map(|mut rates| median(&mut rates));
-        let name = format!("order by {} keys, {in_flight} in flight", count(KEYS));
+        let name = format!("order by {} keys, {in_flight} in flight", format_count(KEYS));
         let figure = Figure::new(Row::Work, name, 100.0 * ordered / plain, "% of plain").at_least(70.0);
-        bench.note(figure.noting(format!("{ordered:.0} of {plain:.0} msg/s")));
+        bench.record_figure(figure.with_note(format!("{ordered:.0} of {plain:.0} msg/s")));
     }
     Ok(())
 }
 
 /// Compares groups with and without lanes on one topic. The two alternate for five rounds. The time to sort the backlog
 /// into lanes is measured separately.
-fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     for (lanes, least) in [(10_000, 80.0), (100_000, 60.0)] {
         let (topic, lanes) = (format!("lanes{lanes}"), bench.plan.topics.min(lanes));
         let records = (100 * bench.plan.latency_messages).max(2 * lanes);
-        send_all(&mut leader(bench)?, records, |n| {
+        send_all(&mut connect_to_leader(bench)?, records, |n| {
             format!("PUBLISH {topic} 256 --key k{}.{n}\n{n:0256}\n", n % lanes)
         })?;
         let (mut rates, mut shares, mut sorting_ms) = ([0.0; 2], [0.0; 5], [0.0; 5]);
         for round in 0..5 {
             for (parts, rate) in rates.iter_mut().enumerate() {
-                let (mut conn, group, began) = (leader(bench)?, format!("g{parts}-{round}"), Instant::now());
+                let (mut conn, group, began) = (
+                    connect_to_leader(bench)?,
+                    format!("g{parts}-{round}"),
+                    Instant::now(),
+                );
                 ask(
                     &mut conn,
                     &format!("GROUP {topic} {group} --set --start --lanes {parts}"),
@@ -119,24 +123,24 @@ fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         }
         let figure = Figure::new(
             Row::Work,
-            format!("{} lanes", count(lanes)),
+            format!("{} lanes", format_count(lanes)),
             median(&mut shares),
             "% of plain",
         );
-        let (records, sorting_ms) = (count(records), median(&mut sorting_ms));
+        let (records, sorting_ms) = (format_count(records), median(&mut sorting_ms));
         let note = format!(
             "last {:.0} of {:.0} msg/s; {records} sorted in {sorting_ms:.0} ms",
             rates[1], rates[0]
         );
-        bench.note(figure.at_least(least).noting(note));
+        bench.record_figure(figure.at_least(least).with_note(note));
     }
     Ok(())
 }
 
 /// Measures what the backlog of a locked key costs. Each group first locks the hot key, and must then read past that
 /// key's whole backlog.
-fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let (backlog, mut conn) = (bench.plan.topics, leader(bench)?);
+fn measure_hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let (backlog, mut conn) = (bench.plan.topics, connect_to_leader(bench)?);
     send_all(&mut conn, backlog + 1, |n| {
         format!("PUBLISH hot 1 --key {}\nx\n", n / backlog)
     })?;
@@ -163,14 +167,14 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         }
     }
     times_ms.sort_by(f64::total_cmp);
-    let name = format!("job behind {} of a locked key: max", count(backlog));
+    let name = format!("job behind {} of a locked key: max", format_count(backlog));
     let figure = Figure::new(Row::Work, name, times_ms[times_ms.len() - 1], "ms").at_most(50.0);
-    bench.note(figure.noting(format!(
+    bench.record_figure(figure.with_note(format!(
         "p50 {:.1} ms of {BLOCKED_GROUPS}",
         times_ms[times_ms.len() / 2]
     )));
     let each = (largest_memory_bytes(bench) - before).max(0.0) / f64::from(BLOCKED_GROUPS - 1);
-    bench.note(Figure::new(
+    bench.record_figure(Figure::new(
         Row::Work,
         "resident memory for each such group",
         each,
@@ -179,7 +183,7 @@ fn hot_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     // Create slightly fewer groups than planned, because the groups of the earlier measurements also count towards the
     // cluster's limit.
     let each = bench.plan.topics / 10 / CREATORS - 1;
@@ -208,16 +212,16 @@ fn idle_groups(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     })?;
     let bytes = (largest_memory_bytes(bench) - bytes_before) / (each * CREATORS) as f64;
     let after = speed(bench)?;
-    let name = format!("publish speed with {} idle groups", count(each * CREATORS));
+    let name = format!("publish speed with {} idle groups", format_count(each * CREATORS));
     let figure = Figure::new(Row::Work, name, 100.0 * after / before, "% of none").at_least(90.0);
-    bench.note(figure.noting(format!("{after:.0} of {before:.0} msg/s; {bytes:.0} B for each")));
+    bench.record_figure(figure.with_note(format!("{after:.0} of {before:.0} msg/s; {bytes:.0} B for each")));
     Ok(())
 }
 
 fn offset_of(record: &[u8]) -> anyhow::Result<u64> {
     const KEY: &[u8] = br#""offset":"#;
     let rest = memmem::find(record, KEY).map(|at| &record[at + KEY.len()..]);
-    rest.and_then(|rest| number(rest.split(|byte| *byte == b',').next()?))
+    rest.and_then(|rest| parse_decimal(rest.split(|byte| *byte == b',').next()?))
         .context("a record has no offset")
 }
 

@@ -56,15 +56,15 @@ impl Guard {
 
     /// Tells the shell to kill this node process when the measuring process ends.
     pub(super) fn watch(&self, pid: u32) -> std::io::Result<()> {
-        self.change(|running| running.insert(pid))
+        self.update_pids(|running| running.insert(pid))
     }
 
     /// Tells the shell that this node has ended. Otherwise, the shell could kill a new process with the same id.
     pub(super) fn forget(&self, pid: u32) -> std::io::Result<()> {
-        self.change(|running| running.remove(&pid))
+        self.update_pids(|running| running.remove(&pid))
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeSet<u32>) -> bool) -> std::io::Result<()> {
+    fn update_pids(&self, change: impl FnOnce(&mut BTreeSet<u32>) -> bool) -> std::io::Result<()> {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut shared.running);
         let list: Vec<String> = shared.running.iter().map(u32::to_string).collect();

@@ -11,7 +11,7 @@ use wiber_cli::bench::{Latencies, Load};
 use super::{
     Bench, Figure, Row,
     conn::Conn,
-    speed::{load, parallel},
+    speed::{load, parallel_load},
 };
 
 /// The number of records in each read.
@@ -19,16 +19,16 @@ const PAGE: u64 = 1_000;
 const TOPIC: &str = "history";
 /// From this number of messages on, the suite pauses before it measures the publish speed. After large writes, the disk
 /// of a virtual machine is slow for a while.
-const MANY: u64 = 5_000_000;
+const PAUSE_THRESHOLD_MESSAGES: u64 = 5_000_000;
 const PAUSE: Duration = Duration::from_mins(1);
 
 pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let empty = publish_speed(bench, "before")?;
     fill(bench)?;
-    memory(bench, "after loading");
-    reads(bench)?;
-    restarts(bench)?;
-    memory(bench, "after restarts");
+    measure_memory(bench, "after loading");
+    measure_reads(bench)?;
+    measure_restarts(bench)?;
+    measure_memory(bench, "after restarts");
     let after = publish_speed(bench, "after")?;
     let figure = Figure::new(
         Row::History,
@@ -37,35 +37,35 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         "% of empty",
     )
     .at_least(90.0)
-    .noting(format!("{empty:.0} msg/s before, {after:.0} after"));
-    bench.note(figure);
+    .with_note(format!("{empty:.0} msg/s before, {after:.0} after"));
+    bench.record_figure(figure);
     Ok(())
 }
 
-/// Publishes the [`parallel`] load, and returns its throughput in msg/s.
+/// Publishes the [`parallel_load`] load, and returns its throughput in msg/s.
 fn publish_speed(bench: &mut Bench<'_>, topic: &str) -> anyhow::Result<f64> {
     // Wait until the followers have finished the previous step.
     bench.cluster.await_settled()?;
-    if bench.plan.history_messages >= MANY {
+    if bench.plan.history_messages >= PAUSE_THRESHOLD_MESSAGES {
         std::thread::sleep(PAUSE);
     }
     bench.publish(&load(topic, 256, 256, 1, 10_000))?;
     let load = Load {
         time_limit: Some(bench.plan.load_limit),
-        ..parallel(topic, bench.plan.messages)
+        ..parallel_load(topic, bench.plan.messages)
     };
     Ok(bench.publish(&load)?.per_second())
 }
 
 fn fill(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let outcome = bench.publish(&parallel(TOPIC, bench.plan.history_messages))?;
+    let outcome = bench.publish(&parallel_load(TOPIC, bench.plan.history_messages))?;
     bench.cluster.await_settled()?;
     let name = format!(
         "loading {} messages of 256 B",
-        crate::numbers::count(bench.plan.history_messages)
+        crate::numbers::format_count(bench.plan.history_messages)
     );
     let figure = Figure::new(Row::History, name, outcome.per_second(), "msg/s");
-    bench.note(figure.noting(format!("{:.0} s", outcome.elapsed.as_secs_f64())));
+    bench.record_figure(figure.with_note(format!("{:.0} s", outcome.elapsed.as_secs_f64())));
     Ok(())
 }
 
@@ -73,7 +73,7 @@ fn fill(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     clippy::cast_precision_loss,
     reason = "a process has fewer than 53 bits of memory"
 )]
-fn memory(bench: &mut Bench<'_>, when: &str) {
+fn measure_memory(bench: &mut Bench<'_>, when: &str) {
     let memory = bench.cluster.memory();
     let mb = |bytes: u64| bytes as f64 / 1e6;
     // Some systems do not report the memory of processes. On these systems, leave the figure out.
@@ -91,16 +91,16 @@ fn memory(bench: &mut Bench<'_>, when: &str) {
         "MB",
     )
     .at_most(200.0)
-    .noting(format!("largest of three; anonymous {}", anonymous.join(", ")));
-    bench.note(figure);
+    .with_note(format!("largest of three; anonymous {}", anonymous.join(", ")));
+    bench.record_figure(figure);
 }
 
-fn reads(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_reads(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let leader = bench.cluster.leader()?;
     let mut conn = Conn::open(&bench.cluster.nodes()[leader])?;
     let round_trip_us = bench.results.floor.round_trip_us;
     let pages = bench.plan.pages;
-    let last = timed(pages, &mut conn, || format!("HISTORY {TOPIC} {PAGE}\n"))?;
+    let last = time_reads(pages, &mut conn, || format!("HISTORY {TOPIC} {PAGE}\n"))?;
     let figure = Figure::new(
         Row::History,
         "HISTORY of the last 1,000: p99",
@@ -108,12 +108,12 @@ fn reads(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         "ms",
     )
     .at_most(5.0)
-    .beside(round_trip_us / 1e3)
-    .noting(quantiles_ms(&last));
-    bench.note(figure);
+    .with_floor(round_trip_us / 1e3)
+    .with_note(quantiles_ms(&last));
+    bench.record_figure(figure);
     let mut rng = rand::rng();
     let ends = PAGE..bench.plan.history_messages - 2 * PAGE;
-    let middle = timed(pages, &mut conn, || {
+    let middle = time_reads(pages, &mut conn, || {
         let first = rng.random_range(ends.clone());
         format!("READ {TOPIC} --from {first} --limit {PAGE} --local\n")
     })?;
@@ -124,9 +124,9 @@ fn reads(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         "ms",
     )
     .at_most(10.0)
-    .beside(round_trip_us / 1e3)
-    .noting(quantiles_ms(&middle));
-    bench.note(figure);
+    .with_floor(round_trip_us / 1e3)
+    .with_note(quantiles_ms(&middle));
+    bench.record_figure(figure);
     Ok(())
 }
 
@@ -140,7 +140,11 @@ fn quantiles_ms(latencies: &Latencies) -> String {
 }
 
 /// Measures `count` reads, each from the command to the end of the answer.
-fn timed(count: usize, conn: &mut Conn, mut command: impl FnMut() -> String) -> anyhow::Result<Latencies> {
+fn time_reads(
+    count: usize,
+    conn: &mut Conn,
+    mut command: impl FnMut() -> String,
+) -> anyhow::Result<Latencies> {
     let mut latencies = Latencies::default();
     for _ in 0..count {
         let command = command();
@@ -156,7 +160,7 @@ fn timed(count: usize, conn: &mut Conn, mut command: impl FnMut() -> String) -> 
     Ok(latencies)
 }
 
-fn restarts(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+fn measure_restarts(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     for (signal, name) in [(Signal::TERM, "SIGTERM"), (Signal::KILL, "SIGKILL")] {
         let leader = bench.cluster.await_settled()?;
         let follower = (leader + 1) % bench.cluster.nodes().len();
@@ -172,7 +176,7 @@ fn restarts(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             seconds(took),
             "s",
         );
-        bench.note(figure.at_most(1.5));
+        bench.record_figure(figure.at_most(1.5));
     }
     bench.cluster.await_settled().map(|_| ())
 }

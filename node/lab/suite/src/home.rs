@@ -13,12 +13,12 @@ pub(super) const NODES: u16 = 3;
 /// The ports to try for the first node. Nodes with default ports, tests and outgoing connections use other ports.
 const FIRST_PORTS: std::ops::Range<u16> = 7300..7390;
 
-pub(super) struct Home {
+pub(super) struct BenchEnvironment {
     folder: PathBuf,
     node_binary: PathBuf,
 }
 
-impl Home {
+impl BenchEnvironment {
     /// Creates the data folder in `dir`. Fails if `dir` is in memory, because the figures would be meaningless without
     /// a disk.
     pub(super) fn prepare(dir: &Path, node_binary: Option<&Path>) -> anyhow::Result<Self> {
@@ -124,7 +124,10 @@ mod tests {
             return;
         }
         let binary = std::env::current_exe().unwrap();
-        let error = Home::prepare(shm, Some(&binary)).err().unwrap().to_string();
+        let error = BenchEnvironment::prepare(shm, Some(&binary))
+            .err()
+            .unwrap()
+            .to_string();
         assert!(
             error.starts_with("/dev/shm is on a tmpfs, which is memory"),
             "{error}"

@@ -22,37 +22,38 @@ use super::{
     cluster::Cluster,
     figures::Results,
     guard::Guard,
-    home::{self, Home},
+    home::{self, BenchEnvironment},
     plan::Plan,
-    say, speed, wait_for,
+    print_line, speed, wait_for,
 };
 
 pub(super) const SERVER: &str = "nats-server";
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Servers without a leader do not answer. After this time, the request is repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const COMPARED: [Row; 4] = [Row::Latency, Row::Pipelined, Row::Kilobyte, Row::Large];
+const COMPARED_ROWS: [Row; 4] = [Row::Latency, Row::Pipelined, Row::Kilobyte, Row::Large];
 
 pub(super) fn measure(
     plan: &Plan,
     base: Option<&Path>,
-    home: &Arc<Home>,
+    home: &Arc<BenchEnvironment>,
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
     let Ok(version) = Command::new(SERVER).arg("--version").output() else {
-        say(format_args!("  skipped: {SERVER} is not on PATH"));
+        print_line(format_args!("  skipped: {SERVER} is not on PATH"));
         return Ok(());
     };
     let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-    say(format_args!("  {version}"));
+    print_line(format_args!("  {version}"));
     let mut run = |system: &str, nodes: &[NodeSpec]| {
-        for row in COMPARED {
+        for row in COMPARED_ROWS {
             let load = speed::load_of(row, plan);
-            let outcome = publish(nodes, &load).with_context(|| format!("{system}, {}", row.about()))?;
+            let outcome =
+                publish(nodes, &load).with_context(|| format!("{system}, {}", row.description()))?;
             let (name, value, unit) = speed::headline(row, &load, &outcome);
             let figure = Figure::new(Row::Jetstream, format!("{name}: {system}"), value, unit);
-            results.note(figure.noting(speed::times(&outcome)));
+            results.record_figure(figure.with_note(speed::format_latencies(&outcome)));
         }
         anyhow::Ok(())
     };
@@ -71,7 +72,10 @@ pub(super) fn measure(
 }
 
 /// Starts a cluster, and returns it with its NATS ports.
-pub(super) fn start_wiber(home: &Arc<Home>, guard: &Arc<Guard>) -> anyhow::Result<(Cluster, Vec<NodeSpec>)> {
+pub(super) fn start_wiber(
+    home: &Arc<BenchEnvironment>,
+    guard: &Arc<Guard>,
+) -> anyhow::Result<(Cluster, Vec<NodeSpec>)> {
     let cluster = Cluster::start(home, guard.clone(), [&[]; 3], true, "")?;
     cluster.await_settled()?;
     let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
@@ -163,7 +167,7 @@ fn publish(nodes: &[NodeSpec], load: &Load) -> anyhow::Result<Outcome> {
     });
     let leader = leader.with_context(|| format!("the last answer was {last}"))?;
     let run = |load: &Load| {
-        let outcome = publish_to_nats(load, connect(leader)?.into_inner(), &mut Unobserved)?;
+        let outcome = publish_to_nats(load, connect(leader)?.into_inner(), &mut NoopObserver)?;
         let error = outcome.first_error.as_deref();
         ensure!(error.is_none(), "{}", error.unwrap_or_default());
         Ok(outcome)
@@ -181,9 +185,9 @@ fn publish(nodes: &[NodeSpec], load: &Load) -> anyhow::Result<Outcome> {
     Ok(outcome)
 }
 
-struct Unobserved;
+struct NoopObserver;
 
-impl Observer for Unobserved {
+impl Observer for NoopObserver {
     fn acknowledged(&mut self, _: u64, _: &Ack<'_>) {}
 }
 

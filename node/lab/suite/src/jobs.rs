@@ -14,14 +14,14 @@ use super::{
     cluster::Cluster,
     figures::{Results, median},
     guard::Guard,
-    home::Home,
+    home::BenchEnvironment,
     plan::Plan,
-    say,
+    print_line,
 };
 
 /// How the measured time of a load is interpreted.
 #[derive(Clone, Copy)]
-enum Reading {
+enum TimeMeaning {
     /// All jobs took this time.
     Rate,
     /// All steps took this time.
@@ -37,7 +37,7 @@ const MAX_LATENESS_MS: f64 = 10.0;
 /// One result of a round.
 struct Measured {
     name: String,
-    reading: Reading,
+    reading: TimeMeaning,
     /// Jobs a second, or milliseconds of lateness.
     value: f64,
     /// The processor time of all servers for one job.
@@ -55,7 +55,7 @@ impl Round<'_> {
     /// Runs a load of `count` jobs, which returns the time that they took.
     fn measure(
         &mut self,
-        reading: Reading,
+        reading: TimeMeaning,
         name: &str,
         count: u64,
         load: impl FnOnce() -> anyhow::Result<Duration>,
@@ -66,8 +66,10 @@ impl Round<'_> {
             name,
             reading,
             value: match reading {
-                Reading::Rate | Reading::StepRate | Reading::RateAbovePeer(_) => count / took.as_secs_f64(),
-                Reading::Lateness => took.as_secs_f64() * 1e3,
+                TimeMeaning::Rate | TimeMeaning::StepRate | TimeMeaning::RateAbovePeer(_) => {
+                    count / took.as_secs_f64()
+                }
+                TimeMeaning::Lateness => took.as_secs_f64() * 1e3,
             },
             processor_us: (self.processor_time)().saturating_sub(used).as_secs_f64() * 1e6 / count,
         });
@@ -78,11 +80,11 @@ impl Round<'_> {
 pub(super) fn measure(
     plan: &Plan,
     base: Option<&Path>,
-    home: &Arc<Home>,
+    home: &Arc<BenchEnvironment>,
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    let (libraries, mut all) = (libraries::installed(plan), Vec::new());
+    let (libraries, mut all) = (libraries::installed_libraries(plan), Vec::new());
     let base = base.map(|base| ("base", Arc::new(home.with_binary(base))));
     for _ in 0..plan.rounds.min(3) {
         for (system, home) in [("Wiber", home.clone())].into_iter().chain(base.clone()) {
@@ -120,7 +122,7 @@ pub(super) fn measure(
             .count()
             < 3
     {
-        say(format_args!(
+        print_line(format_args!(
             "  the peers need redis-server, node and python3 with celery[redis]"
         ));
     }
@@ -135,23 +137,24 @@ fn report(mut all: Vec<Measured>, results: &mut Results) {
         let processor_us = median(rounds.iter().map(|round| round.processor_us).collect());
         let figure = |unit| Figure::new(Row::Jobs, &name, value, unit);
         let own_load = name.strip_suffix(": Wiber");
-        results.note(match reading {
-            Reading::Lateness if own_load.is_some() => figure("ms").at_most(MAX_LATENESS_MS),
-            Reading::Lateness => figure("ms"),
-            _ => figure(if let Reading::StepRate = reading {
+        results.record_figure(match reading {
+            TimeMeaning::Lateness if own_load.is_some() => figure("ms").at_most(MAX_LATENESS_MS),
+            TimeMeaning::Lateness => figure("ms"),
+            _ => figure(if let TimeMeaning::StepRate = reading {
                 "steps/s"
             } else {
                 "jobs/s"
             })
-            .noting(format!("the servers take {processor_us:.1} µs each")),
+            .with_note(format!("the servers take {processor_us:.1} µs each")),
         });
-        if let (Reading::RateAbovePeer(target), Some(load)) = (reading, own_load) {
+        if let (TimeMeaning::RateAbovePeer(target), Some(load)) = (reading, own_load) {
             let peer = format!("{load}: {}", BULLMQ.name);
             let of_peer = all.iter().filter(|round| round.name == peer);
             let rates: Vec<_> = of_peer.map(|round| round.value).collect();
             if !rates.is_empty() {
                 let name = format!("{name} by {}", BULLMQ.name);
-                results.note(Figure::new(Row::Jobs, name, value / median(rates), "×").at_least(target));
+                results
+                    .record_figure(Figure::new(Row::Jobs, name, value / median(rates), "×").at_least(target));
             }
         }
     }

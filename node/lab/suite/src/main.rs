@@ -39,9 +39,9 @@ use wiber_cli::exit;
 use self::{
     cluster::{Cluster, NodeOptions},
     figures::{Figure, Results},
-    floor::Floor,
+    floor::HardwareFloor,
     guard::Guard,
-    home::Home,
+    home::BenchEnvironment,
     ledger::Ledger,
     plan::{Plan, Row, Scale},
 };
@@ -51,7 +51,7 @@ use self::{
 #[command(args_conflicts_with_subcommands = true)]
 struct SuiteOptions {
     #[command(subcommand)]
-    other: Option<Other>,
+    other: Option<SoakCommand>,
     /// The rows to measure [default: all]
     #[arg(value_name = "ROW")]
     rows: Vec<Row>,
@@ -85,46 +85,46 @@ struct SuiteOptions {
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Other {
+enum SoakCommand {
     Soak(soak::SoakOptions),
     SoakQueue(queue::QueueOptions),
 }
 
 fn main() -> ExitCode {
     let options = &SuiteOptions::parse();
-    let home = match Home::prepare(&options.dir, options.node_binary.as_deref()) {
+    let home = match BenchEnvironment::prepare(&options.dir, options.node_binary.as_deref()) {
         Ok(home) => Arc::new(home),
-        Err(error) => return exit::refuse(format!("{error:#}")),
+        Err(error) => return exit::report_usage_error(format!("{error:#}")),
     };
     if let Some(other) = &options.other {
         let result = match other {
-            Other::Soak(options) => soak::run(options, &home),
-            Other::SoakQueue(options) => queue::run(options, &home),
+            SoakCommand::Soak(options) => soak::run(options, &home),
+            SoakCommand::SoakQueue(options) => queue::run(options, &home),
         };
         return match result {
             Ok(wrong) if wrong.is_empty() => ExitCode::SUCCESS,
-            Ok(wrong) => exit::fail(wrong.join("; ")),
-            Err(error) => exit::fail(format!("{error:#}")),
+            Ok(wrong) => exit::report_failure(wrong.join("; ")),
+            Err(error) => exit::report_failure(format!("{error:#}")),
         };
     }
     // Check now that the results file can be written. Otherwise, an error would appear only after minutes of measuring.
     if let Err(error) = std::fs::write(&options.json, "{}") {
-        return exit::refuse(format!("cannot write {}: {error}", options.json.display()));
+        return exit::report_usage_error(format!("cannot write {}: {error}", options.json.display()));
     }
     match measure(options, &home) {
         Ok(results) if !results.broken.is_empty() => {
-            exit::fail(format!("{} guarantees were violated", results.broken.len()))
+            exit::report_failure(format!("{} guarantees were violated", results.broken.len()))
         }
         Ok(results) if !results.failed.is_empty() => {
-            exit::fail(format!("{} rows could not be measured", results.failed.len()))
+            exit::report_failure(format!("{} rows could not be measured", results.failed.len()))
         }
         Ok(_) => ExitCode::SUCCESS,
-        Err(error) => exit::fail(format!("{error:#}")),
+        Err(error) => exit::report_failure(format!("{error:#}")),
     }
 }
 
 /// Runs the measurements, then prints and writes the results, even if only some of the measurements succeeded.
-fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> {
+fn measure(options: &SuiteOptions, home: &Arc<BenchEnvironment>) -> anyhow::Result<Results> {
     let scale = match (options.quick, options.smoke) {
         (true, _) => Scale::Quick,
         (_, true) => Scale::Smoke,
@@ -135,12 +135,12 @@ fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> 
     let mut plan = Plan::new(&options.rows, scale);
     plan.only.clone_from(&options.only);
     let guard = Arc::new(Guard::start(home.folder(), plan.time_limit)?);
-    say(format_args!(
+    print_line(format_args!(
         "the floor: disk and loopback in {}",
         home.folder().display()
     ));
-    let floor = Floor::measure(home.folder(), plan.floor_write_bytes)?;
-    say(format_args!("{floor}"));
+    let floor = HardwareFloor::measure(home.folder(), plan.floor_write_bytes)?;
+    print_line(format_args!("{floor}"));
     let mut results = Results::new(floor, scale);
     let mut ended = Ok(());
     for session in plan.sessions() {
@@ -169,12 +169,12 @@ fn measure_session(
     rows: &[Row],
     base: Option<&std::path::Path>,
     plan: &Plan,
-    home: &Arc<Home>,
+    home: &Arc<BenchEnvironment>,
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
     if let &[row @ (Row::Jobs | Row::Jetstream | Row::Applications | Row::Conversations)] = rows {
-        say(format_args!("{}: {}", row.name(), row.about()));
+        print_line(format_args!("{}: {}", row.name(), row.description()));
         let measured = match row {
             Row::Jetstream => jetstream::measure(plan, base, home, guard, results),
             Row::Jobs => jobs::measure(plan, base, home, guard, results),
@@ -182,8 +182,8 @@ fn measure_session(
             _ => applications::measure(plan, base, home, guard, results),
         };
         if let Err(error) = measured {
-            say(format_args!("  FAILED: {error:#}"));
-            results.failed(row, format!("{error:#}"));
+            print_line(format_args!("  FAILED: {error:#}"));
+            results.record_failure(row, format!("{error:#}"));
         }
         return Ok(());
     }
@@ -200,7 +200,7 @@ fn measure_session(
     }
     let mut ledger = Ledger::default();
     for row in rows {
-        say(format_args!("{}: {}", row.name(), row.about()));
+        print_line(format_args!("{}: {}", row.name(), row.description()));
         let mut bench = Bench {
             plan,
             cluster: &mut cluster,
@@ -212,14 +212,14 @@ fn measure_session(
                 speed::measure(*row, &mut bench)
             }
             Row::Groups => groups::measure(&mut bench),
-            Row::Work => groups::work(&mut bench),
+            Row::Work => groups::measure_work_row(&mut bench),
             Row::Jobs | Row::Jetstream | Row::Applications | Row::Conversations => {
                 unreachable!("this row has a session of its own")
             }
             Row::History => history::measure(&mut bench),
             Row::Subscribers => subscribers::measure(&mut bench),
-            Row::Failover => failover::killed_and_stopped(&mut bench),
-            Row::Silence => failover::silent(&mut bench),
+            Row::Failover => failover::measure_kill_and_stop(&mut bench),
+            Row::Silence => failover::measure_frozen_leader(&mut bench),
             Row::Topics => topics::many_topics(&mut bench),
             Row::Keys => topics::keys(&mut bench),
             Row::Delayed => topics::ids_and_delayed(&mut bench),
@@ -228,15 +228,15 @@ fn measure_session(
         if let Err(error) = measured {
             // Do not return the error, because the check for lost records must still run.
             let reason = format!("{error:#}; {}", cluster.last_error_line());
-            say(format_args!("  FAILED: {reason}"));
-            results.failed(*row, reason);
-            cluster.revive()?;
+            print_line(format_args!("  FAILED: {reason}"));
+            results.record_failure(*row, reason);
+            cluster.restart_and_resume_nodes()?;
         }
     }
-    say(format_args!("reading everything back from each node"));
+    print_line(format_args!("reading everything back from each node"));
     let read = readback::check(&cluster, &ledger).context("reading back")?;
-    say(format_args!("{read}"));
-    results.readback(read);
+    print_line(format_args!("{read}"));
+    results.record_readback(read);
     cluster.end()
 }
 
@@ -249,20 +249,20 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn note(&mut self, figure: Figure) {
-        self.results.note(figure);
+    fn record_figure(&mut self, figure: Figure) {
+        self.results.record_figure(figure);
     }
 
     /// Records a figure. The whole run fails if the figure misses its target.
-    fn promise(&mut self, figure: Figure) {
+    fn record_required_figure(&mut self, figure: Figure) {
         if figure.is_met() == Some(false) {
             self.results.broken.push(figure.line());
         }
-        self.note(figure);
+        self.record_figure(figure);
     }
 }
 
-fn say(what: std::fmt::Arguments<'_>) {
+fn print_line(what: std::fmt::Arguments<'_>) {
     println!("{what}");
 }
 

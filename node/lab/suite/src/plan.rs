@@ -72,7 +72,7 @@ impl Row {
         }
     }
 
-    pub(super) fn about(self) -> &'static str {
+    pub(super) fn description(self) -> &'static str {
         match self {
             Self::Jobs => "producers and workers of a queue, on each system in turn",
             Self::Latency => "256 B, 1 in flight",

@@ -20,16 +20,18 @@ use anyhow::{Context as _, ensure};
 use memchr::memmem;
 use wiber_protocol::jobs::{JobCounts, JobList};
 
-use crate::{cluster::Cluster, conn::Conn, guard::Guard, home::Home, say, topics::send_all};
+use crate::{
+    cluster::Cluster, conn::Conn, guard::Guard, home::BenchEnvironment, print_line, topics::send_all,
+};
 
 /// The producer sends this many jobs at once, and stays at most twice as many ahead of the worker.
-const ROUND: u64 = 10_000;
+const JOBS_PER_ROUND: u64 = 10_000;
 /// Growth is checked only in runs of at least this many jobs. The check compares tenths of the run, and the log is
 /// cleaned in steps of 64 MiB. In a shorter run, one such step would distort the figures of a tenth.
-const FEWEST_JUDGED: u64 = 10_000_000;
-const MOST_GROWTH: f64 = 1.2;
-const MOST_MB: f64 = 350.0;
-const MOST_START_MS: f64 = 50.0;
+const MIN_JOBS_FOR_GROWTH_CHECK: u64 = 10_000_000;
+const MAX_GROWTH_FACTOR: f64 = 1.2;
+const MAX_MEMORY_MB: f64 = 350.0;
+const MAX_JOB_START_MS: f64 = 50.0;
 const PROBES: usize = 200;
 const MONTH_MS: u64 = 30 * 86_400_000;
 
@@ -66,7 +68,7 @@ enum Part {
 }
 
 /// Returns what is wrong; nothing if the run has passed.
-pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Vec<String>> {
+pub(super) fn run(options: &QueueOptions, home: &Arc<BenchEnvironment>) -> anyhow::Result<Vec<String>> {
     let guard = Arc::new(Guard::start(home.folder(), Duration::from_hours(2))?);
     let mut wrong = Vec::new();
     for (part, count, limits) in [
@@ -81,10 +83,10 @@ pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Ve
         if count > 0 && (options.parts.is_empty() || options.parts.contains(&part)) {
             let cluster = Cluster::start(home, guard.clone(), [&[]; 3], false, limits)?;
             let found = match part {
-                Part::Retrying | Part::Sleeping => put_off(&cluster, options, part),
+                Part::Retrying | Part::Sleeping => run_postponed_jobs(&cluster, options, part),
                 Part::Children => children::join(&cluster, options.children),
-                Part::Stuck => pass(&cluster, options),
-                Part::Results => records::keep(&cluster, options),
+                Part::Stuck => run_past_stuck_job(&cluster, options),
+                Part::Results => records::run_kept_jobs(&cluster, options),
             };
             wrong.extend(found.with_context(|| cluster.last_error_line())?);
             cluster.end()?;
@@ -114,7 +116,7 @@ fn receipt_of(record: &[u8]) -> anyhow::Result<&str> {
 }
 
 /// Returns a function that sends the `job` for each of some numbers.
-fn one_by_one(
+fn job_sender(
     job: impl Fn(u64) -> String + Sync,
 ) -> impl Fn(&mut Conn, Range<u64>) -> anyhow::Result<()> + Sync {
     move |conn, numbers| send_all(conn, numbers.end - numbers.start, |at| job(numbers.start + at))
@@ -133,11 +135,11 @@ fn work(
     ask(&mut worker, "WORKER soak --steps")?;
     ask(&mut worker, "WORK q workers --max-in-flight 1024")?;
     let mut produce = || {
-        for first in (0..jobs).step_by(usize::try_from(ROUND)?) {
-            while first > answered.load(Relaxed).saturating_add(ROUND) {
+        for first in (0..jobs).step_by(usize::try_from(JOBS_PER_ROUND)?) {
+            while first > answered.load(Relaxed).saturating_add(JOBS_PER_ROUND) {
                 thread::sleep(Duration::from_millis(1));
             }
-            send(&mut producer, first..jobs.min(first + ROUND))?;
+            send(&mut producer, first..jobs.min(first + JOBS_PER_ROUND))?;
             sample(answered.load(Relaxed))?;
         }
         anyhow::Ok(())
@@ -192,7 +194,7 @@ fn start_job(conn: &mut Conn) -> anyhow::Result<String> {
     Ok(receipt)
 }
 
-fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>> {
+fn run_past_stuck_job(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>> {
     let (mut conn, jobs, began) = (connect(cluster)?, options.jobs, Instant::now());
     ask(&mut conn, "QUEUE q --order key --keep-done 0")?;
     let stuck = start_job(&mut conn)?;
@@ -205,7 +207,7 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
         |number| message(number, true),
         |receipt: &str| format!("ACK q workers --receipt {receipt}\n"),
     );
-    work(cluster, jobs, one_by_one(job), ack, |done| {
+    work(cluster, jobs, job_sender(job), ack, |done| {
         // Ignore errors, because cleaning can delete a file while it is measured. The next sample follows in a moment.
         let disk = ["log", "index"].map(|folder| cluster.disk_bytes(folder).unwrap_or(0));
         let now = [memory_mb(cluster), disk.iter().sum::<u64>() as f64 / 1e6];
@@ -214,7 +216,7 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
         Ok(())
     })?;
     let (rate, counts) = (jobs as f64 / began.elapsed().as_secs_f64(), counts(&mut conn)?);
-    say(format_args!("{jobs} jobs at {rate:.0} a second: {counts:?}"));
+    print_line(format_args!("{jobs} jobs at {rate:.0} a second: {counts:?}"));
     ensure!(
         (counts.done, counts.retrying) == (jobs, 1),
         "the counts are wrong"
@@ -222,8 +224,8 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
     let mut wrong = Vec::new();
     for (at, name) in ["memory", "disk"].into_iter().enumerate() {
         let all = peaks.map(|tenth| tenth[at]);
-        say(format_args!("peaks of {name} in each tenth: {all:.0?} MB"));
-        if jobs >= FEWEST_JUDGED && all[9] > MOST_GROWTH * all[1] {
+        print_line(format_args!("peaks of {name} in each tenth: {all:.0?} MB"));
+        if jobs >= MIN_JOBS_FOR_GROWTH_CHECK && all[9] > MAX_GROWTH_FACTOR * all[1] {
             wrong.push(format!("the {name} grew from {:.0} to {:.0} MB", all[1], all[9]));
         }
     }
@@ -231,7 +233,7 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
 }
 
 /// Lets all jobs retry in a month, or sleep for that long.
-fn put_off(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Result<Vec<String>> {
+fn run_postponed_jobs(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Result<Vec<String>> {
     let (mut conn, jobs, mut peak) = (connect(cluster)?, options.retrying, 0.0_f64);
     let (before, order) = (
         memory_mb(cluster),
@@ -251,7 +253,7 @@ fn put_off(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Res
         _ => format!("NACK q workers --receipt {receipt} --error the%20provider%20is%20down\n"),
     };
     let job = |number| message(number, options.retrying_keys);
-    work(cluster, jobs, one_by_one(job), answer, |_| {
+    work(cluster, jobs, job_sender(job), answer, |_| {
         peak = peak.max(memory_mb(cluster));
         Ok(())
     })?;
@@ -271,12 +273,13 @@ fn put_off(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Res
     let idle = 100.0 * processor_time().saturating_sub(used).div_duration_f64(watch);
     times_ms.sort_by(f64::total_cmp);
     let (after, median, longest) = (memory_mb(cluster), times_ms[PROBES / 2], times_ms[PROBES - 1]);
-    say(format_args!(
+    print_line(format_args!(
         "{jobs} {state} jobs: a node has {after:.0} MB, {before:.0} MB before, and {peak:.0} MB at the peak; \
          a new job starts in {median:.1} ms, the slowest of {PROBES} in {longest:.1} ms; at rest, all nodes take {idle:.1} % of a core"
     ));
-    let large = (after - before > MOST_MB).then(|| format!("the {state} jobs take {:.0} MB", after - before));
-    let slow = (longest > MOST_START_MS && jobs >= 1_000_000)
+    let large =
+        (after - before > MAX_MEMORY_MB).then(|| format!("the {state} jobs take {:.0} MB", after - before));
+    let slow = (longest > MAX_JOB_START_MS && jobs >= 1_000_000)
         .then(|| format!("a job took {longest:.0} ms to start"));
     Ok(large.into_iter().chain(slow).collect())
 }

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use memchr::memmem;
 use serde::Serialize;
-use wiber_cli::bench::{number, number_of};
+use wiber_cli::bench::{parse_decimal, parse_sequence_number};
 use wiber_protocol::{
     config::NodeSpec,
     line::{MAX_READ_RECORDS, Reply},
@@ -21,7 +21,7 @@ use super::{
     conn::Conn,
     ledger::{Ledger, TopicLedger, fingerprint},
 };
-use crate::numbers::count;
+use crate::numbers::format_count;
 
 /// The result of reading all records back from each node.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -39,8 +39,8 @@ impl fmt::Display for ReadBack {
         write!(
             f,
             "read back: {} acknowledged, {} records on each of {} nodes in {:.0} s: {}",
-            count(self.acknowledged),
-            count(self.records_per_node),
+            format_count(self.acknowledged),
+            format_count(self.records_per_node),
             self.nodes,
             self.seconds,
             match self.broken.len() {
@@ -143,14 +143,14 @@ impl<'a> TopicCheck<'a> {
         line.hash(&mut self.digest);
         if record.offset != self.next_offset {
             let what = format!("got offset {} instead of {}", record.offset, self.next_offset);
-            self.note(what);
+            self.record_violation(what);
         }
         self.next_offset = record.offset + 1;
         let fingerprint = fingerprint(record.id, record.number);
         self.seen.push(fingerprint);
         match self.topic.at_offset(record.offset) {
             Some(expected) if expected == fingerprint => {}
-            Some(_) => self.note(format!(
+            Some(_) => self.record_violation(format!(
                 "the record at offset {} is not the acknowledged one",
                 record.offset
             )),
@@ -160,9 +160,9 @@ impl<'a> TopicCheck<'a> {
         Ok(())
     }
 
-    fn note(&mut self, what: String) {
-        const ENOUGH: usize = 10;
-        if self.broken.len() < ENOUGH {
+    fn record_violation(&mut self, what: String) {
+        const MAX_VIOLATIONS: usize = 10;
+        if self.broken.len() < MAX_VIOLATIONS {
             self.broken.push(what);
         }
     }
@@ -170,22 +170,22 @@ impl<'a> TopicCheck<'a> {
     fn finish(mut self) -> Vec<String> {
         let last = self.topic.last_offset();
         if self.next_offset <= last {
-            self.note(format!(
+            self.record_violation(format!(
                 "offset {last} was acknowledged, but the last offset is {}",
                 self.next_offset - 1
             ));
         }
         if !self.missing.is_empty() {
-            self.note(format!("{} acknowledged records are missing", self.missing.len()));
+            self.record_violation(format!("{} acknowledged records are missing", self.missing.len()));
         }
         if self.unacknowledged > 0 && self.topic.is_complete() {
-            self.note(format!("{} records were never acknowledged", self.unacknowledged));
+            self.record_violation(format!("{} records were never acknowledged", self.unacknowledged));
         }
         let mut seen = std::mem::take(&mut self.seen);
         seen.sort_unstable();
         let double = seen.windows(2).filter(|pair| pair[0] == pair[1]).count();
         if double > 0 {
-            self.note(format!("{double} records are stored twice"));
+            self.record_violation(format!("{double} records are stored twice"));
         }
         self.broken
     }
@@ -208,8 +208,8 @@ fn fields(line: &[u8]) -> Option<Fields<'_>> {
     let text_at = memmem::find(rest, br#","text":""#)? + 9;
     Some(Fields {
         id: &line[id_at..id_at + id_len],
-        offset: number(&rest[..offset_len])?,
-        number: number_of(&rest[text_at..])?,
+        offset: parse_decimal(&rest[..offset_len])?,
+        number: parse_sequence_number(&rest[text_at..])?,
     })
 }
 
@@ -225,7 +225,7 @@ mod tests {
         )
     }
 
-    fn broken(acknowledged: &[(&str, u64, Option<u64>)], read: &[(&str, u64, u64)]) -> Vec<String> {
+    fn violations(acknowledged: &[(&str, u64, Option<u64>)], read: &[(&str, u64, u64)]) -> Vec<String> {
         let mut topic = TopicLedger::default();
         for (id, number, offset) in acknowledged {
             let ack = Ack {
@@ -256,14 +256,14 @@ mod tests {
     #[test]
     fn a_complete_topic_violates_no_guarantee() {
         let acknowledged = [("a", 0, Some(1)), ("b", 1, None), ("c", 2, Some(3))];
-        assert!(broken(&acknowledged, &[("a", 1, 0), ("b", 2, 1), ("c", 3, 2)]).is_empty());
+        assert!(violations(&acknowledged, &[("a", 1, 0), ("b", 2, 1), ("c", 3, 2)]).is_empty());
     }
 
     #[test]
     fn missing_duplicate_and_different_records_are_found() {
         let two = [("a", 0, Some(1)), ("b", 1, Some(2))];
         let check = |read: &[(&str, u64, u64)], expected: &str| {
-            assert_eq!(broken(&two, read).first().map(String::as_str), Some(expected));
+            assert_eq!(violations(&two, read).first().map(String::as_str), Some(expected));
         };
         check(
             &[("a", 1, 0)],
@@ -284,10 +284,10 @@ mod tests {
         );
         let without_offset = [("a", 0, None)];
         assert_eq!(
-            broken(&without_offset, &[]),
+            violations(&without_offset, &[]),
             ["1 acknowledged records are missing"]
         );
-        let twice = broken(&without_offset, &[("a", 1, 0), ("a", 2, 0)]);
+        let twice = violations(&without_offset, &[("a", 1, 0), ("a", 2, 0)]);
         assert_eq!(
             twice.last().map(String::as_str),
             Some("1 records are stored twice")

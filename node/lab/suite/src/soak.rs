@@ -31,8 +31,8 @@ use self::gauges::Series;
 use crate::{
     cluster::Cluster,
     guard::Guard,
-    home::{self, Home},
-    say, wait_for,
+    home::{self, BenchEnvironment},
+    print_line, wait_for,
 };
 
 /// The nodes remember the names of deleted topics, up to `max_topics`. The limit is low, so that they reach it during
@@ -89,16 +89,16 @@ const fn activity(name: &'static str, period_ms: u64, run: fn(&Round<'_>) -> any
 }
 
 const ACTIVITIES: [Activity; 11] = [
-    activity("records under retention", 250, line::retained),
-    activity("keys, expiry and delays", 500, line::keys),
-    activity("topics", 250, line::topics),
-    activity("groups", 500, line::groups),
-    activity("a lasting queue", 250, line::queue),
-    activity("abandoned connections", 250, line::abandoned),
-    activity("NATS streams and consumers", 1_000, nats::streams),
-    activity("NATS buckets and requests", 1_000, nats::buckets),
-    activity("gateway clients", 500, http::clients),
-    activity("dashboards", 2_000, http::dashboards),
+    activity("records under retention", 250, line::publish_for_retention),
+    activity("keys, expiry and delays", 500, line::churn_keys),
+    activity("topics", 250, line::churn_topics),
+    activity("groups", 500, line::churn_groups),
+    activity("a lasting queue", 250, line::churn_queue),
+    activity("abandoned connections", 250, line::abandon_connections),
+    activity("NATS streams and consumers", 1_000, nats::churn_streams),
+    activity("NATS buckets and requests", 1_000, nats::churn_buckets),
+    activity("gateway clients", 500, http::churn_gateway_clients),
+    activity("dashboards", 2_000, http::load_dashboard_pages),
     activity("monitoring", 1_000, http::monitoring),
 ];
 const LEAK: Activity = activity("leaked connections", 20, line::leak);
@@ -111,7 +111,7 @@ struct Tally {
 }
 
 /// Returns what is wrong; nothing if the run has passed.
-pub(super) fn run(options: &SoakOptions, home: &Arc<Home>) -> anyhow::Result<Vec<String>> {
+pub(super) fn run(options: &SoakOptions, home: &Arc<BenchEnvironment>) -> anyhow::Result<Vec<String>> {
     ensure!(cfg!(target_os = "linux"), "it reads /proc, so it needs Linux");
     let mut csv =
         File::create(&options.csv).with_context(|| format!("cannot write {}", options.csv.display()))?;
@@ -171,7 +171,7 @@ pub(super) fn run(options: &SoakOptions, home: &Arc<Home>) -> anyhow::Result<Vec
                 .map(|error| format!("{}: {error:#}", node.id)),
         );
     }
-    wrong.extend(gauges::judge(&series, length));
+    wrong.extend(gauges::report_growth(&series, length));
     gateway.kill()?;
     gateway.wait()?;
     guard.forget(gateway.id())?;
@@ -179,7 +179,7 @@ pub(super) fn run(options: &SoakOptions, home: &Arc<Home>) -> anyhow::Result<Vec
     Ok(wrong)
 }
 
-fn start_gateway(home: &Home, cluster: &Cluster, port: u16) -> anyhow::Result<Child> {
+fn start_gateway(home: &BenchEnvironment, cluster: &Cluster, port: u16) -> anyhow::Result<Child> {
     let binary = home.node_binary().with_file_name("wiber-gateway");
     Command::new(&binary)
         .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
@@ -197,7 +197,7 @@ fn start_gateway(home: &Home, cluster: &Cluster, port: u16) -> anyhow::Result<Ch
 
 /// Samples the processes for `length`, and makes the leader change at times. Fails if a process has ended.
 fn observe(cluster: &Cluster, gateway: u32, length: Duration, csv: &mut File) -> anyhow::Result<Vec<Series>> {
-    let mut series = gauges::of(cluster, gateway)?;
+    let mut series = gauges::new_series(cluster, gateway)?;
     gauges::write_names(&series, csv)?;
     let began = Instant::now();
     let mut failover = FAILOVER_PERIOD;
@@ -205,7 +205,7 @@ fn observe(cluster: &Cluster, gateway: u32, length: Duration, csv: &mut File) ->
         thread::sleep((length * sample / SAMPLES).saturating_sub(began.elapsed()));
         gauges::sample(&mut series, began.elapsed(), csv)?;
         if sample % (SAMPLES / 12) == 0 {
-            say(format_args!("{}", gauges::progress(&series, began.elapsed())));
+            print_line(format_args!("{}", gauges::progress(&series, began.elapsed())));
         }
         if began.elapsed() > failover && sample < SAMPLES {
             failover += FAILOVER_PERIOD;
@@ -224,6 +224,6 @@ fn report(name: &str, tally: &Tally) -> Option<String> {
     if tally.failures > 0 {
         line = format!("{line}, the last with: {}", tally.last_error);
     }
-    say(format_args!("{line}"));
+    print_line(format_args!("{line}"));
     (tally.failures * ROUNDS_PER_FAILURE > tally.rounds).then_some(line)
 }

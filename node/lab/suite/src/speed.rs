@@ -6,7 +6,7 @@ use wiber_cli::bench::{Load, Outcome, publish};
 use super::{Bench, Figure, Plan, Row};
 
 /// The number of warm-up messages before each measurement.
-const WARM_UP: u64 = 500;
+const WARM_UP_MESSAGES: u64 = 500;
 
 impl Bench<'_> {
     /// Runs a load through the leader, and adds the acknowledged messages to the ledger. Fails if any message fails.
@@ -37,7 +37,7 @@ pub(super) fn load(topic: &str, size_bytes: usize, inflight: usize, conns: usize
 }
 
 /// Returns the load of [`Row::Parallel`]. Other rows use the same load, so that their results can be compared.
-pub(super) fn parallel(topic: &str, count: u64) -> Load {
+pub(super) fn parallel_load(topic: &str, count: u64) -> Load {
     load(topic, 256, 4096, 8, count)
 }
 
@@ -48,7 +48,7 @@ pub(super) fn load_of(row: Row, plan: &Plan) -> Load {
         Row::Pipelined => load(row.name(), 256, 256, 1, plan.messages),
         Row::Kilobyte => load(row.name(), 1 << 10, 1_024, 1, plan.messages / 4),
         Row::Large => load(row.name(), 16 << 10, 64, 1, plan.large_messages),
-        _ => parallel(row.name(), plan.messages),
+        _ => parallel_load(row.name(), plan.messages),
     };
     Load {
         time_limit: Some(plan.load_limit),
@@ -58,7 +58,7 @@ pub(super) fn load_of(row: Row, plan: &Plan) -> Load {
 
 pub(super) fn warm_up(load: &Load) -> Load {
     Load {
-        count: WARM_UP,
+        count: WARM_UP_MESSAGES,
         ..load.clone()
     }
 }
@@ -79,7 +79,7 @@ pub(super) fn headline(row: Row, load: &Load, outcome: &Outcome) -> (&'static st
     }
 }
 
-pub(super) fn times(outcome: &Outcome) -> String {
+pub(super) fn format_latencies(outcome: &Outcome) -> String {
     let latencies = &outcome.latencies;
     let (p50, p99, max) = (latencies.p50_us(), latencies.p99_us(), latencies.max_us());
     format!("p50 {p50:.0} p99 {p99:.0} max {max:.0} µs")
@@ -92,10 +92,10 @@ pub(super) fn measure(row: Row, bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let floor = bench.results.floor;
     let (name, value, unit) = headline(row, &load, &outcome);
     let figure = Figure::new(row, name, value, unit)
-        .times_floor(outcome.mb_per_second(&load) / floor.share_mb_per_s())
-        .noting(times(&outcome));
-    bench.note(match row {
-        Row::Latency => figure.beside(floor.shared_flush_us),
+        .with_floor_ratio(outcome.mb_per_second(&load) / floor.per_node_mb_per_s())
+        .with_note(format_latencies(&outcome));
+    bench.record_figure(match row {
+        Row::Latency => figure.with_floor(floor.shared_flush_us),
         _ => figure,
     });
     Ok(())

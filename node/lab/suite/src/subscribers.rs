@@ -15,16 +15,16 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
 };
-use wiber_cli::bench::{Ack, Latencies, Observer as _, number};
+use wiber_cli::bench::{Ack, Latencies, Observer as _, parse_decimal};
 
 use super::{Bench, Figure, Row, conn::Conn};
-use crate::numbers::count;
+use crate::numbers::format_count;
 
 const TOPIC: &str = "subscribers";
 /// The publish rates to try, in messages per second, highest first. The first one is the target.
 const RATES: [u64; 4] = [10_000, 5_000, 2_000, 1_000];
 /// The size of a message in bytes.
-const SIZE: usize = 256;
+const MESSAGE_BYTES: usize = 256;
 /// The publisher writes this many bursts per second.
 const BURSTS_PER_SECOND: u64 = 1_000;
 const READ_BYTES: usize = 64 << 10;
@@ -33,36 +33,36 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let all = bench.plan.subscribers;
-    let (rate, reading, reasons) = sustained(bench)?;
+    let (rate, reading, reasons) = find_sustained_rate(bench)?;
     let ms = |us: f64| us / 1e3;
     let name = format!("{all} subscribers: rate at which all get everything");
     let figure = Figure::new(Row::Subscribers, name, reading.per_second, "msg/s")
         // The publisher never quite reaches the chosen rate, so 99 % of it is enough.
         .at_least(0.99 * per_second(RATES[0]))
-        .noting(reasons);
-    bench.note(figure);
+        .with_note(reasons);
+    bench.record_figure(figure);
     let name = format!("{all} subscribers, {rate} msg/s: p99 to delivery");
     let figure = Figure::new(Row::Subscribers, name, ms(reading.latencies.p99_us()), "ms")
         .at_most(20.0)
-        .beside(ms(bench.results.floor.commit_us()))
-        .noting(format!(
+        .with_floor(ms(bench.results.floor.commit_us()))
+        .with_note(format!(
             "p50 {:.1} max {:.1} ms of {}",
             ms(reading.latencies.p50_us()),
             ms(reading.latencies.max_us()),
-            count(reading.latencies.count())
+            format_count(reading.latencies.count())
         ));
-    bench.note(figure);
+    bench.record_figure(figure);
     let held_up = run(bench, all, rate, true).context("with one subscriber that does not read")?;
     let change = 100.0 * (held_up.latencies.p99_us() / reading.latencies.p99_us() - 1.0);
     let name = "one stops reading: change of the others' p99";
     let figure = Figure::new(Row::Subscribers, name, change, "%")
         .at_most(20.0)
-        .noting(format!(
+        .with_note(format!(
             "p50 {:.1} p99 {:.1} ms",
             ms(held_up.latencies.p50_us()),
             ms(held_up.latencies.p99_us())
         ));
-    bench.note(figure);
+    bench.record_figure(figure);
     // Repeat with ten times the subscribers at a tenth of the rate, which keeps the total number of delivered lines the
     // same.
     let (all, rate) = (10 * all, RATES[0] / 10);
@@ -73,12 +73,12 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ms(latencies.p50_us()),
         ms(latencies.max_us())
     );
-    bench.note(Figure::new(Row::Subscribers, name, ms(latencies.p99_us()), "ms").noting(times));
+    bench.record_figure(Figure::new(Row::Subscribers, name, ms(latencies.p99_us()), "ms").with_note(times));
     Ok(())
 }
 
 /// Finds the highest rate at which every subscriber received everything. Also returns why the higher rates failed.
-fn sustained(bench: &mut Bench<'_>) -> anyhow::Result<(u64, Delivered, String)> {
+fn find_sustained_rate(bench: &mut Bench<'_>) -> anyhow::Result<(u64, Delivered, String)> {
     let mut reasons = Vec::new();
     for rate in RATES {
         match run(bench, bench.plan.subscribers, rate, false) {
@@ -173,7 +173,7 @@ type Acks = Vec<(Vec<u8>, u64)>;
 /// Publishes in bursts at the given rate, and collects the answers. Returns the rate that was actually reached.
 #[expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 fn publish(conn: &mut Conn, rate: u64, sent: &Sent, acks: &mut Acks) -> anyhow::Result<f64> {
-    let filler = "x".repeat(SIZE - 12);
+    let filler = "x".repeat(MESSAGE_BYTES - 12);
     let total = sent.at_ns.len() as u64;
     let burst = (rate / BURSTS_PER_SECOND).max(1);
     let began = Instant::now();
@@ -213,7 +213,7 @@ fn ack(conn: &mut Conn, line: &mut Vec<u8>) -> anyhow::Result<(Vec<u8>, u64)> {
         words.next(),
         words.next(),
         words.next(),
-        words.next().and_then(number),
+        words.next().and_then(parse_decimal),
     ) {
         (Some(b"OK"), Some(b"published"), Some(id), Some(offset)) => Ok((id.to_owned(), offset)),
         _ => bail!(
@@ -240,14 +240,14 @@ fn receive(
             Instant::now() < until,
             "not all subscribers received everything in time"
         );
-        for at in ready(readers)? {
+        for at in readable_indexes(readers)? {
             readers[at].read(&mut chunk, sent, latencies)?;
         }
     }
     Ok(())
 }
 
-fn ready(readers: &[Reader]) -> anyhow::Result<Vec<usize>> {
+fn readable_indexes(readers: &[Reader]) -> anyhow::Result<Vec<usize>> {
     let tick = Timespec {
         tv_sec: 0,
         tv_nsec: 100_000_000,
@@ -348,7 +348,7 @@ impl Reader {
 /// Parses the offset of a `MSG` line.
 fn offset_of(line: &[u8]) -> Option<u64> {
     let mut fields = line.strip_prefix(b"MSG ")?.splitn(4, |byte| *byte == b' ');
-    number(fields.nth(2)?)
+    parse_decimal(fields.nth(2)?)
 }
 
 #[cfg(test)]

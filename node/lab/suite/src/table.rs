@@ -3,12 +3,12 @@
 use std::fmt::Write as _;
 
 use super::{
-    figures::{Results, thousands},
+    figures::{Results, format_number},
     machine,
     plan::Scale,
 };
 
-const HEAD: [&str; 7] = ["row", "figure", "measured", "target", "met", "× floor", "note"];
+const COLUMN_TITLES: [&str; 7] = ["row", "figure", "measured", "target", "met", "× floor", "note"];
 
 pub(super) fn render(results: &Results) -> String {
     let floor = &results.floor;
@@ -27,13 +27,13 @@ pub(super) fn render(results: &Results) -> String {
         [
             figure.row().to_owned(),
             figure.name.clone(),
-            figure.measured(),
-            figure.aimed(),
+            figure.value_text(),
+            figure.target_text(),
             figure
                 .is_met()
                 .map_or("", |met| if met { "yes" } else { "NO" })
                 .to_owned(),
-            figure.floor_ratio.map(thousands).unwrap_or_default(),
+            figure.floor_ratio.map(format_number).unwrap_or_default(),
             figure.note.clone(),
         ]
     });
@@ -56,7 +56,7 @@ fn or_unknown(load: Option<f64>) -> String {
 
 /// Formats a table whose columns are as wide as their widest cell.
 fn grid(rows: Vec<[String; 7]>) -> String {
-    let mut all = vec![HEAD.map(str::to_owned)];
+    let mut all = vec![COLUMN_TITLES.map(str::to_owned)];
     all.extend(rows);
     let width = |column: usize| {
         all.iter()

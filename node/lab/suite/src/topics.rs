@@ -14,15 +14,15 @@ use wiber_cli::bench::Load;
 use wiber_protocol::line::ConversationReply;
 
 use super::{Bench, Figure, Row, conn::Conn, speed::load, wait_for};
-use crate::numbers::count;
+use crate::numbers::format_count;
 
 /// The number of publishes that are sent before their answers are read.
-const WINDOW: u64 = 1_024;
+const PIPELINE_DEPTH: u64 = 1_024;
 const BODY_BYTES: usize = 64;
 const TABLE: &str = "table";
 /// Cleaning counts as done when the leader has appended nothing for this long. The time must cover the pause between
 /// two rounds of cleaning, in which the leader writes a snapshot.
-const QUIET: Duration = Duration::from_secs(50);
+const CLEANING_QUIET_PERIOD: Duration = Duration::from_secs(50);
 const CLEANING_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The fields that are needed from the JSON of a topic or a record.
@@ -36,7 +36,7 @@ struct Document {
 }
 
 /// What the nodes need at one moment.
-struct Costs {
+struct ResourceUsage {
     /// The memory of the largest node.
     memory_bytes: f64,
     per_second: f64,
@@ -52,9 +52,9 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     })?;
     let [memory, restart, speed] = compare(row, topics, &before, &costs(bench)?);
     for figure in [memory.at_most(400.0), restart.at_most(3.0), speed] {
-        bench.note(figure);
+        bench.record_figure(figure);
     }
-    let (mut conn, began) = (leader(bench)?, Instant::now());
+    let (mut conn, began) = (connect_to_leader(bench)?, Instant::now());
     let (mut listed, mut after) = (0, "dm:".to_owned());
     while after.starts_with("dm:") {
         // No page can be empty here. The loop ends at the first name that is not a conversation, and the topic of the
@@ -65,13 +65,13 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         (*names.last().context("the listing ended early")?).clone_into(&mut after);
     }
     let figure = Figure::new(row, "listed", listed as f64, "topics").at_least(topics as f64);
-    bench.promise(figure.noting(format!("{:.1} s", began.elapsed().as_secs_f64())));
+    bench.record_required_figure(figure.with_note(format!("{:.1} s", began.elapsed().as_secs_f64())));
     first_pages(bench)
 }
 
 /// Times the first pages of a person who is in 100,000 conversations, with both read markers in each.
 fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let (mut conn, mut line, mut times_ms) = (leader(bench)?, Vec::new(), Vec::new());
+    let (mut conn, mut line, mut times_ms) = (connect_to_leader(bench)?, Vec::new(), Vec::new());
     for round in 0..=21 {
         let began = Instant::now();
         conn.send("CONVERSATIONS user0\n")?;
@@ -89,7 +89,7 @@ fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let note = format!("{:.1} ms the first time", times_ms.remove(0));
     times_ms.sort_by(f64::total_cmp);
     let figure = Figure::new(Row::Topics, "a person's first page", times_ms[10], "ms");
-    bench.note(figure.at_most(10.0).noting(note));
+    bench.record_figure(figure.at_most(10.0).with_note(note));
     Ok(())
 }
 
@@ -104,7 +104,7 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         )
     })?;
     for figure in compare(row, records, &before, &costs(bench)?) {
-        bench.note(figure);
+        bench.record_figure(figure);
     }
     clean(bench, records / 2)?;
     for node in bench.cluster.nodes().to_vec() {
@@ -115,7 +115,7 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             values as f64,
             "keys",
         );
-        bench.promise(figure.at_least((records / 2) as f64));
+        bench.record_required_figure(figure.at_least((records / 2) as f64));
     }
     Ok(())
 }
@@ -125,7 +125,7 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 /// The ids come first, and fill the node's table of ids. The ids of the delayed messages then only replace older ids, and add no
 /// memory.
 pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let (mut conn, total) = (leader(bench)?, bench.plan.topics);
+    let (mut conn, total) = (connect_to_leader(bench)?, bench.plan.topics);
     for (topic, options, what) in [
         ("ids", "", "remembered id"),
         ("later", " --delay 86400000", "delayed message"),
@@ -137,7 +137,7 @@ pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         bench.cluster.await_settled()?;
         let each = (largest_memory_bytes(bench) - before) / total as f64;
         let name = format!("resident memory for each {what}");
-        bench.note(Figure::new(Row::Delayed, name, each, "B"));
+        bench.record_figure(Figure::new(Row::Delayed, name, each, "B"));
     }
     Ok(())
 }
@@ -149,7 +149,7 @@ pub(super) fn largest_memory_bytes(bench: &Bench<'_>) -> f64 {
 
 fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
     let ([full_log, full_index], before_us) = (disk_mb(bench)?, p99_us(bench)?);
-    let (mut conn, began) = (leader(bench)?, Instant::now());
+    let (mut conn, began) = (connect_to_leader(bench)?, Instant::now());
     documents(&mut conn, &format!("TOPIC {TABLE} --set --keep-per-key 1\n"))?;
     wait_for("the older records are deleted", CLEANING_TIMEOUT, || {
         let lines = documents(&mut conn, &format!("TOPICS {TABLE}\n"))?;
@@ -171,14 +171,14 @@ fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
             last = (applied, Instant::now());
         }
         std::thread::sleep(Duration::from_millis(200));
-        Ok((last.1.elapsed() >= QUIET).then_some(()))
+        Ok((last.1.elapsed() >= CLEANING_QUIET_PERIOD).then_some(()))
     })?;
     let ([log, index], after_us) = (disk_mb(bench)?, p99_us(bench)?);
     let latency = 100.0 * during_us / before_us.midpoint(after_us);
     let note = format!(
         "{before_us:.0} µs before, {during_us:.0} while {copied_mb:.0} MB were copied, {after_us:.0} after"
     );
-    bench.note(
+    bench.record_figure(
         Figure::new(
             Row::Keys,
             "1 in flight while cleaning: p99",
@@ -186,13 +186,13 @@ fn clean(bench: &mut Bench<'_>, kept: u64) -> anyhow::Result<()> {
             "% of quiet",
         )
         .at_most(120.0)
-        .noting(note),
+        .with_note(note),
     );
     let note = format!(
         "{full_log:.0} MB before; index {full_index:.0} before, {index:.0} after; {:.0} s",
         (last.1 - began).as_secs_f64()
     );
-    bench.note(Figure::new(Row::Keys, "log after cleaning", log, "MB").noting(note));
+    bench.record_figure(Figure::new(Row::Keys, "log after cleaning", log, "MB").with_note(note));
     Ok(())
 }
 
@@ -227,8 +227,8 @@ fn count_values(conn: &mut Conn, records: u64) -> anyhow::Result<u64> {
 pub(super) fn send_all(conn: &mut Conn, total: u64, command: impl Fn(u64) -> String) -> anyhow::Result<()> {
     let (mut sent, mut line) = (0, Vec::new());
     for answered in 0..total {
-        if sent < total && sent - answered <= WINDOW / 2 {
-            let end = total.min(answered + WINDOW);
+        if sent < total && sent - answered <= PIPELINE_DEPTH / 2 {
+            let end = total.min(answered + PIPELINE_DEPTH);
             conn.send(&(sent..end).map(&command).collect::<String>())?;
             sent = end;
         }
@@ -243,19 +243,19 @@ pub(super) fn send_all(conn: &mut Conn, total: u64, command: impl Fn(u64) -> Str
 }
 
 fn fill(bench: &mut Bench<'_>, row: Row, total: u64, command: impl Fn(u64) -> String) -> anyhow::Result<()> {
-    let (mut conn, began) = (leader(bench)?, Instant::now());
+    let (mut conn, began) = (connect_to_leader(bench)?, Instant::now());
     send_all(&mut conn, total, command)?;
     let per_second = total as f64 / began.elapsed().as_secs_f64();
-    bench.note(Figure::new(
+    bench.record_figure(Figure::new(
         row,
-        format!("loading {}", count(total)),
+        format!("loading {}", format_count(total)),
         per_second,
         "msg/s",
     ));
     Ok(())
 }
 
-fn costs(bench: &mut Bench<'_>) -> anyhow::Result<Costs> {
+fn costs(bench: &mut Bench<'_>) -> anyhow::Result<ResourceUsage> {
     bench.cluster.await_settled()?;
     let per_second = bench
         .publish(&load("speed", BODY_BYTES, 256, 1, bench.plan.messages / 4))?
@@ -265,17 +265,17 @@ fn costs(bench: &mut Bench<'_>) -> anyhow::Result<Costs> {
     bench.cluster.signal(follower, Signal::KILL)?;
     bench.cluster.await_exit(follower)?;
     let restart_s = bench.cluster.time_to_ready(follower)?.as_secs_f64();
-    Ok(Costs {
+    Ok(ResourceUsage {
         memory_bytes,
         per_second,
         restart_s,
     })
 }
 
-fn compare(row: Row, added: u64, before: &Costs, after: &Costs) -> [Figure; 3] {
+fn compare(row: Row, added: u64, before: &ResourceUsage, after: &ResourceUsage) -> [Figure; 3] {
     let each = (after.memory_bytes - before.memory_bytes) / added as f64;
     [
-        Figure::new(row, "resident memory for each", each, "B").noting(format!(
+        Figure::new(row, "resident memory for each", each, "B").with_note(format!(
             "{:.0} MB before, {:.0} after",
             before.memory_bytes / 1e6,
             after.memory_bytes / 1e6
@@ -286,7 +286,7 @@ fn compare(row: Row, added: u64, before: &Costs, after: &Costs) -> [Figure; 3] {
             after.restart_s - before.restart_s,
             "s",
         )
-        .noting(format!(
+        .with_note(format!(
             "{:.2} s before, {:.2} after",
             before.restart_s, after.restart_s
         )),
@@ -297,7 +297,7 @@ fn compare(row: Row, added: u64, before: &Costs, after: &Costs) -> [Figure; 3] {
             "% of empty",
         )
         .at_least(90.0)
-        .noting(format!(
+        .with_note(format!(
             "{:.0} msg/s before, {:.0} after",
             before.per_second, after.per_second
         )),
@@ -312,7 +312,7 @@ fn p99_us(bench: &mut Bench<'_>) -> anyhow::Result<f64> {
     Ok(bench.publish(&load)?.latencies.p99_us())
 }
 
-pub(super) fn leader(bench: &Bench<'_>) -> anyhow::Result<Conn> {
+pub(super) fn connect_to_leader(bench: &Bench<'_>) -> anyhow::Result<Conn> {
     Conn::open(&bench.cluster.nodes()[bench.cluster.await_settled()?])
 }
 

@@ -10,7 +10,7 @@ const SUITE: &str = env!("CARGO_BIN_EXE_wiber-bench-suite");
 /// failover, and with wrong clocks. It also reads the records back from each node.
 #[test]
 fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
-    let _ports = own_the_ports();
+    let _ports = lock_suite_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let json = folder.path().join("bench.json");
     let output = Command::new(Path::new(SUITE).with_file_name("wiber"))
@@ -85,7 +85,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_soak_fails_for_leaked_descriptors() {
-    let _ports = own_the_ports();
+    let _ports = lock_suite_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let output = Command::new(SUITE)
         .args(["soak", "--minutes", "0.25", "--leak", "--dir"])
@@ -111,7 +111,7 @@ fn the_soak_fails_for_leaked_descriptors() {
 
 #[test]
 fn the_soak_of_a_queue_counts_every_job() {
-    let _ports = own_the_ports();
+    let _ports = lock_suite_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let output = Command::new(SUITE)
         .args([
@@ -144,7 +144,7 @@ fn the_soak_of_a_queue_counts_every_job() {
 
 /// Takes a lock for the suite's ports. Every run of the suite takes the first free ports of one range, so a second run
 /// could take the ports of a node that is restarting.
-fn own_the_ports() -> std::fs::File {
+fn lock_suite_ports() -> std::fs::File {
     let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/suite-ports.lock");
     let file = std::fs::File::create(path).expect("the folder can be written");
     file.lock().expect("the file can be locked");

@@ -169,7 +169,7 @@ impl Cluster {
     }
 
     /// Appends text to `cluster.yaml`.
-    pub fn configure(&self, text: &str) {
+    pub fn append_config(&self, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");
         fs::write(self.config(), config + text).expect("a configuration");
     }
@@ -345,7 +345,7 @@ impl Cluster {
 
     /// Returns the command that starts a second process of a node, with a port and a data folder of its own, as a user
     /// could do by mistake.
-    pub fn twin_command(&self, at: usize) -> Command {
+    pub fn duplicate_node_command(&self, at: usize) -> Command {
         let config = fs::read_to_string(self.config()).expect("a configuration");
         let moved = format!("port: {} ", self.free_port());
         let config = config.replace(&format!("port: {} ", self.port(at)), &moved);
@@ -404,13 +404,13 @@ impl Cluster {
     /// Prints the end of the output of each node, for a failed test.
     fn print_logs(&self) {
         for at in 0..self.nodes.len() {
-            print_end(&self.stderr_file(at));
-            print_end(&self.node_folder(at).join("logs").join("console.log"));
+            print_tail(&self.stderr_file(at));
+            print_tail(&self.node_folder(at).join("logs").join("console.log"));
         }
     }
 }
 
-fn print_end(path: &Path) {
+fn print_tail(path: &Path) {
     const LINES: usize = 40;
     let Ok(bytes) = fs::read(path) else { return };
     let text = String::from_utf8_lossy(&bytes);

@@ -11,9 +11,9 @@ const MAX_NODES: u16 = 10;
 
 /// Each range of 2,000 ports has 20 blocks. No port belongs to two blocks, even if the derived ports (+100, +200,
 /// +1000) are counted. In each range, the ports 0 to 299 and 1000 to 1299 are left for the browser tests.
-const RANGES: std::ops::Range<u16> = 5..16;
-const RANGE: u16 = 2000;
-const STARTS: [u16; 2] = [300, 600];
+const RANGE_INDEXES: std::ops::Range<u16> = 5..16;
+const PORTS_PER_RANGE: u16 = 2000;
+const BLOCK_START_OFFSETS: [u16; 2] = [300, 600];
 const BLOCKS_PER_START: u16 = 10;
 /// The offset from a block's first port to the UDP port that locks the block. That port lies outside all blocks,
 /// because `wiber up` binds its own ports for UDP, too.
@@ -54,8 +54,8 @@ impl PortBlock {
 
 /// The first client ports of all blocks that [`PortBlock::claim`] chooses from.
 fn regular_blocks() -> impl Iterator<Item = u16> {
-    RANGES
-        .flat_map(|range| STARTS.map(|start| range * RANGE + start))
+    RANGE_INDEXES
+        .flat_map(|range| BLOCK_START_OFFSETS.map(|start| range * PORTS_PER_RANGE + start))
         .flat_map(|start| (0..BLOCKS_PER_START).map(move |at| start + at * MAX_NODES))
 }
 

@@ -1,8 +1,8 @@
 use super::*;
 
-const A: &str = "a n1=h1:1 n2=h2:1 n3=h3:1";
-/// A cluster whose first node has taken the address of the first node of [`A`].
-const B: &str = "b n1=h1:1 n2=x2:1 n3=x3:1";
+const CLUSTER_A: &str = "a n1=h1:1 n2=h2:1 n3=h3:1";
+/// A cluster whose first node has taken the address of the first node of [`CLUSTER_A`].
+const CLUSTER_B: &str = "b n1=h1:1 n2=x2:1 n3=x3:1";
 const SILENT: &str = "";
 
 /// Returns the census of the nodes `n1=h1:1`, `n2=h2:1`, … with these answers.
@@ -23,7 +23,7 @@ fn census(answers: &[&str]) -> Census {
 }
 
 #[track_caller]
-fn check(answers: &[&str], expected: &str, progress: Progress) {
+fn assert_choice(answers: &[&str], expected: &str, progress: Progress) {
     let census = census(answers);
     let found = match census.choice() {
         Ok(choice) => format!(
@@ -38,25 +38,25 @@ fn check(answers: &[&str], expected: &str, progress: Progress) {
 
 #[test]
 fn a_majority_decides_without_the_other_answers() {
-    check(&[B, A, A], "chose a", Progress::Decided);
-    check(&[SILENT, A, A], "chose a", Progress::Decided);
-    check(&[B], "chose b", Progress::Decided);
-    assert!(census(&[B, A, A]).check("b").is_err());
+    assert_choice(&[CLUSTER_B, CLUSTER_A, CLUSTER_A], "chose a", Progress::Decided);
+    assert_choice(&[SILENT, CLUSTER_A, CLUSTER_A], "chose a", Progress::Decided);
+    assert_choice(&[CLUSTER_B], "chose b", Progress::Decided);
+    assert!(census(&[CLUSTER_B, CLUSTER_A, CLUSTER_A]).check("b").is_err());
     assert_eq!(census(&[SILENT, SILENT]).choice(), Ok(None));
 }
 
 #[test]
 fn silent_addresses_count_for_the_cluster_that_lists_them() {
-    check(&[A, SILENT, SILENT], "chose a", Progress::Likely);
-    check(&[B, A, SILENT], "chose a", Progress::Likely);
-    check(&[B, A], "two clusters", Progress::Open);
-    check(&[B, SILENT, SILENT], "has n2 at x2:1", Progress::Open);
+    assert_choice(&[CLUSTER_A, SILENT, SILENT], "chose a", Progress::Likely);
+    assert_choice(&[CLUSTER_B, CLUSTER_A, SILENT], "chose a", Progress::Likely);
+    assert_choice(&[CLUSTER_B, CLUSTER_A], "two clusters", Progress::Open);
+    assert_choice(&[CLUSTER_B, SILENT, SILENT], "has n2 at x2:1", Progress::Open);
 }
 
 #[test]
 fn a_single_answer_is_enough_if_nothing_speaks_against_it() {
     let (shrunk, forwarded, replaced) = ("a n1=h1:1", "a n1=x1:1 n2=x2:1", "a n1=h1:1 n4=x4:1 n5=x5:1");
     for answer in [shrunk, forwarded, replaced] {
-        check(&[answer, SILENT, SILENT], "chose a", Progress::Open);
+        assert_choice(&[answer, SILENT, SILENT], "chose a", Progress::Open);
     }
 }

@@ -1,17 +1,17 @@
 //! Reads the text of a configuration file as editors save it, and explains the mistakes that come from pasting.
 
-use super::fault::Fault;
+use super::fault::LineFault;
 use crate::text::Decoder;
 
 /// Converts a file to text. Comments may have any encoding, and the indentation may have no-break spaces.
-pub(super) fn text(bytes: &[u8]) -> Result<String, Fault> {
+pub(super) fn decode_text(bytes: &[u8]) -> Result<String, LineFault> {
     let bytes = Decoder::detect(bytes).decode(bytes, true);
     let mut text = String::new();
     for (at, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
         if let Err(error) = std::str::from_utf8(line)
             && !ends_in_comment(&String::from_utf8_lossy(&line[..error.valid_up_to()]))
         {
-            return Err(Fault(
+            return Err(LineFault(
                 at + 1,
                 "is not UTF-8 text; save the file as UTF-8".to_owned(),
             ));

@@ -4,9 +4,9 @@ use super::rules::EXPECTED;
 use crate::text::HIDDEN;
 
 /// An error in a configuration file: the line, from 1, and the reason.
-pub(super) struct Fault(pub usize, pub String);
+pub(super) struct LineFault(pub usize, pub String);
 
-impl From<serde_yaml::Error> for Fault {
+impl From<serde_yaml::Error> for LineFault {
     fn from(e: serde_yaml::Error) -> Self {
         let (line, column) = e.location().map_or((1, 1), |at| (at.line(), at.column()));
         let text = e.to_string().replace(" field `", " key `");

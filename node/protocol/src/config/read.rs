@@ -7,8 +7,8 @@ use serde_yaml::{Deserializer, Value};
 
 use super::{
     ConfigFile, NodeEntry, encoding,
-    fault::Fault,
-    rules::{EXPECTED, allows},
+    fault::LineFault,
+    rules::{EXPECTED, is_valid_value},
 };
 use crate::text::without_logins;
 
@@ -16,13 +16,13 @@ use crate::text::without_logins;
 /// line of an error would take too long.
 const MAX_FILE_BYTES: usize = 64 << 10;
 
-pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
+pub(super) fn read_config(bytes: &[u8]) -> Result<ConfigFile, LineFault> {
     if bytes.len() > MAX_FILE_BYTES {
         let reason = "the file is larger than 64 KiB; is this the configuration of a cluster?";
-        return Err(Fault(1, reason.to_owned()));
+        return Err(LineFault(1, reason.to_owned()));
     }
-    let text = &encoding::text(bytes)?;
-    let fault = |at: usize, reason: &str| Err(Fault(text[..at].split('\n').count(), reason.to_owned()));
+    let text = &encoding::decode_text(bytes)?;
+    let fault = |at: usize, reason: &str| Err(LineFault(text[..at].split('\n').count(), reason.to_owned()));
     // Search for control characters before parsing, because `serde_yaml` reports them without a line.
     let control = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r' | '\u{85}');
     if let Some(at) = text.find(control) {
@@ -32,7 +32,7 @@ pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
     if lines.all(|line| line.is_empty() || line.starts_with('#')) {
         return fault(0, "the file is empty, expected a mapping with the list `nodes`");
     }
-    parse(text).map_err(|Fault(line, reason)| {
+    parse(text).map_err(|LineFault(line, reason)| {
         // Clamp the line number, because the parser may report a line after the end of the file.
         let line = line.clamp(1, text.lines().count());
         // Remove logins from the reason and escape its control characters, because the reason may quote the file.
@@ -45,20 +45,20 @@ pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
             }
         });
         let hint = encoding::hint(text.lines().nth(line - 1).unwrap_or_default());
-        Fault(line, escaped.collect::<String>() + hint)
+        LineFault(line, escaped.collect::<String>() + hint)
     })
 }
 
-fn parse(text: &str) -> Result<ConfigFile, Fault> {
+fn parse(text: &str) -> Result<ConfigFile, LineFault> {
     // Check the syntax first. Otherwise a syntax error could be reported as a missing key in an earlier line.
     for document in Deserializer::from_str(text) {
         if let Err(e) = IgnoredAny::deserialize(document) {
-            let Fault(line, mut reason) = e.into();
+            let LineFault(line, mut reason) = e.into();
             let broken = text.lines().nth(line - 1).unwrap_or_default();
             if broken.trim_start_matches(' ').starts_with('\t') {
                 reason += "; indent with spaces, not with tabs";
             }
-            return Err(Fault(line, reason));
+            return Err(LineFault(line, reason));
         }
     }
     let mut documents = Deserializer::from_str(text);
@@ -67,14 +67,14 @@ fn parse(text: &str) -> Result<ConfigFile, Fault> {
             // Search for the line of a duplicate key, because the parser reports the wrong line.
             Err(e) if e.to_string().contains("duplicate field") => {
                 let doubled = |e: serde_yaml::Error| e.to_string().contains("duplicate entry");
-                let line = first_line(text, |part| part.is_err_and(doubled));
-                return Err(Fault(line, Fault::from(e).1));
+                let line = first_failing_line(text, |part| part.is_err_and(doubled));
+                return Err(LineFault(line, LineFault::from(e).1));
             }
             config => config?,
         };
-    if let Some(Err(e)) = documents.next().map(Nothing::deserialize) {
+    if let Some(Err(e)) = documents.next().map(AlwaysFails::deserialize) {
         let reason = "expected one YAML document, not a second one";
-        return Err(Fault(Fault::from(e).0, reason.to_owned()));
+        return Err(LineFault(LineFault::from(e).0, reason.to_owned()));
     }
     config.nodes.iter_mut().for_each(remove_brackets);
     check(text, &config)?;
@@ -97,21 +97,21 @@ fn remove_brackets(node: &mut NodeEntry) {
 
 /// Parsing a YAML document as this type always fails. The error contains the line of the document.
 #[derive(Deserialize)]
-enum Nothing {}
+enum AlwaysFails {}
 
 /// Checks the values, and refuses duplicate node ids and ports that two nodes on one host would both use.
-fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
+fn check(text: &str, config: &ConfigFile) -> Result<(), LineFault> {
     let (nodes, users) = (&config.nodes, config.users.as_deref().unwrap_or_default());
     let tree = Value::Mapping(serde_yaml::from_str(text)?);
     let fault = |path: &str, reason: &str| {
         let kind = |tree: &Value| value_at(tree, path).map(discriminant);
-        let line = first_line(text, |part| part.is_ok_and(|part| kind(&part) == kind(&tree)));
-        Err(Fault(line, format!("{path}: {reason}")))
+        let line = first_failing_line(text, |part| part.is_ok_and(|part| kind(&part) == kind(&tree)));
+        Err(LineFault(line, format!("{path}: {reason}")))
     };
     for at in 0..nodes.len().max(users.len()).max(1) {
         for (place, expected) in EXPECTED {
             let path = place.replace("[]", &format!("[{at}]"));
-            if let Some(value) = value_at(&tree, &path).filter(|value| !allows(place, value)) {
+            if let Some(value) = value_at(&tree, &path).filter(|value| !is_valid_value(place, value)) {
                 if place.ends_with("password_hash")
                     || (place == "users[].name" && value.as_str().is_some_and(|name| name.contains(':')))
                 {
@@ -165,7 +165,7 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
         for (key, port) in node.nats_ports() {
             let mut neighbours = nodes
                 .iter()
-                .filter(|other| other.spec().has_host_of(&node.spec()));
+                .filter(|other| other.spec().is_on_same_host(&node.spec()));
             let uses_port = |other: &&NodeEntry| {
                 other.spec().ports().contains(&port)
                     || other
@@ -197,7 +197,7 @@ fn value_at<'a>(tree: &'a Value, path: &str) -> Option<&'a Value> {
 
 /// Returns the first line that causes an error. Parses the first line, then the first two lines, and so on, until
 /// `shows` returns true. Returns 1 if it never does.
-fn first_line(text: &str, shows: impl Fn(serde_yaml::Result<Value>) -> bool) -> usize {
+fn first_failing_line(text: &str, shows: impl Fn(serde_yaml::Result<Value>) -> bool) -> usize {
     let mut part = String::new();
     let mut contains_error = |line: &str| {
         part += line;

@@ -6,9 +6,9 @@ use serde_yaml::Value;
 use super::{MAX_NODE_ID_BYTES, MAX_PORT};
 use crate::{address, ids::ClusterId, line::check_pattern, quantity, record::LARGEST_BODY_BYTES};
 
-const SWITCH: &str = "`true` or `false`";
-const COUNT: &str = "a whole number above 0 without quotes, such as 100000";
-const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orders.*", "logs.>"]"#;
+const EXPECTED_BOOL: &str = "`true` or `false`";
+const EXPECTED_COUNT: &str = "a whole number above 0 without quotes, such as 100000";
+const EXPECTED_PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orders.*", "logs.>"]"#;
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
@@ -24,7 +24,7 @@ pub(super) const EXPECTED: [(&str, &str); 42] = [
     ("nodes[].nats_monitor", "a port from 1 to 65535 without quotes, such as 8222"),
     ("nodes[].nats_websocket", "a port from 1 to 65535 without quotes, such as 9222"),
     ("nats", "a mapping with `optional`, `origins`, `domain` or `no_auth_user`; the ports belong to each node"),
-    ("nats.optional", SWITCH),
+    ("nats.optional", EXPECTED_BOOL),
     ("nats.domain", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ -, other than API, ACK, FC and EVENT"),
     ("nats.no_auth_user", "the name of one of the `users`"),
     ("nats.origins", r#"a list of origins without a path, such as ["https://shop.example.org", "http://localhost:5173"], or ["*"]"#),
@@ -32,33 +32,33 @@ pub(super) const EXPECTED: [(&str, &str); 42] = [
     ("retention.max_age", "an age with its unit, such as 30m, 12h or 7d (ms, s, m, h, d)"),
     ("retention.max_bytes", "a size with its unit, such as 500MB or 10GiB (B, KB, MB, GB, TB, KiB, MiB, GiB, TiB)"),
     ("limits", "a mapping with `max_message`, `max_topics`, `max_tracked_records`, `max_delayed_records` or `max_ended_jobs`"),
-    ("limits.max_topics", COUNT),
-    ("limits.max_tracked_records", COUNT),
-    ("limits.max_delayed_records", COUNT),
-    ("limits.max_ended_jobs", COUNT),
+    ("limits.max_topics", EXPECTED_COUNT),
+    ("limits.max_tracked_records", EXPECTED_COUNT),
+    ("limits.max_delayed_records", EXPECTED_COUNT),
+    ("limits.max_ended_jobs", EXPECTED_COUNT),
     ("limits.max_message", "a size of at most 8MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
     ("network", "`lan` or `wan`"),
     ("tls", "a mapping `{ dir }`, if needed with `optional` and `trust_loopback`"),
     ("tls.dir", "the folder with the certificates"),
-    ("tls.optional", SWITCH),
-    ("tls.trust_loopback", SWITCH),
+    ("tls.optional", EXPECTED_BOOL),
+    ("tls.trust_loopback", EXPECTED_BOOL),
     ("users", "a list of users, each `{ name, password_hash }` with rights"),
     ("users[]", "a user `{ name, password_hash }`, with any of `publish`, `subscribe`, `manage`, `monitor` and `token`"),
     ("users[].name", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
     ("users[].password_hash", "`sha256:` and 64 digits 0-9 a-f, as `wiber certs --user NAME` prints it, or the hash that it prints with `--password-stdin`"),
     ("users[].next_password_hash", "a hash as in `password_hash`; `wiber certs --user NAME --renew` prints one"),
-    ("users[].publish", PATTERNS),
-    ("users[].subscribe", PATTERNS),
-    ("users[].manage", PATTERNS),
-    ("users[].monitor", SWITCH),
-    ("users[].token", SWITCH),
-    ("insecure", SWITCH),
+    ("users[].publish", EXPECTED_PATTERNS),
+    ("users[].subscribe", EXPECTED_PATTERNS),
+    ("users[].manage", EXPECTED_PATTERNS),
+    ("users[].monitor", EXPECTED_BOOL),
+    ("users[].token", EXPECTED_BOOL),
+    ("insecure", EXPECTED_BOOL),
     ("aliases", "a list of host names or addresses without a port"),
     ("cluster_id", "the 32 digits 0-9 a-f that `wiber status` prints, in quotes"),
 ];
 
 /// Returns whether `value` is accepted for the key `place`, which must be one of [`EXPECTED`].
-pub(super) fn allows(place: &str, value: &Value) -> bool {
+pub(super) fn is_valid_value(place: &str, value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     match place {
         _ if matches!(value, Value::Tagged(_)) => false,
@@ -73,10 +73,10 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "nodes[].nats" | "nodes[].nats_monitor" | "nodes[].nats_websocket" => {
             (1..=u16::MAX.into()).contains(&value.as_u64().unwrap_or_default())
         }
-        "retention.max_age" => age_ms(text).is_some(),
-        "retention.max_bytes" => size_bytes(text).is_some(),
+        "retention.max_age" => parse_age_ms(text).is_some(),
+        "retention.max_bytes" => parse_size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
-        "limits.max_message" => size_bytes(text).is_some_and(|size| size <= LARGEST_BODY_BYTES as u64),
+        "limits.max_message" => parse_size_bytes(text).is_some_and(|size| size <= LARGEST_BODY_BYTES as u64),
         "limits.max_topics"
         | "limits.max_tracked_records"
         | "limits.max_delayed_records"
@@ -131,24 +131,24 @@ pub fn is_node_id(text: &str) -> bool {
 }
 
 /// Parses an age above 0. A number without a unit is refused, because the node would have to guess the unit.
-fn age_ms(text: &str) -> Option<u64> {
+fn parse_age_ms(text: &str) -> Option<u64> {
     let ms = quantity::time_span(text)?.as_millis().try_into().ok()?;
     (ms > 0).then_some(ms)
 }
 
 /// Parses a size above 0 with its unit.
-fn size_bytes(text: &str) -> Option<u64> {
+fn parse_size_bytes(text: &str) -> Option<u64> {
     quantity::size(text).filter(|bytes| *bytes > 0)
 }
 
 /// Converts an age such as `12h` to milliseconds, or a size such as `10GiB` to bytes. An invalid text becomes `None`,
-/// which [`allows`] refuses later.
+/// which [`is_valid_value`] refuses later.
 pub(super) fn quantity<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
     let text = String::deserialize(value)?;
-    Ok(age_ms(&text).or_else(|| size_bytes(&text)))
+    Ok(parse_age_ms(&text).or_else(|| parse_size_bytes(&text)))
 }
 
-/// Deserializes a size in bytes. An invalid value becomes 0, which [`allows`] refuses later.
+/// Deserializes a size in bytes. An invalid value becomes 0, which [`is_valid_value`] refuses later.
 pub(super) fn message_size<'de, D: Deserializer<'de>>(value: D) -> Result<usize, D::Error> {
     let size = quantity(value)?.and_then(|size| size.try_into().ok());
     Ok(size.unwrap_or_default())

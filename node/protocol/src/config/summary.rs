@@ -97,22 +97,22 @@ impl FileSummary {
         self.set(&format!("users.{}", user.name), Some("listed"));
         // Put only a digest into the summary, because a password hash must not leave its node. Sort the two hashes
         // first: both are valid, so their order does not matter.
-        let hashes = set_of([&user.password_hash].into_iter().chain(&user.next_password_hash));
+        let hashes = format_as_set([&user.password_hash].into_iter().chain(&user.next_password_hash));
         self.set(
             &key("password_hash"),
             hashes.map(|text| crc32c::crc32c(text.as_bytes())),
         );
         self.set(&key("token"), Some(user.token));
         self.set(&key("monitor"), Some(user.monitor));
-        self.set(&key("publish"), set_of(&user.publish));
-        self.set(&key("subscribe"), set_of(&user.subscribe));
-        self.set(&key("manage"), set_of(&user.manage));
+        self.set(&key("publish"), format_as_set(&user.publish));
+        self.set(&key("subscribe"), format_as_set(&user.subscribe));
+        self.set(&key("manage"), format_as_set(&user.manage));
     }
 }
 
 /// Formats a list as a set, so that the order and repetitions of its items make no difference. Returns `None` for an
 /// empty list.
-fn set_of(items: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+fn format_as_set(items: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
     let items: BTreeSet<String> = items.into_iter().map(|item| item.as_ref().to_owned()).collect();
     (!items.is_empty()).then(|| format!("[{}]", Vec::from_iter(items).join(", ")))
 }
@@ -138,9 +138,9 @@ impl ConfigFile {
         summary.set("network", Some(network));
         summary.set("cluster_id", self.expected_cluster());
         summary.set("insecure", Some(self.insecure));
-        summary.set("aliases", set_of(self.aliases.iter().map(lower)));
+        summary.set("aliases", format_as_set(self.aliases.iter().map(lower)));
         summary.set("nats.optional", Some(self.nats.optional));
-        summary.set("nats.origins", set_of(self.nats.origins.iter().map(lower)));
+        summary.set("nats.origins", format_as_set(self.nats.origins.iter().map(lower)));
         summary.set("nats.domain", self.nats.domain.as_ref());
         summary.set("nats.no_auth_user", self.nats.no_auth_user.as_ref());
         if let Some(tls) = &self.tls {

@@ -6,7 +6,7 @@ fn parse(text: &str) -> Result<ClusterConfig, ConfigError> {
 
 /// Asserts that `text` is refused. The error must name the line `line`, and its reason must contain `words`.
 #[track_caller]
-fn refused(text: &str, line: usize, words: &str) {
+fn assert_refused(text: &str, line: usize, words: &str) {
     let error = parse(text).expect_err("must be refused");
     assert_eq!(error.line, line, "{error}\nin:\n{text}");
     assert!(
@@ -18,7 +18,7 @@ fn refused(text: &str, line: usize, words: &str) {
 }
 
 /// Returns a configuration in YAML's block style. The line with the number `replaced` (from 1) has the text `by`.
-fn block(replaced: usize, by: &str) -> String {
+fn block_style_config(replaced: usize, by: &str) -> String {
     let lines = [
         "# a comment",
         "nodes:",
@@ -40,35 +40,35 @@ fn block(replaced: usize, by: &str) -> String {
 }
 
 /// Returns a configuration of two nodes in YAML's flow style. `second` is the text of the second node, in line 4.
-fn flow(second: &str) -> String {
+fn flow_style_config(second: &str) -> String {
     format!("# a comment\nnodes:\n  - {{ id: n1, host: 127.0.0.1, port: 9101 }}\n  - {second}\n")
 }
 
 #[test]
 fn a_host_is_an_address_without_a_port() {
     for key in ["host: h, listen", "host: h, advertise", "host"] {
-        let node = |host: &str| flow(&format!("{{ id: n2, port: 9102, {key}: '{host}' }}"));
-        refused(&node("10.0.0.2:9102"), 4, "without a port");
+        let node = |host: &str| flow_style_config(&format!("{{ id: n2, port: 9102, {key}: '{host}' }}"));
+        assert_refused(&node("10.0.0.2:9102"), 4, "without a port");
         parse(&node("fd00::2")).expect("an IPv6 address");
     }
 }
 
 #[test]
 fn every_accepted_host_can_be_dialled() {
-    let with = |host: &str| block(7, &format!("    host: {host}"));
+    let with = |host: &str| block_style_config(7, &format!("    host: {host}"));
     assert_eq!(parse(&with("'[::1]'")).unwrap().nodes[1].host, "::1");
     for host in ["'[::1]:9102'", "http://box:9102", "10.0.0.2/24", "a,b", "${HOST}"] {
-        refused(&with(host), 7, "a host name or address");
+        assert_refused(&with(host), 7, "a host name or address");
     }
-    refused(&format!("```yaml\n{}```\n", with("box")), 1, "Markdown");
-    refused(&with("[::1]"), 7, "in quotes");
-    refused(&with("“box”"), 7, "typographic quotes");
-    refused(&with("box\u{200b}"), 7, "invisible");
+    assert_refused(&format!("```yaml\n{}```\n", with("box")), 1, "Markdown");
+    assert_refused(&with("[::1]"), 7, "in quotes");
+    assert_refused(&with("“box”"), 7, "typographic quotes");
+    assert_refused(&with("box\u{200b}"), 7, "invisible");
 }
 
 #[test]
 fn a_file_is_read_as_editors_save_it() {
-    let text = block(0, "");
+    let text = block_style_config(0, "");
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     for bytes in [
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
@@ -91,17 +91,17 @@ fn block_and_flow_style_are_accepted() {
         retention: Retention::default(),
         limits: Limits::default(),
     };
-    assert_eq!(parse(&block(0, "")), Ok(expected.clone()));
+    assert_eq!(parse(&block_style_config(0, "")), Ok(expected.clone()));
     assert_eq!(
-        parse(&flow("{ port: 9102, host: 127.0.0.1, id: n2 }")),
+        parse(&flow_style_config("{ port: 9102, host: 127.0.0.1, id: n2 }")),
         Ok(expected.clone())
     );
     assert_eq!(
-        parse(&flow("{id: \"n2\", host: '127.0.0.1', port: 9102}").replace('\n', "\r\n")),
+        parse(&flow_style_config("{id: \"n2\", host: '127.0.0.1', port: 9102}").replace('\n', "\r\n")),
         Ok(expected.clone())
     );
     assert_eq!(
-        parse(&format!("\u{feff}---\n{}", block(0, ""))),
+        parse(&format!("\u{feff}---\n{}", block_style_config(0, ""))),
         Ok(expected.clone())
     );
     assert_eq!(expected.node("n2"), Some(&n("n2", 9102)));
@@ -138,29 +138,37 @@ fn the_highest_port_leaves_space_for_the_derived_ports() {
 
 #[test]
 fn a_missing_key_is_reported_at_its_node() {
-    refused(&block(7, ""), 6, "missing key `host`");
-    refused(&block(8, ""), 6, "missing key `port`");
-    refused(&block(6, "  -"), 7, "missing key `id`");
-    refused(&flow("{ id: n2, port: 9102 }"), 4, "missing key `host`");
-    refused(
-        &flow("{ id: n2, host: h }"),
+    assert_refused(&block_style_config(7, ""), 6, "missing key `host`");
+    assert_refused(&block_style_config(8, ""), 6, "missing key `port`");
+    assert_refused(&block_style_config(6, "  -"), 7, "missing key `id`");
+    assert_refused(
+        &flow_style_config("{ id: n2, port: 9102 }"),
+        4,
+        "missing key `host`",
+    );
+    assert_refused(
+        &flow_style_config("{ id: n2, host: h }"),
         4,
         "nodes[1]: missing key `port`, expected a node `{ id, host, port }`",
     );
-    refused(&flow("{}"), 4, "missing key `id`");
-    refused("\n\n{}\n", 3, "missing key `nodes`");
+    assert_refused(&flow_style_config("{}"), 4, "missing key `id`");
+    assert_refused("\n\n{}\n", 3, "missing key `nodes`");
 }
 
 #[test]
 fn a_duplicate_id_is_reported_at_its_second_line() {
-    refused(&block(6, "  - id: n1"), 6, "nodes[1].id: duplicate id `n1`");
-    refused(
-        &flow("{ port: 9102, host: 127.0.0.1,\n\n      id: n1 }"),
+    assert_refused(
+        &block_style_config(6, "  - id: n1"),
+        6,
+        "nodes[1].id: duplicate id `n1`",
+    );
+    assert_refused(
+        &flow_style_config("{ port: 9102, host: 127.0.0.1,\n\n      id: n1 }"),
         6,
         "duplicate id `n1`",
     );
-    refused(
-        &block(6, "  - id: N1"),
+    assert_refused(
+        &block_style_config(6, "  - id: N1"),
         6,
         "duplicate id `N1` (case is ignored): `n1` has the same data folder",
     );
@@ -178,13 +186,13 @@ fn an_invalid_port_is_reported_at_its_line() {
         "18446744073709551616",
         "99999999999999999999999999",
     ] {
-        refused(
-            &block(8, &format!("    port: {port}")),
+        assert_refused(
+            &block_style_config(8, &format!("    port: {port}")),
             8,
             "a port from 1 to 64535",
         );
-        refused(
-            &flow(&format!("{{ id: n2, host: h, port: {port} }}")),
+        assert_refused(
+            &flow_style_config(&format!("{{ id: n2, host: h, port: {port} }}")),
             4,
             "a port from 1 to 64535",
         );
@@ -203,14 +211,14 @@ fn an_invalid_port_is_reported_at_its_line() {
         "!port 9102",
         "!!str 1",
     ] {
-        refused(
-            &block(8, &format!("    port: {port}")),
+        assert_refused(
+            &block_style_config(8, &format!("    port: {port}")),
             8,
             "a port from 1 to 64535",
         );
     }
-    refused(
-        &flow("{ id: n2,\n      port: '9102',\n      host: h }"),
+    assert_refused(
+        &flow_style_config("{ id: n2,\n      port: '9102',\n      host: h }"),
         5,
         "a port from 1 to 64535",
     );
@@ -218,30 +226,34 @@ fn an_invalid_port_is_reported_at_its_line() {
 
 #[test]
 fn an_unknown_key_is_reported_at_its_line() {
-    refused(&format!("{}nodez: 1\n", block(0, "")), 9, "unknown key `nodez`");
-    refused(
+    assert_refused(
+        &format!("{}nodez: 1\n", block_style_config(0, "")),
+        9,
+        "unknown key `nodez`",
+    );
+    assert_refused(
         "\ntimeout: 3\nnodes: []\n",
         2,
         "unknown key `timeout`, expected one of `nodes`, `retention`, `limits`",
     );
-    refused(
-        &block(8, "    port: 9102\n    prot: 1"),
+    assert_refused(
+        &block_style_config(8, "    port: 9102\n    prot: 1"),
         9,
         "nodes[1]: unknown key `prot`, expected a node `{ id, host, port }`",
     );
-    refused(
-        &flow("{ id: n2, host: h, port: 9102,\n\n weight: 1 }"),
+    assert_refused(
+        &flow_style_config("{ id: n2, host: h, port: 9102,\n\n weight: 1 }"),
         6,
         "unknown key `weight`, expected a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`",
     );
-    refused(&flow("{ \"a\\nb\": n2 }"), 4, "unknown key `a\\nb`");
-    refused(
-        &flow("{ 1: n2 }"),
+    assert_refused(&flow_style_config("{ \"a\\nb\": n2 }"), 4, "unknown key `a\\nb`");
+    assert_refused(
+        &flow_style_config("{ 1: n2 }"),
         4,
         "unknown key `1`, expected a node `{ id, host, port }`",
     );
-    refused(
-        &flow("{ <<: {id: n2}, host: h, port: 9102 }"),
+    assert_refused(
+        &flow_style_config("{ <<: {id: n2}, host: h, port: 9102 }"),
         4,
         "unknown key `<<`",
     );
@@ -249,13 +261,13 @@ fn an_unknown_key_is_reported_at_its_line() {
 
 #[test]
 fn a_duplicate_key_is_reported_at_its_second_line() {
-    refused(
-        &block(8, "    port: 9102\n    id: n3"),
+    assert_refused(
+        &block_style_config(8, "    port: 9102\n    id: n3"),
         9,
         "nodes[1]: duplicate key `id`",
     );
-    refused(
-        &format!("{}nodes: []\n", block(0, "")),
+    assert_refused(
+        &format!("{}nodes: []\n", block_style_config(0, "")),
         9,
         "duplicate key `nodes`",
     );
@@ -263,59 +275,71 @@ fn a_duplicate_key_is_reported_at_its_second_line() {
 
 #[test]
 fn nodes_must_be_a_list_of_nodes() {
-    refused("nodes: []\n", 1, "expected a list of nodes, at least one");
-    refused(
+    assert_refused("nodes: []\n", 1, "expected a list of nodes, at least one");
+    assert_refused(
         "# c\n\nnodes:\n  []\n",
         4,
         "expected a list of nodes, at least one",
     );
-    refused("# c\nnodes:\n", 2, "expected a list of nodes");
-    refused("# c\nnodes: n1\n", 2, "expected a list of nodes");
-    refused(
+    assert_refused("# c\nnodes:\n", 2, "expected a list of nodes");
+    assert_refused("# c\nnodes: n1\n", 2, "expected a list of nodes");
+    assert_refused(
         "# c\nnodes:\n  n1: { host: h, port: 1 }\n",
         3,
         "expected a list of nodes",
     );
-    refused(
-        &flow("n2"),
+    assert_refused(
+        &flow_style_config("n2"),
         4,
         "nodes[1]: invalid type: string \"n2\", expected a node",
     );
-    refused(&flow(""), 4, "expected a node");
-    refused(&flow("[n2, h, 9102]"), 4, "expected a node");
+    assert_refused(&flow_style_config(""), 4, "expected a node");
+    assert_refused(&flow_style_config("[n2, h, 9102]"), 4, "expected a node");
 }
 
 #[test]
 fn the_document_must_be_a_mapping() {
-    refused("", 1, "the file is empty");
-    refused("\n\n", 1, "the file is empty");
-    refused("# only a comment\n# and one more\n", 1, "the file is empty");
-    assert!(parse(&format!("# a comment\n{}", block(0, "")).replace('\n', "\r")).is_ok());
-    refused("# c\n---\n", 2, "missing key `nodes`");
-    refused("# c\n- nodes\n", 2, "expected a mapping with the list `nodes`");
-    refused("# c\n\nnodes\n", 3, "expected a mapping with the list `nodes`");
-    refused("42", 1, "expected a mapping with the list `nodes`");
+    assert_refused("", 1, "the file is empty");
+    assert_refused("\n\n", 1, "the file is empty");
+    assert_refused("# only a comment\n# and one more\n", 1, "the file is empty");
+    assert!(parse(&format!("# a comment\n{}", block_style_config(0, "")).replace('\n', "\r")).is_ok());
+    assert_refused("# c\n---\n", 2, "missing key `nodes`");
+    assert_refused("# c\n- nodes\n", 2, "expected a mapping with the list `nodes`");
+    assert_refused("# c\n\nnodes\n", 3, "expected a mapping with the list `nodes`");
+    assert_refused("42", 1, "expected a mapping with the list `nodes`");
 }
 
 #[test]
 fn a_syntax_error_is_reported_at_its_line() {
-    refused(&block(4, "\thost: h"), 4, "");
-    refused(&block(4, "    host: \"h"), 8, "");
-    refused(&block(4, "   host: h"), 4, "");
-    refused(&block(4, "    host: @h"), 4, "");
-    refused(&flow("{ id: n2, host: h, port: 9102 "), 4, "");
-    refused(&flow("{ id: *nobody, host: h, port: 9102 }"), 4, "unknown anchor");
-    refused("nodes: {\n", 1, "");
-    refused("# c\n]\n", 2, "");
-    refused(&block(4, "    host: a\u{0}b"), 4, "control character");
-    refused("\u{feff}# c\n\u{1}\n", 2, "control character");
-    refused("\"\\e[1m\": 1\n", 1, "`\\u{1b}[1m`");
-    refused(
-        &format!("{}---\nnodes: []\n", block(0, "")),
+    assert_refused(&block_style_config(4, "\thost: h"), 4, "");
+    assert_refused(&block_style_config(4, "    host: \"h"), 8, "");
+    assert_refused(&block_style_config(4, "   host: h"), 4, "");
+    assert_refused(&block_style_config(4, "    host: @h"), 4, "");
+    assert_refused(&flow_style_config("{ id: n2, host: h, port: 9102 "), 4, "");
+    assert_refused(
+        &flow_style_config("{ id: *nobody, host: h, port: 9102 }"),
+        4,
+        "unknown anchor",
+    );
+    assert_refused("nodes: {\n", 1, "");
+    assert_refused("# c\n]\n", 2, "");
+    assert_refused(
+        &block_style_config(4, "    host: a\u{0}b"),
+        4,
+        "control character",
+    );
+    assert_refused("\u{feff}# c\n\u{1}\n", 2, "control character");
+    assert_refused("\"\\e[1m\": 1\n", 1, "`\\u{1b}[1m`");
+    assert_refused(
+        &format!("{}---\nnodes: []\n", block_style_config(0, "")),
         10,
         "not a second one",
     );
-    refused(&format!("{}...\n---\n", block(0, "")), 10, "not a second one");
+    assert_refused(
+        &format!("{}...\n---\n", block_style_config(0, "")),
+        10,
+        "not a second one",
+    );
 }
 
 #[test]
@@ -325,7 +349,7 @@ fn invalid_utf_8_is_reported_at_its_line() {
         error.to_string(),
         "c.yaml:2: is not UTF-8 text; save the file as UTF-8"
     );
-    assert!(ClusterConfig::parse_bytes(block(0, "").as_bytes(), "c.yaml").is_ok());
+    assert!(ClusterConfig::parse_bytes(block_style_config(0, "").as_bytes(), "c.yaml").is_ok());
 }
 
 #[test]
@@ -334,13 +358,17 @@ fn an_id_must_be_a_valid_folder_name() {
     for id in [
         "\"\"", "..", ".", "a/b", "a b", "n1:", "é", "1", "1.5", "true", "null", "", "[n2]", &long,
     ] {
-        refused(&block(6, &format!("  - id: {id}")), 6, "");
-        refused(&flow(&format!("{{ host: h, port: 9102, id: {id} }}")), 4, "");
+        assert_refused(&block_style_config(6, &format!("  - id: {id}")), 6, "");
+        assert_refused(
+            &flow_style_config(&format!("{{ host: h, port: 9102, id: {id} }}")),
+            4,
+            "",
+        );
     }
-    assert!(parse(&block(6, &format!("  - id: {}", &long[1..]))).is_ok());
-    assert!(parse(&block(6, "  - id: \"1\"")).is_ok());
-    refused(
-        &block(6, "  - !tag id: a/b"),
+    assert!(parse(&block_style_config(6, &format!("  - id: {}", &long[1..]))).is_ok());
+    assert!(parse(&block_style_config(6, "  - id: \"1\"")).is_ok());
+    assert_refused(
+        &block_style_config(6, "  - !tag id: a/b"),
         6,
         "nodes[1].id: invalid value `a/b`",
     );
@@ -349,36 +377,45 @@ fn an_id_must_be_a_valid_folder_name() {
 #[test]
 fn a_host_must_be_a_single_word() {
     for host in ["\"\"", "a b", "\"a\\tb\"", "", "7", "[h]"] {
-        refused(
-            &block(7, &format!("    host: {host}")),
+        assert_refused(
+            &block_style_config(7, &format!("    host: {host}")),
             7,
             "a host name or address",
         );
     }
-    assert!(parse(&block(7, "    host: \"::1\"")).is_ok());
+    assert!(parse(&block_style_config(7, "    host: \"::1\"")).is_ok());
 }
 
 #[test]
 fn two_nodes_on_one_host_must_not_share_a_port() {
     for port in [9101, 9201, 9301, 9001, 8901, 10101, 8101, 9901, 10001, 8201, 8301] {
-        refused(&block(8, &format!("    port: {port}")), 6, "would both use port");
-        refused(
-            &flow(&format!("{{ id: n2, host: 127.0.0.1, port: {port} }}")),
+        assert_refused(
+            &block_style_config(8, &format!("    port: {port}")),
+            6,
+            "would both use port",
+        );
+        assert_refused(
+            &flow_style_config(&format!("{{ id: n2, host: 127.0.0.1, port: {port} }}")),
             4,
             "would both use port",
         );
-        refused(
-            &flow(&format!("{{ id: n2, host: LocalHost, port: {port} }}")),
+        assert_refused(
+            &flow_style_config(&format!("{{ id: n2, host: LocalHost, port: {port} }}")),
             4,
             "would both use port",
         );
-        assert!(parse(&flow(&format!("{{ id: n2, host: 127.0.0.2, port: {port} }}"))).is_ok());
+        assert!(
+            parse(&flow_style_config(&format!(
+                "{{ id: n2, host: 127.0.0.2, port: {port} }}"
+            )))
+            .is_ok()
+        );
     }
 }
 
 #[test]
 fn retention_and_limits_accept_numbers_with_units() {
-    let with = |sections: &str| parse(&format!("{}{sections}", block(0, "")));
+    let with = |sections: &str| parse(&format!("{}{sections}", block_style_config(0, "")));
     let config = with("retention: { max_age: 7d, max_bytes: 10 GiB }\nlimits: { max_message: 64KiB }\n")
         .expect("a good configuration");
     assert_eq!(config.retention.max_age_ms, Some(7 * 24 * 3_600_000));
@@ -410,9 +447,9 @@ fn retention_and_limits_accept_numbers_with_units() {
             "a size of at most 8MiB with its unit",
         ),
     ] {
-        let text = format!("{}{section}:\n  {key}: {bad}\n", block(0, ""));
-        refused(&text, 10, &format!("{section}.{key}: "));
-        refused(&text, 10, expected);
+        let text = format!("{}{section}:\n  {key}: {bad}\n", block_style_config(0, ""));
+        assert_refused(&text, 10, &format!("{section}.{key}: "));
+        assert_refused(&text, 10, expected);
     }
     for section in ["retention", "limits"] {
         let keys = if section == "limits" {
@@ -421,23 +458,31 @@ fn retention_and_limits_accept_numbers_with_units() {
             "`max_age` or `max_bytes`"
         };
         for bad in ["", "null", "7d", "[]"] {
-            refused(&format!("{section}: {bad}\n{}", block(0, "")), 1, keys);
+            assert_refused(
+                &format!("{section}: {bad}\n{}", block_style_config(0, "")),
+                1,
+                keys,
+            );
         }
-        refused(&format!("{}{section}:\n  max: 1d\n", block(0, "")), 10, keys);
+        assert_refused(
+            &format!("{}{section}:\n  max: 1d\n", block_style_config(0, "")),
+            10,
+            keys,
+        );
     }
 }
 
 #[test]
 fn the_network_is_lan_or_wan() {
     let with = |value: &str| {
-        let text = format!("{}network: {value}\n", block(0, ""));
+        let text = format!("{}network: {value}\n", block_style_config(0, ""));
         ConfigFile::parse_bytes(text.as_bytes(), "c.yaml")
     };
     assert_eq!(with("lan").map(|config| config.network), Ok(NetworkKind::Lan));
     assert_eq!(with("wan").map(|config| config.network), Ok(NetworkKind::Wan));
     for bad in ["WAN", "man", "", "1", "[]", "!lan"] {
-        refused(
-            &format!("{}network: {bad}\n", block(0, "")),
+        assert_refused(
+            &format!("{}network: {bad}\n", block_style_config(0, "")),
             9,
             "expected `lan` or `wan`",
         );
@@ -446,7 +491,7 @@ fn the_network_is_lan_or_wan() {
 
 #[test]
 fn a_tab_in_the_indentation_is_explained() {
-    refused(
+    assert_refused(
         "nodes:\n\t- { id: n1, host: h, port: 1 }\n",
         2,
         "indent with spaces, not with tabs",
@@ -456,10 +501,10 @@ fn a_tab_in_the_indentation_is_explained() {
 #[test]
 fn a_duplicate_key_is_reported_at_its_line_in_every_style() {
     let json = "{\n  \"nodes\": [\n    {\n      \"id\": \"n1\",\n      \"id\": \"n2\",\n      \"host\": \"h\",\n      \"port\": 1\n    }\n  ]\n}\n";
-    refused(json, 5, "nodes[0]: duplicate key `id`");
+    assert_refused(json, 5, "nodes[0]: duplicate key `id`");
     let sections = "retention:\n  max_age: 7d\nretention:\n  max_age: 8d\n";
-    refused(
-        &format!("{}{sections}", block(0, "")),
+    assert_refused(
+        &format!("{}{sections}", block_style_config(0, "")),
         11,
         "duplicate key `retention`",
     );
@@ -470,14 +515,14 @@ fn a_large_file_is_refused_before_it_is_parsed() {
     let node = |n: usize| format!("  - {{ id: n{n}, host: h{n}, port: 9101 }}\n");
     let nodes = |count| format!("nodes:\n{}", (0..count).map(node).collect::<String>());
     assert!(parse(&nodes(1_000)).is_ok());
-    refused(&nodes(2_000), 1, "larger than 64 KiB");
+    assert_refused(&nodes(2_000), 1, "larger than 64 KiB");
 }
 
 #[test]
 fn deep_nesting_does_not_panic() {
-    refused(&"[".repeat(10_000), 1, "");
-    refused(&format!("nodes:\n{}", "- ".repeat(5000)), 2, "");
-    refused("nodes: &a\n  - *a\n", 1, "expected a node");
+    assert_refused(&"[".repeat(10_000), 1, "");
+    assert_refused(&format!("nodes:\n{}", "- ".repeat(5000)), 2, "");
+    assert_refused("nodes: &a\n  - *a\n", 1, "expected a node");
 }
 
 proptest::proptest! {
@@ -506,8 +551,8 @@ fn a_node_may_listen_on_another_address_than_others_connect_to() {
         expected.map(|(listen, host)| (listen, host.to_owned()))
     );
     assert_eq!(parse(text).unwrap(), file.cluster());
-    refused(
-        &flow("{ id: n2, host: b, port: 9101, listen: 'all of them' }"),
+    assert_refused(
+        &flow_style_config("{ id: n2, host: b, port: 9101, listen: 'all of them' }"),
         4,
         "nodes[1].listen: invalid value",
     );
@@ -521,14 +566,14 @@ fn a_nats_port_must_be_free_on_its_host() {
         )
     };
     assert!(parse(&nodes("4222", "host: b, nats: 4222")).is_ok());
-    refused(
+    assert_refused(
         &nodes("4222", "host: a, nats: 4222"),
         2,
         "node `n2` uses port 4222",
     );
-    refused(&nodes("9202", "host: a"), 2, "node `n2` uses port 9202");
-    refused(&nodes("9101", "host: a"), 2, "node `n1` uses port 9101");
-    refused(&nodes("0", "host: a"), 2, "expected a port from 1 to 65535");
+    assert_refused(&nodes("9202", "host: a"), 2, "node `n2` uses port 9202");
+    assert_refused(&nodes("9101", "host: a"), 2, "node `n1` uses port 9101");
+    assert_refused(&nodes("0", "host: a"), 2, "expected a port from 1 to 65535");
 }
 
 #[test]

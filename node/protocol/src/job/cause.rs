@@ -19,13 +19,22 @@ const MAX_LINE_BYTES: usize = 1_024;
 /// Returns one line: the raised exception with the start of its message, and the innermost cause if a stack lists causes.
 /// Of a group of exceptions, it returns the first one. The line is empty if the error has no text.
 pub fn error_cause(error: &str, kind: Option<&str>) -> String {
-    let (lines, kind) = (raised(error), kind.filter(|kind| !kind.is_empty()));
-    let causes_from = lines.iter().skip(1).position(|line| as_cause(line).is_some());
+    let (lines, kind) = (
+        raised_exception_lines(error),
+        kind.filter(|kind| !kind.is_empty()),
+    );
+    let causes_from = lines
+        .iter()
+        .skip(1)
+        .position(|line| strip_cause_prefix(line).is_some());
     let own = match causes_from {
         Some(before) if !lines.iter().any(|line| is_python_frame(line)) => &lines[..=before],
         _ => &lines[..],
     };
-    let Some(at) = kind.and_then(|kind| named(own, kind)).or_else(|| guessed(own)) else {
+    let Some(at) = kind
+        .and_then(|kind| find_line_with_kind(own, kind))
+        .or_else(|| guess_cause_line(own))
+    else {
         return String::new();
     };
     let mut text = own[at].trim().to_owned();
@@ -35,7 +44,11 @@ pub fn error_cause(error: &str, kind: Option<&str>) -> String {
     {
         text = format!("{text} {}", next.trim());
     }
-    if let Some(root) = lines[own.len()..].iter().rev().find_map(|line| as_cause(line)) {
+    if let Some(root) = lines[own.len()..]
+        .iter()
+        .rev()
+        .find_map(|line| strip_cause_prefix(line))
+    {
         text = format!("{text}, caused by {}", root.trim_end());
     }
     text.truncate(text.floor_char_boundary(MAX_LINE_BYTES));
@@ -45,7 +58,7 @@ pub fn error_cause(error: &str, kind: Option<&str>) -> String {
 /// Like [`error_cause`], but begins with the kind if the line lacks it.
 pub fn error_headline(error: &str, kind: Option<&str>) -> String {
     let cause = error_cause(error, kind);
-    match kind.filter(|kind| !cause.contains(class_of(kind))) {
+    match kind.filter(|kind| !cause.contains(last_path_segment(kind))) {
         Some(kind) if cause.is_empty() => kind.to_owned(),
         Some(kind) => format!("{kind}: {cause}"),
         None => cause,
@@ -54,12 +67,14 @@ pub fn error_headline(error: &str, kind: Option<&str>) -> String {
 
 /// Returns the lines of the exception that was finally raised, without the exceptions that Python handled before it.
 /// For an exception group, returns only the lines of one member.
-fn raised(error: &str) -> Vec<&str> {
+fn raised_exception_lines(error: &str) -> Vec<&str> {
     let mut lines: Vec<_> = error.trim_end().lines().collect();
     for _ in 0..=MAX_GROUP_DEPTH {
         let is_mark = |line: &&str| CHAIN_MARKS.iter().any(|mark| line.starts_with(mark));
         lines.drain(..lines.iter().rposition(is_mark).map_or(0, |at| at + 1));
-        let Some(member) = first_member(&lines) else { break };
+        let Some(member) = first_exception_in_group(&lines) else {
+            break;
+        };
         lines = member;
     }
     lines
@@ -67,7 +82,7 @@ fn raised(error: &str) -> Vec<&str> {
 
 /// Returns the lines of the first exception in a Python exception group, without their `| ` margin. If the start of the
 /// text is cut off, returns the lines of the group's last exception.
-fn first_member<'a>(lines: &[&'a str]) -> Option<Vec<&'a str>> {
+fn first_exception_in_group<'a>(lines: &[&'a str]) -> Option<Vec<&'a str>> {
     let is_rule =
         |line: &str| line.starts_with("  ") && line.trim_start().starts_with("+---") && line.ends_with('-');
     let opens = |line: &&str| line.trim_start() == "+-+---------------- 1 ----------------";
@@ -92,17 +107,18 @@ fn first_member<'a>(lines: &[&'a str]) -> Option<Vec<&'a str>> {
 }
 
 /// Returns the line that begins with the kind, with or without its module.
-fn named(lines: &[&str], kind: &str) -> Option<usize> {
-    lines
-        .iter()
-        .position(|line| type_of(line).is_some_and(|name| class_of(name) == class_of(kind)))
+fn find_line_with_kind(lines: &[&str], kind: &str) -> Option<usize> {
+    lines.iter().position(|line| {
+        error_type_name(line).is_some_and(|name| last_path_segment(name) == last_path_segment(kind))
+    })
 }
 
-fn guessed(lines: &[&str]) -> Option<usize> {
+fn guess_cause_line(lines: &[&str]) -> Option<usize> {
     let is_flush = |line: &str| indent(line) == 0 && has_words(line);
     let names_error = |line: &&str| {
         line.contains(':')
-            && type_of(line).is_some_and(|name| name.ends_with("Error") || name.ends_with("Exception"))
+            && error_type_name(line)
+                .is_some_and(|name| name.ends_with("Error") || name.ends_with("Exception"))
     };
     let of_python = || {
         let frame = lines.iter().rposition(|line| is_python_frame(line))?;
@@ -115,7 +131,7 @@ fn guessed(lines: &[&str]) -> Option<usize> {
         // Node.js prints under a quoted source line.
         let ends_other = |line: &&str| is_stack_frame(line) || line.trim_start().starts_with('^');
         let first = lines[..last].iter().rposition(ends_other).map_or(0, |at| at + 1);
-        let has_type = |at: &usize| lines[*at].contains(':') && type_of(lines[*at]).is_some();
+        let has_type = |at: &usize| lines[*at].contains(':') && error_type_name(lines[*at]).is_some();
         (first..=last)
             .find(|at| names_error(&lines[*at]))
             .or_else(|| (first..=last).rfind(has_type))
@@ -131,16 +147,16 @@ fn guessed(lines: &[&str]) -> Option<usize> {
 }
 
 /// Returns the first word of a line such as `shop.Gone: order 7`, `Gone` or `Error [ERR_X]: text`.
-fn type_of(line: &str) -> Option<&str> {
+fn error_type_name(line: &str) -> Option<&str> {
     let name = line.split(':').next()?.split(" [").next()?;
     (!name.is_empty() && !name.contains(char::is_whitespace)).then_some(name)
 }
 
-fn class_of(path: &str) -> &str {
+fn last_path_segment(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
 }
 
-fn as_cause(line: &str) -> Option<&str> {
+fn strip_cause_prefix(line: &str) -> Option<&str> {
     CAUSE_MARKS
         .iter()
         .find_map(|mark| line.trim_start().strip_prefix(mark))
@@ -166,8 +182,9 @@ fn is_stack_frame(line: &str) -> bool {
 mod tests {
     use super::*;
 
-    const FRAMES: &str = "Traceback (most recent call last):\n  File \"a.py\", line 3, in bill\n    x()\n";
-    const GROUP: &str = r#"+ Exception Group Traceback (most recent call last):
+    const SAMPLE_FRAMES: &str =
+        "Traceback (most recent call last):\n  File \"a.py\", line 3, in bill\n    x()\n";
+    const EXCEPTION_GROUP: &str = r#"+ Exception Group Traceback (most recent call last):
   |   File "a.py", line 9, in bill
   | ExceptionGroup: outer (2 sub-exceptions)
   +-+---------------- 1 ----------------
@@ -187,7 +204,7 @@ mod tests {
 
     /// Asserts that the cause is `expected`, both with the worker's `kind` and when the kind has to be guessed.
     #[track_caller]
-    fn check(error: &str, kind: &str, expected: &str) {
+    fn assert_cause(error: &str, kind: &str, expected: &str) {
         assert_eq!(error_cause(error, Some(kind)), expected);
         assert_eq!(error_cause(error, None), expected);
     }
@@ -195,43 +212,47 @@ mod tests {
     #[test]
     fn a_handled_exception_is_not_blamed() {
         for mark in CHAIN_MARKS {
-            let handled = format!("{FRAMES}KeyError: 'cached'\n\n{mark}:\n\n{FRAMES}");
-            check(
+            let handled = format!("{SAMPLE_FRAMES}KeyError: 'cached'\n\n{mark}:\n\n{SAMPLE_FRAMES}");
+            assert_cause(
                 &format!("{handled}shop.Gone: order 7"),
                 "Gone",
                 "shop.Gone: order 7",
             );
-            check(
+            assert_cause(
                 &format!("{handled}KeyError: 7"),
                 "builtins.KeyError",
                 "KeyError: 7",
             );
-            check(&format!("{handled}Gone"), "Gone", "Gone");
+            assert_cause(&format!("{handled}Gone"), "Gone", "Gone");
         }
     }
 
     #[test]
     fn later_lines_of_a_message_are_not_blamed() {
-        check(
-            &format!("{FRAMES}Gone: order 7\nKeyError: x\ncaused by y"),
+        assert_cause(
+            &format!("{SAMPLE_FRAMES}Gone: order 7\nKeyError: x\ncaused by y"),
             "Gone",
             "Gone: order 7",
         );
-        check(
+        assert_cause(
             "DbError: \n\nno row\nTypeError: x\n    at a",
             "DbError",
             "DbError: no row",
         );
-        let quoting = format!("{FRAMES}Remote: failed\n{FRAMES}KeyError: x");
+        let quoting = format!("{SAMPLE_FRAMES}Remote: failed\n{SAMPLE_FRAMES}KeyError: x");
         assert_eq!(error_cause(&quoting, Some("Remote")), "Remote: failed");
     }
 
     #[test]
     fn a_group_is_named_by_a_member() {
-        check(GROUP, "ExceptionGroup", "Gone: order 7");
-        check(&GROUP[GROUP.len() - 200..], "ExceptionGroup", "Late: order 8");
-        check(
-            &format!("{GROUP}\n\n{}\n\n{FRAMES}Own: x", CHAIN_MARKS[0]),
+        assert_cause(EXCEPTION_GROUP, "ExceptionGroup", "Gone: order 7");
+        assert_cause(
+            &EXCEPTION_GROUP[EXCEPTION_GROUP.len() - 200..],
+            "ExceptionGroup",
+            "Late: order 8",
+        );
+        assert_cause(
+            &format!("{EXCEPTION_GROUP}\n\n{}\n\n{SAMPLE_FRAMES}Own: x", CHAIN_MARKS[0]),
             "Own",
             "Own: x",
         );
@@ -243,13 +264,13 @@ mod tests {
             let stack = format!(
                 "Unpaid: order 7\n    at a\n{mark}TypeError: fetch failed\n    at b\n{mark}Error: refused\n    at c"
             );
-            check(&stack, "Unpaid", "Unpaid: order 7, caused by Error: refused");
+            assert_cause(&stack, "Unpaid", "Unpaid: order 7, caused by Error: refused");
         }
     }
 
     #[test]
     fn an_empty_kind_names_no_line() {
-        check("Connecting...\nOSError: refused", "", "OSError: refused");
+        assert_cause("Connecting...\nOSError: refused", "", "OSError: refused");
     }
 
     #[test]

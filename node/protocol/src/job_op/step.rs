@@ -174,11 +174,11 @@ pub fn split_message_number(line: &str) -> (&str, Option<usize>) {
 pub const OTHER_CHILDREN: &str = "a join has listed other children than in an earlier run, so the job is dead: each run must list the same children in the same order, for example from the value of a step";
 
 /// The flag for [`StepOp::stays`] in the tag of the action.
-const STAYS: u8 = 128;
+const STAYS_FLAG: u8 = 128;
 
 impl Wire for StepOp {
     fn put(&self, out: &mut BytesMut) {
-        let tag = self.action.tag() + STAYS * u8::from(self.stays);
+        let tag = self.action.tag() + STAYS_FLAG * u8::from(self.stays);
         put!(out, self.queue, self.receipt, self.name, tag);
         self.action.put_fields(out);
         put!(out, self.progress, self.known);
@@ -191,10 +191,10 @@ impl Wire for StepOp {
             queue,
             receipt,
             name,
-            action: StepAction::read_fields(tag % STAYS, reader)?,
+            action: StepAction::read_fields(tag % STAYS_FLAG, reader)?,
             progress: reader.get(what)?,
             known: reader.get(what)?,
-            stays: tag >= STAYS,
+            stays: tag >= STAYS_FLAG,
         })
     }
 }

@@ -49,8 +49,8 @@ use self::{
     publish::{check_batch, parse_batch, parse_pub, write_pub},
     read::parse_history,
     words::{
-        next_word, no_words, number, only_topic, push_option, push_words, take_group, take_number,
-        take_topic, take_word,
+        expect_no_more_words, next_word, parse_number, parse_single_topic, push_option, push_words,
+        take_group, take_number, take_topic, take_word,
     },
 };
 use super::error::LineError;
@@ -78,7 +78,7 @@ const USAGE_SUBSCRIBE: LineError = LineError::Usage(
 const USAGE_UNSUB: LineError = LineError::Usage("UNSUB <topic>");
 const USAGE_ORIGIN: LineError = LineError::Usage("ORIGIN <topic>");
 const USAGE_ACK: LineError = LineError::Usage("ACK <topic> <group> <offset> [--through <offset>]");
-const THROUGH_BEFORE: LineError = LineError::Usage("--through must not be before the first offset");
+const THROUGH_BEFORE_FIRST: LineError = LineError::Usage("--through must not be before the first offset");
 const USAGE_NACK: LineError = LineError::Usage("NACK <topic> <group> <offset>");
 const USAGE_TOPICS: LineError = LineError::Usage("TOPICS [<pattern>] [--after <topic>] [--limit <n>]");
 const USAGE_GROUPS: LineError = LineError::Usage("GROUPS [<pattern>]");
@@ -205,7 +205,7 @@ impl<'a> Command<'a> {
     /// Parses a command line. `line` must not include the line end.
     pub fn parse(line: &'a [u8]) -> Result<Self, CommandError> {
         let Ok(line) = std::str::from_utf8(line) else {
-            return Err(not_utf8(line));
+            return Err(not_utf8_error(line));
         };
         let (verb, rest) = next_word(line);
         Ok(match verb {
@@ -221,7 +221,7 @@ impl<'a> Command<'a> {
             "TOPIC" => Self::Topic(TopicCommand::parse(rest)?),
             "CANCEL" => Self::Topic(TopicCommand::parse_cancel(rest)?),
             "SUB" => Self::Sub {
-                topic: only_topic(rest, USAGE_SUB)?,
+                topic: parse_single_topic(rest, USAGE_SUB)?,
             },
             "HISTORY" => parse_history(rest)?,
             "READ" => Self::Read(ReadCommand::parse(rest)?),
@@ -229,26 +229,28 @@ impl<'a> Command<'a> {
             "UNSUB" => {
                 let (pattern, rest) = take_word(rest, USAGE_UNSUB)?;
                 check_pattern(pattern)?;
-                no_words(rest, USAGE_UNSUB)?;
+                expect_no_more_words(rest, USAGE_UNSUB)?;
                 Self::Unsub { pattern }
             }
             "ACK" => parse_ack(rest)?,
             "NACK" => {
                 let (topic, group, rest) = take_topic_and_group(rest, USAGE_NACK)?;
                 let (offset, rest) = take_word(rest, USAGE_NACK)?;
-                no_words(rest, USAGE_NACK)?;
-                let offset = number(offset)?;
+                expect_no_more_words(rest, USAGE_NACK)?;
+                let offset = parse_number(offset)?;
                 Self::Nack { topic, group, offset }
             }
             "TOPICS" => parse_topics(rest)?,
             "GROUPS" => parse_groups(rest)?,
-            "NODES" => no_words(rest, LineError::Usage("NODES")).map(|()| Self::Nodes)?,
+            "NODES" => expect_no_more_words(rest, LineError::Usage("NODES")).map(|()| Self::Nodes)?,
             "ORIGIN" => Self::Origin {
-                topic: only_topic(rest, USAGE_ORIGIN)?,
+                topic: parse_single_topic(rest, USAGE_ORIGIN)?,
             },
             "GROUP" => parse_group(rest)?,
-            "QUIT" => no_words(rest, USAGE_QUIT).map(|()| Self::Quit)?,
-            ping if ping.eq_ignore_ascii_case("PING") => no_words(rest, USAGE_PING).map(|()| Self::Ping)?,
+            "QUIT" => expect_no_more_words(rest, USAGE_QUIT).map(|()| Self::Quit)?,
+            ping if ping.eq_ignore_ascii_case("PING") => {
+                expect_no_more_words(rest, USAGE_PING).map(|()| Self::Ping)?
+            }
             _ => return Err(LineError::Unknown.into()),
         })
     }
@@ -287,7 +289,7 @@ impl<'a> Command<'a> {
             } => {
                 check_topic(topic).and(check_group(group))?;
                 if last < first {
-                    return Err(THROUGH_BEFORE);
+                    return Err(THROUGH_BEFORE_FIRST);
                 }
                 push_words(out, &["ACK", topic, group, &first.to_string()]);
                 if last != first {
@@ -324,7 +326,7 @@ impl<'a> Command<'a> {
 
 /// Returns the error for a line that is not UTF-8. `PUBLISH` and `BATCH` get their own kinds of error, because messages
 /// follow these lines.
-fn not_utf8(line: &[u8]) -> CommandError {
+fn not_utf8_error(line: &[u8]) -> CommandError {
     // Read the verb from a lossy conversion. `from_utf8_lossy` inserts no white space, so the first word is still the
     // verb.
     match next_word(&String::from_utf8_lossy(line)).0 {
@@ -346,16 +348,16 @@ fn take_topic_and_group(rest: &str, usage: LineError) -> Result<(&str, &str, &st
 fn parse_ack(rest: &str) -> Result<Command<'_>, LineError> {
     let (topic, group, rest) = take_topic_and_group(rest, USAGE_ACK)?;
     let (first, rest) = take_word(rest, USAGE_ACK)?;
-    let first = number(first)?;
+    let first = parse_number(first)?;
     let mut last = None;
     let rest = match next_word(rest) {
         ("--through", after) => take_number(after, &mut last, USAGE_ACK)?,
         _ => rest,
     };
-    no_words(rest, USAGE_ACK)?;
+    expect_no_more_words(rest, USAGE_ACK)?;
     let last = last.unwrap_or(first);
     if last < first {
-        return Err(THROUGH_BEFORE);
+        return Err(THROUGH_BEFORE_FIRST);
     }
     Ok(Command::Ack {
         topic,
@@ -368,14 +370,16 @@ fn parse_ack(rest: &str) -> Result<Command<'_>, LineError> {
 fn parse_group(rest: &str) -> Result<Command<'_>, LineError> {
     let (topic, group, rest) = take_topic_and_group(rest, USAGE_GROUP)?;
     match next_word(rest) {
-        ("--delete", rest) => no_words(rest, USAGE_GROUP).map(|()| Command::DeleteGroup { topic, group }),
+        ("--delete", rest) => {
+            expect_no_more_words(rest, USAGE_GROUP).map(|()| Command::DeleteGroup { topic, group })
+        }
         ("--seek", rest) => {
             let (offset, rest) = take_word(rest, USAGE_GROUP)?;
-            no_words(rest, USAGE_GROUP)?;
+            expect_no_more_words(rest, USAGE_GROUP)?;
             Ok(Command::SeekGroup {
                 topic,
                 group,
-                next_offset: number(offset)?,
+                next_offset: parse_number(offset)?,
             })
         }
         _ => Err(USAGE_GROUP),

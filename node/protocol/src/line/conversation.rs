@@ -24,7 +24,7 @@ pub const MAX_CONVERSATIONS: u64 = 200;
 pub const MAX_AT_ONCE: usize = 256;
 
 const BAD_NAME: LineError = LineError::Usage("a person's name has 1 to 244 bytes and no control characters");
-const LONG_NAMES: LineError = LineError::Usage(
+const NAMES_TOO_LONG: LineError = LineError::Usage(
     "the two names have at most 245 bytes together; each byte of white space and of % : * > counts as three",
 );
 
@@ -54,7 +54,7 @@ pub fn topic_of(one: &str, other: &str) -> Result<String, LineError> {
     }
     (topic.len() <= MAX_TOPIC_BYTES)
         .then_some(topic)
-        .ok_or(LONG_NAMES)
+        .ok_or(NAMES_TOO_LONG)
 }
 
 /// Returns the two people whom a topic names, in its order. The topic need not be the one that [`topic_of`] makes.
@@ -198,7 +198,7 @@ mod tests {
     fn empty_and_long_names_are_refused() {
         assert_eq!(topic_of("", "a"), Err(BAD_NAME));
         assert_eq!(topic_of(&"b".repeat(244), "a").unwrap().len(), MAX_TOPIC_BYTES);
-        assert_eq!(topic_of(&"b".repeat(243), " "), Err(LONG_NAMES));
+        assert_eq!(topic_of(&"b".repeat(243), " "), Err(NAMES_TOO_LONG));
     }
 
     #[test]

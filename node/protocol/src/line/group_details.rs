@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     GroupLine, RecordLineError,
-    listing::{GROUP, parse, write},
+    listing::{GROUP_VERB, parse, write},
 };
 use crate::jobs::JobCounts;
 
@@ -31,12 +31,12 @@ pub struct GroupDetails {
 
 impl GroupDetails {
     pub fn write(&self, out: &mut Vec<u8>) {
-        write(GROUP, self, out);
+        write(GROUP_VERB, self, out);
     }
 
     /// Parses a line without its line end. Returns `None` if it is not a `GROUP` line.
     pub fn parse(line: &str) -> Option<Result<Self, RecordLineError>> {
-        parse(GROUP, line)
+        parse(GROUP_VERB, line)
     }
 }
 

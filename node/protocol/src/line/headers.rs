@@ -7,8 +7,9 @@ use crate::record::{MAX_HEADER_KEY_BYTES, MAX_HEADERS, MAX_HEADERS_BYTES};
 const BAD_HEADER: LineError = LineError::Usage(
     "a header is key=value: the key has 1 to 64 characters of A-Z a-z 0-9 . _ -, the value is UTF-8 with %20 for a space and %25 for %",
 );
-const TWICE: LineError = LineError::Usage("a message must not have two headers with the same key");
-const TOO_MANY: LineError =
+const DUPLICATE_HEADER_KEY: LineError =
+    LineError::Usage("a message must not have two headers with the same key");
+const TOO_MANY_HEADERS: LineError =
     LineError::Usage("a message has at most 32 headers, and at most 8192 bytes of headers");
 
 /// Parses and decodes the word `key=value`.
@@ -53,12 +54,12 @@ pub(super) fn push_encoded_bytes(out: &mut Vec<u8>, value: &[u8]) {
 pub fn check_headers(headers: &[(String, String)]) -> Result<(), LineError> {
     let bytes: usize = headers.iter().map(|(key, value)| key.len() + value.len()).sum();
     if headers.len() > MAX_HEADERS || bytes > MAX_HEADERS_BYTES {
-        return Err(TOO_MANY);
+        return Err(TOO_MANY_HEADERS);
     }
     for (at, (key, _)) in headers.iter().enumerate() {
         check_key(key)?;
         if headers[..at].iter().any(|(other, _)| other == key) {
-            return Err(TWICE);
+            return Err(DUPLICATE_HEADER_KEY);
         }
     }
     Ok(())
@@ -82,14 +83,14 @@ pub(super) fn decode_bytes(value: &str) -> Option<Vec<u8>> {
     let mut rest = value.bytes();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
-            b'%' => hex(rest.next()?)? << 4 | hex(rest.next()?)?,
+            b'%' => hex_digit_value(rest.next()?)? << 4 | hex_digit_value(rest.next()?)?,
             byte => byte,
         });
     }
     Some(bytes)
 }
 
-fn hex(digit: u8) -> Option<u8> {
+fn hex_digit_value(digit: u8) -> Option<u8> {
     char::from(digit)
         .to_digit(16)
         .and_then(|value| u8::try_from(value).ok())

@@ -63,17 +63,17 @@ pub struct GroupLine {
     pub members: Option<u64>,
 }
 
-pub(super) const TOPIC: &str = "TOPIC ";
-pub(super) const GROUP: &str = "GROUP ";
+pub(super) const TOPIC_VERB: &str = "TOPIC ";
+pub(super) const GROUP_VERB: &str = "GROUP ";
 
 impl TopicLine {
     pub fn write(&self, out: &mut Vec<u8>) {
-        write(TOPIC, self, out);
+        write(TOPIC_VERB, self, out);
     }
 
     /// Parses a line without its line end. Returns `None` if it is not a `TOPIC` line.
     pub fn parse(line: &str) -> Option<Result<Self, RecordLineError>> {
-        parse(TOPIC, line)
+        parse(TOPIC_VERB, line)
     }
 }
 
@@ -93,12 +93,12 @@ impl From<GroupLine> for crate::status::GroupStatus {
 
 impl GroupLine {
     pub fn write(&self, out: &mut Vec<u8>) {
-        write(GROUP, self, out);
+        write(GROUP_VERB, self, out);
     }
 
     /// Parses a line without its line end. Returns `None` if it is not a `GROUP` line.
     pub fn parse(line: &str) -> Option<Result<Self, RecordLineError>> {
-        parse(GROUP, line)
+        parse(GROUP_VERB, line)
     }
 }
 

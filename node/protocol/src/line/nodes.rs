@@ -15,7 +15,7 @@ pub struct NodesLine {
 }
 
 /// The separator between a removed node's reason for refusing `NODES` and the list of members that follows.
-const REFERRAL: &str = "; last known members: ";
+const REFERRAL_SEPARATOR: &str = "; last known members: ";
 
 impl NodesLine {
     /// Returns what a removed node appends to its refusal of `NODES`, so that its clients find the other members.
@@ -24,12 +24,12 @@ impl NodesLine {
             .nodes
             .iter()
             .map(|node| address::host_and_port(&node.host, node.port));
-        [REFERRAL, &addresses.collect::<Vec<_>>().join(",")].concat()
+        [REFERRAL_SEPARATOR, &addresses.collect::<Vec<_>>().join(",")].concat()
     }
 
     /// Returns the addresses of a [referral](Self::referral) at the end of `refusal`.
     pub fn referred(refusal: &str) -> Option<Vec<NodeSpec>> {
-        address::parse_list(refusal.split_once(REFERRAL)?.1).ok()
+        address::parse_list(refusal.split_once(REFERRAL_SEPARATOR)?.1).ok()
     }
 
     /// Builds the line from the fields of a node's status. Returns `None` if the node is in no cluster.

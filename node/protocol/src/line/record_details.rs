@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     RecordLine, RecordLineError,
-    record_line::{RECORD, is_false},
+    record_line::{RECORD_VERB, is_false},
 };
 
 /// A record with its key and its time to live. It dereferences to the other fields.
@@ -75,7 +75,7 @@ impl RecordDetails {
         if !has_rest {
             return Ok(plain.into());
         }
-        let Rest {
+        let ExtraFields {
             key,
             ends_key,
             more_headers,
@@ -86,7 +86,7 @@ impl RecordDetails {
             backoff_ms,
             last,
             steps,
-        } = serde_json::from_str(&line[RECORD.len()..])?;
+        } = serde_json::from_str(&line[RECORD_VERB.len()..])?;
         Ok(Self {
             line: plain,
             key,
@@ -106,7 +106,7 @@ impl RecordDetails {
 /// The fields that a [`RecordLine`] lacks.
 #[derive(Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "they are keys of a JSON document")]
-struct Rest {
+struct ExtraFields {
     key: Option<String>,
     #[serde(default)]
     ends_key: bool,

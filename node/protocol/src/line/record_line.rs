@@ -17,7 +17,7 @@ use crate::record::{Extras, MAX_BODY_BYTES};
 /// The only value of the field `clock_type`. It means that `logical_time` is a Lamport time.
 pub const CLOCK_TYPE: &str = "logical";
 
-pub(super) const RECORD: &str = "RECORD ";
+pub(super) const RECORD_VERB: &str = "RECORD ";
 
 /// A committed record that is to be written as a reply line. `topic`, `id` and `node` contain no white space.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ pub struct RecordView<'a> {
 
 /// The extra fields of a delivered job: its receipt, its acknowledgement timeout, its backoff, and two flags (last
 /// attempt, may have steps).
-type OfJob<'a> = (&'a dyn fmt::Display, u64, Option<u64>, [bool; 2]);
+type JobDelivery<'a> = (&'a dyn fmt::Display, u64, Option<u64>, [bool; 2]);
 
 impl RecordView<'_> {
     /// Appends a `MSG` line, which `SUB` delivers.
@@ -65,15 +65,15 @@ impl RecordView<'_> {
             out,
             format_args!(
                 "{kind} {} {} {} {} {} {} {CLOCK_TYPE} ",
-                or_dash(self.topic),
-                or_dash(self.id),
+                dash_if_empty(self.topic),
+                dash_if_empty(self.id),
                 self.offset,
                 Seconds(self.ts_us),
                 Seconds(self.corrected_us),
                 self.logical_time,
             ),
         );
-        let text = text(self.body);
+        let text = lossy_text(self.body);
         if self.binary_safe {
             for byte in text.bytes() {
                 match byte {
@@ -96,7 +96,7 @@ impl RecordView<'_> {
 
     /// Appends a `RECORD` line with details of its delivery.
     pub fn write_record_with(&self, how: HandedOut<'_>, out: &mut Vec<u8>) {
-        out.extend_from_slice(RECORD.as_bytes());
+        out.extend_from_slice(RECORD_VERB.as_bytes());
         self.write_json_with(how, None, out);
     }
 
@@ -122,7 +122,7 @@ impl RecordView<'_> {
         marks: [bool; 2],
         out: &mut Vec<u8>,
     ) {
-        out.extend_from_slice(RECORD.as_bytes());
+        out.extend_from_slice(RECORD_VERB.as_bytes());
         self.write_json_with(how, Some((receipt, timeout_ms, backoff_ms, marks)), out);
     }
 
@@ -131,25 +131,25 @@ impl RecordView<'_> {
         self.write_json_with(HandedOut::default(), None, out);
     }
 
-    fn write_json_with(&self, how: HandedOut<'_>, job: Option<OfJob<'_>>, out: &mut Vec<u8>) {
-        put(out, r#"{"topic":"#, self.topic);
-        put(out, r#","id":"#, self.id);
-        put(out, r#","offset":"#, &self.offset);
+    fn write_json_with(&self, how: HandedOut<'_>, job: Option<JobDelivery<'_>>, out: &mut Vec<u8>) {
+        push_json_field(out, r#"{"topic":"#, self.topic);
+        push_json_field(out, r#","id":"#, self.id);
+        push_json_field(out, r#","offset":"#, &self.offset);
         push_fmt(out, format_args!(r#","ts":{}"#, Seconds(self.ts_us)));
         push_fmt(
             out,
             format_args!(r#","corrected_ts":{}"#, Seconds(self.corrected_us)),
         );
-        put(out, r#","logical_time":"#, &self.logical_time);
-        put(out, r#","clock_type":"#, CLOCK_TYPE);
-        put(out, r#","node":"#, self.node);
-        put(out, r#","log_index":"#, &self.log_index);
+        push_json_field(out, r#","logical_time":"#, &self.logical_time);
+        push_json_field(out, r#","clock_type":"#, CLOCK_TYPE);
+        push_json_field(out, r#","node":"#, self.node);
+        push_json_field(out, r#","log_index":"#, &self.log_index);
         if let Some(bound_us) = self.bound_us {
             let bound = Seconds(i64::try_from(bound_us).unwrap_or(i64::MAX));
             push_fmt(out, format_args!(r#","bound":{bound}"#));
         }
         if let Some(key) = &self.extras.key {
-            put(out, r#","key":"#, &**key);
+            push_json_field(out, r#","key":"#, &**key);
         }
         if self.extras.ends_key {
             out.extend_from_slice(br#","ends_key":true"#);
@@ -171,16 +171,16 @@ impl RecordView<'_> {
                     .filter(|(name, _)| !name.starts_with("dead-"))
                     .count()
         }) {
-            put(out, r#","more_headers":true,"header_block":"#, &text(block));
+            push_json_field(out, r#","more_headers":true,"header_block":"#, &lossy_text(block));
         }
         if let Some(ttl_ms) = self.extras.ttl_ms {
-            put(out, r#","ttl_ms":"#, &ttl_ms);
+            push_json_field(out, r#","ttl_ms":"#, &ttl_ms);
         }
         if !self.headers.is_empty() {
             let mut before = r#","headers":{"#;
             for (key, value) in self.headers {
-                put(out, std::mem::replace(&mut before, ","), key);
-                put(out, ":", value);
+                push_json_field(out, std::mem::replace(&mut before, ","), key);
+                push_json_field(out, ":", value);
             }
             out.push(b'}');
         }
@@ -192,19 +192,19 @@ impl RecordView<'_> {
                 out.extend_from_slice(br#","last":true"#);
             }
             push_fmt(out, format_args!(r#","receipt":"{receipt}""#));
-            put(out, r#","ack_timeout_ms":"#, &timeout_ms);
+            push_json_field(out, r#","ack_timeout_ms":"#, &timeout_ms);
             if let Some(backoff_ms) = backoff_ms {
-                put(out, r#","backoff_ms":"#, &backoff_ms);
+                push_json_field(out, r#","backoff_ms":"#, &backoff_ms);
             }
         }
         if let Some((group, deliveries)) = how.group {
-            put(out, r#","group":"#, group);
-            put(out, r#","delivery":"#, &deliveries);
+            push_json_field(out, r#","group":"#, group);
+            push_json_field(out, r#","delivery":"#, &deliveries);
         }
         if how.late {
             out.extend_from_slice(br#","late":true"#);
         }
-        let text = text(self.body);
+        let text = lossy_text(self.body);
         let is_lossy = matches!(text, Cow::Owned(_));
         // Count the control characters, because each takes six bytes in JSON. A large body with many of them is sent
         // only as base64.
@@ -216,22 +216,22 @@ impl RecordView<'_> {
         let is_only_data =
             self.body.len() > MAX_BODY_BYTES && (is_lossy || 5 * controls().count() > self.body.len());
         if is_lossy || is_only_data {
-            put(out, r#","data":"#, &BASE64.encode(self.body));
+            push_json_field(out, r#","data":"#, &BASE64.encode(self.body));
         }
-        put(out, r#","text":"#, if is_only_data { "" } else { &text });
+        push_json_field(out, r#","text":"#, if is_only_data { "" } else { &text });
         out.extend_from_slice(b"}\n");
     }
 }
 
 /// Appends `before`, and `value` as JSON.
-fn put(out: &mut Vec<u8>, before: &str, value: &(impl Serialize + ?Sized)) {
+fn push_json_field(out: &mut Vec<u8>, before: &str, value: &(impl Serialize + ?Sized)) {
     out.extend_from_slice(before.as_bytes());
     serde_json::to_writer(out, value).expect("writing into memory cannot fail");
 }
 
 /// Converts bytes to text: borrows valid UTF-8, and replaces invalid sequences. Valid text bypasses the lossy
 /// conversion, which is slow because it reads byte by byte.
-fn text(bytes: &[u8]) -> Cow<'_, str> {
+fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
@@ -244,7 +244,7 @@ pub struct HandedOut<'a> {
     pub late: bool,
 }
 
-fn or_dash(text: &str) -> &str {
+fn dash_if_empty(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
@@ -351,7 +351,7 @@ pub enum RecordLineError {
 impl RecordLine {
     /// Parses a `RECORD` line without its line end.
     pub fn parse(line: &str) -> Result<Self, RecordLineError> {
-        match line.strip_prefix(RECORD) {
+        match line.strip_prefix(RECORD_VERB) {
             Some(json) => Ok(serde_json::from_str(json)?),
             None => Err(RecordLineError::Kind(line.chars().take(80).collect())),
         }

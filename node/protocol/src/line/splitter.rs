@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Message bodies below this size, in bytes, are copied. Otherwise a small body would keep the whole receive buffer in
 /// memory.
-const SHARED_BODY_BYTES: usize = 16 << 10;
+const MIN_SHARED_BODY_BYTES: usize = 16 << 10;
 
 /// An empty receive buffer is freed if it is more than this many times larger than needed.
 const MAX_SPARE_FACTOR: usize = 4;
@@ -97,7 +97,7 @@ impl LineSplitter {
     pub fn next_line(&mut self) -> Option<Line> {
         loop {
             match self.state {
-                State::Body { bytes } => return self.body(bytes).map(Line::Body),
+                State::Body { bytes } => return self.take_body(bytes).map(Line::Body),
                 State::SkippedBody { left } => {
                     let here = usize::try_from(left).map_or(self.buf.len(), |left| left.min(self.buf.len()));
                     self.buf.advance(here);
@@ -117,7 +117,7 @@ impl LineSplitter {
                 State::Lines | State::LongLine => {
                     let found = memchr::memchr(b'\n', &self.buf[self.scanned_bytes..]);
                     let Some(at) = found.map(|at| at + self.scanned_bytes) else {
-                        return self.no_line_end();
+                        return self.handle_incomplete_line();
                     };
                     let mut line = self.buf.split_to(at + 1);
                     self.scanned_bytes = 0;
@@ -138,19 +138,19 @@ impl LineSplitter {
 
     /// Returns `part` of a received `line` as a message body. Only a large body shares the memory of the line.
     pub fn body_in(line: &Bytes, part: &[u8]) -> Bytes {
-        if part.len() < SHARED_BODY_BYTES {
+        if part.len() < MIN_SHARED_BODY_BYTES {
             Bytes::copy_from_slice(part)
         } else {
             line.slice_ref(part)
         }
     }
 
-    fn body(&mut self, bytes: usize) -> Option<Bytes> {
+    fn take_body(&mut self, bytes: usize) -> Option<Bytes> {
         if self.buf.len() < bytes {
             return None;
         }
         self.state = State::AfterBody;
-        if bytes < SHARED_BODY_BYTES {
+        if bytes < MIN_SHARED_BODY_BYTES {
             let body = Bytes::copy_from_slice(&self.buf[..bytes]);
             self.buf.advance(bytes);
             return Some(body);
@@ -164,7 +164,7 @@ impl LineSplitter {
         self.state = State::Lines;
     }
 
-    fn no_line_end(&mut self) -> Option<Line> {
+    fn handle_incomplete_line(&mut self) -> Option<Line> {
         if self.state == State::LongLine {
             self.buf.clear();
         }

@@ -15,7 +15,7 @@ fn parse(line: &str) -> Result<Command<'_>, CommandError> {
 }
 
 #[track_caller]
-fn answers(line: &str, answer: &str) {
+fn assert_error_reply(line: &str, answer: &str) {
     let error = parse(line).expect_err(line);
     assert_eq!(error.to_string(), answer, "to `{line}`");
 }
@@ -29,7 +29,7 @@ fn ping_is_accepted_in_any_case() {
     for ping in ["PING", "ping", "PiNg", " PING ", "PING\t"] {
         assert_eq!(parse(ping), Ok(Command::Ping));
     }
-    answers("PING me", "ERR usage: PING");
+    assert_error_reply("PING me", "ERR usage: PING");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn an_incomplete_pub_is_answered_with_its_usage() {
         "PUB t --id m",
         "PUB t --id m  ",
     ] {
-        answers(line, "ERR usage: PUB <topic> [--id <id>] <message>");
+        assert_error_reply(line, "ERR usage: PUB <topic> [--id <id>] <message>");
     }
 }
 
@@ -94,9 +94,9 @@ fn an_incomplete_pub_is_answered_with_its_usage() {
 fn sub_and_quit_refuse_further_words() {
     assert_eq!(parse("SUB dm:a:b"), Ok(Command::Sub { topic: "dm:a:b" }));
     assert_eq!(parse("QUIT"), Ok(Command::Quit));
-    answers("SUB", "ERR usage: SUB <topic>");
-    answers("SUB a b", "ERR usage: SUB <topic>");
-    answers("QUIT now", "ERR usage: QUIT");
+    assert_error_reply("SUB", "ERR usage: SUB <topic>");
+    assert_error_reply("SUB a b", "ERR usage: SUB <topic>");
+    assert_error_reply("QUIT now", "ERR usage: QUIT");
 }
 
 #[test]
@@ -120,10 +120,10 @@ fn history_accepts_a_whole_number_from_zero_up() {
         Ok(Command::History { topic: "t", count })
     );
     for n in ["x", "-1", "1.5", "+", "--last", "1e3", "0x10", "٣", "1_000"] {
-        answers(&format!("HISTORY t {n}"), "ERR n_must_be_int");
+        assert_error_reply(&format!("HISTORY t {n}"), "ERR n_must_be_int");
     }
     for line in ["HISTORY", "HISTORY t", "HISTORY t 5 6"] {
-        answers(line, "ERR usage: HISTORY <topic> <n>");
+        assert_error_reply(line, "ERR usage: HISTORY <topic> <n>");
     }
 }
 
@@ -140,7 +140,7 @@ fn other_verbs_are_unknown() {
         "PUBt hi",
         "\u{0}",
     ] {
-        answers(line, "ERR unknown");
+        assert_error_reply(line, "ERR unknown");
     }
 }
 
@@ -156,24 +156,24 @@ fn a_line_that_is_not_utf_8_is_refused() {
 fn topics_ids_and_messages_have_length_limits() {
     let long = |n| "x".repeat(n);
     assert!(parse(&format!("SUB {}", long(MAX_TOPIC_BYTES))).is_ok());
-    answers(
+    assert_error_reply(
         &format!("SUB {}", long(MAX_TOPIC_BYTES + 1)),
         &format!(
             "ERR usage: a topic has 1 to {MAX_TOPIC_BYTES} bytes and no white space or control characters"
         ),
     );
-    answers(
+    assert_error_reply(
         "PUB a\u{7}b hi",
         "ERR usage: a topic has 1 to 249 bytes and no white space or control characters",
     );
     assert!(parse(&format!("PUB t --id {} hi", long(MAX_ID_BYTES))).is_ok());
-    answers(
+    assert_error_reply(
         &format!("PUB t --id {} hi", long(MAX_ID_BYTES + 1)),
         &format!("ERR usage: an id has 1 to {MAX_ID_BYTES} bytes and no white space or control characters"),
     );
     assert!(parse(&format!("PUB t {}  ", long(MAX_BODY_BYTES))).is_ok());
     let limits = InputLimits::LARGEST;
-    answers(
+    assert_error_reply(
         &format!("PUB t {}", long(limits.text_bytes() + 1)),
         &limits.long_text(),
     );

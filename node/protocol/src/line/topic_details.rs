@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     RecordLineError, TopicLine,
-    listing::{TOPIC, parse, write},
+    listing::{TOPIC_VERB, parse, write},
 };
 use crate::{settings::TopicPolicy, topic_op::TopicSettings};
 
@@ -57,13 +57,13 @@ impl<'de> Deserialize<'de> for TopicDetails {
 
 impl TopicDetails {
     pub fn write(&self, out: &mut Vec<u8>) {
-        write(TOPIC, self, out);
+        write(TOPIC_VERB, self, out);
     }
 
     /// Parses a line without its line end. Returns `None` if it is not a `TOPIC` line.
     pub fn parse(line: &str) -> Option<Result<Self, RecordLineError>> {
         if line.contains(r#""records":"#) {
-            return parse(TOPIC, line);
+            return parse(TOPIC_VERB, line);
         }
         // The line comes from an older node, so parse only the basic fields.
         TopicLine::parse(line).map(|line| line.map(Self::from))

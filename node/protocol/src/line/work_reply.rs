@@ -100,7 +100,7 @@ pub enum WorkRefusal {
     SignalRefused,
 }
 
-const WORDS: [(WorkRefusal, &str); 12] = [
+const REFUSAL_WORDS: [(WorkRefusal, &str); 12] = [
     (WorkRefusal::ReceiptExpired, "receipt_expired"),
     (WorkRefusal::AlreadyStored, "already_stored"),
     (WorkRefusal::BadSettings, "bad_settings"),
@@ -117,7 +117,7 @@ const WORDS: [(WorkRefusal, &str); 12] = [
 
 impl WorkRefusal {
     pub fn word(self) -> &'static str {
-        WORDS[self as usize].1
+        REFUSAL_WORDS[self as usize].1
     }
 
     /// Appends the line, with its line end.
@@ -129,7 +129,7 @@ impl WorkRefusal {
     /// Returns the refusal in a line, and its cause.
     pub fn parse(line: &str) -> Option<(Self, &str)> {
         let (word, cause) = line.strip_prefix("ERR ")?.split_once(' ')?;
-        let (refusal, _) = WORDS.iter().find(|(_, known)| *known == word)?;
+        let (refusal, _) = REFUSAL_WORDS.iter().find(|(_, known)| *known == word)?;
         Some((*refusal, cause))
     }
 }

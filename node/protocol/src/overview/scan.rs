@@ -14,9 +14,9 @@ const PAGE_ROWS: usize = 50;
 /// Maximum number of named families. The topics of further families are listed without a family.
 const MAX_FAMILIES: usize = 11;
 /// Maximum length of [`Overview::trouble`].
-const TROUBLE_ROWS: usize = 3;
+const MAX_TROUBLE_ROWS: usize = 3;
 /// Maximum length of [`TopicRow::groups`].
-const ROW_GROUPS: usize = 12;
+const MAX_GROUPS_PER_ROW: usize = 12;
 
 /// What a scan must know about every topic.
 #[derive(Clone, Copy)]
@@ -69,13 +69,13 @@ impl Scan {
     /// Adds the next topic in the order of names. Calls `details` only if the topic may be listed.
     pub fn add(&mut self, topic: TopicFacts<'_>, details: &dyn Fn() -> TopicDetails) {
         let groups = self.groups.remove(topic.name).unwrap_or_default();
-        let row = || topic.row(details(), groups.clone());
+        let row = || topic.into_row(details(), groups.clone());
         self.overview.all.add(&topic.totals());
         let severity = topic.severity(&groups);
         if severity > 0 {
             self.overview.trouble_count += 1;
             self.overview.full_count += u64::from(topic.is_full());
-            offer(&mut self.overview.trouble, severity, topic.name, row);
+            insert_if_top_ranked(&mut self.overview.trouble, severity, topic.name, row);
         }
         if !self.matches(topic.name) {
             return;
@@ -94,7 +94,7 @@ impl Scan {
             self.family_of(topic.name)
         };
         family.totals.add(&topic.totals());
-        offer(&mut family.rows, rank, topic.name, row);
+        insert_if_top_ranked(&mut family.rows, rank, topic.name, row);
     }
 
     /// Like [`Self::add`], for a topic from the answer to `TOPICS`.
@@ -114,7 +114,7 @@ impl Scan {
         self.close_family();
         let mut troubled = std::mem::take(&mut self.troubled);
         if self.overview.families.is_empty() {
-            self.dissolve(std::mem::take(&mut troubled));
+            self.merge_into_ungrouped(std::mem::take(&mut troubled));
         }
         troubled.rows.truncate(PAGE_ROWS / 2);
         let Self {
@@ -138,7 +138,7 @@ impl Scan {
         if !troubled.rows.is_empty() {
             overview.families.insert(0, troubled);
         }
-        overview.trouble.truncate(TROUBLE_ROWS);
+        overview.trouble.truncate(MAX_TROUBLE_ROWS);
         overview
     }
 
@@ -173,13 +173,13 @@ impl Scan {
         } else {
             family
         };
-        self.dissolve(dissolved);
+        self.merge_into_ungrouped(dissolved);
     }
 
-    fn dissolve(&mut self, dissolved: TopicFamily) {
+    fn merge_into_ungrouped(&mut self, dissolved: TopicFamily) {
         self.others.totals.add(&dissolved.totals);
         for row in dissolved.rows {
-            offer(&mut self.others.rows, row.rank, &row.details.topic, || {
+            insert_if_top_ranked(&mut self.others.rows, row.rank, &row.details.topic, || {
                 row.clone()
             });
         }
@@ -187,7 +187,7 @@ impl Scan {
 }
 
 /// Inserts a topic into the sorted `rows`, if it is among the best [`PAGE_ROWS`].
-fn offer(rows: &mut Vec<TopicRow>, rank: u64, name: &str, row: impl FnOnce() -> TopicRow) {
+fn insert_if_top_ranked(rows: &mut Vec<TopicRow>, rank: u64, name: &str, row: impl FnOnce() -> TopicRow) {
     let is_better =
         |other: &TopicRow| (Reverse(other.rank), other.details.topic.as_str()) < (Reverse(rank), name);
     if !rows.get(PAGE_ROWS - 1).is_some_and(is_better) {
@@ -261,13 +261,13 @@ impl TopicFacts<'_> {
         }
     }
 
-    fn row(self, details: TopicDetails, mut groups: Vec<GroupSummary>) -> TopicRow {
+    fn into_row(self, details: TopicDetails, mut groups: Vec<GroupSummary>) -> TopicRow {
         let (group_count, dead_letters) = (
             groups.len() as u64,
             groups.iter().map(|group| group.dead_letters).sum(),
         );
         groups.sort_by_key(|group| Reverse((group.progress().rank().0, group.lag)));
-        groups.truncate(ROW_GROUPS);
+        groups.truncate(MAX_GROUPS_PER_ROW);
         TopicRow {
             details,
             is_full: self.is_full(),

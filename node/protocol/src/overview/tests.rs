@@ -2,7 +2,7 @@ use super::*;
 use crate::line::{GroupLine, TopicLine};
 
 /// Scans 1,000 topics in 20 families. The last topic has a group without a member.
-fn scan(filter: &str, sort: TopicOrder, after: String) -> Overview {
+fn scan_sample_topics(filter: &str, sort: TopicOrder, after: String) -> Overview {
     let group = GroupLine {
         topic: "f19.t49".into(),
         lag: 1,
@@ -37,7 +37,7 @@ fn trouble_comes_first_and_the_families_count_every_topic() {
         families,
         trouble_count,
         ..
-    } = scan("", TopicOrder::Attention, String::new());
+    } = scan_sample_topics("", TopicOrder::Attention, String::new());
     assert_eq!(
         (trouble_count, &*families[0].rows[0].details.topic),
         (1, "f19.t49")
@@ -53,7 +53,7 @@ fn trouble_comes_first_and_the_families_count_every_topic() {
 fn the_pages_list_every_topic_once_and_in_order() {
     let (mut listed, mut next) = (Vec::new(), Some(String::new()));
     while let Some(after) = next {
-        let page = scan("", TopicOrder::Size, after);
+        let page = scan_sample_topics("", TopicOrder::Size, after);
         assert_eq!(page.skipped, listed.len() as u64);
         listed.extend(
             page.families[0]
@@ -70,7 +70,7 @@ fn the_pages_list_every_topic_once_and_in_order() {
 #[test]
 fn a_filter_is_a_part_a_start_or_a_pattern() {
     for (filter, matching) in [("t4", 200), ("^t4", 0), ("^f1", 500), ("*.t07", 20), (">.x", 0)] {
-        let page = scan(filter, TopicOrder::Attention, String::new());
+        let page = scan_sample_topics(filter, TopicOrder::Attention, String::new());
         assert_eq!((page.matching, page.all.topics), (matching, 1_000), "{filter}");
     }
 }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{ANY_PART, Pattern, REST};
+use super::{ONE_PART_WILDCARD, Pattern, TAIL_WILDCARD};
 
 /// A lookup hashes only this many leading parts of a name. Patterns that differ only in later parts are tested one by
 /// one.
-const PARTS: usize = 16;
+const MAX_HASHED_PARTS: usize = 16;
 
 /// One bit for each part that is no wildcard.
 type Shape = u32;
@@ -17,7 +17,7 @@ type Shape = u32;
 /// A map from patterns to values.
 #[derive(Clone, Debug)]
 pub struct PatternMap<T> {
-    /// Sorted by shape. The patterns of each shape are keyed by [`Parts::hash`].
+    /// Sorted by shape. The patterns of each shape are keyed by [`PartHashes::hash`].
     shapes: Vec<(Shape, ByHash<T>)>,
     /// The number of patterns that collide with an earlier pattern, by having the same shape and hash.
     alike: usize,
@@ -27,17 +27,17 @@ type ByHash<T> = BTreeMap<u64, Vec<(Pattern, T)>>;
 
 /// The hashes of the first parts of a name.
 #[derive(Default)]
-struct Parts {
-    hashes: [u64; PARTS],
+struct PartHashes {
+    hashes: [u64; MAX_HASHED_PARTS],
     count: usize,
 }
 
-fn mix(hash: u64, word: u64) -> u64 {
+fn mix_hash(hash: u64, word: u64) -> u64 {
     (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
 }
 
-impl Parts {
-    fn of(name: &str) -> Self {
+impl PartHashes {
+    fn from_name(name: &str) -> Self {
         let mut parts = Self::default();
         for (hash, part) in parts
             .hashes
@@ -49,7 +49,7 @@ impl Parts {
             *hash = words
                 .iter()
                 .map(|word| u64::from_le_bytes(*word))
-                .fold(mix(0, last), mix);
+                .fold(mix_hash(0, last), mix_hash);
             parts.count += 1;
         }
         parts
@@ -59,7 +59,7 @@ impl Parts {
         (0..self.count)
             .filter(|at| shape >> at & 1 == 1)
             .map(|at| self.hashes[at])
-            .fold(0, mix)
+            .fold(0, mix_hash)
     }
 }
 
@@ -79,9 +79,9 @@ impl<T> PatternMap<T> {
     where
         T: Default,
     {
-        let parts = (0..PARTS).zip(pattern.0.split('.'));
+        let parts = (0..MAX_HASHED_PARTS).zip(pattern.0.split('.'));
         let shape = parts
-            .map(|(at, part)| Shape::from(!matches!(part, ANY_PART | REST)) << at)
+            .map(|(at, part)| Shape::from(!matches!(part, ONE_PART_WILDCARD | TAIL_WILDCARD)) << at)
             .sum();
         let place = self
             .shapes
@@ -90,7 +90,10 @@ impl<T> PatternMap<T> {
                 self.shapes.insert(place, (shape, ByHash::new()));
                 place
             });
-        let (by_hash, hash) = (&mut self.shapes[place].1, Parts::of(&pattern.0).hash(shape));
+        let (by_hash, hash) = (
+            &mut self.shapes[place].1,
+            PartHashes::from_name(&pattern.0).hash(shape),
+        );
         let alike = by_hash.entry(hash).or_insert_with(|| Vec::with_capacity(1));
         self.alike -= alike.len().saturating_sub(1);
         let at = alike
@@ -114,9 +117,9 @@ impl<T> PatternMap<T> {
     /// Returns the patterns that may match `name`.
     fn candidates<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a (Pattern, T)> + use<'a, T> {
         let parts = if self.is_empty() {
-            Parts::default()
+            PartHashes::default()
         } else {
-            Parts::of(name)
+            PartHashes::from_name(name)
         };
         let fitting = self
             .shapes

@@ -26,23 +26,23 @@ use crate::{
 /// Maximum length of a record's key, in bytes.
 pub const MAX_KEY_BYTES: usize = 256;
 
-const KEY: u64 = 1;
-const ENDS_KEY: u64 = 1 << 1;
-const EXPECT_KEY: u64 = 1 << 2;
-const TTL: u64 = 1 << 3;
-const WITH_NEXT: u64 = 1 << 4;
-const DELAY: u64 = 1 << 5;
-const AT: u64 = 1 << 6;
-const RELEASES: u64 = 1 << 7;
-const TOPIC_OP: u64 = 1 << 8;
-const STREAM_MESSAGE: u64 = 1 << 9;
-const STREAM_OP: u64 = 1 << 10;
-const WORK_OP: u64 = 1 << 11;
-const ORIGINAL: u64 = 1 << 12;
-const SCHEDULE_OP: u64 = 1 << 13;
-const REVOCATION: u64 = 1 << 14;
-const JOB_OP: u64 = 1 << 15;
-const RESTORED: u64 = 1 << 16;
+const FLAG_KEY: u64 = 1;
+const FLAG_ENDS_KEY: u64 = 1 << 1;
+const FLAG_EXPECT_KEY: u64 = 1 << 2;
+const FLAG_TTL: u64 = 1 << 3;
+const FLAG_WITH_NEXT: u64 = 1 << 4;
+const FLAG_DELAY: u64 = 1 << 5;
+const FLAG_AT: u64 = 1 << 6;
+const FLAG_RELEASES: u64 = 1 << 7;
+const FLAG_TOPIC_OP: u64 = 1 << 8;
+const FLAG_STREAM_MESSAGE: u64 = 1 << 9;
+const FLAG_STREAM_OP: u64 = 1 << 10;
+const FLAG_WORK_OP: u64 = 1 << 11;
+const FLAG_ORIGINAL: u64 = 1 << 12;
+const FLAG_SCHEDULE_OP: u64 = 1 << 13;
+const FLAG_REVOCATION: u64 = 1 << 14;
+const FLAG_JOB_OP: u64 = 1 << 15;
+const FLAG_RESTORED: u64 = 1 << 16;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -235,23 +235,23 @@ impl Extras {
 
     pub(super) fn put(&self, out: &mut BytesMut, format: u32) {
         let flags = [
-            (KEY, self.key.is_some()),
-            (ENDS_KEY, self.ends_key),
-            (EXPECT_KEY, self.expect_key.is_some()),
-            (TTL, self.ttl_ms.is_some()),
-            (WITH_NEXT, self.with_next),
-            (DELAY, matches!(self.delay, Some(Delay::ForMs(_)))),
-            (AT, matches!(self.delay, Some(Delay::UntilUs(_)))),
-            (RELEASES, self.releases.is_some()),
-            (TOPIC_OP, self.topic_op.is_some()),
-            (STREAM_MESSAGE, self.stream_message.is_some()),
-            (STREAM_OP, self.stream_op.is_some()),
-            (WORK_OP, self.work_op.is_some()),
-            (SCHEDULE_OP, self.schedule_op.is_some()),
-            (ORIGINAL, self.original.is_some()),
-            (REVOCATION, self.revocation.is_some()),
-            (JOB_OP, self.job_op.is_some()),
-            (RESTORED, self.restored.is_some()),
+            (FLAG_KEY, self.key.is_some()),
+            (FLAG_ENDS_KEY, self.ends_key),
+            (FLAG_EXPECT_KEY, self.expect_key.is_some()),
+            (FLAG_TTL, self.ttl_ms.is_some()),
+            (FLAG_WITH_NEXT, self.with_next),
+            (FLAG_DELAY, matches!(self.delay, Some(Delay::ForMs(_)))),
+            (FLAG_AT, matches!(self.delay, Some(Delay::UntilUs(_)))),
+            (FLAG_RELEASES, self.releases.is_some()),
+            (FLAG_TOPIC_OP, self.topic_op.is_some()),
+            (FLAG_STREAM_MESSAGE, self.stream_message.is_some()),
+            (FLAG_STREAM_OP, self.stream_op.is_some()),
+            (FLAG_WORK_OP, self.work_op.is_some()),
+            (FLAG_SCHEDULE_OP, self.schedule_op.is_some()),
+            (FLAG_ORIGINAL, self.original.is_some()),
+            (FLAG_REVOCATION, self.revocation.is_some()),
+            (FLAG_JOB_OP, self.job_op.is_some()),
+            (FLAG_RESTORED, self.restored.is_some()),
         ];
 
         put_varint(
@@ -303,44 +303,48 @@ impl Extras {
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= RESTORED << 1 || (has(DELAY) && has(AT)) {
+        if flags >= FLAG_RESTORED << 1 || (has(FLAG_DELAY) && has(FLAG_AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
-        let key = has(KEY).then(|| reader.string("record key")).transpose()?;
+        let key = has(FLAG_KEY).then(|| reader.string("record key")).transpose()?;
         let mut number = |flag, what| has(flag).then(|| reader.varint(what)).transpose();
-        let expect_key = number(EXPECT_KEY, "key expectation")?;
-        let ttl_ms = number(TTL, "time to live")?;
-        let delay = number(DELAY, "delay")?.map(Delay::ForMs);
-        let at = number(AT, "delivery time")?.map(|us| Delay::UntilUs(unzigzag(us)));
+        let expect_key = number(FLAG_EXPECT_KEY, "key expectation")?;
+        let ttl_ms = number(FLAG_TTL, "time to live")?;
+        let delay = number(FLAG_DELAY, "delay")?.map(Delay::ForMs);
+        let at = number(FLAG_AT, "delivery time")?.map(|us| Delay::UntilUs(unzigzag(us)));
         Ok(Self {
             key,
-            ends_key: has(ENDS_KEY),
+            ends_key: has(FLAG_ENDS_KEY),
             expect_key,
             ttl_ms,
-            with_next: has(WITH_NEXT),
+            with_next: has(FLAG_WITH_NEXT),
             delay: delay.or(at),
-            releases: has(RELEASES).then(|| reader.get("released record")).transpose()?,
-            topic_op: has(TOPIC_OP).then(|| reader.get("topic action")).transpose()?,
-            stream_message: has(STREAM_MESSAGE)
+            releases: has(FLAG_RELEASES)
+                .then(|| reader.get("released record"))
+                .transpose()?,
+            topic_op: has(FLAG_TOPIC_OP)
+                .then(|| reader.get("topic action"))
+                .transpose()?,
+            stream_message: has(FLAG_STREAM_MESSAGE)
                 .then(|| StreamMessage::read(reader))
                 .transpose()?,
-            stream_op: has(STREAM_OP)
+            stream_op: has(FLAG_STREAM_OP)
                 .then(|| reader.get("stream action").map(Box::new))
                 .transpose()?,
-            work_op: has(WORK_OP)
+            work_op: has(FLAG_WORK_OP)
                 .then(|| WorkOp::read(reader).map(Box::new))
                 .transpose()?,
-            schedule_op: has(SCHEDULE_OP)
+            schedule_op: has(FLAG_SCHEDULE_OP)
                 .then(|| reader.get("schedule action").map(Box::new))
                 .transpose()?,
-            original: has(ORIGINAL).then(|| reader.bytes("original")).transpose()?,
-            revocation: has(REVOCATION)
+            original: has(FLAG_ORIGINAL).then(|| reader.bytes("original")).transpose()?,
+            revocation: has(FLAG_REVOCATION)
                 .then(|| Revocation::read(reader).map(Box::new))
                 .transpose()?,
-            job_op: has(JOB_OP)
+            job_op: has(FLAG_JOB_OP)
                 .then(|| reader.get("job action").map(Box::new))
                 .transpose()?,
-            restored: has(RESTORED)
+            restored: has(FLAG_RESTORED)
                 .then(|| reader.get("restored").map(Box::new))
                 .transpose()?,
         })

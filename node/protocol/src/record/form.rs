@@ -30,7 +30,7 @@ const FLAG_SAME_SENDER: u8 = 128;
 
 /// The topic and node names of a batch, each listed once, in the order of their first use.
 #[derive(Default)]
-pub(super) struct Names<'a> {
+pub(super) struct NameTable<'a> {
     pub(super) all: Vec<&'a str>,
     refs: HashMap<&'a str, u64>,
     /// The topic and the node of the previous record, with their indexes. If the next record has the same ones, it
@@ -39,30 +39,30 @@ pub(super) struct Names<'a> {
     node: Option<(&'a str, u64)>,
 }
 
-impl<'a> Names<'a> {
-    pub(super) fn topic(&mut self, name: &'a str) -> u64 {
+impl<'a> NameTable<'a> {
+    pub(super) fn topic_index(&mut self, name: &'a str) -> u64 {
         match self.topic {
             Some((last, found)) if last == name => found,
             _ => {
-                let found = self.find(name);
+                let found = self.index_or_insert(name);
                 self.topic = Some((name, found));
                 found
             }
         }
     }
 
-    pub(super) fn node(&mut self, name: &'a str) -> u64 {
+    pub(super) fn node_index(&mut self, name: &'a str) -> u64 {
         match self.node {
             Some((last, found)) if last == name => found,
             _ => {
-                let found = self.find(name);
+                let found = self.index_or_insert(name);
                 self.node = Some((name, found));
                 found
             }
         }
     }
 
-    fn find(&mut self, name: &'a str) -> u64 {
+    fn index_or_insert(&mut self, name: &'a str) -> u64 {
         *self.refs.entry(name).or_insert_with(|| {
             self.all.push(name);
             self.all.len() as u64 - 1
@@ -171,14 +171,14 @@ pub(super) fn read_with_sender(
     names: &[Arc<str>],
     previous: Option<Sender>,
 ) -> Result<Record, DecodeError> {
-    read_named(reader, previous, |reader| {
+    read_record_with(reader, previous, |reader| {
         let topic = read_name(reader, "record topic", names)?;
         Ok((topic, read_name(reader, "record node", names)?))
     })
 }
 
 /// Reads a record. `read_names` reads the references to its topic and its node.
-pub(super) fn read_named(
+pub(super) fn read_record_with(
     mut reader: Reader,
     previous: Option<Sender>,
     read_names: impl FnOnce(&mut Reader) -> Result<(Arc<str>, Arc<str>), DecodeError>,

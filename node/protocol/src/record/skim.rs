@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{
     Record,
-    form::{read_named, read_record},
-    read_counted_head, read_head,
+    form::{read_record, read_record_with},
+    read_clock_and_count, read_head,
 };
 use crate::codec::{DecodeError, Reader};
 
@@ -40,7 +40,7 @@ impl Undecoded {
     /// stores.
     pub fn decode(bytes: Bytes, topic: Arc<str>, node: Arc<str>) -> Result<Record, DecodeError> {
         let reader = Reader::new(Reader::new(bytes).bytes("record")?);
-        let mut record = read_named(reader, None, |reader| {
+        let mut record = read_record_with(reader, None, |reader| {
             reader.varint("record topic")?;
             reader.varint("record node")?;
             Ok((topic, node))
@@ -66,12 +66,15 @@ impl Head {
             head: self.clone(),
         };
         skimmed
-            .visit(Reader::new(bytes), self.only_own(visit))
+            .visit(Reader::new(bytes), self.single_topic_visitor(visit))
             .map(|_| skimmed)
     }
 
     /// Adapts a visitor that cares about one topic, so that it can be passed to [`Skimmed::visit`].
-    fn only_own(&self, mut visit: impl FnMut(u64, Option<Range<usize>>)) -> impl FnMut(Undecoded) {
+    fn single_topic_visitor(
+        &self,
+        mut visit: impl FnMut(u64, Option<Range<usize>>),
+    ) -> impl FnMut(Undecoded) {
         move |record| {
             visit(
                 record.lamport,
@@ -88,8 +91,8 @@ impl Skimmed {
         topic: &str,
         visit: impl FnMut(u64, Option<Range<usize>>),
     ) -> Result<Self, DecodeError> {
-        let (skimmed, reader) = Self::begin(bytes, Some(topic))?;
-        skimmed.visit_all(reader, skimmed.head.only_own(visit))?;
+        let (skimmed, reader) = Self::read_batch_head(bytes, Some(topic))?;
+        skimmed.visit_all(reader, skimmed.head.single_topic_visitor(visit))?;
         Ok(skimmed)
     }
 
@@ -98,7 +101,7 @@ impl Skimmed {
         bytes: Bytes,
         mut visit: impl FnMut(u64, &Arc<str>, usize),
     ) -> Result<Self, DecodeError> {
-        let (skimmed, reader) = Self::begin(bytes, None)?;
+        let (skimmed, reader) = Self::read_batch_head(bytes, None)?;
         skimmed.visit_all(reader, |record| {
             visit(record.lamport, &skimmed.names()[record.topic], record.bytes.start);
         })?;
@@ -107,7 +110,7 @@ impl Skimmed {
 
     /// Skims a batch, and returns it with all its records, undecoded.
     pub fn with_records(bytes: Bytes) -> Result<(Self, Vec<Undecoded>), DecodeError> {
-        let (skimmed, reader) = Self::begin(bytes, None)?;
+        let (skimmed, reader) = Self::read_batch_head(bytes, None)?;
         let mut records = Vec::with_capacity(skimmed.names().len());
         skimmed.visit_all(reader, |record| records.push(record))?;
         Ok((skimmed, records))
@@ -126,11 +129,11 @@ impl Skimmed {
 
     /// Returns the number of topics and nodes that a batch names.
     pub fn count_names(bytes: Bytes) -> Result<usize, DecodeError> {
-        Ok(read_counted_head(&mut Reader::new(bytes))?.1)
+        Ok(read_clock_and_count(&mut Reader::new(bytes))?.1)
     }
 
     /// Reads the head of a batch. Returns the batch, and a reader positioned after the head.
-    fn begin(bytes: Bytes, topic: Option<&str>) -> Result<(Self, Reader), DecodeError> {
+    fn read_batch_head(bytes: Bytes, topic: Option<&str>) -> Result<(Self, Reader), DecodeError> {
         let mut reader = Reader::new(bytes.clone());
         let (_, names) = read_head(&mut reader)?;
         let head = Head {

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::group_op::tests::group_op;
 
-fn record() -> impl Strategy<Value = Record> {
+fn any_record() -> impl Strategy<Value = Record> {
     (
         ("[a-z:]{1,9}", "[a-z0-9-]{0,20}", "n[1-5]"),
         (any::<i64>(), any::<i64>(), any::<u64>(), any::<u64>()),
@@ -17,7 +17,7 @@ fn record() -> impl Strategy<Value = Record> {
             any::<bool>(),
             any::<Option<u64>>(),
             proptest::option::of(group_op()),
-            proptest::option::of(format_2::extras()),
+            proptest::option::of(format_2::any_extras()),
         ),
         proptest::collection::vec(any::<u8>(), 0..64),
     )
@@ -136,7 +136,7 @@ fn a_record_that_only_changes_a_consumer_group_is_not_a_message() {
 
 proptest! {
     #[test]
-    fn a_batch_decodes_to_itself(clock_ms: u64, records in proptest::collection::vec(record(), 0..8)) {
+    fn a_batch_decodes_to_itself(clock_ms: u64, records in proptest::collection::vec(any_record(), 0..8)) {
         let batch = Batch { clock_ms, records };
         let bytes = batch.encode();
         prop_assert_eq!(Batch::count(bytes.clone()), Ok(batch.records.len() as u64));

@@ -247,11 +247,11 @@ pub enum ReadIndexReply {
 
 /// The first request on a new connection. Both nodes say who they are and which frames they can read.
 ///
-/// Released nodes before [`super::FRAMES`] 2 close the connection when they receive this request. Later versions may
+/// Released nodes before [`super::SAMPLE_FRAMES`] 2 close the connection when they receive this request. Later versions may
 /// add fields at the end, so a reader ignores bytes that it does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The newest frame version that the sender can read, see [`super::FRAMES`].
+    /// The newest frame version that the sender can read, see [`super::SAMPLE_FRAMES`].
     pub frames: u32,
     /// A random number that identifies the sender's process. If two processes have the same Raft id, they use copies of
     /// one data folder.

@@ -20,7 +20,7 @@ fn header() -> Header {
     }
 }
 
-fn samples() -> Vec<Body> {
+fn sample_bodies() -> Vec<Body> {
     let requests = requests().into_iter().map(Body::Request);
     requests
         .chain(responses().into_iter().map(Body::Response))
@@ -28,7 +28,7 @@ fn samples() -> Vec<Body> {
 }
 
 /// The values that the sample frames consist of.
-struct Parts {
+struct SampleValues {
     vote: Vote,
     log_id: Option<LogId>,
     member: Member,
@@ -37,7 +37,7 @@ struct Parts {
     hello: Hello,
 }
 
-fn parts() -> Parts {
+fn sample_values() -> SampleValues {
     let vote = Vote {
         term: 3,
         voted_for: RaftId(1),
@@ -70,7 +70,7 @@ fn parts() -> Parts {
             is_pinned: true,
         },
     };
-    Parts {
+    SampleValues {
         vote,
         log_id,
         member,
@@ -81,14 +81,14 @@ fn parts() -> Parts {
 }
 
 fn requests() -> Vec<Request> {
-    let Parts {
+    let SampleValues {
         vote,
         log_id,
         member,
         membership,
         hello,
         ..
-    } = parts();
+    } = sample_values();
     vec![
         Request::Probe(ProbeRequest {
             name: "n1".into(),
@@ -158,14 +158,14 @@ fn requests() -> Vec<Request> {
 }
 
 fn responses() -> Vec<Response> {
-    let Parts {
+    let SampleValues {
         vote,
         log_id,
         member,
         formed,
         hello,
         ..
-    } = parts();
+    } = sample_values();
     vec![
         Response::Probe(ProbeReply {
             name: "n2".into(),
@@ -283,7 +283,7 @@ fn the_bytes_of_the_frames_do_not_change() {
                 | Body::Response(Response::Configuration(_) | Response::DiskReport(_))
         )
     };
-    let frames = samples()
+    let frames = sample_bodies()
         .into_iter()
         .filter(|body| !is_later(body))
         .flat_map(|body| Frame { header, body }.encode());
@@ -292,7 +292,7 @@ fn the_bytes_of_the_frames_do_not_change() {
 
 #[test]
 fn every_body_decodes_to_itself() {
-    for body in samples() {
+    for body in sample_bodies() {
         let frame = Frame {
             header: header(),
             body,
@@ -303,7 +303,7 @@ fn every_body_decodes_to_itself() {
 
 #[test]
 fn a_truncated_frame_does_not_panic_and_trailing_bytes_are_refused() {
-    for body in samples() {
+    for body in sample_bodies() {
         // A forward request with truncated records is still a valid frame. Only the decoder of the records rejects it.
         let self_delimiting = !matches!(body, Body::Request(Request::Forward(_) | Request::Advance(_)));
         let ignores_rest = matches!(
@@ -341,7 +341,7 @@ proptest! {
 
     #[test]
     fn a_damaged_frame_does_not_panic(which in 0..33_usize, at: prop::sample::Index, value: u8) {
-        let samples = samples();
+        let samples = sample_bodies();
         let body = samples[which % samples.len()].clone();
         let mut bytes = Frame { header: header(), body }.encode().to_vec();
         let at = at.index(bytes.len());
@@ -360,7 +360,7 @@ fn an_older_version_takes_a_pinned_node_for_one_that_reads_no_newer_format() {
         let mut out = BytesMut::new();
         let hello = Hello {
             max_format,
-            ..parts().hello
+            ..sample_values().hello
         };
         hello.put(&mut out);
         // An older version neither reads nor sends the last three fields.

@@ -18,13 +18,13 @@ use crate::{
 };
 
 /// The encoding style for a log id that is written like an `Option`, but is always present.
-struct Present;
+struct AlwaysPresent;
 
 /// The encoding style for bytes that have no length prefix and fill the rest of the frame.
 struct Rest;
 
 wire_with!(
-    Present,
+    AlwaysPresent,
     LogId,
     |log_id, out| Wire::<Fixed>::put(&Some(*log_id), out),
     |reader, what| <Option<Self> as Wire<Fixed>>::read(reader, what)?.ok_or(DecodeError::unknown(what, 0_u8))
@@ -88,7 +88,7 @@ wire! { Fixed:
     struct JoinRequest { raft_id, member }
     enum JoinReply { 0 => Accepted(formed), 1 => NotLeader(leader), 2 => Refused(reason) }
     struct AppendRequest { vote, prev, leader_commit, entries }
-    enum AppendReply { 0 => Stored(log_id), 1 => Conflict(log_id as Present), 2 => HigherVote(vote) }
+    enum AppendReply { 0 => Stored(log_id), 1 => Conflict(log_id as AlwaysPresent), 2 => HigherVote(vote) }
     struct VoteRequest { vote, last, leadership_transfer }
     struct VoteReply { vote, last, granted }
     struct TransferRequest { from_leader, to, last }
@@ -96,7 +96,7 @@ wire! { Fixed:
     struct SnapshotChunk { vote, last, membership_log_id, membership, total_bytes, offset, data }
     struct ForwardRequest { term, records as Rest }
     enum ForwardReply { 0 => Done(outcomes as Compact), 1 => NotLeader, 2 => Unknown(reason), 3 => NoRoom }
-    enum ReadIndexReply { 0 => Ready(log_id as Present), 1 => NotLeader, 2 => Failed(reason) }
+    enum ReadIndexReply { 0 => Ready(log_id as AlwaysPresent), 1 => NotLeader, 2 => Failed(reason) }
     struct HistoryRequest { at }
     struct HistoryReply { committed, marks }
     struct LogMark { log_id, from, hash, entry_crc }

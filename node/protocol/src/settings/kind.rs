@@ -49,7 +49,7 @@ pub enum Kind {
     Rate,
 }
 
-fn rate_of(value: &Value) -> Option<Rate> {
+fn parse_rate(value: &Value) -> Option<Rate> {
     serde::Deserialize::deserialize(value)
         .ok()
         .filter(|_| value.is_object())
@@ -65,7 +65,7 @@ impl Kind {
             (Self::Delays, Value::Array(list)) => {
                 list.len() <= MAX_BACKOFF_STEPS && list.iter().all(|ms| is_in(ms, &(0..=MAX_DELAY_MS)))
             }
-            (Self::Rate, _) => value.is_null() || rate_of(value).is_some_and(Rate::is_valid),
+            (Self::Rate, _) => value.is_null() || parse_rate(value).is_some_and(Rate::is_valid),
             (Self::Flag, _) => value.is_boolean(),
             (Self::Share, _) => value.as_f64().is_some_and(|share| (0.0..=1.0).contains(&share)),
             (Self::Choice(words), Value::String(word)) => words.contains(&word.as_str()),
@@ -116,7 +116,7 @@ impl Kind {
                     .collect::<Vec<_>>()
                     .join(",")
             }
-            (Self::Rate, _) if let Some(rate) = rate_of(value) => {
+            (Self::Rate, _) if let Some(rate) = parse_rate(value) => {
                 format!("{}/{}", rate.count, number(Unit::Ms, rate.per_ms))
             }
             (Self::Share, _) if let Some(share) = value.as_f64() => share.to_string(),
@@ -130,7 +130,7 @@ impl Kind {
     pub(super) fn put(&self, value: &Value, out: &mut BytesMut) {
         match (self, value) {
             (Self::Limit(_), _) => put_option(out, value.as_u64()),
-            (Self::Rate, _) => put!(out, rate_of(value).map(|rate| (rate.count, rate.per_ms))),
+            (Self::Rate, _) => put!(out, parse_rate(value).map(|rate| (rate.count, rate.per_ms))),
             (Self::Share, _) => put_varint(out, Share::from(value.as_f64().unwrap_or(0.0)).0.into()),
             (Self::Choice(words), _) => put_varint(
                 out,
@@ -168,7 +168,7 @@ impl Kind {
     }
 
     /// Converts a value from the form stored in the settings to the form used in a change.
-    pub(super) fn as_named(&self, value: Value) -> Value {
+    pub(super) fn to_change_form(&self, value: Value) -> Value {
         if *self == Self::Keys && value.is_null() {
             ALL_KEYS.into()
         } else {
@@ -176,8 +176,8 @@ impl Kind {
         }
     }
 
-    /// The inverse of [`Self::as_named`].
-    pub(super) fn as_stored<'a>(&self, value: &'a Value) -> &'a Value {
+    /// The inverse of [`Self::to_change_form`].
+    pub(super) fn to_stored_form<'a>(&self, value: &'a Value) -> &'a Value {
         if *self == Self::Keys && value == ALL_KEYS {
             &Value::Null
         } else {

@@ -40,13 +40,13 @@ macro_rules! settings {
 
         impl $all {
             pub const DEFAULT: Self = Self { $($name: $default,)+ };
-            pub const FIELDS: &[Field] = &[$(Field { name: stringify!($name), $(since: $since,)? $($key: $value,)+ ..Field::BLANK },)+];
+            pub const FIELDS: &[Field] = &[$(Field { name: stringify!($name), $(since: $since,)? $($key: $value,)+ ..Field::ROW_DEFAULTS },)+];
 
             /// Returns the settings that differ from the default, or with `all` every setting.
             fn values(&self, all: bool) -> Values {
                 let values = [$((all || self.$name != Self::DEFAULT.$name).then(|| serde_json::json!(self.$name)),)+];
                 let values = Self::FIELDS.iter().zip(values);
-                Values(values.filter_map(|(field, value)| Some((field, field.kind.as_named(value?)))).collect())
+                Values(values.filter_map(|(field, value)| Some((field, field.kind.to_change_form(value?)))).collect())
             }
 
             pub fn all(&self) -> Values {
@@ -66,7 +66,7 @@ macro_rules! settings {
             pub fn with(mut self, changes: &Values) -> Self {
                 for (field, value) in &changes.0 {
                     $(if field.name == stringify!($name) {
-                        self.$name = serde::Deserialize::deserialize(field.kind.as_stored(value)).expect("the kind fits the type");
+                        self.$name = serde::Deserialize::deserialize(field.kind.to_stored_form(value)).expect("the kind fits the type");
                     })+
                 }
                 self

@@ -13,7 +13,7 @@ use crate::{
     work_op::{WorkAction, WorkOp},
 };
 
-fn value(kind: &'static Kind) -> BoxedStrategy<Value> {
+fn any_value(kind: &'static Kind) -> BoxedStrategy<Value> {
     match kind {
         Kind::Number(_, range) => range.clone().prop_map_into().boxed(),
         Kind::Limit(_) => proptest::option::of(1..=u64::MAX).prop_map_into().boxed(),
@@ -32,10 +32,10 @@ fn value(kind: &'static Kind) -> BoxedStrategy<Value> {
 }
 
 /// Generates a subset of the settings with values, in any order.
-fn values(fields: &'static [Field]) -> impl Strategy<Value = Values> {
+fn any_values(fields: &'static [Field]) -> impl Strategy<Value = Values> {
     let all: Vec<_> = fields
         .iter()
-        .map(|field| (Just(field), value(&field.kind)))
+        .map(|field| (Just(field), any_value(&field.kind)))
         .collect();
     (all.prop_shuffle(), 1..=fields.len()).prop_map(|(all, count)| Values(all[..count].to_vec()))
 }
@@ -46,7 +46,7 @@ fn encoded(put: impl FnOnce(&mut BytesMut)) -> Reader {
     Reader::new(out.freeze())
 }
 
-fn survives_the_line(command: &Command<'_>) -> bool {
+fn survives_line_round_trip(command: &Command<'_>) -> bool {
     let mut line = Vec::new();
     command.write(&mut line).unwrap();
     Command::parse(line.trim_ascii_end()).unwrap() == *command
@@ -54,7 +54,7 @@ fn survives_the_line(command: &Command<'_>) -> bool {
 
 proptest! {
     #[test]
-    fn the_settings_of_a_group_survive_the_log_the_line_and_json(values in values(GroupPolicy::FIELDS)) {
+    fn the_settings_of_a_group_survive_the_log_the_line_and_json(values in any_values(GroupPolicy::FIELDS)) {
         let mut reader = encoded(|out| values.put(out));
         prop_assert_eq!(Values::read(GroupPolicy::FIELDS, &mut reader), Ok(values.clone()));
         prop_assert_eq!(reader.remaining(), 0);
@@ -70,17 +70,17 @@ proptest! {
 
         let request = WorkRequest::Set { start: SubscribeStart::New, changes };
         let command = Command::Work(WorkCommand { topic: "t", group: "g", request });
-        prop_assert!(survives_the_line(&command));
+        prop_assert!(survives_line_round_trip(&command));
     }
 
     #[test]
-    fn the_settings_of_a_topic_survive_the_log_and_the_line_in_their_order(values in values(TopicPolicy::FIELDS)) {
+    fn the_settings_of_a_topic_survive_the_log_and_the_line_in_their_order(values in any_values(TopicPolicy::FIELDS)) {
         let settings = TopicPolicy::DEFAULT.with(&values);
         prop_assert_eq!(&TopicPolicy::DEFAULT.with(&TopicChanges::from(&values).values()), &settings);
         for op in [TopicAction::Set(values), TopicAction::Create { settings, from_one: true }] {
             prop_assert_eq!(encoded(|out| op.put(out)).get("op"), Ok(op.clone()));
             let command = Command::Topic(TopicCommand { topic: "t", op, id: None });
-            prop_assert!(survives_the_line(&command));
+            prop_assert!(survives_line_round_trip(&command));
         }
     }
 

@@ -4,25 +4,25 @@ use super::{
     Discard, Field, Kind, MAX_DESCRIPTION_BYTES, MAX_KEEP_DONE_MS, Retention, Unit, Values, table::settings,
 };
 
-const ZERO_BOUND: &str = "a bound of a topic is at least 1; use none for no bound";
+const ZERO_LIMIT_ERROR: &str = "a bound of a topic is at least 1; use none for no bound";
 
 settings! {
     {
         /// Records are deleted at this age, in milliseconds of the cluster's running time.
         max_age_ms: Option<u64> = None => {
-            tag: 0, option: "max-age", kind: Kind::Limit(Unit::Ms), error: ZERO_BOUND,
+            tag: 0, option: "max-age", kind: Kind::Limit(Unit::Ms), error: ZERO_LIMIT_ERROR,
             help: "Delete records at this age, such as `1h` or `7d`, or `none`",
             label: "keep for", placeholder: "ever, or 7 d",
         },
         /// The limit of the total size of the message bodies.
         max_bytes: Option<u64> = None => {
-            tag: 1, option: "max-bytes", kind: Kind::Limit(Unit::Bytes), error: ZERO_BOUND,
+            tag: 1, option: "max-bytes", kind: Kind::Limit(Unit::Bytes), error: ZERO_LIMIT_ERROR,
             help: "The limit of the messages' total size, such as `10MiB`, or `none`",
             label: "size limit", placeholder: "none, or 1 GiB",
         },
         /// The limit of the number of records.
         max_records: Option<u64> = None => {
-            tag: 2, option: "max-records", kind: Kind::Limit(Unit::Count), error: ZERO_BOUND,
+            tag: 2, option: "max-records", kind: Kind::Limit(Unit::Count), error: ZERO_LIMIT_ERROR,
             help: "The limit of the number of records, or `none`",
             label: "message limit", placeholder: "none, or 10,000",
         },
@@ -34,7 +34,7 @@ settings! {
         },
         /// Only this many of the newest records of each key are kept.
         keep_per_key: Option<u64> = None => {
-            tag: 3, option: "keep-per-key", kind: Kind::Limit(Unit::Count), error: ZERO_BOUND,
+            tag: 3, option: "keep-per-key", kind: Kind::Limit(Unit::Count), error: ZERO_LIMIT_ERROR,
             help: "Keep only the newest N records of each key, or `none` for no limit",
             label: "keep per key", placeholder: "all, or 1",
         },

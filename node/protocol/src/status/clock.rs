@@ -201,12 +201,12 @@ impl ClockFault {
         if self.skew_ms.is_none() && self.drift_ppm.is_none() {
             return Err("set skew_ms, drift_ppm or both".to_owned());
         }
-        within("skew_ms", self.skew_ms, MAX_SKEW_MS)?;
-        within("drift_ppm", self.drift_ppm, MAX_DRIFT_PPM)
+        check_magnitude("skew_ms", self.skew_ms, MAX_SKEW_MS)?;
+        check_magnitude("drift_ppm", self.drift_ppm, MAX_DRIFT_PPM)
     }
 }
 
-fn within(name: &str, value: Option<f64>, most: f64) -> Result<(), String> {
+fn check_magnitude(name: &str, value: Option<f64>, most: f64) -> Result<(), String> {
     match value {
         Some(value) if value.is_nan() || value.abs() > most => {
             Err(format!("{name} must be from -{most} to {most}, not {value}"))

@@ -62,11 +62,11 @@ impl MemberList {
             .filter(|status| status.role != Role::Learner || status.term > 0)
             .filter(|status| status.role == Role::Leader || !status.peers.is_empty())
             .max_by_key(|status| (same_cluster(status), leading(status), status.last_log_index))
-            .map(Self::of_peers)
+            .map(Self::from_peers)
     }
 
     /// Returns the membership that a node of an older version reports. The addresses are unknown and stay empty.
-    fn of_peers(status: &NodeStatus) -> Self {
+    fn from_peers(status: &NodeStatus) -> Self {
         let member = |id: &str, raft_id, voter| MemberStatus {
             id: id.to_owned(),
             raft_id,

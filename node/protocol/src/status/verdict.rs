@@ -123,7 +123,7 @@ pub struct Verdict {
 /// The facts from which a [`Verdict`] is computed. Members are identified by their index in `members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
-    members: Vec<Member>,
+    members: Vec<QuorumMember>,
     /// A decision needs a majority of each set. There are two sets while the voters change.
     voter_sets: Vec<Vec<usize>>,
     /// The pairs of members between which requests or answers are lost.
@@ -132,7 +132,7 @@ pub struct Quorum {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Member {
+struct QuorumMember {
     id: String,
     /// The member's own problems, the most serious one first. Problems of network links are derived from
     /// [`Quorum::cuts`].
@@ -155,14 +155,14 @@ enum Leadership {
 
 /// These three lists hold the troubles that keep a member from answering, from storing messages, and from storing them
 /// without delay.
-const NO_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
-const NO_WRITE: &[Trouble] = &[
+const PREVENTS_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
+const PREVENTS_WRITE: &[Trouble] = &[
     Trouble::Repairing,
     Trouble::DiskHangs,
     Trouble::Absent,
     Trouble::DiskFull,
 ];
-const NO_PROMPT_WRITE: &[Trouble] = &[
+const PREVENTS_PROMPT_WRITE: &[Trouble] = &[
     Trouble::Repairing,
     Trouble::DiskHangs,
     Trouble::Absent,
@@ -178,22 +178,24 @@ impl Quorum {
             kept.map(|at| self.members[at].id.clone()).collect()
         };
         let leader = self.leader.map(|(at, _)| at);
-        let candidates = names(&|at| self.can_win(at, &[]) && self.gathers(at, NO_WRITE, &[]));
+        let candidates = names(&|at| self.can_win(at, &[]) && self.has_majority(at, PREVENTS_WRITE, &[]));
         let mut survived = 0;
-        while survived <= MAX_FAILURES && self.survives_any(survived, &mut Vec::new()) {
+        while survived <= MAX_FAILURES && self.survives_more_failures(survived, &mut Vec::new()) {
             survived += 1;
         }
         let voter = |at: usize| Voter {
             id: self.members[at].id.clone(),
-            trouble: self.trouble(at),
+            trouble: self.worst_trouble(at),
         };
         Verdict {
             outlook: self.outlook(!candidates.is_empty()),
             leader: leader.map(|at| self.members[at].id.clone()),
             may_fail: survived.saturating_sub(1),
-            needed: names(&|at| survived == 1 && !self.survives(&[at])),
+            needed: names(&|at| survived == 1 && !self.survives_failures(&[at])),
             voters: self.voters().map(voter).collect(),
-            storing: names(&|at| leader.is_some_and(|leader| self.helps(at, leader, NO_WRITE, &[]))),
+            storing: names(&|at| {
+                leader.is_some_and(|leader| self.supports_leader(at, leader, PREVENTS_WRITE, &[]))
+            }),
             candidates,
         }
     }
@@ -202,7 +204,7 @@ impl Quorum {
     #[must_use]
     pub fn without(&self, id: &str) -> Self {
         let mut after = self.clone();
-        for at in self.places_of(id) {
+        for at in self.indexes_of(id) {
             after.set_present(at, false);
         }
         after
@@ -212,7 +214,7 @@ impl Quorum {
     #[must_use]
     pub fn with(&self, id: &str) -> Self {
         let mut after = self.clone();
-        for at in self.places_of(id) {
+        for at in self.indexes_of(id) {
             after.set_present(at, true);
             after.cuts.retain(|(one, other)| *one != at && *other != at);
         }
@@ -251,7 +253,7 @@ impl Quorum {
         after
     }
 
-    fn places_of(&self, id: &str) -> impl Iterator<Item = usize> {
+    fn indexes_of(&self, id: &str) -> impl Iterator<Item = usize> {
         (0..self.members.len()).filter(move |at| self.members[*at].id == id)
     }
 
@@ -268,15 +270,15 @@ impl Quorum {
         match self.leader {
             Some((_, Leadership::Hearsay)) => Outlook::Unknown,
             Some((leader, leadership))
-                if leadership != Leadership::Lapsed && self.gathers(leader, NO_ANSWER, &[]) =>
+                if leadership != Leadership::Lapsed && self.has_majority(leader, PREVENTS_ANSWER, &[]) =>
             {
                 match leadership {
                     Leadership::New => Outlook::Electing,
                     Leadership::FollowersFull => Outlook::DiskFull,
-                    _ if self.gathers(leader, NO_PROMPT_WRITE, &[]) => Outlook::Stores,
-                    _ if self.gathers(leader, NO_WRITE, &[]) => Outlook::CatchingUp,
+                    _ if self.has_majority(leader, PREVENTS_PROMPT_WRITE, &[]) => Outlook::Stores,
+                    _ if self.has_majority(leader, PREVENTS_WRITE, &[]) => Outlook::CatchingUp,
                     // Report an election, because a leader with a full disk hands leadership over to another node.
-                    _ if has_candidate && self.has(leader, NO_WRITE) => Outlook::Electing,
+                    _ if has_candidate && self.has_any_trouble(leader, PREVENTS_WRITE) => Outlook::Electing,
                     _ => Outlook::DiskFull,
                 }
             }
@@ -287,13 +289,16 @@ impl Quorum {
         }
     }
 
-    fn trouble(&self, at: usize) -> Option<Trouble> {
+    fn worst_trouble(&self, at: usize) -> Option<Trouble> {
         let is_cut_off = |at| self.leader.is_some_and(|(leader, _)| self.is_cut(leader, at));
         let is_apart = |other| {
             let leads = self.leader.is_some_and(|(leader, _)| leader == at);
-            !leads && self.is_cut(at, other) && !self.has(other, NO_ANSWER) && !is_cut_off(other)
+            !leads
+                && self.is_cut(at, other)
+                && !self.has_any_trouble(other, PREVENTS_ANSWER)
+                && !is_cut_off(other)
         };
-        if is_cut_off(at) && !self.has(at, NO_WRITE) {
+        if is_cut_off(at) && !self.has_any_trouble(at, PREVENTS_WRITE) {
             return Some(Trouble::CutOff);
         }
         let own = self.members[at].troubles.first().copied();
@@ -304,7 +309,7 @@ impl Quorum {
         (0..self.members.len()).filter(|at| self.voter_sets.iter().any(|set| set.contains(at)))
     }
 
-    fn has(&self, at: usize, troubles: &[Trouble]) -> bool {
+    fn has_any_trouble(&self, at: usize, troubles: &[Trouble]) -> bool {
         self.members[at].troubles.iter().any(|own| troubles.contains(own))
     }
 
@@ -313,13 +318,13 @@ impl Quorum {
     }
 
     /// Returns whether the member `at` answers `leader`, is not among the `failed`, and has none of the `troubles`.
-    fn helps(&self, at: usize, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
-        !failed.contains(&at) && !self.has(at, troubles) && !self.is_cut(leader, at)
+    fn supports_leader(&self, at: usize, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
+        !failed.contains(&at) && !self.has_any_trouble(at, troubles) && !self.is_cut(leader, at)
     }
 
     /// Returns whether `leader` reaches a majority whose members, including `leader`, have none of the `troubles`.
-    fn gathers(&self, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
-        let helps = |at: usize| self.helps(at, leader, troubles, failed);
+    fn has_majority(&self, leader: usize, troubles: &[Trouble], failed: &[usize]) -> bool {
+        let helps = |at: usize| self.supports_leader(at, leader, troubles, failed);
         let has_majority = |set: &Vec<usize>| set.iter().filter(|at| helps(**at)).count() > set.len() / 2;
         helps(leader) && self.voter_sets.iter().all(has_majority)
     }
@@ -327,7 +332,7 @@ impl Quorum {
     /// Returns whether the voter `at` can win an election. A node that may have lost the end of its log counts as a
     /// vote only if all voters answer.
     fn can_win(&self, at: usize, failed: &[usize]) -> bool {
-        const NO_VOTE: &[Trouble] = &[
+        const PREVENTS_VOTE: &[Trouble] = &[
             Trouble::Repairing,
             Trouble::DiskHangs,
             Trouble::Absent,
@@ -335,15 +340,17 @@ impl Quorum {
         ];
         let all_answer = || {
             self.voters()
-                .all(|voter| self.helps(voter, at, NO_ANSWER, failed))
+                .all(|voter| self.supports_leader(voter, at, PREVENTS_ANSWER, failed))
         };
-        self.leader != Some((at, Leadership::Lapsed)) && (self.gathers(at, NO_VOTE, failed) || all_answer())
+        self.leader != Some((at, Leadership::Lapsed))
+            && (self.has_majority(at, PREVENTS_VOTE, failed) || all_answer())
     }
 
     /// Returns whether the members that are not among the `failed` store messages, if necessary after an election.
-    fn survives(&self, failed: &[usize]) -> bool {
-        let stores = |at| self.gathers(at, NO_PROMPT_WRITE, failed);
-        let takes_over = |at| stores(at) && !self.has(at, &[Trouble::Damaged]) && self.can_win(at, failed);
+    fn survives_failures(&self, failed: &[usize]) -> bool {
+        let stores = |at| self.has_majority(at, PREVENTS_PROMPT_WRITE, failed);
+        let takes_over =
+            |at| stores(at) && !self.has_any_trouble(at, &[Trouble::Damaged]) && self.can_win(at, failed);
         match self.leader {
             Some((_, Leadership::FollowersFull | Leadership::Hearsay)) => false,
             Some((leader, Leadership::Established | Leadership::New)) if stores(leader) => true,
@@ -352,14 +359,14 @@ impl Quorum {
     }
 
     /// Returns whether the cluster survives any `more` failures beyond `failed`, which is sorted.
-    fn survives_any(&self, more: usize, failed: &mut Vec<usize>) -> bool {
+    fn survives_more_failures(&self, more: usize, failed: &mut Vec<usize>) -> bool {
         if more == 0 {
-            return self.survives(failed);
+            return self.survives_failures(failed);
         }
         let last = failed.last().copied();
         self.voters().filter(|at| Some(*at) > last).all(|at| {
             failed.push(at);
-            let survives = self.survives_any(more - 1, failed);
+            let survives = self.survives_more_failures(more - 1, failed);
             failed.pop();
             survives
         })

@@ -74,7 +74,7 @@ wire_with!(
     Compact,
     ConsumerDefinition,
     |definition, out| definition.put_for(out, TAGGED_FORMAT),
-    |reader, _| Self::read_any(reader)
+    |reader, _| Self::read_any_format(reader)
 );
 
 /// Writes up to eight flags as one byte, the first in its lowest bit.
@@ -185,7 +185,7 @@ impl ConsumerDefinition {
 
     /// Reads a definition in any log format. If the settings are not tagged, `settings.keys` stays empty, because only
     /// the caller knows whether the filters are the keys of a group.
-    fn read_any(reader: &mut Reader) -> Result<Self, DecodeError> {
+    fn read_any_format(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut definition = Self {
             filters: reader.get("consumer filters")?,
             ack_policy: reader.get("ack policy")?,

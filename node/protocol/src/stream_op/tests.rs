@@ -7,7 +7,7 @@ fn pattern(text: &str) -> Pattern {
     Pattern::new(text).unwrap()
 }
 
-fn ops() -> Vec<StreamOp> {
+fn sample_ops() -> Vec<StreamOp> {
     let consumer = |op| StreamOp::Consumer("worker".to_owned(), op);
     let acks = [
         Ack::Done,
@@ -117,7 +117,7 @@ fn changes_and_messages_are_decoded_as_they_were_encoded() {
         stream_message: Some(message),
         ..Extras::default()
     });
-    let changes = ops().into_iter().map(|op| Extras {
+    let changes = sample_ops().into_iter().map(|op| Extras {
         stream_op: Some(Box::new(op)),
         ..Extras::default()
     });

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The tag of a `Define` before [`TAGGED_FORMAT`].
-const DEFINE_BY_POSITION: u8 = 0;
+const TAG_POSITIONAL_DEFINE: u8 = 0;
 
 wire! { Compact:
     enum WorkAction {
@@ -62,7 +62,7 @@ impl WorkOp {
         put!(out, self.group);
         match &self.action {
             WorkAction::Define { start, changes } if format.max(self.log_format()) < TAGGED_FORMAT => {
-                put!(out, DEFINE_BY_POSITION, *start);
+                put!(out, TAG_POSITIONAL_DEFINE, *start);
                 put_changes(out, changes);
             }
             action => action.put(out),
@@ -72,7 +72,7 @@ impl WorkOp {
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let group = reader.string("group name")?;
         let action = match reader.u8("work action")? {
-            DEFINE_BY_POSITION => WorkAction::Define {
+            TAG_POSITIONAL_DEFINE => WorkAction::Define {
                 start: reader.get("group start")?,
                 changes: read_changes(reader)?,
             },

@@ -6,15 +6,15 @@ use wiber_telemetry::metrics::{Kind, Page};
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     if let Some(format) = status.log_format {
         let help = "The format of the log. A version reads the formats up to its own.";
-        page.single(Kind::Gauge, "wiber_log_format", help, format);
+        page.write_single_metric(Kind::Gauge, "wiber_log_format", help, format);
     }
     if let Some(cleaning) = status.cleaning {
         let help = "Estimated bytes of the log that belong to stored records.";
-        page.single(Kind::Gauge, "wiber_log_live_bytes", help, cleaning.live_bytes);
+        page.write_single_metric(Kind::Gauge, "wiber_log_live_bytes", help, cleaning.live_bytes);
         let help = "Estimated bytes of the log that are no longer needed.";
-        page.single(Kind::Gauge, "wiber_log_dead_bytes", help, cleaning.dead_bytes);
+        page.write_single_metric(Kind::Gauge, "wiber_log_dead_bytes", help, cleaning.dead_bytes);
         let help = "Bytes that cleaning has written again since the log began.";
-        page.single(
+        page.write_single_metric(
             Kind::Counter,
             "wiber_log_copied_bytes_total",
             help,
@@ -22,13 +22,13 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
         );
     }
     if let Some(disk) = status.storage.disk {
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_disk_size_bytes",
             "The size of the file system with the log.",
             disk.size_bytes,
         );
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_disk_free_bytes",
             "The free space of the file system with the log.",
@@ -37,13 +37,13 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
         let seconds = disk
             .full_in_s
             .map_or("+Inf".to_owned(), |seconds| seconds.to_string());
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_disk_full_in_seconds",
             "The time until the node refuses messages, at the recent growth.",
             seconds,
         );
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_disk_filling",
             "1 if the disk will soon be full, or is full.",
@@ -54,9 +54,9 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     // and it would be a false alarm here, because reaching the limit of ended jobs is normal.
     if let Some(ended) = status.ended_jobs {
         let help = "The ended jobs and results that the cluster keeps.";
-        page.single(Kind::Gauge, "wiber_ended_jobs", help, ended.used);
+        page.write_single_metric(Kind::Gauge, "wiber_ended_jobs", help, ended.used);
         let help = "The number of ended jobs beyond which the oldest go early.";
-        page.single(Kind::Gauge, "wiber_ended_jobs_max", help, ended.max);
+        page.write_single_metric(Kind::Gauge, "wiber_ended_jobs_max", help, ended.max);
     }
     if let Some(limits) = status.limits {
         page.gauge(

@@ -3,17 +3,17 @@
 use wiber_protocol::status::{ClockPeer, ClockState, ClockStatus};
 use wiber_telemetry::metrics::{Kind, Page};
 
-pub(super) fn clock(page: &mut Page, clock: &ClockStatus) {
+pub(super) fn render_clock(page: &mut Page, clock: &ClockStatus) {
     let synchronised = u8::from(clock.state == ClockState::Synchronised);
     let help = "1 while a majority of clocks agrees, so that cluster time has a valid error bound.";
-    page.single(Kind::Gauge, "wiber_clock_synchronised", help, synchronised);
+    page.write_single_metric(Kind::Gauge, "wiber_clock_synchronised", help, synchronised);
     if let Some(drift_ppm) = clock.drift_ppm {
         let help = "Rate of this machine's clock relative to cluster time, in parts per million. Positive if this clock is faster.";
-        page.single(Kind::Gauge, "wiber_clock_drift_ppm", help, drift_ppm);
+        page.write_single_metric(Kind::Gauge, "wiber_clock_drift_ppm", help, drift_ppm);
     }
     let falsetickers = clock.falsetickers.len();
     let help = "Number of clocks that contradict a majority of clocks.";
-    page.single(Kind::Gauge, "wiber_clock_falsetickers", help, falsetickers);
+    page.write_single_metric(Kind::Gauge, "wiber_clock_falsetickers", help, falsetickers);
     let totals = [
         (
             "wiber_clock_steps_total",
@@ -32,16 +32,16 @@ pub(super) fn clock(page: &mut Page, clock: &ClockStatus) {
         ),
     ];
     for (name, help, count) in totals {
-        page.single(Kind::Counter, name, help, count);
+        page.write_single_metric(Kind::Counter, name, help, count);
     }
-    peers(page, &clock.peers);
+    render_clock_peers(page, &clock.peers);
 }
 
-type Value = fn(&ClockPeer) -> Option<f64>;
-type Count = fn(&ClockPeer) -> u64;
+type PeerGauge = fn(&ClockPeer) -> Option<f64>;
+type PeerCounter = fn(&ClockPeer) -> u64;
 
-fn peers(page: &mut Page, peers: &[ClockPeer]) {
-    let gauges: [(&str, &str, Value); 2] = [
+fn render_clock_peers(page: &mut Page, peers: &[ClockPeer]) {
+    let gauges: [(&str, &str, PeerGauge); 2] = [
         (
             "wiber_clock_peer_drift_ppm",
             "Rate of the peer's clock relative to this machine's, in parts per million. Positive if the peer's is faster.",
@@ -59,7 +59,7 @@ fn peers(page: &mut Page, peers: &[ClockPeer]) {
             page.sample(name, &[("peer", &peer.id)], value);
         }
     }
-    let counters: [(&str, &str, Count); 6] = [
+    let counters: [(&str, &str, PeerCounter); 6] = [
         (
             "wiber_clock_probes_total",
             "Clock probes sent to the peer.",

@@ -13,7 +13,7 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     }
     if let Some(configuration) = &status.configuration {
         let help = "The keys in which this node's cluster.yaml does not have the members' most common value.";
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "wiber_config_differences",
             help,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use wiber_broker::observe::troubles::{Findings, Troubled};
+use wiber_broker::observe::troubles::{Findings, TroubledGroups};
 use wiber_protocol::{
     jobs::{JobCounts, JobState, QUEUE_GROUP},
     status::{GroupStatus, NodeStatus, Role},
@@ -10,9 +10,9 @@ use wiber_protocol::{
 use wiber_telemetry::metrics::{Kind, Page};
 
 /// A function that returns the value of one metric for a consumer group.
-type Figure = fn(&GroupStatus) -> u64;
+type GroupMetricFn = fn(&GroupStatus) -> u64;
 
-const FIGURES: [(Kind, &str, &str, Figure); 4] = [
+const GROUP_METRICS: [(Kind, &str, &str, GroupMetricFn); 4] = [
     (
         Kind::Gauge,
         "wiber_group_lag",
@@ -41,14 +41,14 @@ const FIGURES: [(Kind, &str, &str, Figure); 4] = [
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     let count = status.group_count;
-    page.single(
+    page.write_single_metric(
         Kind::Gauge,
         "wiber_groups",
         "Number of consumer groups and NATS consumers.",
         count,
     );
-    for (kind, name, help, figure) in FIGURES {
-        page.head(kind, name, help);
+    for (kind, name, help, figure) in GROUP_METRICS {
+        page.write_metric_header(kind, name, help);
         for group in &status.groups {
             let labels = [("topic", group.topic.as_str()), ("group", &group.group)];
             page.sample(name, &labels, figure(group));
@@ -81,7 +81,7 @@ pub(crate) fn render_jobs(
             true,
         ),
     ] {
-        page.head(kind, name, help);
+        page.write_metric_header(kind, name, help);
         for (group, (counts, _)) in &groups {
             for (state, count) in counts.by_state() {
                 if matches!(state, JobState::Done | JobState::Cancelled | JobState::Lost) == are_ended {
@@ -105,7 +105,7 @@ pub(crate) fn render_jobs(
 
 /// Renders the two parts of a queue's lag that more workers would not reduce: sleeping jobs, and jobs that wait for the
 /// key of a sleeping job.
-pub(crate) fn render_sleepers(page: &mut Page, status: &NodeStatus, findings: &Findings) {
+pub(crate) fn render_sleeping_jobs(page: &mut Page, status: &NodeStatus, findings: &Findings) {
     let metrics = [
         (
             "wiber_group_sleeping",
@@ -120,13 +120,17 @@ pub(crate) fn render_sleepers(page: &mut Page, status: &NodeStatus, findings: &F
         page.gauge(name, help);
         for group in status.groups.iter().filter(|group| group.group == QUEUE_GROUP) {
             let labels = [("topic", group.topic.as_str()), ("group", &group.group)];
-            page.sample(name, &labels, findings.sleepers(&group.topic, &group.group)[at]);
+            page.sample(
+                name,
+                &labels,
+                findings.sleeping_job_counts(&group.topic, &group.group)[at],
+            );
         }
     }
 }
 
 /// Adds the groups in `troubles` to the groups that `status` lists.
-pub(crate) fn add_troubled(status: &mut NodeStatus, troubles: &[Troubled]) {
+pub(crate) fn add_troubled_groups(status: &mut NodeStatus, troubles: &[TroubledGroups]) {
     let mut listed: BTreeSet<_> = status
         .groups
         .iter()
@@ -145,7 +149,7 @@ pub(crate) fn add_troubled(status: &mut NodeStatus, troubles: &[Troubled]) {
 
 /// Renders the metrics of groups that have problems. Only a leader with a majority reports problems: only the leader
 /// knows the groups' members, and to a node that is cut off, every group looks stalled.
-pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[Troubled]) {
+pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[TroubledGroups]) {
     let leads = status.role == Role::Leader && status.majority_lost_ms().is_none();
     let troubles = if leads { troubles } else { &[] };
     let name = "wiber_groups_in_trouble";
@@ -161,7 +165,7 @@ pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[
         name,
         "How long a group has had a trouble, or the time since its last dead letter or lost job. For 50 groups each (leader only).",
     );
-    for Troubled { label, named, .. } in troubles {
+    for TroubledGroups { label, named, .. } in troubles {
         for (since, line) in named {
             let labels = [
                 ("topic", line.topic.as_str()),

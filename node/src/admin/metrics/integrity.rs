@@ -37,6 +37,6 @@ pub(super) fn render(page: &mut Page, storage: &StorageStatus) {
         ),
     ];
     for (kind, name, help, value) in figures {
-        page.single(kind, name, help, value);
+        page.write_single_metric(kind, name, help, value);
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
         ),
     ];
     for (name, help, value) in figures {
-        page.single(Kind::Gauge, name, help, value);
+        page.write_single_metric(Kind::Gauge, name, help, value);
     }
 }
 

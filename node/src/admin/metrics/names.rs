@@ -21,7 +21,7 @@ pub(crate) fn render_names(page: &mut Page, queues: &[QueueTotals]) {
     rows(queues).for_each(|(labels, of)| page.sample(name, &labels, of.all.failed));
 
     let name = "wiber_job_wait_seconds";
-    page.head(
+    page.write_metric_header(
         Kind::Histogram,
         name,
         "Time from when a job was due until its delivery.",
@@ -29,7 +29,7 @@ pub(crate) fn render_names(page: &mut Page, queues: &[QueueTotals]) {
     rows(queues).for_each(|(labels, of)| histogram(page, name, &labels, &of.waited, of.all.waited));
 
     let name = "wiber_job_run_seconds";
-    page.head(
+    page.write_metric_header(
         Kind::Histogram,
         name,
         "Time from a delivery until its result, error, sleep or timeout.",

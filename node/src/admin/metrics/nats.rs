@@ -39,6 +39,6 @@ pub(super) fn render(page: &mut Page, counters: &Counters) {
         ),
     ];
     for (kind, name, help, value) in metrics {
-        page.single(kind, name, help, value.load(Relaxed));
+        page.write_single_metric(kind, name, help, value.load(Relaxed));
     }
 }

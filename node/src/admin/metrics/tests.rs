@@ -63,7 +63,7 @@ fn every_sample_follows_the_type_line_of_its_metric() {
     let counters = Counters::default();
     counters.publishes.store(7, Relaxed);
     let mut page = render(&status, &counters, 5);
-    render_older(&mut page, &status);
+    render_legacy_names(&mut page, &status);
     let text = page.text;
     let mut described = Vec::new();
     for line in text.lines() {

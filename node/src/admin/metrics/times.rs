@@ -6,7 +6,7 @@ use wiber_protocol::status::{ClockPeer, NodeStatus, PeerStatus};
 use wiber_telemetry::metrics::{Kind, Page};
 
 /// A gauge that is a time.
-struct Time<'a> {
+struct TimeGauge<'a> {
     /// The name without its unit.
     name: &'static str,
     help: &'static str,
@@ -14,7 +14,7 @@ struct Time<'a> {
     values_ms: Vec<(Option<&'a str>, f64)>,
 }
 
-impl Time<'_> {
+impl TimeGauge<'_> {
     fn render(&self, page: &mut Page, unit: &str, unit_ms: f64, help: &str) {
         let name = format!("{}_{unit}", self.name);
         page.gauge(&name, help);
@@ -25,11 +25,11 @@ impl Time<'_> {
 }
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus, counters: &Counters) {
-    for time in times(status) {
+    for time in time_gauges(status) {
         time.render(page, "seconds", 1000.0, time.help);
     }
     let help = "The node's Lamport time.";
-    page.single(
+    page.write_single_metric(
         Kind::Counter,
         "wiber_logical_time_total",
         help,
@@ -53,19 +53,19 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus, counters: &Counters) 
         ),
     ];
     for (name, help, histogram) in histograms {
-        page.head(Kind::Histogram, name, help);
+        page.write_metric_header(Kind::Histogram, name, help);
         histogram.render(page, name, &[]);
     }
 }
 
 /// Writes the metrics under their older names, for existing dashboards and alerts.
-pub(crate) fn render_older(page: &mut Page, status: &NodeStatus) {
-    for time in times(status) {
+pub(crate) fn render_legacy_names(page: &mut Page, status: &NodeStatus) {
+    for time in time_gauges(status) {
         let help = format!("Older name of {}_seconds, in milliseconds.", time.name);
         time.render(page, "ms", 1.0, &help);
     }
     let help = "Older name of wiber_logical_time_total.";
-    page.single(Kind::Counter, "wiber_lamport_time", help, status.clock.lamport);
+    page.write_single_metric(Kind::Counter, "wiber_lamport_time", help, status.clock.lamport);
     page.gauge(
         "wiber_fsync_us",
         "Older form of wiber_flush_duration_seconds: the last 1,024 flushes in microseconds, by quantile.",
@@ -86,7 +86,7 @@ pub(crate) fn render_older(page: &mut Page, status: &NodeStatus) {
     clippy::cast_precision_loss,
     reason = "milliseconds are exact for 285,000 years"
 )]
-fn times(status: &NodeStatus) -> [Time<'_>; 8] {
+fn time_gauges(status: &NodeStatus) -> [TimeGauge<'_>; 8] {
     let own = |ms: Option<f64>| ms.map(|ms| (None, ms)).into_iter().collect();
     let peers = |ms: fn(&PeerStatus) -> Option<f64>| {
         let peers = status.peers.iter();
@@ -101,42 +101,42 @@ fn times(status: &NodeStatus) -> [Time<'_>; 8] {
             .collect()
     };
     [
-        Time {
+        TimeGauge {
             name: "wiber_uptime",
             help: "Time since the process started.",
             values_ms: own(Some(status.uptime_ms as f64)),
         },
-        Time {
+        TimeGauge {
             name: "wiber_peer_last_ack",
             help: "Time since the peer last acknowledged an append or a heartbeat (leader only).",
             values_ms: peers(|peer| Some(peer.last_ack_ms? as f64)),
         },
-        Time {
+        TimeGauge {
             name: "wiber_peer_rtt",
             help: "Median round trip of recent heartbeats and votes.",
             values_ms: peers(|peer| peer.rtt_ms),
         },
-        Time {
+        TimeGauge {
             name: "wiber_clock_offset",
             help: "This machine's clock minus cluster time.",
             values_ms: own(status.clock.offset_ms),
         },
-        Time {
+        TimeGauge {
             name: "wiber_clock_error_bound",
             help: "Largest difference between this node's cluster time and that of a majority.",
             values_ms: own(status.clock.error_bound_ms),
         },
-        Time {
+        TimeGauge {
             name: "wiber_clock_peer_offset",
             help: "The peer's clock minus this machine's clock.",
             values_ms: clocks(|peer| peer.offset_ms),
         },
-        Time {
+        TimeGauge {
             name: "wiber_clock_peer_error_bound",
             help: "Error bound of wiber_clock_peer_offset_seconds.",
             values_ms: clocks(|peer| peer.error_bound_ms),
         },
-        Time {
+        TimeGauge {
             name: "wiber_clock_peer_delay",
             help: "Round trip of the best recent clock probe.",
             values_ms: clocks(|peer| peer.delay_ms),

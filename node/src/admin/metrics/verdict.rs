@@ -44,7 +44,7 @@ mod tests {
 
     use super::*;
 
-    fn values(status: &NodeStatus) -> String {
+    fn rendered_sample_values(status: &NodeStatus) -> String {
         let mut page = Page::default();
         render(&mut page, status);
         let samples = page.text.lines().filter(|line| !line.starts_with('#'));
@@ -75,13 +75,13 @@ mod tests {
             peers: (2..=3).map(peer).collect(),
             ..NodeStatus::default()
         };
-        assert_eq!(values(&status), "113");
+        assert_eq!(rendered_sample_values(&status), "113");
         status.peers[0].last_ack_ms = Some(9_000);
-        assert_eq!(values(&status), "102");
+        assert_eq!(rendered_sample_values(&status), "102");
         status.peers[1].last_ack_ms = Some(9_000);
-        assert_eq!(values(&status), "0");
+        assert_eq!(rendered_sample_values(&status), "0");
         (status.role, status.leader) = (Role::Follower, Some("n2".into()));
-        assert_eq!(values(&status), "", "the leader judges");
-        assert_eq!(values(&NodeStatus::default()), "0");
+        assert_eq!(rendered_sample_values(&status), "", "the leader judges");
+        assert_eq!(rendered_sample_values(&NodeStatus::default()), "0");
     }
 }

@@ -9,7 +9,7 @@ use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
 
 use super::{
     super::{
-        refusals::{access, written},
+        refusals::{collect_bytes, write_access_error},
         responder::PendingReply,
     },
     Reader,
@@ -17,7 +17,7 @@ use super::{
 };
 
 /// A message, or the answer line that refuses it.
-pub(super) type Part = Result<Message, Vec<u8>>;
+pub(super) type BatchPart = Result<Message, Vec<u8>>;
 
 /// A batch whose last part has not arrived yet.
 #[derive(Default)]
@@ -31,20 +31,21 @@ pub(super) struct OpenBatch {
     /// The `STEP` command that this batch's messages belong to, or the line that already answers that command. If this
     /// is set, the messages get no answers of their own.
     step: Option<Result<Box<StepWrite>, Vec<u8>>>,
-    parts: Vec<Part>,
+    parts: Vec<BatchPart>,
     /// The total size of the parts so far, at most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
     content_bytes: usize,
     pub(super) memory_bytes: usize,
 }
 
 impl OpenBatch {
-    fn add(&mut self, part: Part, limits: InputLimits) {
+    fn add(&mut self, part: BatchPart, limits: InputLimits) {
         let part = part.and_then(|message| self.admit(message, limits));
-        self.memory_bytes += size_of::<Part>() + part.as_ref().map_or_else(Vec::len, Message::heap_bytes);
+        self.memory_bytes +=
+            size_of::<BatchPart>() + part.as_ref().map_or_else(Vec::len, Message::heap_bytes);
         self.parts.push(part);
     }
 
-    fn admit(&mut self, message: Message, limits: InputLimits) -> Part {
+    fn admit(&mut self, message: Message, limits: InputLimits) -> BatchPart {
         let content_bytes = self.content_bytes + message.content_bytes();
         if content_bytes > limits.batch_bytes() {
             return Err(answer_line(limits.large_batch()));
@@ -64,9 +65,12 @@ impl OpenBatch {
             Ok(false) => return,
             Ok(true) => {
                 let reason = session.format_refusal(format);
-                (written(|out| WorkRefusal::NeedsUpgrade.write(reason, out)), false)
+                (
+                    collect_bytes(|out| WorkRefusal::NeedsUpgrade.write(reason, out)),
+                    false,
+                )
             }
-            Err(error) => (written(|out| access(error, out)), true),
+            Err(error) => (collect_bytes(|out| write_access_error(error, out)), true),
         };
         for part in &mut self.parts {
             if is_for_all || needed_format(part) == Some(format) {
@@ -76,7 +80,7 @@ impl OpenBatch {
     }
 }
 
-fn needed_format(part: &Part) -> Option<u32> {
+fn needed_format(part: &BatchPart) -> Option<u32> {
     part.as_ref().ok()?.format_in_batch()
 }
 
@@ -141,7 +145,7 @@ impl Reader<'_> {
     }
 
     /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
-    pub(super) async fn take_publish(&mut self, part: Part) -> Option<()> {
+    pub(super) async fn handle_publish(&mut self, part: BatchPart) -> Option<()> {
         match (&mut self.batch, part) {
             (Some(batch), part) => {
                 batch.add(part, InputLimits::of(self.session.max_message_bytes()));
@@ -193,7 +197,9 @@ impl Reader<'_> {
             if let Some(result) = finish.as_mut().and_then(|finish| finish.result.as_mut())
                 && batch.content_bytes + result.bytes() > self.limits().batch_bytes()
             {
-                result.give_up("it is too large to be stored together with the job's messages".to_owned());
+                result.discard_with_cause(
+                    "it is too large to be stored together with the job's messages".to_owned(),
+                );
             }
             self.writer.publish_all(finish, messages);
             if batch.is_announced {

@@ -12,7 +12,7 @@ use wiber_protocol::{
     work::receipt_offset,
 };
 
-use super::{Awaited, PENDING_REPLIES, Reader};
+use super::{AwaitingBody, PENDING_REPLIES, Reader};
 use crate::line::{
     order::{AwaitedReplies, PendingEffect},
     refusals,
@@ -25,7 +25,7 @@ use crate::line::{
 const LONG_COMMAND_BYTES: usize = 4 << 10;
 
 /// What the connection does after a command.
-pub(super) enum Next {
+pub(super) enum NextAction {
     More,
     /// Stop reading, send the pending answers, then close the connection.
     Finish,
@@ -34,7 +34,12 @@ pub(super) enum Next {
 }
 
 impl Reader<'_> {
-    pub(super) async fn line(&mut self, line: Line, is_first: bool, lines: &mut LineSplitter) -> Next {
+    pub(super) async fn handle_line(
+        &mut self,
+        line: Line,
+        is_first: bool,
+        lines: &mut LineSplitter,
+    ) -> NextAction {
         let Line::Text(text) = line else {
             // Close the connection if its first line is too long. The line may belong to an HTTP request from a web
             // page, and the rest of the request may contain hidden commands.
@@ -42,11 +47,11 @@ impl Reader<'_> {
             if is_first || self.batch.is_some() {
                 return self.end_with(answer).await;
             }
-            return more(self.reply(answer).await);
+            return continue_if_sent(self.reply(answer).await);
         };
         if is_first && looks_like_http(&text) {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
-            return Next::Drop;
+            return NextAction::Drop;
         }
         let (command, only_own) = match verbs::parse(&text) {
             Ok(Request::Command(command @ Command::Publish(_))) => (command, false),
@@ -54,44 +59,46 @@ impl Reader<'_> {
             Ok(Request::JobWrite(write)) => return Box::pin(self.write_job(write, &text, lines)).await,
             // Any other command inside a batch is an error that ends the connection. The end of the batch is now
             // unknown, and its remaining parts must not be stored as separate messages.
-            _ if self.batch.is_some() => return self.give_up(LineError::NOT_IN_BATCH).await,
-            Err(CommandError::Batch(error)) => return self.give_up(error).await,
+            _ if self.batch.is_some() => return self.close_with_error(LineError::NOT_IN_BATCH).await,
+            Err(CommandError::Batch(error)) => return self.close_with_error(error).await,
             Err(CommandError::Line(error)) => {
-                return more(self.reply(PendingReply::Line(error_line(error))).await);
+                return continue_if_sent(self.reply(PendingReply::Line(error_line(error))).await);
             }
             Ok(Request::Command(command)) => (command, false),
             Ok(Request::CancelOwn(change)) => (Command::Topic(change), true),
-            Ok(request) => return more(Box::pin(self.pass_on(request, &text)).await),
+            Ok(request) => {
+                return continue_if_sent(Box::pin(self.pass_request_to_responder(request, &text)).await);
+            }
         };
-        if self.await_turn(&command).await.is_none() {
-            return Next::Drop;
+        if self.await_earlier_commands(&command).await.is_none() {
+            return NextAction::Drop;
         }
         match command {
             Command::Publish(publish) => {
                 let body_bytes = publish.body_bytes;
-                let checked = self.writer.message(publish).await;
+                let checked = self.writer.check_message(publish).await;
                 self.begin_message(checked, body_bytes, lines).await
             }
-            Command::Quit => finish(self.reply(PendingReply::Quit).await),
+            Command::Quit => finish_if_sent(self.reply(PendingReply::Quit).await),
             command => {
-                let effect = PendingEffect::of(&command);
-                let taken = self.command(command, &text, only_own).await;
+                let effect = PendingEffect::from_command(&command);
+                let taken = self.handle_command(command, &text, only_own).await;
                 self.note_effect(effect);
-                more(taken)
+                continue_if_sent(taken)
             }
         }
     }
 
     /// Waits for the earlier commands that `command` must not overtake. Submits the collected records if they must not share
     /// a submission with `command`.
-    pub(super) async fn await_turn(&mut self, command: &Command<'_>) -> Option<()> {
+    pub(super) async fn await_earlier_commands(&mut self, command: &Command<'_>) -> Option<()> {
         if self.batch.is_some() {
             return Some(());
         }
-        if let Some(obstacle) = self.order.obstacle(command) {
-            Box::pin(self.pass(obstacle)).await?;
+        if let Some(obstacle) = self.order.replies_to_await(command) {
+            Box::pin(self.submit_and_await_replies(obstacle)).await?;
         }
-        if !goes_with(command, !self.heads.is_empty()) {
+        if !may_share_submission(command, !self.heads.is_empty()) {
             self.submit().await?;
         }
         Some(())
@@ -103,33 +110,37 @@ impl Reader<'_> {
         checked: Result<Message, WriteError>,
         body_bytes: u64,
         lines: &mut LineSplitter,
-    ) -> Next {
+    ) -> NextAction {
         match checked {
             Ok(message) => {
                 lines.expect_body(message.body_bytes());
-                self.awaited = Some(Awaited::Message(message));
-                Next::More
+                self.awaited = Some(AwaitingBody::Message(message));
+                NextAction::More
             }
             Err(error) => {
                 lines.skip_body(body_bytes);
-                more(Box::pin(self.take_publish(Err(refusals::write(error)))).await)
+                continue_if_sent(Box::pin(self.handle_publish(Err(refusals::write_error_line(error)))).await)
             }
         }
     }
 
     /// Refuses an invalid message and skips its body, which must not be read as commands. Closes the connection if the
     /// body's length is unknown.
-    pub(super) async fn refuse_message(&mut self, wrong: PublishError, lines: &mut LineSplitter) -> Next {
+    pub(super) async fn refuse_message(
+        &mut self,
+        wrong: PublishError,
+        lines: &mut LineSplitter,
+    ) -> NextAction {
         let Some(bytes) = wrong.body_bytes else {
-            return self.give_up(wrong.error).await;
+            return self.close_with_error(wrong.error).await;
         };
         lines.skip_body(bytes);
-        more(self.take_publish(Err(error_line(wrong.error))).await)
+        continue_if_sent(self.handle_publish(Err(error_line(wrong.error))).await)
     }
 
-    async fn pass(&mut self, obstacle: AwaitedReplies) -> Option<()> {
+    async fn submit_and_await_replies(&mut self, obstacle: AwaitedReplies) -> Option<()> {
         self.submit().await?;
-        self.order.pass(obstacle).await;
+        self.order.await_replies(obstacle).await;
         Some(())
     }
 
@@ -138,13 +149,13 @@ impl Reader<'_> {
     pub(super) fn note_effect(&mut self, effect: Option<PendingEffect>) {
         if let Some(effect) = effect {
             self.order
-                .note(self.queued_replies + u64::from(!self.writer.is_empty()), effect);
+                .record_effect(self.queued_replies + u64::from(!self.writer.is_empty()), effect);
         }
     }
 
     /// Passes a request that does not use the writer to the responder, and records which later writes must wait for the
     /// request.
-    async fn pass_on(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
+    async fn pass_request_to_responder(&mut self, request: Request<'_>, text: &[u8]) -> Option<()> {
         let keeps_little = matches!(request, Request::Receipt(_) | Request::Stop(_));
         if text.len() > LONG_COMMAND_BYTES && !keeps_little {
             self.await_answers().await?;
@@ -152,7 +163,10 @@ impl Reader<'_> {
         let any = Some(PendingEffect::Any);
         let (effect, reply) = match request {
             Request::ReadBefore(..) | Request::Subscribe(..) => (any, PendingReply::Command(text.into())),
-            Request::Job(request) => (PendingEffect::of_job(&request), PendingReply::Job(request)),
+            Request::Job(request) => (
+                PendingEffect::from_job_request(&request),
+                PendingReply::Job(request),
+            ),
             Request::Jobs(command) => (any, PendingReply::Jobs(command)),
             Request::Schedule(command) => (any, PendingReply::Schedule(command)),
             Request::Conversation(command) => (any, PendingReply::Conversation(command)),
@@ -163,7 +177,7 @@ impl Reader<'_> {
                 let named = WorkReply::Named(self.session.name_connection(name, None));
                 (
                     None,
-                    PendingReply::Line(refusals::written(|out| named.write(out))),
+                    PendingReply::Line(refusals::collect_bytes(|out| named.write(out))),
                 )
             }
             Request::Receipt(asked) => (
@@ -188,7 +202,7 @@ impl Reader<'_> {
 
     /// Handles the command of the line `text`. `only_own` is the option `--own` of a `CANCEL`. Returns `None` if the
     /// connection has ended.
-    async fn command(&mut self, command: Command<'_>, text: &Bytes, only_own: bool) -> Option<()> {
+    async fn handle_command(&mut self, command: Command<'_>, text: &Bytes, only_own: bool) -> Option<()> {
         let written = match command {
             Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
                 return self
@@ -237,23 +251,28 @@ impl Reader<'_> {
                 // Open the batch even if the `Finish` is refused. Otherwise the messages that follow it would be stored
                 // as separate publishes.
                 WorkRequest::Finish { receipt, count } => {
-                    let finish = self.writer.finish((topic, group), receipt).await;
-                    self.open_batch(count, Some(finish.map_err(refusals::write)));
+                    let finish = self.writer.check_finish((topic, group), receipt).await;
+                    self.open_batch(count, Some(finish.map_err(refusals::write_error_line)));
                     return Some(());
                 }
                 WorkRequest::Answer { receipt, verdict } => {
                     self.writer.answer((topic, group), &receipt, verdict).await
                 }
-                WorkRequest::Pull { max, wait_ms } if !self.writer.is_empty() && self.order.is_settled() => {
+                WorkRequest::Pull { max, wait_ms }
+                    if !self.writer.is_empty() && self.order.is_all_answered() =>
+                {
                     return Box::pin(self.pull_at_once(Key::group(topic, group), (max, wait_ms), text)).await;
                 }
-                _ => return self.ask(text).await,
+                _ => return self.queue_for_responder(text).await,
             },
-            _ => return self.ask(text).await,
+            _ => return self.queue_for_responder(text).await,
         };
         match written {
             Ok(()) => self.submit_if_full().await,
-            Err(error) => self.reply(PendingReply::Line(refusals::write(error))).await,
+            Err(error) => {
+                self.reply(PendingReply::Line(refusals::write_error_line(error)))
+                    .await
+            }
         }
     }
 
@@ -270,28 +289,28 @@ impl Reader<'_> {
         };
         match begun {
             Some(begun) => self.reply(PendingReply::Pull(Box::new((begun, wait_ms)))).await,
-            None => self.ask(text).await,
+            None => self.queue_for_responder(text).await,
         }
     }
 
-    pub(super) async fn body(&mut self, body: Bytes) -> Next {
+    pub(super) async fn handle_body(&mut self, body: Bytes) -> NextAction {
         match self.awaited.take() {
-            Some(Awaited::Message(mut message)) => {
+            Some(AwaitingBody::Message(mut message)) => {
                 message.set_body(body);
-                more(self.take_publish(Ok(message)).await)
+                continue_if_sent(self.handle_publish(Ok(message)).await)
             }
-            Some(Awaited::Result(mut finish, with)) => {
+            Some(AwaitingBody::Result(mut finish, with)) => {
                 if let Some(result) = &mut finish.result {
                     result.set_body(body);
                 }
-                more(self.take_done(Ok(finish), with).await)
+                continue_if_sent(self.handle_done(Ok(finish), with).await)
             }
-            Some(Awaited::Value(mut reply, with)) => {
+            Some(AwaitingBody::Value(mut reply, with)) => {
                 reply.value = body;
-                more(Box::pin(self.open_step(Ok(reply), with)).await)
+                continue_if_sent(Box::pin(self.open_step(Ok(reply), with)).await)
             }
             // This cannot happen: the splitter returns a body only if one is expected.
-            None => Next::Drop,
+            None => NextAction::Drop,
         }
     }
 
@@ -303,7 +322,7 @@ impl Reader<'_> {
         let TopicAction::Cancel { id } = &change.op else {
             return Some(self.writer.change_topic(change).await);
         };
-        let request = self.writer.cancelling(change, id, only_own).await;
+        let request = self.writer.prepare_cancel(change, id, only_own).await;
         if request.reads_message() {
             self.await_answers().await?;
         }
@@ -321,7 +340,7 @@ impl Reader<'_> {
     }
 
     /// Passes a command to the responder.
-    async fn ask(&mut self, text: &[u8]) -> Option<()> {
+    async fn queue_for_responder(&mut self, text: &[u8]) -> Option<()> {
         if text.len() > LONG_COMMAND_BYTES {
             self.await_answers().await?;
         }
@@ -362,15 +381,15 @@ impl Reader<'_> {
         Some(())
     }
 
-    pub(super) async fn give_up(&mut self, error: LineError) -> Next {
+    pub(super) async fn close_with_error(&mut self, error: LineError) -> NextAction {
         self.end_with(PendingReply::Line(error_line(error))).await
     }
 
     /// Refuses an open batch, sends a last answer and ends the connection.
-    pub(super) async fn end_with(&mut self, answer: PendingReply) -> Next {
+    pub(super) async fn end_with(&mut self, answer: PendingReply) -> NextAction {
         match self.close_batch().await {
-            Some(()) => finish(self.reply(answer).await),
-            None => Next::Drop,
+            Some(()) => finish_if_sent(self.reply(answer).await),
+            None => NextAction::Drop,
         }
     }
 }
@@ -378,7 +397,7 @@ impl Reader<'_> {
 /// Returns whether `command` may share a submission with the records in the writer. Batches are submitted separately from
 /// other writes: a full disk refuses a submission as a whole, and an acknowledgement must not be refused because of a batch
 /// in the same submission.
-fn goes_with(command: &Command<'_>, has_batches: bool) -> bool {
+fn may_share_submission(command: &Command<'_>, has_batches: bool) -> bool {
     match command {
         Command::Work(WorkCommand {
             request: WorkRequest::Pull { .. },
@@ -398,13 +417,13 @@ pub(super) fn answer_line(text: String) -> Vec<u8> {
 }
 
 pub(super) fn error_line(error: LineError) -> Vec<u8> {
-    refusals::written(|out| error.write(out))
+    refusals::collect_bytes(|out| error.write(out))
 }
 
-pub(super) fn finish(sent: Option<()>) -> Next {
-    sent.map_or(Next::Drop, |()| Next::Finish)
+pub(super) fn finish_if_sent(sent: Option<()>) -> NextAction {
+    sent.map_or(NextAction::Drop, |()| NextAction::Finish)
 }
 
-pub(super) fn more(sent: Option<()>) -> Next {
-    sent.map_or(Next::Drop, |()| Next::More)
+pub(super) fn continue_if_sent(sent: Option<()>) -> NextAction {
+    sent.map_or(NextAction::Drop, |()| NextAction::More)
 }

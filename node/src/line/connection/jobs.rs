@@ -13,13 +13,13 @@ use wiber_protocol::{
 };
 
 use super::{
-    Awaited, Reader,
-    commands::{Next, error_line, more},
+    AwaitingBody, Reader,
+    commands::{NextAction, continue_if_sent, error_line},
 };
 use crate::line::{order::PendingEffect, refusals, responder::PendingReply};
 
 /// Returns the older command whose ordering rules on a connection also apply to `write`.
-fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
+fn equivalent_command<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
     let work = |topic, request| {
         Command::Work(WorkCommand {
             topic,
@@ -75,45 +75,48 @@ impl Reader<'_> {
         parsed: Result<JobWrite<'_>, PublishError>,
         text: &[u8],
         lines: &mut LineSplitter,
-    ) -> Next {
+    ) -> NextAction {
         let has_verb = |verb: &str| text.trim_ascii_start().starts_with(verb.as_bytes());
         let write = match parsed {
             Err(wrong) if has_verb("ENQUEUE") => return Box::pin(self.refuse_message(wrong, lines)).await,
             _ if self.batch.is_some() && !has_verb("ENQUEUE") => {
-                return Box::pin(self.give_up(LineError::NOT_IN_BATCH)).await;
+                return Box::pin(self.close_with_error(LineError::NOT_IN_BATCH)).await;
             }
             Err(wrong) if has_verb("FAIL") => {
-                return more(self.reply(PendingReply::Line(error_line(wrong.error))).await);
+                return continue_if_sent(self.reply(PendingReply::Line(error_line(wrong.error))).await);
             }
             // End the connection after any other invalid write. Messages may follow a `DONE` or a `STEP`. If the node
             // read on, it would store those messages as separate publishes.
-            Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
+            Err(wrong) => return Box::pin(self.close_with_error(wrong.error)).await,
             Ok(write) => write,
         };
-        let like = counterpart(&write);
-        let effect = PendingEffect::of(&like);
-        if self.await_turn(&like).await.is_none() {
-            return Next::Drop;
+        let like = equivalent_command(&write);
+        let effect = PendingEffect::from_command(&like);
+        if self.await_earlier_commands(&like).await.is_none() {
+            return NextAction::Drop;
         }
         let join = write.failed_join().map(str::to_owned);
         match write {
             JobWrite::Enqueue(message, options) => {
                 let body_bytes = message.body_bytes;
-                let checked = self.writer.job(message, options).await;
+                let checked = self.writer.build_job_message(message, options).await;
                 self.begin_message(checked, body_bytes, lines).await
             }
-            JobWrite::Done(done) => more(self.begin_done(done, lines).await),
-            JobWrite::Step(step) => more(self.begin_step(step, false, lines).await),
-            JobWrite::StayingStep(step) => more(self.begin_step(step, true, lines).await),
+            JobWrite::Done(done) => continue_if_sent(self.begin_done(done, lines).await),
+            JobWrite::Step(step) => continue_if_sent(self.begin_step(step, false, lines).await),
+            JobWrite::StayingStep(step) => continue_if_sent(self.begin_step(step, true, lines).await),
             JobWrite::Fail(fail) | JobWrite::FailInJoin(fail, _) => {
                 let taken = match self.writer.fail(fail, join).await {
                     Ok(()) => self.submit_if_full().await,
-                    Err(error) => self.reply(PendingReply::Line(refusals::write(error))).await,
+                    Err(error) => {
+                        self.reply(PendingReply::Line(refusals::write_error_line(error)))
+                            .await
+                    }
                 };
                 self.note_effect(effect);
-                more(taken)
+                continue_if_sent(taken)
             }
-            _ => Box::pin(self.give_up(LineError::Unknown)).await,
+            _ => Box::pin(self.close_with_error(LineError::Unknown)).await,
         }
     }
 
@@ -124,14 +127,14 @@ impl Reader<'_> {
         lines: &mut LineSplitter,
     ) -> Option<()> {
         let (bytes, with) = (command.value_bytes, command.with);
-        let answer = match self.writer.step(command, stays).await {
+        let answer = match self.writer.prepare_step(command, stays).await {
             Ok(Some(step)) => {
                 lines.expect_body(bytes.try_into().ok()?);
-                self.awaited = Some(Awaited::Value(step.into(), with));
+                self.awaited = Some(AwaitingBody::Value(step.into(), with));
                 return Some(());
             }
-            Ok(None) => refusals::written(|out| JobReply::Step(Stepped::TooSoon).write(out)),
-            Err(error) => refusals::write(error),
+            Ok(None) => refusals::collect_bytes(|out| JobReply::Step(Stepped::TooSoon).write(out)),
+            Err(error) => refusals::write_error_line(error),
         };
         lines.skip_body(bytes);
         Box::pin(self.open_step(Err(answer), with)).await
@@ -139,22 +142,22 @@ impl Reader<'_> {
 
     async fn begin_done(&mut self, done: DoneCommand, lines: &mut LineSplitter) -> Option<()> {
         let (bytes, with) = (done.result_bytes, done.with);
-        match (self.writer.done(done).await, usize::try_from(bytes)) {
+        match (self.writer.build_done_finish(done).await, usize::try_from(bytes)) {
             (Ok(finish), Ok(bytes)) if finish.result.as_ref().is_some_and(|result| !result.is_missing()) => {
                 lines.expect_body(bytes);
-                self.awaited = Some(Awaited::Result(finish, with));
+                self.awaited = Some(AwaitingBody::Result(finish, with));
                 Some(())
             }
             (finish, _) => {
                 lines.skip_body(bytes);
-                Box::pin(self.take_done(finish.map_err(refusals::write), with)).await
+                Box::pin(self.handle_done(finish.map_err(refusals::write_error_line), with)).await
             }
         }
     }
 
     /// Handles a `DONE` whose result has arrived, or the line that refuses the `DONE`. `with` is the number of messages
     /// that follow the command.
-    pub(super) async fn take_done(
+    pub(super) async fn handle_done(
         &mut self,
         finish: Result<Finish, Vec<u8>>,
         with: Option<usize>,

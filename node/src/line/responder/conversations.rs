@@ -7,21 +7,24 @@ use wiber_protocol::line::{ConversationCommand, ConversationQuery, ConversationR
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
-    pages::{Delivery, Form},
+    pages::{Delivery, RecordFormat},
     refusals,
     subscription::Subscription,
 };
 
 /// The subscription name of a connection's single conversation watch. It contains spaces, so it cannot collide with a topic
 /// name.
-const WATCH: &str = "a person's conversations";
+const WATCH_SUBSCRIPTION_NAME: &str = "a person's conversations";
 
 impl Responder<'_> {
-    pub(super) async fn conversation(&mut self, command: ConversationCommand) -> Result<(), Disconnected> {
+    pub(super) async fn answer_conversation_command(
+        &mut self,
+        command: ConversationCommand,
+    ) -> Result<(), Disconnected> {
         match command {
             ConversationCommand::List(query) => match self.wait(self.session.conversations(&query)).await? {
                 Ok(page) => ConversationReply::Page(page).write(&mut self.out),
-                Err(error) => self.refuse_read(&error, WATCH),
+                Err(error) => self.refuse_read(&error, WATCH_SUBSCRIPTION_NAME),
             },
             ConversationCommand::Watch(query) => self.watch_conversations(query).await?,
             ConversationCommand::Mark(marks) => match self.wait(self.session.mark_read(&marks)).await? {
@@ -49,7 +52,7 @@ impl Responder<'_> {
         match self.wait(self.session.watch_conversations(query)).await? {
             Ok(watch) => {
                 ConversationReply::Page(watch.page.clone()).write(&mut self.out);
-                let key = (WATCH.to_owned(), Form::Record);
+                let key = (WATCH_SUBSCRIPTION_NAME.to_owned(), RecordFormat::Record);
                 let subscription = self.next_subscription(key.clone());
                 let subscribed = Subscribed {
                     number: subscription.number,
@@ -58,7 +61,7 @@ impl Responder<'_> {
                 };
                 self.subscriptions.insert(key, subscribed);
             }
-            Err(error) => self.refuse_read(&error, WATCH),
+            Err(error) => self.refuse_read(&error, WATCH_SUBSCRIPTION_NAME),
         }
         Ok(())
     }
@@ -69,7 +72,7 @@ impl Responder<'_> {
 async fn send_changes(mut watch: ConversationWatch, subscription: Subscription) {
     loop {
         let page = match watch.changed().await {
-            Ok(()) => Some(refusals::written(|out| {
+            Ok(()) => Some(refusals::collect_bytes(|out| {
                 ConversationReply::Changed(watch.page.clone()).write(out);
             })),
             Err(error) => {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use wiber_broker::{Following, platform::runtime, read::cursor::NextRead};
+use wiber_broker::{AuthorizedSubscription, platform::runtime, read::cursor::NextRead};
 use wiber_protocol::line::{KeySubscribeCommand, Reply};
 
 use super::{Disconnected, Responder, Subscribed};
-use crate::line::{pages::Form, subscription::Subscription};
+use crate::line::{pages::RecordFormat, subscription::Subscription};
 
 impl Responder<'_> {
     /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription
@@ -17,13 +17,16 @@ impl Responder<'_> {
         deletions: bool,
     ) -> Result<(), Disconnected> {
         let command = &request.subscribe;
-        let (topic, key) = (command.pattern, (command.pattern.to_owned(), Form::Record));
+        let (topic, key) = (
+            command.pattern,
+            (command.pattern.to_owned(), RecordFormat::Record),
+        );
         if !self.can_subscribe(&key) {
             return Ok(());
         }
         match self.wait(self.session.follow(request, deletions)).await? {
             Ok(following) => {
-                let reply = match following.next() {
+                let reply = match following.next_read() {
                     NextRead::Offset(next) => Reply::Subscribed {
                         topic,
                         next_offset: Some(next),
@@ -39,7 +42,7 @@ impl Responder<'_> {
                     },
                 };
                 reply.write(&mut self.out);
-                self.start(key, following, command.order.filter(|_| !command.table));
+                self.spawn_subscription(key, following, command.order.filter(|_| !command.table));
             }
             Err(error) => self.refuse_read(&error, topic),
         }
@@ -48,16 +51,16 @@ impl Responder<'_> {
 
     /// Answers `SUB`: delivers new records in `MSG` lines of nine fields.
     pub(super) async fn sub(&mut self, topic: &str) -> Result<(), Disconnected> {
-        let key = (topic.to_owned(), Form::Msg);
+        let key = (topic.to_owned(), RecordFormat::Msg);
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        match self.wait(self.session.follow_anyway(topic)).await? {
+        match self.wait(self.session.follow_even_if_behind(topic)).await? {
             Ok(following) => {
                 let next_offset = None;
                 Reply::Subscribed { topic, next_offset }.write(&mut self.out);
                 if !self.subscriptions.contains_key(&key) {
-                    self.start(key, following, None);
+                    self.spawn_subscription(key, following, None);
                 }
             }
             Err(error) => self.refuse_read(&error, topic),
@@ -65,7 +68,12 @@ impl Responder<'_> {
         Ok(())
     }
 
-    fn start(&mut self, key: (String, Form), following: Following, order: Option<Duration>) {
+    fn spawn_subscription(
+        &mut self,
+        key: (String, RecordFormat),
+        following: AuthorizedSubscription,
+        order: Option<Duration>,
+    ) {
         let subscription = self.next_subscription(key.clone());
         let subscribed = Subscribed {
             number: subscription.number,
@@ -75,7 +83,7 @@ impl Responder<'_> {
         self.subscriptions.insert(key, subscribed);
     }
 
-    pub(super) fn next_subscription(&mut self, key: (String, Form)) -> Subscription {
+    pub(super) fn next_subscription(&mut self, key: (String, RecordFormat)) -> Subscription {
         self.last_number += 1;
         Subscription {
             clients: self.clients.clone(),

@@ -15,19 +15,19 @@ use wiber_protocol::line::{
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
-    pages::{Form, Queued},
+    pages::{QueuedPage, RecordFormat},
     refusals,
 };
 
 impl Responder<'_> {
-    pub(super) async fn work(
+    pub(super) async fn answer_work_request(
         &mut self,
         WorkCommand {
             topic,
             group,
             request,
         }: WorkCommand<'_>,
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         self.flush().await?;
         let (session, mut key) = (self.session, Key::group(topic, group));
@@ -77,14 +77,14 @@ impl Responder<'_> {
                 } else {
                     WorkReply::Dropped
                 };
-                let settled = session.settle(&key, redrives, letters, within).await;
+                let settled = session.redrive_or_drop(&key, redrives, letters, within).await;
                 settled.map(|settled| reply(settled).write(&mut self.out))
             }
             WorkRequest::Answer { .. } | WorkRequest::Finish { .. } => {
                 unreachable!("the reader submits answers")
             }
         };
-        answered.unwrap_or_else(|error| refusals::group(error, &key, session, &mut self.out));
+        answered.unwrap_or_else(|error| refusals::write_group_refusal(error, &key, session, &mut self.out));
         self.await_member_changes().await
     }
 
@@ -98,13 +98,15 @@ impl Responder<'_> {
         let has_stopped = match self.membership(&key.topic, &key.name) {
             Ok(found) => found.is_some_and(|membership| membership.stop(after)),
             Err(error) => {
-                refusals::group(error, key, self.session, &mut self.out);
+                refusals::write_group_refusal(error, key, self.session, &mut self.out);
                 return Ok(());
             }
         };
         if has_stopped
             && detaches
-            && let Some(mut subscribed) = self.subscriptions.remove(&(key.topic.to_string(), Form::Record))
+            && let Some(mut subscribed) = self
+                .subscriptions
+                .remove(&(key.topic.to_string(), RecordFormat::Record))
             && let Some((_, membership)) = subscribed.membership.take()
         {
             membership.detach();
@@ -127,21 +129,21 @@ impl Responder<'_> {
 
     /// Answers `HOLD` or `TAKEN`. `change` applies the command to the membership, and returns whether the node extends
     /// the deadlines of the member's records.
-    pub(super) fn hold(&mut self, key: &Key, change: impl FnOnce(&mut Membership) -> bool) {
+    pub(super) fn answer_hold(&mut self, key: &Key, change: impl FnOnce(&mut Membership) -> bool) {
         match self.membership(&key.topic, &key.name) {
             Ok(found) => {
                 WorkReply::Holding(found.is_some_and(change)).write(&mut self.out);
             }
-            Err(error) => refusals::group(error, key, self.session, &mut self.out),
+            Err(error) => refusals::write_group_refusal(error, key, self.session, &mut self.out),
         }
     }
 
     /// Answers `RECEIPT`.
-    pub(super) async fn receipt(&mut self, key: &Key, receipt: &str) -> Result<(), Disconnected> {
+    pub(super) async fn answer_receipt(&mut self, key: &Key, receipt: &str) -> Result<(), Disconnected> {
         self.await_member_changes().await?;
         match self.wait(self.session.last_answer(key, receipt)).await? {
             Ok(last) => WorkReply::Receipt(last).write(&mut self.out),
-            Err(error) => refusals::access(error, &mut self.out),
+            Err(error) => refusals::write_access_error(error, &mut self.out),
         }
         Ok(())
     }
@@ -158,11 +160,12 @@ impl Responder<'_> {
     pub(super) async fn end_pull(
         &mut self,
         (begun, wait_ms): (BegunPull, u64),
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         let (key, max) = (begun.key().clone(), begun.max);
         let answered = self.pull((&key, max, Some(begun)), wait_ms, deliveries).await?;
-        answered.unwrap_or_else(|error| refusals::group(error, &key, self.session, &mut self.out));
+        answered
+            .unwrap_or_else(|error| refusals::write_group_refusal(error, &key, self.session, &mut self.out));
         Ok(())
     }
 
@@ -171,7 +174,7 @@ impl Responder<'_> {
         &mut self,
         (key, max, begun): (&Key, u64, Option<BegunPull>),
         wait_ms: u64,
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<Result<(), GroupRefusal>, Disconnected> {
         let input_ended = self.input_ended.clone();
         let waited = timeout(Duration::from_millis(wait_ms), input_ended.cancelled());
@@ -229,7 +232,11 @@ impl Responder<'_> {
     /// Joins a group. The membership replaces an earlier subscription of the connection to the same topic.
     async fn join(&mut self, joining: Joining) -> Result<(), Disconnected> {
         let name = joining.key.clone();
-        let (topic, group, key) = (&*name.topic, &*name.name, (name.topic.to_string(), Form::Record));
+        let (topic, group, key) = (
+            &*name.topic,
+            &*name.name,
+            (name.topic.to_string(), RecordFormat::Record),
+        );
         if !self.can_subscribe(&key) {
             return Ok(());
         }
@@ -250,7 +257,7 @@ impl Responder<'_> {
                 let earlier = self.subscriptions.insert(key, subscribed);
                 self.has_member_changes |= earlier.is_some_and(|earlier| earlier.membership.is_some());
             }
-            Err(error) => refusals::group(error, &name, self.session, &mut self.out),
+            Err(error) => refusals::write_group_refusal(error, &name, self.session, &mut self.out),
         }
         Ok(())
     }
@@ -262,7 +269,12 @@ impl Responder<'_> {
             Ok(Some(membership)) => membership.nack(offset).await,
             Ok(None) => false,
             Err(error) => {
-                return refusals::group(error, &Key::group(topic, group), self.session, &mut self.out);
+                return refusals::write_group_refusal(
+                    error,
+                    &Key::group(topic, group),
+                    self.session,
+                    &mut self.out,
+                );
             }
         };
         self.has_member_changes |= was_held;
@@ -277,7 +289,9 @@ impl Responder<'_> {
     /// Returns this connection's membership in a group.
     fn membership(&mut self, topic: &str, group: &str) -> Result<Option<&mut Membership>, GroupRefusal> {
         self.session.check_member(topic)?;
-        let subscribed = self.subscriptions.get_mut(&(topic.to_owned(), Form::Record));
+        let subscribed = self
+            .subscriptions
+            .get_mut(&(topic.to_owned(), RecordFormat::Record));
         let membership = subscribed.and_then(|subscribed| subscribed.membership.as_mut());
         Ok(membership
             .filter(|(of, _)| of == group)

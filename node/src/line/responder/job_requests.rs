@@ -13,19 +13,19 @@ use wiber_protocol::{
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
-    pages::{Form, Queued},
+    pages::{QueuedPage, RecordFormat},
     refusals,
 };
 
 /// The subscription name under which a connection's waits for jobs run. All waits count as one subscription, and no
 /// topic can have this name.
-const WAITS: &str = "ends of jobs";
+const WAITS_SUBSCRIPTION_NAME: &str = "ends of jobs";
 
 impl Responder<'_> {
-    pub(super) async fn job(
+    pub(super) async fn answer_job_request(
         &mut self,
         request: JobRequest,
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         match request {
             JobRequest::Wait {
@@ -42,7 +42,9 @@ impl Responder<'_> {
                     Reply::Refused { text }.write(&mut self.out);
                 }
                 // An empty queue name is enough here, because none of these refusals names the queue.
-                Err(refusal) => refusals::group(refusal, &Key::queue(""), self.session, &mut self.out),
+                Err(refusal) => {
+                    refusals::write_group_refusal(refusal, &Key::queue(""), self.session, &mut self.out)
+                }
             },
             JobRequest::Unwait { tag } => {
                 self.waits.iter().for_each(|waits| waits.remove(tag));
@@ -54,7 +56,7 @@ impl Responder<'_> {
                 (terms.name, terms.max_message_bytes) =
                     (worker.name.clone(), self.session.max_message_bytes() as u64);
                 JobReply::Worker(terms).write(&mut self.out);
-                self.session.name_worker(worker);
+                self.session.set_worker_info(worker);
             }
             request => {
                 self.await_member_changes().await?;
@@ -84,7 +86,7 @@ impl Responder<'_> {
     }
 
     fn start_waits(&mut self, waits: Arc<JobWaits>) -> Arc<JobWaits> {
-        let key = (WAITS.to_owned(), Form::Record);
+        let key = (WAITS_SUBSCRIPTION_NAME.to_owned(), RecordFormat::Record);
         let subscription = self.next_subscription(key.clone());
         let subscribed = Subscribed {
             number: subscription.number,
@@ -112,7 +114,7 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             (&**queue, found.map(|job| JobReply::Job(job.map(Box::new))))
         }
         JobRequest::Steer { queue, job, steering } => {
-            let steered = session.steer_job(queue, job, *steering).await;
+            let steered = session.retry_or_cancel_job(queue, job, *steering).await;
             (&**queue, steered.map(JobReply::Steered))
         }
         JobRequest::Kill { queue, job } => (
@@ -131,12 +133,12 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             filter,
             steering,
         } => {
-            let steered = session.steer_jobs(queue, filter, *steering).await;
+            let steered = session.retry_or_cancel_jobs(queue, filter, *steering).await;
             (&**queue, steered.map(JobReply::Steered))
         }
         JobRequest::Crashed { queue, reported } => {
             let claimed = match reported {
-                Some(ticket) => session.crash_reported(queue, *ticket).await.map(|()| None),
+                Some(ticket) => session.confirm_crash_report(queue, *ticket).await.map(|()| None),
                 None => session.claim_crash(queue, &account).await,
             };
             (&**queue, claimed.map(|job| JobReply::Crashed(job.map(Box::new))))
@@ -165,7 +167,7 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             request: StepRequest::Signal { signal, .. },
             ..
         } if signal.data.len() > session.max_message_bytes() => {
-            return refusals::write(WriteError::TooLarge {
+            return refusals::write_error_line(WriteError::TooLarge {
                 max_bytes: session.max_message_bytes(),
             });
         }
@@ -187,10 +189,10 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             let page = session.figures(queue.as_deref(), after.as_deref(), &account);
             ("", page.await.map(JobReply::Figures))
         }
-        _ => return refusals::written(|out| LineError::Unknown.write(out)),
+        _ => return refusals::collect_bytes(|out| LineError::Unknown.write(out)),
     };
-    refusals::written(|out| match reply {
+    refusals::collect_bytes(|out| match reply {
         Ok(reply) => reply.write(out),
-        Err(refusal) => refusals::group(refusal, &Key::queue(queue), session, out),
+        Err(refusal) => refusals::write_group_refusal(refusal, &Key::queue(queue), session, out),
     })
 }

@@ -10,20 +10,22 @@ use wiber_protocol::{
 };
 
 use super::{Disconnected, Responder};
-use crate::line::{pages::Queued, refusals};
+use crate::line::{pages::QueuedPage, refusals};
 
 impl Responder<'_> {
-    pub(super) async fn jobs(
+    pub(super) async fn answer_jobs_command(
         &mut self,
         command: JobsCommand,
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         if let JobsCommand::Hold(group, ms) = command {
-            self.hold(&key_of(group), |member| member.hold(Duration::from_millis(ms)));
+            self.answer_hold(&key_of(group), |member| {
+                member.auto_extend_deadlines(Duration::from_millis(ms))
+            });
             return Ok(());
         }
         if let JobsCommand::Taken(group) = command {
-            self.hold(&key_of(group), |member| member.note_taken());
+            self.answer_hold(&key_of(group), |member| member.mark_records_received());
             return Ok(());
         }
         self.await_member_changes().await?;
@@ -40,9 +42,9 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
     let key;
     let reply = match command {
         JobsCommand::Queues { after, limit } => {
-            return listed(session.queues(&after.unwrap_or_default(), limit).await);
+            return queues_reply(session.queues(&after.unwrap_or_default(), limit).await);
         }
-        JobsCommand::FindQueue(name) => return listed(session.queue(&name).await.map(Vec::from_iter)),
+        JobsCommand::FindQueue(name) => return queues_reply(session.queue(&name).await.map(Vec::from_iter)),
         JobsCommand::Queue { name, changes } => {
             key = Key::group(name, QUEUE_GROUP);
             let queue = session.declare_queue(&key.topic, changes, None).await;
@@ -71,7 +73,10 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
         }
         JobsCommand::Dismiss(group, harms) => {
             key = key_of(group);
-            session.dismiss(&key, harms).await.map(WorkReply::Dismissed)
+            session
+                .dismiss_warnings(&key, harms)
+                .await
+                .map(WorkReply::Dismissed)
         }
         JobsCommand::Jobs(group, query) => {
             key = key_of(group);
@@ -92,18 +97,18 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
             key = Key::group(topic, QUEUE_GROUP);
             session.find(&key.topic, &id, before).await.map(WorkReply::Found)
         }
-        _ => return refusals::written(|out| LineError::Unknown.write(out)),
+        _ => return refusals::collect_bytes(|out| LineError::Unknown.write(out)),
     };
-    refusals::written(|out| match reply {
+    refusals::collect_bytes(|out| match reply {
         Ok(reply) => reply.write(out),
-        Err(refusal) => refusals::group(refusal, &key, session, out),
+        Err(refusal) => refusals::write_group_refusal(refusal, &key, session, out),
     })
 }
 
-fn listed(queues: Result<Vec<Queue>, AccessError>) -> Vec<u8> {
-    refusals::written(|out| match queues {
+fn queues_reply(queues: Result<Vec<Queue>, AccessError>) -> Vec<u8> {
+    refusals::collect_bytes(|out| match queues {
         Ok(queues) => WorkReply::Queues(queues).write(out),
-        Err(error) => refusals::access(error, out),
+        Err(error) => refusals::write_access_error(error, out),
     })
 }
 

@@ -7,16 +7,16 @@ use wiber_protocol::people::{PeopleCommand, PeopleReply};
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::{
-    pages::{Delivery, Form},
+    pages::{Delivery, RecordFormat},
     refusals,
     subscription::Subscription,
 };
 
 /// The subscription name of a connection's listener. It contains spaces, so it cannot collide with a topic name.
-const LISTENER: &str = "presence and typing";
+const LISTENER_SUBSCRIPTION_NAME: &str = "presence and typing";
 
 impl Responder<'_> {
-    pub(super) async fn people(&mut self, command: PeopleCommand) -> Result<(), Disconnected> {
+    pub(super) async fn answer_people_command(&mut self, command: PeopleCommand) -> Result<(), Disconnected> {
         let session = self.session;
         let read = match command {
             PeopleCommand::News(after) => self.wait(session.news(after)).await?.map(PeopleReply::News),
@@ -31,15 +31,15 @@ impl Responder<'_> {
                 .map_err(Into::into),
             PeopleCommand::Remove(person) => {
                 let removed = self.wait(session.remove_user(&person)).await?;
-                self.answer_people(removed.map(|removal| PeopleReply::Removed(vec![removal])));
+                self.write_people_reply(removed.map(|removal| PeopleReply::Removed(vec![removal])));
                 return Ok(());
             }
         };
-        self.answer_people(read.map_err(Into::into));
+        self.write_people_reply(read.map_err(Into::into));
         Ok(())
     }
 
-    fn answer_people(&mut self, result: Result<PeopleReply, NotStored>) {
+    fn write_people_reply(&mut self, result: Result<PeopleReply, NotStored>) {
         match result {
             Ok(reply) => reply.write(&mut self.out),
             Err(error) => self.refuse_storing(error, "not_removed", "the removed users"),
@@ -49,7 +49,7 @@ impl Responder<'_> {
     fn listen(&mut self) -> Result<PeopleReply, ReadError> {
         let (listener, key) = (
             self.session.listen_to_relay()?,
-            (LISTENER.to_owned(), Form::Record),
+            (LISTENER_SUBSCRIPTION_NAME.to_owned(), RecordFormat::Record),
         );
         let subscription = self.next_subscription(key.clone());
         let subscribed = Subscribed {
@@ -68,7 +68,7 @@ async fn send_texts(mut listener: RelayListener, subscription: Subscription) -> 
         let delivery = Delivery {
             key: subscription.key.clone(),
             number: subscription.number,
-            page: Some(Arc::new(refusals::written(|out| reply.write(out)))),
+            page: Some(Arc::new(refusals::collect_bytes(|out| reply.write(out)))),
             on_send: None,
             last: false,
         };

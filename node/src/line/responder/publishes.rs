@@ -17,7 +17,7 @@ use wiber_protocol::{
 };
 
 use super::{BatchStart, Disconnected, Responder};
-use crate::line::{pages::Queued, refusals};
+use crate::line::{pages::QueuedPage, refusals};
 
 const TOPIC_BUSY: &str = "the topic is being deleted or restored, or has just had its last message, or too many purges are running: try again";
 
@@ -31,7 +31,7 @@ impl Responder<'_> {
         &mut self,
         submitted: Submitted,
         heads: &[BatchStart],
-        deliveries: &mut mpsc::Receiver<Queued>,
+        deliveries: &mut mpsc::Receiver<QueuedPage>,
     ) -> Result<(), Disconnected> {
         let (named, result) = self
             .wait_delivering(self.session.result(submitted), deliveries)
@@ -47,26 +47,28 @@ impl Responder<'_> {
             PublishResult::Forwarded(outcomes) => (outcomes, true),
             PublishResult::NoRoom => {
                 let reason = "the leader's disk is full, or those of its followers: nothing was published";
-                return self.for_each(named, heads, |_| Reply::Unavailable { reason });
+                return self.reply_to_each_record(named, heads, |_| Reply::Unavailable { reason });
             }
             PublishResult::NotLeader => {
                 let serving = self.session.check_serving();
-                return self.for_each(named, heads, |_| match &serving {
+                return self.reply_to_each_record(named, heads, |_| match &serving {
                     Err(Unavailable::OutOfService(reason)) => Reply::Unavailable { reason },
                     _ => Reply::NotLeader,
                 });
             }
             PublishResult::Unreachable(member) => {
-                return self.for_each(named, heads, |_| Reply::Redirect {
+                return self.reply_to_each_record(named, heads, |_| Reply::Redirect {
                     host: &member.host,
                     port: member.port,
                 });
             }
-            PublishResult::Unknown => return self.for_each(named, heads, |_| Reply::TimeoutWaitingCommit),
+            PublishResult::Unknown => {
+                return self.reply_to_each_record(named, heads, |_| Reply::TimeoutWaitingCommit);
+            }
         };
         let mut records = named.requests().zip(named.iter()).zip(outcomes).enumerate();
         while let Some((at, ((request, (topic, id)), outcome))) = records.next() {
-            self.answer_head(&mut heads, at);
+            self.answer_batch_line(&mut heads, at);
             match request {
                 Some(Request::Note) => {}
                 Some(Request::Step(queue, count)) => {
@@ -91,7 +93,12 @@ impl Responder<'_> {
                             ) => {
                                 self.answer_publish(request, to, id, of_message, forwarded);
                             }
-                            _ => refusals::group_change(outcome, (topic, group), self.session, &mut self.out),
+                            _ => refusals::write_group_change_refusal(
+                                outcome,
+                                (topic, group),
+                                self.session,
+                                &mut self.out,
+                            ),
                         }
                     }
                 }
@@ -112,7 +119,9 @@ impl Responder<'_> {
     ) {
         // Find the first message that has a refusal of its own. That message caused the step's refusal, unless the step
         // was refused for another reason.
-        let cause = messages.iter().position(|(_, of_message)| is_cause(*of_message));
+        let cause = messages
+            .iter()
+            .position(|(_, of_message)| is_refusal_cause(*of_message));
         let position = match (outcome, cause) {
             (PublishOutcome::Published { .. }, _) => {
                 return JobReply::Step(Stepped::Stored).write(&mut self.out);
@@ -132,7 +141,12 @@ impl Responder<'_> {
                 })
             }
             _ => {
-                refusals::group_change(outcome, (queue, QUEUE_GROUP), self.session, &mut self.out);
+                refusals::write_group_change_refusal(
+                    outcome,
+                    (queue, QUEUE_GROUP),
+                    self.session,
+                    &mut self.out,
+                );
                 cause.filter(|_| matches!(outcome, PublishOutcome::Job(JobOutcome::StepRefused(_))))
             }
         };
@@ -148,7 +162,7 @@ impl Responder<'_> {
         let (PublishOutcome::Work(WorkOutcome::Done(timeout_ms)), Some((Receipt { offset, .. }, verdict))) =
             (outcome, op.answer())
         else {
-            return refusals::group_change(outcome, (topic, group), self.session, out);
+            return refusals::write_group_change_refusal(outcome, (topic, group), self.session, out);
         };
         match verdict {
             Verdict::Ack => Reply::Acked { topic, group, offset }.write(out),
@@ -161,10 +175,15 @@ impl Responder<'_> {
 
     /// Writes the answer to an enqueue. Returns false, and writes nothing, for a refusal that is not specific to jobs.
     fn answer_enqueue(&mut self, queue: &str, id: &str, outcome: PublishOutcome) -> bool {
-        match (self.session.enqueued(queue, id, outcome), outcome) {
+        match (self.session.enqueue_answer(queue, id, outcome), outcome) {
             (Some(job), _) => JobReply::Enqueued(job).write(&mut self.out),
             (None, PublishOutcome::NoSuchGroup | PublishOutcome::Work(_) | PublishOutcome::Job(_)) => {
-                refusals::group_change(outcome, (queue, QUEUE_GROUP), self.session, &mut self.out);
+                refusals::write_group_change_refusal(
+                    outcome,
+                    (queue, QUEUE_GROUP),
+                    self.session,
+                    &mut self.out,
+                );
             }
             _ => return false,
         }
@@ -241,7 +260,12 @@ impl Responder<'_> {
                 return LineError::NEEDS_KEY.write(&mut self.out);
             }
             PublishOutcome::Work(_) if let Some(Request::Group(op)) = request => {
-                return refusals::group_change(outcome, (topic, &op.group), self.session, &mut self.out);
+                return refusals::write_group_change_refusal(
+                    outcome,
+                    (topic, &op.group),
+                    self.session,
+                    &mut self.out,
+                );
             }
             // Report the result as unknown. `Sweeping` here means that a long deletion is stuck, and the other outcomes
             // belong to other kinds of records.
@@ -256,7 +280,7 @@ impl Responder<'_> {
         reply.write(&mut self.out);
     }
 
-    fn for_each<'a>(
+    fn reply_to_each_record<'a>(
         &mut self,
         named: &'a RecordNames,
         mut heads: &[BatchStart],
@@ -267,7 +291,7 @@ impl Responder<'_> {
             if let Some(Request::Step(_, count)) = request {
                 records.by_ref().take(*count).for_each(drop);
             }
-            self.answer_head(&mut heads, at);
+            self.answer_batch_line(&mut heads, at);
             if !matches!(request, Some(Request::Finish(..) | Request::Note)) {
                 reply(id).write(&mut self.out);
             }
@@ -275,7 +299,7 @@ impl Responder<'_> {
     }
 
     /// Writes the answer to a `BATCH` line, if the first batch in `heads` begins at the record index `at`.
-    fn answer_head(&mut self, heads: &mut &[BatchStart], at: usize) {
+    fn answer_batch_line(&mut self, heads: &mut &[BatchStart], at: usize) {
         if let [(first, count), later @ ..] = *heads
             && *first == at
         {
@@ -286,7 +310,7 @@ impl Responder<'_> {
 }
 
 /// Returns whether the outcome of a message in a refused batch is a reason for that refusal.
-fn is_cause(outcome: PublishOutcome) -> bool {
+fn is_refusal_cause(outcome: PublishOutcome) -> bool {
     !matches!(
         outcome,
         PublishOutcome::BatchRefused

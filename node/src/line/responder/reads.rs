@@ -1,8 +1,8 @@
 //! Answers `READ`, `HISTORY` and the listings.
 
 use wiber_broker::{
-    AccessError, ReadEnd, ReadError, Reading, platform::pauses::share_thread, read::render::WriteRecord,
-    rights::Forbidden,
+    AccessError, ReadEnd, ReadError, Reading, platform::pauses::yield_if_slice_used,
+    read::render::WriteRecord, rights::Forbidden,
 };
 use wiber_protocol::line::{ReadCommand, ReadJson, Reply};
 
@@ -18,7 +18,7 @@ impl Responder<'_> {
         };
         let (session, consistency) = (self.session, read.consistency);
         let end = self
-            .pages(session.read(read, before, write, self.pages.account.clone()))
+            .write_record_pages(session.read(read, before, write, self.pages.account.clone()))
             .await?;
         let out = &mut self.out;
         match end {
@@ -45,10 +45,10 @@ impl Responder<'_> {
             // Refuse a forbidden topic in plain text even if the client asked for JSON, as is done for a line that
             // cannot be parsed.
             Err(ReadError::Access(AccessError::Forbidden(error @ Forbidden::Topic { .. }))) => {
-                refusals::access(error, out);
+                refusals::write_access_error(error, out);
             }
             Err(error) if read.json => {
-                refusals::read(&error, read.topic, |reply| ReadJson::error(&reply).write(out));
+                refusals::write_read_error(&error, read.topic, |reply| ReadJson::error(&reply).write(out));
             }
             Err(error) => self.refuse_read(&error, read.topic),
         }
@@ -60,7 +60,7 @@ impl Responder<'_> {
         let reading = self
             .session
             .history(topic, count, write, self.pages.account.clone());
-        match self.pages(reading).await? {
+        match self.write_record_pages(reading).await? {
             Ok(_) => Reply::HistoryEnd.write(&mut self.out),
             Err(error) => self.refuse_read(&error, topic),
         }
@@ -68,7 +68,7 @@ impl Responder<'_> {
     }
 
     /// Writes the records of a read. The caller writes the last line of the answer.
-    async fn pages(
+    async fn write_record_pages(
         &mut self,
         begin: impl Future<Output = Result<Reading<'_>, ReadError>>,
     ) -> Result<Result<ReadEnd, ReadError>, Disconnected> {
@@ -100,17 +100,17 @@ impl Responder<'_> {
                     write(&line, &mut self.out);
                     if self.out.len() >= FLUSH_BYTES {
                         self.flush().await?;
-                        share_thread().await;
+                        yield_if_slice_used().await;
                     }
                 }
                 end(count).write(&mut self.out);
             }
-            Err(error) => refusals::access(error, &mut self.out),
+            Err(error) => refusals::write_access_error(error, &mut self.out),
         }
         Ok(())
     }
 
     pub(super) fn refuse_read(&mut self, error: &ReadError, topic: &str) {
-        refusals::read(error, topic, |reply| reply.write(&mut self.out));
+        refusals::write_read_error(error, topic, |reply| reply.write(&mut self.out));
     }
 }

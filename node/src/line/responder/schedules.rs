@@ -11,7 +11,7 @@ use crate::line::refusals;
 /// Carries out a command, and returns its answer.
 pub(super) async fn answer(session: &Session, command: ScheduleCommand) -> Vec<u8> {
     let result = carry_out(session, command).await;
-    refusals::written(|out| match result {
+    refusals::collect_bytes(|out| match result {
         Ok(reply) => reply.write(out),
         Err(error) => refuse(error, out),
     })
@@ -29,11 +29,11 @@ async fn carry_out(session: &Session, command: ScheduleCommand) -> Result<Schedu
         ScheduleCommand::List { after, limit } => {
             Page(session.schedules(None, &after.unwrap_or_default(), limit).await?)
         }
-        ScheduleCommand::OfQueue(queue, command) => in_queue(session, &queue, command).await?,
+        ScheduleCommand::OfQueue(queue, command) => carry_out_in_queue(session, &queue, command).await?,
     })
 }
 
-async fn in_queue(
+async fn carry_out_in_queue(
     session: &Session,
     queue: &str,
     command: QueueScheduleCommand,
@@ -68,8 +68,8 @@ async fn in_queue(
 fn refuse(error: ScheduleError, out: &mut Vec<u8>) {
     let cause = error.to_string();
     match error {
-        ScheduleError::Access(error) => refusals::access(error, out),
-        ScheduleError::Message(error) => out.extend(refusals::write(error)),
+        ScheduleError::Access(error) => refusals::write_access_error(error, out),
+        ScheduleError::Message(error) => out.extend(refusals::write_error_line(error)),
         ScheduleError::Cron(_) | ScheduleError::Ambiguous(_) => ScheduleReply::BadSchedule(cause).write(out),
         ScheduleError::NoSchedule(name) => ScheduleReply::NoSchedule(name).write(out),
         ScheduleError::NoQueue(queue) => Reply::NoSuchGroup {

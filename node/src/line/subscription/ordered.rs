@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 use wiber_broker::{
-    Committed, Following, ReadError,
+    AuthorizedSubscription, Committed, ReadError,
     budget::input::OrderPermit,
     read::{
         cursor::{Cursor, NextRead},
@@ -22,8 +22,8 @@ use wiber_protocol::{
 use super::{Subscription, lag::Lag};
 
 /// A subscription holds back at most this many records and bytes. Beyond that, it delivers the earliest records sooner.
-const HELD_RECORDS: usize = 16_384;
-const HELD_BYTES: usize = 8 << 20;
+const MAX_HELD_RECORDS: usize = 16_384;
+const MAX_HELD_BYTES: usize = 8 << 20;
 /// Approximate memory that the order buffer needs for each record in addition to the record's line, in bytes.
 const OVERHEAD_BYTES: usize = 192;
 
@@ -33,7 +33,7 @@ struct Line {
     log_id: LogId,
 }
 
-struct Ordered<'a> {
+struct OrderedDelivery<'a> {
     context: &'a Subscription,
     start: Instant,
     buffer: Buffer,
@@ -50,8 +50,8 @@ impl Buffer {
     fn new(hold: Duration, permit: OrderPermit) -> Self {
         let lines = Reorder::new(ReorderLimits {
             hold_us: micros(hold),
-            records: HELD_RECORDS,
-            bytes: HELD_BYTES,
+            records: MAX_HELD_RECORDS,
+            bytes: MAX_HELD_BYTES,
         });
         Self { lines, permit }
     }
@@ -85,11 +85,11 @@ impl Buffer {
 impl Subscription {
     /// Like [`Subscription::run_in_log_order`], but holds each record back for up to `hold` and sorts the records by publish
     /// time.
-    pub(super) async fn run_ordered(&self, mut cursor: Following, hold: Duration) -> Option<()> {
-        let mut ordered = Ordered {
+    pub(super) async fn run_ordered(&self, mut cursor: AuthorizedSubscription, hold: Duration) -> Option<()> {
+        let mut ordered = OrderedDelivery {
             context: self,
             start: Instant::now(),
-            buffer: Buffer::new(hold, self.clients.node.input().for_order()),
+            buffer: Buffer::new(hold, self.clients.node.input_budget().order_buffer_permit()),
         };
         let mut counted_in = None;
         let mut lag = Lag::new(self.clients.lag_records);
@@ -104,14 +104,14 @@ impl Subscription {
                 }
                 Err(error) => {
                     ordered.deliver(&cursor, Buffer::pop_any).await?;
-                    return self.end(error, &cursor.place()).await;
+                    return self.end(error, &cursor.describe_position()).await;
                 }
             };
-            self.tell_deletions(&mut cursor).await?;
+            self.report_deletions(&mut cursor).await?;
             let is_at_end = records.is_empty();
             let count = records.len();
             for record in records {
-                ordered.take(&record);
+                ordered.buffer_record(&record);
             }
             if !is_at_end && let Some(line) = self.lag_line(&mut lag, &cursor, count) {
                 self.deliver(Some(line.into()), false).await?;
@@ -120,7 +120,7 @@ impl Subscription {
             ordered.deliver(&cursor, |buffer| buffer.pop(now_us)).await?;
             if is_at_end {
                 ordered.wait(&mut cursor).await?;
-                if matches!(cursor.next(), NextRead::After(_)) {
+                if matches!(cursor.next_read(), NextRead::After(_)) {
                     self.pause(&mut counted_in).await;
                 }
             }
@@ -128,12 +128,12 @@ impl Subscription {
     }
 }
 
-impl Ordered<'_> {
+impl OrderedDelivery<'_> {
     fn now_us(&self) -> u64 {
         micros(self.start.elapsed())
     }
 
-    fn take(&mut self, record: &Committed) {
+    fn buffer_record(&mut self, record: &Committed) {
         let origin = Origin {
             corrected_us: record.record.corrected_us,
             lamport: record.lamport,
@@ -171,9 +171,10 @@ impl Ordered<'_> {
                 self.context
                     .deliver(Some(std::mem::take(&mut page).into()), false)
                     .await?;
-                self.context.note(count, last.index, last, |event| {
-                    event.detail = Some(cursor.place());
-                });
+                self.context
+                    .count_and_trace_delivery(count, last.index, last, |event| {
+                        event.detail = Some(cursor.describe_position());
+                    });
                 count = 0;
             }
         }
@@ -181,7 +182,7 @@ impl Ordered<'_> {
     }
 
     /// Waits until new records arrive or the holding time of a record ends.
-    async fn wait(&self, cursor: &mut Following) -> Option<()> {
+    async fn wait(&self, cursor: &mut AuthorizedSubscription) -> Option<()> {
         let Some(due_us) = self.buffer.lines.next_due_us() else {
             return cursor.changed().await;
         };

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Maximum number of busy subscriptions that run before the node's other tasks get a turn. A commit passes through a
 /// dozen tasks, one after another. Without this limit, each of those tasks would first wait for all busy subscriptions
 /// to run.
-pub(in crate::line) const AT_ONCE: usize = 64;
+pub(in crate::line) const MAX_CONCURRENT_SUBSCRIPTIONS: usize = 64;
 const PAUSE_PER_SUBSCRIPTION: Duration = Duration::from_micros(50);
 /// The shortest pause between two pages. A computed pause below this is skipped.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
@@ -27,7 +27,11 @@ pub(in crate::line) struct Pace {
 
 impl Pace {
     /// Returns the pause after a page. `counted_in` stores the last period in which this subscription was counted as busy.
-    pub(super) fn after_page(&mut self, counted_in: &mut Option<Instant>, now: Instant) -> Option<Duration> {
+    pub(super) fn pause_after_page(
+        &mut self,
+        counted_in: &mut Option<Instant>,
+        now: Instant,
+    ) -> Option<Duration> {
         let age = self.began.map_or(Duration::MAX, |began| now - began);
         if age >= PERIOD {
             (self.began, self.busy) = (Some(now), [0, if age < 2 * PERIOD { self.busy[0] } else { 0 }]);
@@ -45,12 +49,12 @@ mod tests {
     #[test]
     fn only_other_busy_subscriptions_cause_a_pause() {
         let (mut pace, mut own, now) = (Pace::default(), None, Instant::now());
-        assert!((0..500).all(|_| pace.after_page(&mut own, now).is_none()));
+        assert!((0..500).all(|_| pace.pause_after_page(&mut own, now).is_none()));
         for _ in 0..500 {
-            pace.after_page(&mut None, now);
+            pace.pause_after_page(&mut None, now);
         }
         assert_eq!(
-            [1, 2].map(|periods| pace.after_page(&mut own, now + periods * PERIOD)),
+            [1, 2].map(|periods| pace.pause_after_page(&mut own, now + periods * PERIOD)),
             [Some(LONGEST_PAUSE), None]
         );
     }

@@ -15,7 +15,7 @@ use tokio::{
 use wiber_broker::{
     Session, Unavailable,
     jetstream::{API_LEVEL, error::ApiError, times::time_text},
-    platform::{pauses::share_thread, runtime},
+    platform::{pauses::yield_if_slice_used, runtime},
     rights::Forbidden,
     streams::{LEADER_TIMEOUT, Streams},
 };
@@ -24,14 +24,14 @@ use self::gets::NotSent;
 pub(in crate::nats) use self::usage::Details;
 use super::{
     JetStream,
-    consumer::{PullRequest, Waiting},
+    consumer::{PullRequest, WaitingPulls},
 };
 use crate::nats::VERSION;
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Maximum number of attempts for a change that conflicts with other clients' changes of the same stream or consumer.
-const ATTEMPTS: usize = 8;
+const MAX_CHANGE_ATTEMPTS: usize = 8;
 /// The sizes of a page of names and of a page of full descriptions.
 const NAMES_PER_PAGE: usize = 1_024;
 const INFOS_PER_PAGE: usize = 256;
@@ -39,7 +39,7 @@ const INFOS_PER_PAGE: usize = 256;
 type ApiResult = Result<Value, ApiError>;
 
 /// A client's request.
-pub(super) struct Call {
+pub(super) struct ApiCall {
     /// The subject after `$JS.API.`.
     pub name: String,
     reply: String,
@@ -70,7 +70,7 @@ pub(super) enum CallStage {
     Current,
 }
 
-impl Call {
+impl ApiCall {
     pub(super) fn new(name: &str, reply: &str, body: &[u8]) -> Self {
         Self {
             name: name.to_owned(),
@@ -86,7 +86,7 @@ impl Call {
     /// Waits until the memory budget of all clients has space for the call.
     pub(super) async fn reserve(&mut self, session: &Session) {
         let bytes = self.name.len() + self.reply.len() + self.body.len();
-        self.memory = session.input().for_publishes(bytes).await;
+        self.memory = session.input_budget().reserve_for_publishes(bytes).await;
     }
 
     /// If the call can change which stream stores a subject, returns a receiver that completes when the call is
@@ -103,7 +103,7 @@ impl Call {
 
     /// Tries to handle the call as a pull. That works if the consumer is known, and the pull need not wait for a later
     /// `stage`. Returns whether the call was handled.
-    pub(super) fn pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
+    pub(super) fn try_handle_pull(&self, jetstream: &JetStream, session: &Session, stage: CallStage) -> bool {
         let names = self
             .name
             .strip_prefix("CONSUMER.MSG.NEXT.")
@@ -137,7 +137,7 @@ impl Call {
             if !is_ready {
                 return Ok(None);
             }
-            Waiting::pull(
+            WaitingPulls::pull(
                 session,
                 &consumer,
                 &request,
@@ -182,7 +182,7 @@ impl Call {
             (["CONSUMER", "MSG", "NEXT", ..] | ["DIRECT", "GET", ..], _) if self.needs_newer => {
                 jetstream.answer_status(&self.reply, "412 Required Api Level");
             }
-            (["CONSUMER", "MSG", "NEXT", ..], _) if self.pull(jetstream, session, stage) => {}
+            (["CONSUMER", "MSG", "NEXT", ..], _) if self.try_handle_pull(jetstream, session, stage) => {}
             (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
                 match api.direct_get(stream, &subject.join("."), &self.reply).await {
                     Ok(()) => {}
@@ -198,7 +198,7 @@ impl Call {
                     Err(reason) => Err(ApiError::unavailable(reason)),
                 };
                 jetstream.count_request(answered.is_err());
-                let kind = kind(parts);
+                let kind = response_type_name(parts);
                 if kind == "consumer_reset" && answered.as_ref().is_err_and(|error| error.code == 404) {
                     return no_responders();
                 }
@@ -215,7 +215,7 @@ impl Call {
                     _ => json!({ "error": error }),
                 });
                 answer["type"] = json!(format!("io.nats.jetstream.api.v1.{kind}_response"));
-                if let Some(text) = text_of(answer).await {
+                if let Some(text) = encode_answer(answer).await {
                     jetstream.answer(&self.reply, 0, text.as_bytes());
                 }
             }
@@ -225,7 +225,7 @@ impl Call {
 
 /// Encodes an answer as JSON. An answer that lists a stream's subjects or gaps can be long, so it is encoded on another
 /// thread. Returns `None` if the node stops meanwhile.
-async fn text_of(answer: Value) -> Option<String> {
+async fn encode_answer(answer: Value) -> Option<String> {
     if ["subjects", "deleted"]
         .iter()
         .all(|list| answer["state"][list].is_null())
@@ -236,7 +236,7 @@ async fn text_of(answer: Value) -> Option<String> {
 }
 
 /// Returns the name of a request in the `type` of its answer, such as `stream_create`.
-fn kind(parts: &[&str]) -> String {
+fn response_type_name(parts: &[&str]) -> String {
     let name = match parts {
         ["INFO"] => &["ACCOUNT", "INFO"],
         ["CONSUMER", "DURABLE", ..] => &["CONSUMER", "CREATE"],
@@ -248,7 +248,7 @@ fn kind(parts: &[&str]) -> String {
 
 impl Api<'_> {
     async fn dispatch_until_current(&self, parts: &[&str]) -> ApiResult {
-        for _ in 1..ATTEMPTS {
+        for _ in 1..MAX_CHANGE_ATTEMPTS {
             match self.dispatch(parts).await {
                 Err(error) if error == ApiError::OUTDATED => {
                     drop(self.session.streams(Instant::now() + LEADER_TIMEOUT).await?);
@@ -297,7 +297,7 @@ impl Api<'_> {
 
 /// Adds the metadata that names the server's version and API level, and the level that this configuration needs.
 fn with_versions(mut config: Value) -> Value {
-    const LEVELS: [(&str, u64); 5] = [
+    const API_LEVEL_BY_SETTING: [(&str, u64); 5] = [
         ("allow_atomic", 2),
         ("allow_msg_schedules", 2),
         ("allow_msg_ttl", 1),
@@ -305,7 +305,9 @@ fn with_versions(mut config: Value) -> Value {
         ("pause_until", 1),
     ];
     let is_set = |value: &Value| !value.is_null() && *value != false && *value != 0;
-    let needed = LEVELS.iter().find(|(name, _)| is_set(&config[name]));
+    let needed = API_LEVEL_BY_SETTING
+        .iter()
+        .find(|(name, _)| is_set(&config[name]));
     for (key, value) in [
         (
             "_nats.req.level",
@@ -342,7 +344,7 @@ async fn page<'a, F: Future<Output = ApiResult>>(
         } else {
             Some(json!(**name))
         });
-        share_thread().await;
+        yield_if_slice_used().await;
     }
     Ok(json!({ "total": names.len(), "offset": offset.min(names.len()), "limit": limit, key: items }))
 }

@@ -17,7 +17,7 @@ use wiber_broker::{
     consumers::{NatsPort, Receivers},
 };
 
-pub(super) use self::{receivers::Waiting, request::PullRequest};
+pub(super) use self::{receivers::WaitingPulls, request::PullRequest};
 use super::JetStream;
 use crate::nats::op::Message;
 
@@ -26,7 +26,7 @@ pub(super) const MAX_PULLS: usize = 100_000;
 
 impl NatsPort for JetStream {
     fn receivers(self: Arc<Self>) -> Box<dyn Receivers> {
-        Box::new(Waiting::new(self))
+        Box::new(WaitingPulls::new(self))
     }
 
     fn is_behind(&self) -> bool {
@@ -34,7 +34,7 @@ impl NatsPort for JetStream {
     }
 
     fn advise(&self, subject: &str, body: &[u8]) {
-        self.hub.router.lock().tell_subscribers(&Message {
+        self.hub.router.lock().send_to_subscribers(&Message {
             subject,
             reply: "",
             header_bytes: 0,
@@ -62,6 +62,6 @@ pub(super) fn resume_flow(rest: &str, session: &Session) {
     if let [stream, name, number] = rest.split('.').collect::<Vec<_>>()[..]
         && let (Ok(Some(consumer)), Ok(number)) = (session.consumer(stream, name), number.parse())
     {
-        Waiting::confirm(&consumer, number);
+        WaitingPulls::confirm_flow_control(&consumer, number);
     }
 }

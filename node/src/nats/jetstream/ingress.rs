@@ -11,12 +11,12 @@ use tokio::{
 use wiber_broker::{
     Session,
     jetstream::acks::AckSubject,
-    streams::{Allowed, Answer, Message, Publisher},
+    streams::{AllowedMessage, Answer, Message, Publisher},
 };
 
 use super::{
     JetStream,
-    api::Call,
+    api::ApiCall,
     pipeline::{self, QueuedRequest},
 };
 use crate::nats::op::{self, Limits, Op};
@@ -28,7 +28,7 @@ pub(in crate::nats) struct Ingress {
     /// Whether this node has caught up with the leader since the last read from the client's socket.
     has_caught_up: bool,
     /// An API request that must be queued after the records that the publisher has collected.
-    call: Option<Call>,
+    call: Option<ApiCall>,
     /// Completes when the client's last request that defines or deletes a stream is answered.
     routing: Option<oneshot::Receiver<()>>,
     /// The queue to this connection's pipeline task. `None` until the client first uses `JetStream`.
@@ -53,13 +53,13 @@ impl Ingress {
 
     /// If an unanswered request may change which stream stores `subject`, returns a receiver that completes with the
     /// answer. A message to `subject` must wait for it before being routed.
-    pub(in crate::nats) fn routing_of(&mut self, subject: &str) -> Option<oneshot::Receiver<()>> {
+    pub(in crate::nats) fn pending_routing_change(&mut self, subject: &str) -> Option<oneshot::Receiver<()>> {
         self.routing.take_if(|_| !subject.starts_with("$JS.API."))
     }
 
     /// Handles a message if it concerns `JetStream`, and returns whether it does. Afterwards, the caller must call
     /// [`Self::submit`] if [`Self::is_full`] returns true.
-    pub(in crate::nats) fn take(&mut self, message: &Allowed<'_>) -> bool {
+    pub(in crate::nats) fn try_handle_message(&mut self, message: &AllowedMessage<'_>) -> bool {
         let jetstream = &self.jetstream;
         let answer =
             |reply: &str, answer: Answer<'_>| jetstream.answer_publisher(reply, answer, &mut Vec::new());
@@ -69,7 +69,7 @@ impl Ingress {
         if let Some(name) = rest.strip_prefix("API.") {
             let call = self
                 .call
-                .insert(Call::new(name, message.reply, message.payload()));
+                .insert(ApiCall::new(name, message.reply, message.payload()));
             call.needs_newer =
                 wiber_broker::jetstream::needs_newer_api(&message.body[..message.header_bytes]);
         } else if let Some(delivery) = rest.strip_prefix("ACK.").and_then(AckSubject::parse) {
@@ -84,7 +84,7 @@ impl Ingress {
                 jetstream.answer_status(message.reply, &format!("403 {forbidden}"));
             } else if let Some(pull) = pull {
                 let name = format!("CONSUMER.MSG.NEXT.{}.{}", delivery.stream, delivery.consumer);
-                self.call = Some(Call::new(&name, message.reply, pull));
+                self.call = Some(ApiCall::new(&name, message.reply, pull));
             }
         } else if let Some(rest) = rest.strip_prefix("FC.") {
             super::consumer::resume_flow(rest, self.publisher.session());
@@ -104,16 +104,16 @@ impl Ingress {
         let answer =
             |reply: &str, answer: Answer<'_>| jetstream.answer_publisher(reply, answer, &mut Vec::new());
         if let Some(batch) = self.publisher.take_batch(answer).await {
-            self.pass(QueuedRequest::Batch(batch)).await;
+            self.send_to_pipeline(QueuedRequest::Batch(batch)).await;
         }
         if let Some(mut call) = self.call.take() {
             self.routing = call.watch_routing().or(self.routing.take());
             call.reserve(self.session()).await;
-            self.pass(QueuedRequest::Call(call)).await;
+            self.send_to_pipeline(QueuedRequest::Call(call)).await;
         }
     }
 
-    async fn pass(&mut self, step: QueuedRequest) {
+    async fn send_to_pipeline(&mut self, step: QueuedRequest) {
         let start = || pipeline::start(self.jetstream.clone(), self.publisher.session().clone());
         // Ignore a send error, which occurs only when the node stops.
         drop(self.steps.get_or_insert_with(start).send(step).await);
@@ -145,8 +145,8 @@ pub(super) async fn store_own_messages(jetstream: Arc<JetStream>) {
     let (mut input, mut to) = (BytesMut::new(), String::new());
     loop {
         input.extend_from_slice(&sink.next().await);
-        while let Some((op, len)) =
-            op::parse(&input, Limits::OF_NODES).expect("the router writes valid operations within the limits")
+        while let Some((op, len)) = op::parse(&input, Limits::FOR_NODES)
+            .expect("the router writes valid operations within the limits")
         {
             match op {
                 Op::To(subject) => subject.clone_into(&mut to),

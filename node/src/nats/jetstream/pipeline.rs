@@ -16,17 +16,17 @@ use tokio::{
 };
 use wiber_broker::{
     Session,
-    platform::{pauses::share_thread, runtime},
+    platform::{pauses::yield_if_slice_used, runtime},
     streams::{Batch, LEADER_TIMEOUT, Streams, Submitted},
 };
 
 use self::{
     intake::RequestQueue,
-    order::{Scope, Unanswered},
+    order::{Scope, UnansweredRequests},
 };
 use super::{
     JetStream,
-    api::{Call, CallStage},
+    api::{ApiCall, CallStage},
 };
 
 /// Maximum number of batches and API requests in each of the pipeline's two queues. While the queues are full, the node
@@ -35,16 +35,16 @@ const QUEUED_STEPS: usize = 64;
 
 pub(super) enum QueuedRequest {
     Batch(Batch),
-    Call(Call),
+    Call(ApiCall),
 }
 
 /// A submitted batch or an API request that waits for its answer.
-enum Started {
+enum StartedRequest {
     /// A submitted batch. Its `oneshot::Sender` is dropped to signal that the batch has its result.
     Batch(Submitted, oneshot::Sender<()>),
     /// An API request. Its `oneshot::Sender` is dropped to signal that the request is answered. Later steps wait for
     /// that signal.
-    Call(Call, Option<oneshot::Sender<()>>),
+    Call(ApiCall, Option<oneshot::Sender<()>>),
 }
 
 /// Starts the task. It ends when the returned sender is dropped and all steps are answered.
@@ -64,30 +64,32 @@ async fn submit(
     jetstream: &JetStream,
     session: &Session,
     mut steps: RequestQueue,
-    started: mpsc::Sender<Started>,
+    started: mpsc::Sender<StartedRequest>,
 ) {
     // If a batch has waited in vain for a leader, the steps queued behind it reuse its expired deadline. Otherwise each
     // of them would wait for the full timeout again.
     let mut missed_deadline = None;
-    let mut unanswered = Unanswered::default();
+    let mut unanswered = UnansweredRequests::default();
     while let Some(step) = steps.next().await {
         let step = match step {
             QueuedRequest::Batch(batch) => {
                 let until = missed_deadline.unwrap_or_else(|| Instant::now() + LEADER_TIMEOUT);
-                unanswered.precede(&batch).await;
+                unanswered.await_requests_before(&batch).await;
                 let submitted = batch.submit(session, until).await;
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
-                Some(Started::Batch(submitted, steps.note_submitted()))
+                Some(StartedRequest::Batch(submitted, steps.note_submitted()))
             }
             // Handle a pull at once if possible, so that it can share a commit with the acknowledgements before it.
             QueuedRequest::Call(call)
-                if !unanswered.has_change() && call.pull(jetstream, session, CallStage::Arrived) =>
+                if !unanswered.has_change()
+                    && call.try_handle_pull(jetstream, session, CallStage::Arrived) =>
             {
                 None
             }
             QueuedRequest::Call(call) => {
-                let done = Scope::of(&call.name).map(|scope| unanswered.note(scope));
-                Some(Started::Call(call, done))
+                let done =
+                    Scope::from_api_subject(&call.name).map(|scope| unanswered.register_request(scope));
+                Some(StartedRequest::Call(call, done))
             }
         };
         if let Some(step) = step
@@ -99,13 +101,13 @@ async fn submit(
     }
 }
 
-async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Receiver<Started>) {
+async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Receiver<StartedRequest>) {
     // The requests that wait together share one read index.
     let mut known: Option<Streams> = None;
     while let Some(step) = waiting.recv().await {
-        share_thread().await;
+        yield_if_slice_used().await;
         match step {
-            Started::Batch(submitted, _done) => {
+            StartedRequest::Batch(submitted, _done) => {
                 let mut body = Vec::new();
                 submitted
                     .answer(session, |reply, answer| {
@@ -114,8 +116,8 @@ async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Rec
                     .await;
                 known = None;
             }
-            Started::Call(call, _) if call.pull(jetstream, session, CallStage::InTurn) => {}
-            Started::Call(call, _done) => {
+            StartedRequest::Call(call, _) if call.try_handle_pull(jetstream, session, CallStage::InTurn) => {}
+            StartedRequest::Call(call, _done) => {
                 let streams = match known.filter(|known| known.is_current_at(call.received)) {
                     Some(streams) => Ok(streams),
                     None => session.streams(call.received + LEADER_TIMEOUT).await,

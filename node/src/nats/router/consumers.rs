@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use rand::seq::IteratorRandom as _;
 use tokio::sync::Notify;
-use wiber_broker::{observe::counters::count, platform::runtime};
+use wiber_broker::{observe::counters::increment, platform::runtime};
 
-use super::{OBSERVER, RemoteEnd, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG};
+use super::{
+    OBSERVER_GROUP_PREFIX, RemoteEnd, Router, Subscribers, Watch, delivery::Sender, links::MAX_NODE_BACKLOG,
+};
 use crate::nats::op::Message;
 
 impl Router {
@@ -43,7 +45,7 @@ impl Router {
         if self.sink.backlog() > MAX_NODE_BACKLOG
             || message.body.len() > wiber_protocol::record::LARGEST_BODY_BYTES
         {
-            return count(&self.counters.nats_dropped);
+            return increment(&self.counters.nats_dropped);
         }
         self.sink.push(&format!("TO {to}\r\n"));
         self.sink.push_message(message, None, None);
@@ -54,7 +56,7 @@ impl Router {
     pub(in crate::nats) fn backlog_of(&self, subject: &str) -> Option<usize> {
         let all = self.subscribers.matching(subject).flatten();
         let parties = all
-            .filter(|(queue, _)| !queue.starts_with(OBSERVER))
+            .filter(|(queue, _)| !queue.starts_with(OBSERVER_GROUP_PREFIX))
             .flat_map(|(_, found)| &found.clients)
             .filter_map(|(id, _)| self.connections.get(id));
         let backlogs = parties.filter_map(|connection| match &connection.party {
@@ -78,14 +80,15 @@ impl Router {
         self.watches.remove(watch);
     }
 
-    fn exactly(&self, subject: &str, queue: &str) -> Option<&Subscribers> {
+    fn exact_subscribers(&self, subject: &str, queue: &str) -> Option<&Subscribers> {
         self.subscribers.literal(subject)?.get(queue)
     }
 
     /// Returns whether exactly this subject, in this queue group, has a receiver: a subscribed client on any node, or a
     /// stream that stores the subject.
     pub(in crate::nats) fn is_bound(&self, subject: &str, queue: &str) -> bool {
-        self.exactly(subject, queue).is_some() || (queue.is_empty() && self.stored.literal(subject).is_some())
+        self.exact_subscribers(subject, queue).is_some()
+            || (queue.is_empty() && self.stored.literal(subject).is_some())
     }
 
     /// Like [`Self::backlog_of`], for a push consumer. Returns `None` unless this node is the one that must deliver.
@@ -99,7 +102,7 @@ impl Router {
         queue: &str,
         is_shared: bool,
     ) -> Option<usize> {
-        let Some(found) = self.exactly(subject, queue) else {
+        let Some(found) = self.exact_subscribers(subject, queue) else {
             return self
                 .backlog_of(subject)
                 .filter(|_| self.is_bound(subject, queue) && (self.is_leader || !is_shared));
@@ -113,7 +116,7 @@ impl Router {
         {
             return None;
         }
-        let links = others.filter_map(|node| self.links.with_space(node));
+        let links = others.filter_map(|node| self.links.link_with_space(node));
         Some(
             links
                 .map(|link| link.outbox.backlog())

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rand::{RngExt as _, seq::IteratorRandom as _};
 use wiber_broker::{
-    jetstream::config::is_subject, observe::counters::count, platform::runtime, streams::Allowed,
+    jetstream::config::is_subject, observe::counters::increment, platform::runtime, streams::AllowedMessage,
 };
 use wiber_protocol::ids::RaftId;
 
-use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, RemoteEnd, Router, Subscribers};
+use super::{
+    COPY_WORK_BYTES, ConnectionId, Key, OBSERVER_GROUP_PREFIX, Options, RemoteEnd, Router, Subscribers,
+};
 use crate::nats::op::Message;
 
 /// The receivers of one message.
@@ -49,12 +51,12 @@ impl Router {
         &mut self,
         from: ConnectionId,
         options: Options,
-        message: &Allowed<'_>,
+        message: &AllowedMessage<'_>,
     ) -> bool {
         if !message.is_public() {
             return false;
         }
-        count(&self.counters.nats_messages);
+        increment(&self.counters.nats_messages);
         if let Some(client) = self.connections.get_mut(&from) {
             client.traffic.in_msgs += 1;
             client.traffic.in_bytes += message.body.len() as u64;
@@ -74,11 +76,11 @@ impl Router {
     pub(in crate::nats) fn send(&mut self, message: &Message<'_>) {
         if is_subject(message.subject) {
             self.store(message.subject, message);
-            self.tell_subscribers(message);
+            self.send_to_subscribers(message);
         }
     }
 
-    pub(in crate::nats) fn tell_subscribers(&mut self, message: &Message<'_>) {
+    pub(in crate::nats) fn send_to_subscribers(&mut self, message: &Message<'_>) {
         self.route(message.subject, message, Sender::Anybody);
     }
 
@@ -115,13 +117,12 @@ impl Router {
 
             let here = clients.clone().count();
             receivers.is_wanted |=
-                !queue.starts_with(OBSERVER) && (here > 0 || nodes.clone().next().is_some());
+                !queue.starts_with(OBSERVER_GROUP_PREFIX) && (here > 0 || nodes.clone().next().is_some());
             let may_leave = here == 0 || sender != Sender::Consumer;
             let (mut members, mut chosen) = (here, None);
-            for (node, weight) in nodes
-                .clone()
-                .filter(|(node, weight)| may_leave && *weight > 0 && self.links.with_space(*node).is_some())
-            {
+            for (node, weight) in nodes.clone().filter(|(node, weight)| {
+                may_leave && *weight > 0 && self.links.link_with_space(*node).is_some()
+            }) {
                 members += weight;
                 if runtime::rng().random_range(0..members) < weight {
                     chosen = Some(node);
@@ -149,15 +150,15 @@ impl Router {
         if clients.is_empty() && nodes.is_empty() {
             return false;
         }
-        let shared = self.memory.share(message.body);
+        let shared = self.memory.shared_copy_if_large(message.body);
         for (node, queues) in nodes {
             let (bytes, is_redirected) = (message.body.len(), to != message.subject);
             let link = self
                 .links
-                .with_space(node)
+                .link_with_space(node)
                 .filter(|link| bytes <= link.max_body_bytes && (link.is_extended || !is_redirected));
             let Some(outbox) = link.map(|link| &link.outbox) else {
-                count(&self.counters.nats_dropped);
+                increment(&self.counters.nats_dropped);
                 continue;
             };
             for queue in queues {
@@ -191,13 +192,17 @@ impl Router {
         for queue in queues {
             match clients_in(queue).choose(&mut runtime::rng()) {
                 Some(client) => clients.push(client.clone()),
-                None if queue.starts_with(OBSERVER) => {}
+                None if queue.starts_with(OBSERVER_GROUP_PREFIX) => {}
                 // Count the message as dropped: the queue group's last member on this node left while the message was
                 // on its way.
-                None => count(&self.counters.nats_dropped),
+                None => increment(&self.counters.nats_dropped),
             }
         }
-        self.deliver(&clients, message, self.memory.share(message.body).as_ref());
+        self.deliver(
+            &clients,
+            message,
+            self.memory.shared_copy_if_large(message.body).as_ref(),
+        );
     }
 
     /// Finds the subscribers of `subject`. Passes those without a queue group to `plain`, and returns the others by
@@ -226,7 +231,7 @@ impl Router {
     }
 
     /// Answers a request with the status 503, if its sender has subscribed to the reply.
-    pub(in crate::nats) fn tell_no_responders(&mut self, from: ConnectionId, request: &Message<'_>) {
+    pub(in crate::nats) fn send_no_responders(&mut self, from: ConnectionId, request: &Message<'_>) {
         let own = (self.subscribers.matching(request.reply))
             .flat_map(BTreeMap::values)
             .flat_map(|found| &found.clients)

@@ -41,7 +41,7 @@ fn weight_line(subscribers: &Subscribers) -> String {
 }
 
 impl Link {
-    fn tell(&self, line: &str) {
+    fn send_line(&self, line: &str) {
         self.outbox.push(line);
         if self.outbox.backlog() > 2 * MAX_NODE_BACKLOG {
             self.outbox.close();
@@ -51,7 +51,7 @@ impl Link {
 
 impl Links {
     /// Returns the link to `node`, if a message can be sent there now.
-    pub(super) fn with_space(&self, node: RaftId) -> Option<&Link> {
+    pub(super) fn link_with_space(&self, node: RaftId) -> Option<&Link> {
         self.all
             .get(&node)
             .filter(|link| !link.outbox.is_closed() && link.outbox.backlog() <= MAX_NODE_BACKLOG)
@@ -59,18 +59,18 @@ impl Links {
 
     /// Tells all other nodes of a change in the subscriptions.
     pub(super) fn announce(&self, line: &str) {
-        self.all.values().for_each(|link| link.tell(line));
+        self.all.values().for_each(|link| link.send_line(line));
     }
 
     fn announce_extended(&self, line: &str) {
         self.all
             .values()
             .filter(|link| link.is_extended)
-            .for_each(|link| link.tell(line));
+            .for_each(|link| link.send_line(line));
     }
 
     /// Tells the other nodes how many members a queue group has here.
-    pub(super) fn weigh(&self, queue: &str, subscribers: &Subscribers) {
+    pub(super) fn announce_group_size(&self, queue: &str, subscribers: &Subscribers) {
         if !queue.is_empty() {
             self.announce_extended(&weight_line(subscribers));
         }
@@ -79,7 +79,7 @@ impl Links {
 
 impl Router {
     /// Returns the outbox for a new connection to `node`. It begins with all subscriptions of this node's clients.
-    pub(in crate::nats) fn open_to(
+    pub(in crate::nats) fn open_link_to(
         &mut self,
         node: RaftId,
         is_extended: bool,

@@ -1,6 +1,6 @@
 //! Tests who receives a message, and what limits the outboxes.
 
-use wiber_broker::{Broker, Session, rights::Rights, streams::Allowed};
+use wiber_broker::{Broker, Session, rights::Rights, streams::AllowedMessage};
 
 use super::*;
 use crate::nats::op::Message;
@@ -22,7 +22,7 @@ fn subscribe(router: &mut Router, id: ConnectionId, subject: &str, queue: &str, 
     );
 }
 
-fn message<'a>(subject: &'a str, body: &'a [u8]) -> Allowed<'a> {
+fn message<'a>(subject: &'a str, body: &'a [u8]) -> AllowedMessage<'a> {
     thread_local!(static SESSION: Session = Broker::blank(None).session(Rights::All));
     let message = Message {
         subject,
@@ -33,7 +33,7 @@ fn message<'a>(subject: &'a str, body: &'a [u8]) -> Allowed<'a> {
     SESSION.with(|session| session.allow_message(message).unwrap())
 }
 
-fn sent(outbox: &Outbox) -> String {
+fn drain_as_text(outbox: &Outbox) -> String {
     let bytes: Vec<u8> = std::iter::from_fn(|| outbox.take()).flatten().collect();
     String::from_utf8(bytes).unwrap().replace("\r\n", "|")
 }
@@ -43,13 +43,13 @@ fn other_nodes_hear_of_the_first_subscriber_and_of_the_last() {
     let mut router = Router::new(Arc::default());
     let [(a, _), (b, _)] = [(); 2].map(|()| router.add_client());
     subscribe(&mut router, a, "x.*", "", "1");
-    let node = router.open_to(RaftId(2), false, 1 << 20);
+    let node = router.open_link_to(RaftId(2), false, 1 << 20);
     subscribe(&mut router, b, "x.*", "", "1");
     subscribe(&mut router, b, "x.*", "q", "2");
     router.remove(a);
-    assert_eq!(sent(&node), "SUB x.*  3|SUB x.* q 4|");
+    assert_eq!(drain_as_text(&node), "SUB x.*  3|SUB x.* q 4|");
     router.remove(b);
-    assert_eq!(sent(&node), "UNSUB 3|UNSUB 4|");
+    assert_eq!(drain_as_text(&node), "UNSUB 3|UNSUB 4|");
     assert_eq!(
         (router.subscribed, router.subscribers.iter().count()),
         ((0, 0), 0)
@@ -64,7 +64,7 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_it_must_serve() {
     subscribe(&mut router, client, "x.y", "here", "1b");
     let (from_node, to_node) = (
         router.add_node(RaftId(2)),
-        router.open_to(RaftId(2), false, 1 << 20),
+        router.open_link_to(RaftId(2), false, 1 << 20),
     );
     for (sid, (subject, queue)) in [("x.*", ""), ("x.>", ""), ("x.y", "here"), ("x.y", "there")]
         .iter()
@@ -72,14 +72,14 @@ fn a_node_gets_a_message_once_with_the_queue_groups_that_it_must_serve() {
     {
         subscribe(&mut router, from_node, subject, queue, &sid.to_string());
     }
-    sent(&to_node);
+    drain_as_text(&to_node);
     router.publish(client, OPTIONS, &message("x.y", b"hi"));
-    let here = "QUEUE here|".repeat(1 - sent(&outbox).matches("MSG").count());
-    assert_eq!(sent(&to_node), here + "QUEUE there|PUB x.y 2|hi|");
+    let here = "QUEUE here|".repeat(1 - drain_as_text(&outbox).matches("MSG").count());
+    assert_eq!(drain_as_text(&to_node), here + "QUEUE there|PUB x.y 2|hi|");
     router.receive(None, &message("x.z", b"a"), &[]);
     router.receive(None, &message("x.z", b"b"), &["here".to_owned()]);
     assert_eq!(
-        (sent(&outbox).as_str(), sent(&to_node).as_str()),
+        (drain_as_text(&outbox).as_str(), drain_as_text(&to_node).as_str()),
         ("MSG x.z 1 1|b|", "")
     );
 }
@@ -102,7 +102,7 @@ fn a_subscription_counts_its_limit_from_its_start() {
     for body in [b"b", b"c"] {
         router.publish(client, OPTIONS, &message("x", body));
     }
-    assert_eq!(sent(&outbox), "MSG x 1 1|a|MSG x 1 1|b|");
+    assert_eq!(drain_as_text(&outbox), "MSG x 1 1|a|MSG x 1 1|b|");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_stalled_client_is_disconnected_and_messages_for_a_stalled_node_are_dropped(
     let [(slow, slow_outbox), (fast, fast_outbox)] = [(); 2].map(|()| router.add_client());
     let (from_node, to_node) = (
         router.add_node(RaftId(2)),
-        router.open_to(RaftId(2), false, 1 << 20),
+        router.open_link_to(RaftId(2), false, 1 << 20),
     );
     for id in [slow, fast, from_node] {
         subscribe(&mut router, id, "x", "", "1");
@@ -171,20 +171,20 @@ fn a_message_to_many_subscribers_ends_the_turn() {
     let mut router = Router::new(Arc::default());
     let (client, _outbox) = router.add_client();
     router.publish(client, OPTIONS, &message("x", b""));
-    assert!(!router.ends_turn());
+    assert!(!router.should_yield());
     for sid in 0..10_000 {
         subscribe(&mut router, client, "x", "", &sid.to_string());
     }
     router.publish(client, OPTIONS, &message("x", b""));
-    assert_eq!([router.ends_turn(), router.ends_turn()], [true, false]);
+    assert_eq!([router.should_yield(), router.should_yield()], [true, false]);
 }
 
 #[test]
 fn a_closed_outbox_knows_how_many_messages_it_has_not_sent() {
-    let outbox = Router::new(Arc::default()).open_to(RaftId(2), false, 1 << 20);
+    let outbox = Router::new(Arc::default()).open_link_to(RaftId(2), false, 1 << 20);
     let push = |count| (0..count).for_each(|_| outbox.push_message(&message("x", &[0; 1_000]), None, None));
     push(50);
-    sent(&outbox);
+    drain_as_text(&outbox);
     push(100);
     assert_eq!([outbox.close(), outbox.close()], [100, 100]);
 }
@@ -196,7 +196,7 @@ fn a_new_connection_of_a_node_replaces_its_earlier_one() {
     subscribe(&mut router, earlier, "x", "", "1");
     let later = router.add_node(RaftId(2));
     assert_eq!(
-        [earlier, other, later].map(|id| router.has(id)),
+        [earlier, other, later].map(|id| router.has_connection(id)),
         [false, true, true]
     );
     assert_eq!(router.subscribers.iter().count(), 0);
@@ -208,13 +208,13 @@ fn an_observer_gets_copies_but_is_no_receiver() {
     let (observer, outbox) = router.add_client();
     let (from_node, to_node) = (
         router.add_node(RaftId(2)),
-        router.open_to(RaftId(2), true, 1 << 20),
+        router.open_link_to(RaftId(2), true, 1 << 20),
     );
     for id in [observer, from_node] {
-        subscribe(&mut router, id, ">", &format!("{OBSERVER}{id}"), "1");
+        subscribe(&mut router, id, ">", &format!("{OBSERVER_GROUP_PREFIX}{id}"), "1");
     }
     assert!(!router.publish(observer, OPTIONS, &message("x", b"hi")));
-    assert!(sent(&outbox).ends_with("hi|") && sent(&to_node).ends_with("hi|"));
+    assert!(drain_as_text(&outbox).ends_with("hi|") && drain_as_text(&to_node).ends_with("hi|"));
     assert_eq!(router.backlog_of("x"), None);
     subscribe(&mut router, from_node, "x", "workers", "2");
     assert!(router.publish(observer, OPTIONS, &message("x", b"hi")));

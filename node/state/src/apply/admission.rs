@@ -17,14 +17,14 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, Due, Key, State, Topic, format_refusal,
-    ids::{content, without_trace},
+    Command, DueTime, Key, State, Topic, format_refusal,
+    ids::{content_hash, without_trace},
 };
 
 /// The running job that sends an atomic batch, either with its acknowledgement or with a step. New jobs in the batch
 /// may reuse this job's unique name.
 #[derive(Clone, Copy)]
-pub(super) struct Author<'a> {
+pub(super) struct SendingJob<'a> {
     pub queue: &'a str,
     pub offset: u64,
     /// Whether the batch ends the sending job. If not, a new job with the same unique name must wait until the sending
@@ -47,7 +47,7 @@ pub(super) struct NeededCapacity<'a> {
     /// number of non-delayed jobs that the batch will replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
-    pub(super) author: Option<Author<'a>>,
+    pub(super) author: Option<SendingJob<'a>>,
     /// `(records, bytes)` that each topic will have. Only topics that refuse new records when full are listed.
     sizes: BTreeMap<&'a str, (u64, u64)>,
     /// The `(topic, key)` pairs that the batch has written so far, in topics with `keep_per_key`. A new record can free
@@ -59,7 +59,7 @@ pub(super) struct NeededCapacity<'a> {
 }
 
 impl NeededCapacity<'_> {
-    pub(super) fn of_result() -> Self {
+    pub(super) fn for_job_result() -> Self {
         Self {
             is_result: true,
             ..Self::default()
@@ -68,7 +68,7 @@ impl NeededCapacity<'_> {
 
     /// Returns how many records `topic` would have after the batch. This is known only for a topic that refuses records when
     /// full.
-    pub(super) fn records_of(&self, topic: &str) -> Option<u64> {
+    pub(super) fn records_after_batch(&self, topic: &str) -> Option<u64> {
         self.sizes.get(topic).map(|(records, _)| *records)
     }
 }
@@ -80,7 +80,7 @@ impl State {
     pub(super) fn batch_refusal<'a>(
         &self,
         records: impl IntoIterator<Item = &'a Record>,
-        author: Option<Author<'a>>,
+        author: Option<SendingJob<'a>>,
         is_optional: impl Fn(&Record) -> bool,
     ) -> Option<Vec<PublishOutcome>> {
         let mut claims = NeededCapacity {
@@ -91,13 +91,13 @@ impl State {
         let mut ids = BTreeMap::new();
         let refusals = records.into_iter().map(|record| {
             let is_too_early = record.extras().delay.is_some() && !self.format.at_least(4);
-            if Command::of(record) != Command::Publish || is_too_early {
+            if Command::classify(record) != Command::Publish || is_too_early {
                 Some(PublishOutcome::BatchRefused)
             } else if record.client_id
                 && let Some(first) = ids.insert((&record.topic, &record.id), record)
             {
-                let is_same_job = terms_of(record).is_some_and(|terms| !terms.is_sole)
-                    && content(&self.to_repeat(first)) == content(&self.to_repeat(record));
+                let is_same_job = enqueue_options(record).is_some_and(|terms| !terms.is_sole)
+                    && content_hash(&self.dedup_form(first)) == content_hash(&self.dedup_form(record));
                 (!is_same_job).then_some(PublishOutcome::Conflict)
             } else if is_optional(record) {
                 None
@@ -127,15 +127,15 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);
         }
-        if (self.sweeps.is_deleting(&record.topic) || self.restores.has(&record.topic))
-            && matches!(Command::of(record), Command::Publish | Command::Note { .. })
+        if (self.sweeps.is_deleting(&record.topic) || self.restores.is_restoring(&record.topic))
+            && matches!(Command::classify(record), Command::Publish | Command::Note { .. })
         {
             return Some(PublishOutcome::TopicBusy);
         }
         // Dead letters are exempt from the stream's rules. A dead letter carries a `stream_message` only to preserve
         // the headers of the original message.
         if let Some(message) = &extras.stream_message
-            && !Command::of(record).is_dead_letter()
+            && !Command::classify(record).is_dead_letter()
         {
             return self.stream_refusal(record, message, claims);
         }
@@ -144,20 +144,20 @@ impl State {
             // Refuse to release a job that is on hold, which means that it waits for another job with its unique name.
             // That can happen after the leader has found this job due: a retry of the other job may have taken the name
             // back since then.
-            let is_held = |due| due == Due::NEVER && self.format.at_least(FLOWS_FORMAT);
+            let is_held = |due| due == DueTime::NEVER && self.format.at_least(FLOWS_FORMAT);
             return waiting
                 .is_none_or(|waiting| waiting.origin != origin || is_held(waiting.due))
                 .then_some(PublishOutcome::NotDelayed);
         }
-        if let Command::DeadLetter { topic, group, offset } = Command::of(record)
+        if let Command::DeadLetter { topic, group, offset } = Command::classify(record)
             && let Some(outcome) = self.dead_letter_refusal(topic, group, offset)
         {
             return Some(outcome);
         }
         let topic = self.topics.get(&record.topic);
-        let of_id = match terms_of(record) {
+        let of_id = match enqueue_options(record) {
             Some(terms) => self.job_refusal(record, terms, claims),
-            None => self.repetition(record, topic),
+            None => self.duplicate_outcome(record, topic),
         };
         of_id
             .or_else(|| self.work_queue_refusal(record))
@@ -169,14 +169,14 @@ impl State {
     fn dead_letter_refusal(&self, topic: &str, group: &str, offset: u64) -> Option<PublishOutcome> {
         if self.format.at_least(3) {
             self.consumers
-                .dead_letter_refusal(&Key::listed(topic, group), offset, self.clock_ms)
+                .dead_letter_refusal(&Key::from_listed_name(topic, group), offset, self.clock_ms)
         } else {
             self.groups.dead_letter_refusal(topic, group, offset)
         }
     }
 
     /// Returns the form of `record` that deduplication compares. From log format 4 on, that form has no trace headers.
-    pub(super) fn to_repeat<'a>(&self, record: &'a Record) -> Cow<'a, Record> {
+    pub(super) fn dedup_form<'a>(&self, record: &'a Record) -> Cow<'a, Record> {
         if self.format.at_least(4) {
             without_trace(record)
         } else {
@@ -187,25 +187,25 @@ impl State {
     /// Returns the outcome for a record whose id is already known, or `None` for a new id.
     ///
     /// The first comparison includes the record's trace headers, as the dedup window did before log format 4. On a
-    /// conflict, a second comparison uses `to_repeat`, which strips those headers from format 4 on.
-    pub(super) fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
-        match self.exact_repetition(record, topic)? {
-            PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
+    /// conflict, a second comparison uses `dedup_form`, which strips those headers from format 4 on.
+    pub(super) fn duplicate_outcome(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
+        match self.exact_duplicate_outcome(record, topic)? {
+            PublishOutcome::Conflict => self.exact_duplicate_outcome(&self.dedup_form(record), topic),
             outcome => Some(outcome),
         }
     }
 
     /// Returns whether the same message is already stored under the id of `record`.
     pub fn is_stored_message(&self, record: &Record) -> bool {
-        let known = self.repetition(record, self.topics.get(&record.topic));
+        let known = self.duplicate_outcome(record, self.topics.get(&record.topic));
         matches!(known, Some(PublishOutcome::Duplicate { .. }))
     }
 
-    fn exact_repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
+    fn exact_duplicate_outcome(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         if record.extras().may_wait()
             && let Some(waiting) = self.delayed.get(&record.topic, &record.id)
         {
-            let is_retry = waiting.content == content(record);
+            let is_retry = waiting.content == content_hash(record);
             return Some(if is_retry {
                 PublishOutcome::Duplicate { offset: 0 }
             } else {
@@ -235,7 +235,7 @@ impl State {
     }
 
     /// Adds one delayed record to `claims`. Returns whether the total stays within the cluster's limit.
-    pub(super) fn claim_delayed(&self, claims: &mut NeededCapacity<'_>) -> bool {
+    pub(super) fn reserve_delayed_capacity(&self, claims: &mut NeededCapacity<'_>) -> bool {
         claims.delayed += 1;
         self.delayed.count() + claims.delayed
             <= self
@@ -258,35 +258,37 @@ impl State {
                 return Some(PublishOutcome::TooManyTopics);
             }
         }
-        if extras.delay.is_some() && !self.claim_delayed(claims) {
+        if extras.delay.is_some() && !self.reserve_delayed_capacity(claims) {
             return Some(PublishOutcome::TooManyDelayed);
         }
         let displaced = topic.and_then(|topic| displaced_bytes(record, topic, claims));
         if topic.map_or(extras.is_tracked(), |topic| {
             extras.is_tracked()
-                || (topic.tracks(record, self.streams.time.is_unsure()) && !topic.deletes_done())
+                || (topic.needs_row(record, self.streams.time.has_unreliable_dates())
+                    && !topic.deletes_done())
         }) && displaced.is_none()
             && !claims.is_result
         {
             claims.tracked += 1;
             if self.topics.totals().limited_records + claims.tracked > limits.tracked_records {
-                let known = topic.and_then(|topic| topic.table()?.of_key(extras.key.as_deref()?));
+                let known = topic.and_then(|topic| topic.table()?.offsets_of_key(extras.key.as_deref()?));
                 if known.is_none() || !self.is_light(record) {
                     return Some(PublishOutcome::TooManyTracked);
                 }
             }
         }
-        let is_full = !Command::of(record).is_dead_letter() && !fits(record, topic?, displaced, claims);
+        let is_full = !Command::classify(record).is_dead_letter()
+            && !fits_topic_limits(record, topic?, displaced, claims);
         is_full.then_some(PublishOutcome::TopicFull)
     }
 }
 
 /// Returns the enqueue options of a new job. Returns `None` for a later copy of the job, such as its dead letter.
-pub(super) fn terms_of(record: &Record) -> Option<&Terms> {
+pub(super) fn enqueue_options(record: &Record) -> Option<&Terms> {
     record
         .extras()
         .terms()
-        .filter(|_| Command::of(record) == Command::Publish)
+        .filter(|_| Command::classify(record) == Command::Publish)
 }
 
 /// Returns whether `outcome` says that a job with the same id or unique name already exists.
@@ -304,7 +306,7 @@ fn unmet_expectation(record: &Record, topic: Option<&Topic>) -> Option<PublishOu
     }
     let (expected, key) = (record.extras().expect_key?, record.extras().key.as_deref()?);
     let offset = topic
-        .and_then(|topic| topic.table()?.value(key))
+        .and_then(|topic| topic.table()?.current_value(key))
         .map_or(0, |row| row.offset);
     (offset != expected).then_some(PublishOutcome::KeyMismatch { offset })
 }
@@ -314,7 +316,7 @@ fn displaced_bytes<'a>(record: &'a Record, topic: &Topic, claims: &mut NeededCap
     let extras = record.extras();
     let (key, keep, table) = (
         extras.key.as_deref()?,
-        topic.bounds().keep_per_key?,
+        topic.effective_settings().keep_per_key?,
         topic.table()?,
     );
     let is_claimed = claims.is_batch && !claims.keys.insert((&record.topic, key));
@@ -324,13 +326,13 @@ fn displaced_bytes<'a>(record: &'a Record, topic: &Topic, claims: &mut NeededCap
     Some(table.get(table.versions(key).next()?)?.bytes.into())
 }
 
-fn fits<'a>(
+fn fits_topic_limits<'a>(
     record: &'a Record,
     topic: &Topic,
     displaced_bytes: Option<u64>,
     claims: &mut NeededCapacity<'a>,
 ) -> bool {
-    let (bounds, size) = (topic.bounds(), record.stored_bytes() as u64);
+    let (bounds, size) = (topic.effective_settings(), record.stored_bytes() as u64);
     if bounds.discard == Discard::Old {
         return bounds.max_bytes.is_none_or(|max| size <= max);
     }

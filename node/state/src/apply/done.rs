@@ -17,24 +17,29 @@ use wiber_protocol::{
 
 use crate::{
     Consumer, Key, Kind, State, Topic,
-    consumers::{Ended, is_pinned},
+    consumers::{UnneededRecords, is_pinned},
     mutant::{self, Mutant},
-    sweeps::{Task, work_per_entry},
+    sweeps::{SweepTask, work_per_entry},
     topic::WorkBudget,
 };
 
 /// The topic description by which a queue's dead-letter topic is recognized. In such a topic, a record counts as ended
 /// only after it was redriven or dropped.
-const LETTERS: &str = "keeps dead letters until they are redriven or dropped";
+const DEAD_LETTER_DESCRIPTION: &str = "keeps dead letters until they are redriven or dropped";
 /// Maximum number of records that one change of a topic deletes.
-const STEP: usize = 64;
+const MAX_DELETIONS_PER_CHANGE: usize = 64;
 
-fn holds_letters(topic: &Topic) -> bool {
-    topic.bounds().description == LETTERS
+fn is_dead_letter_topic(topic: &Topic) -> bool {
+    topic.effective_settings().description == DEAD_LETTER_DESCRIPTION
 }
 
 impl State {
-    pub(super) fn declare(&mut self, origin: Origin, key: &Key, changes: &QueueChanges) -> PublishOutcome {
+    pub(super) fn declare_queue(
+        &mut self,
+        origin: Origin,
+        key: &Key,
+        changes: &QueueChanges,
+    ) -> PublishOutcome {
         let name = &key.topic;
         let refusal = self.consumers.declaration_refusal(key, &changes.group);
         if let Some(refusal) = refusal.or_else(|| self.order_refusal(key, &changes.group)) {
@@ -59,13 +64,13 @@ impl State {
         if let Some(Err(refusal)) = action.map(|action| self.try_change(origin.log_index, name, &action)) {
             return refusal;
         }
-        let env = self.now().with(&self.topics);
+        let env = self.now().into_env(&self.topics);
         self.consumers.declare(origin, key.clone(), &changes.group, env)
     }
 
     /// Declares a queue on behalf of a program, and remembers the values that were applied. At the program's next
     /// start, the declaration is compared with these values, so that repeating it does not undo an operator's changes.
-    pub(super) fn declare_by(
+    pub(super) fn declare_queue_for_program(
         &mut self,
         origin: Origin,
         key: &Key,
@@ -74,13 +79,13 @@ impl State {
     ) -> PublishOutcome {
         let code = self
             .jobs
-            .code_of(&key.topic)
+            .settings_from_code(&key.topic)
             .filter(|_| !mutant::is_broken(Mutant::StartUndoesOperator));
         let applied = code.map_or_else(|| changes.clone(), |code| by.applies(changes, code));
-        let outcome = self.declare(origin, key, &applied);
-        self.follow_jobs();
+        let outcome = self.declare_queue(origin, key, &applied);
+        self.sync_job_cards();
         if let PublishOutcome::Work(WorkOutcome::Done(_) | WorkOutcome::Created) = outcome
-            && let Some(number) = self.jobs.number_of(&key.topic)
+            && let Some(number) = self.jobs.register_number(&key.topic)
         {
             self.jobs.edit(number, |register| {
                 register.code = register.code.and(&applied).into();
@@ -91,7 +96,7 @@ impl State {
 
     /// Starts or stops tracking ended records after a topic's settings have changed. `deleted_done` says whether the topic
     /// had `retention: done` before.
-    pub(super) fn follow_settings(&mut self, name: &Arc<str>, deleted_done: bool) {
+    pub(super) fn update_done_tracking(&mut self, name: &Arc<str>, deleted_done: bool) {
         if !self.topics.get(name).is_some_and(Topic::deletes_done) {
             if deleted_done {
                 self.topics.edit(name, 0, Topic::forget_ended);
@@ -105,67 +110,82 @@ impl State {
         let with_letters: Vec<_> = with_letters.map(|(key, _)| key.clone()).collect();
         for key in with_letters {
             let dead: Arc<str> = key.dead_topic().into();
-            if self.topics.existing(&dead).is_some() && self.keep_letters(name, &dead) {
-                self.start_upkeep(&dead, Task::Ended(0, Some(key)));
+            if self.topics.existing(&dead).is_some() && self.configure_dead_letter_topic(name, &dead) {
+                self.start_upkeep(&dead, SweepTask::Ended(0, Some(key)));
             }
         }
         if !deleted_done {
-            self.start_upkeep(name, Task::Ended(0, None));
+            self.start_upkeep(name, SweepTask::Ended(0, None));
         }
     }
 
     /// Gives the dead-letter topic `dead` the setting `retention: done`, and the same `keep_done` as `queue`. Does
     /// nothing if a user has configured `dead`. Returns whether `dead` got these settings for the first time.
-    pub(super) fn keep_letters(&mut self, queue: &str, dead: &Arc<str>) -> bool {
+    pub(super) fn configure_dead_letter_topic(&mut self, queue: &str, dead: &Arc<str>) -> bool {
         let Some(queue) = self.topics.get(queue).filter(|queue| queue.deletes_done()) else {
             return false;
         };
-        let (keep_done_ms, topic) = (queue.bounds().keep_done_ms, self.topics.get(dead));
+        let (keep_done_ms, topic) = (queue.effective_settings().keep_done_ms, self.topics.get(dead));
         let own = topic.and_then(Topic::settings).filter(|own| !is_pinned(own));
-        if own.is_some_and(|own| own.description != LETTERS || own.keep_done_ms == keep_done_ms) {
+        if own
+            .is_some_and(|own| own.description != DEAD_LETTER_DESCRIPTION || own.keep_done_ms == keep_done_ms)
+        {
             return false;
         }
         let (is_new, mut settings) = (own.is_none(), own.cloned().unwrap_or_default());
         settings.keep_done_ms = keep_done_ms;
         if is_new {
-            (settings.retention, settings.description) = (Retention::Done, LETTERS.to_owned());
+            (settings.retention, settings.description) =
+                (Retention::Done, DEAD_LETTER_DESCRIPTION.to_owned());
         }
         self.topics
-            .open(dead, self.now(), |topic| topic.configure(settings));
+            .edit_or_create(dead, self.now(), |topic| topic.configure(settings));
         is_new
     }
 
     /// Deletes the records that consumers finished processing during the current log entry, or marks those records for
     /// later deletion.
-    pub(crate) fn retire_ended(&mut self) {
-        self.follow_jobs();
+    pub(crate) fn delete_or_mark_ended(&mut self) {
+        self.sync_job_cards();
         let mut work = WorkBudget(4 * work_per_entry().0);
         for (key, ended, offsets) in self.consumers.take_ended() {
             let name = &key.topic;
-            let is_job = self.topics.get(name).is_some_and(|topic| !holds_letters(topic));
+            let is_job = self
+                .topics
+                .get(name)
+                .is_some_and(|topic| !is_dead_letter_topic(topic));
             match ended {
-                Ended::Letters => self.retire(&key.dead_topic().into(), &offsets, (true, None), &mut work),
-                Ended::Sent => self.retire(name, &offsets, (false, Some(&key)), &mut work),
-                Ended::Jobs | Ended::Cancelled => {
-                    self.retire(name, &offsets, (is_job, Some(&key)), &mut work);
+                UnneededRecords::Letters => {
+                    self.delete_if_done(&key.dead_topic().into(), &offsets, (true, None), &mut work)
                 }
-                Ended::Interest => self.reconsider(name),
+                UnneededRecords::Sent => self.delete_if_done(name, &offsets, (false, Some(&key)), &mut work),
+                UnneededRecords::Jobs | UnneededRecords::Cancelled => {
+                    self.delete_if_done(name, &offsets, (is_job, Some(&key)), &mut work);
+                }
+                UnneededRecords::Interest => self.recheck_done_records(name),
             }
-            if ended == Ended::Cancelled && key.kind == Kind::Nats {
-                self.consumed(&key, &offsets);
+            if ended == UnneededRecords::Cancelled && key.kind == Kind::Nats {
+                self.delete_consumed(&key, &offsets);
             }
         }
     }
 
     /// Makes the topic check again which of its records are done and can be deleted. This is needed after a consumer
     /// was deleted or has changed which records it selects.
-    fn reconsider(&mut self, name: &Arc<str>) {
+    fn recheck_done_records(&mut self, name: &Arc<str>) {
         if self.topics.get(name).is_some_and(Topic::deletes_done) {
-            self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
+            self.topics
+                .edit(name, 0, |topic| topic.rewind_done_cursor(0, u64::MAX));
         }
     }
 
-    fn keeps(&self, name: &Arc<str>, offset: u64, after: Option<&Key>, work: &mut WorkBudget) -> bool {
+    fn is_record_needed(
+        &self,
+        name: &Arc<str>,
+        offset: u64,
+        after: Option<&Key>,
+        work: &mut WorkBudget,
+    ) -> bool {
         self.streams.tasks.has_schedule(name, offset)
             || (self.consumers.any_needs(&self.topics, name, offset, after, work)
                 && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
@@ -173,12 +193,12 @@ impl State {
 
     /// Returns whether an ended record has been kept for the topic's `keep_done` period. For a job with a card, that
     /// period starts when the job ended.
-    fn is_old(&self, name: &Arc<str>, topic: &Topic, offset: u64, lead_ms: u64) -> bool {
-        topic.is_old(offset, self.clock_ms, lead_ms, || self.ended_ms(name, offset))
+    fn is_past_keep_done(&self, name: &Arc<str>, topic: &Topic, offset: u64, lead_ms: u64) -> bool {
+        topic.is_past_keep_done(offset, self.clock_ms, lead_ms, || self.ended_ms(name, offset))
     }
 
     fn ended_ms(&self, name: &Arc<str>, offset: u64) -> u64 {
-        self.end_of_record(name, offset)
+        self.ended_job_at_offset(name, offset)
             .map_or(0, |(_, ended_ms)| ended_ms)
     }
 
@@ -188,32 +208,33 @@ impl State {
             && self
                 .topics
                 .get(name)
-                .is_some_and(|topic| topic.is_ended(offset) && topic.size_of(offset).is_some())
-            && !self.keeps(name, offset, None, &mut work_per_entry())
+                .is_some_and(|topic| topic.is_ended(offset) && topic.record_size(offset).is_some())
+            && !self.is_record_needed(name, offset, None, &mut work_per_entry())
         {
-            self.topics.consume(name, |topic| topic.remove_done(offset));
+            self.topics
+                .edit_as_consumption(name, |topic| topic.remove_done(offset));
         }
     }
 
     /// Notes an early deletion if the record at `offset` belongs to a job that ended less than `keep_done` ago. `wiber
     /// queues` reports early deletions. Call this before deleting the record.
-    fn note_if_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
+    fn record_if_deleted_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
         let keep_ms = self
             .topics
             .get(name)
-            .map_or(0, |topic| topic.bounds().keep_done_ms);
+            .map_or(0, |topic| topic.effective_settings().keep_done_ms);
         let end = offset
             .filter(|_| keep_ms > 0)
-            .and_then(|offset| self.end_of_record(name, offset));
+            .and_then(|offset| self.ended_job_at_offset(name, offset));
         if let Some((number, ended_ms)) = end.filter(|(_, ended_ms)| ended_ms + keep_ms > self.clock_ms) {
-            self.note_early(number, ended_ms);
+            self.record_early_removal(number, ended_ms);
         }
     }
 
     /// Deletes each record in `offsets` that has ended, is old enough, and is no longer needed by any consumer. `by` is
     /// the consumer that has just stopped needing the records. If `ends` is true, all of the records are treated as
     /// ended.
-    fn retire(
+    fn delete_if_done(
         &mut self,
         name: &Arc<str>,
         offsets: &[u64],
@@ -223,30 +244,33 @@ impl State {
         let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done()) else {
             return;
         };
-        let lead_ms = topic.lead_ms(self.streams.time.downtime_ms);
+        let lead_ms = topic.clock_lead_ms(self.streams.time.downtime_ms);
         let is_ended =
             |offset: &u64| topic.next_stored(*offset) == Some(*offset) && (ends || topic.is_ended(*offset));
         // Build `(offset, verdict)` pairs, where the verdict says whether the record can be deleted now. The verdict is
         // `None` if the record is too young or `work` is used up. The topic's cursor then checks the record later.
         let verdicts = offsets.iter().copied().filter(is_ended).map(|offset| {
-            let decides = work.0 > 0 && self.is_old(name, topic, offset, lead_ms);
-            (offset, decides.then(|| !self.keeps(name, offset, by, work)))
+            let decides = work.0 > 0 && self.is_past_keep_done(name, topic, offset, lead_ms);
+            (
+                offset,
+                decides.then(|| !self.is_record_needed(name, offset, by, work)),
+            )
         });
         let verdicts: Vec<_> = verdicts.collect();
         if verdicts.is_empty() {
             return;
         }
         let going = verdicts.iter().find(|(_, can_go)| *can_go == Some(true));
-        self.note_if_early(name, going.map(|(offset, _)| *offset));
-        self.topics.consume(name, |topic| {
+        self.record_if_deleted_early(name, going.map(|(offset, _)| *offset));
+        self.topics.edit_as_consumption(name, |topic| {
             for (offset, can_go) in verdicts {
                 if can_go == Some(true) {
                     topic.remove_done(offset);
                 } else {
-                    topic.end(offset);
+                    topic.mark_ended(offset);
                 }
                 if can_go.is_none() {
-                    topic.revisit(offset, lead_ms);
+                    topic.rewind_done_cursor(offset, lead_ms);
                 }
             }
         });
@@ -255,7 +279,7 @@ impl State {
     /// Returns whether adding `incoming` records would bring the cluster to 90% of its limit of tracked records (those
     /// with their own row in a topic's table). If so, done records are deleted early, to leave room for new records
     /// with keys.
-    pub(crate) fn is_short_of_keys(&self, incoming: usize) -> bool {
+    pub(crate) fn is_near_tracking_limit(&self, incoming: usize) -> bool {
         let limit = self.cluster_limits().tracked_records;
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10
     }
@@ -265,7 +289,7 @@ impl State {
     pub(super) fn remove_old_done(&mut self, incoming: usize) {
         let mut work = work_per_entry();
         while let Some((due_ms, name)) = self.topics.next_done().filter(|_| work.0 > 0) {
-            let is_short = self.is_short_of_keys(incoming);
+            let is_short = self.is_near_tracking_limit(incoming);
             let Some(topic) = self
                 .topics
                 .get(name)
@@ -273,18 +297,21 @@ impl State {
             else {
                 return;
             };
-            let (name, lead_ms) = (name.clone(), topic.lead_ms(self.streams.time.downtime_ms));
+            let (name, lead_ms) = (name.clone(), topic.clock_lead_ms(self.streams.time.downtime_ms));
             let (mut next, mut unneeded) = (0, Vec::new());
-            work.spend(WorkBudget::REMOVAL);
-            while let Some((offset, is_stored)) = topic.next_ended(next).filter(|_| unneeded.len() < STEP) {
-                if is_stored && !is_short && !self.is_old(&name, topic, offset, lead_ms) {
+            work.spend(WorkBudget::REMOVAL_COST);
+            while let Some((offset, is_stored)) = topic
+                .next_ended(next)
+                .filter(|_| unneeded.len() < MAX_DELETIONS_PER_CHANGE)
+            {
+                if is_stored && !is_short && !self.is_past_keep_done(&name, topic, offset, lead_ms) {
                     break;
                 }
-                if !is_stored || !self.keeps(&name, offset, None, &mut work) {
+                if !is_stored || !self.is_record_needed(&name, offset, None, &mut work) {
                     unneeded.push(offset);
                 }
                 next = offset + 1;
-                work.spend(WorkBudget::REMOVAL);
+                work.spend(WorkBudget::REMOVAL_COST);
                 if work.0 == 0 {
                     break;
                 }
@@ -292,8 +319,8 @@ impl State {
             let ended_ms = topic
                 .next_ended(next)
                 .map_or(0, |(offset, _)| self.ended_ms(&name, offset));
-            self.note_if_early(&name, unneeded.last().copied());
-            self.topics.consume(&name, |topic| {
+            self.record_if_deleted_early(&name, unneeded.last().copied());
+            self.topics.edit_as_consumption(&name, |topic| {
                 for offset in unneeded {
                     topic.remove_done(offset);
                 }
@@ -319,7 +346,7 @@ impl State {
         while let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done())
             && let Some(offset) = topic.next_stored(*next)
         {
-            is_complete = work.take(2 * WorkBudget::REMOVAL);
+            is_complete = work.try_spend(2 * WorkBudget::REMOVAL_COST);
             if !is_complete {
                 break;
             }
@@ -330,7 +357,7 @@ impl State {
             ended.extend(is_ended.then_some(offset));
             *next = offset + 1;
         }
-        self.retire(name, &ended, (true, None), &mut work_per_entry());
+        self.delete_if_done(name, &ended, (true, None), &mut work_per_entry());
         is_complete
     }
 }

@@ -11,12 +11,12 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkOutcome},
 };
 
-use super::admission::Author;
-use crate::{Command, Key, State, ids::content};
+use super::admission::SendingJob;
+use crate::{Command, Key, State, ids::content_hash};
 
 /// The dedup window's scope for the messages of finishes. A separate scope keeps their ids from colliding with ordinary
 /// message ids.
-const FINISHES: u64 = u64::MAX - 1;
+const FINISH_DEDUP_SCOPE: u64 = u64::MAX - 1;
 
 /// An atomic batch that begins with an acknowledgement.
 pub(super) struct Finish<'a> {
@@ -26,16 +26,16 @@ pub(super) struct Finish<'a> {
 }
 
 impl<'a> Finish<'a> {
-    pub(super) fn of(atomic: &'a [Record]) -> Option<Self> {
+    pub(super) fn from_batch(atomic: &'a [Record]) -> Option<Self> {
         let (first, messages) = atomic
             .split_first()
             .filter(|(_, messages)| !messages.is_empty())?;
-        let Command::Work(op) = Command::of(first) else {
+        let Command::Work(op) = Command::classify(first) else {
             return None;
         };
         let (receipt, _) = op.answer().filter(|(_, verdict)| **verdict == Verdict::Ack)?;
         Some(Self {
-            key: Key::listed(first.topic.clone(), &op.group),
+            key: Key::from_listed_name(first.topic.clone(), &op.group),
             receipt,
             messages,
         })
@@ -43,7 +43,7 @@ impl<'a> Finish<'a> {
 
     /// Returns a synthetic record that represents `messages[at]` in the dedup window. Its id consists of the group, the
     /// receipt and `at`.
-    fn mark(&self, at: usize) -> Record {
+    fn dedup_record(&self, at: usize) -> Record {
         let (
             message,
             Receipt {
@@ -61,7 +61,7 @@ impl<'a> Finish<'a> {
                 "{} {} {id} {}",
                 self.messages.len(),
                 message.topic,
-                content(message)
+                content_hash(message)
             )
             .into(),
             ..Record::default()
@@ -81,19 +81,27 @@ impl State {
                 PublishOutcome::BatchRefused,
                 self.batch_refusal(
                     finish.messages,
-                    finish.key.is_queue().then_some(Author {
+                    finish.key.is_queue().then_some(SendingJob {
                         queue: &finish.key.topic,
                         offset: finish.receipt.offset,
                         ends: true,
                     }),
-                    |message| self.is_released_result(finish, message),
+                    |message| self.is_legacy_result(finish, message),
                 )?,
             ),
             Err(expiry) => {
-                let env = self.now().with(&self.topics);
-                self.consumers
-                    .note_refused(&finish.key, finish.receipt, (expiry, &Verdict::Ack), env);
-                let known = (0..count).map(|at| self.ids.window.known_outcome(&finish.mark(at), FINISHES));
+                let env = self.now().into_env(&self.topics);
+                self.consumers.handle_expired_receipt(
+                    &finish.key,
+                    finish.receipt,
+                    (expiry, &Verdict::Ack),
+                    env,
+                );
+                let known = (0..count).map(|at| {
+                    self.ids
+                        .window
+                        .known_outcome(&finish.dedup_record(at), FINISH_DEDUP_SCOPE)
+                });
                 match known
                     .map(|known| known.filter(|known| matches!(known, PublishOutcome::Duplicate { .. })))
                     .collect()
@@ -108,7 +116,7 @@ impl State {
 
     /// Returns whether `message` is a job result in the form that older libraries use: a message to the topic
     /// `results.<queue>` (see `jobs/notes.rs`). A finish succeeds even if there is no room to store this message.
-    fn is_released_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
+    fn is_legacy_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
         let extras = message.extras();
         message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)
             && extras.key.is_some()
@@ -126,25 +134,30 @@ impl State {
         finish: &Finish<'_>,
         message: &Record,
     ) -> PublishOutcome {
-        if !self.is_released_result(finish, message) {
-            return self.accept(origin, message);
+        if !self.is_legacy_result(finish, message) {
+            return self.accept_message(origin, message);
         }
         // Report a dropped result as `Delayed`. Older libraries treat any refusal as a failure of the whole finish, and
         // `Delayed` is the only successful outcome they know that needs no offset.
-        self.store_released_result(&finish.key.topic, finish.receipt.offset, message)
+        self.store_legacy_result(&finish.key.topic, finish.receipt.offset, message)
             .unwrap_or(PublishOutcome::Delayed)
     }
 
     /// Stores the `outcomes` of a finish's messages in the dedup window, so that a resent finish gets the same
     /// outcomes.
-    pub(super) fn end_finish(&mut self, finish: &Finish<'_>, outcomes: &[PublishOutcome]) {
+    pub(super) fn remember_finish_outcomes(&mut self, finish: &Finish<'_>, outcomes: &[PublishOutcome]) {
         for (at, outcome) in outcomes.iter().enumerate() {
             if matches!(outcome, PublishOutcome::Delayed | PublishOutcome::Job(_)) {
-                self.ids.remember(&finish.mark(at), FINISHES, 0, self.clock_ms);
-            } else if let PublishOutcome::Published { offset, .. } = outcome {
                 self.ids
-                    .remember(&finish.mark(at), FINISHES, *offset, self.clock_ms);
-                let env = self.now().with(&self.topics);
+                    .remember(&finish.dedup_record(at), FINISH_DEDUP_SCOPE, 0, self.clock_ms);
+            } else if let PublishOutcome::Published { offset, .. } = outcome {
+                self.ids.remember(
+                    &finish.dedup_record(at),
+                    FINISH_DEDUP_SCOPE,
+                    *offset,
+                    self.clock_ms,
+                );
+                let env = self.now().into_env(&self.topics);
                 let (job, topic) = (finish.receipt.offset, &finish.messages[at].topic);
                 self.consumers
                     .remember_result(&finish.key, job, topic, *offset, env);

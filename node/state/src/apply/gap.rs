@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::{State, jobs::Slot, shift::TimeShift};
 
 impl State {
-    pub(crate) fn count_gap(&mut self, gap_ms: u64, trimmed: &mut Vec<Arc<str>>) {
+    pub(crate) fn apply_restore_gap(&mut self, gap_ms: u64, trimmed: &mut Vec<Arc<str>>) {
         let shift = TimeShift {
             from_ms: gap_ms,
             to_ms: 0,
@@ -17,14 +17,15 @@ impl State {
         // Shortening a time to live always leaves at least 1 ms. Advance the clock by 1 ms, so that a record whose time
         // ran out during the gap expires in this entry.
         self.advance_clock(self.clock_ms + 1);
-        self.streams.time.count_gap(gap_ms);
-        self.delayed.bring_forward(gap_ms, self.clock_ms);
-        self.consumers.shift_delays(shift, self.now().with(&self.topics));
-        self.retire_ended();
+        self.streams.time.add_restore_downtime(gap_ms);
+        self.delayed.shorten_delays(gap_ms, self.clock_ms);
+        self.consumers
+            .shift_delays(shift, self.now().into_env(&self.topics));
+        self.delete_or_mark_ended();
 
         let mut next = (0, Slot::Offset(0));
         while let Some(key @ (number, first)) = self.jobs.cards.page_from(next) {
-            for (slot, card) in self.jobs.cards.of_page(key) {
+            for (slot, card) in self.jobs.cards.cards_of_page(key) {
                 if card.claim.is_some() || !card.steps.is_empty() {
                     self.jobs
                         .cards
@@ -39,7 +40,7 @@ impl State {
         });
         for name in expiring.map(|(name, _)| name.into()).collect::<Vec<_>>() {
             self.topics.edit(&name, 0, |topic| {
-                topic.table_mut().map(|table| table.shorten_lives(gap_ms))
+                topic.table_mut().map(|table| table.shorten_ttls(gap_ms))
             });
         }
         loop {

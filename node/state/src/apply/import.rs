@@ -16,7 +16,7 @@ use crate::{
     index::RecentRun,
     mutant::{self, Mutant},
     next_lamport,
-    streams::{Changed, StreamCopy, require},
+    streams::{ChangeResult, StreamCopy, require},
 };
 
 /// Maximum distance between a topic's first and last offset within one index segment.
@@ -28,7 +28,7 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return refusal;
         }
-        if let Err(refusal) = self.require_pass(name, record.expect) {
+        if let Err(refusal) = self.require_running_import(name, record.expect) {
             return refusal;
         }
         let outcome = match imported {
@@ -40,15 +40,16 @@ impl State {
                 }
             }
         };
-        self.streams.note_copied(name, self.topics.high_watermark(name));
+        self.streams
+            .record_imported_offset(name, self.topics.high_watermark(name));
         outcome
     }
 
     /// Checks that an import is between its `Begin` and `End`, and that no other client has appended to the stream
     /// meanwhile. If `end` is given, it must equal the stream's last offset.
-    fn require_pass(&self, name: &str, end: Option<u64>) -> Changed {
+    fn require_running_import(&self, name: &str, end: Option<u64>) -> ChangeResult {
         let last = self.topics.high_watermark(name);
-        let is_open = self.streams.copy(name) == Some(StreamCopy { last, is_open: true });
+        let is_open = self.streams.import_state(name) == Some(StreamCopy { last, is_open: true });
         require(is_open && !self.sweeps.is_deleting(name), StreamRefusal::Outdated)?;
         match end {
             Some(end) if end != last && !mutant::is_broken(Mutant::ImportNotFenced) => {
@@ -60,7 +61,9 @@ impl State {
 
     fn store_gap(&mut self, record: &Record) -> PublishOutcome {
         let (log_index, topic) = (self.now().log_index, &record.topic);
-        let is_first = self.topics.cancel(topic, |topic| topic.add_gap(log_index));
+        let is_first = self
+            .topics
+            .edit_as_cancellation(topic, |topic| topic.add_gap(log_index));
         let offset = self.topics.high_watermark(topic);
         if is_first {
             self.index.growing.recent.push(RecentRun {
@@ -76,14 +79,16 @@ impl State {
         }
     }
 
-    pub(super) fn import(&mut self, record: &Record, op: &ImportOp) -> Changed {
+    pub(super) fn apply_import_op(&mut self, record: &Record, op: &ImportOp) -> ChangeResult {
         let (name, now) = (&record.topic, self.now());
         match op {
             ImportOp::Begin { created_us } => {
-                return self.streams.begin_pass(name, *created_us, &mut self.topics);
+                return self
+                    .streams
+                    .begin_import_pass(name, *created_us, &mut self.topics);
             }
             ImportOp::Skip { end, last } => {
-                self.require_pass(name, Some(*end))?;
+                self.require_running_import(name, Some(*end))?;
                 let topic = self.topics.get(name).ok_or(PublishOutcome::NoSuchTopic)?;
                 let first = topic.first_offset_in_growing(0);
                 let is_too_far = first <= *end && last.saturating_sub(first) > MAX_SEGMENT_OFFSETS;
@@ -93,19 +98,21 @@ impl State {
                 let is_in_entry = topic.growing_runs(now.log_index).next().is_some();
                 let is_valid = (*end..=MAX_SEQUENCE).contains(last);
                 require(is_valid && !is_too_far && !is_in_entry, StreamRefusal::Outdated)?;
-                self.topics.cancel(name, |topic| topic.skip_to(*last));
-                self.streams.note_copied(name, *last);
+                self.topics
+                    .edit_as_cancellation(name, |topic| topic.skip_to(*last));
+                self.streams.record_imported_offset(name, *last);
             }
             ImportOp::Delete { offsets } => {
-                self.require_pass(name, None)?;
-                self.topics.cancel(name, |topic| topic.remove_all(offsets));
+                self.require_running_import(name, None)?;
+                self.topics
+                    .edit_as_cancellation(name, |topic| topic.remove_all(offsets));
             }
             ImportOp::Consumer {
                 name: consumer,
                 definition,
                 position,
             } => {
-                self.require_pass(name, None)?;
+                self.require_running_import(name, None)?;
                 let key = Key::nats(name.clone(), consumer.as_str());
                 let revisions = [
                     self.streams.get(name).map_or(0, |stream| stream.revision),
@@ -119,12 +126,12 @@ impl State {
                     self.max_consumers(),
                 )?;
                 self.consumers
-                    .import(&key, definition, position, now.with(&self.topics));
+                    .import(&key, definition, position, now.into_env(&self.topics));
                 self.streams.consumers_revision = now.log_index;
             }
             ImportOp::End { last_us } => {
-                self.require_pass(name, None)?;
-                self.streams.end_pass(name, *last_us);
+                self.require_running_import(name, None)?;
+                self.streams.end_import_pass(name, *last_us);
             }
         }
         Ok(())

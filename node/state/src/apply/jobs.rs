@@ -39,29 +39,31 @@ pub(super) use self::notes::AppliedAnswer;
 pub use self::steps::fingerprint;
 use crate::{
     State,
-    consumers::{JobEvent, Key, Report},
-    jobs::{Card, End, Register, Signal, Slot, StoredAttempt, VersionSighting, digest},
+    consumers::{CardReport, JobEvent, Key},
+    jobs::{Card, JobEnd, Register, Slot, StoredAttempt, VersionSighting, WakeupHash, hash_in_register},
     mutant::{self, Mutant},
 };
 
 impl State {
     /// Updates the jobs' cards (their per-job state) with the changes that the consumer groups have reported. Call it
     /// before any decision that reads a card.
-    pub(crate) fn follow_jobs(&mut self) {
+    pub(crate) fn sync_job_cards(&mut self) {
         // Loop, because processing a report can withdraw a delivery, which causes further reports.
         while !self.consumers.reports.is_empty() {
-            self.follow_reports();
+            self.apply_group_reports();
         }
     }
 
-    fn follow_reports(&mut self) {
+    fn apply_group_reports(&mut self) {
         for (queue, report) in std::mem::take(&mut self.consumers.reports) {
-            match (report, self.jobs.number_of(&queue)) {
-                (Report::Opened, None) => self.open_register(queue),
-                (Report::Closed, _) => self.jobs.close(&queue),
-                (Report::Moved, _) => self.review_jobs(&queue),
-                (Report::Job(offset, event), Some(number)) => self.follow_job(number, offset, &event),
-                (Report::Opened | Report::Job(..), _) => {}
+            match (report, self.jobs.register_number(&queue)) {
+                (CardReport::Opened, None) => self.open_register(queue),
+                (CardReport::Closed, _) => self.jobs.close_register(&queue),
+                (CardReport::Moved, _) => self.schedule_card_review(&queue),
+                (CardReport::Job(offset, event), Some(number)) => {
+                    self.apply_job_event(number, offset, &event)
+                }
+                (CardReport::Opened | CardReport::Job(..), _) => {}
             }
         }
     }
@@ -69,7 +71,7 @@ impl State {
     fn open_register(&mut self, queue: Arc<str>) {
         let first_offset = self.topics.next_offset(&queue);
         self.jobs.news.concerns_all = true;
-        self.jobs.open(Register {
+        self.jobs.add_register(Register {
             dead_topic: Key::queue(queue.clone()).dead_topic().into(),
             first_offset,
             // Add the log index, so that a queue that is deleted and created again does not reuse the serials of its
@@ -82,7 +84,7 @@ impl State {
         });
     }
 
-    fn follow_job(&mut self, number: u64, offset: u64, event: &JobEvent) {
+    fn apply_job_event(&mut self, number: u64, offset: u64, event: &JobEvent) {
         let (slot, date_ms) = (Slot::Offset(offset), self.now().date_ms);
         match *event {
             JobEvent::Started {
@@ -113,40 +115,40 @@ impl State {
                         ..StoredAttempt::default()
                     },
                 );
-                self.count_start(number, &card, due, seen);
+                self.record_attempt_start(number, &card, due, seen);
             }
             JobEvent::Unsent => {
                 let mut unsent = None;
                 self.jobs
                     .cards
                     .edit(number, slot, |card| unsent = card.runs.pop());
-                self.forget_run(unsent);
+                self.release_attempt_data(unsent);
             }
             JobEvent::AttemptEnded(outcome) if mutant::is_broken(Mutant::RecordMissesFailure) => {
-                self.count_end(number, &Card::default(), Some((outcome, 0)), false);
+                self.record_attempt_end(number, &Card::default(), Some((outcome, 0)), false);
             }
             JobEvent::AttemptEnded(outcome) => {
                 let mut run = None;
                 if let Some(card) = self
                     .jobs
                     .cards
-                    .edit(number, slot, |card| run = card.end_run(outcome, date_ms))
+                    .edit(number, slot, |card| run = card.end_attempt(outcome, date_ms))
                 {
-                    self.count_end(number, &card, run, false);
+                    self.record_attempt_end(number, &card, run, false);
                 }
             }
-            JobEvent::Doomed => _ = self.set_end(number, slot, JobState::Cancelled, |_| {}),
+            JobEvent::Doomed => _ = self.record_job_end(number, slot, JobState::Cancelled, |_| {}),
             JobEvent::Dead { letter } => {
                 let mut run = None;
-                let card = self.set_end(number, slot, JobState::Dead, |card| {
-                    run = card.end_run(AttemptOutcome::WorkerLost, date_ms);
+                let card = self.record_job_end(number, slot, JobState::Dead, |card| {
+                    run = card.end_attempt(AttemptOutcome::WorkerLost, date_ms);
                     card.letter = Some(letter);
                 });
-                self.count_end(number, &card, run, false);
-                self.note_crash(number, slot);
+                self.record_attempt_end(number, &card, run, false);
+                self.mark_unreported_crash(number, slot);
             }
             JobEvent::Ended(state) => self.end_job(number, slot, state),
-            JobEvent::Redriven => self.reopen(number, slot),
+            JobEvent::Redriven => self.reopen_job(number, slot),
             JobEvent::Retried => self.retry_failed_parent(number, slot),
             JobEvent::Dropped => {
                 // Cancel the job only if it is still dead. The job may have run again since it died, if the group's
@@ -168,7 +170,7 @@ impl State {
             .cards
             .edit(number, slot, &mut change)
             .unwrap_or_else(|| {
-                let mut card = Card::of_older_job(self.now().date_ms);
+                let mut card = Card::for_older_job(self.now().date_ms);
                 change(&mut card);
                 self.jobs.cards.insert(number, slot, &card);
                 card
@@ -178,43 +180,49 @@ impl State {
     fn start_run(&mut self, number: u64, slot: Slot, run: StoredAttempt) -> Card {
         let (date_ms, mut oldest, mut lost) = (self.now().date_ms, None, None);
         let card = self.edit_card(number, slot, |card| {
-            lost = card.end_run(AttemptOutcome::WorkerLost, date_ms);
-            // Trim the earlier attempts to `KEPT_RUNS` first, and then add the new attempt on top. The new attempt is
-            // withdrawn if the job is never sent, and the card must still have `KEPT_RUNS` attempts after that.
-            oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
+            lost = card.end_attempt(AttemptOutcome::WorkerLost, date_ms);
+            // Trim the earlier attempts to `MAX_KEPT_ATTEMPTS` first, and then add the new attempt on top. The new attempt is
+            // withdrawn if the job is never sent, and the card must still have `MAX_KEPT_ATTEMPTS` attempts after that.
+            oldest = (card.runs.len() > Card::MAX_KEPT_ATTEMPTS).then(|| card.runs.remove(1));
             card.runs.push(StoredAttempt {
                 start_ms: card.since_enqueue(date_ms),
                 ..run
             });
         });
-        self.forget_run(oldest);
-        self.count_end(number, &card, lost, false);
+        self.release_attempt_data(oldest);
+        self.record_attempt_end(number, &card, lost, false);
         if card.end.is_some() {
-            self.reopen(number, slot);
+            self.reopen_job(number, slot);
         }
-        self.forget_blame(&card);
-        self.check_start(number, slot.number(), &card);
+        self.clear_join_blame(&card);
+        self.withdraw_invalid_delivery(number, slot.number(), &card);
         card
     }
 
     /// Withdraws a new delivery in two cases: the job is about to be cancelled with its parent, or the job has steps
     /// and its worker does not support steps. The group cannot check this itself, because only the card has these
     /// facts. The worker never sees the delivery, because nodes send jobs only after the entry is fully applied.
-    fn check_start(&mut self, number: u64, offset: u64, card: &Card) {
+    fn withdraw_invalid_delivery(&mut self, number: u64, offset: u64, card: &Card) {
         if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
-            self.consumers
-                .withhold(&self.key_of(number), offset, self.now().with(&self.topics));
-        } else if card.begun_steps() > 0 {
-            self.consumers
-                .recall_steps(&self.key_of(number), offset, self.now().with(&self.topics));
+            self.consumers.withdraw_and_cancel(
+                &self.queue_group_key(number),
+                offset,
+                self.now().into_env(&self.topics),
+            );
+        } else if card.begun_step_count() > 0 {
+            self.consumers.restore_steps_flag(
+                &self.queue_group_key(number),
+                offset,
+                self.now().into_env(&self.topics),
+            );
         }
     }
 
-    pub(crate) fn key_of(&self, number: u64) -> Key {
+    pub(crate) fn queue_group_key(&self, number: u64) -> Key {
         Key::queue(self.jobs.register(number).queue.clone())
     }
 
-    fn forget_run(&mut self, run: Option<StoredAttempt>) {
+    fn release_attempt_data(&mut self, run: Option<StoredAttempt>) {
         if let Some(run) = run {
             self.jobs.labels.release(run.worker);
             self.jobs.labels.release(run.version);
@@ -225,7 +233,7 @@ impl State {
 
     /// Marks an ended job as open again, because it was redriven or its group's position was reset to an earlier
     /// offset.
-    fn reopen(&mut self, number: u64, slot: Slot) {
+    fn reopen_job(&mut self, number: u64, slot: Slot) {
         let (loses_name, mut end) = (self.is_name_taken(number, slot), None);
         let card = self.jobs.cards.edit(number, slot, |card| {
             end = card.end.take();
@@ -238,9 +246,11 @@ impl State {
                     self.hold_successor(number, name);
                 }
             }
-            self.jobs.tell_joins(&card);
+            self.jobs.update_joins(&card);
         }
-        self.jobs.unused_notes.extend(end.as_ref().and_then(End::note));
+        self.jobs
+            .unused_notes
+            .extend(end.as_ref().and_then(JobEnd::result_note_offset));
     }
 
     /// Records that a job is done, cancelled or lost, and frees its unique name. The caller must ensure that no worker
@@ -253,11 +263,11 @@ impl State {
             AttemptOutcome::Stopped
         };
         let (mut run, mut is_new) = (None, false);
-        let card = self.set_end(number, slot, state, |card| {
-            (run, is_new) = (card.end_run(outcome, date_ms), card.state() != Some(state));
+        let card = self.record_job_end(number, slot, state, |card| {
+            (run, is_new) = (card.end_attempt(outcome, date_ms), card.state() != Some(state));
             card.claim = None;
         });
-        self.count_end(number, &card, run, is_new && state == JobState::Done);
+        self.record_attempt_end(number, &card, run, is_new && state == JobState::Done);
         if is_new && slot.offset().is_none() {
             self.jobs.edit(number, |register| register.cancelled_delayed += 1);
         }
@@ -265,7 +275,7 @@ impl State {
 
     /// Records the end of a job on its card. Every way in which a job can end goes through this function. `change`
     /// makes the edits that are specific to the caller's case.
-    fn set_end(
+    fn record_job_end(
         &mut self,
         number: u64,
         slot: Slot,
@@ -280,35 +290,35 @@ impl State {
             .and_then(|offset| {
                 let letter = || self.jobs.cards.get(number, slot)?.letter;
                 self.key_of_job(register, offset, letter)
-                    .map(|key| digest(number, key).0)
+                    .map(|key| hash_in_register(number, key).0)
             });
         let card = self.edit_card(number, slot, |card| {
             name = card.claimed_name();
             change(card);
             if card.state() != Some(state) {
                 let date_ms = card.since_enqueue(now.date_ms);
-                earlier = card.end.replace(End {
+                earlier = card.end.replace(JobEnd {
                     state,
                     clock_ms: now.clock_ms,
                     date_ms,
                     key,
-                    ..End::default()
+                    ..JobEnd::default()
                 });
             }
         });
         self.jobs
             .unused_notes
-            .extend(earlier.as_ref().and_then(End::note));
-        let times = self.times_of(number, slot, &card);
+            .extend(earlier.as_ref().and_then(JobEnd::result_note_offset));
+        let times = self.card_timers(number, slot, &card);
         self.jobs
             .cards
-            .change_times((number, slot.page()), |others| others.and(times));
+            .change_times((number, slot.page_start()), |others| others.earliest_of(times));
         if let Some(name) = name {
-            self.pass_name_on(number, name);
+            self.release_successor(number, name);
         }
-        self.jobs.tell_joins(&card);
+        self.jobs.update_joins(&card);
         if let Some(link) = card.parent.filter(|link| link.is_kept) {
-            self.date_join(link.join);
+            self.record_child_end_time(link.join);
         }
         // An ended child's card is kept for its parent, which needs only the child's result. Drop the child's steps
         // once half of `MAX_OPEN_STEPS` is used, to leave capacity for the steps of open jobs.
@@ -316,20 +326,20 @@ impl State {
         if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
             self.jobs.discard_steps(number, slot);
         }
-        self.job_has_ended(&queue, slot, &card);
+        self.notify_job_end(&queue, slot, &card);
         card
     }
 
     /// Reports the end of a job to the schedules, and to the clients that wait for the job.
-    fn job_has_ended(&mut self, queue: &Arc<str>, slot: Slot, card: &Card) {
+    fn notify_job_end(&mut self, queue: &Arc<str>, slot: Slot, card: &Card) {
         if let (Slot::Offset(offset), Some(state)) = (slot, card.state()) {
-            self.schedules.note_state(queue, offset, state.into());
+            self.schedules.record_job_status(queue, offset, state.into());
         }
         if card.state() == Some(JobState::Done) || !mutant::is_broken(Mutant::WaitMissesEnd) {
             self.jobs
                 .news
                 .signals
-                .push(Signal::of_end(queue, card.serial(slot)));
+                .push(WakeupHash::for_job_end(queue, card.serial(slot)));
         }
     }
 }

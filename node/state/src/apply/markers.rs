@@ -11,7 +11,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    invariant::{Checked, Invariant},
+    invariant::{CheckResult, Invariant},
     mutant::{self, Mutant},
 };
 
@@ -25,7 +25,7 @@ impl State {
         (self.topics.existing(topic).is_none()).then_some(PublishOutcome::NoSuchTopic)
     }
 
-    pub(crate) fn check_markers(&self) -> Checked {
+    pub(crate) fn check_markers(&self) -> CheckResult {
         let rows = self
             .topics
             .table(MARKERS_TOPIC)
@@ -46,7 +46,7 @@ impl State {
         offsets.sort_unstable();
         if !offsets.is_empty() {
             self.topics
-                .cancel(&MARKERS_TOPIC.into(), |markers| markers.remove_all(&offsets));
+                .edit_as_cancellation(&MARKERS_TOPIC.into(), |markers| markers.remove_all(&offsets));
         }
     }
 }

@@ -21,19 +21,19 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, Invariant, Key, ScheduleOwner, State, Waiting, format_refusal,
-    invariant::Checked,
+    Command, DelayedEntry, Invariant, Key, ScheduleOwner, State, format_refusal,
+    invariant::CheckResult,
     jobs::{Join, Register, Slot},
     mutant::{self, Mutant},
-    restores::{MAX_RESTORES, Part, Restore, Stamp, has_stamp},
-    sweeps::Task,
+    restores::{MAX_RESTORES, Restore, RestorePart, TopicVersion, has_version},
+    sweeps::SweepTask,
 };
 
 const DONE: PublishOutcome = PublishOutcome::TopicChanged { removed: 0 };
 const REPEATED: PublishOutcome = PublishOutcome::Duplicate { offset: 0 };
 const ABORTED: PublishOutcome = PublishOutcome::NoSuchTopic;
 /// The refusal for a record that is malformed, or inconsistent with the earlier records of its restore.
-const UNFIT: PublishOutcome = PublishOutcome::Conflict;
+const INVALID_RECORD: PublishOutcome = PublishOutcome::Conflict;
 
 type RestoreResult<T = ()> = Result<T, PublishOutcome>;
 
@@ -41,8 +41,10 @@ fn require(holds: bool, refusal: PublishOutcome) -> RestoreResult {
     if holds { Ok(()) } else { Err(refusal) }
 }
 
-fn part_of(restored: &Restored) -> RestoreResult<Part> {
-    Reader::new(restored.part.clone()).get("part").map_err(|_| UNFIT)
+fn decode_part(restored: &Restored) -> RestoreResult<RestorePart> {
+    Reader::new(restored.part.clone())
+        .get("part")
+        .map_err(|_| INVALID_RECORD)
 }
 
 impl State {
@@ -50,8 +52,8 @@ impl State {
     /// checks messages separately.
     #[inline]
     pub(super) fn disturbs_restore(&self, record: &Record) -> bool {
-        self.restores.has(&record.topic)
-            && match Command::of(record) {
+        self.restores.is_restoring(&record.topic)
+            && match Command::classify(record) {
                 Command::Topic(op) => *op != TopicAction::Delete,
                 // Let these requests through, so that the workers of a replaced group learn that the group is gone.
                 Command::Work(op) => !matches!(
@@ -87,7 +89,8 @@ impl State {
             None if number > next && next == 0 => ABORTED,
             None if number > next => PublishOutcome::OffsetMismatch { end: next },
             None if number < next && !mutant::is_broken(Mutant::RestoreNotFenced) => REPEATED,
-            None => match part_of(restored).and_then(|part| self.apply_part(origin, token, record, part)) {
+            None => match decode_part(restored).and_then(|part| self.apply_part(origin, token, record, part))
+            {
                 Ok(outcome) => {
                     self.edit_restore(token, |restore| restore.next += 1);
                     outcome
@@ -106,60 +109,72 @@ impl State {
         origin: Origin,
         token: u64,
         record: &Record,
-        part: Part,
+        part: RestorePart,
     ) -> RestoreResult<PublishOutcome> {
         let name = &record.topic;
         let Some(restore) = self.restores.open.get(&token) else {
-            let Part::Begin {
+            let RestorePart::Begin {
                 topics,
                 replaces,
                 needs,
             } = part
             else {
-                return Err(UNFIT);
+                return Err(INVALID_RECORD);
             };
-            self.require_limits(needs, self.needs_of(topics.keys()))?;
+            self.require_limits(needs, self.capacity_used_by(topics.keys()))?;
             return self.begin_restore(token, name, topics, replaces).map(|()| DONE);
         };
-        let owner = if let Part::Note { queue, .. } = &part {
+        let owner = if let RestorePart::Note { queue, .. } = &part {
             queue
         } else {
             name
         };
-        let number = restore.topics.get(owner).ok_or(UNFIT)?.ok_or(UNFIT);
+        let number = restore
+            .topics
+            .get(owner)
+            .ok_or(INVALID_RECORD)?
+            .ok_or(INVALID_RECORD);
         match (part, restore.has_groups) {
             (
-                Part::Topic {
+                RestorePart::Topic {
                     settings,
                     start,
                     register,
                 },
                 false,
             ) => self.restore_topic(token, name, (settings, start), register)?,
-            (Part::Message(message), false) => return self.restore_message(record, message),
-            (Part::Filler, false) => {
-                self.topics.existing(name).ok_or(UNFIT)?;
-                return Ok(self.append(record, |topic| topic.take_offset(origin.log_index)));
+            (RestorePart::Message(message), false) => return self.restore_message(record, message),
+            (RestorePart::Filler, false) => {
+                self.topics.existing(name).ok_or(INVALID_RECORD)?;
+                return Ok(
+                    self.append_restored_record(record, |topic| topic.assign_next_offset(origin.log_index))
+                );
             }
-            (Part::Lanes { parts, end }, false) => self.topics.index_lanes(name, parts, end),
-            (Part::Card(card), false) => require(self.jobs.unpack(number?, card, self.clock_ms), UNFIT)?,
-            (Part::Note { serial, place, .. }, _) if **name == *NOTES_TOPIC => {
+            (RestorePart::Lanes { parts, end }, false) => self.topics.index_lanes(name, parts, end),
+            (RestorePart::Card(card), false) => {
+                require(self.jobs.unpack(number?, card, self.clock_ms), INVALID_RECORD)?
+            }
+            (RestorePart::Note { serial, place, .. }, _) if **name == *NOTES_TOPIC => {
                 return Ok(self.restore_note(number?, serial, place, record));
             }
-            (Part::Join { id, join }, false) => require(self.restore_join(number?, id, join), UNFIT)?,
-            (Part::Children { id, children }, false) => {
+            (RestorePart::Join { id, join }, false) => {
+                require(self.restore_join(number?, id, join), INVALID_RECORD)?
+            }
+            (RestorePart::Children { id, children }, false) => {
                 self.restore_children(token, number?, id, &children)?;
             }
-            (Part::Pending { group, piece }, false) => {
+            (RestorePart::Pending { group, piece }, false) => {
                 self.restore_pending(token, Key::group(name.clone(), group), piece)?;
             }
-            (Part::Stage(piece), false) => self.stage(token, piece.len())?.staged.push(piece),
-            (Part::Open, false) => self.open_restored(origin, token)?,
-            (Part::Chore(id), true) => self.jobs.joins.edit(id, Join::release_task),
-            (Part::Delayed { due, content, card }, true) => {
+            (RestorePart::Stage(piece), false) => {
+                self.reserve_staging_bytes(token, piece.len())?.staged.push(piece)
+            }
+            (RestorePart::Open, false) => self.activate_restored_topics(origin, token)?,
+            (RestorePart::Chore(id), true) => self.jobs.joins.edit(id, Join::release_task),
+            (RestorePart::Delayed { due, content, card }, true) => {
                 require(
                     record.extras().may_wait() && self.delayed.get(name, &record.id).is_none(),
-                    UNFIT,
+                    INVALID_RECORD,
                 )?;
                 require(
                     self.delayed.count() < self.cluster_limits().delayed_records,
@@ -169,12 +184,12 @@ impl State {
                     .as_ref()
                     .and_then(|of| of.card.claimed_name().and(Some(of.slot)));
                 if let Some(card) = card {
-                    require(self.jobs.unpack(number?, card, self.clock_ms), UNFIT)?;
+                    require(self.jobs.unpack(number?, card, self.clock_ms), INVALID_RECORD)?;
                 }
                 let bytes = record.body.len() as u64;
                 self.delayed.insert(
                     (name.clone(), record.id.as_str().into()),
-                    Waiting {
+                    DelayedEntry {
                         due,
                         origin,
                         bytes,
@@ -182,56 +197,56 @@ impl State {
                     },
                 );
                 if let Some(slot) = unique {
-                    self.review_hold(number?, slot);
+                    self.release_if_unblocked(number?, slot);
                 }
             }
-            (Part::Schedule { name: own, known }, true) if known.schedule.topic == **name => {
+            (RestorePart::Schedule { name: own, known }, true) if known.schedule.topic == **name => {
                 self.schedules
                     .restore(origin.log_index, &own, known)
                     .map_err(PublishOutcome::Schedule)?;
             }
-            (Part::End, true) => {
+            (RestorePart::End, true) => {
                 self.restores.end(token, true);
                 self.jobs.news.concerns_all = true;
             }
-            _ => return Err(UNFIT),
+            _ => return Err(INVALID_RECORD),
         }
         Ok(DONE)
     }
 
     /// Returns the name of a topic that is in use and so blocks a restore. `first` is the restore's first record.
-    pub fn taken_topic(&self, first: &Restored) -> Option<Arc<str>> {
-        let Ok(Part::Begin { topics, .. }) = part_of(first) else {
+    pub fn topic_blocking_restore(&self, first: &Restored) -> Option<Arc<str>> {
+        let Ok(RestorePart::Begin { topics, .. }) = decode_part(first) else {
             return None;
         };
         topics
             .into_iter()
-            .rfind(|(name, stamp)| self.is_taken(name, *stamp))
+            .rfind(|(name, stamp)| self.has_data_to_lose(name, *stamp))
             .map(|(name, _)| name)
     }
 
     /// Returns whether replacing the topic `name` would lose data. An empty queue does not count as data, and neither
     /// do the schedules that its workers have set. The workers declare both again after a deletion.
-    fn is_taken(&self, name: &Arc<str>, stamp: Option<Stamp>) -> bool {
+    fn has_data_to_lose(&self, name: &Arc<str>, stamp: Option<TopicVersion>) -> bool {
         let has_cards = |number| {
             self.jobs
                 .cards
                 .page_from((number, Slot::Offset(0)))
                 .is_some_and(|(of, _)| of == number)
         };
-        !self.restores.has(name)
+        !self.restores.is_restoring(name)
             && !self.sweeps.is_deleting(name)
             && (self
                 .topics
                 .get(name)
-                .is_some_and(|topic| topic.records() > 0 && !has_stamp(topic, stamp))
+                .is_some_and(|topic| topic.records() > 0 && !has_version(topic, stamp))
                 || self.delayed.count_in(name) > 0
                 || self
                     .schedules
                     .of_topic(name)
                     .any(|(_, known)| known.owner != ScheduleOwner::Worker)
-                || self.jobs.number_of(name).is_some_and(has_cards)
-                || self.consumers.busy(name).next().is_some()
+                || self.jobs.register_number(name).is_some_and(has_cards)
+                || self.consumers.consumers_with_unacked(name).next().is_some()
                 || self.streams.get(name).is_some())
     }
 
@@ -239,7 +254,7 @@ impl State {
         &mut self,
         token: u64,
         name: &Arc<str>,
-        topics: BTreeMap<Arc<str>, Option<Stamp>>,
+        topics: BTreeMap<Arc<str>, Option<TopicVersion>>,
         replaces: bool,
     ) -> RestoreResult {
         let begun = Begun {
@@ -247,8 +262,8 @@ impl State {
             clock_ms: self.clock_ms,
             replaced: topics
                 .keys()
-                .filter(|name| !self.restores.has(name))
-                .map(|name| self.records_of(name))
+                .filter(|name| !self.restores.is_restoring(name))
+                .map(|name| self.record_count(name))
                 .sum(),
         };
         // Only one restore may begin in each log entry, because a restore derives the ids of the restored joins from
@@ -261,18 +276,18 @@ impl State {
             PublishOutcome::TopicBusy,
         )?;
         for (name, stamp) in &topics {
-            require(**name != *NOTES_TOPIC, UNFIT)?;
+            require(**name != *NOTES_TOPIC, INVALID_RECORD)?;
             require(
-                replaces || !self.is_taken(name, *stamp),
+                replaces || !self.has_data_to_lose(name, *stamp),
                 PublishOutcome::TopicExists,
             )?;
-            if self.topics.existing(name).is_some() && !self.restores.has(name) {
+            if self.topics.existing(name).is_some() && !self.restores.is_restoring(name) {
                 self.check_purge(name)?;
             }
         }
         let earlier: BTreeSet<_> = topics
             .keys()
-            .filter_map(|name| self.restores.of_topic(name))
+            .filter_map(|name| self.restores.token_for_topic(name))
             .collect();
         require(
             self.restores.open.len() - earlier.len() < MAX_RESTORES,
@@ -311,28 +326,29 @@ impl State {
     }
 
     fn clear_topic(&mut self, name: &Arc<str>) {
-        self.start_task(name, Task::Deletion);
-        self.consumers.touch(name);
+        self.start_task(name, SweepTask::Deletion);
+        self.consumers.mark_topic_changed(name);
     }
 
     /// Checks that all groups and schedules of a topic are paused during its restore. Also checks that all cards that
     /// are still hidden belong to a running restore.
-    pub(crate) fn check_restores(&self) -> Checked {
+    pub(crate) fn check_restores(&self) -> CheckResult {
         let mut hidden = BTreeSet::new();
         for (token, restore) in &self.restores.open {
             for (name, number) in &restore.topics {
                 let rests = self
                     .consumers
                     .on_topic(name)
-                    .all(|(_, group)| restore.has_groups && group.is_at_rest())
+                    .all(|(_, group)| restore.has_groups && group.is_paused_without_holders())
                     && self.schedules.of_topic(name).all(|(_, known)| known.is_paused);
                 Invariant::Restores.require(
-                    self.restores.of_topic(name) == Some(*token) && (rests || self.sweeps.is_deleting(name)),
+                    self.restores.token_for_topic(name) == Some(*token)
+                        && (rests || self.sweeps.is_deleting(name)),
                     &[name],
                 )?;
                 hidden.extend(number.filter(|_| !restore.has_groups));
             }
         }
-        Invariant::Restores.require(self.jobs.arriving().eq(hidden), &[])
+        Invariant::Restores.require(self.jobs.registers_being_restored().eq(hidden), &[])
     }
 }

@@ -16,7 +16,7 @@ use crate::{Key, PastRun, State, format_refusal};
 
 impl State {
     /// If `op` resumes a group of `topic`, also resumes the topic's schedules that a restore has left paused.
-    pub(super) fn follow_resume(&mut self, topic: &str, op: &WorkOp) {
+    pub(super) fn resume_restored_schedules(&mut self, topic: &str, op: &WorkOp) {
         let changes = match &op.action {
             WorkAction::Define { changes, .. } => changes,
             WorkAction::Declare(of) | WorkAction::DeclareBy(_, of) => &of.group,
@@ -25,7 +25,7 @@ impl State {
         if changes.paused == Some(false)
             && self
                 .consumers
-                .get(&Key::listed(topic, &op.group))
+                .get(&Key::from_listed_name(topic, &op.group))
                 .is_some_and(|group| !group.definition.settings.paused)
         {
             self.schedules.resume_restored(self.now().log_index, topic);
@@ -77,7 +77,7 @@ impl State {
         };
         // A manual run that stored no job is reported to its client, but is left out of the schedule's history.
         if is_due || run.offset().is_some() {
-            self.schedules.end_run(self.now(), topic, name, run, plan);
+            self.schedules.record_run(self.now(), topic, name, run, plan);
         }
         outcome
     }

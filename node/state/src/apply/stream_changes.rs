@@ -12,8 +12,8 @@ use wiber_protocol::{
 
 use crate::{
     Delivery, Key, State, Topic, format_refusal,
-    streams::{Changed, require},
-    sweeps::Unfinished,
+    streams::{ChangeResult, require},
+    sweeps::RemainingDeletions,
     topic::{Keys, Purge},
 };
 
@@ -35,7 +35,7 @@ impl State {
         let before = count(self);
         let changed = match op {
             StreamOp::Tick => {
-                self.streams.time.tick(record, self.clock_ms);
+                self.streams.time.apply_tick(record, self.clock_ms);
                 Ok(None)
             }
             _ if self.sweeps.is_deleting(name) && !matches!(op, StreamOp::Delete) => {
@@ -53,7 +53,7 @@ impl State {
                 .map(|()| {
                     let now = self.now();
                     if self.streams.define(record, definition, &mut self.topics, now) {
-                        self.review_interest(name);
+                        self.apply_interest_retention(name);
                     }
                     None
                 }),
@@ -63,7 +63,7 @@ impl State {
                 self.purge_stream(name, filter.as_ref(), *before, *keep)
             }
             StreamOp::DeleteMessage { offset } => self.delete_message(name, *offset).map(|()| None),
-            StreamOp::Import(op) => self.import(record, op).map(|()| None),
+            StreamOp::Import(op) => self.apply_import_op(record, op).map(|()| None),
             StreamOp::Consumer(consumer, op) => self
                 .change_consumer(record, consumer, op, deliveries)
                 .map(|()| None),
@@ -80,7 +80,7 @@ impl State {
         name: &Arc<str>,
         settings: &TopicSettings,
         first_offset: u64,
-    ) -> Changed {
+    ) -> ChangeResult {
         let Some(topic) = self.topics.existing(name) else {
             let (settings, from_one) = (settings.into(), true);
             self.try_change(log_index, name, &TopicAction::Create { settings, from_one })?;
@@ -103,13 +103,16 @@ impl State {
         };
         let is_takeover = self.streams.get(name).is_none() && topic.records() > 0;
         require(
-            !is_takeover || limits(settings) == limits(&topic.bounds().into()),
+            !is_takeover || limits(settings) == limits(&topic.effective_settings().into()),
             StreamRefusal::TopicHasOtherLimits,
         )?;
-        let mut settings = topic.bounds().clone().with(&settings.all().into_iter().collect());
+        let mut settings = topic
+            .effective_settings()
+            .clone()
+            .with(&settings.all().into_iter().collect());
         // Keep the topic's `deny_delete`. NATS has no equivalent of this setting, so a NATS client's update must not
         // clear it.
-        settings.deny_delete = topic.bounds().deny_delete;
+        settings.deny_delete = topic.effective_settings().deny_delete;
         self.topics
             .edit(name, log_index, |topic| topic.configure(settings));
         Ok(())
@@ -121,24 +124,25 @@ impl State {
         filter: Option<&Pattern>,
         before: u64,
         keep: u64,
-    ) -> Result<Unfinished, PublishOutcome> {
+    ) -> Result<RemainingDeletions, PublishOutcome> {
         self.check_purge(name)?;
         let before = before.max(self.topics.log_start_offset(name));
         let keys = filter.cloned().map_or(Keys::All, Keys::Matching);
         Ok(self.purge(name, Purge::new(keys, before, keep), true))
     }
 
-    fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> Changed {
+    fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> ChangeResult {
         let topic = self.topics.deletable(name).ok_or(PublishOutcome::DeleteDenied)?;
-        require(topic.size_of(offset).is_some(), StreamRefusal::NoSuchMessage)?;
-        self.consumers.settle(name, &self.topics);
+        require(topic.record_size(offset).is_some(), StreamRefusal::NoSuchMessage)?;
+        self.consumers.update_deletion_counts(name, &self.topics);
         require(
-            self.topics.cancel(name, |topic| topic.remove(offset)),
+            self.topics
+                .edit_as_cancellation(name, |topic| topic.remove(offset)),
             StreamRefusal::MessageHasNoKey,
         )?;
-        self.consumers.settle(name, &self.topics);
+        self.consumers.update_deletion_counts(name, &self.topics);
         if !self.format.at_least(3) {
-            let env = self.now().with(&self.topics);
+            let env = self.now().into_env(&self.topics);
             self.consumers.forget_message(name, offset, env);
         }
         Ok(())
@@ -150,9 +154,9 @@ impl State {
         name: &str,
         op: &ConsumerOp,
         deliveries: &mut Vec<Delivery>,
-    ) -> Changed {
+    ) -> ChangeResult {
         let key = Key::nats(record.topic.clone(), name);
-        let (gone, env) = (PublishOutcome::NoSuchGroup, self.now().with(&self.topics));
+        let (gone, env) = (PublishOutcome::NoSuchGroup, self.now().into_env(&self.topics));
         let may_free = match op {
             ConsumerOp::Deliver(request) => {
                 let is_kept = self.streams.keeps_by_interest(&key.topic)
@@ -178,7 +182,8 @@ impl State {
                     .consumers
                     .get(&key)
                     .is_some_and(|old| old.definition.filters != definition.filters);
-                self.consumers.define(key, record, definition, *start, env);
+                self.consumers
+                    .define_nats_consumer(key, record, definition, *start, env);
                 may_free
             }
             ConsumerOp::Reset { offset, replaces } => {
@@ -195,22 +200,22 @@ impl State {
         };
         self.streams.consumers_revision = env.now.log_index;
         if may_free {
-            self.review_interest(&record.topic);
+            self.apply_interest_retention(&record.topic);
         }
         Ok(())
     }
 
     /// Applies `acks`, a list of `(offset, answer)`. `reason` is the client's text for `Ack::Terminate`, or empty.
-    fn acknowledge(&mut self, key: &Key, record: &Record, acks: &[(u64, Ack)], reason: &str) -> Changed {
+    fn acknowledge(&mut self, key: &Key, record: &Record, acks: &[(u64, Ack)], reason: &str) -> ChangeResult {
         let (by_interest, env) = (
             self.streams.keeps_by_interest(&key.topic),
-            self.now().with(&self.topics),
+            self.now().into_env(&self.topics),
         );
         let answered = self
             .consumers
             .acknowledge(key, record, (acks, reason), by_interest, env);
         let (done, events) = answered.ok_or(PublishOutcome::NoSuchGroup)?;
-        self.consumed(key, &done);
+        self.delete_consumed(key, &done);
         for (kind, grant) in events.into_iter().filter(|_| self.format.at_least(3)) {
             self.streams.add_advisory(kind, key, grant, reason);
         }
@@ -219,21 +224,21 @@ impl State {
 
     /// Deletes the messages at `offsets` that the consumer `key` has finished, if the stream's retention policy
     /// requires that.
-    pub(super) fn consumed(&mut self, key: &Key, offsets: &[u64]) {
+    pub(super) fn delete_consumed(&mut self, key: &Key, offsets: &[u64]) {
         if !self
             .streams
             .delete_consumed(key, offsets, &mut self.topics, &self.consumers)
         {
-            self.review_interest(&key.topic);
+            self.apply_interest_retention(&key.topic);
         }
     }
 
     /// Deletes the NATS consumers that were unused for too long.
     pub(super) fn expire_consumers(&mut self, log_index: u64) {
-        for key in self.consumers.expired(self.now()) {
+        for key in self.consumers.expired_consumers(self.now()) {
             self.consumers.remove(&key);
             self.streams.consumers_revision = log_index;
-            self.review_interest(&key.topic);
+            self.apply_interest_retention(&key.topic);
         }
     }
 }

@@ -17,10 +17,10 @@ use crate::{
 
 /// Maximum number of keys that a wildcard may match, in a rollup or in the subject of an expected-sequence check. The
 /// limit bounds the time to apply one message.
-pub const WILDCARD_KEYS: usize = 1_024;
+pub const MAX_WILDCARD_KEYS: usize = 1_024;
 /// A rollup up to this size is accepted even if the stream is full. NATS clients purge a key of a key-value bucket with
 /// a small rollup, and that must work in a full bucket.
-const MARKER_BYTES: u64 = 384;
+const SMALL_ROLLUP_BYTES: u64 = 384;
 
 impl State {
     /// Returns the reason to refuse a NATS message, or `None` to store it. The id is checked before the expectations,
@@ -70,7 +70,12 @@ impl State {
         let mut patterns = rolled_up
             .iter()
             .chain(message.expect_subject.as_ref().map(|(subjects, _)| subjects));
-        if patterns.any(|subjects| topic.keys_near(subjects, None).nth(WILDCARD_KEYS).is_some()) {
+        if patterns.any(|subjects| {
+            topic
+                .keys_with_filter_prefix(subjects, None)
+                .nth(MAX_WILDCARD_KEYS)
+                .is_some()
+        }) {
             return refused(StreamRefusal::WideWildcard);
         }
         if let Some((subjects, expected)) = &message.expect_subject {
@@ -85,7 +90,7 @@ impl State {
         if mismatch.is_some() {
             return mismatch;
         }
-        let bounds = topic.bounds();
+        let bounds = topic.effective_settings();
         let timing = message.timing.as_deref();
         let ends_schedule = timing.is_some_and(|timing| timing.ends_schedule.is_some());
         let is_leader_task = timing.is_some_and(|timing| timing.fulfils.is_some());
@@ -128,7 +133,7 @@ impl State {
                 if is_at_max_records(topic)
                     || bounds
                         .max_records
-                        .is_some_and(|max| claims.records_of(&record.topic) > Some(max)) =>
+                        .is_some_and(|max| claims.records_after_batch(&record.topic) > Some(max)) =>
             {
                 refused(StreamRefusal::MaxMessages)
             }
@@ -142,20 +147,20 @@ impl State {
     pub(super) fn work_queue_refusal(&self, record: &Record) -> Option<PublishOutcome> {
         let is_refused = self.streams.deletes_consumed(&record.topic)
             && record.extras().key.is_none()
-            && !Command::of(record).is_dead_letter();
+            && !Command::classify(record).is_dead_letter();
         is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
     }
 
     /// Applies the stream's rules to a record that was just stored at `offset`. Does nothing if the topic is not a stream.
-    pub(super) fn stored_in_stream(&mut self, record: &Record, scope: u64, offset: u64) {
-        let Some(definition) = self.streams.note_stored(record) else {
+    pub(super) fn apply_stream_rules(&mut self, record: &Record, scope: u64, offset: u64) {
+        let Some(definition) = self.streams.record_newest_message(record) else {
             return;
         };
         let (by_interest, window_ms) = (definition.rules.by_interest, definition.duplicate_window_ms);
         if record.client_id && self.format.at_least(3) && window_ms > self.limits.window.age_ms {
             self.ids.long.remember(record, scope, offset, self.clock_ms);
         }
-        self.roll_up(record, offset);
+        self.apply_rollup(record, offset);
         // Any message to the subject of a schedule ends that schedule.
         if let Some(key) = &record.extras().key
             && !self.streams.tasks.by_name.is_empty()
@@ -190,7 +195,7 @@ impl State {
         }
     }
 
-    fn roll_up(&mut self, record: &Record, offset: u64) {
+    fn apply_rollup(&mut self, record: &Record, offset: u64) {
         let extras = record.extras();
         let Some(rollup) = extras.stream_message.as_ref().and_then(|message| message.rollup) else {
             return;
@@ -212,16 +217,16 @@ fn rollup_fits(record: &Record, message: &StreamMessage, topic: &Topic) -> bool 
     let newest = key
         .zip(topic.table())
         .and_then(|(key, table)| table.versions_in(key, 0..u64::MAX).next_back());
-    let replaced = newest.and_then(|offset| topic.size_of(offset)).unwrap_or(0);
+    let replaced = newest.and_then(|offset| topic.record_size(offset)).unwrap_or(0);
     message.rollup == Some(Rollup::All)
-        || bytes <= replaced.max(MARKER_BYTES)
+        || bytes <= replaced.max(SMALL_ROLLUP_BYTES)
         || topic
-            .bounds()
+            .effective_settings()
             .max_bytes
             .is_none_or(|max| topic.bytes() - replaced + bytes <= max)
 }
 
 fn is_at_max_records(topic: &Topic) -> bool {
-    let bounds = topic.bounds();
+    let bounds = topic.effective_settings();
     bounds.discard == Discard::New && bounds.max_records.is_some_and(|max| topic.records() >= max)
 }

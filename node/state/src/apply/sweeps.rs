@@ -12,29 +12,29 @@ use wiber_protocol::{
 use crate::{
     AdvisoryKind, Command, Key, State, Topic,
     mutant::{self, Mutant},
-    sweeps::{Sweep, Task, Unfinished, least_work, small_records, work_per_entry},
+    sweeps::{RemainingDeletions, Sweep, SweepTask, min_request_budget, purgeable_per_entry, work_per_entry},
     topic::{Keys, Purge, WorkBudget},
 };
 
 /// The delay before a sweep updates a topic's consumers, if too many records were deleted to update them at once.
-const REVIEW_MS: u64 = 1_000;
+const CONSUMER_UPDATE_DELAY_MS: u64 = 1_000;
 
 impl State {
     /// Returns the progress of the deletion that the log entry `log_index` requested in `topic`. The result is `None`
     /// while the deletion's sweeps still run. After that, it is the number of records that the sweeps deleted in
     /// addition to those reported in the request's outcome.
-    pub fn swept(&self, topic: &str, log_index: u64) -> Option<u64> {
+    pub fn finished_sweep_count(&self, topic: &str, log_index: u64) -> Option<u64> {
         self.sweeps
-            .uncounted(topic, log_index)
+            .uncounted_deletions(topic, log_index)
             .filter(|_| log_index < self.next_index())
     }
 
     /// Returns whether `record` asks for a deletion that is too large for one entry.
     pub fn needs_sweep(&self, record: &Record) -> bool {
         let name = &*record.topic;
-        let purge = match Command::of(record) {
+        let purge = match Command::classify(record) {
             Command::Topic(TopicAction::Delete) | Command::Stream(StreamOp::Delete) => {
-                return self.delayed.count_in(name) > small_records();
+                return self.delayed.count_in(name) > purgeable_per_entry();
             }
             Command::Topic(TopicAction::Purge { before, key }) => Purge::new(
                 key.clone().map_or(Keys::All, Keys::One),
@@ -48,11 +48,11 @@ impl State {
         };
         self.topics
             .get(name)
-            .is_some_and(|topic| topic.purges_more_than(&purge, small_records()))
+            .is_some_and(|topic| topic.purges_more_than(&purge, purgeable_per_entry()))
     }
 
     /// Returns the outcome of a request that has deleted `removed` records so far.
-    pub(super) fn change_outcome(&self, removed: u64, unfinished: Unfinished) -> PublishOutcome {
+    pub(super) fn change_outcome(&self, removed: u64, unfinished: RemainingDeletions) -> PublishOutcome {
         match unfinished {
             None => PublishOutcome::TopicChanged { removed },
             Some(rest) => PublishOutcome::Sweeping {
@@ -64,12 +64,12 @@ impl State {
 
     /// Runs `task` within the current entry's budget, and queues the rest for later entries. `topic` must be present in
     /// the state.
-    fn begin_sweep(&mut self, topic: &Arc<str>, mut task: Task, log_index: u64) -> Unfinished {
-        if let Task::Records(purge, _) = &mut task {
+    fn begin_sweep(&mut self, topic: &Arc<str>, mut task: SweepTask, log_index: u64) -> RemainingDeletions {
+        if let SweepTask::Records(purge, _) = &mut task {
             purge.before = purge.before.min(self.topics.next_offset(topic));
         }
-        let mut work = WorkBudget(self.sweeps.work.0.max(least_work().0));
-        let is_complete = self.sweep_some(topic, &mut task, &mut work);
+        let mut work = WorkBudget(self.sweeps.work.0.max(min_request_budget().0));
+        let is_complete = self.run_sweep_task(topic, &mut task, &mut work);
         self.sweeps.work = WorkBudget(work.0.min(self.sweeps.work.0));
         if is_complete {
             return None;
@@ -85,14 +85,14 @@ impl State {
     }
 
     /// Continues the queued sweeps, within one entry's budget.
-    pub(super) fn sweep(&mut self, trimmed: &mut Vec<Arc<str>>) {
+    pub(super) fn continue_sweeps(&mut self, trimmed: &mut Vec<Arc<str>>) {
         let mut work = work_per_entry();
-        while work.take(WorkBudget::REMOVAL)
+        while work.try_spend(WorkBudget::REMOVAL_COST)
             && let Some(mut sweep) = self.sweeps.pop()
         {
-            let before = self.records_of(&sweep.topic);
-            let is_complete = self.sweep_some(&sweep.topic, &mut sweep.task, &mut work);
-            let removed = before - self.records_of(&sweep.topic);
+            let before = self.record_count(&sweep.topic);
+            let is_complete = self.run_sweep_task(&sweep.topic, &mut sweep.task, &mut work);
+            let removed = before - self.record_count(&sweep.topic);
             sweep.uncounted = sweep.uncounted.map(|earlier| earlier + removed);
             trimmed.push(sweep.topic.clone());
             if !is_complete {
@@ -103,43 +103,43 @@ impl State {
     }
 
     /// Returns the number of a topic's records, including the delayed ones.
-    pub(super) fn records_of(&self, name: &str) -> u64 {
+    pub(super) fn record_count(&self, name: &str) -> u64 {
         self.topics.get(name).map_or(0, Topic::records) + self.delayed.count_in(name)
     }
 
-    fn left_to_sweep(&self, name: &str, task: &Task) -> Option<u64> {
+    fn left_to_sweep(&self, name: &str, task: &SweepTask) -> Option<u64> {
         match task {
-            Task::Records(purge, _) => self.topics.get(name)?.count_purged(purge),
-            Task::Pending(..)
-            | Task::Jobs(..)
-            | Task::Redriven(..)
-            | Task::Ended(..)
-            | Task::Unwanted(..)
-            | Task::Schedules => Some(0),
-            Task::Deletion => Some(self.records_of(name)),
+            SweepTask::Records(purge, _) => self.topics.get(name)?.count_purged(purge),
+            SweepTask::Pending(..)
+            | SweepTask::Jobs(..)
+            | SweepTask::Redriven(..)
+            | SweepTask::Ended(..)
+            | SweepTask::Unwanted(..)
+            | SweepTask::Schedules => Some(0),
+            SweepTask::Deletion => Some(self.record_count(name)),
         }
     }
 
     /// Runs `task` until the budget `work` runs out. Returns whether the task is complete.
-    fn sweep_some(&mut self, name: &Arc<str>, task: &mut Task, work: &mut WorkBudget) -> bool {
+    fn run_sweep_task(&mut self, name: &Arc<str>, task: &mut SweepTask, work: &mut WorkBudget) -> bool {
         match task {
-            Task::Records(purge, has_consumers) => {
+            SweepTask::Records(purge, has_consumers) => {
                 let filter_work = if self.format.at_least(4) {
                     purge.filter_work()
                 } else {
                     0
                 };
-                self.consumers.settle(name, &self.topics);
+                self.consumers.update_deletion_counts(name, &self.topics);
                 let is_complete = self.topics.purge_some(name, purge, (work, filter_work));
-                self.consumers.settle(name, &self.topics);
+                self.consumers.update_deletion_counts(name, &self.topics);
                 let is_complete = is_complete && self.purge_done_jobs(name, purge, work);
                 if is_complete && self.format.at_least(4) && !mutant::is_broken(Mutant::PurgeSparesRedriven) {
                     let purge = Purge::new(purge.keys.clone(), purge.before, 0);
-                    self.start_task(name, Task::Redriven(Key::group(name.clone(), ""), purge));
+                    self.start_task(name, SweepTask::Redriven(Key::group(name.clone(), ""), purge));
                 }
                 if is_complete && !*has_consumers && purge.keys == Keys::All && self.format.at_least(4) {
-                    *task = Task::Jobs("".into(), 0, self.topics.log_start_offset(name));
-                    return self.sweep_some(name, task, work);
+                    *task = SweepTask::Jobs("".into(), 0, self.topics.log_start_offset(name));
+                    return self.run_sweep_task(name, task, work);
                 }
                 if !is_complete || !*has_consumers {
                     return is_complete;
@@ -149,25 +149,25 @@ impl State {
                 } else {
                     Pattern::new(">").ok()
                 };
-                *task = Task::Pending("".into(), 0, subjects.filter(|_| self.format.at_least(3)));
-                self.sweep_some(name, task, work)
+                *task = SweepTask::Pending("".into(), 0, subjects.filter(|_| self.format.at_least(3)));
+                self.run_sweep_task(name, task, work)
             }
-            Task::Pending(consumer, offset, purged) => {
-                let env = self.now().with(&self.topics);
+            SweepTask::Pending(consumer, offset, purged) => {
+                let env = self.now().into_env(&self.topics);
                 self.consumers
                     .forget_deleted_pending(name, consumer, offset, purged.as_ref(), work, env)
             }
-            Task::Jobs(group, offset, end) => {
-                let env = self.now().with(&self.topics);
+            SweepTask::Jobs(group, offset, end) => {
+                let env = self.now().into_env(&self.topics);
                 self.consumers
-                    .lose_deleted_jobs(name, (group, offset), *end, work, env)
+                    .mark_deleted_jobs_lost(name, (group, offset), *end, work, env)
             }
-            Task::Redriven(next, purge) => {
-                let env = self.now().with(&self.topics);
+            SweepTask::Redriven(next, purge) => {
+                let env = self.now().into_env(&self.topics);
                 self.consumers.purge_redriven(next, purge, work, env)
             }
-            Task::Ended(next, owner) => self.find_ended(name, next, owner.as_ref(), work),
-            Task::Unwanted(next, again) => {
+            SweepTask::Ended(next, owner) => self.find_ended(name, next, owner.as_ref(), work),
+            SweepTask::Unwanted(next, again) => {
                 let is_complete =
                     self.streams
                         .delete_unwanted(name, next, &mut self.topics, &self.consumers, work);
@@ -177,12 +177,12 @@ impl State {
                 }
                 is_complete
             }
-            Task::Schedules => {
+            SweepTask::Schedules => {
                 self.streams
                     .tasks
                     .remove_some(name, Some(self.topics.log_start_offset(name)), work)
             }
-            Task::Deletion => {
+            SweepTask::Deletion => {
                 let is_complete = self.delayed.remove_some(name, work)
                     && self.schedules.remove_some(name, work)
                     && self.consumers.remove_some(name, work)
@@ -201,14 +201,14 @@ impl State {
 
     /// Deletes the records that `purge` selects. From log format 3 on this is a sweep, and older formats delete all at
     /// once.
-    pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> Unfinished {
-        self.start_task(name, Task::Records(purge, has_consumers))
+    pub(super) fn purge(&mut self, name: &Arc<str>, purge: Purge, has_consumers: bool) -> RemainingDeletions {
+        self.start_task(name, SweepTask::Records(purge, has_consumers))
     }
 
     /// Starts a background task that no request waits for. Returns false if the topic already has a task of the same
     /// kind.
-    pub(super) fn start_upkeep(&mut self, name: &Arc<str>, task: Task) -> bool {
-        let is_new = !self.sweeps.repeat(name, &task);
+    pub(super) fn start_upkeep(&mut self, name: &Arc<str>, task: SweepTask) -> bool {
+        let is_new = !self.sweeps.rerun_if_queued(name, &task);
         if is_new {
             self.begin_sweep(name, task, u64::MAX);
         }
@@ -216,22 +216,22 @@ impl State {
     }
 
     /// Deletes the messages that no consumer needs any more, if the stream has the NATS retention policy `interest`.
-    pub(super) fn review_interest(&mut self, name: &Arc<str>) {
+    pub(super) fn apply_interest_retention(&mut self, name: &Arc<str>) {
         if self.streams.keeps_by_interest(name) {
-            self.start_upkeep(name, Task::Unwanted(0, false));
+            self.start_upkeep(name, SweepTask::Unwanted(0, false));
         }
     }
 
     /// Updates the cards, the NATS schedules and the consumers for the records that the current entry has deleted.
-    pub(super) fn review_losses(&mut self) {
-        let (mut work, review_ms) = (work_per_entry(), self.clock_ms + REVIEW_MS);
+    pub(super) fn sync_after_deletions(&mut self) {
+        let (mut work, review_ms) = (work_per_entry(), self.clock_ms + CONSUMER_UPDATE_DELAY_MS);
         for (name, offsets) in self.topics.take_losses() {
             self.purge_deleted_jobs(&name, &offsets);
-            self.follow_deleted_jobs(&name, &offsets);
+            self.sync_cards_after_deletion(&name, &offsets);
             if self.format.at_least(3) && self.streams.get(&name).is_some() {
                 self.streams.tasks.end_schedules(&name, &offsets);
-                if !self.sweep_some(&name, &mut Task::Schedules, &mut work) {
-                    self.start_upkeep(&name, Task::Schedules);
+                if !self.run_sweep_task(&name, &mut SweepTask::Schedules, &mut work) {
+                    self.start_upkeep(&name, SweepTask::Schedules);
                 }
             } else if !self.format.at_least(4) {
                 continue;
@@ -239,8 +239,11 @@ impl State {
             if self.streams.reviews.contains_key(&name) {
                 continue;
             }
-            let env = self.now().with(&self.topics);
-            let Some(lost) = self.consumers.forget_lost(&name, &offsets, &mut work, env) else {
+            let env = self.now().into_env(&self.topics);
+            let Some(lost) = self
+                .consumers
+                .forget_deleted_records(&name, &offsets, &mut work, env)
+            else {
                 self.streams.reviews.insert(name, review_ms);
                 continue;
             };
@@ -257,21 +260,21 @@ impl State {
         for (name, _) in due.collect::<Vec<_>>() {
             let has_begun = [
                 self.streams.get(&name).is_none()
-                    || self.start_upkeep(&name, Task::Pending("".into(), 0, None)),
-                !self.format.at_least(4) || self.start_upkeep(&name, Task::Jobs("".into(), 0, u64::MAX)),
+                    || self.start_upkeep(&name, SweepTask::Pending("".into(), 0, None)),
+                !self.format.at_least(4) || self.start_upkeep(&name, SweepTask::Jobs("".into(), 0, u64::MAX)),
             ];
             if has_begun.contains(&false) {
                 self.streams.reviews.insert(name.clone(), review_ms);
             }
-            self.consumers.touch(&name);
+            self.consumers.mark_topic_changed(&name);
         }
     }
 
-    pub(super) fn start_task(&mut self, name: &Arc<str>, mut task: Task) -> Unfinished {
+    pub(super) fn start_task(&mut self, name: &Arc<str>, mut task: SweepTask) -> RemainingDeletions {
         if self.format.at_least(3) {
             return self.begin_sweep(name, task, self.next_index() - 1);
         }
-        self.sweep_some(name, &mut task, &mut WorkBudget(u64::MAX));
+        self.run_sweep_task(name, &mut task, &mut WorkBudget(u64::MAX));
         None
     }
 }

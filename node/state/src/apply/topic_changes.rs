@@ -16,13 +16,13 @@ use wiber_protocol::{
 
 use crate::{
     State, Topic, format_refusal,
-    sweeps::{Task, Unfinished},
+    sweeps::{RemainingDeletions, SweepTask},
     topic::{Keys, Purge},
 };
 
 /// The dedup window stores the ids of topic changes under this scope. Unlike message ids, they survive the topic's
 /// deletion, so a late retry cannot delete a new topic of the same name.
-const CHANGES: u64 = u64::MAX;
+const TOPIC_CHANGE_DEDUP_SCOPE: u64 = u64::MAX;
 
 impl State {
     pub(super) fn change_topic(
@@ -37,11 +37,11 @@ impl State {
         match self
             .ids
             .window
-            .known_outcome(record, CHANGES)
+            .known_outcome(record, TOPIC_CHANGE_DEDUP_SCOPE)
             .filter(|_| record.client_id)
         {
             Some(PublishOutcome::Duplicate { offset: removed }) => {
-                let is_unfinished = self.sweeps.has(&record.topic, log_index);
+                let is_unfinished = self.sweeps.has_unfinished(&record.topic, log_index);
                 return self.change_outcome(removed, is_unfinished.then_some(0));
             }
             Some(refusal) => return refusal,
@@ -54,21 +54,30 @@ impl State {
         {
             return PublishOutcome::NotDelayed;
         }
-        let before = self.records_of(name);
+        let before = self.record_count(name);
         let unfinished = match self.try_change(log_index, name, op) {
             Ok(unfinished) => unfinished,
             Err(refusal) => return refusal,
         };
-        let removed = before - self.records_of(name);
-        self.ids
-            .remember(record, CHANGES, removed + unfinished.unwrap_or(0), self.clock_ms);
+        let removed = before - self.record_count(name);
+        self.ids.remember(
+            record,
+            TOPIC_CHANGE_DEDUP_SCOPE,
+            removed + unfinished.unwrap_or(0),
+            self.clock_ms,
+        );
         self.change_outcome(removed, unfinished)
     }
 
     /// Returns whether the topic change in `record` was already applied under the same id, so that applying it again
     /// would change nothing.
     pub fn is_repeated_change(&self, record: &Record) -> bool {
-        record.client_id && self.ids.window.known_outcome(record, CHANGES).is_some()
+        record.client_id
+            && self
+                .ids
+                .window
+                .known_outcome(record, TOPIC_CHANGE_DEDUP_SCOPE)
+                .is_some()
     }
 
     pub(super) fn try_change(
@@ -76,26 +85,32 @@ impl State {
         log_index: u64,
         name: &Arc<str>,
         op: &TopicAction,
-    ) -> Result<Unfinished, PublishOutcome> {
+    ) -> Result<RemainingDeletions, PublishOutcome> {
         if self.sweeps.is_deleting(name) && *op != TopicAction::Delete {
             return Err(PublishOutcome::TopicBusy);
         }
         match op {
             TopicAction::Create { settings, from_one } => {
-                self.create(log_index, name, settings, *from_one)?;
+                self.create_topic(log_index, name, settings, *from_one)?;
             }
             TopicAction::Set(changes) => {
                 let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
-                let (settings, deleted_done) = (topic.bounds().clone().with(changes), topic.deletes_done());
+                let (settings, deleted_done) = (
+                    topic.effective_settings().clone().with(changes),
+                    topic.deletes_done(),
+                );
                 if (settings.retention, settings.keep_done_ms)
-                    != (topic.bounds().retention, topic.bounds().keep_done_ms)
+                    != (
+                        topic.effective_settings().retention,
+                        topic.effective_settings().keep_done_ms,
+                    )
                 {
-                    self.review_jobs(name);
+                    self.schedule_card_review(name);
                 }
-                self.consumers.settle(name, &self.topics);
+                self.consumers.update_deletion_counts(name, &self.topics);
                 self.topics
                     .edit(name, log_index, |topic| topic.configure(settings));
-                self.follow_settings(name, deleted_done);
+                self.update_done_tracking(name, deleted_done);
             }
             TopicAction::Purge { before, key } => {
                 self.check_purge(name)?;
@@ -103,12 +118,12 @@ impl State {
                 return Ok(self.purge(name, Purge::new(keys, before.unwrap_or(u64::MAX), 0), false));
             }
             TopicAction::Delete => {
-                if let Some(token) = self.restores.of_topic(name) {
+                if let Some(token) = self.restores.token_for_topic(name) {
                     self.abort_restore(token);
                 } else if self.topics.existing(name).is_some() {
                     self.check_purge(name)?;
                 }
-                return Ok(self.start_task(name, Task::Deletion));
+                return Ok(self.start_task(name, SweepTask::Deletion));
             }
             TopicAction::Cancel { id } => {
                 if !self.cancel_delayed(name, id) {
@@ -136,7 +151,7 @@ impl State {
     pub(super) fn cancel_delayed(&mut self, name: &Arc<str>, id: &str) -> bool {
         let was_delayed = self.remove_delayed(name, id);
         if was_delayed {
-            let (mark, scope) = self.cancellation(name, id);
+            let (mark, scope) = self.cancellation_dedup_key(name, id);
             self.ids.remember(&mark, scope, 0, self.clock_ms);
         }
         was_delayed
@@ -144,7 +159,7 @@ impl State {
 
     /// Returns whether the newest message with `id` is delayed, stored or cancelled. Returns `None` if the state alone
     /// cannot tell.
-    pub fn whereabouts(&self, name: &Arc<str>, id: &str) -> Option<Whereabouts> {
+    pub fn message_status(&self, name: &Arc<str>, id: &str) -> Option<Whereabouts> {
         if self.delayed.get(name, id).is_some() {
             return Some(Whereabouts::Delayed);
         }
@@ -162,7 +177,7 @@ impl State {
                     .map_or(Whereabouts::Cancelled, |offset| Whereabouts::Stored { offset }),
             );
         }
-        let (mut record, scope) = self.cancellation(name, id);
+        let (mut record, scope) = self.cancellation_dedup_key(name, id);
         id.clone_into(&mut record.id);
         match self.ids.window.find(&record, scope).map(|seen| seen.offset) {
             Some(offset @ 1..) => Some(Whereabouts::Stored { offset }),
@@ -172,13 +187,13 @@ impl State {
 
     /// Returns whether a delayed record with this id was cancelled within the dedup window.
     pub(super) fn is_cancelled(&self, name: &Arc<str>, id: &str) -> bool {
-        let (mark, scope) = self.cancellation(name, id);
+        let (mark, scope) = self.cancellation_dedup_key(name, id);
         self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
     /// Builds the dedup window's key for the cancellation of the message `id`, as `(placeholder record, id scope)`. The
     /// placeholder's id contains a space, so it cannot collide with a message id.
-    fn cancellation(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
+    fn cancellation_dedup_key(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
         let mark = Record {
             topic: name.clone(),
             id: format!("cancelled {id}"),
@@ -188,7 +203,7 @@ impl State {
         (mark, self.topics.get(name).map_or(0, Topic::id_scope))
     }
 
-    fn create(
+    fn create_topic(
         &mut self,
         log_index: u64,
         name: &Arc<str>,
@@ -223,13 +238,14 @@ impl State {
     /// Moves the groups of a deleted topic to offset 1, because the topic's offsets begin at 1 again.
     pub(super) fn restart_groups(&mut self, name: &Arc<str>) {
         self.groups.restart_topic(name);
-        self.consumers.restart_groups(name, self.now().with(&self.topics));
+        self.consumers
+            .restart_groups(name, self.now().into_env(&self.topics));
     }
 
     /// Fails unless the topic's records may be deleted now.
     pub(super) fn check_purge(&self, name: &str) -> Result<(), PublishOutcome> {
         let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
-        if topic.bounds().deny_delete {
+        if topic.effective_settings().deny_delete {
             return Err(PublishOutcome::DeleteDenied);
         }
         if self.sweeps.is_full() {

@@ -15,23 +15,23 @@ use wiber_protocol::{
 use crate::{Committed, EntryNote, next_lamport};
 
 /// The accepted records of a log entry, by topic. Each is decoded only when it is needed.
-pub struct Directory {
+pub struct TopicDirectory {
     batch: Skimmed,
     log_id: LogId,
     /// For each topic, its records as `(position in the batch, Lamport time)`.
     topics: BTreeMap<Arc<str>, Vec<(usize, u64)>>,
 }
 
-impl Directory {
+impl TopicDirectory {
     /// An entry with fewer topics gets no directory: each reader scans the entry itself.
-    pub const MANY_TOPICS: usize = 64;
+    pub const MIN_TOPICS: usize = 64;
 
     pub fn is_needed_for(entry: &Entry) -> bool {
         entry.kind == EntryKind::Records
-            && Skimmed::count_names(entry.payload()).is_ok_and(|names| names >= Self::MANY_TOPICS)
+            && Skimmed::count_names(entry.payload()).is_ok_and(|names| names >= Self::MIN_TOPICS)
     }
 
-    pub fn of(entry: &Entry, note: &EntryNote) -> Result<Self, DecodeError> {
+    pub fn from_entry(entry: &Entry, note: &EntryNote) -> Result<Self, DecodeError> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         let (mut lamport, mut ordinal) = (note.lamport_before, 0);
         let batch = Skimmed::of_all_topics(entry.payload(), |received, topic, position| {
@@ -80,7 +80,7 @@ impl Directory {
 
     /// Copies the batch into a buffer of its own, so that the larger buffer around it can be freed. Returns the
     /// directory's size in memory, in bytes.
-    pub fn detach(&mut self) -> usize {
+    pub fn detach_buffer(&mut self) -> usize {
         const NODE_BYTES: usize = 64;
         let places = self.topics.values();
         self.batch.detach()

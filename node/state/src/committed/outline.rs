@@ -86,7 +86,7 @@ impl FoundRecords {
 }
 
 impl Outline {
-    pub fn of(entry: &Entry, position: &Position, topic: &str) -> Result<Self, DecodeError> {
+    pub fn from_entry(entry: &Entry, position: &Position, topic: &str) -> Result<Self, DecodeError> {
         let mut found = FoundRecords::default();
         let first = Piece {
             base_offset: position.base_offset,
@@ -135,7 +135,7 @@ impl Outline {
 
     /// Copies the batch into a buffer of its own, so that the larger buffer around it can be freed. Returns the
     /// outline's size in memory, in bytes.
-    pub fn detach(&mut self) -> usize {
+    pub fn detach_buffer(&mut self) -> usize {
         self.batch.detach()
             + self.found.records.capacity() * size_of::<(usize, u64)>()
             + self.found.pieces.capacity() * size_of::<Piece>()

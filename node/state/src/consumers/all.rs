@@ -24,24 +24,24 @@ use std::{
 
 pub(crate) use self::letters::is_pinned;
 use self::{
-    by_filter::ByFilter,
+    by_filter::ConsumersByFilter,
     filters::Filters,
-    summary::{BUSY, PUSHING, Summary, SummaryRow, WITH_MEMBERS},
+    summary::{ConsumerIndexRow, ConsumerIndexes, PUSH_CONSUMER_SET, WITH_MEMBERS, WITH_UNACKED},
 };
 use super::{
     compat::FormatRules,
     consumer::Consumer,
     context::{Context, Env},
     key::{Key, Kind},
-    parts::reports::Report,
+    parts::reports::CardReport,
     room::SharedCapacity,
-    rules::counts::Ended,
+    rules::counts::UnneededRecords,
 };
 use crate::{
     Invariant,
-    invariant::Checked,
+    invariant::CheckResult,
     journal::{Changes, Journaled},
-    sorted::recount,
+    sorted::adjust_count,
     topic::WorkBudget,
 };
 
@@ -53,22 +53,22 @@ pub const MAX_CONSUMERS: usize = 100_000;
 pub struct Consumers {
     /// The consumers by their keys. Sealed index segments share these values, so a change copies the consumer first.
     all: Journaled<Key, Arc<Consumer>>,
-    summary: Summary,
+    summary: ConsumerIndexes,
     /// The number of NATS consumers of each stream.
     of_streams: BTreeMap<Arc<str>, usize>,
     /// One index of filters for each [`Kind`].
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
-    idle: ByFilter,
+    idle: ConsumersByFilter,
     /// The consumers whose ledgers (counts of ended jobs) are *quiet*: nothing needs counting until a new record
     /// matches the consumer's filter.
-    quiet: ByFilter,
+    quiet: ConsumersByFilter,
     /// The records that consumers stopped needing during the current entry, as `(consumer, kind of record, offsets)`.
     /// These records may now be deleted.
-    ended: Vec<(Key, Ended, Vec<u64>)>,
+    ended: Vec<(Key, UnneededRecords, Vec<u64>)>,
     /// Changes of jobs that are not yet written to the jobs' cards, as `(queue name, report)`.
-    pub(crate) reports: Vec<(Arc<str>, Report)>,
-    /// The erasure that the current entry has yet to finish. See [`crate::State::begin`].
+    pub(crate) reports: Vec<(Arc<str>, CardReport)>,
+    /// The erasure that the current entry has yet to finish. See [`crate::State::begin_entry`].
     erasing: Option<Erasing>,
     /// The tokens of the members to wake after the current entry, for example because they have received jobs.
     woken: Vec<u64>,
@@ -89,10 +89,12 @@ impl Consumers {
     pub(crate) fn new(all: Journaled<Key, Arc<Consumer>>) -> Self {
         let mut consumers = Self::default();
         for (key, consumer) in all.iter() {
-            consumers
-                .summary
-                .update(key, SummaryRow::default(), SummaryRow::of(key, consumer));
-            consumers.count(key, consumer, true);
+            consumers.summary.update(
+                key,
+                ConsumerIndexRow::default(),
+                ConsumerIndexRow::from_consumer(key, consumer),
+            );
+            consumers.update_counts(key, consumer, true);
         }
         consumers.summary.changed_pins.clear();
         Self { all, ..consumers }
@@ -102,7 +104,7 @@ impl Consumers {
         self.all.get(key).map(Arc::as_ref)
     }
 
-    pub fn nats(&self, stream: &str, name: &str) -> Option<&Consumer> {
+    pub fn nats_consumer(&self, stream: &str, name: &str) -> Option<&Consumer> {
         self.get(&Key::nats(stream, name))
     }
 
@@ -115,7 +117,7 @@ impl Consumers {
     }
 
     /// Returns the number of NATS consumers of a stream.
-    pub fn count_in(&self, stream: &str) -> usize {
+    pub fn nats_consumer_count(&self, stream: &str) -> usize {
         self.of_streams.get(stream).copied().unwrap_or(0)
     }
 
@@ -133,13 +135,13 @@ impl Consumers {
             .take_while(move |(key, _)| key.kind == first.kind && key.topic == first.topic)
     }
 
-    pub fn pushing(&self) -> impl Iterator<Item = &Key> {
-        self.summary.sets[PUSHING].iter()
+    pub fn push_consumers(&self) -> impl Iterator<Item = &Key> {
+        self.summary.sets[PUSH_CONSUMER_SET].iter()
     }
 
     /// Returns the consumers of a topic that have unacknowledged messages.
-    pub(crate) fn busy(&self, stream: &Arc<str>) -> impl Iterator<Item = &Key> {
-        self.summary.sets[BUSY]
+    pub(crate) fn consumers_with_unacked(&self, stream: &Arc<str>) -> impl Iterator<Item = &Key> {
+        self.summary.sets[WITH_UNACKED]
             .range(Key::group(stream.clone(), "")..)
             .take_while(move |key| key.topic == *stream)
     }
@@ -152,12 +154,12 @@ impl Consumers {
     }
 
     /// Returns `(due time, consumer)` for each consumer's next dead letter, the earliest first.
-    pub fn due_letters(&self) -> impl Iterator<Item = &(u64, Key)> {
+    pub fn due_dead_letters(&self) -> impl Iterator<Item = &(u64, Key)> {
         self.summary.due_letters.iter()
     }
 
     /// Returns the earliest time at which any group has a deadline to handle, by the replicated clock.
-    pub fn wake_ms(&self) -> Option<u64> {
+    pub fn next_wake_ms(&self) -> Option<u64> {
         let firsts = self
             .summary
             .wakes
@@ -175,13 +177,18 @@ impl Consumers {
             .iter()
             .take_while(move |(wake_ms, _)| *wake_ms <= until_ms);
         let groups = waking.filter_map(|(_, key)| Some((key, self.get(key)?)));
-        groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
+        groups.flat_map(move |(key, group)| {
+            group
+                .holders
+                .tokens_due_by(until_ms)
+                .map(move |token| (key, token))
+        })
     }
 
     /// Returns a time after `clock_ms` at which a retry is due. It need not be the earliest such time, because only
     /// each consumer's first and last retry are indexed. A due retry needs no work from `apply`: the record merely
     /// becomes deliverable.
-    pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
+    pub fn upcoming_retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.
             retries.last().filter(|(last_ms, _)| *last_ms > clock_ms)?;
@@ -196,11 +203,11 @@ impl Consumers {
         self.summary.expiries.first().map(|(due_ms, _)| *due_ms)
     }
 
-    pub(crate) fn room(&self) -> SharedCapacity {
-        self.summary.loads.room()
+    pub(crate) fn shared_capacity(&self) -> SharedCapacity {
+        self.summary.loads.remaining_capacity()
     }
 
-    pub(crate) fn take_ended(&mut self) -> Vec<(Key, Ended, Vec<u64>)> {
+    pub(crate) fn take_ended(&mut self) -> Vec<(Key, UnneededRecords, Vec<u64>)> {
         std::mem::take(&mut self.ended)
     }
 
@@ -209,19 +216,19 @@ impl Consumers {
     }
 
     /// Returns how many consumers have changed since the last index segment was sealed.
-    pub(crate) fn changed(&self) -> usize {
-        self.all.changed()
+    pub(crate) fn changed_count(&self) -> usize {
+        self.all.changed_count()
     }
 
     pub(crate) fn take_changes(&mut self) -> Changes<Key, Arc<Consumer>> {
         self.all.take_changes()
     }
 
-    pub(crate) fn whole(&self) -> Changes<Key, Arc<Consumer>> {
-        self.all.whole()
+    pub(crate) fn all_as_changes(&self) -> Changes<Key, Arc<Consumer>> {
+        self.all.all_as_changes()
     }
 
-    pub(crate) fn touch(&mut self, topic: &Arc<str>) {
+    pub(crate) fn mark_topic_changed(&mut self, topic: &Arc<str>) {
         if self.touched.last() != Some(topic) {
             self.touched.push(topic.clone());
         }
@@ -236,14 +243,17 @@ impl Consumers {
 
     /// Adds a consumer. No consumer with the same key may exist.
     pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
-        self.summary
-            .update(&key, SummaryRow::default(), SummaryRow::of(&key, &consumer));
-        self.count(&key, &consumer, true);
-        self.report(&key, consumer.format_rules, Report::Opened);
+        self.summary.update(
+            &key,
+            ConsumerIndexRow::default(),
+            ConsumerIndexRow::from_consumer(&key, &consumer),
+        );
+        self.update_counts(&key, &consumer, true);
+        self.queue_card_report(&key, consumer.format_rules, CardReport::Opened);
         self.all.insert(key, Arc::new(consumer));
     }
 
-    fn report(&mut self, key: &Key, format_rules: FormatRules, report: Report) {
+    fn queue_card_report(&mut self, key: &Key, format_rules: FormatRules, report: CardReport) {
         if key.is_queue() && format_rules.keeps_cards() {
             self.reports.push((key.topic.clone(), report));
         }
@@ -254,12 +264,16 @@ impl Consumers {
         let Some(consumer) = self.all.remove(key) else {
             return false;
         };
-        self.summary
-            .update(key, SummaryRow::of(key, &consumer), SummaryRow::default());
-        self.count(key, &consumer, false);
-        self.report(key, consumer.format_rules, Report::Closed);
+        self.summary.update(
+            key,
+            ConsumerIndexRow::from_consumer(key, &consumer),
+            ConsumerIndexRow::default(),
+        );
+        self.update_counts(key, &consumer, false);
+        self.queue_card_report(key, consumer.format_rules, CardReport::Closed);
         if consumer.ledger.is_some() {
-            self.ended.push((key.clone(), Ended::Interest, Vec::new()));
+            self.ended
+                .push((key.clone(), UnneededRecords::Interest, Vec::new()));
         }
         self.woken
             .extend(consumer.holders.members().map(|(_, member)| member.token));
@@ -269,7 +283,7 @@ impl Consumers {
     /// Deletes a topic's consumers until the budget `work` runs out. The first 16 are deleted even without budget.
     /// Returns true if the topic has no consumer left.
     pub(crate) fn remove_some(&mut self, topic: &Arc<str>, work: &mut WorkBudget) -> bool {
-        const FEW: usize = 16;
+        const ALWAYS_REMOVED_CONSUMERS: usize = 16;
         let (first, mut removed) = (Key::group(topic.clone(), ""), 0);
         while let Some((key, consumer)) = self
             .all
@@ -277,7 +291,7 @@ impl Consumers {
             .next()
             .filter(|(key, _)| key.topic == *topic)
         {
-            if !work.take(4 * WorkBudget::REMOVAL) && removed >= FEW {
+            if !work.try_spend(4 * WorkBudget::REMOVAL_COST) && removed >= ALWAYS_REMOVED_CONSUMERS {
                 return false;
             }
             work.spend(consumer.pending_count());
@@ -294,7 +308,7 @@ impl Consumers {
         env: Env<'_>,
         change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        let (room, mut ended) = (self.room(), std::mem::take(&mut self.ended));
+        let (room, mut ended) = (self.shared_capacity(), std::mem::take(&mut self.ended));
         let mut reports = std::mem::take(&mut self.reports);
         let result = self.update(key, |consumer, woken| {
             let source = consumer.source(key, env.topics);
@@ -310,7 +324,7 @@ impl Consumers {
                 woken,
             };
             let result = change(consumer, &mut context);
-            consumer.close_change(&context, |kind, offset| match ended.last_mut() {
+            consumer.finish_change(&context, |kind, offset| match ended.last_mut() {
                 Some((of, same, offsets)) if *same == kind && of == key => offsets.push(offset),
                 _ => ended.push((key.clone(), kind, vec![offset])),
             });
@@ -332,7 +346,7 @@ impl Consumers {
         env: Env<'_>,
         change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        self.touch(&key.topic);
+        self.mark_topic_changed(&key.topic);
         self.edit(key, env, |consumer, context| {
             let result = change(consumer, context);
             consumer.schedule_dispatch(context.now_ms);
@@ -340,7 +354,7 @@ impl Consumers {
         })
     }
 
-    pub(crate) fn check(&self) -> Checked {
+    pub(crate) fn check(&self) -> CheckResult {
         for (key, consumer) in self.all.iter() {
             consumer.check_parts(&[&*key.topic, &key.name])?;
         }
@@ -363,7 +377,7 @@ impl Consumers {
         let count = self.all.len();
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);
-            let old = SummaryRow::of(key, consumer);
+            let old = ConsumerIndexRow::from_consumer(key, consumer);
             let (last_skip, definition) = (
                 consumer.backlog.skips().last_number(),
                 consumer.definition.clone(),
@@ -373,7 +387,7 @@ impl Consumers {
             }
             let was_quiet = consumer.is_quiet();
             let result = change(consumer, &mut self.woken);
-            consumer.tidy(count);
+            consumer.clean_up_after_change(count);
             if was_quiet != consumer.is_quiet()
                 || (was_quiet && !Arc::ptr_eq(&definition, &consumer.definition))
             {
@@ -392,12 +406,13 @@ impl Consumers {
             if consumer.backlog.skips().last_number() != last_skip {
                 self.woken.extend(consumer.members().map(|member| member.token));
             }
-            self.summary.update(key, old, SummaryRow::of(key, consumer));
+            self.summary
+                .update(key, old, ConsumerIndexRow::from_consumer(key, consumer));
             result
         })
     }
 
-    fn count(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
+    fn update_counts(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
         if consumer.backlog.is_idle() {
             self.idle.set(key, &consumer.definition.filters, adds);
         }
@@ -405,7 +420,7 @@ impl Consumers {
             self.quiet.set(key, &consumer.definition.filters, adds);
         }
         if key.kind == Kind::Nats {
-            recount(&mut self.of_streams, &key.topic, adds);
+            adjust_count(&mut self.of_streams, &key.topic, adds);
         }
         let filters = &mut self.filters[key.kind as usize];
         if adds {

@@ -4,7 +4,7 @@
 //! nodes of older releases must get the same result. The rest of the engine is written for the newest format. Each
 //! difference is one method of [`FormatRules`].
 
-use super::job::Pending;
+use super::job::PendingJob;
 use crate::{
     mutant::{self, Mutant},
     now::Format,
@@ -25,7 +25,7 @@ pub(crate) enum FormatRules {
 }
 
 impl FormatRules {
-    pub(crate) fn of(format: Format) -> Self {
+    pub(crate) fn for_format(format: Format) -> Self {
         match format.number {
             ..=2 => Self::Format2,
             3 => Self::Format3,
@@ -42,7 +42,7 @@ impl FormatRules {
     }
 
     /// Removes the fields that this format does not store.
-    pub(crate) fn reduce(self, job: &mut Pending) {
+    pub(crate) fn strip_unstored_fields(self, job: &mut PendingJob) {
         if !self.has_receipts() {
             (job.delivery, job.failure) = (0, None);
         }
@@ -56,35 +56,35 @@ impl FormatRules {
 
     /// Whether the workers' error texts have a limit on their total size. If so, a text that is truncated also keeps
     /// its end instead of its start.
-    pub(crate) fn limits_errors(self) -> bool {
+    pub(crate) fn limits_error_bytes(self) -> bool {
         self >= Self::Format4
     }
 
     /// Whether a draining member gets no further job, even after one of its jobs was returned unsent.
-    pub(crate) fn drains_for_good(self) -> bool {
+    pub(crate) fn has_permanent_drain(self) -> bool {
         self >= Self::Format4
     }
 
     /// Whether dead letters are ignored once their source is deleted. A new consumer then ignores the dead letters of a
     /// deleted consumer with the same name. A redrive ignores the dead letters of a deleted topic.
-    pub(crate) fn knows_own_letters(self) -> bool {
+    pub(crate) fn ignores_stale_dead_letters(self) -> bool {
         self >= Self::Format4
     }
 
     /// Whether a new `ack_wait` also applies to the messages that are already delivered.
-    pub(crate) fn moves_timeouts(self) -> bool {
+    pub(crate) fn applies_ack_wait_retroactively(self) -> bool {
         self >= Self::Format4
     }
 
     /// Whether an entry's work budget is also charged for expensive filters, and for visits that find nothing.
-    pub(crate) fn weighs_all_work(self) -> bool {
+    pub(crate) fn charges_all_work(self) -> bool {
         self >= Self::Format4
     }
 
     /// Whether an isolated job (one that has crashed workers) gets its own timer when it loses its worker. The job then
     /// stops counting as running at its deadline. Before log format 5, the job could count against `max_running` for
     /// ever if another isolated job was due earlier.
-    pub(crate) fn watches_orphans(self) -> bool {
+    pub(crate) fn times_out_isolated_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
 
@@ -95,7 +95,7 @@ impl FormatRules {
     }
 
     /// Whether a holder (a group member or a pull) keeps its other jobs when one of its jobs times out or is cancelled.
-    pub(crate) fn spares_neighbours(self) -> bool {
+    pub(crate) fn holder_keeps_other_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
@@ -108,7 +108,7 @@ impl FormatRules {
 
     /// Whether a consumer moves on to later jobs as soon as its next jobs are deleted. Before log format 5, some
     /// consumers waited for the topic's next change instead: those that had limits but no `lanes` setting.
-    pub(crate) fn sorts_after_review(self) -> bool {
+    pub(crate) fn advances_past_deleted_jobs(self) -> bool {
         self >= Self::Format5
     }
 
@@ -124,7 +124,7 @@ impl FormatRules {
 
     /// Whether a NATS consumer that stores dead letters keeps an exhausted message pending until its dead letter is
     /// stored. Before log format 5, an unrelated deadline could make the consumer give up the message first.
-    pub(crate) fn awaits_all_letters(self) -> bool {
+    pub(crate) fn waits_for_dead_letter(self) -> bool {
         self >= Self::Format5
     }
 
@@ -140,7 +140,7 @@ impl FormatRules {
 
     /// Whether a redriven job keeps its receipt after its first attempt was excused (not counted) because of a full
     /// disk. With 0 attempts, the job would otherwise look undelivered, and its worker's answer would be refused.
-    pub(crate) fn keeps_excused_receipts(self) -> bool {
+    pub(crate) fn keeps_uncounted_attempt_receipts(self) -> bool {
         self >= Self::Format6 && !mutant::is_broken(Mutant::ExcusedRetryExpires)
     }
 
@@ -151,7 +151,7 @@ impl FormatRules {
 
     /// Returns the grace period after a worker's node is lost. Within that time, the worker can extend its jobs through
     /// another node. A worker needs up to four seconds to notice that its node is frozen.
-    pub(crate) fn grace_ms(self) -> u64 {
+    pub(crate) fn node_loss_grace_ms(self) -> u64 {
         if self >= Self::Format4 { 6_000 } else { 3_000 }
     }
 }

@@ -14,14 +14,14 @@ use wiber_protocol::{
     stream_op::{ConsumerDefinition, ConsumerStart},
 };
 
-pub use self::life::Grant;
+pub use self::life::DeliveryGrant;
 pub(crate) use self::{
     form::{put_changes, read_changes, size_bytes},
     life::Receiver,
 };
 use super::{
     compat::FormatRules,
-    context::Source,
+    context::RecordSource,
     key::{Key, Kind},
     parts::{
         backlog::Backlog,
@@ -32,9 +32,9 @@ use super::{
         observers::Observers,
         pending::PendingJobs,
         progress::Progress,
-        reports::Report,
+        reports::CardReport,
     },
-    room::Load,
+    room::SharedLimitUsage,
     selector::Selector,
 };
 use crate::{Topic, Topics};
@@ -66,7 +66,7 @@ pub struct Consumer {
     pub nats: NatsState,
     pub(super) observers: Observers,
     /// The job events of the current change, which are later applied to the queue's cards. Empty between two changes.
-    pub(super) reports: Vec<Report>,
+    pub(super) reports: Vec<CardReport>,
 }
 
 /// The fields that decide when a consumer next tries to deliver.
@@ -85,13 +85,13 @@ impl Consumer {
     /// Creates a NATS consumer that follows the rules of log format 2. Consumers that are not replicated use these
     /// rules.
     pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
-        let mut consumer = Self::of_kind(Kind::Nats, FormatRules::Format2, id, definition, start);
+        let mut consumer = Self::new_of_kind(Kind::Nats, FormatRules::Format2, id, definition, start);
         consumer.nats.created_us = created_us;
         consumer
     }
 
     /// Creates a consumer of the given kind, without a ledger (the counts of ended jobs).
-    pub(super) fn of_kind(
+    pub(super) fn new_of_kind(
         kind: Kind,
         format_rules: FormatRules,
         id: u64,
@@ -126,13 +126,16 @@ impl Consumer {
 
     /// Returns the topic that this consumer reads, and its dead-letter topic if needed. `key` is the consumer's own
     /// key.
-    pub(crate) fn source<'a>(&self, key: &'a Key, topics: &'a Topics) -> Source<'a> {
-        static UNKNOWN: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
-        let dead = self.pending.has_copies().then(|| topics.get(&key.dead_topic()));
-        Source {
+    pub(crate) fn source<'a>(&self, key: &'a Key, topics: &'a Topics) -> RecordSource<'a> {
+        static EMPTY_TOPIC: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
+        let dead = self
+            .pending
+            .needs_dead_letters()
+            .then(|| topics.get(&key.dead_topic()));
+        RecordSource {
             name: &key.topic,
             is_queue: key.is_queue(),
-            topic: topics.get(&key.topic).unwrap_or(&UNKNOWN),
+            topic: topics.get(&key.topic).unwrap_or(&EMPTY_TOPIC),
             dead: dead.flatten().filter(|dead| self.marks.belong_to(dead)),
         }
     }
@@ -143,7 +146,7 @@ impl Consumer {
 
     /// Returns the offset at which the search for new records continues, as of the consumer's last change.
     pub fn next_offset(&self) -> u64 {
-        self.backlog.next()
+        self.backlog.stored_position()
     }
 
     /// Returns the offset below which only the newest record of each key is delivered. See
@@ -168,27 +171,27 @@ impl Consumer {
     }
 
     /// For the redriven or parked job at `offset`, returns the offset of its copy in the dead-letter topic.
-    pub fn copy_of(&self, offset: u64) -> Option<u64> {
-        self.pending.copy_of(offset)
+    pub fn dead_letter_offset(&self, offset: u64) -> Option<u64> {
+        self.pending.dead_letter_offset(offset)
     }
 
     /// Returns when a delivery attempt that begins now times out.
-    pub(super) fn timeout_ms(&self, attempt: u64, now_ms: u64) -> u64 {
+    pub(super) fn attempt_deadline_ms(&self, attempt: u64, now_ms: u64) -> u64 {
         now_ms.saturating_add(self.definition.ack_timeout_ms(attempt))
     }
 
     /// Returns how much this consumer counts towards the limits that all consumers share.
-    pub(super) fn load(&self) -> Load {
+    pub(super) fn shared_limit_usage(&self) -> SharedLimitUsage {
         let (tally, retries_apart) = (
             self.pending.tally(),
             self.kind == Kind::Group && self.format_rules.counts_jobs(),
         );
         let retrying = if retries_apart {
-            tally.of(JobState::Retrying)
+            tally.count_in_state(JobState::Retrying)
         } else {
             0
         };
-        Load {
+        SharedLimitUsage {
             pending: self.pending_count() - retrying - tally.woken,
             retrying: retrying - tally.sleeping,
             sleeping: tally.sleeping + tally.woken,

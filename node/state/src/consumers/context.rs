@@ -15,14 +15,14 @@ pub(crate) struct Env<'a> {
 }
 
 impl Now {
-    pub(crate) fn with(self, topics: &Topics) -> Env<'_> {
+    pub(crate) fn into_env(self, topics: &Topics) -> Env<'_> {
         Env { topics, now: self }
     }
 }
 
 /// The inputs for one change of one consumer, and the list of members that the change wakes.
 pub(crate) struct Context<'a> {
-    pub source: Source<'a>,
+    pub source: RecordSource<'a>,
     /// The replicated clock, by which all deadlines are set. It pauses while the cluster is down.
     pub now_ms: u64,
     /// Cluster time. It is used only for display.
@@ -37,7 +37,7 @@ pub(crate) struct Context<'a> {
 
 /// The records that a consumer can deliver.
 #[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
+pub(crate) struct RecordSource<'a> {
     pub name: &'a str,
     pub topic: &'a Topic,
     /// The dead-letter topic, if pending records have copies there.
@@ -46,19 +46,23 @@ pub(crate) struct Source<'a> {
     pub is_queue: bool,
 }
 
-impl<'a> Source<'a> {
+impl<'a> RecordSource<'a> {
     /// Returns the size of the record at `offset`. If that record is deleted, returns the size of its dead letter,
     /// whose offset is `copy`. Returns `None` if neither is stored.
-    pub(crate) fn size_of(self, offset: u64, copy: Option<u64>) -> Option<u64> {
-        self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
+    pub(crate) fn record_size(self, offset: u64, copy: Option<u64>) -> Option<u64> {
+        self.topic
+            .record_size(offset)
+            .or_else(|| self.dead?.record_size(copy?))
     }
 
     /// Classifies a job whose record is deleted as either lost or purged. `copy` is the offset of the job's dead
     /// letter, if it had one. Call this only if that letter is already deleted as well.
-    pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> EndReason {
+    pub(crate) fn deletion_reason(self, offset: u64, copy: Option<u64>) -> EndReason {
         let state = match copy {
-            Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),
-            None => self.topic.fate_of(offset),
+            Some(copy) => self
+                .dead
+                .map_or(JobState::Cancelled, |dead| dead.deleted_job_state(copy)),
+            None => self.topic.deleted_job_state(offset),
         };
         if state == JobState::Lost {
             EndReason::Lost
@@ -67,14 +71,14 @@ impl<'a> Source<'a> {
         }
     }
 
-    pub(crate) fn terms_of(self, offset: u64, copy: Option<u64>) -> DeliveryTerms {
-        let terms = |topic: &Topic, offset| topic.table().filter(|_| self.is_queue)?.terms_of(offset);
+    pub(crate) fn delivery_terms(self, offset: u64, copy: Option<u64>) -> DeliveryTerms {
+        let terms = |topic: &Topic, offset| topic.table().filter(|_| self.is_queue)?.delivery_terms(offset);
         terms(self.topic, offset)
             .or_else(|| terms(self.dead?, copy?))
             .unwrap_or_default()
     }
 
-    pub(crate) fn key_of(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {
+    pub(crate) fn record_key(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {
         let key = |topic: &'a Topic, offset| topic.table()?.get(offset)?.key;
         key(self.topic, offset).or_else(|| key(self.dead?, copy?))
     }

@@ -36,7 +36,7 @@ pub enum Failure {
 impl Failure {
     /// Returns the value of the header `dead-reason`. `failure` is `None` if the node to which the job's last worker
     /// was connected was lost.
-    pub fn reason(failure: Option<Self>) -> &'static str {
+    pub fn dead_reason_header(failure: Option<Self>) -> &'static str {
         match failure {
             Some(Self::Timeout) => "ack_timeout",
             Some(Self::Nacked) => "nack",
@@ -100,7 +100,7 @@ pub(crate) enum PendingPlace {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pending {
+pub(crate) struct PendingJob {
     pub attempts: u64,
     /// The delivery number of the job's first attempt. A consumer numbers all its deliveries from 1.
     pub sequence: u64,
@@ -125,7 +125,7 @@ pub(crate) struct Pending {
 }
 
 /// The fields that most pending records lack. There can be millions of pending records, so these fields are allocated only
-/// when one is set. A [`Pending`] dereferences to this struct.
+/// when one is set. A [`PendingJob`] dereferences to this struct.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RareFields {
     /// The job's key. Set only while the job holds the key's lock or waits for that lock.
@@ -137,7 +137,7 @@ pub(crate) struct RareFields {
     pub terms: DeliveryTerms,
 }
 
-const NONE: &RareFields = &RareFields {
+const NO_RARE_FIELDS: &RareFields = &RareFields {
     key: None,
     error: None,
     copy: None,
@@ -145,28 +145,28 @@ const NONE: &RareFields = &RareFields {
 };
 
 impl RareFields {
-    pub(crate) fn boxed(self) -> Option<Box<Self>> {
-        (self != *NONE).then(|| Box::new(self))
+    pub(crate) fn boxed_if_set(self) -> Option<Box<Self>> {
+        (self != *NO_RARE_FIELDS).then(|| Box::new(self))
     }
 }
 
-impl Deref for Pending {
+impl Deref for PendingJob {
     type Target = RareFields;
 
     fn deref(&self) -> &RareFields {
-        self.rare.as_deref().unwrap_or(NONE)
+        self.rare.as_deref().unwrap_or(NO_RARE_FIELDS)
     }
 }
 
-impl DerefMut for Pending {
+impl DerefMut for PendingJob {
     fn deref_mut(&mut self) -> &mut RareFields {
         self.rare.get_or_insert_default()
     }
 }
 
-impl Pending {
+impl PendingJob {
     pub(crate) fn drop_empty_fields(&mut self) {
-        self.rare.take_if(|rare| **rare == *NONE);
+        self.rare.take_if(|rare| **rare == *NO_RARE_FIELDS);
     }
 
     /// Returns whether a worker may be processing the job. This includes a worker whose node was lost.
@@ -182,7 +182,7 @@ impl Pending {
     ///
     /// A redriven job with 0 attempts normally counts as not delivered. But its attempt may just not have been counted.
     /// So if `trusts_receipt` is set, a job that has a valid receipt counts as delivered.
-    pub(crate) fn is_open(&self, trusts_receipt: bool) -> bool {
+    pub(crate) fn accepts_answer(&self, trusts_receipt: bool) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0 && !(trusts_receipt && self.delivery > 0);
         self.place != PendingPlace::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
@@ -195,7 +195,7 @@ impl Pending {
 
     /// Returns whether deleting the job's record would affect the job. False if a dead letter holds a copy, or if the
     /// job is already marked as cancelled, purged or lost.
-    pub(crate) fn minds_deletion(&self) -> bool {
+    pub(crate) fn is_affected_by_deletion(&self) -> bool {
         self.copy.is_none() && self.fate.is_none()
     }
 

@@ -50,7 +50,7 @@ impl Key {
     }
 
     /// Builds a key from the name under which a consumer is listed as a group. The inverse of [`Self::listed_name`].
-    pub fn listed(topic: impl Into<Arc<str>>, listed: &str) -> Self {
+    pub fn from_listed_name(topic: impl Into<Arc<str>>, listed: &str) -> Self {
         match nats_consumer(listed) {
             Some(name) => Self::nats(topic, name),
             None => Self::group(topic, listed),

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::sorted::recount;
+use crate::sorted::adjust_count;
 
 /// The cluster's limit of pending records. At the limit, a consumer delivers new records only while it has fewer than
-/// [`ASSURED`] pending. From log format 4 on, the retrying jobs of groups do not count.
+/// [`GUARANTEED_PENDING`] pending. From log format 4 on, the retrying jobs of groups do not count.
 const MAX_PENDING: u64 = 1_000_000;
-const ASSURED: u64 = 1_000;
+const GUARANTEED_PENDING: u64 = 1_000;
 /// The cluster's limit of retrying jobs. At the limit, the groups with the most retrying jobs stop delivering new jobs.
-/// At 1.5 times the limit, every group with at least [`ASSURED`] retrying jobs also stops.
+/// At 1.5 times the limit, every group with at least [`GUARANTEED_PENDING`] retrying jobs also stops.
 const MAX_RETRYING: u64 = 2_000_000;
 /// The bucket width of the histogram that ranks groups by their retrying jobs. A count is rounded down to a multiple of
 /// `STEP`, or to a power of two if the count is below `STEP`.
-const STEP: u64 = 1_024;
+const BUCKET_WIDTH: u64 = 1_024;
 /// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
 /// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.
 const MAX_ERROR_BYTES: u64 = 16 << 20;
@@ -24,7 +24,7 @@ const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 
 /// One consumer's use of the shared limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Load {
+pub(crate) struct SharedLimitUsage {
     pub pending: u64,
     pub retrying: u64,
     /// The number of jobs that sleep or have just woken. When the cluster reaches its limit of sleeping jobs, further
@@ -34,8 +34,8 @@ pub(crate) struct Load {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Loads {
-    sum: Load,
+pub(crate) struct TotalLimitUsage {
+    sum: SharedLimitUsage,
     /// A histogram: maps a rounded number of retrying jobs to the number of groups that have this many.
     steps: BTreeMap<u64, usize>,
 }
@@ -54,27 +54,27 @@ pub(crate) struct SharedCapacity {
 
 /// The effect of the shared limits on the lanes of one consumer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LaneRoom {
+pub(crate) struct LaneCapacity {
     /// Whether the consumer may deliver new jobs, as opposed to only retries.
     pub takes_new: bool,
     /// The consumer's number of retrying jobs, if it has reached the limit `SharedCapacity::retrying`. `None` below that limit.
     pub crowding: Option<u64>,
 }
 
-impl Loads {
-    pub(crate) fn update(&mut self, old: Load, new: Load) {
+impl TotalLimitUsage {
+    pub(crate) fn update(&mut self, old: SharedLimitUsage, new: SharedLimitUsage) {
         let sum = &mut self.sum;
         sum.pending = sum.pending + new.pending - old.pending;
         sum.retrying = sum.retrying + new.retrying - old.retrying;
         sum.sleeping = sum.sleeping + new.sleeping - old.sleeping;
         sum.error_bytes = sum.error_bytes + new.error_bytes - old.error_bytes;
         let [old, new] = [old, new].map(|load| match load.retrying {
-            few @ 1..STEP => 1 << few.ilog2(),
-            count => count / STEP * STEP,
+            few @ 1..BUCKET_WIDTH => 1 << few.ilog2(),
+            count => count / BUCKET_WIDTH * BUCKET_WIDTH,
         });
         for (steps, adds) in [(old, false), (new, true)] {
             if steps > 0 && old != new {
-                recount(&mut self.steps, &steps, adds);
+                adjust_count(&mut self.steps, &steps, adds);
             }
         }
     }
@@ -83,14 +83,14 @@ impl Loads {
         self.sum.sleeping
     }
 
-    pub(crate) fn room(&self) -> SharedCapacity {
+    pub(crate) fn remaining_capacity(&self) -> SharedCapacity {
         let most = || self.steps.last_key_value().map_or(1, |(count, _)| *count);
         SharedCapacity {
             pending: MAX_PENDING.saturating_sub(self.sum.pending),
             retrying: match self.sum.retrying {
                 ..MAX_RETRYING => u64::MAX,
                 all if all < MAX_RETRYING + MAX_RETRYING / 2 => most(),
-                _ => most().min(ASSURED),
+                _ => most().min(GUARANTEED_PENDING),
             },
             spares_lanes: self.sum.retrying < MAX_RETRYING + MAX_RETRYING / 2,
             has_error_bytes: self.sum.error_bytes < MAX_ERROR_BYTES,
@@ -101,25 +101,25 @@ impl Loads {
 impl SharedCapacity {
     /// Returns how many more records may become pending in a consumer. `load` is its current use, and `max_pending` its
     /// own limit.
-    pub(crate) fn for_new(self, load: Load, max_pending: u64) -> u64 {
+    pub(crate) fn capacity_for_new_jobs(self, load: SharedLimitUsage, max_pending: u64) -> u64 {
         if load.retrying >= self.retrying {
             return 0;
         }
-        let shared = self.pending.max(ASSURED.saturating_sub(load.pending));
+        let shared = self.pending.max(GUARANTEED_PENDING.saturating_sub(load.pending));
         max_pending.saturating_sub(load.pending).min(shared)
     }
 
-    /// Like [`Self::for_new`], for a consumer with lanes. When the limit of retrying jobs is reached, lanes with few
+    /// Like [`Self::capacity_for_new_jobs`], for a consumer with lanes. When the limit of retrying jobs is reached, lanes with few
     /// retrying jobs may still start new jobs.
-    pub(crate) fn for_lanes(self, load: Load, max_pending: u64) -> LaneRoom {
+    pub(crate) fn capacity_for_lanes(self, load: SharedLimitUsage, max_pending: u64) -> LaneCapacity {
         let retrying = if self.spares_lanes { 0 } else { load.retrying };
-        LaneRoom {
-            takes_new: self.for_new(Load { retrying, ..load }, max_pending) > 0,
+        LaneCapacity {
+            takes_new: self.capacity_for_new_jobs(SharedLimitUsage { retrying, ..load }, max_pending) > 0,
             crowding: (load.retrying >= self.retrying).then_some(load.retrying),
         }
     }
 
-    pub(crate) fn has_place_for_error(self, load: Load) -> bool {
+    pub(crate) fn can_store_error(self, load: SharedLimitUsage) -> bool {
         self.has_error_bytes || load.error_bytes < ASSURED_ERROR_BYTES
     }
 }
@@ -130,22 +130,30 @@ mod tests {
 
     #[test]
     fn at_the_limit_only_the_group_with_the_most_retries_waits() {
-        let load = |retrying| Load {
+        let load = |retrying| SharedLimitUsage {
             retrying,
-            ..Load::default()
+            ..SharedLimitUsage::default()
         };
         let takes_new = |all: [u64; 3]| {
-            let mut loads = Loads::default();
+            let mut loads = TotalLimitUsage::default();
             for retrying in all {
                 loads.update(load(0), load(retrying));
             }
-            all.map(|retrying| loads.room().for_new(load(retrying), 10) > 0)
+            all.map(|retrying| {
+                loads
+                    .remaining_capacity()
+                    .capacity_for_new_jobs(load(retrying), 10)
+                    > 0
+            })
         };
         assert_eq!(takes_new([1_400_000, 500_000, 9]), [true; 3]);
         assert_eq!(takes_new([1_400_000, 700_000, 9]), [false, true, true]);
         assert_eq!(takes_new([1_600_000, 1_500_000, 9]), [false, false, true]);
-        let mut loads = Loads::default();
+        let mut loads = TotalLimitUsage::default();
         (0..100_000).for_each(|_| loads.update(load(0), load(20)));
-        assert_eq!([1, 20].map(|own| loads.room().for_new(load(own), 10)), [10, 0]);
+        assert_eq!(
+            [1, 20].map(|own| loads.remaining_capacity().capacity_for_new_jobs(load(own), 10)),
+            [10, 0]
+        );
     }
 }

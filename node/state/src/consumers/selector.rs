@@ -2,15 +2,15 @@
 
 use wiber_protocol::pattern::Pattern;
 
-use crate::{Row, Topic, Versions};
+use crate::{KeyOffsets, Row, Topic};
 
-/// Limits the key lookups of [`Selector::leap`]: one lookup for every `RECORDS_PER_KEY` unread records, and at most
+/// Limits the key lookups of [`Selector::skip_unwanted`]: one lookup for every `RECORDS_PER_KEY` unread records, and at most
 /// [`MAX_KEYS`] in total.
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
 /// The budget for matching filters in one step of a search, in units of [`Pattern::cost`]. Even with expensive filters,
 /// a step is allowed at least [`FEWEST_VISITS`] records.
-const STEP_COST: u64 = 1 << 20;
+const SEARCH_STEP_BUDGET: u64 = 1 << 20;
 const FEWEST_VISITS: usize = 64;
 
 /// The records of a stream that a consumer or a request wants.
@@ -29,7 +29,7 @@ pub struct Selector<'a> {
 
 impl<'a> Selector<'a> {
     /// Selects all records with these subjects.
-    pub fn of(stream: &'a str, filters: &'a [Pattern]) -> Self {
+    pub fn for_subjects(stream: &'a str, filters: &'a [Pattern]) -> Self {
         Self {
             stream,
             filters,
@@ -43,13 +43,13 @@ impl<'a> Selector<'a> {
     }
 
     /// Returns how many records one step of a search may visit: `most`, or fewer if the filters are many or long.
-    pub fn visits(&self, most: usize) -> usize {
-        Self::visits_for(self.filters, most)
+    pub fn max_visits(&self, most: usize) -> usize {
+        Self::max_visits_for(self.filters, most)
     }
 
-    /// Like [`Self::visits`], for a search that tests these `filters`.
-    pub fn visits_for<'p>(filters: impl IntoIterator<Item = &'p Pattern>, most: usize) -> usize {
-        let affordable = STEP_COST / filters.into_iter().map(Pattern::cost).sum::<u64>().max(1);
+    /// Like [`Self::max_visits`], for a search that tests these `filters`.
+    pub fn max_visits_for<'p>(filters: impl IntoIterator<Item = &'p Pattern>, most: usize) -> usize {
+        let affordable = SEARCH_STEP_BUDGET / filters.into_iter().map(Pattern::cost).sum::<u64>().max(1);
         usize::try_from(affordable).map_or(most, |visits| visits.max(FEWEST_VISITS).min(most))
     }
 
@@ -86,7 +86,7 @@ impl<'a> Selector<'a> {
 
     /// Returns the offset to which a search at `from` can skip without missing a wanted record. If the filters match
     /// few keys, this is the next record with one of those keys. Otherwise it is `from`.
-    pub fn leap(&self, topic: &Topic, from: u64) -> u64 {
+    pub fn skip_unwanted(&self, topic: &Topic, from: u64) -> u64 {
         let end = topic.high_watermark + 1;
         let most = usize::try_from(end.saturating_sub(from) / RECORDS_PER_KEY)
             .map_or(MAX_KEYS, |keys| keys.min(MAX_KEYS));
@@ -123,14 +123,14 @@ impl<'a> Selector<'a> {
         from: u64,
     ) -> impl Iterator<Item = (u64, Option<&'t str>, Option<u64>)> + use<'a, 't> {
         topic.records_from(from).map(move |(offset, row)| {
-            let (key, size) = self.visit(topic, offset, row);
+            let (key, size) = self.key_and_wanted_size(topic, offset, row);
             (offset, key, size)
         })
     }
 
     /// Returns the key and the size of the stored record at `offset`. The size is `None` if the record is not wanted.
     #[inline]
-    pub(crate) fn visit<'t>(
+    pub(crate) fn key_and_wanted_size<'t>(
         self,
         topic: &Topic,
         offset: u64,
@@ -153,7 +153,7 @@ impl<'a> Selector<'a> {
     }
 
     /// Counts the wanted records of one matching key, from the offset `from` on.
-    pub fn count_of(&self, versions: &Versions, from: u64) -> u64 {
+    pub fn count_wanted(&self, versions: &KeyOffsets, from: u64) -> u64 {
         let has_newest =
             from < self.newest_below && versions.within(from..self.newest_below).next().is_some();
         u64::from(has_newest) + versions.count_from(from.max(self.newest_below))

@@ -31,7 +31,7 @@ const REJECT: Verdict = Verdict::Reject { error: None };
 
 /// A state with the group `g` of the topic `t`.
 #[derive(Default)]
-struct Case {
+struct GroupFixture {
     state: State,
     clock_ms: u64,
 }
@@ -44,7 +44,7 @@ fn record(topic: &str, extras: Extras) -> Record {
     }
 }
 
-fn work(group: &str, action: WorkAction) -> Record {
+fn work_record(group: &str, action: WorkAction) -> Record {
     let work_op = Some(Box::new(WorkOp {
         group: group.to_owned(),
         action,
@@ -69,7 +69,7 @@ fn full_key(letter: char) -> String {
     format!("{}{letter}", if letter.is_ascii_digit() { "n." } else { "" })
 }
 
-fn by_key(changes: &mut GroupChanges) {
+fn set_order_by_key(changes: &mut GroupChanges) {
     changes.order = Some(Order::Key);
 }
 
@@ -77,17 +77,17 @@ fn expired(expiry: Expiry) -> PublishOutcome {
     PublishOutcome::Work(WorkOutcome::Expired(expiry))
 }
 
-impl Case {
-    /// Creates the fixture, and publishes one record for each character of `keys`, like [`Self::fill`].
+impl GroupFixture {
+    /// Creates the fixture, and publishes one record for each character of `keys`, like [`Self::publish_keys`].
     fn new(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
         let mut case = Self::default();
-        case.switch();
-        case.fill(keys);
-        case.set(set);
+        case.switch_to_format_3();
+        case.publish_keys(keys);
+        case.configure_group(set);
         case
     }
 
-    fn switch(&mut self) {
+    fn switch_to_format_3(&mut self) {
         self.change(&Change::Upkeep(Upkeep::Format(3, ClusterLimits::default())));
     }
 
@@ -104,7 +104,7 @@ impl Case {
             if self
                 .state
                 .consumers
-                .wake_ms()
+                .next_wake_ms()
                 .is_none_or(|wake_ms| wake_ms > clock_ms)
             {
                 break;
@@ -117,26 +117,29 @@ impl Case {
         }
         let snapshot = Snapshot::decode(&self.state.snapshot().encode().unwrap()).unwrap();
         let restored = State::restore(StateLimits::default(), snapshot, []).unwrap();
-        assert_eq!(restored.consumers.whole(), self.state.consumers.whole());
+        assert_eq!(
+            restored.consumers.all_as_changes(),
+            self.state.consumers.all_as_changes()
+        );
         outcomes
     }
 
-    fn act(&mut self, action: WorkAction) -> PublishOutcome {
-        self.apply(vec![work("g", action)])[0]
+    fn apply_action(&mut self, action: WorkAction) -> PublishOutcome {
+        self.apply(vec![work_record("g", action)])[0]
     }
 
-    fn act_as_released(&mut self, action: GroupAction) -> PublishOutcome {
+    fn apply_legacy_action(&mut self, action: GroupAction) -> PublishOutcome {
         self.apply(vec![Record {
             group_op: Some(group_op(action)),
             ..record("t", Extras::default())
         }])[0]
     }
 
-    fn set(&mut self, set: impl FnOnce(&mut GroupChanges)) -> PublishOutcome {
+    fn configure_group(&mut self, set: impl FnOnce(&mut GroupChanges)) -> PublishOutcome {
         let mut changes = GroupChanges::default();
         changes.ack_timeout_ms = Some(TIMEOUT_MS);
         set(&mut changes);
-        self.act(WorkAction::Define {
+        self.apply_action(WorkAction::Define {
             start: Some(1),
             changes,
         })
@@ -144,7 +147,7 @@ impl Case {
 
     /// Publishes one record for each character of `keys`, with that character as its key. `-` means no key, and a digit
     /// such as `1` means the key `n.1`.
-    fn fill(&mut self, keys: &str) {
+    fn publish_keys(&mut self, keys: &str) {
         let keyed = |key: char| {
             record(
                 "t",
@@ -181,7 +184,7 @@ impl Case {
     }
 
     fn join(&mut self, token: u64, max_in_flight: u64) {
-        self.act(WorkAction::Join(Joiner {
+        self.apply_action(WorkAction::Join(Joiner {
             token,
             max_in_flight,
             limit: u64::MAX,
@@ -191,19 +194,19 @@ impl Case {
     }
 
     fn crash(&mut self, token: u64) {
-        self.act(WorkAction::Leave {
+        self.apply_action(WorkAction::Leave {
             token,
             parting: Parting::Left { sent: u64::MAX },
         });
     }
 
     /// Returns the offset and the attempt of each record of a holder.
-    fn held(&self, token: u64) -> Vec<(u64, u64)> {
+    fn held_records(&self, token: u64) -> Vec<(u64, u64)> {
         let grants = self
             .group()
             .holder(token)
             .into_iter()
-            .flat_map(|holder| self.group().handouts(holder, 0));
+            .flat_map(|holder| self.group().held_deliveries(holder, 0));
         grants.map(|grant| (grant.offset, grant.attempt)).collect()
     }
 
@@ -216,8 +219,8 @@ impl Case {
     }
 
     fn answer(&mut self, offset: u64, verdict: Verdict) {
-        let timeout_ms = self.group().timeout_ms(1, 0);
-        let outcome = self.act(WorkAction::Answer {
+        let timeout_ms = self.group().attempt_deadline_ms(1, 0);
+        let outcome = self.apply_action(WorkAction::Answer {
             receipt: self.receipt(offset),
             verdict,
         });
@@ -251,9 +254,9 @@ impl Case {
         offsets
     }
 
-    fn settle(&mut self, redrives: bool, dead_offset: u64, offset: u64) -> PublishOutcome {
+    fn redrive_or_drop(&mut self, redrives: bool, dead_offset: u64, offset: u64) -> PublishOutcome {
         let scope = self.state.topics.get("dead.t.g").unwrap().created_index;
-        self.act(WorkAction::Settle {
+        self.apply_action(WorkAction::Settle {
             redrives,
             scope,
             letters: vec![Letter { dead_offset, offset }],
@@ -263,37 +266,40 @@ impl Case {
 
 #[test]
 fn the_switch_keeps_the_position_and_the_attempts_of_a_group() {
-    let mut case = Case::default();
-    case.fill("-----");
-    case.act_as_released(GroupAction::Create {
+    let mut case = GroupFixture::default();
+    case.publish_keys("-----");
+    case.apply_legacy_action(GroupAction::Create {
         next_offset: 1,
         settings: GroupSettings::default(),
     });
-    case.act_as_released(GroupAction::Deliver { offsets: vec![1..=4] });
-    case.act_as_released(GroupAction::Deliver { offsets: vec![2..=2] });
-    case.act_as_released(GroupAction::Ack {
+    case.apply_legacy_action(GroupAction::Deliver { offsets: vec![1..=4] });
+    case.apply_legacy_action(GroupAction::Deliver { offsets: vec![2..=2] });
+    case.apply_legacy_action(GroupAction::Ack {
         offsets: vec![1..=1, 3..=3],
     });
-    assert_eq!(case.set(by_key), PublishOutcome::NeedsFormat(3));
-    case.switch();
+    assert_eq!(
+        case.configure_group(set_order_by_key),
+        PublishOutcome::NeedsFormat(3)
+    );
+    case.switch_to_format_3();
     case.join(1, 10);
-    assert_eq!(case.held(1), [(2, 3), (4, 2), (5, 1)]);
+    assert_eq!(case.held_records(1), [(2, 3), (4, 2), (5, 1)]);
 }
 
 #[test]
 fn a_receipt_expires_with_a_redelivery_a_seek_and_a_new_group() {
-    let mut case = Case::new("-", |_| {});
+    let mut case = GroupFixture::new("-", |_| {});
     case.join(1, 1);
-    let remake = |case: &mut Case| {
-        case.act_as_released(GroupAction::Delete);
-        case.set(|_| {});
+    let remake = |case: &mut GroupFixture| {
+        case.apply_legacy_action(GroupAction::Delete);
+        case.configure_group(|_| {});
         case.join(1, 1);
     };
-    let changes: [(fn(&mut Case), _); 4] = [
+    let changes: [(fn(&mut GroupFixture), _); 4] = [
         (remake, Expiry::Remade),
         (|case| case.answer(1, NACK), Expiry::Redelivered),
         (
-            |case| _ = case.act_as_released(GroupAction::Seek { next_offset: 1 }),
+            |case| _ = case.apply_legacy_action(GroupAction::Seek { next_offset: 1 }),
             Expiry::Redelivered,
         ),
         (|case| case.answer(1, Verdict::Ack), Expiry::Done),
@@ -303,7 +309,10 @@ fn a_receipt_expires_with_a_redelivery_a_seek_and_a_new_group() {
         change(&mut case);
         let before = case.group().clone();
         for verdict in [Verdict::Ack, NACK, Verdict::Extend, REJECT] {
-            assert_eq!(case.act(WorkAction::Answer { receipt, verdict }), expired(expiry));
+            assert_eq!(
+                case.apply_action(WorkAction::Answer { receipt, verdict }),
+                expired(expiry)
+            );
         }
         assert_eq!(*case.group(), before);
     }
@@ -311,10 +320,10 @@ fn a_receipt_expires_with_a_redelivery_a_seek_and_a_new_group() {
 
 #[test]
 fn a_publish_touches_no_idle_group_and_their_number_is_limited() {
-    let mut case = Case::new("", |_| {});
+    let mut case = GroupFixture::new("", |_| {});
     let mut apply = |records| case.change(&Change::Records(Batch { clock_ms: 0, records }));
     let define = |number: usize| {
-        work(
+        work_record(
             &number.to_string(),
             WorkAction::Define {
                 start: Some(1),
@@ -332,21 +341,24 @@ fn a_publish_touches_no_idle_group_and_their_number_is_limited() {
     );
     apply(vec![record("t", Extras::default())]);
     assert_eq!(
-        (case.state.consumers.changed(), case.state.consumers.wake_ms()),
+        (
+            case.state.consumers.changed_count(),
+            case.state.consumers.next_wake_ms()
+        ),
         (0, None)
     );
 }
 
 #[test]
 fn a_topic_with_many_groups_is_deleted_in_steps() {
-    let mut case = Case::new("-", |_| {});
+    let mut case = GroupFixture::new("-", |_| {});
     let define = WorkAction::Define {
         start: Some(1),
         changes: GroupChanges::default(),
     };
     case.apply(
         (0..40)
-            .map(|name| work(&name.to_string(), define.clone()))
+            .map(|name| work_record(&name.to_string(), define.clone()))
             .collect(),
     );
     let outcome = case.apply(vec![record(

@@ -19,7 +19,7 @@
 
 use wiber_protocol::jobs::JobState;
 
-use super::job::{EndReason, Failure, LOSSES_TO_ISOLATE, LaneId, Pending, PendingPlace, StepUse};
+use super::job::{EndReason, Failure, LOSSES_TO_ISOLATE, LaneId, PendingJob, PendingPlace, StepUse};
 use crate::mutant::{self, Mutant};
 
 /// Something that happens to a pending job. Each `due_ms` is the time of the replicated clock from which the job can be delivered
@@ -166,7 +166,7 @@ impl Transition<'_> {
 
     /// Returns whether this transition leaves the job where it is listed: with its holder, or among its lane's due
     /// jobs. All other transitions remove the job from those lists.
-    pub(crate) fn keeps_place(self) -> bool {
+    pub(crate) fn stays_listed(self) -> bool {
         matches!(
             self,
             Self::Reported(_)
@@ -193,7 +193,7 @@ impl Transition<'_> {
     }
 
     /// Applies this transition to `job`. Returns whether the job is still pending.
-    pub(crate) fn change(self, job: &mut Pending) -> bool {
+    pub(crate) fn apply_to(self, job: &mut PendingJob) -> bool {
         match self {
             Self::Delivered {
                 delivery,
@@ -214,12 +214,12 @@ impl Transition<'_> {
                 job.fail(Failure::Deferred, due_ms, 0);
                 job.delivery = 0;
                 if !mutant::is_broken(Mutant::DeferCostsAttempt) {
-                    job.return_attempt();
+                    job.uncount_attempt();
                 }
             }
             Self::Slept { due_ms } => {
                 job.fail(Failure::Sleeping, due_ms, 0);
-                job.return_attempt();
+                job.uncount_attempt();
                 (job.delivery, job.steps) = (0, StepUse::Stored);
                 if job.error.is_some() {
                     job.error = None;
@@ -243,11 +243,11 @@ impl Transition<'_> {
             }
             Self::Crashed { due_ms } => job.fail(Failure::MemberLeft, due_ms, job.losses.saturating_add(1)),
             Self::Unsent => {
-                job.return_attempt();
+                job.uncount_attempt();
                 (job.delivery, job.due_ms) = (0, 0);
             }
             Self::Excused { due_ms } => {
-                job.return_attempt();
+                job.uncount_attempt();
                 job.due_ms = due_ms;
             }
             Self::Overdue if job.holder > 0 => job.failure = Some(Failure::MemberLeft),
@@ -285,12 +285,12 @@ impl Transition<'_> {
     }
 }
 
-impl Pending {
+impl PendingJob {
     fn fail(&mut self, failure: Failure, due_ms: u64, losses: u8) {
         (self.failure, self.due_ms, self.losses) = (Some(failure), due_ms, losses);
     }
 
-    fn return_attempt(&mut self) {
+    fn uncount_attempt(&mut self) {
         self.attempts = self.attempts.saturating_sub(1);
     }
 }

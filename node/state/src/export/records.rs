@@ -19,20 +19,20 @@ use wiber_protocol::{
 
 use super::Export;
 use crate::{
-    Due, Topic,
-    jobs::{Card, Packed, ParentLink, Phase, Slot, StepStage},
+    DueTime, Topic,
+    jobs::{Card, ParentLink, ParentPhase, PortableCard, Slot, StepStage},
     mutant::{self, Mutant},
-    restores::{Message, Part},
+    restores::{Message, RestorePart},
     shift::TimeShift,
 };
 
-/// A batch ends at this size or at [`batch_records`], so that other clients wait only briefly behind it.
+/// A batch ends at this size or at [`max_batch_records`], so that other clients wait only briefly behind it.
 const BATCH_BYTES: usize = 256 << 10;
 /// The longest gap in a topic's offsets that is bridged with filler records. At a longer gap, a new batch begins
 /// instead.
-const MOST_FILLERS: u64 = if cfg!(test) { 2 } else { 64 };
+const MAX_FILLER_RECORDS: u64 = if cfg!(test) { 2 } else { 64 };
 
-fn batch_records() -> usize {
+fn max_batch_records() -> usize {
     if mutant::has_tiny_steps() { 7 } else { 1_024 }
 }
 
@@ -70,7 +70,12 @@ fn encoded(value: &impl Wire) -> Bytes {
     out.freeze()
 }
 
-fn marked(mut record: Record, topic: &Arc<str>, (token, number): (u64, u64), part: &Part) -> Record {
+fn with_restore_part(
+    mut record: Record,
+    topic: &Arc<str>,
+    (token, number): (u64, u64),
+    part: &RestorePart,
+) -> Record {
     record.topic = topic.clone();
     record.extras.get_or_insert_default().restored = Some(
         Restored {
@@ -86,41 +91,40 @@ fn marked(mut record: Record, topic: &Arc<str>, (token, number): (u64, u64), par
 
 impl Export {
     /// Returns the first record of a restore.
-    pub fn begin(&self, token: u64, replaces: bool) -> Record {
+    pub fn begin_record(&self, token: u64, replaces: bool) -> Record {
         let topics = self
             .names
             .iter()
             .map(|(_, new)| (new.clone(), self.stamps.get(new).copied()));
-        marked(
+        with_restore_part(
             Record::default(),
             &self.names[0].1,
             (token, 0),
-            &Part::Begin {
+            &RestorePart::Begin {
                 topics: topics.collect(),
-                needs: self.state.needs_of(self.names.iter().map(|(old, _)| old)),
+                needs: self.state.capacity_used_by(self.names.iter().map(|(old, _)| old)),
                 replaces,
             },
         )
     }
 
     /// Returns the record that aborts a restore.
-    pub fn abort(&self, token: u64) -> Record {
-        marked(
+    pub fn abort_record(&self, token: u64) -> Record {
+        with_restore_part(
             Record::default(),
             &self.names[0].1,
             (token, Restored::ABORT),
-            &Part::End,
+            &RestorePart::End,
         )
     }
 
     /// Sends the rest of the restore, after the cluster has applied the record from `begin`.
     pub fn send<C: RestoreIo>(&self, token: u64, begun: Begun, carrier: &mut C) -> Result<(), C::Error> {
         let (state, queues) = (&self.state, self.queues());
-        let joins = state
-            .jobs
-            .joins
-            .iter()
-            .filter(|(_, join)| join.phase != Phase::Removed && queues.contains_key(&join.parent.0));
+        let joins =
+            state.jobs.joins.iter().filter(|(_, join)| {
+                join.phase != ParentPhase::Removed && queues.contains_key(&join.parent.0)
+            });
         // Set the highest bit in the ids of restored joins, so that they cannot collide with ordinary ids, which are
         // log positions.
         let first_id = 1 << 63 | begun.log_index << 24;
@@ -145,11 +149,11 @@ impl Export {
         for (old, new, topic) in topics() {
             let register = state
                 .jobs
-                .number_of(old)
+                .register_number(old)
                 .map(|number| state.jobs.register(number).clone());
             writer.add(
                 new,
-                &Part::Topic {
+                &RestorePart::Topic {
                     settings: topic.settings().cloned(),
                     start: topic.log_start_offset,
                     register,
@@ -171,28 +175,33 @@ impl Export {
                 Arc::make_mut(&mut known.schedule).topic = new.to_string();
                 writer.add(
                     new,
-                    &Part::Schedule {
+                    &RestorePart::Schedule {
                         name: name.into(),
                         known,
                     },
                 )?;
             }
         }
-        writer.add(&self.names[0].1, &Part::End)?;
+        writer.add(&self.names[0].1, &RestorePart::End)?;
         writer.flush()
     }
 }
 
 impl<C: RestoreIo> Writer<'_, C> {
-    fn add(&mut self, topic: &Arc<str>, part: &Part) -> Result<(), C::Error> {
-        self.add_with(Record::default(), topic, part)
+    fn add(&mut self, topic: &Arc<str>, part: &RestorePart) -> Result<(), C::Error> {
+        self.add_with_record(Record::default(), topic, part)
     }
 
-    fn add_with(&mut self, record: Record, topic: &Arc<str>, part: &Part) -> Result<(), C::Error> {
-        let record = marked(record, topic, (self.token, self.next), part);
+    fn add_with_record(
+        &mut self,
+        record: Record,
+        topic: &Arc<str>,
+        part: &RestorePart,
+    ) -> Result<(), C::Error> {
+        let record = with_restore_part(record, topic, (self.token, self.next), part);
         (self.next, self.batch_bytes) = (self.next + 1, self.batch_bytes + record.size_bytes());
         self.batch.push(record);
-        if self.batch.len() >= batch_records() || self.batch_bytes >= BATCH_BYTES {
+        if self.batch.len() >= max_batch_records() || self.batch_bytes >= BATCH_BYTES {
             self.flush()
         } else {
             Ok(())
@@ -230,7 +239,7 @@ impl<C: RestoreIo> Writer<'_, C> {
     }
 
     fn add_messages(&mut self, old: &Arc<str>, new: &Arc<str>, topic: &Topic) -> Result<(), C::Error> {
-        let from_ms = self.shift.from_ms + topic.lead_ms(self.export.state.streams.time.downtime_ms);
+        let from_ms = self.shift.from_ms + topic.clock_lead_ms(self.export.state.streams.time.downtime_ms);
         let shift = TimeShift {
             from_ms,
             ..self.shift
@@ -242,15 +251,15 @@ impl<C: RestoreIo> Writer<'_, C> {
             .collect();
         let mut next = topic.log_start_offset;
         for (count, (offset, row)) in (1_usize..).zip(topic.records_from(0)) {
-            if offset - next > MOST_FILLERS {
+            if offset - next > MAX_FILLER_RECORDS {
                 self.flush()?;
             } else {
-                (next..offset).try_for_each(|_| self.add(new, &Part::Filler))?;
+                (next..offset).try_for_each(|_| self.add(new, &RestorePart::Filler))?;
             }
-            let clock_ms = shift.of(topic.stored_ms(offset, 0)).min(shift.to_ms);
+            let clock_ms = shift.shift_time(topic.stored_ms(offset, 0)).min(shift.to_ms);
             let expiry_ms = row
                 .filter(|row| row.ttl_ms > 0)
-                .map(|row| shift.of(row.clock_ms.saturating_add(row.ttl_ms)));
+                .map(|row| shift.shift_time(row.clock_ms.saturating_add(row.ttl_ms)));
             let message = Message {
                 offset,
                 clock_ms,
@@ -258,12 +267,12 @@ impl<C: RestoreIo> Writer<'_, C> {
                 is_light: row.map_or(topic.deletes_done(), |row| row.is_light),
             };
             let record = self.load(old, Address::Offset(offset))?;
-            self.add_with(record, new, &Part::Message(message))?;
+            self.add_with_record(record, new, &RestorePart::Message(message))?;
             next = offset + 1;
-            for &(parts, end) in lanes.iter().filter(|_| count.is_multiple_of(batch_records())) {
+            for &(parts, end) in lanes.iter().filter(|_| count.is_multiple_of(max_batch_records())) {
                 self.add(
                     new,
-                    &Part::Lanes {
+                    &RestorePart::Lanes {
                         parts,
                         end: end.min(next),
                     },
@@ -281,11 +290,11 @@ impl<C: RestoreIo> Writer<'_, C> {
             .state
             .jobs
             .cards
-            .within(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
+            .cards_in_range(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
         {
             if slot.offset().is_some() || card.end.is_some() {
                 self.add_card(new, (number, slot), card, |card| {
-                    (Record::default(), Part::Card(card))
+                    (Record::default(), RestorePart::Card(card))
                 })?;
             }
         }
@@ -298,7 +307,7 @@ impl<C: RestoreIo> Writer<'_, C> {
         queue: &Arc<str>,
         place: (u64, Slot),
         mut card: Card,
-        carrying: impl FnOnce(Packed) -> (Record, Part),
+        carrying: impl FnOnce(PortableCard) -> (Record, RestorePart),
     ) -> Result<(), C::Error> {
         card.parent = card.parent.and_then(|link| {
             Some(ParentLink {
@@ -314,16 +323,16 @@ impl<C: RestoreIo> Writer<'_, C> {
         let serial = card.serial(place.1);
         let (card, notes) = self.export.state.jobs.pack(place, card, self.shift);
         let (record, part) = carrying(card);
-        self.add_with(record, queue, &part)?;
+        self.add_with_record(record, queue, &part)?;
         for (place, offset) in notes
             .into_iter()
             .filter(|_| !mutant::is_broken(Mutant::RestoreDropsNotes))
         {
             let note = self.load(NOTES_TOPIC, Address::Offset(offset))?;
-            self.add_with(
+            self.add_with_record(
                 note,
                 &NOTES_TOPIC.into(),
-                &Part::Note {
+                &RestorePart::Note {
                     queue: queue.clone(),
                     serial,
                     place,
@@ -338,35 +347,35 @@ impl<C: RestoreIo> Writer<'_, C> {
         let mut all: Vec<_> = state.delayed.of_topic(old, "").collect();
         // Sort by due time, because the cluster delivers overdue messages as they arrive. A job that waits for a unique
         // name goes last, so that the job holding the name is restored first.
-        all.sort_unstable_by_key(|(_, of)| (of.due == Due::NEVER, of.due, of.origin));
+        all.sort_unstable_by_key(|(_, of)| (of.due == DueTime::NEVER, of.due, of.origin));
         for (id, waiting) in all {
             let record = self.load(old, Address::Delayed(waiting.origin))?;
             let (due, content) = (waiting.due.shifted(self.shift), waiting.content);
             let card_in = |number| {
                 state
                     .jobs
-                    .with_id(number, id)
+                    .cards_with_id(number, id)
                     .find(|(slot, card)| slot.offset().is_none() && card.end.is_none())
             };
             match state
                 .jobs
-                .number_of(old)
+                .register_number(old)
                 .and_then(|number| Some((number, card_in(number)?)))
             {
                 Some((number, (slot, card))) => self.add_card(new, (number, slot), card, |card| {
                     (
                         record,
-                        Part::Delayed {
+                        RestorePart::Delayed {
                             due,
                             content,
                             card: Some(card),
                         },
                     )
                 })?,
-                None => self.add_with(
+                None => self.add_with_record(
                     record,
                     new,
-                    &Part::Delayed {
+                    &RestorePart::Delayed {
                         due,
                         content,
                         card: None,

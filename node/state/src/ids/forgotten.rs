@@ -21,7 +21,7 @@ pub(crate) type Producer = u64;
 
 /// Splits an id into producer and sequence number. Returns `None` unless the id consists of 16 lower-case hexadecimal
 /// digits, `-`, and a number from 1 to 2^63 - 1 without leading zeros.
-pub(crate) fn numbered(id: &str) -> Option<(&str, u64)> {
+pub(crate) fn split_numbered_id(id: &str) -> Option<(&str, u64)> {
     let (producer, number) = id.split_once('-')?;
     let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     let is_plain = !number.starts_with('0') && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -34,7 +34,7 @@ pub(crate) fn numbered(id: &str) -> Option<(&str, u64)> {
 
 /// The highest forgotten message number of each producer in each topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Forgotten {
+pub struct ForgottenIds {
     producers: HashMap<Producer, Entry>,
     /// The producers, sorted by [`Entry::updated`].
     oldest_first: BTreeMap<u64, Producer>,
@@ -46,21 +46,21 @@ pub struct Forgotten {
 struct Entry {
     /// The highest message number whose id was forgotten.
     number: u64,
-    /// The value of [`Forgotten::last_update`] when this entry was last updated.
+    /// The value of [`ForgottenIds::last_update`] when this entry was last updated.
     updated: u64,
 }
 
-impl Forgotten {
+impl ForgottenIds {
     /// Returns whether the id of `producer`'s message `number` may have been forgotten. If so, the message could be a
     /// duplicate that can no longer be detected.
-    pub(crate) fn covers(&self, producer: Producer, number: u64) -> bool {
+    pub(crate) fn may_have_forgotten(&self, producer: Producer, number: u64) -> bool {
         self.producers
             .get(&producer)
             .is_some_and(|entry| number <= entry.number)
     }
 
     /// Records that the id of `producer`'s message `number` has been forgotten.
-    pub(crate) fn put(&mut self, producer: Producer, number: u64) {
+    pub(crate) fn record_forgotten(&mut self, producer: Producer, number: u64) {
         let known = self.producers.get_mut(&producer);
         if let Some(entry) = known {
             entry.number = entry.number.max(number);
@@ -103,7 +103,7 @@ impl Forgotten {
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut forgotten = Self::default();
         for _ in 0..reader.count("forgotten producers")? {
-            forgotten.put(reader.varint("producer")?, reader.varint("producer number")?);
+            forgotten.record_forgotten(reader.varint("producer")?, reader.varint("producer number")?);
         }
         Ok(forgotten)
     }
@@ -115,7 +115,10 @@ mod tests {
 
     #[test]
     fn only_ids_in_the_client_library_s_form_have_a_sequence_number() {
-        assert_eq!(numbered("e4db4a4bdd913d3d-17"), Some(("e4db4a4bdd913d3d", 17)));
+        assert_eq!(
+            split_numbered_id("e4db4a4bdd913d3d-17"),
+            Some(("e4db4a4bdd913d3d", 17))
+        );
         for id in [
             "e4db4a4bdd913d3d-0",
             "e4db4a4bdd913d3d-017",
@@ -127,41 +130,48 @@ mod tests {
             "m-1",
             "e4db4a4bdd913d3d",
         ] {
-            assert_eq!(numbered(id), None, "{id}");
+            assert_eq!(split_numbered_id(id), None, "{id}");
         }
     }
 
     #[test]
     fn the_highest_number_is_kept_and_the_oldest_producer_is_removed() {
-        let mut forgotten = Forgotten::default();
-        forgotten.put(1, 5);
-        forgotten.put(2, 9);
-        forgotten.put(1, 3);
-        assert!(forgotten.covers(1, 5) && !forgotten.covers(1, 6) && forgotten.covers(2, 1));
+        let mut forgotten = ForgottenIds::default();
+        forgotten.record_forgotten(1, 5);
+        forgotten.record_forgotten(2, 9);
+        forgotten.record_forgotten(1, 3);
+        assert!(
+            forgotten.may_have_forgotten(1, 5)
+                && !forgotten.may_have_forgotten(1, 6)
+                && forgotten.may_have_forgotten(2, 1)
+        );
         for producer in 3..3 + MAX_PRODUCERS as u64 - 1 {
-            forgotten.put(producer, 1);
+            forgotten.record_forgotten(producer, 1);
         }
-        assert!(!forgotten.covers(2, 1), "producer 2 has the oldest update");
-        assert!(forgotten.covers(1, 1));
+        assert!(
+            !forgotten.may_have_forgotten(2, 1),
+            "producer 2 has the oldest update"
+        );
+        assert!(forgotten.may_have_forgotten(1, 1));
         assert_eq!(forgotten.producers.len(), MAX_PRODUCERS);
         assert_eq!(forgotten.oldest_first.len(), MAX_PRODUCERS);
     }
 
     #[test]
     fn decoding_restores_the_numbers_and_the_order_of_producers() {
-        let mut forgotten = Forgotten::default();
+        let mut forgotten = ForgottenIds::default();
         for (producer, number) in [(7, 1), (8, 2), (7, 9), (9, 4)] {
-            forgotten.put(producer, number);
+            forgotten.record_forgotten(producer, number);
         }
-        let encoded = |forgotten: &Forgotten| {
+        let encoded = |forgotten: &ForgottenIds| {
             let mut out = BytesMut::new();
             forgotten.encode(&mut out);
             out.freeze()
         };
         let bytes = encoded(&forgotten);
-        let read = Forgotten::read(&mut Reader::new(bytes.clone())).expect("a valid encoding");
+        let read = ForgottenIds::read(&mut Reader::new(bytes.clone())).expect("a valid encoding");
         assert_eq!(encoded(&read), bytes);
-        assert!(read.covers(7, 9) && !read.covers(8, 3));
+        assert!(read.may_have_forgotten(7, 9) && !read.may_have_forgotten(8, 3));
         let order: Vec<Producer> = read.oldest_first.into_values().collect();
         assert_eq!(order, [8, 7, 9]);
     }

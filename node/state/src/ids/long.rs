@@ -9,7 +9,7 @@ use wiber_protocol::{
     record::Record,
 };
 
-use super::window::{Key, key};
+use super::window::{Key, dedup_key};
 use crate::{
     Invariant,
     journal::{Changes, Journaled},
@@ -39,13 +39,13 @@ impl LongIds {
 
     /// Looks for an earlier message with the same id as `record`, stored at `since_ms` or later. Returns its offset.
     pub(super) fn find(&self, record: &Record, scope: u64, since_ms: u64) -> Option<u64> {
-        let key = (!self.by_age.is_empty()).then(|| key(record, scope))?;
+        let key = (!self.by_age.is_empty()).then(|| dedup_key(record, scope))?;
         let stored_ms = self.stored_ms.get(&key).filter(|ms| **ms >= since_ms)?;
         self.by_age.get(&(*stored_ms, key)).copied()
     }
 
     pub(crate) fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
-        let key = key(record, scope);
+        let key = dedup_key(record, scope);
         if let Some(earlier_ms) = self.stored_ms.insert(key, clock_ms) {
             self.by_age.remove(&(earlier_ms, key));
         }
@@ -62,7 +62,7 @@ impl LongIds {
             .take_while(|(ms, _)| *ms < before_ms);
         for id in oldest.copied().collect::<Vec<_>>() {
             self.by_age.remove(&id);
-            if !mutant::breaks(Invariant::LongIds) {
+            if !mutant::is_invariant_broken(Invariant::LongIds) {
                 self.stored_ms.remove(&id.1);
             }
         }

@@ -6,7 +6,7 @@
 //! Each id is stored as a 128-bit hash, so that nobody can make two ids collide on purpose. A hash of the message's
 //! content shows whether a message with a known id is a retry or a different message.
 //!
-//! An id that ends with a sequence number is stored as a 64-bit hash and the number, because [`Forgotten`] needs the
+//! An id that ends with a sequence number is stored as a 64-bit hash and the number, because [`ForgottenIds`] needs the
 //! number.
 
 use std::{borrow::Cow, collections::VecDeque};
@@ -20,7 +20,7 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 
-use super::forgotten::{Forgotten, numbered};
+use super::forgotten::{ForgottenIds, split_numbered_id};
 use crate::{Invariant, mutant};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,11 +47,11 @@ impl Default for WindowLimits {
 
 pub(crate) type Key = [u64; 2];
 /// This bit is set in the second word of a key if the word contains a sequence number.
-const NUMBERED: u64 = 1 << 63;
+const NUMBERED_FLAG: u64 = 1 << 63;
 
 /// A remembered message id, and the data that is needed to detect and answer a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Remembered {
+pub struct RememberedId {
     key: Key,
     content: u64,
     pub(crate) offset: u64,
@@ -59,7 +59,7 @@ pub struct Remembered {
     clock_ms: u64,
 }
 
-impl Remembered {
+impl RememberedId {
     /// The encoded size of a remembered id, in bytes.
     pub const BYTES: usize = 40;
 
@@ -84,21 +84,21 @@ impl Remembered {
     }
 }
 
-const TABLES: usize = 32;
+const TABLE_COUNT: usize = 32;
 
 /// The dedup window: a queue of the remembered message ids, and a hash table that finds an id in the queue.
 #[derive(Clone, Debug, Default)]
 pub struct DedupWindow {
     limits: WindowLimits,
     /// The remembered ids, oldest first.
-    queue: VecDeque<Remembered>,
+    queue: VecDeque<RememberedId>,
     /// The number of the oldest id in the queue. Ids are numbered from 0, in the order in which they were added.
     forgotten: u64,
     /// Maps the key of each id in the queue to the id's number. The map is split into several tables, to keep each
     /// rehash short.
-    numbers: Box<[HashTable<u64>; TABLES]>,
+    numbers: Box<[HashTable<u64>; TABLE_COUNT]>,
     /// For each producer, the highest sequence number among the ids that the window has forgotten.
-    pub producers: Forgotten,
+    pub producers: ForgottenIds,
 }
 
 impl DedupWindow {
@@ -116,16 +116,16 @@ impl DedupWindow {
     /// In a build for tests, if the record is a message of a stream.
     pub fn known_outcome(&self, record: &Record, scope: u64) -> Option<PublishOutcome> {
         assert!(
-            !crate::mutant::CHECKS_ITSELF || record.extras().stream_message.is_none(),
+            !crate::mutant::SELF_CHECKS_ENABLED || record.extras().stream_message.is_none(),
             "its content is not remembered"
         );
-        let key = key(record, scope);
-        let Some(seen) = self.number_of(key).map(|number| self.at(number)) else {
-            let number = key[1] & !NUMBERED;
-            let is_forgotten = key[1] != number && self.producers.covers(key[0], number);
+        let key = dedup_key(record, scope);
+        let Some(seen) = self.number_of(key).map(|number| self.id_with_number(number)) else {
+            let number = key[1] & !NUMBERED_FLAG;
+            let is_forgotten = key[1] != number && self.producers.may_have_forgotten(key[0], number);
             return is_forgotten.then_some(PublishOutcome::Expired);
         };
-        Some(if seen.content == content(record) {
+        Some(if seen.content == content_hash(record) {
             PublishOutcome::Duplicate { offset: seen.offset }
         } else {
             PublishOutcome::Conflict
@@ -133,26 +133,26 @@ impl DedupWindow {
     }
 
     /// Looks up the id of `record` in the window, without comparing the content.
-    pub(crate) fn find(&self, record: &Record, scope: u64) -> Option<&Remembered> {
-        Some(self.at(self.number_of(key(record, scope))?))
+    pub(crate) fn find(&self, record: &Record, scope: u64) -> Option<&RememberedId> {
+        Some(self.id_with_number(self.number_of(dedup_key(record, scope))?))
     }
 
     fn number_of(&self, key: Key) -> Option<u64> {
-        let table = &self.numbers[table_of(key)];
+        let table = &self.numbers[table_index(key)];
         table
-            .find(hash_key(key), |number| self.at(*number).key == key)
+            .find(hash_key(key), |number| self.id_with_number(*number).key == key)
             .copied()
     }
 
     /// Adds the id of a record that was stored at `offset`.
     pub fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
-        self.put(Remembered {
-            key: key(record, scope),
+        self.put(RememberedId {
+            key: dedup_key(record, scope),
             // NATS detects duplicates by id alone, so its messages need no content hash.
             content: if record.extras().stream_message.is_some() {
                 0
             } else {
-                content(record)
+                content_hash(record)
             },
             offset,
             clock_ms,
@@ -160,7 +160,7 @@ impl DedupWindow {
     }
 
     /// Adds an id at the end of the queue, as the newest one. Forgets the oldest id if the window is full.
-    pub fn put(&mut self, id: Remembered) {
+    pub fn put(&mut self, id: RememberedId) {
         let number = self.forgotten + self.queue.len() as u64;
         self.queue.push_back(id);
         let (queue, forgotten) = (&self.queue, self.forgotten);
@@ -169,9 +169,9 @@ impl DedupWindow {
         // id is still in the queue. In that case, overwrite the table's entry, so that a lookup finds the newest
         // occurrence.
         let is_same = |number: &u64| at(number).key == id.key;
-        self.numbers[table_of(id.key)]
+        self.numbers[table_index(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
-            .insert(number - u64::from(mutant::breaks(Invariant::Window) && number > forgotten));
+            .insert(number - u64::from(mutant::is_invariant_broken(Invariant::Window) && number > forgotten));
         if self.queue.len() > self.limits.ids {
             self.forget_oldest();
         }
@@ -188,11 +188,11 @@ impl DedupWindow {
         }
     }
 
-    /// Returns when `expire` should next run, by the replicated clock: as soon as more than `IDS_AT_ONCE` ids have
+    /// Returns when `expire` should next run, by the replicated clock: as soon as more than `EXPIRY_BATCH_IDS` ids have
     /// expired. Forgetting many more ids in one call would cause a noticeable pause.
     pub fn due_ms(&self) -> Option<u64> {
-        const IDS_AT_ONCE: usize = 32_768;
-        let id = self.queue.get(IDS_AT_ONCE)?;
+        const EXPIRY_BATCH_IDS: usize = 32_768;
+        let id = self.queue.get(EXPIRY_BATCH_IDS)?;
         Some(id.clock_ms.saturating_add(self.limits.age_ms).saturating_add(1))
     }
 
@@ -205,12 +205,12 @@ impl DedupWindow {
     }
 
     /// Returns the newest `count` ids, oldest first, or all ids if there are fewer.
-    pub fn newest(&self, count: usize) -> impl Iterator<Item = Remembered> + '_ {
+    pub fn newest(&self, count: usize) -> impl Iterator<Item = RememberedId> + '_ {
         let first = self.queue.len().saturating_sub(count);
         self.queue.range(first..).copied()
     }
 
-    fn at(&self, number: u64) -> &Remembered {
+    fn id_with_number(&self, number: u64) -> &RememberedId {
         &self.queue[queue_position(number, self.forgotten)]
     }
 
@@ -218,11 +218,12 @@ impl DedupWindow {
         let Some(oldest) = self.queue.front() else { return };
         let number = self.forgotten;
         let key = oldest.key;
-        if let Ok(place) = self.numbers[table_of(key)].find_entry(hash_key(key), |known| *known == number) {
+        if let Ok(place) = self.numbers[table_index(key)].find_entry(hash_key(key), |known| *known == number)
+        {
             place.remove();
         }
-        if key[1] & NUMBERED != 0 {
-            self.producers.put(key[0], key[1] & !NUMBERED);
+        if key[1] & NUMBERED_FLAG != 0 {
+            self.producers.record_forgotten(key[0], key[1] & !NUMBERED_FLAG);
         }
         self.queue.pop_front();
         self.forgotten += 1;
@@ -251,8 +252,8 @@ fn queue_position(number: u64, forgotten: u64) -> usize {
     (number - forgotten) as usize
 }
 
-pub(crate) fn key(record: &Record, scope: u64) -> Key {
-    let numbered = numbered(&record.id);
+pub(crate) fn dedup_key(record: &Record, scope: u64) -> Key {
+    let numbered = split_numbered_id(&record.id);
     let named = numbered.map_or(record.id.as_str(), |(producer, _)| producer);
     let scope_bytes = scope.to_le_bytes();
     let parts = [
@@ -263,11 +264,11 @@ pub(crate) fn key(record: &Record, scope: u64) -> Key {
         &scope_bytes,
     ];
     let hash = hash_parts(&parts[..if scope > 0 { 5 } else { 3 }]);
-    let mut words = hash.as_bytes().chunks_exact(8).map(word);
+    let mut words = hash.as_bytes().chunks_exact(8).map(le_bytes_to_u64);
     let (first, second) = (words.next().unwrap_or(0), words.next().unwrap_or(0));
     match numbered {
-        Some((_, number)) => [first, number | NUMBERED],
-        None => [first, second & !NUMBERED],
+        Some((_, number)) => [first, number | NUMBERED_FLAG],
+        None => [first, second & !NUMBERED_FLAG],
     }
 }
 
@@ -288,10 +289,10 @@ fn hash_parts(parts: &[&[u8]]) -> blake3::Hash {
 /// Returns the index of the hash table that stores `key`. The choice uses hash bits that the tables themselves ignore.
 /// The distribution is deliberately uneven, so that the tables do not all grow at the same moment: the first table gets
 /// half as many keys as the last.
-fn table_of(key: Key) -> usize {
-    const ONE: u64 = 1 << 16;
-    let x = (hash_key(key) >> 32) % ONE;
-    let table = x * (4 * ONE - x) * TABLES as u64 / (3 * ONE * ONE);
+fn table_index(key: Key) -> usize {
+    const FIXED_POINT_ONE: u64 = 1 << 16;
+    let x = (hash_key(key) >> 32) % FIXED_POINT_ONE;
+    let table = x * (4 * FIXED_POINT_ONE - x) * TABLE_COUNT as u64 / (3 * FIXED_POINT_ONE * FIXED_POINT_ONE);
     usize::try_from(table).unwrap_or_default()
 }
 
@@ -303,7 +304,7 @@ fn hash_key(key: Key) -> u64 {
 
 /// Hashes the parts of a record that must be identical in a retry. The hash leaves out what a retry may change:
 /// conditions such as `expect_key`, and the other records of an atomic batch.
-pub(crate) fn content(record: &Record) -> u64 {
+pub(crate) fn content_hash(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {
         // Ignore the fields that depend on the user or on the protocol command, so that a job without options hashes
@@ -332,7 +333,7 @@ pub(crate) fn content(record: &Record) -> u64 {
         }
     }
     hasher.update(&record.body);
-    word(&hasher.finalize().as_bytes()[..8])
+    le_bytes_to_u64(&hasher.finalize().as_bytes()[..8])
 }
 
 /// Returns `record` without its W3C Trace Context headers. A retry is sent from another tracing span, so these headers
@@ -346,7 +347,7 @@ pub(crate) fn without_trace(record: &Record) -> Cow<'_, Record> {
     record
 }
 
-fn word(bytes: &[u8]) -> u64 {
+fn le_bytes_to_u64(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .rev()
@@ -448,8 +449,11 @@ mod tests {
         for thousand in 0..200_u64 {
             let before = capacities(&window);
             for number in thousand * 1_000..(thousand + 1) * 1_000 {
-                window.put(Remembered {
-                    key: [word(&blake3::hash(&number.to_le_bytes()).as_bytes()[..8]), 0],
+                window.put(RememberedId {
+                    key: [
+                        le_bytes_to_u64(&blake3::hash(&number.to_le_bytes()).as_bytes()[..8]),
+                        0,
+                    ],
                     content: 0,
                     offset: number,
                     clock_ms: 0,

@@ -9,7 +9,7 @@ use super::{Index, SealedSegment};
 /// A change to the index files. The node's index writer does the jobs in order, while the node continues to
 /// apply log entries.
 #[derive(Clone, Debug)]
-pub enum Job {
+pub enum IndexFileJob {
     /// Write the file of a sealed segment.
     Save(Arc<SealedSegment>),
     /// Write a snapshot of the state as it was after the log entry `at`. Then delete the log and the index up to this
@@ -27,8 +27,8 @@ pub enum Job {
     },
 }
 
-impl Job {
-    fn is(&self, other: &Self) -> bool {
+impl IndexFileJob {
+    fn is_same_job(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Save(a), Self::Save(b)) => Arc::ptr_eq(a, b),
             (Self::Cut { at: a, .. }, Self::Cut { at: b, .. }) => a == b,
@@ -62,30 +62,36 @@ impl Job {
 
 impl Index {
     /// Returns the number of waiting jobs, and the first waiting job.
-    pub fn jobs(&self) -> (usize, Option<&Job>) {
+    pub fn jobs(&self) -> (usize, Option<&IndexFileJob>) {
         (self.jobs.len(), self.jobs.front())
     }
 
     /// Returns the segments that stay in memory until their jobs are done.
-    pub fn unsaved(&self) -> impl Iterator<Item = &SealedSegment> {
-        self.jobs.iter().flat_map(Job::segments).map(|segment| &**segment)
+    pub fn unsaved_segments(&self) -> impl Iterator<Item = &SealedSegment> {
+        self.jobs
+            .iter()
+            .flat_map(IndexFileJob::segments)
+            .map(|segment| &**segment)
     }
 
     /// Removes a finished job from the queue, which frees the segments that the job kept in memory.
-    pub fn job_done(&mut self, job: &Job) {
-        if let Some(at) = self.jobs.iter().position(|waiting| waiting.is(job)) {
+    pub fn job_done(&mut self, job: &IndexFileJob) {
+        if let Some(at) = self.jobs.iter().position(|waiting| waiting.is_same_job(job)) {
             self.jobs.remove(at);
         }
     }
 
     /// Returns the sealed segments that have no file yet.
-    pub(super) fn to_save(&self) -> impl Iterator<Item = &Arc<SealedSegment>> {
-        let saves = self.jobs.iter().filter(|job| matches!(job, Job::Save(_)));
-        saves.flat_map(Job::segments)
+    pub(super) fn segments_to_save(&self) -> impl Iterator<Item = &Arc<SealedSegment>> {
+        let saves = self
+            .jobs
+            .iter()
+            .filter(|job| matches!(job, IndexFileJob::Save(_)));
+        saves.flat_map(IndexFileJob::segments)
     }
 
     /// Puts `job` at the front of the queue. Used for a job that a restart may have interrupted.
-    pub fn resume(&mut self, job: Job) {
+    pub fn push_job_front(&mut self, job: IndexFileJob) {
         self.jobs.push_front(job);
     }
 }

@@ -15,9 +15,9 @@ pub struct SegmentTables {
     pub unsaved: Option<Tables>,
 }
 
-/// The result of [`crate::State::note`], which looks up the [`EntryNote`] of a log entry.
+/// The result of [`crate::State::entry_note`], which looks up the [`EntryNote`] of a log entry.
 #[derive(Clone, Debug)]
-pub enum NoteAt {
+pub enum EntryNoteLookup {
     /// The entry's `EntryNote`, found in memory.
     Here(EntryNote),
     /// The note is in the tables of this sealed segment.
@@ -28,7 +28,7 @@ pub enum NoteAt {
 
 /// The result of [`Index::entry_after`]: a log entry, or where to search for it.
 #[derive(Clone, Debug)]
-pub enum EntryAt {
+pub enum EntryLookup {
     /// The log index of the entry.
     Here(u64),
     /// All sealed segments, oldest first. The caller must search them for the entry.
@@ -45,28 +45,28 @@ impl Index {
 
     /// Looks up the [`EntryNote`] of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
     /// `lamport` is the Lamport time of the newest record.
-    pub(crate) fn note(&self, log_index: u64, lamport: u64) -> NoteAt {
+    pub(crate) fn entry_note(&self, log_index: u64, lamport: u64) -> EntryNoteLookup {
         let log_index = log_index.max(self.first_index());
-        if let Some(note) = self.growing.note(log_index) {
-            return NoteAt::Here(note);
+        if let Some(note) = self.growing.entry_note(log_index) {
+            return EntryNoteLookup::Here(note);
         }
         match self.segment_at(log_index) {
-            Some(segment) => NoteAt::IndexSegment(self.tables(segment.first_index)),
-            None => NoteAt::Beyond { lamport },
+            Some(segment) => EntryNoteLookup::IndexSegment(self.tables(segment.first_index)),
+            None => EntryNoteLookup::Beyond { lamport },
         }
     }
 
     /// Finds the first record after the Lamport time `lamport`. Returns the index of its log entry, or the sealed
     /// segments that the caller must search. If there is no such record yet, the result is the last entry.
-    pub fn entry_after(&self, lamport: u64) -> EntryAt {
+    pub fn entry_after(&self, lamport: u64) -> EntryLookup {
         if let Some(index) = self.growing.entry_after(lamport) {
-            return EntryAt::Here(index);
+            return EntryLookup::Here(index);
         }
         if self.segments.is_empty() {
-            return EntryAt::Here(self.first_index());
+            return EntryLookup::Here(self.first_index());
         }
         let segments = self.segments().map(|segment| self.tables(segment.first_index));
-        EntryAt::Segments(segments.collect())
+        EntryLookup::Segments(segments.collect())
     }
 
     /// Returns the segment that contains the log entry, or the oldest one if the entry was deleted.
@@ -80,7 +80,7 @@ impl Index {
 
     /// Returns the sealed segment that begins at the log index `segment`.
     pub(crate) fn tables(&self, segment: u64) -> SegmentTables {
-        let unsaved = self.to_save().find(|of| of.meta.first_index == segment);
+        let unsaved = self.segments_to_save().find(|of| of.meta.first_index == segment);
         SegmentTables {
             segment,
             unsaved: unsaved.map(|of| of.tables.clone()),

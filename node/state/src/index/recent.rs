@@ -5,7 +5,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 /// Maximum number of rows in the list [`RecentTopics`]. Beyond this limit, the oldest row is removed.
-const ROWS: usize = 16_384;
+const MAX_ROWS: usize = 16_384;
 
 /// A topic's records in one log entry.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl RecentTopics {
     }
 
     pub(crate) fn push(&mut self, row: RecentRun) {
-        if self.rows.len() >= ROWS
+        if self.rows.len() >= MAX_ROWS
             && let Some(oldest) = self.rows.pop_front()
         {
             self.from = oldest.log_index + 1;
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn entries_with_removed_rows_are_not_returned() {
         let mut recent = RecentTopics::starting_at(5);
-        let last = 5 + ROWS as u64;
+        let last = 5 + MAX_ROWS as u64;
         for row in 0..2 * (last - 5) {
             recent.push(RecentRun {
                 log_index: 5 + row / 2,
@@ -70,8 +70,8 @@ mod tests {
         let count = |from| recent.rows_from(from).map(Iterator::count);
         assert_eq!(count(last), Some(0));
         assert_eq!(count(last - 1), Some(2));
-        let first_kept = last - ROWS as u64 / 2;
-        assert_eq!((count(first_kept), count(first_kept - 1)), (Some(ROWS), None));
+        let first_kept = last - MAX_ROWS as u64 / 2;
+        assert_eq!((count(first_kept), count(first_kept - 1)), (Some(MAX_ROWS), None));
         assert_eq!(
             RecentTopics::starting_at(5).rows_from(4).map(Iterator::count),
             None

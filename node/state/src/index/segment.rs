@@ -20,8 +20,8 @@ use wiber_protocol::codec::DecodeError;
 
 use super::recent::RecentTopics;
 use crate::{
-    Checkpoint, Delta, Remembered, RunRange, SegmentMeta, SegmentRange, WindowLimits, consumers, extent::Run,
-    sorted::partition_point,
+    Checkpoint, Delta, RememberedId, RunRange, SegmentMeta, SegmentRange, WindowLimits, consumers,
+    extent::Run, sorted::partition_point,
 };
 
 /// The limits of the replicated state. They must be the same on every node, so that all nodes make the same decisions.
@@ -138,7 +138,7 @@ impl GrowingSegment {
         self.rejected.push((log_index, ordinal));
     }
 
-    pub(crate) fn note(&self, log_index: u64) -> Option<EntryNote> {
+    pub(crate) fn entry_note(&self, log_index: u64) -> Option<EntryNote> {
         let at = usize::try_from(log_index.checked_sub(self.first_index)?).ok()?;
         let lamport_before = *self.lamport_before.get(at)?;
         let first = self.rejected.partition_point(|(index, _)| *index < log_index);
@@ -168,13 +168,13 @@ impl GrowingSegment {
             out.put_u64_le(*lamport);
         }
         for (index, ordinal) in &self.rejected {
-            out.put_u32_le(self.entry(*index));
+            out.put_u32_le(self.entry_position(*index));
             out.put_u32_le(*ordinal);
         }
         let run_count = runs.len();
         for (offset, index) in runs {
             out.put_u32_le(offset);
-            out.put_u32_le(self.entry(index));
+            out.put_u32_le(self.entry_position(index));
         }
         Tables {
             first_index: self.first_index,
@@ -189,7 +189,7 @@ impl GrowingSegment {
         clippy::cast_possible_truncation,
         reason = "the limit of entries in a segment is a u32"
     )]
-    fn entry(&self, log_index: u64) -> u32 {
+    fn entry_position(&self, log_index: u64) -> u32 {
         (log_index - self.first_index) as u32
     }
 }
@@ -231,7 +231,7 @@ impl Tables {
         })
     }
 
-    pub fn counts(&self) -> (usize, usize, usize) {
+    pub fn row_counts(&self) -> (usize, usize, usize) {
         (self.entry_count, self.rejected_count, self.run_count)
     }
 
@@ -244,14 +244,15 @@ impl Tables {
     pub fn positions(&self, runs: RunRange, base_offset: u64, offset: u64, limit: usize) -> Vec<Position> {
         let rows = self.rows(runs);
         let behind = partition_point(rows.clone(), |row| {
-            self.run(row, base_offset).base_offset <= offset
+            self.run_at_row(row, base_offset).base_offset <= offset
         });
-        let runs = (behind.saturating_sub(1).max(rows.start)..rows.end).map(|row| self.run(row, base_offset));
+        let runs =
+            (behind.saturating_sub(1).max(rows.start)..rows.end).map(|row| self.run_at_row(row, base_offset));
         runs.take(limit)
             .filter_map(|run| {
                 Some(Position {
                     base_offset: run.base_offset,
-                    note: self.note(run.log_index)?,
+                    note: self.entry_note(run.log_index)?,
                 })
             })
             .collect()
@@ -259,7 +260,9 @@ impl Tables {
 
     /// Returns a topic's runs from the log entry `log_index` on.
     pub(crate) fn runs_from(&self, range: SegmentRange, log_index: u64) -> impl Iterator<Item = Run> {
-        let (rows, run) = (self.rows(range.runs), move |row| self.run(row, range.base_offset));
+        let (rows, run) = (self.rows(range.runs), move |row| {
+            self.run_at_row(row, range.base_offset)
+        });
         (partition_point(rows.clone(), |row| run(row).log_index < log_index)..rows.end).map(run)
     }
 
@@ -278,7 +281,7 @@ impl Tables {
         self.first_index + self.entry_count as u64
     }
 
-    fn run(&self, row: usize, base_offset: u64) -> Run {
+    fn run_at_row(&self, row: usize, base_offset: u64) -> Run {
         let at = self.entry_count * NOTE_BYTES + self.rejected_count * REJECTED_BYTES + row * RUN_BYTES;
         let mut row = &self.bytes[at..at + RUN_BYTES];
         Run {
@@ -287,7 +290,7 @@ impl Tables {
         }
     }
 
-    fn rejected(&self, row: usize) -> (u32, u32) {
+    fn rejected_at_row(&self, row: usize) -> (u32, u32) {
         let at = self.entry_count * NOTE_BYTES + row * REJECTED_BYTES;
         let mut row = &self.bytes[at..at + REJECTED_BYTES];
         (row.get_u32_le(), row.get_u32_le())
@@ -312,14 +315,14 @@ impl Tables {
     }
 
     /// Returns the [`EntryNote`] of a log entry, or `None` if the entry is not in this segment.
-    pub fn note(&self, log_index: u64) -> Option<EntryNote> {
+    pub fn entry_note(&self, log_index: u64) -> Option<EntryNote> {
         let entry = usize::try_from(log_index.checked_sub(self.first_index)?).ok()?;
         let lamport_before = self.lamport_before(entry)?;
         let first = partition_point(0..self.rejected_count, |row| {
-            (self.rejected(row).0 as usize) < entry
+            (self.rejected_at_row(row).0 as usize) < entry
         });
         let rejected = (first..self.rejected_count)
-            .map(|row| self.rejected(row))
+            .map(|row| self.rejected_at_row(row))
             .take_while(|(of, _)| *of as usize == entry)
             .map(|(_, ordinal)| ordinal)
             .collect();
@@ -339,7 +342,7 @@ pub struct SealedSegment {
     pub tables: Tables,
     /// The ids of this segment's messages that are still remembered at the end of the segment, oldest first. They are
     /// needed to detect duplicates.
-    pub ids: Vec<Remembered>,
+    pub ids: Vec<RememberedId>,
     /// [`Self::snapshot_bytes`] without the checkpoint.
     pub bytes_after_checkpoint: u64,
     /// The state after the segment's last entry.

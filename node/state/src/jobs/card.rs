@@ -13,10 +13,10 @@ use super::{
     labels::Label,
     step::{ParentLink, ReportedProgress, StoredStep},
 };
-use crate::delayed::Due;
+use crate::delayed::DueTime;
 
 /// The minimum time for which the id, state and result of an ended job are kept.
-const SHORTEST_KEEP_MS: u64 = 60_000;
+const MIN_KEEP_MS: u64 = 60_000;
 
 /// The position of a card within its queue. A delayed job has no offset yet, so it gets a `Delayed` number. Its card
 /// moves to `Offset` when the delay ends.
@@ -40,7 +40,7 @@ pub(crate) struct Card {
     /// How long the result is kept after the job's end, or 0 if the producer has not asked for a result.
     pub keep_result_ms: u64,
     pub runs: Vec<StoredAttempt>,
-    pub end: Option<End>,
+    pub end: Option<JobEnd>,
     /// For a job whose delay has ended: `(the slot number that its card had while delayed, milliseconds from the
     /// enqueue until the job got its offset)`.
     pub release: Option<(u64, u64)>,
@@ -68,7 +68,7 @@ pub(crate) struct StoredAttempt {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct End {
+pub(crate) struct JobEnd {
     pub state: JobState,
     /// The time of the end by the replicated clock. It decides when the job is deleted.
     pub clock_ms: u64,
@@ -78,7 +78,7 @@ pub(crate) struct End {
     /// deleted.
     pub key: Option<u64>,
     pub cancellation: Cancellation,
-    pub crash: Option<Crash>,
+    pub crash: Option<CrashMark>,
 }
 
 /// The details of a job's cancellation.
@@ -94,7 +94,7 @@ pub(crate) enum Cancellation {
 }
 
 impl Cancellation {
-    pub(crate) fn successor(&self) -> Option<&str> {
+    pub(crate) fn replacing_job_id(&self) -> Option<&str> {
         match self {
             Self::ReplacedBy(id) => Some(id),
             Self::Plain | Self::Kill => None,
@@ -105,7 +105,7 @@ impl Cancellation {
 /// Marks a job that died by a crash or timeout. The mark stays until a worker has reported the death to its
 /// application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Crash {
+pub(crate) struct CrashMark {
     /// How many workers have claimed the job in order to report its death.
     pub offers: u64,
     /// When another worker may claim the job to report its death, by the replicated clock.
@@ -140,23 +140,23 @@ pub(crate) struct UniqueClaim {
     /// From this time on, the job counts as started, so a new job no longer replaces it.
     pub deadline_ms: Option<u64>,
     /// Set while the job waits for an earlier job with the same name to end. The value is the job's own due time.
-    pub held: Option<Due>,
+    pub held: Option<DueTime>,
 }
 
 wire! { Compact:
     enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
     struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter, steps, progress, parent }
     struct StoredAttempt { attempt, worker, version, host, start_ms, end, error }
-    struct End { state, clock_ms, date_ms, result, key, cancellation, crash }
+    struct JobEnd { state, clock_ms, date_ms, result, key, cancellation, crash }
     enum Cancellation { 0 => Plain, 1 => ReplacedBy(id), 2 => Kill }
-    struct Crash { offers, due_ms }
+    struct CrashMark { offers, due_ms }
     enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom, 4 => EmptyNote(offset) }
     struct UniqueClaim { name, series_ms, deadline_ms, held }
-    enum Due { 0 => ClockMs(ms), 1 => ClusterUs(us) }
+    enum DueTime { 0 => ClockMs(ms), 1 => ClusterUs(us) }
 }
 
 /// Hashes a unique name or a key within the register `number`. The hash has 128 bits, so nobody can make two names collide.
-pub(crate) fn digest(number: u64, text: &str) -> (u64, u64) {
+pub(crate) fn hash_in_register(number: u64, text: &str) -> (u64, u64) {
     let hash = blake3::hash(text.as_bytes());
     let words = hash.as_bytes().as_chunks().0;
     (
@@ -172,7 +172,7 @@ impl Slot {
         serial_at(self.number()) + u64::from(self.offset().is_none())
     }
 
-    pub(crate) fn of_serial(serial: u64) -> Self {
+    pub(crate) fn from_serial(serial: u64) -> Self {
         if serial.is_multiple_of(2) {
             Self::Offset(serial / 2)
         } else {
@@ -190,7 +190,7 @@ impl Slot {
     }
 
     /// Returns a slot with the same variant as `self`, but holding `number`.
-    pub(crate) fn with(self, number: u64) -> Self {
+    pub(crate) fn with_number(self, number: u64) -> Self {
         match self {
             Self::Offset(_) => Self::Offset(number),
             Self::Delayed(_) => Self::Delayed(number),
@@ -200,11 +200,11 @@ impl Slot {
 
 impl Card {
     /// The maximum number of attempts that a card records: the first one and the last ten.
-    pub(crate) const KEPT_RUNS: usize = 11;
+    pub(crate) const MAX_KEPT_ATTEMPTS: usize = 11;
 
     /// Returns a card for a job that was stored before its queue began to keep cards. The job's id and headers are
     /// unknown.
-    pub(crate) fn of_older_job(date_ms: u64) -> Self {
+    pub(crate) fn for_older_job(date_ms: u64) -> Self {
         Self {
             enqueued_ms: date_ms,
             keep_result_ms: DEFAULT_KEEP_RESULT_MS,
@@ -238,7 +238,7 @@ impl Card {
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         Some(
             self.finished_ms()?
-                .saturating_add(self.keep_result_ms.max(SHORTEST_KEEP_MS)),
+                .saturating_add(self.keep_result_ms.max(MIN_KEEP_MS)),
         )
     }
 
@@ -251,7 +251,7 @@ impl Card {
     }
 
     /// Counts the steps. Signals that arrived before the job began to wait for them do not count.
-    pub(crate) fn begun_steps(&self) -> usize {
+    pub(crate) fn begun_step_count(&self) -> usize {
         self.steps
             .iter()
             .filter(|step| step.state() != StepState::Early)
@@ -270,7 +270,11 @@ impl Card {
     /// Records the outcome of the last attempt. A worker's answer overwrites an earlier outcome, because a worker can
     /// still answer after a timeout. Returns `(outcome, duration in milliseconds)`, unless the attempt had already
     /// ended.
-    pub(crate) fn end_run(&mut self, outcome: AttemptOutcome, date_ms: u64) -> Option<(AttemptOutcome, u64)> {
+    pub(crate) fn end_attempt(
+        &mut self,
+        outcome: AttemptOutcome,
+        date_ms: u64,
+    ) -> Option<(AttemptOutcome, u64)> {
         use AttemptOutcome::{Stopped, TimedOut, WorkerLost};
         let (now_ms, is_answer) = (
             self.since_enqueue(date_ms),
@@ -298,7 +302,7 @@ impl Card {
 
     /// Returns the offsets of the card's notes.
     pub(super) fn notes(&self) -> impl Iterator<Item = u64> {
-        let result = self.end.as_ref().and_then(End::note);
+        let result = self.end.as_ref().and_then(JobEnd::result_note_offset);
         let of_steps = self.steps.iter().filter_map(|step| Some(step.note?.0));
         self.runs
             .iter()
@@ -308,8 +312,8 @@ impl Card {
     }
 }
 
-impl End {
-    pub(crate) fn note(&self) -> Option<u64> {
+impl JobEnd {
+    pub(crate) fn result_note_offset(&self) -> Option<u64> {
         match self.result {
             StoredResult::Note(offset) | StoredResult::EmptyNote(offset) => Some(offset),
             _ => None,

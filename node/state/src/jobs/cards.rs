@@ -63,7 +63,7 @@ struct IndexedValues {
 }
 
 impl IndexedValues {
-    fn of(number: u64, card: &Card) -> Self {
+    fn from_card(number: u64, card: &Card) -> Self {
         let steps = card.steps.len() as u64;
         let (finished, open_steps) = card.finished_ms().map_or((0, steps), |_| (1 + steps, 0));
         Self {
@@ -81,7 +81,7 @@ impl IndexedValues {
 }
 
 impl Indexes {
-    fn follow_card(&mut self, slot: Slot, old: IndexedValues, new: IndexedValues) {
+    fn reindex_card(&mut self, slot: Slot, old: IndexedValues, new: IndexedValues) {
         reindex(&mut self.names, &slot, old.name, new.name);
         reindex(&mut self.keys, &slot.number(), old.key, new.key);
         reindex(&mut self.letters, &slot.number(), old.letter, new.letter);
@@ -93,11 +93,11 @@ impl Indexes {
     }
 
     /// Reindexes a changed page. `old` and `new` are its `(times, size in bytes)` before and after the change.
-    fn follow_page(&mut self, key: PageKey, old: (PageTimers, usize), new: (PageTimers, usize)) {
+    fn reindex_page(&mut self, key: PageKey, old: (PageTimers, usize), new: (PageTimers, usize)) {
         reindex(&mut self.by_finish, &key, old.0.finished_ms, new.0.finished_ms);
         reindex(&mut self.by_due, &key, old.0.due_ms, new.0.due_ms);
         self.bytes = self.bytes + new.1
-            - if mutant::breaks(Invariant::Cards) {
+            - if mutant::is_invariant_broken(Invariant::Cards) {
                 0
             } else {
                 old.1
@@ -105,7 +105,7 @@ impl Indexes {
     }
 }
 
-fn measure(page: &Page) -> (PageTimers, usize) {
+fn timers_and_size(page: &Page) -> (PageTimers, usize) {
     if page.is_empty() {
         (PageTimers::default(), 0)
     } else {
@@ -120,9 +120,9 @@ impl Cards {
         for (&(number, first), page) in pages.iter() {
             cards
                 .indexes
-                .follow_page((number, first), Default::default(), measure(page));
+                .reindex_page((number, first), Default::default(), timers_and_size(page));
             for (slot, card) in page.cards(first) {
-                cards.index(number, slot, &card, true);
+                cards.update_indexes(number, slot, &card, true);
                 visit(&card);
             }
         }
@@ -138,7 +138,7 @@ impl Cards {
     }
 
     /// Returns the number of cards and steps that count for `max_ended_jobs`.
-    pub(crate) fn finished(&self) -> u64 {
+    pub(crate) fn finished_count(&self) -> u64 {
         self.indexes.finished
     }
 
@@ -147,27 +147,27 @@ impl Cards {
     }
 
     pub(crate) fn get(&self, number: u64, slot: Slot) -> Option<Card> {
-        self.pages.get(&(number, slot.page()))?.get(slot)
+        self.pages.get(&(number, slot.page_start()))?.get(slot)
     }
 
     /// Returns the cards of a page.
-    pub(crate) fn of_page(&self, key: PageKey) -> Vec<(Slot, Card)> {
+    pub(crate) fn cards_of_page(&self, key: PageKey) -> Vec<(Slot, Card)> {
         self.pages
             .get(&key)
             .map(|page| page.cards(key.1).collect())
             .unwrap_or_default()
     }
 
-    pub(crate) fn within(
+    pub(crate) fn cards_in_range(
         &self,
         number: u64,
         slots: Range<Slot>,
     ) -> impl DoubleEndedIterator<Item = (Slot, Card)> {
         let pages = self
             .pages
-            .range((number, slots.start.page())..(number, slots.end.max(slots.start)));
+            .range((number, slots.start.page_start())..(number, slots.end.max(slots.start)));
         pages
-            .flat_map(|(key, _)| self.of_page(*key))
+            .flat_map(|(key, _)| self.cards_of_page(*key))
             .filter(move |(slot, _)| slots.contains(slot))
     }
 
@@ -177,7 +177,7 @@ impl Cards {
 
     /// Returns `(end time, page)` for each page that has removable cards, earliest first. The time is the earliest at
     /// which the job of one of those cards ended.
-    pub(crate) fn by_finish(&self) -> impl Iterator<Item = (u64, PageKey)> {
+    pub(crate) fn pages_by_end_time(&self) -> impl Iterator<Item = (u64, PageKey)> {
         self.indexes.by_finish.iter().copied()
     }
 
@@ -185,13 +185,18 @@ impl Cards {
         self.indexes.by_due.first().copied()
     }
 
-    pub(super) fn with_id(&self, number: u64, first: u64, id: &str) -> impl Iterator<Item = (Slot, Card)> {
+    pub(super) fn cards_with_id(
+        &self,
+        number: u64,
+        first: u64,
+        id: &str,
+    ) -> impl Iterator<Item = (Slot, Card)> {
         let slots = self.finder.candidates((number, id), first);
         slots.filter_map(move |slot| Some((slot, self.get(number, slot).filter(|card| card.id == id)?)))
     }
 
     pub(super) fn slot_of(&self, number: u64, first: u64, serial: u64) -> Slot {
-        let origin = Slot::of_serial(serial);
+        let origin = Slot::from_serial(serial);
         if origin.offset().is_some() {
             return origin;
         }
@@ -206,7 +211,7 @@ impl Cards {
     }
 
     /// Returns the slots of the cards that have this unique name.
-    pub(crate) fn claiming(&self, name: (u64, u64)) -> impl Iterator<Item = Slot> {
+    pub(crate) fn slots_with_unique_name(&self, name: (u64, u64)) -> impl Iterator<Item = Slot> {
         let later = self.indexes.names.range((name, Slot::Offset(0))..);
         later
             .take_while(move |(of, _)| *of == name)
@@ -214,7 +219,7 @@ impl Cards {
     }
 
     /// Returns the offset of the first done job whose key has the hash `key`. Only offsets below `before` count.
-    pub(crate) fn first_of_key(&self, key: u64, before: u64) -> Option<u64> {
+    pub(crate) fn first_done_with_key(&self, key: u64, before: u64) -> Option<u64> {
         self.indexes
             .keys
             .range((key, 0)..(key, before))
@@ -223,7 +228,7 @@ impl Cards {
     }
 
     /// Finds the first dead letter in the offset range `letters` that belongs to a card, and returns that card's slot.
-    pub(crate) fn first_of_letters(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
+    pub(crate) fn first_slot_with_letter(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
         let mut found = self
             .indexes
             .letters
@@ -253,33 +258,33 @@ impl Cards {
 
     /// Adds a card at a free slot.
     pub(crate) fn insert(&mut self, number: u64, slot: Slot, card: &Card) {
-        self.index(number, slot, card, true);
-        if !self.pages.contains_key(&(number, slot.page())) {
-            self.pages.insert((number, slot.page()), Arc::default());
+        self.update_indexes(number, slot, card, true);
+        if !self.pages.contains_key(&(number, slot.page_start())) {
+            self.pages.insert((number, slot.page_start()), Arc::default());
         }
-        self.edit_page((number, slot.page()), |page| page.set(slot, Some(card)));
+        self.edit_page((number, slot.page_start()), |page| page.set(slot, Some(card)));
     }
 
     /// Applies `change` to a card, and returns the new card, or `None` if the slot is empty. `change` must not alter
     /// the id or serial.
     pub(crate) fn edit(&mut self, number: u64, slot: Slot, change: impl FnOnce(&mut Card)) -> Option<Card> {
-        let (old, card) = self.edit_page((number, slot.page()), |page| {
+        let (old, card) = self.edit_page((number, slot.page_start()), |page| {
             let mut card = page.get(slot)?;
-            let old = IndexedValues::of(number, &card);
+            let old = IndexedValues::from_card(number, &card);
             change(&mut card);
             page.set(slot, Some(&card));
             Some((old, card))
         })??;
         self.indexes
-            .follow_card(slot, old, IndexedValues::of(number, &card));
+            .reindex_card(slot, old, IndexedValues::from_card(number, &card));
         Some(card)
     }
 
     /// Removes and returns a card. The caller must release or reuse the card's notes and labels.
     pub(crate) fn remove(&mut self, number: u64, slot: Slot) -> Option<Card> {
         let card = self.get(number, slot)?;
-        self.edit_page((number, slot.page()), |page| page.set(slot, None));
-        self.index(number, slot, &card, false);
+        self.edit_page((number, slot.page_start()), |page| page.set(slot, None));
+        self.update_indexes(number, slot, &card, false);
         Some(card)
     }
 
@@ -295,16 +300,20 @@ impl Cards {
 
     fn edit_page<T>(&mut self, key: PageKey, change: impl FnOnce(&mut Page) -> T) -> Option<T> {
         let (old, result, new) = self.pages.edit(&key, |page| {
-            (measure(page), change(Arc::make_mut(page)), measure(page))
+            (
+                timers_and_size(page),
+                change(Arc::make_mut(page)),
+                timers_and_size(page),
+            )
         })?;
-        self.indexes.follow_page(key, old, new);
+        self.indexes.reindex_page(key, old, new);
         if new.1 == 0 {
             self.pages.remove(&key);
         }
         Some(result)
     }
 
-    fn index(&mut self, number: u64, slot: Slot, card: &Card, adds: bool) {
+    fn update_indexes(&mut self, number: u64, slot: Slot, card: &Card, adds: bool) {
         let count = self.indexes.counts.entry(number).or_default();
         *count = if adds { *count + 1 } else { *count - 1 };
         if *count == 0 {
@@ -316,9 +325,9 @@ impl Cards {
         if card.release.is_some() {
             self.finder.set((number, card.serial(slot)), slot, adds);
         }
-        let (none, facts) = (IndexedValues::default(), IndexedValues::of(number, card));
+        let (none, facts) = (IndexedValues::default(), IndexedValues::from_card(number, card));
         let (old, new) = if adds { (none, facts) } else { (facts, none) };
-        self.indexes.follow_card(slot, old, new);
+        self.indexes.reindex_card(slot, old, new);
     }
 
     pub(super) fn has_indexes_of(&self, other: &Self) -> bool {

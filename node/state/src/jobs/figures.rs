@@ -18,21 +18,21 @@ pub(crate) use self::{
 };
 use crate::{
     Invariant,
-    invariant::Checked,
+    invariant::CheckResult,
     journal::Journaled,
     mutant::{self, Mutant},
     now::Now,
 };
 
 /// A row is removed after this time without a job. It is more than a day, so that a nightly job keeps its row.
-const IDLE_MS: u64 = 26 * 3_600_000;
+const ROW_EXPIRY_MS: u64 = 26 * 3_600_000;
 
 /// The key of a row: `(register number, job name)`. Unnamed jobs have the empty name. Once the row limits are reached,
 /// all further names of a queue share the row with the name `None`.
 pub(crate) type RowKey = (u64, Option<Arc<str>>);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct JobNameStatistics {
     pub(super) rows: Journaled<RowKey, Arc<Row>>,
     /// The versions that each queue's workers report, by the queue's register number. A queue without rows has no
     /// entry.
@@ -48,14 +48,14 @@ pub(super) fn row_bytes((_, name): &RowKey, row: &Row) -> usize {
     name.as_deref().map_or(0, str::len) + row.bytes()
 }
 
-impl Figures {
+impl JobNameStatistics {
     pub(super) fn new(rows: Journaled<RowKey, Arc<Row>>, versions: Journaled<u64, Arc<Versions>>) -> Self {
         let mut figures = Self {
             rows,
             versions,
             ..Self::default()
         };
-        figures.bytes = figures.measure();
+        figures.bytes = figures.compute_bytes();
         figures
     }
 
@@ -89,13 +89,13 @@ impl Figures {
             row.bytes() - before
         });
         self.bytes += growth
-            .filter(|_| !mutant::breaks(Invariant::Figures))
+            .filter(|_| !mutant::is_invariant_broken(Invariant::Figures))
             .unwrap_or(0);
         growth.is_some()
     }
 
-    /// Updates a queue's worker versions when an attempt starts. See [`Versions::note`].
-    pub(crate) fn note_version(
+    /// Updates a queue's worker versions when an attempt starts. See [`Versions::record_sighting`].
+    pub(crate) fn record_worker_version(
         &mut self,
         number: u64,
         seen: VersionSighting<'_>,
@@ -107,16 +107,16 @@ impl Figures {
         }
         self.versions.edit(&number, |versions| {
             self.bytes -= versions.bytes();
-            Arc::make_mut(versions).note(seen, now, is_present);
+            Arc::make_mut(versions).record_sighting(seen, now, is_present);
             self.bytes += versions.bytes();
         });
     }
 
     pub(crate) fn remove_idle(&mut self, clock_ms: u64) {
         if clock_ms >= self.busy_until_ms {
-            self.remove(|_, row| row.active_ms.saturating_add(IDLE_MS) <= clock_ms);
+            self.remove_rows_if(|_, row| row.active_ms.saturating_add(ROW_EXPIRY_MS) <= clock_ms);
             let oldest_ms = self.rows.values().map(|row| row.active_ms).min();
-            self.busy_until_ms = oldest_ms.unwrap_or(clock_ms).saturating_add(IDLE_MS);
+            self.busy_until_ms = oldest_ms.unwrap_or(clock_ms).saturating_add(ROW_EXPIRY_MS);
         }
     }
 
@@ -136,17 +136,17 @@ impl Figures {
                 sum.absorb(&row);
             }
             self.rows.insert(shared, sum.into());
-            self.bytes = self.measure();
+            self.bytes = self.compute_bytes();
         }
     }
 
     pub(super) fn remove_queue(&mut self, number: u64) {
         if self.rows_of(number).next().is_some() {
-            self.remove(|of, _| of == number);
+            self.remove_rows_if(|of, _| of == number);
         }
     }
 
-    fn remove(&mut self, goes: impl Fn(u64, &Row) -> bool) {
+    fn remove_rows_if(&mut self, goes: impl Fn(u64, &Row) -> bool) {
         let going = self.rows.iter().filter(|(key, row)| goes(key.0, row));
         for key in going.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.bytes -= self.rows.remove(&key).map_or(0, |row| row_bytes(&key, &row));
@@ -180,20 +180,20 @@ impl Figures {
         self.bytes
     }
 
-    fn measure(&self) -> usize {
+    fn compute_bytes(&self) -> usize {
         let of_rows = self.rows.iter().map(|(key, row)| row_bytes(key, row));
         of_rows
             .chain(self.versions.values().map(|versions| versions.bytes()))
             .sum()
     }
 
-    pub(super) fn check(&self, is_open: impl Fn(u64) -> bool) -> Checked {
-        let holds = self.bytes == self.measure()
+    pub(super) fn check(&self, is_open: impl Fn(u64) -> bool) -> CheckResult {
+        let holds = self.bytes == self.compute_bytes()
             && self.rows.len() <= MAX_FIGURE_ROWS
             && self.rows.iter().all(|((number, _), row)| {
                 is_open(*number)
                     && row.is_consistent()
-                    && row.active_ms.saturating_add(IDLE_MS) >= self.busy_until_ms
+                    && row.active_ms.saturating_add(ROW_EXPIRY_MS) >= self.busy_until_ms
             })
             && self
                 .versions

@@ -11,7 +11,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use super::card::Slot;
 
 /// The index is split into this many hash tables, so that resizing one table takes little time.
-const TABLES: usize = 256;
+const TABLE_COUNT: usize = 256;
 /// The number of bits in which a hash table entry stores the card's slot. One bit says whether the slot is a delayed
 /// one. The other 39 are enough for 2^39 jobs, counted from the queue's first card.
 const SLOT_BITS: u32 = 40;
@@ -25,7 +25,7 @@ pub(super) struct IdIndex {
 }
 
 /// Returns the hash table's hash for `entry`. It depends only on the entry, so resizing a table reads no cards.
-fn placing(entry: u64) -> u64 {
+fn entry_hash(entry: u64) -> u64 {
     (entry >> SLOT_BITS).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
@@ -44,15 +44,15 @@ impl IdIndex {
     }
 
     pub(super) fn set(&mut self, name: impl Hash, slot: Slot, adds: bool) {
-        self.tables.resize_with(TABLES, HashTable::new);
+        self.tables.resize_with(TABLE_COUNT, HashTable::new);
         let (at, entry) = self.entry(name, slot);
         let table = &mut self.tables[at];
         if adds {
-            table.insert_unique(placing(entry), entry, |entry| placing(*entry));
-        } else if let Ok(found) = table.find_entry(placing(entry), |known| *known == entry) {
+            table.insert_unique(entry_hash(entry), entry, |entry| entry_hash(*entry));
+        } else if let Ok(found) = table.find_entry(entry_hash(entry), |known| *known == entry) {
             found.remove();
             if table.capacity() > 8 * table.len().max(8) {
-                table.shrink_to_fit(|entry| placing(*entry));
+                table.shrink_to_fit(|entry| entry_hash(*entry));
             }
         }
     }
@@ -65,9 +65,9 @@ impl IdIndex {
             .tables
             .get(at)
             .into_iter()
-            .flat_map(move |table| table.iter_hash(placing(sought)));
+            .flat_map(move |table| table.iter_hash(entry_hash(sought)));
         entries
             .filter(move |entry| *entry & !SLOT_MASK == sought)
-            .map(move |entry| Slot::of_serial(base.wrapping_add(entry.wrapping_sub(base) & SLOT_MASK)))
+            .map(move |entry| Slot::from_serial(base.wrapping_add(entry.wrapping_sub(base) & SLOT_MASK)))
     }
 }

@@ -25,16 +25,16 @@ use crate::{
     sorted::reindex,
 };
 
-const PAGE_CHILDREN: u64 = 256;
+const CHILDREN_PER_PAGE: u64 = 256;
 
 /// The children of all joins, in pages. The key is `(join id, page number)`.
 pub(super) type Pages = Journaled<(u64, u64), Arc<Vec<Child>>>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Join {
-    /// The parent job: `(number of its queue's register, offset)`. Meaningless in [`Phase::Removed`].
+    /// The parent job: `(number of its queue's register, offset)`. Meaningless in [`ParentPhase::Removed`].
     pub parent: (u64, u64),
-    pub phase: Phase,
+    pub phase: ParentPhase,
     pub counts: ChildCounts,
     /// Whether all children are stored. A parent can send its list of children in several pieces.
     pub is_listed: bool,
@@ -43,12 +43,12 @@ pub(crate) struct Join {
     /// Whether the parent continues without waiting for the children.
     pub is_detached: bool,
     pub task: Option<JoinTask>,
-    pub outcome: Outcome,
+    pub outcome: JoinOutcome,
 }
 
 /// The fields of a join that are stored only from log format 6 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct JoinOutcome {
     /// The cluster time of the most recent end of a child.
     pub date_ms: Option<u64>,
     /// Whether the parent's last attempt failed because of this join's children. After a retry, the flag stays set until the
@@ -62,7 +62,7 @@ pub(crate) struct Outcome {
 
 /// The state of a join's parent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ParentPhase {
     /// The parent may still run: it has not ended, or it is dead and can be retried.
     #[default]
     Open,
@@ -95,7 +95,7 @@ pub(crate) struct Child {
 }
 
 wire! { Compact:
-    struct Outcome { date_ms, is_blamed, is_retry_due }
+    struct JoinOutcome { date_ms, is_blamed, is_retry_due }
     struct JoinTask { next, due_ms }
 }
 
@@ -120,12 +120,12 @@ impl Wire for Child {
     }
 }
 
-/// A flag in the byte of a join's phase, set if an [`Outcome`] follows the other fields.
+/// A flag in the byte of a join's phase, set if an [`JoinOutcome`] follows the other fields.
 const HAS_OUTCOME: u8 = 128;
 
 impl Wire for Join {
     fn put(&self, out: &mut BytesMut) {
-        let has_outcome = self.outcome != Outcome::default();
+        let has_outcome = self.outcome != JoinOutcome::default();
         put!(
             out,
             self.parent,
@@ -146,7 +146,8 @@ impl Wire for Join {
 
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
         let (parent, byte) = (reader.get(what)?, reader.u8(what)?);
-        let phase = [Phase::Open, Phase::Ended, Phase::Removed].get(usize::from(byte % HAS_OUTCOME));
+        let phase = [ParentPhase::Open, ParentPhase::Ended, ParentPhase::Removed]
+            .get(usize::from(byte % HAS_OUTCOME));
         Ok(Self {
             parent,
             phase: *phase.ok_or(DecodeError::unknown(what, byte))?,
@@ -156,7 +157,7 @@ impl Wire for Join {
             is_detached: reader.get(what)?,
             task: reader.get(what)?,
             outcome: if byte < HAS_OUTCOME {
-                Outcome::default()
+                JoinOutcome::default()
             } else {
                 reader.get(what)?
             },
@@ -181,7 +182,7 @@ pub(crate) struct Joins {
 struct KeyedChildCounts(BTreeMap<u64, usize>);
 
 impl KeyedChildCounts {
-    fn count(&mut self, children: &[Child], adds: bool) {
+    fn count_children(&mut self, children: &[Child], adds: bool) {
         let runs = children.chunk_by(|a, b| (a.number, a.is_keyless) == (b.number, b.is_keyless));
         for run in runs.filter(|run| !run[0].is_keyless) {
             let sum = self.0.entry(run[0].number).or_default();
@@ -194,12 +195,12 @@ impl KeyedChildCounts {
 
     fn count_join(&mut self, pages: &Pages, id: u64, adds: bool) {
         for (_, page) in pages.range((id, 0)..=(id, u64::MAX)) {
-            self.count(page, adds);
+            self.count_children(page, adds);
         }
     }
 }
 
-fn count_of(counts: &mut ChildCounts, end: Option<JobState>) -> &mut u64 {
+fn counter_for_state(counts: &mut ChildCounts, end: Option<JobState>) -> &mut u64 {
     match end {
         Some(JobState::Done) => &mut counts.done,
         Some(JobState::Dead) => &mut counts.dead,
@@ -210,29 +211,33 @@ fn count_of(counts: &mut ChildCounts, end: Option<JobState>) -> &mut u64 {
 }
 
 fn place_in_page(position: u64) -> usize {
-    (position % PAGE_CHILDREN).to_le_bytes()[0].into()
+    (position % CHILDREN_PER_PAGE).to_le_bytes()[0].into()
 }
 
 impl Child {
     /// A value of `print` that matches the fingerprint of any child. A queue that is restored under another name uses
     /// this value, because the original fingerprints include the old queue name.
-    pub(crate) const ANY_PRINT: u32 = 0;
+    pub(crate) const ANY_FINGERPRINT: u32 = 0;
 }
 
 impl JoinTask {
     /// The `due_ms` of a restored task that must not run until the groups have been restored too.
-    pub(crate) const HELD: u64 = u64::MAX;
+    pub(crate) const HELD_DUE_MS: u64 = u64::MAX;
 }
 
 impl Join {
     pub(crate) fn release_task(&mut self) {
-        if let Some(task) = self.task.as_mut().filter(|task| task.due_ms == JoinTask::HELD) {
+        if let Some(task) = self
+            .task
+            .as_mut()
+            .filter(|task| task.due_ms == JoinTask::HELD_DUE_MS)
+        {
             task.due_ms = 0;
         }
     }
 
     /// Returns whether all children have ended, and no dead child is about to be retried.
-    pub(crate) fn has_all_ends(&self) -> bool {
+    pub(crate) fn have_all_children_ended(&self) -> bool {
         self.counts.open <= mutant::is_broken(Mutant::ParentWakesEarly).into()
             && self.task.is_none_or(|task| task.next >= self.counts.total)
     }
@@ -244,19 +249,19 @@ impl Join {
 
     /// Returns whether the parent's next listing of its children stores those without a result again, so that they
     /// rerun. This is the case after the parent has failed because of this join and was retried.
-    pub(crate) fn renews(&self) -> bool {
+    pub(crate) fn stores_children_again(&self) -> bool {
         self.outcome.is_blamed && !self.is_complete && !mutant::is_broken(Mutant::MissingResultNotRenewed)
     }
 
     /// Returns whether the children's cards must be kept. They are kept while the parent can still run, unless the join
     /// is detached.
     pub(crate) fn keeps_children(&self) -> bool {
-        self.phase == Phase::Open && !self.is_detached
+        self.phase == ParentPhase::Open && !self.is_detached
     }
 
     /// Schedules a task that visits no child, and only wakes the parent or removes the join. Does nothing if a task
     /// exists.
-    pub(crate) fn conclude(&mut self) {
+    pub(crate) fn schedule_final_task(&mut self) {
         self.task.get_or_insert(JoinTask {
             next: self.counts.total,
             due_ms: 0,
@@ -268,7 +273,7 @@ impl Joins {
     pub(super) fn new(all: Journaled<u64, Join>, pages: Pages) -> Self {
         let mut joins = Self::default();
         for (id, join) in all.iter() {
-            joins.follow(*id, Join::default(), *join);
+            joins.update_indexes(*id, Join::default(), *join);
             if join.keeps_children() {
                 joins.keyed.count_join(&pages, *id, true);
             }
@@ -276,10 +281,10 @@ impl Joins {
         Self { all, pages, ..joins }
     }
 
-    fn follow(&mut self, id: u64, old: Join, new: Join) {
+    fn update_indexes(&mut self, id: u64, old: Join, new: Join) {
         let due_ms = |of: Join| of.task.map(|task| task.due_ms);
         let open = |of: Join| {
-            if of.phase == Phase::Open {
+            if of.phase == ParentPhase::Open {
                 of.counts.total
             } else {
                 0
@@ -300,7 +305,7 @@ impl Joins {
 
     /// Returns the number of children whose parent may still run: the parent has not ended, or is dead and can be
     /// retried.
-    pub(crate) fn open_children(&self) -> u64 {
+    pub(crate) fn open_child_count(&self) -> u64 {
         self.open_children
     }
 
@@ -314,12 +319,12 @@ impl Joins {
         self.tasks
             .first()
             .copied()
-            .filter(|(ms, _)| *ms != JoinTask::HELD)
+            .filter(|(ms, _)| *ms != JoinTask::HELD_DUE_MS)
     }
 
     /// Returns `(position, child)` for the children of the join `id`, starting at the position `from`.
     pub(crate) fn children(&self, id: u64, from: u64) -> impl Iterator<Item = (u64, Child)> {
-        let pages = self.pages.range((id, from / PAGE_CHILDREN)..=(id, u64::MAX));
+        let pages = self.pages.range((id, from / CHILDREN_PER_PAGE)..=(id, u64::MAX));
         (from..=u64::MAX).zip(
             pages
                 .flat_map(|(_, page)| page.iter().copied())
@@ -329,13 +334,13 @@ impl Joins {
 
     /// Adds a join that has no children yet.
     pub(crate) fn insert(&mut self, id: u64, join: Join) {
-        self.follow(id, Join::default(), join);
+        self.update_indexes(id, Join::default(), join);
         self.all.insert(id, join);
     }
 
     pub(crate) fn edit(&mut self, id: u64, change: impl FnOnce(&mut Join)) {
         if let Some((old, (), new)) = self.all.edit(&id, |join| (*join, change(join), *join)) {
-            self.follow(id, old, new);
+            self.update_indexes(id, old, new);
             if old.keeps_children() != new.keeps_children() {
                 self.keyed.count_join(&self.pages, id, new.keeps_children());
             }
@@ -345,10 +350,10 @@ impl Joins {
     /// Appends a child to a join.
     pub(crate) fn push(&mut self, id: u64, child: Child) {
         if self.all[&id].keeps_children() {
-            self.keyed.count(&[child], true);
+            self.keyed.count_children(&[child], true);
         }
         let position = self.all[&id].counts.total;
-        let key = (id, position / PAGE_CHILDREN);
+        let key = (id, position / CHILDREN_PER_PAGE);
         if self
             .pages
             .edit(&key, |page| Arc::make_mut(page).push(child))
@@ -358,27 +363,27 @@ impl Joins {
         }
         self.edit(id, |join| {
             join.counts.total += 1;
-            *count_of(&mut join.counts, child.end) += 1;
+            *counter_for_state(&mut join.counts, child.end) += 1;
         });
     }
 
     /// Replaces the child at `link` with the open job `child`. The parent must not have received the children's
     /// outcomes yet.
     pub(crate) fn replace(&mut self, link: ParentLink, child: Child) {
-        self.note_end(link, None);
+        self.record_child_end(link, None);
         let old = self
             .pages
-            .edit(&(link.join, link.position / PAGE_CHILDREN), |page| {
+            .edit(&(link.join, link.position / CHILDREN_PER_PAGE), |page| {
                 std::mem::replace(&mut Arc::make_mut(page)[place_in_page(link.position)], child)
             });
         if let Some(old) = old.filter(|_| self.all[&link.join].keeps_children()) {
-            self.keyed.count(&[old], false);
-            self.keyed.count(&[child], true);
+            self.keyed.count_children(&[old], false);
+            self.keyed.count_children(&[child], true);
         }
     }
 
     /// Records a child's final state in its join. An `end` of `None` marks the child as unfinished again.
-    pub(crate) fn note_end(&mut self, link: ParentLink, end: Option<JobState>) {
+    pub(crate) fn record_child_end(&mut self, link: ParentLink, end: Option<JobState>) {
         // Ignore the end if the join is gone or final. Also ignore a position beyond the join's last child: an aborted
         // restore can leave a join without some of its children.
         if self
@@ -392,13 +397,13 @@ impl Joins {
         };
         if let Some(old) = self
             .pages
-            .edit(&(link.join, link.position / PAGE_CHILDREN), replace)
+            .edit(&(link.join, link.position / CHILDREN_PER_PAGE), replace)
         {
             self.edit(link.join, |join| {
-                *count_of(&mut join.counts, old) -= 1;
-                *count_of(&mut join.counts, end) += 1;
-                if join.is_listed && join.has_all_ends() {
-                    join.conclude();
+                *counter_for_state(&mut join.counts, old) -= 1;
+                *counter_for_state(&mut join.counts, end) += 1;
+                if join.is_listed && join.have_all_children_ended() {
+                    join.schedule_final_task();
                 }
             });
         }
@@ -406,15 +411,15 @@ impl Joins {
 
     /// Records that the parent job of the join `id` has entered `phase`. Schedules a task if the children must be
     /// updated or the join must be removed.
-    pub(crate) fn note_parent(&mut self, id: u64, phase: Phase) {
+    pub(crate) fn record_parent_phase(&mut self, id: u64, phase: ParentPhase) {
         self.edit(id, |join| {
-            let retries = phase == Phase::Open && !join.is_complete && join.counts.dead > 0;
+            let retries = phase == ParentPhase::Open && !join.is_complete && join.counts.dead > 0;
             let kept = join.keeps_children();
             join.phase = phase;
             if retries || kept != join.keeps_children() {
                 join.task = Some(JoinTask::default());
-            } else if phase == Phase::Removed {
-                join.conclude();
+            } else if phase == ParentPhase::Removed {
+                join.schedule_final_task();
                 join.release_task();
             }
         });
@@ -422,11 +427,11 @@ impl Joins {
 
     pub(crate) fn remove(&mut self, id: u64) {
         if let Some(join) = self.all.remove(&id) {
-            self.follow(id, join, Join::default());
+            self.update_indexes(id, join, Join::default());
             if join.keeps_children() {
                 self.keyed.count_join(&self.pages, id, false);
             }
-            for page in 0..join.counts.total.div_ceil(PAGE_CHILDREN) {
+            for page in 0..join.counts.total.div_ceil(CHILDREN_PER_PAGE) {
                 self.pages.remove(&(id, page));
             }
         }
@@ -438,13 +443,13 @@ impl Joins {
     }
 
     /// Returns whether the counts agree with the children, and no page has outlived its join.
-    pub(super) fn are_counted(&self) -> bool {
+    pub(super) fn are_counts_consistent(&self) -> bool {
         self.pages.keys().all(|(id, _)| self.all.contains_key(id))
             && self.iter().all(|(id, join)| {
                 let mut counts = ChildCounts::default();
                 for (_, child) in self.children(id, 0) {
                     counts.total += 1;
-                    *count_of(&mut counts, child.end) += 1;
+                    *counter_for_state(&mut counts, child.end) += 1;
                 }
                 counts == join.counts
             })

@@ -13,7 +13,7 @@ use super::{Cancellation, Card, Jobs, Slot, StepStage, StoredResult, labels::Lab
 use crate::shift::TimeShift;
 
 #[derive(Debug)]
-pub(crate) struct Packed {
+pub(crate) struct PortableCard {
     pub slot: Slot,
     /// The card without its notes. The hashes of its unique name and key depend on the register's number, so they are
     /// stored here as if that number were 0.
@@ -32,7 +32,7 @@ pub(crate) enum NotePlace {
 }
 
 wire! { Compact:
-    struct Packed { slot, card, texts }
+    struct PortableCard { slot, card, texts }
     enum NotePlace { 0 => Result, 1 => Error(at), 2 => Step(at) }
 }
 
@@ -40,8 +40,8 @@ impl Card {
     /// Applies `shift` to the deadlines of the job's waits, and to the times in its claim to a unique name.
     pub(crate) fn shift_deadlines(&mut self, shift: TimeShift) {
         if let Some(claim) = &mut self.claim {
-            claim.series_ms = shift.of(claim.series_ms);
-            claim.deadline_ms = claim.deadline_ms.map(|ms| shift.of(ms));
+            claim.series_ms = shift.shift_time(claim.series_ms);
+            claim.deadline_ms = claim.deadline_ms.map(|ms| shift.shift_time(ms));
             claim.held = claim.held.map(|due| due.shifted(shift));
         }
         for step in &mut self.steps {
@@ -49,17 +49,20 @@ impl Card {
                 deadline_ms: Some(ms),
             } = &mut step.stage
             {
-                *ms = shift.of(*ms);
+                *ms = shift.shift_time(*ms);
             }
         }
     }
 
     /// Makes the field `place` refer to the note at `offset`. Returns `None` if that field does not exist or already
     /// has a note.
-    pub(crate) fn attach(&mut self, place: NotePlace, (offset, bytes): (u64, u64)) -> Option<()> {
+    pub(crate) fn attach_note(&mut self, place: NotePlace, (offset, bytes): (u64, u64)) -> Option<()> {
         match place {
             NotePlace::Result => {
-                self.end.as_mut().filter(|end| end.note().is_none())?.result = StoredResult::Note(offset);
+                self.end
+                    .as_mut()
+                    .filter(|end| end.result_note_offset().is_none())?
+                    .result = StoredResult::Note(offset);
             }
             NotePlace::Error(at) => {
                 self.runs
@@ -86,7 +89,7 @@ impl Card {
             .filter_map(|(at, step)| Some((NotePlace::Step(at), step.note.take()?.0)));
         let mut notes: Vec<_> = errors.chain(values).collect();
         if let Some(end) = &mut self.end
-            && let Some(offset) = end.note()
+            && let Some(offset) = end.result_note_offset()
         {
             notes.push((NotePlace::Result, offset));
             end.result = StoredResult::None;
@@ -106,7 +109,7 @@ impl Card {
     }
 
     /// Converts the card's hashes between their packed form (register number 0) and their form in the register
-    /// `number`. One operation serves both directions, because [`super::digest`] mixes the number in by XOR.
+    /// `number`. One operation serves both directions, because [`super::hash_in_register`] mixes the number in by XOR.
     fn convert_digests(&mut self, number: u64) {
         let name = self.claim.as_mut().map(|claim| &mut claim.name.0);
         for digest in name
@@ -125,7 +128,7 @@ impl Jobs {
         (number, slot): (u64, Slot),
         mut card: Card,
         shift: TimeShift,
-    ) -> (Packed, Vec<(NotePlace, u64)>) {
+    ) -> (PortableCard, Vec<(NotePlace, u64)>) {
         let texts = card
             .labels_mut()
             .map(|label| self.labels.text(std::mem::take(label)).map(str::to_owned))
@@ -133,21 +136,21 @@ impl Jobs {
         card.convert_digests(number);
         card.shift_deadlines(shift);
         if let Some(progress) = &mut card.progress {
-            progress.clock_ms = shift.of(progress.clock_ms);
+            progress.clock_ms = shift.shift_time(progress.clock_ms);
         }
         if let Some(end) = &mut card.end {
-            end.clock_ms = shift.of(end.clock_ms);
+            end.clock_ms = shift.shift_time(end.clock_ms);
             // Drop the request to kill the handler. No handler runs a restored job, and the receiving cluster may still
             // have log format 5, which cannot store that request.
             if end.cancellation == Cancellation::Kill {
                 end.cancellation = Cancellation::Plain;
             }
             if let Some(crash) = &mut end.crash {
-                crash.due_ms = shift.of(crash.due_ms);
+                crash.due_ms = shift.shift_time(crash.due_ms);
             }
         }
         let notes = card.take_notes();
-        (Packed { slot, card, texts }, notes)
+        (PortableCard { slot, card, texts }, notes)
     }
 
     /// Adds a packed card to the register `number`. Returns false, and changes nothing, if the slot is taken or the
@@ -155,24 +158,24 @@ impl Jobs {
     pub(crate) fn unpack(
         &mut self,
         number: u64,
-        Packed {
+        PortableCard {
             slot,
             mut card,
             texts,
-        }: Packed,
+        }: PortableCard,
         clock_ms: u64,
     ) -> bool {
         let is_valid = self.cards.get(number, slot).is_none()
             && card.notes().next().is_none()
             && card.labels().count() == texts.len()
             && card.id.len() <= MAX_ID_BYTES
-            && card.runs.len() <= Card::KEPT_RUNS + 1
+            && card.runs.len() <= Card::MAX_KEPT_ATTEMPTS + 1
             && card.steps.len() <= MAX_STEPS + MAX_EARLY_SIGNALS
             && card.end.as_ref().is_none_or(|end| {
                 end.clock_ms <= clock_ms
                     && end
                         .cancellation
-                        .successor()
+                        .replacing_job_id()
                         .is_none_or(|id| id.len() <= MAX_ID_BYTES)
             });
         if is_valid {
@@ -187,16 +190,16 @@ impl Jobs {
 
     /// Makes the cards of a restored queue visible. Also schedules a pass over all these cards, which sets their
     /// removal times.
-    pub(crate) fn arrive(&mut self, number: u64) {
+    pub(crate) fn activate_restored_cards(&mut self, number: u64) {
         self.edit(number, |register| {
             (register.is_arriving, register.unreviewed) =
                 (false, Some((Slot::Offset(0), Slot::Delayed(u64::MAX))));
         });
-        self.list(number, &self.register(number).clone());
+        self.index_register(number, &self.register(number).clone());
         self.news.concerns_all = true;
     }
 
-    pub(crate) fn arriving(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn registers_being_restored(&self) -> impl Iterator<Item = u64> {
         self.registers
             .iter()
             .filter(|(_, register)| register.is_arriving)

@@ -17,8 +17,8 @@ use wiber_protocol::{
 
 use super::card::{Card, Slot};
 
-const SLOTS: u64 = 32;
-const HEAD_BYTES: usize = 3;
+const SLOTS_PER_PAGE: u64 = 32;
+const CARD_HEADER_BYTES: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Page {
@@ -41,7 +41,7 @@ pub(crate) struct PageTimers {
 wire! { Compact: struct PageTimers { finished_ms, due_ms } }
 
 impl PageTimers {
-    pub(crate) fn and(self, other: Self) -> Self {
+    pub(crate) fn earliest_of(self, other: Self) -> Self {
         let earlier = |own: Option<u64>, other| own.into_iter().chain(other).min();
         Self {
             finished_ms: earlier(self.finished_ms, other.finished_ms),
@@ -52,16 +52,16 @@ impl PageTimers {
 
 impl Slot {
     /// Returns the first slot of the page that contains this slot.
-    pub(crate) fn page(self) -> Self {
-        self.with(self.number() / SLOTS * SLOTS)
+    pub(crate) fn page_start(self) -> Self {
+        self.with_number(self.number() / SLOTS_PER_PAGE * SLOTS_PER_PAGE)
     }
 
     pub(crate) fn next_page(self) -> Self {
-        self.with(self.page().number().saturating_add(SLOTS))
+        self.with_number(self.page_start().number().saturating_add(SLOTS_PER_PAGE))
     }
 
     fn position(self) -> u8 {
-        (self.number() % SLOTS).to_le_bytes()[0]
+        (self.number() % SLOTS_PER_PAGE).to_le_bytes()[0]
     }
 }
 
@@ -76,32 +76,34 @@ impl Page {
     }
 
     /// Returns `(position in the page, byte range)` for each card. The range includes the card's three-byte header.
-    fn places(&self) -> impl Iterator<Item = (u8, Range<usize>)> {
+    fn card_ranges(&self) -> impl Iterator<Item = (u8, Range<usize>)> {
         let mut next = 0;
         std::iter::from_fn(move || {
             let (start, &[position, low, high]) = (next, self.bytes.get(next..)?.first_chunk()?);
-            next += HEAD_BYTES + usize::from(u16::from_le_bytes([low, high]));
+            next += CARD_HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
             Some((position, start..next))
         })
     }
 
     fn decode(&self, place: Range<usize>) -> Card {
-        let mut reader = Reader::new(self.bytes.slice(place.start + HEAD_BYTES..place.end));
+        let mut reader = Reader::new(self.bytes.slice(place.start + CARD_HEADER_BYTES..place.end));
         reader
             .get("card")
             .expect("a page has only cards that this module has encoded, and files have checksums")
     }
 
     pub(super) fn get(&self, slot: Slot) -> Option<Card> {
-        let (_, place) = self.places().find(|(position, _)| *position == slot.position())?;
+        let (_, place) = self
+            .card_ranges()
+            .find(|(position, _)| *position == slot.position())?;
         Some(self.decode(place))
     }
 
     /// Returns the cards of the page that begins with the slot `first`.
     pub(crate) fn cards(&self, first: Slot) -> impl Iterator<Item = (Slot, Card)> {
-        self.places().map(move |(position, place)| {
+        self.card_ranges().map(move |(position, place)| {
             (
-                first.with(first.number() + u64::from(position)),
+                first.with_number(first.number() + u64::from(position)),
                 self.decode(place),
             )
         })
@@ -109,7 +111,10 @@ impl Page {
 
     /// Adds, replaces or removes a card.
     pub(super) fn set(&mut self, slot: Slot, card: Option<&Card>) {
-        let old = match self.places().find(|(position, _)| *position >= slot.position()) {
+        let old = match self
+            .card_ranges()
+            .find(|(position, _)| *position >= slot.position())
+        {
             Some((position, place)) if position == slot.position() => place,
             Some((_, place)) => place.start..place.start,
             None => self.bytes.len()..self.bytes.len(),
@@ -119,9 +124,9 @@ impl Page {
             new.reserve(128);
             new.put_slice(&[slot.position(), 0, 0]);
             card.put(&mut new);
-            let length = u16::try_from(new.len() - HEAD_BYTES)
+            let length = u16::try_from(new.len() - CARD_HEADER_BYTES)
                 .expect("a card has two ids, twelve attempts and 1,100 steps or signals of 50 bytes at most");
-            new[1..HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
+            new[1..CARD_HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
         }
         self.bytes = [&self.bytes[..old.start], &new, &self.bytes[old.end..]]
             .concat()

@@ -53,7 +53,7 @@ wire! { Compact:
 }
 
 impl Register {
-    pub(crate) fn is_busy(&self) -> bool {
+    pub(crate) fn has_cleanup_left(&self) -> bool {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 
@@ -68,7 +68,7 @@ impl Register {
                 .is_some_and(|end| end.state == JobState::Done && end.clock_ms <= clock_ms)
     }
 
-    pub(crate) fn review(&mut self, offsets: Range<u64>) {
+    pub(crate) fn schedule_review(&mut self, offsets: Range<u64>) {
         let (first, end) = (Slot::Offset(offsets.start), Slot::Offset(offsets.end));
         let earlier = self.unreviewed.unwrap_or((first, end));
         self.unreviewed = Some((first.min(earlier.0), end.max(earlier.1)));

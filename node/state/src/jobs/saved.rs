@@ -69,15 +69,15 @@ impl SavedJobs {
         self.hurry_ms = changes.hurry_ms;
     }
 
-    pub(crate) fn whole(&self) -> JobChanges {
+    pub(crate) fn all_as_changes(&self) -> JobChanges {
         JobChanges {
-            registers: self.registers.whole(),
-            pages: self.pages.whole(),
-            labels: self.labels.whole(),
-            joins: self.joins.whole(),
-            children: self.children.whole(),
-            rows: self.rows.whole(),
-            versions: self.versions.whole(),
+            registers: self.registers.all_as_changes(),
+            pages: self.pages.all_as_changes(),
+            labels: self.labels.all_as_changes(),
+            joins: self.joins.all_as_changes(),
+            children: self.children.all_as_changes(),
+            rows: self.rows.all_as_changes(),
+            versions: self.versions.all_as_changes(),
             hurry_ms: self.hurry_ms,
         }
     }

@@ -19,7 +19,7 @@ pub struct Offsets<'a> {
 }
 
 impl<'a> Offsets<'a> {
-    pub(crate) fn of(topic: Option<&'a Topic>) -> Self {
+    pub(crate) fn of_topic(topic: Option<&'a Topic>) -> Self {
         Self {
             log_start_offset: topic.map_or(1, |topic| topic.log_start_offset),
             high_watermark: topic.map_or(0, |topic| topic.high_watermark),
@@ -71,6 +71,6 @@ impl<'a> Offsets<'a> {
 
 impl Topics {
     pub fn offsets(&self, topic: &str) -> Offsets<'_> {
-        Offsets::of(self.get(topic))
+        Offsets::of_topic(self.get(topic))
     }
 }

@@ -14,7 +14,7 @@ use crate::{Change, State};
 const TOPIC: &str = "t";
 const GROUP: &str = "g";
 
-fn op(action: GroupAction) -> Record {
+fn op_record(action: GroupAction) -> Record {
     Record {
         topic: TOPIC.into(),
         group_op: Some(GroupOp {
@@ -36,7 +36,7 @@ fn message(topic: &str) -> Record {
 fn dead_letter(offset: u64) -> Record {
     Record {
         topic: "dead.t.g".into(),
-        ..op(GroupAction::DeadLetter {
+        ..op_record(GroupAction::DeadLetter {
             topic: TOPIC.to_owned(),
             offset,
         })
@@ -44,7 +44,7 @@ fn dead_letter(offset: u64) -> Record {
 }
 
 fn create(next_offset: u64, max_deliveries: u32) -> Record {
-    op(GroupAction::Create {
+    op_record(GroupAction::Create {
         next_offset,
         settings: GroupSettings {
             max_deliveries,
@@ -54,13 +54,13 @@ fn create(next_offset: u64, max_deliveries: u32) -> Record {
 }
 
 fn deliver(offsets: RangeInclusive<u64>) -> Record {
-    op(GroupAction::Deliver {
+    op_record(GroupAction::Deliver {
         offsets: vec![offsets],
     })
 }
 
 fn ack(offsets: RangeInclusive<u64>) -> Record {
-    op(GroupAction::Ack {
+    op_record(GroupAction::Ack {
         offsets: vec![offsets],
     })
 }

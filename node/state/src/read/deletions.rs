@@ -8,7 +8,7 @@ impl State {
     /// Returns the topics whose start offset has moved in the log entry `from` or later, not counting moves by the cluster's
     /// retention. A topic can occur several times. Returns `None` if `from` is too old.
     pub fn trimmed_since(&self, from: u64) -> Option<impl Iterator<Item = &Arc<str>>> {
-        self.topics.trims.since(from, self.next_index())
+        self.topics.trims.trimmed_since(from, self.next_index())
     }
 
     /// Returns whether deleting from the start of `topic` may have removed a record that was first written at the log

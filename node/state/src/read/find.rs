@@ -4,7 +4,7 @@ use wiber_protocol::upkeep::Copied;
 
 use crate::{ChunkPlace, Position, SegmentRange, Selection, State, Tables, Topic, extent::Run};
 
-/// The result of [`State::find`], which finds the log entries that contain a topic's records.
+/// The result of [`State::find_entries`], which finds the log entries that contain a topic's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FoundEntries {
     /// The log entries that contain the records, in order. Empty if the topic has no record at or after the requested
@@ -39,7 +39,7 @@ impl State {
     pub fn chunk_of(&self, topic: &str, offset: u64) -> Option<ChunkPlace> {
         self.upkeep
             .chunks
-            .covering(self.topics.get(topic)?.chunk_index(offset)?)
+            .chunk_covering(self.topics.get(topic)?.chunk_address(offset)?)
     }
 
     /// Returns whether a record from the log is still stored or delayed.
@@ -58,7 +58,7 @@ impl State {
         }
         self.topics
             .get(&record.topic)
-            .is_some_and(|topic| topic.holds(*offset, origin.log_index))
+            .is_some_and(|topic| topic.is_stored(*offset, origin.log_index))
     }
 
     /// Returns the offset of the first record of `topic` in the entry `log_index`, or `None` if the records belong to a
@@ -67,17 +67,19 @@ impl State {
         self.topics.get(topic)?.base_offset(log_index, tables)
     }
 
-    /// Like [`Self::find`], but returns only entries with unread records of a selection.
+    /// Like [`Self::find_entries`], but returns only entries with unread records of a selection.
     pub fn find_selected(&self, topic: &str, unread: &Selection, limit: usize) -> FoundEntries {
-        match self.find(topic, unread.next_offset(), unread.max_entries().min(limit)) {
-            FoundEntries::Positions(positions) => FoundEntries::Positions(unread.narrow(positions)),
+        match self.find_entries(topic, unread.next_offset(), unread.max_entries().min(limit)) {
+            FoundEntries::Positions(positions) => {
+                FoundEntries::Positions(unread.retain_selected_positions(positions))
+            }
             in_file @ FoundEntries::InFile(_) => in_file,
         }
     }
 
     /// Finds up to `limit` log entries that contain records of `topic` from `offset` on, all from one index segment.
     /// Starts at the topic's oldest stored record if `offset` is before it.
-    pub fn find(&self, topic: &str, offset: u64, limit: usize) -> FoundEntries {
+    pub fn find_entries(&self, topic: &str, offset: u64, limit: usize) -> FoundEntries {
         let nothing = FoundEntries::Positions(Vec::new());
         let Some(topic) = self.topics.get(topic) else {
             return nothing;
@@ -90,7 +92,7 @@ impl State {
             let position = |run: &Run| {
                 Some(Position {
                     base_offset: run.base_offset,
-                    note: self.index.growing.note(run.log_index)?,
+                    note: self.index.growing.entry_note(run.log_index)?,
                 })
             };
             return FoundEntries::Positions(runs.filter_map(position).collect());

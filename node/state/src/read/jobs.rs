@@ -21,14 +21,14 @@ pub use self::search::{SearchCandidate, SearchPosition, SearchStep};
 use crate::{
     State,
     consumers::Key,
-    delayed::Due,
+    delayed::DueTime,
     jobs::{Cancellation, Card, Register, Slot, StoredResult},
     table::Row,
     topic::Topic,
 };
 
-/// How long [`State::kept_ms`] keeps reporting that a job was removed early.
-const EARLY_SHOWN_MS: u64 = 3_600_000;
+/// How long [`State::shortened_retention_ms`] keeps reporting that a job was removed early.
+const EARLY_REMOVAL_NOTICE_MS: u64 = 3_600_000;
 
 /// The state's information about one job, including where its data, result and errors are stored in the log.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +45,7 @@ pub struct JobView {
     /// The offset of the job's dead letter, if the last attempt has no note. The letter may contain the tail of the
     /// last error text.
     pub letter: Option<u64>,
-    pub due: Option<Due>,
+    pub due: Option<DueTime>,
     /// For how long the job was delayed before it got its offset.
     pub delayed_ms: u64,
     /// For an ended job, `(approximate enqueue time, end time)` by the replicated clock.
@@ -71,21 +71,21 @@ pub enum JobData {
 impl State {
     /// Returns the number of ended jobs plus the results in `results.<queue>` topics. [`Self::max_ended_jobs`] limits
     /// this sum.
-    pub fn ended_jobs(&self) -> u64 {
-        self.jobs.cards.finished() + self.topics.totals().results
+    pub fn ended_job_count(&self) -> u64 {
+        self.jobs.cards.finished_count() + self.topics.totals().results
     }
 
     /// If the queue's ended jobs were recently removed before their retention time was over, returns for how many
     /// milliseconds they were actually kept. Otherwise returns `None`.
-    pub fn kept_ms(&self, queue: &str) -> Option<u64> {
-        let (at_ms, kept_ms) = self.jobs.register(self.jobs.number_of(queue)?).early?;
-        (self.clock_ms < at_ms + EARLY_SHOWN_MS).then_some(kept_ms)
+    pub fn shortened_retention_ms(&self, queue: &str) -> Option<u64> {
+        let (at_ms, kept_ms) = self.jobs.register(self.jobs.register_number(queue)?).early?;
+        (self.clock_ms < at_ms + EARLY_REMOVAL_NOTICE_MS).then_some(kept_ms)
     }
 
     /// Returns the first offset at which the queue's jobs have cards. Jobs below that offset have none, so the state
     /// cannot find them by id. Returns `None` if no such older job remains.
-    pub fn end_of_older_jobs(&self, queue: &str) -> Option<u64> {
-        let register = self.jobs.register(self.jobs.number_of(queue)?);
+    pub fn first_offset_with_cards(&self, queue: &str) -> Option<u64> {
+        let register = self.jobs.register(self.jobs.register_number(queue)?);
         self.older_job_below(register, u64::MAX)
             .map(|_| register.first_offset)
     }
@@ -105,8 +105,8 @@ impl State {
             // find the result of another job with the same id. Search by id only if the serial is from before the queue
             // began to keep cards, because such a job has no card.
             None if job.serial.is_some_and(|serial| {
-                self.jobs.number_of(queue).is_none_or(|number| {
-                    Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
+                self.jobs.register_number(queue).is_none_or(|number| {
+                    Slot::from_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
                 })
             }) =>
             {
@@ -115,7 +115,7 @@ impl State {
             None => 0,
         };
         let Some(row) = self
-            .released_result(queue, &job.id)
+            .legacy_result(queue, &job.id)
             .filter(|row| row.clock_ms >= since_ms && !row.ends_key)
         else {
             return known;
@@ -127,13 +127,13 @@ impl State {
     }
 
     /// Returns the newest record under a job's id in `results.<queue>`.
-    pub fn released_result(&self, queue: &str, id: &str) -> Option<Row<'_>> {
+    pub fn legacy_result(&self, queue: &str, id: &str) -> Option<Row<'_>> {
         let table = self.topics.table(&[RESULTS_PREFIX, queue].concat())?;
         table.get(table.versions(id).next_back()?)
     }
 
     pub(crate) fn known_job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
-        let number = self.jobs.number_of(queue)?;
+        let number = self.jobs.register_number(queue)?;
         let mut view = self.job_at(
             queue,
             job.serial.or_else(|| self.serial_of_id(number, &job.id))?,
@@ -150,26 +150,28 @@ impl State {
     /// Finds a job by its serial. A job that was delayed can be found by two serials: its original one, and the one
     /// computed from the offset that it got later.
     pub fn job_at(&self, queue: &str, serial: u64, now_ms: u64) -> Option<JobView> {
-        let number = self.jobs.number_of(queue)?;
+        let number = self.jobs.register_number(queue)?;
         let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
         let card = self.jobs.cards.get(number, slot);
-        let standing = self.standing(number, slot, card.as_ref(), now_ms).or_else(|| {
-            // For a job without a card, ask the group. The group remembers some of the jobs that ended before the queue
-            // began to keep cards.
-            let offset = slot
-                .offset()
-                .filter(|offset| card.is_none() && *offset < register.first_offset)?;
-            let (key, mut listed) = (Key::queue(register.queue.clone()), Vec::new());
-            self.list_jobs(&key, now_ms, (None, offset..=offset, 1), &mut listed);
-            Some((listed.pop()?.state.into(), None))
-        })?;
-        Some(self.view(register, slot, card, standing))
+        let standing = self
+            .job_status_and_listing(number, slot, card.as_ref(), now_ms)
+            .or_else(|| {
+                // For a job without a card, ask the group. The group remembers some of the jobs that ended before the queue
+                // began to keep cards.
+                let offset = slot
+                    .offset()
+                    .filter(|offset| card.is_none() && *offset < register.first_offset)?;
+                let (key, mut listed) = (Key::queue(register.queue.clone()), Vec::new());
+                self.list_jobs(&key, now_ms, (None, offset..=offset, 1), &mut listed);
+                Some((listed.pop()?.state.into(), None))
+            })?;
+        Some(self.build_job_view(register, slot, card, standing))
     }
 
     /// Returns whether the job at `offset` was created with the verb `ENQUEUE`.
     pub fn is_enqueued(&self, queue: &str, offset: u64) -> bool {
         self.jobs
-            .number_of(queue)
+            .register_number(queue)
             .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
             .is_some_and(|card| card.is_enqueued)
     }
@@ -178,7 +180,7 @@ impl State {
     /// job must have that id.
     pub fn is_awaited_child(&self, queue: &str, offset: u64, id: Option<&str>) -> bool {
         self.jobs
-            .number_of(queue)
+            .register_number(queue)
             .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
             .is_some_and(|card| {
                 id.is_none_or(|id| card.id == id) && card.parent.is_some_and(|link| link.is_kept)
@@ -216,7 +218,7 @@ impl State {
 
     pub(crate) fn newest_with_id(&self, number: u64, id: &str) -> Option<(Slot, Card)> {
         self.jobs
-            .with_id(number, id)
+            .cards_with_id(number, id)
             .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
     }
 
@@ -239,7 +241,7 @@ impl State {
     ///
     /// If the card disagrees with the group or the topics, the card is overruled: after a large deletion, cards are
     /// updated only gradually.
-    pub(crate) fn standing(
+    pub(crate) fn job_status_and_listing(
         &self,
         number: u64,
         slot: Slot,
@@ -261,16 +263,16 @@ impl State {
         let fate = |name: &str, offset| {
             self.topics
                 .get(name)
-                .map_or(JobState::Cancelled, |topic| topic.fate_of(offset))
+                .map_or(JobState::Cancelled, |topic| topic.deleted_job_state(offset))
         };
         let Some(card) = card else {
             return self
-                .letter_of(register, offset, None)
+                .dead_letter_offset(register, offset, None)
                 .map(|_| (JobStatus::Dead, None));
         };
         let state = match card.state() {
             _ if register.has_purged(slot, card) => return None,
-            Some(JobState::Dead) if self.letter_of(register, offset, card.letter).is_none() => {
+            Some(JobState::Dead) if self.dead_letter_offset(register, offset, card.letter).is_none() => {
                 fate(&register.dead_topic, card.letter.unwrap_or(0))
             }
             Some(state) => state,
@@ -285,26 +287,33 @@ impl State {
     pub(crate) fn is_stored(&self, topic: &str, offset: u64) -> bool {
         self.topics
             .get(topic)
-            .is_some_and(|topic| topic.size_of(offset).is_some())
+            .is_some_and(|topic| topic.record_size(offset).is_some())
     }
 
     /// Returns the offset of a job's dead letter, if the letter is still stored. `of_card` is the letter's offset
     /// according to the card. If `of_card` is `None`, the offset is looked up in the group, because the job may have
     /// died before it had a card.
-    pub(crate) fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
+    pub(crate) fn dead_letter_offset(
+        &self,
+        register: &Register,
+        offset: u64,
+        of_card: Option<u64>,
+    ) -> Option<u64> {
         let letter = of_card.or_else(|| {
             let group = self.consumers.get(&Key::queue(register.queue.clone()))?;
             group
-                .copy_of(offset)
+                .dead_letter_offset(offset)
                 .or_else(|| Some(group.letters_of(&[offset]).0.pop()?.dead_offset))
         });
         letter.filter(|letter| self.is_stored(&register.dead_topic, *letter))
     }
 
-    fn data_of(&self, register: &Register, slot: Slot, card: &Card) -> Option<JobData> {
+    fn data_location(&self, register: &Register, slot: Slot, card: &Card) -> Option<JobData> {
         match slot {
             Slot::Offset(offset) if self.is_stored(&register.queue, offset) => Some(JobData::Stored(offset)),
-            Slot::Offset(offset) => self.letter_of(register, offset, card.letter).map(JobData::Letter),
+            Slot::Offset(offset) => self
+                .dead_letter_offset(register, offset, card.letter)
+                .map(JobData::Letter),
             Slot::Delayed(_) if card.end.is_some() => None,
             Slot::Delayed(_) => Some(JobData::Delayed(
                 self.delayed.get(&register.queue, &card.id)?.origin,
@@ -313,7 +322,8 @@ impl State {
     }
 
     pub(crate) fn has_data(&self, number: u64, slot: Slot, card: &Card) -> bool {
-        self.data_of(self.jobs.register(number), slot, card).is_some()
+        self.data_location(self.jobs.register(number), slot, card)
+            .is_some()
     }
 
     /// Returns the key of the job at `offset`. If the job's record is deleted, takes the key from its dead letter.
@@ -324,28 +334,38 @@ impl State {
         letter: impl FnOnce() -> Option<u64>,
     ) -> Option<&str> {
         let row = |topic: &str, offset| self.topics.table(topic)?.get(offset);
-        let of_letter = || row(&register.dead_topic, self.letter_of(register, offset, letter())?);
+        let of_letter = || {
+            row(
+                &register.dead_topic,
+                self.dead_letter_offset(register, offset, letter())?,
+            )
+        };
         row(&register.queue, offset).or_else(of_letter)?.key()
     }
 
-    fn view(
+    fn build_job_view(
         &self,
         register: &Register,
         slot: Slot,
         card: Option<Card>,
         (status, open): (JobStatus, Option<ListedJob>),
     ) -> JobView {
-        let mut card = card.unwrap_or_else(|| Card::of_older_job(0));
-        if card.runs.len() > Card::KEPT_RUNS {
+        let mut card = card.unwrap_or_else(|| Card::for_older_job(0));
+        if card.runs.len() > Card::MAX_KEPT_ATTEMPTS {
             card.runs.remove(1);
         }
-        let (data, open) = (self.data_of(register, slot, &card), open.unwrap_or_default());
+        let (data, open) = (
+            self.data_location(register, slot, &card),
+            open.unwrap_or_default(),
+        );
         let due = match data {
             Some(JobData::Delayed(_)) => self
                 .delayed
                 .get(&register.queue, &card.id)
                 .map(|waiting| waiting.due),
-            _ => open.next_attempt_ms.map(|ms| Due::ClockMs(ms.cast_unsigned())),
+            _ => open
+                .next_attempt_ms
+                .map(|ms| DueTime::ClockMs(ms.cast_unsigned())),
         };
         let end = card.end.take().filter(|end| status == end.state.into());
         let text = |label| self.jobs.labels.text(label).map(str::to_owned);
@@ -376,7 +396,7 @@ impl State {
         let size = |topic: &str, offset| {
             self.topics
                 .get(topic)
-                .and_then(|of| of.size_of(offset))
+                .and_then(|of| of.record_size(offset))
                 .unwrap_or(0)
         };
         let data_bytes = data.map_or(0, |data| match data {
@@ -387,12 +407,12 @@ impl State {
                 .get(&register.queue, &card.id)
                 .map_or(0, |of| of.bytes),
         });
-        let notes = errors.iter().flatten().copied().chain(end.note());
+        let notes = errors.iter().flatten().copied().chain(end.result_note_offset());
         let mut note_bytes = notes.map(|offset| size(NOTES_TOPIC, offset)).sum();
         if let StoredResult::Released(offset) = end.result {
             note_bytes += size(&format!("{RESULTS_PREFIX}{}", register.queue), offset);
         }
-        (details.id, details.successor) = (card.id, end.cancellation.successor().map(str::to_owned));
+        (details.id, details.successor) = (card.id, end.cancellation.replacing_job_id().map(str::to_owned));
         details.kill_requested = end.cancellation == Cancellation::Kill;
         JobView {
             details,
@@ -401,11 +421,11 @@ impl State {
             errors,
             reason: open.reason,
             letter: has_only_letter
-                .then(|| self.letter_of(register, slot.number(), card.letter))
+                .then(|| self.dead_letter_offset(register, slot.number(), card.letter))
                 .flatten(),
             data_bytes,
             note_bytes,
-            due: due.filter(|due| *due != Due::NEVER),
+            due: due.filter(|due| *due != DueTime::NEVER),
             delayed_ms: card.release.map_or(0, |(_, ms)| ms),
             lifetime_ms,
             keep_result_ms: card.keep_result_ms,
@@ -420,7 +440,7 @@ impl State {
         let reached = self
             .consumers
             .get(&Key::queue(register.queue.clone()))?
-            .last_reached_below(end);
+            .last_pending_or_dead_below(end);
         reached.max(
             self.topics
                 .get(&register.queue)
@@ -437,13 +457,13 @@ impl State {
         list: &mut Vec<ListedJob>,
     ) -> Option<u64> {
         let slots = Slot::Offset(*wanted.1.start())..Slot::Offset(u64::MAX);
-        let number = self.jobs.number_of(&key.topic).filter(|_| key.is_queue());
+        let number = self.jobs.register_number(&key.topic).filter(|_| key.is_queue());
         let recorded = number.into_iter().flat_map(|number| {
             self.jobs
                 .cards
-                .within(number, slots.clone())
+                .cards_in_range(number, slots.clone())
                 .map(move |(slot, card)| {
-                    let standing = self.standing(number, slot, Some(&card), now_ms);
+                    let standing = self.job_status_and_listing(number, slot, Some(&card), now_ms);
                     let ended =
                         standing.filter(|(status, open)| open.is_none() && *status != JobStatus::Dead);
                     let job = ended.and_then(|(status, _)| status.state()).map(|state| {
@@ -460,6 +480,6 @@ impl State {
         });
         self.consumers
             .get(key)?
-            .list_with(recorded, (key, &self.topics, now_ms), wanted, list)
+            .list_jobs_with_cards(recorded, (key, &self.topics, now_ms), wanted, list)
     }
 }

@@ -5,7 +5,7 @@ use wiber_protocol::{
     settings::Retention,
 };
 
-use crate::{GroupState, State, Table, Topic};
+use crate::{GroupState, RowTable, State, Topic};
 
 /// A topic's throughput, in records and in body bytes per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -25,7 +25,7 @@ impl State {
             bytes_per_s: rate.bytes_per_s,
         });
         details.records = topic.records();
-        details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
+        details.keys = topic.table().map(RowTable::key_count).filter(|keys| *keys > 0);
         details.delayed = Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0);
         details.policy = topic.settings().cloned();
         let retention = match topic.settings() {

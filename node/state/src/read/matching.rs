@@ -16,7 +16,7 @@ pub const MAX_CANDIDATES: usize = 10_000;
 
 /// A log entry that contains records of matching topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Matched {
+pub struct MatchedEntry {
     pub note: EntryNote,
     /// The matching topics in the entry, sorted by name. Each has the offset of its first record in the entry.
     pub topics: Vec<(Arc<str>, u64)>,
@@ -24,10 +24,10 @@ pub struct Matched {
 
 /// The result of [`State::find_matching`].
 #[derive(Clone, Debug)]
-pub enum Matching {
+pub enum MatchingLookup {
     /// The matching log entries in order. The next search starts at the log index `next`.
-    Here { entries: Vec<Matched>, next: u64 },
-    /// The next matching log entries are in a sealed segment. The caller must search it with [`Tables::matching`].
+    Here { entries: Vec<MatchedEntry>, next: u64 },
+    /// The next matching log entries are in a sealed segment. The caller must search it with [`Tables::find_matching_entries`].
     InSegment {
         tables: SegmentTables,
         segment_ranges: Vec<(Arc<str>, SegmentRange)>,
@@ -42,9 +42,9 @@ pub enum Matching {
 impl State {
     /// Finds up to `limit` log entries with records of matching topics, from the address `from` on. An entry may be
     /// returned although its matching records are already deleted.
-    pub fn find_matching(&self, pattern: &Pattern, from: u64, limit: usize) -> Matching {
+    pub fn find_matching(&self, pattern: &Pattern, from: u64, limit: usize) -> MatchingLookup {
         if let Some(chunk) = self.next_matching_chunk(pattern, from) {
-            return Matching::InChunk(chunk);
+            return MatchingLookup::InChunk(chunk);
         }
         let from = from
             .max(self.index.first_index())
@@ -52,7 +52,7 @@ impl State {
         let is_recent =
             self.index.segment_at(from).is_none() && self.index.growing.recent.rows_from(from).is_some();
         if from < self.next_index() && !is_recent && self.has_many_candidates(pattern) {
-            return Matching::Unindexed {
+            return MatchingLookup::Unindexed {
                 first: from,
                 last: self.next_index() - 1,
             };
@@ -60,19 +60,19 @@ impl State {
         if let Some(segment) = self.index.segment_at(from) {
             let segment_ranges = self.ranges_from(pattern, segment.first_index);
             if let Some((_, first)) = segment_ranges.first() {
-                return Matching::InSegment {
+                return MatchingLookup::InSegment {
                     tables: self.index.tables(first.segment),
                     segment_ranges,
                 };
             }
         }
         let (growing, end) = (&self.index.growing, self.next_index());
-        let (first, note) = (from.max(growing.first_index), |index| growing.note(index));
+        let (first, note) = (from.max(growing.first_index), |index| growing.entry_note(index));
         let (entries, next) = match growing.recent.rows_from(first) {
             _ if from >= end => (Vec::new(), None),
             Some(rows) => {
                 let rows = rows.filter(|row| pattern.matches(&row.topic) && !crate::is_hidden(&row.topic));
-                gather(
+                collect_entries(
                     rows.map(|row| (row.log_index, row.topic.clone(), row.base_offset)),
                     limit,
                     note,
@@ -83,10 +83,10 @@ impl State {
                 let written =
                     topics.filter(|(name, topic)| topic.last_log_index >= first && pattern.matches(name));
                 let runs = written.map(|(name, topic)| (name, topic.growing_runs(first)));
-                gather(merge(runs.collect()), limit, note)
+                collect_entries(merge(runs.collect()), limit, note)
             }
         };
-        Matching::Here {
+        MatchingLookup::Here {
             entries,
             next: next.unwrap_or(end.max(from)),
         }
@@ -118,16 +118,16 @@ impl State {
 impl Tables {
     /// Finds up to `limit` log entries with records of these topics, from the log index `from` on. Also returns the log
     /// index at which the next search starts.
-    pub fn matching(
+    pub fn find_matching_entries(
         &self,
         segment_ranges: &[(Arc<str>, SegmentRange)],
         from: u64,
         limit: usize,
-    ) -> (Vec<Matched>, u64) {
+    ) -> (Vec<MatchedEntry>, u64) {
         let runs = segment_ranges
             .iter()
             .map(|(name, range)| (name, self.runs_from(*range, from)));
-        let (entries, next) = gather(merge(runs.collect()), limit, |index| self.note(index));
+        let (entries, next) = collect_entries(merge(runs.collect()), limit, |index| self.entry_note(index));
         (entries, next.unwrap_or(self.end_index()))
     }
 }
@@ -153,12 +153,12 @@ fn merge(mut topics: Vec<(&Arc<str>, impl Iterator<Item = Run>)>) -> impl Iterat
 
 /// Collects up to `limit` log entries from `runs`. Returns `(entries, log index at which to continue)`. The index is
 /// `None` if `runs` is exhausted.
-fn gather(
+fn collect_entries(
     runs: impl Iterator<Item = TopicRun>,
     limit: usize,
     note: impl Fn(u64) -> Option<EntryNote>,
-) -> (Vec<Matched>, Option<u64>) {
-    let (mut entries, mut next) = (Vec::<Matched>::new(), None);
+) -> (Vec<MatchedEntry>, Option<u64>) {
+    let (mut entries, mut next) = (Vec::<MatchedEntry>::new(), None);
     for (log_index, topic, base_offset) in runs {
         let is_full = entries.len() == limit;
         match entries.last_mut() {
@@ -167,7 +167,7 @@ fn gather(
                 next = last.map(|last| last.note.log_index + 1);
                 break;
             }
-            _ => entries.extend(note(log_index).map(|note| Matched {
+            _ => entries.extend(note(log_index).map(|note| MatchedEntry {
                 note,
                 topics: vec![(topic, base_offset)],
             })),
@@ -193,10 +193,10 @@ mod tests {
     const TOPICS: [&str; 4] = ["a.x", "a.y", "b", "c.x"];
 
     /// For each log entry: its log index, and its matching topics with their first offsets.
-    type Gathered = Vec<(u64, Vec<(Arc<str>, u64)>)>;
+    type MatchesByEntry = Vec<(u64, Vec<(Arc<str>, u64)>)>;
 
     /// Finds the matching entries by a scan of the whole log.
-    fn scanned(log: &[Vec<usize>], pattern: &Pattern) -> Gathered {
+    fn matches_by_scan(log: &[Vec<usize>], pattern: &Pattern) -> MatchesByEntry {
         let mut ends = [0; TOPICS.len()];
         let mut found = Vec::new();
         for (index, records) in (0..).zip(log) {
@@ -216,18 +216,18 @@ mod tests {
     }
 
     /// Finds all matching entries with [`State::find_matching`], `limit` at a time.
-    fn merged(state: &State, pattern: &Pattern, from: u64, limit: usize) -> Vec<Matched> {
+    fn matches_by_index(state: &State, pattern: &Pattern, from: u64, limit: usize) -> Vec<MatchedEntry> {
         let (mut all, mut at) = (Vec::new(), from);
         loop {
             let (entries, next) = match state.find_matching(pattern, at, limit) {
-                Matching::Here { entries, next } => (entries, next),
-                Matching::InSegment {
+                MatchingLookup::Here { entries, next } => (entries, next),
+                MatchingLookup::InSegment {
                     tables,
                     segment_ranges,
                 } => tables
                     .unsaved
                     .expect("no segment is saved")
-                    .matching(&segment_ranges, at, limit),
+                    .find_matching_entries(&segment_ranges, at, limit),
                 other => unreachable!("few topics and no chunks: {other:?}"),
             };
             assert!(entries.len() <= limit);
@@ -270,12 +270,12 @@ mod tests {
                 state.index.growing.recent = crate::index::RecentTopics::starting_at(u64::MAX);
             }
             let pattern = Pattern::new(pattern).expect("a valid pattern");
-            let found: Vec<_> = merged(&state, &pattern, from, limit)
+            let found: Vec<_> = matches_by_index(&state, &pattern, from, limit)
                 .into_iter()
                 .map(|matched| (matched.note.log_index, matched.topics))
                 .collect();
             let expected: Vec<_> =
-                scanned(&log, &pattern).into_iter().filter(|(index, _)| *index >= from).collect();
+                matches_by_scan(&log, &pattern).into_iter().filter(|(index, _)| *index >= from).collect();
             prop_assert_eq!(&found, &expected);
             let records: u64 = log.iter().skip(usize::try_from(from).unwrap_or(0)).flatten()
                 .filter(|topic| pattern.matches(TOPICS[**topic])).count() as u64;

@@ -5,11 +5,11 @@ use std::{collections::VecDeque, ops::Range};
 
 use wiber_protocol::line::Keys;
 
-use crate::{ChunkPlace, Filter, Position, Row, Selector, State, Topic, filter::Stored};
+use crate::{ChunkPlace, Filter, Position, Row, Selector, State, Topic, filter::StoredRange};
 
 /// Returns how many rows or spans (`topic.rs`) one selection may visit. At this limit the selection ends early, so that
 /// it holds the lock only briefly.
-pub fn selection_steps() -> u64 {
+pub fn max_selection_steps() -> u64 {
     if crate::mutant::has_tiny_steps() {
         8
     } else {
@@ -24,7 +24,7 @@ pub enum Start {
     At(u64),
     /// At this offset, or at the topic's start if that is later.
     AtLeast(u64),
-    /// `count` records before the offset `before`. `count` is at most [`selection_steps`].
+    /// `count` records before the offset `before`. `count` is at most [`max_selection_steps`].
     Back { before: u64, count: u64 },
 }
 
@@ -52,7 +52,7 @@ pub struct Selection {
     pub high_watermark: u64,
     /// The index of the log entry that created the topic. `None` for an unknown topic.
     pub created_index: Option<u64>,
-    unread: VecDeque<Stored>,
+    unread: VecDeque<StoredRange>,
     /// The offset at which the search ended.
     end: u64,
 }
@@ -125,7 +125,7 @@ impl Selection {
 
     /// Keeps only the `positions` whose log entries contain selected records. The first position must contain the first
     /// unread record.
-    pub fn narrow(&self, positions: Vec<Position>) -> Vec<Position> {
+    pub fn retain_selected_positions(&self, positions: Vec<Position>) -> Vec<Position> {
         let mut needed = Vec::with_capacity(positions.len());
         let mut positions = positions.into_iter().peekable();
         needed.extend(positions.next());
@@ -148,10 +148,10 @@ impl Selection {
     }
 
     /// Selects up to `limit` records below `self.end`. Each candidate is `(records, is_wanted)`.
-    fn fill(&mut self, candidates: impl Iterator<Item = (Stored, bool)>, mut limit: u64) {
+    fn select_candidates(&mut self, candidates: impl Iterator<Item = (StoredRange, bool)>, mut limit: u64) {
         for (step, (mut stored, is_wanted)) in (0..).zip(candidates) {
             let Range { start, end } = stored.offsets;
-            if start >= self.end || step == selection_steps() || (is_wanted && limit == 0) {
+            if start >= self.end || step == max_selection_steps() || (is_wanted && limit == 0) {
                 self.end = self.end.min(start);
                 return;
             }
@@ -179,16 +179,16 @@ impl Selection {
                 let rows = table
                     .versions_in(key, first..end)
                     .filter_map(|offset| table.get(offset));
-                self.fill(rows.map(|row| (row.into(), is_wanted(row))), query.limit);
+                self.select_candidates(rows.map(|row| (row.into(), is_wanted(row))), query.limit);
             }
             Keys::Matching(pattern) => {
                 let selector = Selector {
                     needs_key: true,
-                    ..Selector::of(query.topic, std::slice::from_ref(pattern))
+                    ..Selector::for_subjects(query.topic, std::slice::from_ref(pattern))
                 };
                 let matches = |row: Row<'_>| row.key().is_some_and(|key| pattern.matches(key));
-                let rows = table.starting_at(selector.leap(topic, first));
-                self.fill(
+                let rows = table.starting_at(selector.skip_unwanted(topic, first));
+                self.select_candidates(
                     rows.map(|row| (row.into(), matches(row) && is_wanted(row))),
                     query.limit,
                 );
@@ -199,24 +199,26 @@ impl Selection {
     fn fill_from(&mut self, topic: &Topic, first: u64, query: &Query<'_>) {
         let (end, limit) = (self.end, query.limit);
         match (query.filter, topic.table()) {
-            (Filter::All, _) => self.fill(topic.stored_from(first).map(|stored| (stored, true)), limit),
+            (Filter::All, _) => {
+                self.select_candidates(topic.stored_from(first).map(|stored| (stored, true)), limit)
+            }
             (Filter::Offsets(offsets), table) => {
                 let offsets = &offsets[offsets.partition_point(|offset| *offset < first)..];
                 let stored = offsets.iter().map(|&offset| {
                     let address = table.and_then(|table| table.get(offset)).map(|row| row.log_index);
                     let offsets = offset..offset + 1;
                     (
-                        Stored { offsets, address },
-                        address.is_some() || topic.size_of(offset).is_some(),
+                        StoredRange { offsets, address },
+                        address.is_some() || topic.record_size(offset).is_some(),
                     )
                 });
-                self.fill(stored, limit);
+                self.select_candidates(stored, limit);
             }
             (_, None) => {}
             (Filter::Value(key), Some(table)) => {
-                self.fill(
+                self.select_candidates(
                     table
-                        .value(key)
+                        .current_value(key)
                         .map(|row| (row.into(), row.offset >= first))
                         .into_iter(),
                     limit,
@@ -226,16 +228,16 @@ impl Selection {
                 let rows = table
                     .versions_in(key, first..end)
                     .filter_map(|offset| table.get(offset));
-                self.fill(rows.map(|row| (row.into(), true)), limit);
+                self.select_candidates(rows.map(|row| (row.into(), true)), limit);
             }
             (Filter::Table { tombstones }, Some(table)) => {
                 let is_shown = |row: Row<'_>| tombstones || !row.ends_key;
-                if table.key_count() <= selection_steps() && table.records() > table.key_count() {
+                if table.key_count() <= max_selection_steps() && table.records() > table.key_count() {
                     let rows = table.newest_in(first..end);
-                    self.fill(rows.map(|row| (row.into(), is_shown(row))), limit);
+                    self.select_candidates(rows.map(|row| (row.into(), is_shown(row))), limit);
                 } else {
                     let is_wanted = |row| is_shown(row) && table.is_newest_below(row, end);
-                    self.fill(
+                    self.select_candidates(
                         table.starting_at(first).map(|row| (row.into(), is_wanted(row))),
                         limit,
                     );
@@ -279,7 +281,7 @@ impl State {
     pub fn chunk_of_next(&self, topic: &str, selection: &Selection) -> Option<ChunkPlace> {
         let next = selection.unread.front()?;
         match next.address {
-            Some(address) => self.upkeep.chunks.covering(address),
+            Some(address) => self.upkeep.chunks.chunk_covering(address),
             None => self.chunk_of(topic, next.offsets.start),
         }
     }

@@ -9,8 +9,8 @@ use std::{ops::Bound, sync::Arc};
 use wiber_protocol::record::Origin;
 
 use crate::{
-    Due, SegmentMeta, State,
-    weight::{LogLocation, share, weight},
+    DueTime, SegmentMeta, State,
+    weight::{LogLocation, proportional_bytes, weight},
 };
 
 /// Returns roughly how many topics and records one step of a survey visits. The limit keeps the state's lock from being
@@ -21,14 +21,14 @@ fn step_size() -> usize {
 
 /// The live and dead bytes in a part of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct LogUsage {
     pub live_bytes: u64,
     pub dead_bytes: u64,
 }
 
-impl Usage {
-    fn of(bytes: u64, live_weight: u64, weight: u64) -> Self {
-        let live_bytes = share(bytes, live_weight, weight);
+impl LogUsage {
+    fn from_weights(bytes: u64, live_weight: u64, weight: u64) -> Self {
+        let live_bytes = proportional_bytes(bytes, live_weight, weight);
         Self {
             live_bytes,
             dead_bytes: bytes - live_bytes,
@@ -39,7 +39,7 @@ impl Usage {
 /// The progress of a survey.
 enum SurveyPosition {
     Topic { name: Arc<str>, offset: u64 },
-    Delayed(Due, Origin),
+    Delayed(DueTime, Origin),
     Done,
 }
 
@@ -67,7 +67,7 @@ impl UsageSurvey {
         self.next = match std::mem::replace(&mut self.next, SurveyPosition::Done) {
             SurveyPosition::Topic { name, offset } => self.visit_topics(state, &name, offset),
             SurveyPosition::Delayed(due, origin) => {
-                let mut delayed = state.delayed.in_order((due, origin));
+                let mut delayed = state.delayed.by_due_time((due, origin));
                 for (_, origin, bytes) in delayed.by_ref().take(step_size()) {
                     self.add(state, LogLocation::Origin(origin.log_index), weight(1, bytes));
                 }
@@ -82,11 +82,11 @@ impl UsageSurvey {
 
     fn visit_topics(&mut self, state: &State, first: &str, offset: u64) -> SurveyPosition {
         let mut visited = 0;
-        for (name, topic) in state.topics.with_hidden(Bound::Included(first)) {
+        for (name, topic) in state.topics.all_starting_at(Bound::Included(first)) {
             let start = if **name == *first { offset } else { 0 };
             let rest = if visited < step_size() {
                 visited += 1;
-                topic.survey(start, step_size(), |home, weight| {
+                topic.report_live_records(start, step_size(), |home, weight| {
                     visited += 1;
                     self.add(state, home, weight);
                 })
@@ -100,7 +100,7 @@ impl UsageSurvey {
                 };
             }
         }
-        SurveyPosition::Delayed(Due::ClockMs(0), Origin::default())
+        SurveyPosition::Delayed(DueTime::ClockMs(0), Origin::default())
     }
 
     fn add(&mut self, state: &State, home: LogLocation, weight: u64) {
@@ -108,7 +108,7 @@ impl UsageSurvey {
             LogLocation::Origin(log_index) => state
                 .upkeep
                 .chunks
-                .covering(log_index)
+                .chunk_covering(log_index)
                 .map_or(log_index, |chunk| chunk.entry),
             LogLocation::Segment(log_index) => log_index,
         };
@@ -119,19 +119,24 @@ impl UsageSurvey {
     }
 
     /// Returns the last log index and the usage of each segment, oldest first.
-    pub fn finish(self) -> Vec<(u64, Usage)> {
+    pub fn finish(self) -> Vec<(u64, LogUsage)> {
         let segments = self.segments.into_iter();
         segments
-            .map(|(meta, live)| (meta.last.index, Usage::of(meta.bytes, live, meta.weight)))
+            .map(|(meta, live)| {
+                (
+                    meta.last.index,
+                    LogUsage::from_weights(meta.bytes, live, meta.weight),
+                )
+            })
             .collect()
     }
 }
 
 impl State {
     /// Estimates the usage of the whole log, without a survey.
-    pub fn usage(&self) -> Usage {
+    pub fn usage(&self) -> LogUsage {
         let bytes = self.index.growing.bytes + self.index.segments().map(|meta| meta.bytes).sum::<u64>();
         let weight = self.index.growing.weight + self.index.segments().map(|meta| meta.weight).sum::<u64>();
-        Usage::of(bytes, self.topics.totals().weight + self.delayed.weight, weight)
+        LogUsage::from_weights(bytes, self.topics.totals().weight + self.delayed.weight, weight)
     }
 }

@@ -12,30 +12,30 @@ use wiber_protocol::{
 
 use crate::{
     consumers::Key,
-    delayed::Due,
-    jobs::{Child, Join, NotePlace, Packed, Register},
-    schedules::Scheduled,
+    delayed::DueTime,
+    jobs::{Child, Join, NotePlace, PortableCard, Register},
+    schedules::ScheduleState,
     topic::{DeletionCounts, Topic},
 };
 
 /// Identifies the version of a topic that the backup contains in full: `(last offset, log index of the newest record)`.
 /// A restore may replace a topic that still matches its stamp, because the backup has all of its records.
-pub(crate) type Stamp = (u64, u64);
+pub(crate) type TopicVersion = (u64, u64);
 
 /// Returns whether `topic` still matches `stamp`: it has no new record and was not recreated. False if `stamp` is
 /// `None`.
-pub(crate) fn has_stamp(topic: &Topic, stamp: Option<Stamp>) -> bool {
+pub(crate) fn has_version(topic: &Topic, stamp: Option<TopicVersion>) -> bool {
     stamp.is_some_and(|(last, log_index)| topic.high_watermark == last && topic.created_index <= log_index)
 }
 
 /// The kinds of parts, in the order in which they are sent. Most parts apply to the topic of the record that carries
 /// them.
 #[derive(Debug)]
-pub(crate) enum Part {
+pub(crate) enum RestorePart {
     /// Deletes the topics and reserves their names. Unless `replaces` is set, each topic must be empty, or unchanged
-    /// since the backup according to its `Stamp`.
+    /// since the backup according to its `TopicVersion`.
     Begin {
-        topics: BTreeMap<Arc<str>, Option<Stamp>>,
+        topics: BTreeMap<Arc<str>, Option<TopicVersion>>,
         replaces: bool,
         needs: NeededCapacity,
     },
@@ -54,7 +54,7 @@ pub(crate) enum Part {
         parts: u64,
         end: u64,
     },
-    Card(Packed),
+    Card(PortableCard),
     Note {
         queue: Arc<str>,
         serial: u64,
@@ -84,13 +84,13 @@ pub(crate) enum Part {
     Chore(u64),
     /// Restores one delayed message. These parts are sent after `Open`, because the message may be due at once.
     Delayed {
-        due: Due,
+        due: DueTime,
         content: u64,
-        card: Option<Packed>,
+        card: Option<PortableCard>,
     },
     Schedule {
         name: Arc<str>,
-        known: Scheduled,
+        known: ScheduleState,
     },
     End,
 }
@@ -115,7 +115,7 @@ pub(crate) struct Message {
 }
 
 /// The data that a restore installs last: the groups, the joins, and each topic's last offset and deletion counters.
-/// This data refers to records and cards, so `Part::Open` installs it after the records and cards have arrived.
+/// This data refers to records and cards, so `RestorePart::Open` installs it after the records and cards have arrived.
 #[derive(Debug, Default)]
 pub(crate) struct FinalPart {
     /// For each topic, its last offset and its bookkeeping of ended and deleted records.
@@ -133,7 +133,7 @@ pub(crate) struct Group {
 }
 
 wire! { Compact:
-    enum Part {
+    enum RestorePart {
         0 => Begin { topics, replaces, needs },
         1 => Topic { settings, start, register },
         2 => Message(message),

@@ -22,7 +22,7 @@ use wiber_protocol::codec::{DecodeError, Reader, put_bytes, put_varint, put_vari
 const MIN_BLOCK_BYTES: usize = 64;
 const MAX_BLOCK_BYTES: usize = 2_048;
 /// A block ends where this many high bits of the rolling hash are zero.
-const END_BITS: u32 = 7;
+const BOUNDARY_BITS: u32 = 7;
 
 /// The hash and the start of each block of one version. A signature is less than a tenth of that version's size.
 #[derive(Default)]
@@ -41,7 +41,7 @@ fn blocks(bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
         let mixed = (u64::from(*byte) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         rolling = (rolling << 1).wrapping_add(mixed ^ mixed.rotate_left(29));
         let len = at + 1 - start;
-        let is_end = len >= MIN_BLOCK_BYTES && rolling.leading_zeros() >= END_BITS;
+        let is_end = len >= MIN_BLOCK_BYTES && rolling.leading_zeros() >= BOUNDARY_BITS;
         (is_end || len == MAX_BLOCK_BYTES || at + 1 == bytes.len())
             .then(|| std::mem::replace(&mut start, at + 1)..at + 1)
     })
@@ -122,7 +122,7 @@ pub(super) fn read(reader: &mut Reader, previous: impl Fn() -> Bytes) -> Result<
 mod tests {
     use super::*;
 
-    fn numbers(count: u64) -> Vec<u8> {
+    fn numbered_job_text(count: u64) -> Vec<u8> {
         (0..count)
             .flat_map(|number| format!("job {number};").into_bytes())
             .collect()
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_patch_has_the_size_of_the_change() {
-        for old in [numbers(50_000), vec![7; 500_000]] {
+        for old in [numbered_job_text(50_000), vec![7; 500_000]] {
             let mut new = old[10..].to_vec();
             new.splice(200_000..200_003, *b"something longer");
             new.extend(b"the end");
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn any_version_can_follow_any_other() {
-        let (head, tail) = (numbers(300), numbers(900)[5_000..].to_vec());
+        let (head, tail) = (numbered_job_text(300), numbered_job_text(900)[5_000..].to_vec());
         let versions = [
             vec![],
             vec![1],
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_patch_for_another_version_is_refused() {
-        let (old, mut other) = (numbers(1_000), numbers(1_000));
+        let (old, mut other) = (numbered_job_text(1_000), numbered_job_text(1_000));
         other[4_000] ^= 1;
         assert!(apply(patch(&old, &old), &other).is_err());
         assert!(apply(patch(&old, &old), &[]).is_err());

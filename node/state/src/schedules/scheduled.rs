@@ -18,11 +18,11 @@ use wiber_protocol::{
     schedule::{Plan, RunOutcome, Schedule},
 };
 
-const WITH_RUNS: u8 = 0;
+const RUNS_TAG: u8 = 0;
 
 /// A schedule, with its planned runs and the history of its past runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scheduled {
+pub struct ScheduleState {
     pub schedule: Arc<Schedule>,
     /// The index of the log entry that last changed, replanned, paused or resumed the schedule.
     pub revision: u64,
@@ -91,7 +91,7 @@ impl PastRun {
     }
 }
 
-impl Scheduled {
+impl ScheduleState {
     /// Creates a schedule that has never run.
     pub fn new(schedule: Arc<Schedule>, revision: u64, plan: Plan, owner: ScheduleOwner) -> Self {
         Self {
@@ -118,7 +118,7 @@ impl Scheduled {
 
     /// Inherits from `old`, the schedule that this one replaces. Keeps the runs and the pause if the topic is
     /// unchanged, and the plan if the times are unchanged.
-    pub(super) fn succeed(&mut self, old: &Self) {
+    pub(super) fn inherit_from(&mut self, old: &Self) {
         (self.last_run, self.counts) = (old.last_run, old.counts);
         if old.schedule.topic == self.schedule.topic {
             (self.last_offset, self.is_paused) = (old.last_offset, old.is_paused);
@@ -135,12 +135,12 @@ impl Scheduled {
     }
 }
 
-impl Wire for Scheduled {
+impl Wire for ScheduleState {
     fn put(&self, out: &mut BytesMut) {
         if self.belongs_to_queue() || self.is_paused || !self.runs.is_empty() {
             put!(
                 out,
-                WITH_RUNS,
+                RUNS_TAG,
                 self.owner,
                 self.is_paused,
                 self.awaits_group,
@@ -152,7 +152,7 @@ impl Wire for Scheduled {
     }
 
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
-        let (owner, (is_paused, awaits_group), runs) = if reader.clone().u8(what)? == WITH_RUNS {
+        let (owner, (is_paused, awaits_group), runs) = if reader.clone().u8(what)? == RUNS_TAG {
             reader.u8(what)?;
             (reader.get(what)?, reader.get(what)?, reader.get(what)?)
         } else {

@@ -1,6 +1,6 @@
 //! The advisories of NATS consumers, and their subjects.
 
-use crate::{AdvisoryKind, Grant, Key};
+use crate::{AdvisoryKind, DeliveryGrant, Key};
 
 /// An event about one message of a NATS consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct Advisory {
     pub serial: u64,
     pub consumer: Key,
     /// The last delivery of the message.
-    pub grant: Grant,
+    pub grant: DeliveryGrant,
     /// Why a message was terminated. It may be empty.
     pub reason: String,
 }

@@ -11,9 +11,9 @@ use wiber_protocol::{
 use super::{MAX_STREAM_SUBJECTS, Stream, Streams};
 use crate::{Consumers, Invariant, Key, Topic, Topics, mutant, now::Now, overlaps::PatternSet};
 
-pub(crate) type Changed = Result<(), PublishOutcome>;
+pub(crate) type ChangeResult = Result<(), PublishOutcome>;
 
-pub(crate) fn require(condition: bool, refusal: StreamRefusal) -> Changed {
+pub(crate) fn require(condition: bool, refusal: StreamRefusal) -> ChangeResult {
     condition.then_some(()).ok_or(PublishOutcome::Stream(refusal))
 }
 
@@ -27,7 +27,7 @@ impl Streams {
         replaces: u64,
         topics: &Topics,
         max_streams: usize,
-    ) -> Changed {
+    ) -> ChangeResult {
         let revision = self.get(name).map_or(0, |stream| stream.revision);
         require(revision == replaces, StreamRefusal::Outdated)?;
         let without_key = topics.get(name).and_then(Topic::newest_untracked);
@@ -43,7 +43,7 @@ impl Streams {
             StreamRefusal::TopicHasOtherLimits,
         )?;
         let (mut streams, mut subjects) = (1, definition.subjects.len());
-        let own = PatternSet::of(&definition.subjects);
+        let own = PatternSet::from_patterns(&definition.subjects);
         for (_, other) in self.iter().filter(|(other, _)| ***other != *name) {
             let theirs = &other.definition.subjects;
             require(!own.overlaps(theirs), StreamRefusal::SubjectsOverlap)?;
@@ -67,7 +67,9 @@ impl Streams {
         let old = self.get(name).map(|old| old.definition.rules);
         if rules.by_cluster_time || (old.is_none() && now.format.at_least(3)) {
             let downtime_ms = self.time.downtime_ms;
-            topics.edit(name, log_index, |topic| topic.count_downtime(downtime_ms));
+            topics.edit(name, log_index, |topic| {
+                topic.start_aging_by_cluster_time(downtime_ms)
+            });
         }
         let definition = Arc::new(definition.clone());
         let stream = self
@@ -83,8 +85,8 @@ impl Streams {
             });
         (stream.revision, stream.definition) = (log_index, definition);
         self.streams_revision = log_index;
-        if !mutant::breaks(Invariant::Streams) {
-            self.derive();
+        if !mutant::is_invariant_broken(Invariant::Streams) {
+            self.update_derived_fields();
         }
         old.is_some_and(|old| !old.by_interest)
     }
@@ -98,23 +100,24 @@ impl Streams {
         revisions: [u64; 2],
         consumers: &Consumers,
         max_consumers: usize,
-    ) -> Changed {
+    ) -> ChangeResult {
         let stream = self.get(&key.topic).ok_or(PublishOutcome::NoSuchTopic)?;
         let revision = consumers.get(key).map_or(0, |consumer| consumer.revision);
         require([stream.revision, revision] == revisions, StreamRefusal::Outdated)?;
         let (count, most) = (
-            consumers.count_in(&key.topic) as u64,
+            consumers.nats_consumer_count(&key.topic) as u64,
             stream.definition.max_consumers,
         );
         let has_room = consumers.len() < max_consumers && most.is_none_or(|most| count < most);
         require(has_room || revision > 0, StreamRefusal::TooManyConsumers)?;
-        let overlaps = stream.definition.is_work_queue && consumers.share_subjects(key, &definition.filters);
+        let overlaps =
+            stream.definition.is_work_queue && consumers.filters_may_overlap(key, &definition.filters);
         require(!overlaps, StreamRefusal::FiltersOverlap)
     }
 
     /// Records `record` as the newest message of its stream, and returns the stream's definition. Returns `None` for a
     /// plain topic.
-    pub(crate) fn note_stored(&mut self, record: &Record) -> Option<&StreamDefinition> {
+    pub(crate) fn record_newest_message(&mut self, record: &Record) -> Option<&StreamDefinition> {
         let stream = self.by_name.get_mut(&record.topic)?;
         let extras = record.extras();
         if extras.imported().is_none() && extras.timing().is_none_or(|timing| timing.fulfils.is_none()) {

@@ -20,9 +20,9 @@ use crate::{
 
 /// How much downtime may stay uncounted. Beyond this, the leader writes the current cluster time to the log, so that
 /// the downtime is counted.
-const LATE_MS: i64 = 50;
+const MAX_UNCOUNTED_DOWNTIME_MS: i64 = 50;
 /// If cluster time is this much earlier than the state expects, it counts as having been set back.
-const SET_BACK_MS: i64 = 1_000;
+const SET_BACK_THRESHOLD_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterTime {
@@ -51,7 +51,7 @@ wiber_protocol::wire! { Compact:
 }
 
 impl ClusterTime {
-    pub(crate) fn is_unsure(self) -> bool {
+    pub(crate) fn has_unreliable_dates(self) -> bool {
         self.unsure_index.is_some()
     }
 
@@ -62,7 +62,7 @@ impl ClusterTime {
     }
 
     /// Counts the time between a backup and its restore as downtime.
-    pub(crate) fn count_gap(&mut self, gap_ms: u64) {
+    pub(crate) fn add_restore_downtime(&mut self, gap_ms: u64) {
         self.downtime_ms += gap_ms;
         self.lead_ms = self.lead_ms.map(|ms| ms.saturating_add_unsigned(gap_ms));
         self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
@@ -70,9 +70,12 @@ impl ClusterTime {
 
     /// Lowers `lead_ms` if the leader's `tick` record shows that cluster time was set back. Only a tick is trusted for
     /// this. Any other record can have an old timestamp merely because it waited before being committed.
-    pub(crate) fn tick(&mut self, tick: &Record, clock_ms: u64) {
-        let [_, most_ms] = leads_of(tick, clock_ms);
-        if self.lead_ms.is_some_and(|ms| most_ms + SET_BACK_MS < ms) {
+    pub(crate) fn apply_tick(&mut self, tick: &Record, clock_ms: u64) {
+        let [_, most_ms] = record_lead_bounds_ms(tick, clock_ms);
+        if self
+            .lead_ms
+            .is_some_and(|ms| most_ms + SET_BACK_THRESHOLD_MS < ms)
+        {
             self.lead_ms = Some(most_ms);
         }
     }
@@ -81,22 +84,27 @@ impl ClusterTime {
     /// is estimated from the timestamp of `record`.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
         let known_ms = (self.lead_ms).filter(|_| self.term != now.term && !record.extras().is_copy());
-        let unknown_ms = known_ms.map(|ms| leads_of(record, now.clock_ms)[0].max(ms).abs_diff(ms));
+        let unknown_ms = known_ms.map(|ms| {
+            record_lead_bounds_ms(record, now.clock_ms)[0]
+                .max(ms)
+                .abs_diff(ms)
+        });
         self.downtime_ms + unknown_ms.unwrap_or(0)
     }
 
     /// Returns whether the state's cluster time is reliable and agrees with a measurement. The measurement is
     /// `time_us`, give or take `error_us`, at the replicated clock `clock_ms`.
-    pub(crate) fn is_known(&self, clock_ms: u64, time_us: i64, error_us: u64) -> bool {
-        let [least_ms, most_ms] = leads_ms(time_us, error_us, clock_ms);
-        let is_close = |ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms);
-        self.lead_ms.is_some_and(is_close) && self.is_synchronised && !self.is_unsure()
+    pub(crate) fn agrees_with_measurement(&self, clock_ms: u64, time_us: i64, error_us: u64) -> bool {
+        let [least_ms, most_ms] = lead_bounds_ms(time_us, error_us, clock_ms);
+        let is_close =
+            |ms| (least_ms - MAX_UNCOUNTED_DOWNTIME_MS..=most_ms + SET_BACK_THRESHOLD_MS).contains(&ms);
+        self.lead_ms.is_some_and(is_close) && self.is_synchronised && !self.has_unreliable_dates()
     }
 }
 
 /// Returns `[minimum, maximum]` of the lead: how many milliseconds the cluster time `time_us` is ahead of the
 /// replicated clock `clock_ms`. `error_us` is the error bound of `time_us`.
-fn leads_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
+fn lead_bounds_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
     [
         time_us.saturating_sub_unsigned(error_us),
         time_us.saturating_add_unsigned(error_us),
@@ -104,13 +112,13 @@ fn leads_ms(time_us: i64, error_us: u64, clock_ms: u64) -> [i64; 2] {
     .map(|us| (us / 1_000).saturating_sub_unsigned(clock_ms))
 }
 
-fn leads_of(record: &Record, clock_ms: u64) -> [i64; 2] {
+fn record_lead_bounds_ms(record: &Record, clock_ms: u64) -> [i64; 2] {
     let error_us = if record.synchronised {
         record.error_bound_us
     } else {
         0
     };
-    leads_ms(record.corrected_us, error_us, clock_ms)
+    lead_bounds_ms(record.corrected_us, error_us, clock_ms)
 }
 
 impl Streams {
@@ -119,7 +127,12 @@ impl Streams {
         let latest = records
             .iter()
             .filter(|record| !record.extras().is_copy())
-            .map(|record| (record.synchronised, leads_of(record, now.clock_ms)[0]))
+            .map(|record| {
+                (
+                    record.synchronised,
+                    record_lead_bounds_ms(record, now.clock_ms)[0],
+                )
+            })
             .max();
         let Some((is_synchronised, mut lead_ms)) = latest else {
             return;
@@ -164,11 +177,11 @@ impl Streams {
                 .filter(|topic| topic.last_log_index >= first_index);
             // Skip imported streams, because their messages keep their ages from the source server.
             let Some(topic) =
-                written.filter(|topic| topic.ages_by_cluster_time() && self.copy(name).is_none())
+                written.filter(|topic| topic.ages_by_cluster_time() && self.import_state(name).is_none())
             else {
                 continue;
             };
-            let ahead_ms = topic.lead_ms(time.downtime_ms);
+            let ahead_ms = topic.clock_lead_ms(time.downtime_ms);
             let correct = |log_index: u64, ms: u64| {
                 let earliest_ms = if is_same_term && log_index >= time.term_index {
                     time.term_ms + ahead_ms
@@ -177,7 +190,7 @@ impl Streams {
                 };
                 ms.clamp(earliest_ms, now.clock_ms + ahead_ms)
             };
-            topics.edit(name, 0, |topic| topic.redate(first_index, correct));
+            topics.edit(name, 0, |topic| topic.correct_times(first_index, correct));
         }
     }
 }

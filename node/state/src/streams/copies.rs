@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{codec::Compact, rpc::PublishOutcome, stream_op::StreamRefusal};
 
-use super::{Changed, Streams, require};
+use super::{ChangeResult, Streams, require};
 use crate::Topics;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,11 +20,16 @@ pub struct StreamCopy {
 wiber_protocol::wire! { Compact: struct StreamCopy { last, is_open } }
 
 impl Streams {
-    pub fn copy(&self, name: &str) -> Option<StreamCopy> {
+    pub fn import_state(&self, name: &str) -> Option<StreamCopy> {
         self.copies.get(name).copied()
     }
 
-    pub(crate) fn begin_pass(&mut self, name: &Arc<str>, created_us: i64, topics: &mut Topics) -> Changed {
+    pub(crate) fn begin_import_pass(
+        &mut self,
+        name: &Arc<str>,
+        created_us: i64,
+        topics: &mut Topics,
+    ) -> ChangeResult {
         let stream = self.by_name.get_mut(name).ok_or(PublishOutcome::NoSuchTopic)?;
         let last = topics.high_watermark(name);
         if let Some(copy) = self.copies.get(name) {
@@ -43,12 +48,12 @@ impl Streams {
         Ok(())
     }
 
-    pub(crate) fn note_copied(&mut self, name: &Arc<str>, last: u64) {
+    pub(crate) fn record_imported_offset(&mut self, name: &Arc<str>, last: u64) {
         self.copies
             .insert(name.clone(), StreamCopy { last, is_open: true });
     }
 
-    pub(crate) fn end_pass(&mut self, name: &str, last_us: Option<i64>) {
+    pub(crate) fn end_import_pass(&mut self, name: &str, last_us: Option<i64>) {
         if let Some((copy, stream)) = self.copies.get_mut(name).zip(self.by_name.get_mut(name)) {
             (copy.is_open, stream.last_us) = (false, last_us.or(stream.last_us));
         }

@@ -65,15 +65,15 @@ impl Streams {
                 consumers.push((key, Some(Consumer::read_base(reader)?.into())));
             }
         }
-        streams.derive();
+        streams.update_derived_fields();
         Ok(streams)
     }
 
-    pub(crate) fn put_rest(&self, out: &mut BytesMut) {
+    pub(crate) fn put_format_3_fields(&self, out: &mut BytesMut) {
         put!(out, self.time, self.last_serial, self.reviews);
     }
 
-    pub(crate) fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    pub(crate) fn read_format_3_fields(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.time = reader.get("cluster time")?;
         (self.last_serial, self.reviews) = reader.get("reviews")?;
         Ok(())

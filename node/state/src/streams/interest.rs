@@ -45,7 +45,7 @@ impl Streams {
         while self.keeps_by_interest(name)
             && let Some(offset) = topics.deletable(name).and_then(|topic| topic.next_stored(*next))
         {
-            if !work.take(WorkBudget::SEARCH) {
+            if !work.try_spend(WorkBudget::SEARCH_COST) {
                 return false;
             }
             self.delete_if_unwanted((name, offset), Some(""), topics, consumers, work);
@@ -56,7 +56,7 @@ impl Streams {
 
     /// Deletes the message at `offset` unless a schedule or a consumer needs it. The consumers are checked in order,
     /// starting with the one that follows the consumer named `after`. Pass `None` for a new message (see
-    /// [`Consumers::need`]).
+    /// [`Consumers::any_nats_consumer_needs`]).
     pub(crate) fn delete_if_unwanted(
         &mut self,
         (name, offset): (&Arc<str>, u64),
@@ -65,16 +65,18 @@ impl Streams {
         consumers: &Consumers,
         work: &mut WorkBudget,
     ) {
-        if !self.tasks.has_schedule(name, offset) && !consumers.need(topics, name, offset, after, work) {
+        if !self.tasks.has_schedule(name, offset)
+            && !consumers.any_nats_consumer_needs(topics, name, offset, after, work)
+        {
             self.delete(name, offset, topics, work);
         }
     }
 
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut WorkBudget) {
-        work.spend(WorkBudget::REMOVAL);
+        work.spend(WorkBudget::REMOVAL_COST);
         // Deleting a message normally schedules a check of the stream's consumers, in case one of them waits for the
         // message. No consumer waits for this message, so use `consume`, which skips that check.
-        let dropped = topics.consume(name, |topic| _ = topic.remove(offset));
+        let dropped = topics.edit_as_consumption(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }
 }

@@ -64,7 +64,7 @@ impl LeaderTasks {
     pub(crate) fn new(by_name: Journaled<LeaderTaskName, LeaderTask>) -> Self {
         let mut leader_tasks = Self::default();
         for (name, task) in by_name.iter() {
-            leader_tasks.index(name, task);
+            leader_tasks.add_to_indexes(name, task);
         }
         Self {
             by_name,
@@ -73,11 +73,11 @@ impl LeaderTasks {
     }
 
     /// Returns the tasks in the order in which they are due.
-    pub fn in_order(&self) -> impl Iterator<Item = (&LeaderTaskName, &LeaderTask)> {
+    pub fn by_due_time(&self) -> impl Iterator<Item = (&LeaderTaskName, &LeaderTask)> {
         self.by_due.values().map(|name| (name, &self.by_name[name]))
     }
 
-    fn index(&mut self, name: &LeaderTaskName, task: &LeaderTask) {
+    fn add_to_indexes(&mut self, name: &LeaderTaskName, task: &LeaderTask) {
         self.by_due.insert((task.due_us(), task.serial), name.clone());
         self.advisories += usize::from(name.1 == LeaderTaskKind::Advisory);
         self.encoded_bytes += form::encoded_bytes(name, task);
@@ -86,8 +86,9 @@ impl LeaderTasks {
     fn remove(&mut self, name: &LeaderTaskName) {
         if let Some(task) = self.by_name.remove(name) {
             self.by_due.remove(&(task.due_us(), task.serial));
-            self.advisories -=
-                usize::from(name.1 == LeaderTaskKind::Advisory && !mutant::breaks(Invariant::LeaderTasks));
+            self.advisories -= usize::from(
+                name.1 == LeaderTaskKind::Advisory && !mutant::is_invariant_broken(Invariant::LeaderTasks),
+            );
             self.encoded_bytes -= form::encoded_bytes(name, &task);
         }
     }
@@ -116,7 +117,7 @@ impl LeaderTasks {
         });
         let names = (stream.clone(), LeaderTaskKind::Schedule, 0)..(stream.clone(), kind, end);
         while let Some((name, _)) = self.by_name.range(names.clone()).next() {
-            if !work.take(WorkBudget::REMOVAL) {
+            if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 return false;
             }
             self.remove(&name.clone());
@@ -136,18 +137,18 @@ impl Streams {
         };
         let (name, task) = ((stream.clone(), kind, number), LeaderTask { serial, action });
         self.tasks.remove(&name);
-        self.tasks.index(&name, &task);
+        self.tasks.add_to_indexes(&name, &task);
         self.tasks.by_name.insert(name, task);
     }
 
     /// Adds a task to publish a marker, if the stream uses markers and the last message of the subject `key` has
     /// expired.
-    pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>, topics: &Topics) {
+    pub(crate) fn queue_expiry_marker(&mut self, name: &Arc<str>, key: Arc<str>, topics: &Topics) {
         let rules = self.get(name).map(|stream| stream.definition.rules);
         let is_gone = || {
             topics
                 .table(name)
-                .is_none_or(|table| table.of_key(&key).is_none())
+                .is_none_or(|table| table.offsets_of_key(&key).is_none())
         };
         if rules.is_some_and(|rules| rules.has_markers) && is_gone() {
             self.add_leader_task(name, LeaderAction::Marker(key));
@@ -180,7 +181,7 @@ impl Streams {
         let is_live = named.kind != LeaderTaskKind::Schedule
             || topics
                 .get(&record.topic)
-                .is_some_and(|topic| topic.size_of(offset).is_some());
+                .is_some_and(|topic| topic.record_size(offset).is_some());
         if let Some(next) = next_us
             .map(|due_us| LeaderAction::Schedule { offset, due_us })
             .or(repeated)

@@ -4,7 +4,7 @@
 use wiber_protocol::record::Record;
 
 use super::{LeaderAction, Streams, advisory::Advisory};
-use crate::{AdvisoryKind, Grant, Key, Kind, Topics};
+use crate::{AdvisoryKind, DeliveryGrant, Key, Kind, Topics};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamEvent {
@@ -20,7 +20,13 @@ pub enum StreamEvent {
 impl Streams {
     /// Emits an advisory, from log format 3 on. If a stream captures the advisory's subject, also adds a leader task
     /// that stores the advisory in that stream.
-    pub(crate) fn add_advisory(&mut self, kind: AdvisoryKind, consumer: &Key, grant: Grant, reason: &str) {
+    pub(crate) fn add_advisory(
+        &mut self,
+        kind: AdvisoryKind,
+        consumer: &Key,
+        grant: DeliveryGrant,
+        reason: &str,
+    ) {
         if consumer.kind != Kind::Nats {
             return;
         }

@@ -16,10 +16,12 @@ use wiber_protocol::{
 };
 
 use super::*;
-use crate::{Applied, Change, ChoiceLimits, Consumer, Delivery, Key, Plan, State, consumers::NodeRotation};
+use crate::{
+    Applied, Change, ChoiceLimits, Consumer, Delivery, DeliveryPlan, Key, State, consumers::NodeRotation,
+};
 
 /// A state with the stream `S`, whose duplicate window is one second.
-struct Case {
+struct StreamFixture {
     state: State,
     clock_ms: u64,
 }
@@ -39,7 +41,7 @@ fn record(topic: &str, extras: Extras) -> Record {
     }
 }
 
-fn definition(subjects: &[&str], replaces: u64) -> StreamOp {
+fn define_stream_op(subjects: &[&str], replaces: u64) -> StreamOp {
     StreamOp::Define {
         definition: StreamDefinition {
             subjects: patterns(subjects),
@@ -53,17 +55,17 @@ fn definition(subjects: &[&str], replaces: u64) -> StreamOp {
 }
 
 /// Returns a consumer definition with at most two pending messages, two attempts and a timeout of 100 ms.
-fn worker(filters: &[&str]) -> ConsumerDefinition {
+fn consumer_definition(filters: &[&str]) -> ConsumerDefinition {
     ConsumerDefinition {
         filters: patterns(filters),
         ack_policy: AckPolicy::Explicit,
-        settings: attempts(100, 2),
+        settings: attempt_settings(100, 2),
         max_pending: 2,
         ..ConsumerDefinition::default()
     }
 }
 
-impl Case {
+impl StreamFixture {
     fn new() -> Self {
         let mut state = State::default();
         state.apply(
@@ -72,7 +74,7 @@ impl Case {
             &Change::Upkeep(Upkeep::Limits(ClusterLimits::default())),
         );
         let mut case = Self { state, clock_ms: 0 };
-        case.change("S", definition(&["s.>"], 0));
+        case.change("S", define_stream_op(&["s.>"], 0));
         case
     }
 
@@ -108,14 +110,14 @@ impl Case {
     }
 
     /// Publishes a message to `s.<letter>` for each letter.
-    fn fill(&mut self, letters: &str) {
+    fn publish_letters(&mut self, letters: &str) {
         for letter in letters.chars() {
             self.publish(&format!("s.{letter}"), "");
         }
     }
 
     fn consumer(&self) -> &Consumer {
-        self.state.consumers.nats("S", "c").unwrap()
+        self.state.consumers.nats_consumer("S", "c").unwrap()
     }
 
     fn define(&mut self, definition: ConsumerDefinition, newest_below: u64) {
@@ -128,7 +130,7 @@ impl Case {
             replaces: self
                 .state
                 .consumers
-                .nats("S", "c")
+                .nats_consumer("S", "c")
                 .map_or(0, |consumer| consumer.revision),
             stream_revision: self.state.streams.get("S").unwrap().revision,
         };
@@ -154,14 +156,14 @@ impl Case {
     fn deliver(&mut self) -> Vec<(u64, u64)> {
         let key = Key::nats("S", "c");
         let plan = |skip_to| {
-            self.state.plan(
+            self.state.plan_deliveries(
                 &key,
                 self.consumer(),
                 self.clock_ms,
-                ChoiceLimits::records(10, skip_to),
+                ChoiceLimits::for_record_count(10, skip_to),
             )
         };
-        let is_searching = |plan: &Plan| plan.is_unfinished && plan.offsets.is_empty();
+        let is_searching = |plan: &DeliveryPlan| plan.is_unfinished && plan.offsets.is_empty();
         let plans = std::iter::successors(Some(plan(0)), |last| {
             is_searching(last).then(|| plan(last.skip_to))
         });
@@ -183,8 +185,8 @@ impl Case {
 
 #[test]
 fn an_erased_last_id_still_meets_its_expectation() {
-    let mut case = Case::new();
-    let upkeep = |case: &mut Case, step| {
+    let mut case = StreamFixture::new();
+    let upkeep = |case: &mut StreamFixture, step| {
         let index = case.state.next_index();
         case.state
             .apply(LogId { term: 1, index }, 1, &Change::Upkeep(step));
@@ -203,7 +205,7 @@ fn an_erased_last_id_still_meets_its_expectation() {
 
 #[test]
 fn an_id_is_a_duplicate_of_its_newest_use_within_the_window_of_the_stream() {
-    let mut case = Case::new();
+    let mut case = StreamFixture::new();
     for (clock_ms, offset) in [(0, 1), (1_001, 2)] {
         case.clock_ms = clock_ms;
         assert!(
@@ -219,25 +221,25 @@ fn an_id_is_a_duplicate_of_its_newest_use_within_the_window_of_the_stream() {
 
 #[test]
 fn a_definition_needs_the_current_revision_and_free_subjects() {
-    let mut case = Case::new();
+    let mut case = StreamFixture::new();
     let mut outcome = |stream, op| case.change(stream, op).outcomes[0];
     assert_eq!(
-        outcome("S", definition(&["t"], 0)),
+        outcome("S", define_stream_op(&["t"], 0)),
         PublishOutcome::Stream(StreamRefusal::Outdated)
     );
     assert_eq!(
-        outcome("T", definition(&["*.a"], 0)),
+        outcome("T", define_stream_op(&["*.a"], 0)),
         PublishOutcome::Stream(StreamRefusal::SubjectsOverlap)
     );
     assert_eq!(
-        outcome("T", definition(&["s"], 0)),
+        outcome("T", define_stream_op(&["s"], 0)),
         PublishOutcome::TopicChanged { removed: 0 }
     );
 }
 
 #[test]
 fn a_new_stream_does_not_change_the_limits_of_a_topic_with_records() {
-    let (mut case, mut limited) = (Case::new(), definition(&[], 0));
+    let (mut case, mut limited) = (StreamFixture::new(), define_stream_op(&[], 0));
     if let StreamOp::Define { settings, .. } = &mut limited {
         settings.max_records = Some(1);
     }
@@ -247,16 +249,16 @@ fn a_new_stream_does_not_change_the_limits_of_a_topic_with_records() {
         [PublishOutcome::Stream(StreamRefusal::TopicHasOtherLimits)]
     );
     assert_eq!(
-        case.change("audit", definition(&[], 0)).outcomes,
+        case.change("audit", define_stream_op(&[], 0)).outcomes,
         [PublishOutcome::TopicChanged { removed: 0 }]
     );
 }
 
 #[test]
 fn a_rare_match_does_not_stall_behind_an_unacknowledged_message() {
-    let mut case = Case::new();
-    case.fill(&format!("a{}aa", "b".repeat(2_000)));
-    case.define(worker(&["s.a"]), 0);
+    let mut case = StreamFixture::new();
+    case.publish_letters(&format!("a{}aa", "b".repeat(2_000)));
+    case.define(consumer_definition(&["s.a"]), 0);
     assert_eq!(
         [case.deliver(), case.deliver(), case.deliver()],
         [vec![(1, 1)], vec![(2_002, 1)], vec![]]
@@ -270,9 +272,9 @@ fn a_rare_match_does_not_stall_behind_an_unacknowledged_message() {
 
 #[test]
 fn a_message_is_delivered_again_after_its_timeout_until_its_last_attempt() {
-    let mut case = Case::new();
-    case.fill("aaa");
-    case.define(worker(&[]), 0);
+    let mut case = StreamFixture::new();
+    case.publish_letters("aaa");
+    case.define(consumer_definition(&[]), 0);
     assert_eq!(case.deliver(), [(1, 1), (2, 1)]);
     case.clock_ms = 99;
     case.ack(2, Ack::InProgress);
@@ -291,9 +293,9 @@ fn a_message_is_delivered_again_after_its_timeout_until_its_last_attempt() {
 
 #[test]
 fn an_attempt_that_was_never_sent_does_not_count() {
-    let mut case = Case::new();
-    case.fill("a");
-    case.define(worker(&[]), 0);
+    let mut case = StreamFixture::new();
+    case.publish_letters("a");
+    case.define(consumer_definition(&[]), 0);
     for _ in 0..3 {
         assert_eq!(case.deliver(), [(1, 1)]);
         case.ack(1, Ack::Unsent(1));
@@ -305,11 +307,11 @@ fn an_attempt_that_was_never_sent_does_not_count() {
 
 #[test]
 fn a_consumer_without_acknowledgements_does_not_skip_an_unsent_message() {
-    let mut case = Case::new();
-    case.fill("aa");
+    let mut case = StreamFixture::new();
+    case.publish_letters("aa");
     let unacknowledged = ConsumerDefinition {
         ack_policy: AckPolicy::None,
-        ..worker(&[])
+        ..consumer_definition(&[])
     };
     case.define(unacknowledged, 0);
     case.deliver();
@@ -319,11 +321,11 @@ fn a_consumer_without_acknowledgements_does_not_skip_an_unsent_message() {
 
 #[test]
 fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
-    let mut case = Case::new();
+    let mut case = StreamFixture::new();
     for subject in 0..2_000 {
         case.publish(&format!("s.{subject}"), "");
     }
-    let roll_up = |case: &mut Case, subject: &str, setting| {
+    let roll_up = |case: &mut StreamFixture, subject: &str, setting| {
         let change = Extras {
             topic_op: Some(TopicOp::Set(vec![Setting::Discard(Discard::New), setting]).into()),
             ..Extras::default()
@@ -368,7 +370,7 @@ fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
 
 #[test]
 fn a_work_queue_has_no_record_that_it_cannot_delete() {
-    let (mut case, mut queue) = (Case::new(), definition(&[], 0));
+    let (mut case, mut queue) = (StreamFixture::new(), define_stream_op(&[], 0));
     if let StreamOp::Define { definition, .. } = &mut queue {
         definition.is_work_queue = true;
     }
@@ -384,23 +386,23 @@ fn a_work_queue_has_no_record_that_it_cannot_delete() {
 
 #[test]
 fn a_search_with_old_filters_skips_nothing_for_the_new_ones() {
-    let mut case = Case::new();
-    case.fill("abb");
-    case.define(worker(&["s.a"]), 0);
+    let mut case = StreamFixture::new();
+    case.publish_letters("abb");
+    case.define(consumer_definition(&["s.a"]), 0);
     assert_eq!(case.deliver(), [(1, 1)]);
     let old = case.consumer().revision;
-    case.define(worker(&["s.b"]), 0);
+    case.define(consumer_definition(&["s.b"]), 0);
     assert_eq!(case.request(old, 4).grants, []);
     assert_eq!(case.deliver(), [(2, 1)]);
 }
 
 #[test]
 fn a_watcher_gets_the_newest_message_of_each_subject_and_then_all() {
-    let mut case = Case::new();
-    case.fill("ababaa");
+    let mut case = StreamFixture::new();
+    case.publish_letters("ababaa");
     let watcher = ConsumerDefinition {
         ack_policy: AckPolicy::None,
-        ..worker(&[])
+        ..consumer_definition(&[])
     };
     case.define(watcher, 5);
     let (topic, all) = (case.state.topics.get("S").unwrap(), patterns(&[">"]));
@@ -408,7 +410,7 @@ fn a_watcher_gets_the_newest_message_of_each_subject_and_then_all() {
         let selector = case.consumer().selector("S");
         let by_key = topic
             .keys_matching(&all[0], None)
-            .filter_map(|(_, versions)| Some(selector.count_of(versions?, from)));
+            .filter_map(|(_, versions)| Some(selector.count_wanted(versions?, from)));
         assert_eq!(by_key.sum::<u64>(), 7 - from.max(3));
     }
     assert_eq!(case.deliver(), [(3, 1), (4, 1), (5, 1), (6, 1)]);
@@ -416,11 +418,11 @@ fn a_watcher_gets_the_newest_message_of_each_subject_and_then_all() {
 
 #[test]
 fn a_purge_frees_the_window_and_an_unused_consumer_is_deleted() {
-    let mut case = Case::new();
-    case.fill("aab");
+    let mut case = StreamFixture::new();
+    case.publish_letters("aab");
     let temporary = ConsumerDefinition {
         inactive_ms: Some(1_000),
-        ..worker(&[])
+        ..consumer_definition(&[])
     };
     case.define(temporary, 0);
     case.deliver();
@@ -434,7 +436,10 @@ fn a_purge_frees_the_window_and_an_unused_consumer_is_deleted() {
         },
     );
     case.clock_ms = 50;
-    assert_eq!((case.deliver(), case.state.due_ms()), (vec![(3, 1)], Some(1_050)));
+    assert_eq!(
+        (case.deliver(), case.state.next_work_ms()),
+        (vec![(3, 1)], Some(1_050))
+    );
     case.clock_ms = 1_050;
     case.apply(Vec::new());
     assert!(case.state.consumers.is_empty());
@@ -444,26 +449,26 @@ fn a_purge_frees_the_window_and_an_unused_consumer_is_deleted() {
 #[test]
 fn a_node_that_came_too_late_is_next_until_it_misses_two_turns() {
     let ([fast, slow], mut turns) = (["n1", "n2"].map(Arc::<str>::from), NodeRotation::default());
-    turns.note(&fast, true);
-    turns.note(&slow, false);
-    assert_eq!([turns.ahead_of(&fast), turns.ahead_of(&slow)], [1, 0]);
-    turns.note(&slow, true);
-    assert_eq!([turns.ahead_of(&fast), turns.ahead_of(&slow)], [0, 1]);
+    turns.record_request(&fast, true);
+    turns.record_request(&slow, false);
+    assert_eq!([turns.nodes_ahead_of(&fast), turns.nodes_ahead_of(&slow)], [1, 0]);
+    turns.record_request(&slow, true);
+    assert_eq!([turns.nodes_ahead_of(&fast), turns.nodes_ahead_of(&slow)], [0, 1]);
     let counts = [(); 3].map(|()| {
-        turns.note(&fast, true);
-        turns.count_with(&fast)
+        turns.record_request(&fast, true);
+        turns.count_including(&fast)
     });
     assert_eq!(counts, [2, 2, 1]);
 }
 
 #[test]
 fn a_late_return_to_a_new_consumer_makes_it_skip_nothing() {
-    let mut case = Case::new();
-    case.fill(&"a".repeat(30));
+    let mut case = StreamFixture::new();
+    case.publish_letters(&"a".repeat(30));
     case.define(
         ConsumerDefinition {
             ack_policy: AckPolicy::None,
-            ..worker(&[])
+            ..consumer_definition(&[])
         },
         0,
     );
@@ -473,7 +478,7 @@ fn a_late_return_to_a_new_consumer_makes_it_skip_nothing() {
 }
 
 /// Returns the settings of a consumer with this timeout and number of attempts.
-fn attempts(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol::settings::GroupPolicy {
+fn attempt_settings(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol::settings::GroupPolicy {
     let mut settings = wiber_protocol::settings::GroupPolicy::DEFAULT;
     (settings.ack_timeout_ms, settings.max_deliveries) = (ack_timeout_ms, max_deliveries);
     settings
@@ -482,18 +487,18 @@ fn attempts(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol::setting
 /// After `order: key` is turned on, the consumer must also wake at the deadline of the last message.
 #[test]
 fn a_new_order_leaves_running_messages_alone_and_each_gets_its_dead_letter() {
-    let mut case = Case::new();
+    let mut case = StreamFixture::new();
     let (term, index) = (1, case.state.next_index());
     let switch = Change::Upkeep(Upkeep::Format(5, ClusterLimits::default()));
     case.state.apply(LogId { term, index }, 1, &switch);
     let mut definition = ConsumerDefinition {
-        settings: attempts(100, 1),
+        settings: attempt_settings(100, 1),
         max_pending: 9,
-        ..worker(&[])
+        ..consumer_definition(&[])
     };
     definition.rules.has_dead_letters = true;
     case.define(definition.clone(), 0);
-    case.fill("aab");
+    case.publish_letters("aab");
     assert_eq!(case.deliver().len(), 3);
     definition.settings.order = wiber_protocol::work::Order::Key;
     case.define(definition, 0);

@@ -21,16 +21,16 @@ use wiber_protocol::{
     put, wire,
 };
 
-use super::{Sweep, Sweeps, Task};
+use super::{Sweep, SweepTask, Sweeps};
 use crate::topic::{Keys, Purge};
 
-const PENDING: u8 = 3;
-const DELETION: u8 = 4;
-const UNWANTED: u8 = 5;
-const SCHEDULES: u8 = 6;
-const JOBS: u8 = 7;
-const ENDED: u8 = 8;
-const REDRIVEN: u8 = 9;
+const PENDING_TAG: u8 = 3;
+const DELETION_TAG: u8 = 4;
+const UNWANTED_TAG: u8 = 5;
+const SCHEDULES_TAG: u8 = 6;
+const JOBS_TAG: u8 = 7;
+const ENDED_TAG: u8 = 8;
+const REDRIVEN_TAG: u8 = 9;
 
 wire! { Compact:
     struct Sweep { topic, log_index, uncounted, task }
@@ -51,7 +51,7 @@ impl Sweeps {
     }
 }
 
-impl Wire for Task {
+impl Wire for SweepTask {
     fn put(&self, out: &mut BytesMut) {
         match self {
             Self::Records(purge, has_consumers) => {
@@ -64,22 +64,22 @@ impl Wire for Task {
                     *has_consumers
                 );
             }
-            Self::Pending(consumer, offset, purged) => put!(out, PENDING, *consumer, *offset, *purged),
-            Self::Jobs(group, offset, end) => put!(out, JOBS, *group, *offset, *end),
-            Self::Ended(offset, owner) => put!(out, ENDED, *offset, *owner),
-            Self::Redriven(key, purge) => put!(out, REDRIVEN, *key, purge.keys, purge.next, purge.before),
-            Self::Deletion => put!(out, DELETION),
-            Self::Unwanted(offset, again) => put!(out, UNWANTED, *offset, *again),
-            Self::Schedules => put!(out, SCHEDULES),
+            Self::Pending(consumer, offset, purged) => put!(out, PENDING_TAG, *consumer, *offset, *purged),
+            Self::Jobs(group, offset, end) => put!(out, JOBS_TAG, *group, *offset, *end),
+            Self::Ended(offset, owner) => put!(out, ENDED_TAG, *offset, *owner),
+            Self::Redriven(key, purge) => put!(out, REDRIVEN_TAG, *key, purge.keys, purge.next, purge.before),
+            Self::Deletion => put!(out, DELETION_TAG),
+            Self::Unwanted(offset, again) => put!(out, UNWANTED_TAG, *offset, *again),
+            Self::Schedules => put!(out, SCHEDULES_TAG),
         }
     }
 
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
         Ok(match reader.u8(what)? {
-            PENDING => Self::Pending(reader.get(what)?, reader.get(what)?, reader.get(what)?),
-            JOBS => Self::Jobs(reader.get(what)?, reader.get(what)?, reader.get(what)?),
-            ENDED => Self::Ended(reader.get(what)?, reader.get(what)?),
-            REDRIVEN => Self::Redriven(
+            PENDING_TAG => Self::Pending(reader.get(what)?, reader.get(what)?, reader.get(what)?),
+            JOBS_TAG => Self::Jobs(reader.get(what)?, reader.get(what)?, reader.get(what)?),
+            ENDED_TAG => Self::Ended(reader.get(what)?, reader.get(what)?),
+            REDRIVEN_TAG => Self::Redriven(
                 reader.get(what)?,
                 Purge {
                     keys: reader.get(what)?,
@@ -88,9 +88,9 @@ impl Wire for Task {
                     keep: 0,
                 },
             ),
-            DELETION => Self::Deletion,
-            UNWANTED => Self::Unwanted(reader.get(what)?, reader.get(what)?),
-            SCHEDULES => Self::Schedules,
+            DELETION_TAG => Self::Deletion,
+            UNWANTED_TAG => Self::Unwanted(reader.get(what)?, reader.get(what)?),
+            SCHEDULES_TAG => Self::Schedules,
             tag => {
                 let purge = Purge {
                     keys: Keys::read_fields(tag, reader)?,

@@ -18,12 +18,12 @@ use bytes::BytesMut;
 use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, put_varint, put_varints};
 
 use super::{
-    DeliveryTerms, Table,
+    DeliveryTerms, RowTable,
     row::{PackedRow, key_id, key_number},
 };
 use crate::mutant::{self, Mutant};
 
-impl Table {
+impl RowTable {
     /// Writes the changes since [`Self::mark_saved`], or all rows if `is_whole`.
     pub(crate) fn put(&self, out: &mut BytesMut, is_whole: bool) {
         put_option(out, self.sweep_offset);
@@ -70,7 +70,7 @@ impl Table {
     pub(crate) fn read_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.sweep_offset = reader.option("sweep offset")?;
         for _ in 0..reader.count("removed rows")? {
-            self.take(reader.varint("removed row")?);
+            self.remove_row(reader.varint("removed row")?);
         }
         let ([mut offset, mut log_index, mut clock_ms, mut ttl_ms, mut kind], mut texts) =
             ([0_u64; 5], Vec::new());
@@ -121,7 +121,8 @@ mod tests {
             (501, 503, 14_000..16_000),
             (1_001, 1_000, 25_000..27_000),
         ] {
-            let (mut table, mut restored, mut saved) = (Table::default(), Table::default(), BytesMut::new());
+            let (mut table, mut restored, mut saved) =
+                (RowTable::default(), RowTable::default(), BytesMut::new());
             for (offset, key) in (1..=1_000).zip(keys.iter().cycle()) {
                 table.push(Row {
                     offset,
@@ -143,13 +144,14 @@ mod tests {
                 restored.starting_at(0).eq(table.starting_at(0))
                     && restored.versions(&keys[1]).eq((2..1_000).step_by(3))
             );
-            assert_eq!(restored.limited_rows(), limited);
+            assert_eq!(restored.rows_towards_limit(), limited);
         }
     }
 
     #[test]
     fn a_corrected_date_of_a_saved_row_outlives_a_restart() {
-        let (mut table, mut restored, mut saved) = (Table::default(), Table::default(), BytesMut::new());
+        let (mut table, mut restored, mut saved) =
+            (RowTable::default(), RowTable::default(), BytesMut::new());
         for (offset, life) in (1..).zip([Life::Lasting, Life::Plain, Life::Lasting]) {
             table.push(Row {
                 offset,
@@ -166,7 +168,7 @@ mod tests {
         }
         table.put(&mut saved, false);
         table.mark_saved(3);
-        table.redate(2, |_, _| 5);
+        table.correct_times(2, |_, _| 5);
         table.put(&mut saved, false);
         let mut reader = Reader::new(saved.freeze());
         (0..2).for_each(|_| restored.read_changes(&mut reader).unwrap());

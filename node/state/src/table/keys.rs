@@ -7,28 +7,28 @@ use std::{
     sync::Arc,
 };
 
-use super::{list::List, slots::Slots};
+use super::{list::PackedList, slots::Slots};
 
 pub(super) type KeyId = u32;
 
 /// The offsets of the stored records of one key.
 #[derive(Clone, Debug)]
-pub struct Versions {
+pub struct KeyOffsets {
     pub newest: u64,
     /// The offsets before `newest`. `None` if the key has only one record, as most keys do.
-    older: Option<Box<List<1, true>>>,
+    older: Option<Box<PackedList<1, true>>>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     ids: BTreeMap<Arc<str>, KeyId>,
-    by_id: Slots<(Arc<str>, Versions)>,
+    by_id: Slots<(Arc<str>, KeyOffsets)>,
     /// The total length of the keys.
     pub(super) bytes: u64,
 }
 
-impl Versions {
-    pub(super) fn of(newest: u64) -> Self {
+impl KeyOffsets {
+    pub(super) fn with_newest(newest: u64) -> Self {
         Self { newest, older: None }
     }
 
@@ -57,7 +57,7 @@ impl Versions {
     }
 
     pub fn count(&self) -> u64 {
-        1 + self.older.as_deref().map_or(0, List::len)
+        1 + self.older.as_deref().map_or(0, PackedList::len)
     }
 
     /// Counts the records from the offset `from` on.
@@ -95,18 +95,18 @@ impl Keys {
         &self.by_id.get(id).0
     }
 
-    pub(super) fn versions(&self, id: KeyId) -> &Versions {
+    pub(super) fn versions(&self, id: KeyId) -> &KeyOffsets {
         &self.by_id.get(id).1
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Versions> {
+    pub(super) fn get(&self, key: &str) -> Option<&KeyOffsets> {
         Some(self.versions(*self.ids.get(key)?))
     }
 
     pub(super) fn starting_at<'a>(
         &'a self,
         start: Bound<&str>,
-    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Versions)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a KeyOffsets)> + use<'a> {
         self.ids
             .range::<str, _>((start, Bound::Unbounded))
             .map(|(key, id)| (key, self.versions(*id)))
@@ -118,7 +118,7 @@ impl Keys {
         let id = *self.ids.entry(key).or_insert_with_key(|key| {
             is_known = false;
             self.bytes += key.len() as u64;
-            self.by_id.add((key.clone(), Versions::of(offset)))
+            self.by_id.add((key.clone(), KeyOffsets::with_newest(offset)))
         });
         if is_known {
             self.add_version(id, offset);

@@ -6,10 +6,10 @@ use std::{hash::BuildHasher as _, sync::Arc};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use wiber_protocol::lanes::lane_of;
 
-use super::{Row, Table, Versions, priorities::ByPriority};
+use super::{KeyOffsets, Row, RowTable, priorities::ByPriority};
 
 /// The index is split into this many hash tables, to keep each rehash short.
-const TABLES: usize = 32;
+const TABLE_COUNT: usize = 32;
 
 /// Maps each lane to the offsets of its rows. There is one index for each value of `parts` in use.
 #[derive(Clone, Debug)]
@@ -18,33 +18,33 @@ pub(super) struct LaneIndex {
     /// The index covers the rows below this offset.
     end: u64,
     hasher: DefaultHashBuilder,
-    tables: [HashTable<(Arc<str>, Versions)>; TABLES],
+    tables: [HashTable<(Arc<str>, KeyOffsets)>; TABLE_COUNT],
     pub priorities: ByPriority,
 }
 
 impl LaneIndex {
     /// Returns `(hash of the lane, index into self.tables)`. The index is taken from bits of the hash that the hash
     /// tables themselves do not use.
-    fn place(&self, lane: &str) -> (u64, usize) {
+    fn hash_and_table(&self, lane: &str) -> (u64, usize) {
         let hash = self.hasher.hash_one(lane);
-        (hash, usize::from(hash.to_le_bytes()[5]) % TABLES)
+        (hash, usize::from(hash.to_le_bytes()[5]) % TABLE_COUNT)
     }
 
-    fn get(&self, lane: &str) -> Option<&Versions> {
-        let (hash, at) = self.place(lane);
+    fn get(&self, lane: &str) -> Option<&KeyOffsets> {
+        let (hash, at) = self.hash_and_table(lane);
         Some(&self.tables[at].find(hash, |(name, _)| **name == *lane)?.1)
     }
 
     fn add(&mut self, row: Row<'_>) {
         let lane = lane_of(row.key(), self.parts);
-        let (hash, at) = self.place(lane);
+        let (hash, at) = self.hash_and_table(lane);
         if row.terms.priority != 0 {
             self.priorities.add(lane, row);
         }
         if let Some((_, offsets)) = self.tables[at].find_mut(hash, |(name, _)| **name == *lane) {
             return offsets.push(row.offset);
         }
-        let new = (row.share(lane), Versions::of(row.offset));
+        let new = (row.shared_name(lane), KeyOffsets::with_newest(row.offset));
         self.tables[at].insert_unique(hash, new, |(name, _)| self.hasher.hash_one(&**name));
     }
 
@@ -53,7 +53,7 @@ impl LaneIndex {
             return;
         }
         let lane = lane_of(row.key(), self.parts);
-        let (hash, at) = self.place(lane);
+        let (hash, at) = self.hash_and_table(lane);
         self.priorities.remove(lane, row);
         let table = &mut self.tables[at];
         if let Ok(mut entry) = table.find_entry(hash, |(name, _)| **name == *lane)
@@ -67,9 +67,9 @@ impl LaneIndex {
     }
 }
 
-impl Table {
+impl RowTable {
     /// Returns the offsets of a lane's rows. Includes only rows that [`Self::index_lanes`] has indexed.
-    pub(crate) fn of_lane(&self, parts: u64, lane: &str) -> Option<&Versions> {
+    pub(crate) fn lane_offsets(&self, parts: u64, lane: &str) -> Option<&KeyOffsets> {
         self.lane_index(parts)?.get(lane)
     }
 

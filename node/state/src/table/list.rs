@@ -18,7 +18,7 @@ fn page_items() -> usize {
 /// A sorted list in packed pages. With `RANKED`, each page stores a running count of the items before it. Counting is
 /// then fast, but a removal must update up to half of the pages. Without `RANKED`, counting visits the pages.
 #[derive(Clone, Debug, Default)]
-pub(super) struct List<const N: usize, const RANKED: bool> {
+pub(super) struct PackedList<const N: usize, const RANKED: bool> {
     /// The packed items, oldest first. No page is empty.
     pages: VecDeque<ListedPage<N>>,
     /// The newest items, not yet packed. Their page number is `pages.len()`.
@@ -37,17 +37,17 @@ struct ListedPage<const N: usize> {
 }
 
 impl<const N: usize> ListedPage<N> {
-    fn of(items: &[[u64; N]], rank: usize) -> Self {
+    fn from_items(items: &[[u64; N]], rank: usize) -> Self {
         Self {
             first: items[0][0],
             rank,
             len: items.len(),
-            page: Page::of(items),
+            page: Page::from_items(items),
         }
     }
 }
 
-impl<const N: usize, const RANKED: bool> List<N, RANKED> {
+impl<const N: usize, const RANKED: bool> PackedList<N, RANKED> {
     pub(super) fn len(&self) -> u64 {
         self.len as u64
     }
@@ -55,7 +55,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
     /// Adds an item whose key is higher than all others.
     pub(super) fn push(&mut self, item: [u64; N]) {
         if self.tail.len() >= page_items() {
-            let listed = ListedPage::of(
+            let listed = ListedPage::from_items(
                 std::mem::take(&mut self.tail).make_contiguous(),
                 self.rank(self.pages.len()),
             );
@@ -74,17 +74,17 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
     }
 
     pub(super) fn contains(&self, key: u64) -> bool {
-        let (number, after) = self.place(key.saturating_add(1));
+        let (number, after) = self.insertion_point(key.saturating_add(1));
         after
             .checked_sub(1)
             .is_some_and(|slot| match self.pages.get(number) {
-                Some(ListedPage { page, .. }) => page.is_live(slot) && page.number(slot, 0) == key,
+                Some(ListedPage { page, .. }) => page.is_live(slot) && page.column_value(slot, 0) == key,
                 None => self.tail[slot][0] == key,
             })
     }
 
     pub(super) fn within(&self, keys: Range<u64>) -> impl DoubleEndedIterator<Item = [u64; N]> {
-        let (start, end) = (self.place(keys.start), self.place(keys.end));
+        let (start, end) = (self.insertion_point(keys.start), self.insertion_point(keys.end));
         (start.0..=end.0).flat_map(move |number| {
             let first = if number == start.0 { start.1 } else { 0 };
             let beyond = if number == end.0 {
@@ -97,7 +97,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
     }
 
     pub(super) fn count(&self, keys: Range<u64>) -> u64 {
-        let (start, end) = (self.place(keys.start), self.place(keys.end));
+        let (start, end) = (self.insertion_point(keys.start), self.insertion_point(keys.end));
         let in_page = |(number, slot)| {
             self.pages
                 .get(number)
@@ -156,7 +156,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
             .range(first..=number)
             .flat_map(|listed| listed.page.items())
             .collect();
-        self.pages[first] = ListedPage::of(&items, self.pages[first].rank);
+        self.pages[first] = ListedPage::from_items(&items, self.pages[first].rank);
         if joins {
             self.pages.remove(number);
         }
@@ -176,7 +176,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
     }
 
     fn find(&self, key: u64) -> Option<(usize, usize, [u64; N])> {
-        let (number, after) = self.place(key.checked_add(1)?);
+        let (number, after) = self.insertion_point(key.checked_add(1)?);
         let slot = after.checked_sub(1)?;
         self.item(number, slot)
             .filter(|item| item[0] == key)
@@ -185,7 +185,7 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
 
     /// Returns `(page number, slot)` of the position where `key` is or would be inserted. All items before that
     /// position have lower keys.
-    fn place(&self, key: u64) -> (usize, usize) {
+    fn insertion_point(&self, key: u64) -> (usize, usize) {
         if self.tail.front().is_some_and(|item| item[0] < key) {
             return (self.pages.len(), self.tail.partition_point(|item| item[0] < key));
         }
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     fn check<const RANKED: bool>(steps: &[(u8, usize, u64)]) {
-        let (mut list, mut model) = (List::<3, RANKED>::default(), Vec::<[u64; 3]>::new());
+        let (mut list, mut model) = (PackedList::<3, RANKED>::default(), Vec::<[u64; 3]>::new());
         for &(kind, count, seed) in steps {
             let mut random = seed;
             for _ in 0..count {
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_message_over_a_thousand_subjects_takes_less_than_eight_bytes() {
-        fn bytes<const N: usize, const RANKED: bool>(list: &List<N, RANKED>) -> usize {
+        fn bytes<const N: usize, const RANKED: bool>(list: &PackedList<N, RANKED>) -> usize {
             list.pages.capacity() * size_of::<ListedPage<N>>()
                 + list
                     .pages
@@ -280,7 +280,10 @@ mod tests {
                     .map(|listed| listed.page.heap_bytes())
                     .sum::<usize>()
         }
-        let (mut rows, mut versions) = (List::<7, false>::default(), List::<1, true>::default());
+        let (mut rows, mut versions) = (
+            PackedList::<7, false>::default(),
+            PackedList::<1, true>::default(),
+        );
         for at in 0..100_000_u64 {
             let random = at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
             rows.push([

@@ -44,14 +44,14 @@ impl Column {
         }
     }
 
-    fn line(self, slot: usize) -> u64 {
+    fn predicted_value(self, slot: usize) -> u64 {
         self.base.wrapping_add(slot as u64 * u64::from(self.step))
     }
 }
 
 impl<const N: usize> Page<N> {
     /// Packs `items`, which must not be empty.
-    pub(super) fn of(items: &[[u64; N]]) -> Self {
+    pub(super) fn from_items(items: &[[u64; N]]) -> Self {
         let (last, mut item_bits) = (items.len() - 1, 0);
         let columns: [Column; N] = std::array::from_fn(|at| {
             let fit = |step| Column::fit(items.iter().map(|item| item[at]), step);
@@ -71,7 +71,7 @@ impl<const N: usize> Page<N> {
         let mut page = Self {
             columns,
             words: vec![0; (items.len() * usize::from(item_bits)).div_ceil(64)].into(),
-            live: below(items.len()),
+            live: mask_below(items.len()),
             item_bits,
             slots: u16::try_from(items.len()).expect("at most MAX_ITEMS"),
         };
@@ -81,8 +81,10 @@ impl<const N: usize> Page<N> {
             .filter(|(_, column)| column.bits > 0)
         {
             for (slot, item) in items.iter().enumerate() {
-                let ((word, bit), distance) =
-                    (page.place(slot, column), item[at].wrapping_sub(column.line(slot)));
+                let ((word, bit), distance) = (
+                    page.bit_position(slot, column),
+                    item[at].wrapping_sub(column.predicted_value(slot)),
+                );
                 page.words[word] |= distance << bit;
                 if bit + usize::from(column.bits) > 64 {
                     page.words[word + 1] |= distance >> (64 - bit);
@@ -92,24 +94,24 @@ impl<const N: usize> Page<N> {
         page
     }
 
-    fn place(&self, slot: usize, column: Column) -> (usize, usize) {
+    fn bit_position(&self, slot: usize, column: Column) -> (usize, usize) {
         let bit = slot * usize::from(self.item_bits) + usize::from(column.shift);
         (bit / 64, bit % 64)
     }
 
     /// Returns the value in `column` of the item in `slot`, even if the item is removed.
-    pub(super) fn number(&self, slot: usize, column: usize) -> u64 {
+    pub(super) fn column_value(&self, slot: usize, column: usize) -> u64 {
         let column = self.columns[column];
         if column.bits == 0 {
-            return column.line(slot);
+            return column.predicted_value(slot);
         }
-        let (word, bit) = self.place(slot, column);
+        let (word, bit) = self.bit_position(slot, column);
         let mut distance = self.words[word] >> bit;
         if bit + usize::from(column.bits) > 64 {
             distance |= self.words[word + 1] << (64 - bit);
         }
         column
-            .line(slot)
+            .predicted_value(slot)
             .wrapping_add(distance & (u64::MAX >> (64 - column.bits)))
     }
 
@@ -119,7 +121,7 @@ impl<const N: usize> Page<N> {
 
     pub(super) fn get(&self, slot: usize) -> Option<[u64; N]> {
         self.is_live(slot)
-            .then(|| std::array::from_fn(|column| self.number(slot, column)))
+            .then(|| std::array::from_fn(|column| self.column_value(slot, column)))
     }
 
     pub(super) fn items(&self) -> impl Iterator<Item = [u64; N]> {
@@ -139,7 +141,7 @@ impl<const N: usize> Page<N> {
     pub(super) fn count(&self, slot: usize) -> usize {
         self.live
             .iter()
-            .zip(below(slot))
+            .zip(mask_below(slot))
             .map(|(live, mask)| (live & mask).count_ones() as usize)
             .sum()
     }
@@ -156,7 +158,7 @@ impl<const N: usize> Page<N> {
             return usize::try_from(key.saturating_sub(base))
                 .map_or(self.slots(), |slot| slot.min(self.slots()));
         }
-        partition_point(0..self.slots(), |slot| self.number(slot, 0) < key)
+        partition_point(0..self.slots(), |slot| self.column_value(slot, 0) < key)
     }
 
     pub(super) fn remove(&mut self, slot: usize) {
@@ -170,7 +172,7 @@ impl<const N: usize> Page<N> {
 }
 
 /// Returns a mask in which the bits of all slots before `slot` are set.
-fn below(slot: usize) -> [u64; MAX_ITEMS / 64] {
+fn mask_below(slot: usize) -> [u64; MAX_ITEMS / 64] {
     std::array::from_fn(|word| match slot.saturating_sub(word * 64) {
         bits @ ..64 => (1 << bits) - 1,
         _ => u64::MAX,

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{PRIORITIES, Row, Table, Versions, rank_of};
+use super::{KeyOffsets, PRIORITIES, Row, RowTable, rank_of};
 
 /// Selects the records of one lane or one key.
 #[derive(Clone, Copy, Debug)]
@@ -16,10 +16,10 @@ pub(crate) enum Subset<'a> {
 
 /// The offsets of rows, by their priority and the name of their key or lane.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ByPriority([BTreeMap<Arc<str>, Versions>; PRIORITIES.len()]);
+pub(super) struct ByPriority([BTreeMap<Arc<str>, KeyOffsets>; PRIORITIES.len()]);
 
 impl ByPriority {
-    fn get(&self, name: &str, priority: i8) -> Option<&Versions> {
+    fn get(&self, name: &str, priority: i8) -> Option<&KeyOffsets> {
         self.0[rank_of(priority)].get(name)
     }
 
@@ -28,7 +28,7 @@ impl ByPriority {
         if let Some(offsets) = named.get_mut(name) {
             offsets.push(row.offset);
         } else {
-            named.insert(row.share(name), Versions::of(row.offset));
+            named.insert(row.shared_name(name), KeyOffsets::with_newest(row.offset));
         }
     }
 
@@ -66,14 +66,14 @@ impl PriorityIndex {
     }
 }
 
-impl Table {
+impl RowTable {
     /// Returns whether any row has a priority other than 0.
     pub(crate) fn has_priorities(&self) -> bool {
         (self.priorities.iter().flat_map(|index| &index.all.0)).any(|named| !named.is_empty())
     }
 
     /// Returns the offsets in `subset` that have this priority. Returns `None` for priority 0, which is not indexed.
-    pub(crate) fn of_priority(&self, subset: Subset<'_>, priority: i8) -> Option<&Versions> {
+    pub(crate) fn offsets_with_priority(&self, subset: Subset<'_>, priority: i8) -> Option<&KeyOffsets> {
         let index = self.priorities.as_ref()?;
         match subset {
             Subset::Lane(0, _) => index.all.get("", priority),

@@ -53,14 +53,14 @@ impl<'a> Row<'a> {
         (self.ttl_ms > 0).then(|| (self.clock_ms.saturating_add(self.ttl_ms), self.offset))
     }
 
-    pub(super) fn own_key_bytes(&self) -> u64 {
+    pub(super) fn unshared_key_bytes(&self) -> u64 {
         self.key
             .filter(|_| !self.is_light)
             .map_or(0, |key| key.len() as u64)
     }
 
     /// Returns `name` as an `Arc`. Shares the allocation of the row's key if the two are equal.
-    pub(super) fn share(&self, name: &str) -> Arc<str> {
+    pub(super) fn shared_name(&self, name: &str) -> Arc<str> {
         self.key
             .filter(|key| ***key == *name)
             .map_or_else(|| name.into(), Arc::clone)
@@ -68,10 +68,10 @@ impl<'a> Row<'a> {
 
     pub(super) fn kind(&self) -> u64 {
         let flags = u8::from(self.is_light) << 3 | (self.life as u8) << 1 | u8::from(self.ends_key);
-        self.terms.number() << 8 | u64::from(flags)
+        self.terms.to_number() << 8 | u64::from(flags)
     }
 
-    pub(super) fn numbers(&self, key: Option<KeyId>) -> PackedRow {
+    pub(super) fn packed_numbers(&self, key: Option<KeyId>) -> PackedRow {
         [
             self.offset,
             self.log_index,
@@ -84,7 +84,7 @@ impl<'a> Row<'a> {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the size came from a u32")]
-    pub(super) fn of(numbers: PackedRow, keys: &'a Keys) -> Self {
+    pub(super) fn from_packed(numbers: PackedRow, keys: &'a Keys) -> Self {
         let [offset, log_index, clock_ms, ttl_ms, bytes, kind, _] = numbers;
         Self {
             offset,

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 const BLOCK_SLOTS: usize = 1_024;
-const IN_USE: &str = "a slot stays in use while somebody has its number";
+const SLOT_IN_USE_MESSAGE: &str = "a slot stays in use while somebody has its number";
 
 #[derive(Clone, Debug)]
 pub(super) struct Slots<T> {
@@ -39,19 +39,23 @@ impl<T> Block<T> {
     }
 }
 
-fn place(number: u32) -> (usize, usize) {
+fn block_and_slot(number: u32) -> (usize, usize) {
     (number as usize / BLOCK_SLOTS, number as usize % BLOCK_SLOTS)
 }
 
 impl<T> Slots<T> {
     pub(super) fn get(&self, number: u32) -> &T {
-        let (block, slot) = place(number);
-        self.blocks[block].slots[slot].as_ref().expect(IN_USE)
+        let (block, slot) = block_and_slot(number);
+        self.blocks[block].slots[slot]
+            .as_ref()
+            .expect(SLOT_IN_USE_MESSAGE)
     }
 
     pub(super) fn get_mut(&mut self, number: u32) -> &mut T {
-        let (block, slot) = place(number);
-        self.blocks[block].slots[slot].as_mut().expect(IN_USE)
+        let (block, slot) = block_and_slot(number);
+        self.blocks[block].slots[slot]
+            .as_mut()
+            .expect(SLOT_IN_USE_MESSAGE)
     }
 
     pub(super) fn add(&mut self, value: T) -> u32 {
@@ -74,7 +78,7 @@ impl<T> Slots<T> {
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        let (at, slot) = place(number);
+        let (at, slot) = block_and_slot(number);
         let block = &mut self.blocks[at];
         self.with_room.extend(block.is_full().then_some(at));
         block.slots[slot] = None;

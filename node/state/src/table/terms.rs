@@ -27,7 +27,7 @@ impl DeliveryTerms {
         max_attempts: None,
     };
 
-    pub fn of(record: &Record) -> Self {
+    pub fn from_record(record: &Record) -> Self {
         record.extras().terms().map_or(Self::NONE, |terms| Self {
             priority: terms.priority.clamp(-MAX_PRIORITY, MAX_PRIORITY),
             max_attempts: (terms.max_deliveries)
@@ -36,12 +36,12 @@ impl DeliveryTerms {
     }
 
     /// Encodes the terms as `8 * max_attempts + (priority mod 5)`. [`Self::NONE`] becomes 0.
-    pub(crate) fn number(self) -> u64 {
+    pub(crate) fn to_number(self) -> u64 {
         u64::from(self.max_attempts.map_or(0, NonZeroU32::get)) << 3
             | u64::from(self.priority.rem_euclid(5).cast_unsigned())
     }
 
-    /// The inverse of [`Self::number`].
+    /// The inverse of [`Self::to_number`].
     #[inline]
     pub(crate) fn from_number(number: u64) -> Option<Self> {
         Some(Self {

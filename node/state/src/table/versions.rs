@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use super::{Row, Table, Versions};
+use super::{KeyOffsets, Row, RowTable};
 
-impl Table {
-    pub(crate) fn of_key(&self, key: &str) -> Option<&Versions> {
+impl RowTable {
+    pub(crate) fn offsets_of_key(&self, key: &str) -> Option<&KeyOffsets> {
         self.keys.get(key)
     }
 
@@ -17,7 +17,7 @@ impl Table {
         &'a self,
         first: &str,
         after: Option<&str>,
-    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Versions)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a KeyOffsets)> + use<'a> {
         let start = after.map_or(Bound::Included(first), Bound::Excluded);
         self.keys.starting_at(start)
     }

@@ -7,13 +7,13 @@ const ENTRIES: u64 = 1_200;
 
 /// Checks the state after each entry of a random log. At the end of some index segments, replaces the state with one
 /// restored from its saved form.
-fn run(seed: u64) -> Result<(), Violation> {
+fn check_random_log(seed: u64) -> Result<(), Violation> {
     let mut log = if seed.is_multiple_of(2) {
         RandomLog::new(seed)
     } else if seed % 4 == 3 {
-        RandomLog::of_queue(seed)
+        RandomLog::about_queue(seed)
     } else {
-        RandomLog::of_jobs(seed)
+        RandomLog::about_jobs(seed)
     };
     for _ in 0..ENTRIES {
         log.step();
@@ -34,7 +34,7 @@ fn random_logs_keep_every_invariant() {
     let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         println!("seed {seed}");
-        assert_eq!(run(seed), Ok(()));
+        assert_eq!(check_random_log(seed), Ok(()));
     }
 }
 
@@ -61,8 +61,8 @@ fn each_broken_invariant_is_named() {
         Chunks,
         Index,
     ] {
-        mutant::break_promise(Some(Mutant::Breaks(invariant)));
-        let violation = (0..50).find_map(|seed| run(seed).err());
+        mutant::set_active_mutant(Some(Mutant::Breaks(invariant)));
+        let violation = (0..50).find_map(|seed| check_random_log(seed).err());
         assert_eq!(violation.map(|violation| violation.invariant), Some(invariant));
     }
 }

@@ -19,8 +19,8 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkAction},
 };
 
-use super::random_log::{record, work};
-use crate::{Change, Due, JobView, Key, Snapshot, State, StoredResult, Topic};
+use super::random_log::{record, work_record};
+use crate::{Change, DueTime, JobView, Key, Snapshot, State, StoredResult, Topic};
 
 const KEEP_DONE_MS: u64 = 100_000;
 const KEEP_RESULT_MS: u64 = 300_000;
@@ -31,7 +31,7 @@ const NACK: Verdict = Verdict::Nack {
 
 /// A state with the queue `q`, and a simulated leader that appends every entry that becomes due.
 #[derive(Default)]
-struct Case {
+struct QueueFixture {
     state: State,
     clock_ms: u64,
     /// The enqueued records. The simulated leader publishes a copy of a delayed record when it is due.
@@ -39,7 +39,7 @@ struct Case {
     stored: super::restores::Records,
 }
 
-fn key() -> Key {
+fn queue_key() -> Key {
     Key::queue("q")
 }
 
@@ -71,7 +71,7 @@ fn atomic<const N: usize>(mut records: [Record; N]) -> Vec<Record> {
     records.into()
 }
 
-fn note(receipt: Receipt) -> Record {
+fn note_record(receipt: Receipt) -> Record {
     let op = JobOp::Note {
         queue: "q".into(),
         receipt,
@@ -92,7 +92,7 @@ fn group_op(topic: &str, action: GroupAction) -> Record {
     }
 }
 
-impl Case {
+impl QueueFixture {
     fn new() -> Self {
         Self::in_format(6, ClusterLimits::default())
     }
@@ -107,7 +107,7 @@ impl Case {
     fn declare(&mut self, keep_done_ms: u64) {
         let mut changes = QueueChanges::default();
         (changes.keep_done_ms, changes.group.max_deliveries) = (Some(keep_done_ms), Some(20));
-        self.send(work(&key(), WorkAction::Declare(changes)));
+        self.send(work_record(&queue_key(), WorkAction::Declare(changes)));
     }
 
     fn change(&mut self, change: &Change) -> Vec<PublishOutcome> {
@@ -123,7 +123,7 @@ impl Case {
             )
             .outcomes;
         assert_eq!(state.check(), Ok(()));
-        self.stored.note(state.next_index() - 1, change, &outcomes);
+        self.stored.add_entry(state.next_index() - 1, change, &outcomes);
         *state = State::restore(
             state.limits,
             Snapshot::decode(&state.snapshot().encode().unwrap()).unwrap(),
@@ -144,11 +144,11 @@ impl Case {
         let outcomes = self.change(&Change::Records(Batch { clock_ms, records }));
         for _ in 0..100 {
             let (records, due_ms) = (
-                self.of_leader(),
+                self.due_leader_records(),
                 self.state
-                    .due_ms()
+                    .next_work_ms()
                     .into_iter()
-                    .chain(self.state.consumers.wake_ms())
+                    .chain(self.state.consumers.next_wake_ms())
                     .min(),
             );
             if records.is_empty() && due_ms.is_none_or(|ms| ms > clock_ms) {
@@ -160,12 +160,12 @@ impl Case {
     }
 
     /// Returns the delayed jobs and the dead letters that are due.
-    fn of_leader(&self) -> Vec<Record> {
+    fn due_leader_records(&self) -> Vec<Record> {
         let due = self
             .state
             .delayed
             .of_topic("q", "")
-            .filter(|(_, waiting)| waiting.due <= Due::ClockMs(self.clock_ms));
+            .filter(|(_, waiting)| waiting.due <= DueTime::ClockMs(self.clock_ms));
         let releases = due.map(|(id, waiting)| {
             let mut copy = self.sent.iter().rfind(|sent| sent.id == id).unwrap().clone();
             let extras = copy.extras.get_or_insert_default();
@@ -176,12 +176,12 @@ impl Case {
         let dying = self
             .state
             .consumers
-            .get(&key())
+            .get(&queue_key())
             .into_iter()
             .flat_map(|group| group.due_letters(self.clock_ms));
         let letters = dying.map(|of| {
             group_op(
-                &key().dead_topic(),
+                &queue_key().dead_topic(),
                 GroupAction::DeadLetter {
                     topic: "q".to_owned(),
                     offset: of.offset,
@@ -206,10 +206,10 @@ impl Case {
 
     fn pull(&mut self) -> Receipt {
         let token = self.state.next_index();
-        self.send(work(&key(), WorkAction::Pull { token, max: 1 }));
-        let group = self.state.consumers.get(&key()).unwrap();
+        self.send(work_record(&queue_key(), WorkAction::Pull { token, max: 1 }));
+        let group = self.state.consumers.get(&queue_key()).unwrap();
         let grant = group
-            .handouts(group.holder(token).expect("a job waits"), 0)
+            .held_deliveries(group.holder(token).expect("a job waits"), 0)
             .next()
             .unwrap();
         Receipt {
@@ -222,18 +222,18 @@ impl Case {
     /// Sends a worker's answer with a note (a result or an error), and returns the outcome of storing the note.
     fn answer(&mut self, receipt: Receipt, verdict: Verdict) -> PublishOutcome {
         self.apply(vec![
-            work(&key(), WorkAction::Answer { receipt, verdict }),
-            note(receipt),
+            work_record(&queue_key(), WorkAction::Answer { receipt, verdict }),
+            note_record(receipt),
         ])[1]
     }
 
-    fn run(&mut self, verdict: Verdict) {
+    fn pull_and_answer(&mut self, verdict: Verdict) {
         let receipt = self.pull();
         self.answer(receipt, verdict);
     }
 
     /// Retries or cancels the jobs with these ids. Returns how many jobs were changed, and how many were skipped.
-    fn steer(&mut self, steering: Steering, ids: &[&str]) -> (u32, u32) {
+    fn retry_or_cancel(&mut self, steering: Steering, ids: &[&str]) -> (u32, u32) {
         let serials = ids
             .iter()
             .map(|id| self.view(id).unwrap().details.serial.unwrap())
@@ -270,7 +270,7 @@ impl Case {
     }
 
     /// Returns the ids that a search finds in steps of two jobs.
-    fn listed(&self, state: Option<JobStatus>) -> String {
+    fn listed_ids(&self, state: Option<JobStatus>) -> String {
         let (mut filter, mut ids, mut next) = (JobFilter::default(), Vec::new(), Some([u64::MAX; 3]));
         filter.state = state;
         while let Some(position) = next {
@@ -288,14 +288,14 @@ impl Case {
 
 #[test]
 fn a_record_keeps_the_first_attempt_and_the_last_ten() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.send(job("a"));
     for _ in 0..14 {
-        case.run(NACK);
+        case.pull_and_answer(NACK);
     }
     let unsent = case.pull();
-    case.send(work(
-        &key(),
+    case.send(work_record(
+        &queue_key(),
         WorkAction::Answer {
             receipt: unsent,
             verdict: Verdict::Unsent,
@@ -311,7 +311,7 @@ fn a_record_keeps_the_first_attempt_and_the_last_ten() {
 
 #[test]
 fn only_the_answer_that_takes_effect_leaves_its_result() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.send(job("a"));
     let stale = case.pull();
     case.wait(30_000);
@@ -329,14 +329,14 @@ fn only_the_answer_that_takes_effect_leaves_its_result() {
 
 #[test]
 fn a_duplicate_refuses_no_batch_whatever_verb_has_sent_the_first_job() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.send(job_with("a", None, None));
     let outcomes = case.apply(atomic([job("b"), job("a"), job("b"), job("c")]));
     assert_eq!(
         outcomes[1..3],
         [2, 4].map(|serial| PublishOutcome::Job(JobOutcome::Repeated { serial }))
     );
-    assert_eq!(case.listed(None), "c b a");
+    assert_eq!(case.listed_ids(None), "c b a");
     let other = Record {
         body: "other".into(),
         ..job("a")
@@ -349,7 +349,7 @@ fn a_duplicate_refuses_no_batch_whatever_verb_has_sent_the_first_job() {
 
 #[test]
 fn an_id_names_its_newest_job_and_a_serial_keeps_to_its_own() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.declare(10_000_000);
     case.send(job_with("a", Some(Terms::default()), Some(5)));
     let first = JobRef {
@@ -357,7 +357,7 @@ fn an_id_names_its_newest_job_and_a_serial_keeps_to_its_own() {
         serial: case.view("a").unwrap().details.serial,
     };
     case.wait(700_000);
-    case.run(Verdict::Ack);
+    case.pull_and_answer(Verdict::Ack);
     case.send(job("a"));
     case.wait(700_000);
     assert_eq!(case.states("a"), "waiting");
@@ -376,12 +376,12 @@ fn retry_and_cancel_follow_the_state_of_each_job() {
             "done cancelled cancelled cancelled cancelled cancelled",
         ),
     ] {
-        let mut case = Case::new();
+        let mut case = QueueFixture::new();
         case.apply(["a", "b", "c", "d", "e"].map(job).into());
         case.send(job_with("f", None, Some(9_000)));
-        case.run(Verdict::Ack);
-        case.run(Verdict::Reject { error: None });
-        case.run(Verdict::Nack {
+        case.pull_and_answer(Verdict::Ack);
+        case.pull_and_answer(Verdict::Reject { error: None });
+        case.pull_and_answer(Verdict::Nack {
             delay_ms: Some(9_000),
             error: None,
         });
@@ -391,10 +391,10 @@ fn retry_and_cancel_follow_the_state_of_each_job() {
             "done dead retrying running waiting delayed"
         );
         assert_eq!(
-            [None, Some(JobStatus::Delayed), Some(JobStatus::Dead)].map(|state| case.listed(state)),
+            [None, Some(JobStatus::Delayed), Some(JobStatus::Dead)].map(|state| case.listed_ids(state)),
             ["f e d c b a", "f", "b"]
         );
-        let (count, _) = case.steer(steering, &["a", "b", "c", "d", "e", "f"]);
+        let (count, _) = case.retry_or_cancel(steering, &["a", "b", "c", "d", "e", "f"]);
         assert_eq!(case.states("a b c d e f"), expected);
         assert_eq!(count, if steering == Steering::Retry { 3 } else { 5 });
     }
@@ -402,38 +402,38 @@ fn retry_and_cancel_follow_the_state_of_each_job() {
 
 #[test]
 fn the_jobs_from_before_the_switch_get_records() {
-    let mut case = Case::in_format(4, ClusterLimits::default());
+    let mut case = QueueFixture::in_format(4, ClusterLimits::default());
     case.apply(
         [("a", None), ("b", None), ("c", None), ("d", Some(9_000))]
             .map(|(id, delay_ms)| job_with(id, None, delay_ms))
             .into(),
     );
-    case.run(Verdict::Reject { error: None });
+    case.pull_and_answer(Verdict::Reject { error: None });
     let running = case.pull();
     case.upkeep(Upkeep::Format(5, ClusterLimits::default()));
     assert_eq!(
-        (&*case.states("a b c d"), &*case.listed(None)),
+        (&*case.states("a b c d"), &*case.listed_ids(None)),
         ("dead running waiting delayed", "d ? ? ?")
     );
     case.answer(running, Verdict::Ack);
     assert_eq!(case.view("b").unwrap().result, StoredResult::Note(1));
-    assert_eq!(case.steer(Steering::Retry, &["a", "d"]), (2, 0));
+    assert_eq!(case.retry_or_cancel(Steering::Retry, &["a", "d"]), (2, 0));
     assert_eq!(case.states("a b c d"), "waiting done waiting waiting");
 }
 
 #[test]
 fn the_records_follow_a_move_of_the_group() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.apply(["a", "b", "c"].map(job).into());
-    case.run(Verdict::Ack);
+    case.pull_and_answer(Verdict::Ack);
     case.send(group_op("q", GroupAction::Seek { next_offset: 3 }));
     assert_eq!(
-        (&*case.states("a b c"), case.state.ended_jobs()),
+        (&*case.states("a b c"), case.state.ended_job_count()),
         ("done cancelled waiting", 2)
     );
     case.send(group_op("q", GroupAction::Seek { next_offset: 1 }));
     assert_eq!(
-        (&*case.states("a b c"), case.state.ended_jobs()),
+        (&*case.states("a b c"), case.state.ended_job_count()),
         ("waiting waiting waiting", 0)
     );
     assert_eq!(case.records(NOTES_TOPIC), 0);
@@ -441,7 +441,7 @@ fn the_records_follow_a_move_of_the_group() {
 
 #[test]
 fn a_search_finds_each_delayed_job_once_although_it_becomes_due_meanwhile() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.apply(
         ["a", "b", "c", "d"]
             .map(|id| job_with(id, Some(Terms::default()), Some(500)))

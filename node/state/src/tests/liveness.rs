@@ -17,20 +17,20 @@ use wiber_protocol::{
 };
 
 use super::{
-    random_log::{RandomLog, record, stream, work},
+    random_log::{RandomLog, record, stream_record, work_record},
     *,
 };
 use crate::mutant::Mutant;
 
 /// The index of the first entry that a random log writes in the newest log format.
-const SWITCH: u64 = 801;
+const NEWEST_FORMAT_INDEX: u64 = 801;
 /// A waiting pull looks at its node's state at least this often.
-const LOOK_MS: u64 = 1_000;
-const PATIENCE_MS: u64 = 600_000;
+const PULL_POLL_INTERVAL_MS: u64 = 1_000;
+const DRAIN_TIMEOUT_MS: u64 = 600_000;
 const MOST_ENTRIES: u64 = 20_000;
 
 /// The token, the delivery and the deadline of each job that a member holds, by offset.
-type Held = BTreeMap<u64, (u64, u64, u64)>;
+type HeldJobs = BTreeMap<u64, (u64, u64, u64)>;
 
 /// Returns the group's id. The id changes when the group is deleted, which a sweep can do several entries after the
 /// request.
@@ -38,10 +38,10 @@ fn group_id(log: &RandomLog) -> Option<u64> {
     log.state.consumers.get(&log.group).map(|group| group.id)
 }
 
-fn held(log: &RandomLog) -> Held {
+fn held_jobs(log: &RandomLog) -> HeldJobs {
     let state = &log.state;
     let Some(group) = state.consumers.get(&log.group) else {
-        return Held::new();
+        return HeldJobs::new();
     };
     let pending = group.report(&log.group, &state.topics, state.clock_ms).pending;
     let deadline = |offset| {
@@ -49,7 +49,7 @@ fn held(log: &RandomLog) -> Held {
         state.clock_ms + range.unwrap().remaining_ms
     };
     let of_member = |member| {
-        let grants = group.handouts(member, 0);
+        let grants = group.held_deliveries(member, 0);
         grants.map(move |grant| {
             (
                 grant.offset,
@@ -62,7 +62,7 @@ fn held(log: &RandomLog) -> Held {
 
 /// Returns whether a record may take the job at `offset` from the holder `token`.
 fn may_take(record: &Record, offset: u64, token: u64) -> bool {
-    match Command::of(record) {
+    match Command::classify(record) {
         Command::Work(op) => match op.action {
             WorkAction::Answer { receipt, .. } => receipt.offset == offset,
             WorkAction::Leave { token: leaving, .. } => leaving == token,
@@ -75,15 +75,15 @@ fn may_take(record: &Record, offset: u64, token: u64) -> bool {
 }
 
 /// Applies `entries` random entries. Fails if an entry takes a job from its holder without a valid cause.
-fn make_faults(log: &mut RandomLog, entries: u64) -> Result<(), String> {
-    for _ in 0..SWITCH {
+fn run_fault_phase(log: &mut RandomLog, entries: u64) -> Result<(), String> {
+    for _ in 0..NEWEST_FORMAT_INDEX {
         log.step();
     }
-    let mut before = held(log);
+    let mut before = held_jobs(log);
     for _ in 0..entries {
         let (id, change) = (group_id(log), log.next_change());
         log.apply(&change);
-        let after = held(log);
+        let after = held_jobs(log);
         let records = if let Change::Records(batch) = &change {
             &batch.records[..]
         } else {
@@ -113,7 +113,7 @@ enum Worker {
 }
 
 /// The phase of the test after the faults have stopped, in which one worker must finish all jobs.
-struct Calm {
+struct RecoveryPhase {
     log: RandomLog,
     worker: Worker,
     key: Key,
@@ -121,7 +121,7 @@ struct Calm {
     token: u64,
 }
 
-impl Calm {
+impl RecoveryPhase {
     fn consumer(&self) -> Option<&Consumer> {
         self.log.state.consumers.get(&self.key)
     }
@@ -131,8 +131,8 @@ impl Calm {
         self.log.apply(&Change::Records(Batch { clock_ms, records }))
     }
 
-    fn act(&mut self, action: WorkAction) {
-        self.commit(vec![work(&self.key, action)]);
+    fn apply_action(&mut self, action: WorkAction) {
+        self.commit(vec![work_record(&self.key, action)]);
     }
 
     /// Removes the earlier members, and resumes everything that is paused. All limits stay in place.
@@ -144,7 +144,7 @@ impl Calm {
             } else {
                 Parting::Left { sent }
             };
-            self.act(WorkAction::Leave { token, parting });
+            self.apply_action(WorkAction::Leave { token, parting });
         }
         if self.worker != Worker::Nats {
             let mut changes = GroupChanges::default();
@@ -152,11 +152,12 @@ impl Calm {
             // In half of the runs, use settings under which several crashing jobs wait at once. Random settings seldom
             // have that effect.
             if self.log.one_in(2) {
-                (changes.max_deliveries, changes.backoff_ms) = (Some(8), Some(vec![self.log.below(200)]));
-                changes.backoff_crashes_from = Some(Some(1 + self.log.below(2)));
-                changes.max_running = Some(Some(1 + self.log.below(2)));
+                (changes.max_deliveries, changes.backoff_ms) =
+                    (Some(8), Some(vec![self.log.random_below(200)]));
+                changes.backoff_crashes_from = Some(Some(1 + self.log.random_below(2)));
+                changes.max_running = Some(Some(1 + self.log.random_below(2)));
             }
-            self.act(WorkAction::Define { start: None, changes });
+            self.apply_action(WorkAction::Define { start: None, changes });
         }
         let names = (0..20)
             .map(|number| number.to_string())
@@ -165,7 +166,7 @@ impl Calm {
             if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                 let mut changes = LaneChanges::default();
                 changes.paused = Some(false);
-                self.act(WorkAction::SetLane {
+                self.apply_action(WorkAction::SetLane {
                     lane: lane.clone(),
                     changes,
                 });
@@ -173,7 +174,7 @@ impl Calm {
                 // only change that such a lane accepts is the removal of its settings, so reset them all.
                 if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
                     let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
-                    self.act(WorkAction::SetLane { lane, changes });
+                    self.apply_action(WorkAction::SetLane { lane, changes });
                 }
             }
         }
@@ -181,14 +182,14 @@ impl Calm {
 
     /// Does the work of the leader and of an operator: writes a due dead letter, and drops a dead letter that keeps its
     /// key locked.
-    fn tend_letters(&mut self) -> Option<()> {
+    fn handle_dead_letters(&mut self) -> Option<()> {
         let consumer = self
             .consumer()
             .filter(|of| of.definition.rules.has_dead_letters)?;
-        if let Some((letter, _)) = { consumer.parked().next() } {
+        if let Some((letter, _)) = { consumer.parked_jobs().next() } {
             let scope = consumer.letters_of(&[]).1;
             let (redrives, letters) = (false, vec![letter]);
-            self.act(WorkAction::Settle {
+            self.apply_action(WorkAction::Settle {
                 redrives,
                 scope,
                 letters,
@@ -209,7 +210,7 @@ impl Calm {
     /// only in their first attempts.
     fn answer(&mut self) -> Option<()> {
         let group = self.consumer()?;
-        let grant = group.handouts(group.holder(self.token)?, 0).next()?;
+        let grant = group.held_deliveries(group.holder(self.token)?, 0).next()?;
         let (token, sent) = (self.token, u64::MAX);
         let receipt = Receipt {
             consumer: group.id,
@@ -221,30 +222,30 @@ impl Calm {
             (0, 3) | (2, 1) => Parting::Dismissed { sent },
             (1, 3) | (3, 1) => return None,
             _ => {
-                self.act(WorkAction::Answer {
+                self.apply_action(WorkAction::Answer {
                     receipt,
                     verdict: Verdict::Ack,
                 });
                 return Some(());
             }
         };
-        self.act(WorkAction::Leave { token, parting });
+        self.apply_action(WorkAction::Leave { token, parting });
         Some(())
     }
 
     /// Joins the group, or requests jobs if the node's state shows that the request would have an effect.
-    fn ask(&mut self) -> Option<()> {
+    fn request_jobs(&mut self) -> Option<()> {
         let (consumer, now_ms) = (self.consumer()?, self.now_ms);
-        let plan = self
-            .log
-            .state
-            .plan(&self.key, consumer, now_ms, ChoiceLimits::records(1, 0));
+        let plan =
+            self.log
+                .state
+                .plan_deliveries(&self.key, consumer, now_ms, ChoiceLimits::for_record_count(1, 0));
         let has_work = !plan.offsets.is_empty() || plan.has_other_effects() || plan.is_unfinished;
         let (revision, max) = (consumer.revision, 1 + self.token % 3);
         match self.worker {
             Worker::Member if consumer.holder(self.token).is_none() => {
                 self.token += 1;
-                self.act(WorkAction::Join(Joiner {
+                self.apply_action(WorkAction::Join(Joiner {
                     token: self.token,
                     max_in_flight: max,
                     limit: u64::MAX,
@@ -254,7 +255,7 @@ impl Calm {
             }
             Worker::Pulling if has_work || consumer.has_overdue(now_ms) => {
                 self.token += 1;
-                self.act(WorkAction::Pull {
+                self.apply_action(WorkAction::Pull {
                     token: self.token,
                     max,
                 });
@@ -266,7 +267,7 @@ impl Calm {
                     count: max,
                     receiver: 0,
                 };
-                let change = |op| vec![stream(StreamOp::Consumer("c".into(), op))];
+                let change = |op| vec![stream_record(StreamOp::Consumer("c".into(), op))];
                 let deliveries = self.commit(change(ConsumerOp::Deliver(request))).deliveries;
                 let grants = deliveries.iter().flat_map(|delivery| &delivery.grants);
                 let acks = grants.map(|grant| (grant.offset, Ack::Done)).collect();
@@ -280,11 +281,18 @@ impl Calm {
     /// Lets the time pass until the leader or a waiting pull has a reason to act.
     fn wait(&mut self) {
         let (state, now_ms) = (&self.log.state, self.now_ms);
-        let tick_ms = state.due_ms().into_iter().chain(state.consumers.wake_ms()).min();
-        let letter_ms = state.consumers.due_letters().map(|(due_ms, _)| *due_ms);
-        let chance_ms = self.consumer().and_then(|of| of.chance_ms(now_ms));
+        let tick_ms = state
+            .next_work_ms()
+            .into_iter()
+            .chain(state.consumers.next_wake_ms())
+            .min();
+        let letter_ms = state.consumers.due_dead_letters().map(|(due_ms, _)| *due_ms);
+        let chance_ms = self.consumer().and_then(|of| of.next_deliverable_ms(now_ms));
         let others = letter_ms.chain(chance_ms).filter(|ms| *ms > now_ms);
-        self.now_ms = others.chain(tick_ms).fold(now_ms + LOOK_MS, u64::min).max(now_ms);
+        self.now_ms = others
+            .chain(tick_ms)
+            .fold(now_ms + PULL_POLL_INTERVAL_MS, u64::min)
+            .max(now_ms);
         if tick_ms.is_some_and(|tick_ms| tick_ms <= self.now_ms) {
             self.commit(Vec::new());
         }
@@ -307,10 +315,10 @@ impl Calm {
         (counts.waiting + counts.running + counts.retrying > 0).then_some(counts)
     }
 
-    fn work_off(&mut self) -> Result<(), String> {
+    fn finish_all_jobs(&mut self) -> Result<(), String> {
         self.begin();
         let (until_ms, last_index) = (
-            self.now_ms + PATIENCE_MS,
+            self.now_ms + DRAIN_TIMEOUT_MS,
             self.log.state.next_index() + MOST_ENTRIES,
         );
         while let Some(counts) = self.open_jobs() {
@@ -322,11 +330,12 @@ impl Calm {
                 ));
             }
             self.now_ms += 1;
-            let is_due = (self.log.state.consumers.wake_ms()).is_some_and(|wake_ms| wake_ms <= self.now_ms);
+            let is_due =
+                (self.log.state.consumers.next_wake_ms()).is_some_and(|wake_ms| wake_ms <= self.now_ms);
             let has_acted = self
-                .tend_letters()
+                .handle_dead_letters()
                 .or_else(|| self.answer())
-                .or_else(|| self.ask());
+                .or_else(|| self.request_jobs());
             if is_due || has_acted.is_none() {
                 self.wait();
             }
@@ -337,27 +346,29 @@ impl Calm {
 
 fn run(seed: u64) -> Result<(), String> {
     let mut log = if seed % 3 == 2 {
-        RandomLog::of_queue(seed)
+        RandomLog::about_queue(seed)
     } else {
-        RandomLog::of_jobs(seed)
+        RandomLog::about_jobs(seed)
     };
-    let entries = log.below(600);
-    make_faults(&mut log, entries)?;
+    let entries = log.random_below(600);
+    run_fault_phase(&mut log, entries)?;
     let has_acks = |of: &Consumer| of.definition.ack_policy != AckPolicy::None;
     let (worker, key) = match seed % 4 {
-        0 if log.state.consumers.nats("S", "c").is_some_and(has_acks) => (Worker::Nats, Key::nats("S", "c")),
+        0 if log.state.consumers.nats_consumer("S", "c").is_some_and(has_acks) => {
+            (Worker::Nats, Key::nats("S", "c"))
+        }
         1 => (Worker::Pulling, log.group.clone()),
         _ => (Worker::Member, log.group.clone()),
     };
     let now_ms = log.state.clock_ms;
-    Calm {
+    RecoveryPhase {
         log,
         worker,
         key,
         now_ms,
         token: 1 << 32,
     }
-    .work_off()
+    .finish_all_jobs()
 }
 
 /// Set `WIBER_CHECK_SEEDS=10000` to try more seeds.
@@ -379,7 +390,7 @@ fn the_rules_of_log_format_4_fail_these_checks() {
         (Mutant::OrderTakesRunningJob, "is taken from its worker"),
         (Mutant::TimeoutTakesNeighbours, "is taken from its worker"),
     ] {
-        mutant::break_promise(Some(mutant));
+        mutant::set_active_mutant(Some(mutant));
         let found =
             (0..300).find_map(|seed| run(seed).err().inspect(|_| println!("{mutant:?}: seed {seed}")));
         assert!(

@@ -13,7 +13,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    random_log::{record, terms, work},
+    random_log::{record, terms, work_record},
     *,
 };
 use crate::{Consumer, Key};
@@ -44,7 +44,7 @@ impl Queue {
             clock_ms: 0,
         };
         queue.change(&Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())));
-        queue.set(set);
+        queue.configure_group(set);
         queue
     }
 
@@ -59,7 +59,7 @@ impl Queue {
         let entries = (1..1_000).find(|_| {
             let records = std::mem::take(&mut records);
             self.change(&Change::Records(Batch { clock_ms, records }));
-            let times = [self.state.consumers.wake_ms(), self.state.due_ms()];
+            let times = [self.state.consumers.next_wake_ms(), self.state.next_work_ms()];
             times.into_iter().flatten().all(|ms| ms > clock_ms)
         });
         entries.expect("the work ends")
@@ -70,7 +70,10 @@ impl Queue {
         let snapshot = Snapshot::decode(&self.state.snapshot().encode().unwrap()).unwrap();
         let restored =
             State::restore(self.state.limits, snapshot, self.state.index.segments().cloned()).unwrap();
-        assert_eq!(restored.consumers.whole(), self.state.consumers.whole());
+        assert_eq!(
+            restored.consumers.all_as_changes(),
+            self.state.consumers.all_as_changes()
+        );
         assert_eq!((self.state.check(), restored.check()), (Ok(()), Ok(())));
         self.state = restored;
     }
@@ -79,24 +82,24 @@ impl Queue {
         self.state.consumers.get(&self.key).unwrap()
     }
 
-    fn act(&mut self, action: WorkAction) {
-        self.commit(vec![work(&self.key, action)]);
+    fn apply_action(&mut self, action: WorkAction) {
+        self.commit(vec![work_record(&self.key, action)]);
     }
 
-    fn act_with(&mut self, action: GroupAction, mut record: Record) {
+    fn apply_group_action(&mut self, action: GroupAction, mut record: Record) {
         let group = self.key.listed_name();
         record.group_op = Some(GroupOp { group, action });
         self.commit(vec![record]);
     }
 
-    fn set(&mut self, set: impl FnOnce(&mut GroupChanges)) {
+    fn configure_group(&mut self, set: impl FnOnce(&mut GroupChanges)) {
         let (start, mut changes) = (Some(1), GroupChanges::default());
         changes.ack_timeout_ms = Some(3_600_000);
         set(&mut changes);
-        self.act(WorkAction::Define { start, changes });
+        self.apply_action(WorkAction::Define { start, changes });
     }
 
-    fn fill(&mut self, key: Option<&str>, priorities: &[i8]) -> u64 {
+    fn enqueue_priorities(&mut self, key: Option<&str>, priorities: &[i8]) -> u64 {
         self.commit(
             priorities
                 .iter()
@@ -113,26 +116,29 @@ impl Queue {
 
     fn pull(&mut self, max: u64) -> Vec<u64> {
         let token = self.state.next_index();
-        self.act(WorkAction::Pull { token, max });
+        self.apply_action(WorkAction::Pull { token, max });
         let holder = self.group().holder(token).into_iter();
         holder
-            .flat_map(|holder| self.group().handouts(holder, 0))
+            .flat_map(|holder| self.group().held_deliveries(holder, 0))
             .map(|grant| grant.offset)
             .collect()
     }
 
     fn answer(&mut self, offset: u64, verdict: Verdict) {
-        let (consumer, delivery) = (self.group().id, self.group().last_grant(offset).unwrap().sequence);
+        let (consumer, delivery) = (
+            self.group().id,
+            self.group().last_delivery(offset).unwrap().sequence,
+        );
         let receipt = Receipt {
             consumer,
             offset,
             delivery,
         };
-        self.act(WorkAction::Answer { receipt, verdict });
+        self.apply_action(WorkAction::Answer { receipt, verdict });
     }
 
     /// Fails every attempt, and returns the offset and the attempts of each job that then needs its dead letter.
-    fn exhaust(&mut self) -> Vec<(u64, u64)> {
+    fn fail_all_attempts(&mut self) -> Vec<(u64, u64)> {
         while let [offset] = self.pull(1)[..] {
             self.answer(offset, NACK);
             self.restart();
@@ -147,8 +153,8 @@ impl Queue {
 #[test]
 fn lanes_take_turns_whatever_their_priorities() {
     let mut queue = Queue::new(|group| group.lanes = Some(1));
-    queue.fill(Some("a"), &[1, 2, 2]);
-    queue.fill(Some("b"), &[-2, 0, -1]);
+    queue.enqueue_priorities(Some("a"), &[1, 2, 2]);
+    queue.enqueue_priorities(Some("b"), &[-2, 0, -1]);
     assert_eq!(queue.pull(9), [2, 5, 3, 6, 1, 4]);
 }
 
@@ -158,9 +164,9 @@ fn all_priorities_share_the_limits() {
     let mut queue = Queue::new(|group| {
         (group.rate, group.max_running) = (Some(Some(Rate { count, per_ms })), Some(Some(3)));
     });
-    queue.fill(None, &[0, -1, 1]);
+    queue.enqueue_priorities(None, &[0, -1, 1]);
     assert_eq!(queue.pull(9), [3, 1]);
-    queue.fill(None, &[2]);
+    queue.enqueue_priorities(None, &[2]);
     assert!(queue.pull(9).is_empty());
     queue.clock_ms += 101;
     assert_eq!(queue.pull(9), [4]);
@@ -172,9 +178,9 @@ fn all_priorities_share_the_limits() {
 fn an_urgent_job_behind_200_000_others_starts_at_once() {
     for (backlog, urgent) in [(0, 1), (-1, 0)] {
         let mut queue = Queue::new(|_| {});
-        queue.fill(None, &[0]);
-        queue.fill(None, &vec![backlog; 199_999]);
-        assert_eq!(queue.fill(None, &[urgent]), 1);
+        queue.enqueue_priorities(None, &[0]);
+        queue.enqueue_priorities(None, &vec![backlog; 199_999]);
+        assert_eq!(queue.enqueue_priorities(None, &[urgent]), 1);
         let mut started = queue.pull(2);
         started.sort_unstable();
         assert_eq!((started, queue.pull(1)), (vec![1, 200_001], vec![2]));
@@ -186,10 +192,10 @@ fn an_urgent_job_behind_200_000_others_starts_at_once() {
 fn a_queue_that_is_made_anew_finds_the_priorities_that_its_filter_selects() {
     let mut queue = Queue::new(|_| {});
     for (key, priorities) in [("a", &[0; 12][..]), ("b", &[2]), ("a", &[1])] {
-        queue.fill(Some(key), priorities);
+        queue.enqueue_priorities(Some(key), priorities);
     }
-    queue.act_with(GroupAction::Delete, record("t", |_| ()));
-    queue.set(|group| group.keys = Some("a".into()));
+    queue.apply_group_action(GroupAction::Delete, record("t", |_| ()));
+    queue.configure_group(|group| group.keys = Some("a".into()));
     // Pull twice, because a new filter takes effect only with the first request.
     assert_eq!([queue.pull(2), queue.pull(2)].concat(), [14, 1]);
 }
@@ -198,20 +204,20 @@ fn a_queue_that_is_made_anew_finds_the_priorities_that_its_filter_selects() {
 fn other_groups_ignore_the_terms_of_a_job() {
     let mut queue = Queue::new(|_| {});
     queue.key = Key::group("t", "audit");
-    queue.set(|group| (group.lanes, group.max_deliveries) = (Some(1), Some(2)));
+    queue.configure_group(|group| (group.lanes, group.max_deliveries) = (Some(1), Some(2)));
     queue.commit(vec![job(None, -1, Some(1)), job(None, 2, Some(4))]);
     assert_eq!(queue.pull(1), [1]);
     queue.answer(1, NACK);
-    assert_eq!(queue.exhaust(), [(1, 2), (2, 2)]);
+    assert_eq!(queue.fail_all_attempts(), [(1, 2), (2, 2)]);
 }
 
 #[test]
 fn a_job_keeps_its_own_limit_of_attempts_and_needs_no_lane_for_it() {
     let mut queue = Queue::new(|group| group.max_deliveries = Some(2));
     queue.commit([Some(1), None, Some(4)].map(|max| job(None, 0, max)).into());
-    assert_eq!(queue.exhaust(), [(1, 1), (2, 2), (3, 4)]);
-    queue.set(|group| group.max_deliveries = Some(6));
-    assert_eq!(queue.exhaust(), [(1, 1), (2, 6), (3, 4)]);
+    assert_eq!(queue.fail_all_attempts(), [(1, 1), (2, 2), (3, 4)]);
+    queue.configure_group(|group| group.max_deliveries = Some(6));
+    assert_eq!(queue.fail_all_attempts(), [(1, 1), (2, 6), (3, 4)]);
     assert!(!queue.state.consumers.has_lanes());
 }
 
@@ -220,9 +226,9 @@ fn a_redriven_job_keeps_its_terms_also_if_only_its_dead_letter_is_left() {
     for is_purged in [false, true] {
         let (mut queue, original) = (Queue::new(|_| {}), job(None, -1, Some(2)));
         queue.commit(vec![original.clone()]);
-        queue.exhaust();
+        queue.fail_all_attempts();
         let (topic, dead, offset) = ("t".to_owned(), queue.key.dead_topic(), 1);
-        queue.act_with(
+        queue.apply_group_action(
             GroupAction::DeadLetter { topic, offset },
             Record {
                 topic: dead.as_str().into(),
@@ -232,9 +238,9 @@ fn a_redriven_job_keeps_its_terms_also_if_only_its_dead_letter_is_left() {
         if is_purged {
             queue.purge(None, None);
         }
-        queue.fill(None, &[-2, 0]);
+        queue.enqueue_priorities(None, &[-2, 0]);
         let scope = queue.state.topics.get(&dead).unwrap().created_index;
-        queue.act(WorkAction::Settle {
+        queue.apply_action(WorkAction::Settle {
             redrives: true,
             scope,
             letters: vec![Letter {

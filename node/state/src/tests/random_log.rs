@@ -61,14 +61,14 @@ pub(super) fn terms(priority: i8, max_deliveries: Option<u64>) -> Option<Box<Job
     (terms != Terms::default()).then(|| JobOp::Enqueue(terms).into())
 }
 
-pub(super) fn work(key: &Key, action: WorkAction) -> Record {
+pub(super) fn work_record(key: &Key, action: WorkAction) -> Record {
     let group = key.listed_name();
     record(&key.topic, |extras| {
         extras.work_op = Some(Box::new(WorkOp { group, action }));
     })
 }
 
-pub(super) fn stream(op: StreamOp) -> Record {
+pub(super) fn stream_record(op: StreamOp) -> Record {
     record("S", |extras| extras.stream_op = Some(Box::new(op)))
 }
 
@@ -95,17 +95,17 @@ impl RandomLog {
     }
 
     /// Begins a log that is mostly about jobs.
-    pub(super) fn of_jobs(seed: u64) -> Self {
+    pub(super) fn about_jobs(seed: u64) -> Self {
         let mut log = Self::new(seed);
         log.lanes = log.pick([1, 3, 20]).unwrap();
         log
     }
 
-    /// Like [`Self::of_jobs`], for a queue. From log format 5 on, its jobs have priorities and their own limits of attempts.
-    pub(super) fn of_queue(seed: u64) -> Self {
+    /// Like [`Self::about_jobs`], for a queue. From log format 5 on, its jobs have priorities and their own limits of attempts.
+    pub(super) fn about_queue(seed: u64) -> Self {
         Self {
             group: Key::group("S", QUEUE_GROUP),
-            ..Self::of_jobs(seed)
+            ..Self::about_jobs(seed)
         }
     }
 
@@ -141,7 +141,7 @@ impl RandomLog {
             800 if self.newest_format >= 5 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
             1_100 if self.newest_format >= 6 => Change::Upkeep(Upkeep::Format(6, ClusterLimits::default())),
             1_000 if self.group.is_queue() && self.newest_format >= 5 => {
-                Change::Upkeep(Upkeep::MaxEndedJobs(1 + self.below(100)))
+                Change::Upkeep(Upkeep::MaxEndedJobs(1 + self.random_below(100)))
             }
             30.. if self.one_in(40)
                 && let Some(step) = self.upkeep() =>
@@ -158,7 +158,7 @@ impl RandomLog {
     }
 
     /// Returns a number below `end`, by the generator `SplitMix64`.
-    pub(super) fn below(&mut self, end: u64) -> u64 {
+    pub(super) fn random_below(&mut self, end: u64) -> u64 {
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.seed ^ (self.seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -166,25 +166,25 @@ impl RandomLog {
     }
 
     pub(super) fn one_in(&mut self, count: u64) -> bool {
-        self.below(count) == 0
+        self.random_below(count) == 0
     }
 
     /// With a probability of 1 in `count`, returns a random number from 1 to `most`. Otherwise returns `None`.
     fn sometimes(&mut self, count: u64, most: u64) -> Option<u64> {
-        self.one_in(count).then(|| 1 + self.below(most))
+        self.one_in(count).then(|| 1 + self.random_below(most))
     }
 
     pub(super) fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let mut items: Vec<_> = items.into_iter().collect();
-        let at = usize::try_from(self.below(items.len() as u64)).unwrap();
+        let at = usize::try_from(self.random_below(items.len() as u64)).unwrap();
         (at < items.len()).then(|| items.swap_remove(at))
     }
 
-    fn offset(&mut self, topic: &str) -> u64 {
+    fn random_recent_offset(&mut self, topic: &str) -> u64 {
         self.state
             .topics
             .next_offset(topic)
-            .saturating_sub(self.below(12))
+            .saturating_sub(self.random_below(12))
             .max(1)
     }
 
@@ -206,22 +206,22 @@ impl RandomLog {
     }
 
     fn batch(&mut self) -> Batch {
-        self.clock_ms += self.below(40);
+        self.clock_ms += self.random_below(40);
         if self.one_in(50) {
             self.term += 1;
-            self.downtime_ms += self.below(300);
+            self.downtime_ms += self.random_below(300);
         }
         let mut records = Vec::new();
-        for _ in 0..self.below(6) {
+        for _ in 0..self.random_below(6) {
             if self.lanes > 0 {
                 records.extend(self.records_of_jobs());
                 continue;
             }
             let topic = self.pick(TOPICS).unwrap();
             if self.state.log_format() >= 4 && self.one_in(6) {
-                records.extend(self.steering(topic));
+                records.extend(self.format_4_request(topic));
             }
-            match self.below(30) {
+            match self.random_below(30) {
                 0..10 => records.push(self.message(topic)),
                 10 => records.extend(self.topic_change(topic)),
                 11 => records.extend(self.stream_change()),
@@ -270,8 +270,8 @@ impl RandomLog {
                 extras.delay = self.sometimes(10, 100).map(Delay::ForMs);
             }
         });
-        let body = vec![0; usize::try_from(self.below(30)).unwrap()].into();
-        let id = format!("{topic}{}", self.below(150));
+        let body = vec![0; usize::try_from(self.random_below(30)).unwrap()].into();
+        let id = format!("{topic}{}", self.random_below(150));
         Record {
             id,
             client_id: self.one_in(2),
@@ -281,11 +281,11 @@ impl RandomLog {
     }
 
     /// Returns a request that log format 4 has added.
-    fn steering(&mut self, topic: &str) -> Option<Record> {
+    fn format_4_request(&mut self, topic: &str) -> Option<Record> {
         let name = self.pick(NAMES)?;
         let key = self.pick([self.group_named(topic, name), Key::nats(topic, name)])?;
-        let offsets = vec![self.offset(topic), self.offset(topic)];
-        let action = match self.below(13) {
+        let offsets = vec![self.random_recent_offset(topic), self.random_recent_offset(topic)];
+        let action = match self.random_below(13) {
             11 => WorkAction::Dismiss {
                 harms: vec![self.pick(wiber_protocol::progress::Harm::ALL)?.1],
             },
@@ -333,27 +333,27 @@ impl RandomLog {
             4 | 5 => WorkAction::Cancel { offsets },
             _ => {
                 let group = self.state.consumers.get(&key)?;
-                let grant = group.last_grant(group.open_records().next()?.0)?;
+                let grant = group.last_delivery(group.open_records().next()?.0)?;
                 let receipt = Receipt {
                     consumer: group.receipt_id(),
                     offset: grant.offset,
                     delivery: grant.sequence,
                 };
-                let (delay_ms, scope) = (self.below(100), self.pick(DeferScope::ALL)?.1);
+                let (delay_ms, scope) = (self.random_below(100), self.pick(DeferScope::ALL)?.1);
                 WorkAction::Answer {
                     receipt,
                     verdict: Verdict::Defer { delay_ms, scope },
                 }
             }
         };
-        Some(work(&key, action))
+        Some(work_record(&key, action))
     }
 
     fn rate(&mut self) -> Option<Rate> {
         let count = self.sometimes(3, 3)?;
         Some(Rate {
             count,
-            per_ms: 1 + self.below(300),
+            per_ms: 1 + self.random_below(300),
         })
     }
 
@@ -364,14 +364,14 @@ impl RandomLog {
             .of_topic(topic, "")
             .next()
             .map(|(id, _)| id.to_owned());
-        let op = match self.below(12) {
+        let op = match self.random_below(12) {
             0 => TopicOp::Delete,
             1 => TopicOp::Create {
                 settings: TopicSettings::default(),
                 from_one: true,
             },
             2..4 => TopicOp::Purge {
-                before: Some(self.offset(topic)),
+                before: Some(self.random_recent_offset(topic)),
                 key: self.pick(KEYS).filter(|_| self.one_in(2)).map(Into::into),
             },
             4..7 => TopicOp::Cancel { id: delayed? },
@@ -391,15 +391,15 @@ impl RandomLog {
             .streams
             .get("S")
             .map(|old| (old.revision, old.definition.clone()));
-        Some(stream(match self.below(6) {
+        Some(stream_record(match self.random_below(6) {
             0 => StreamOp::Tick,
             1 => StreamOp::DeleteMessage {
-                offset: self.offset("S"),
+                offset: self.random_recent_offset("S"),
             },
             2 => StreamOp::Purge {
                 filter: Pattern::new(self.pick(KEYS)?).ok().filter(|_| self.one_in(2)),
-                before: self.offset("S"),
-                keep: self.below(3),
+                before: self.random_recent_offset("S"),
+                keep: self.random_below(3),
             },
             _ => {
                 let is_new_format = self.state.log_format() >= 3;
@@ -408,7 +408,7 @@ impl RandomLog {
                     subjects: ["s.>", "$JS.EVENT.>"]
                         .map(|subject| Pattern::new(subject).unwrap())
                         .into(),
-                    duplicate_window_ms: self.below(1_500),
+                    duplicate_window_ms: self.random_below(1_500),
                     is_work_queue: !by_interest && self.one_in(4),
                     rules: StreamRules {
                         by_interest,
@@ -433,8 +433,8 @@ impl RandomLog {
     }
 
     fn group_change(&mut self, topic: &str) -> Option<Record> {
-        let (name, offset) = (self.pick(NAMES)?, self.offset(topic));
-        let action = match self.below(12) {
+        let (name, offset) = (self.pick(NAMES)?, self.random_recent_offset(topic));
+        let action = match self.random_below(12) {
             0 => GroupAction::Delete,
             1 => GroupAction::Seek { next_offset: offset },
             2 => GroupAction::Ack {
@@ -453,11 +453,11 @@ impl RandomLog {
             _ => {
                 let mut changes = GroupChanges::default();
                 (changes.ack_timeout_ms, changes.max_deliveries) =
-                    (Some(50 + self.below(400)), self.sometimes(1, 4));
+                    (Some(50 + self.random_below(400)), self.sometimes(1, 4));
                 changes.order = self.pick([Order::None, Order::Key, Order::Key]);
                 changes.on_exhausted = self.pick([OnExhausted::DeadLetter, OnExhausted::Hold]);
                 changes.keys = self.pick([">", ">", "s.*", "s.a"]).map(Into::into);
-                return Some(work(
+                return Some(work_record(
                     &Key::group(topic, name),
                     WorkAction::Define {
                         start: Some(offset),
@@ -476,19 +476,19 @@ impl RandomLog {
     }
 
     fn membership(&mut self, topic: &str) -> Option<Record> {
-        let (key, token) = (Key::group(topic, self.pick(NAMES)?), self.below(4));
+        let (key, token) = (Key::group(topic, self.pick(NAMES)?), self.random_below(4));
         let sent = self.pick([0, u64::MAX, u64::MAX])?;
-        let action = match self.below(10) {
+        let action = match self.random_below(10) {
             0..4 => WorkAction::Join(Joiner {
                 token,
-                max_in_flight: 1 + self.below(4),
+                max_in_flight: 1 + self.random_below(4),
                 limit: u64::MAX,
                 extends: self.one_in(4),
                 address: None,
             }),
             4..6 => WorkAction::Pull {
-                token: 4 + self.below(1_000),
-                max: self.below(4),
+                token: 4 + self.random_below(1_000),
+                max: self.random_below(4),
             },
             6 => WorkAction::Drain { token },
             8 if self.state.log_format() >= 4 => WorkAction::Leave {
@@ -504,18 +504,18 @@ impl RandomLog {
                 parting: Parting::Left { sent },
             },
         };
-        Some(work(&key, action))
+        Some(work_record(&key, action))
     }
 
     fn consumer_change(&mut self) -> Option<Record> {
-        let (name, offset) = (self.pick(NAMES)?, self.offset("S"));
-        let old = self.state.consumers.nats("S", name);
+        let (name, offset) = (self.pick(NAMES)?, self.random_recent_offset("S"));
+        let old = self.state.consumers.nats_consumer("S", name);
         let (replaces, policy) = (
             old.map_or(0, |old| old.revision),
             old.map(|old| old.definition.ack_policy),
         );
         let pending: Vec<_> = old.iter().flat_map(|old| old.open_records()).collect();
-        let op = match self.below(if replaces == 0 { 1 } else { 40 }) {
+        let op = match self.random_below(if replaces == 0 { 1 } else { 40 }) {
             0..3 => {
                 // An existing consumer keeps its acknowledgement policy. Only a consumer with explicit acknowledgements
                 // can have order by key or dead letters.
@@ -543,11 +543,11 @@ impl RandomLog {
                 };
                 let settings = &mut definition.settings;
                 (settings.ack_timeout_ms, settings.max_deliveries) =
-                    (50 + self.below(300), self.sometimes(1, 3)?);
+                    (50 + self.random_below(300), self.sometimes(1, 3)?);
                 definition.inactive_ms = self.sometimes(4, 2_000);
                 if has_rules && self.state.log_format() >= 4 {
                     (settings.lanes, settings.max_running, settings.rate) =
-                        (self.below(3), self.sometimes(3, 4), self.rate());
+                        (self.random_below(3), self.sometimes(3, 4), self.rate());
                 }
                 if by_key {
                     settings.order = Order::Key;
@@ -570,7 +570,7 @@ impl RandomLog {
             5..24 => ConsumerOp::Deliver(DeliveryRequest {
                 revision: replaces,
                 skip_to: 0,
-                count: 1 + self.below(5),
+                count: 1 + self.random_below(5),
                 receiver: 0,
             }),
             _ => {
@@ -587,7 +587,7 @@ impl RandomLog {
                 ConsumerOp::Acknowledge(vec![(offset, ack)])
             }
         };
-        Some(stream(StreamOp::Consumer(name.into(), op)))
+        Some(stream_record(StreamOp::Consumer(name.into(), op)))
     }
 
     /// Returns a worker's answer for a record that a member holds. An acknowledgement may come with a result in one
@@ -595,7 +595,9 @@ impl RandomLog {
     fn answer(&mut self, topic: &str) -> Option<Vec<Record>> {
         let key = Key::group(topic, self.pick(NAMES)?);
         let group = self.state.consumers.get(&key)?;
-        let held = group.members().flat_map(|member| group.handouts(member, 0));
+        let held = group
+            .members()
+            .flat_map(|member| group.held_deliveries(member, 0));
         let receipts: Vec<_> = held
             .map(|grant| Receipt {
                 consumer: group.id,
@@ -619,7 +621,7 @@ impl RandomLog {
             Verdict::Unsent,
         ])?;
         let is_finish = verdict == Verdict::Ack && self.one_in(3);
-        let mut answer = work(&key, WorkAction::Answer { receipt, verdict });
+        let mut answer = work_record(&key, WorkAction::Answer { receipt, verdict });
         answer.extras.as_mut()?.with_next = is_finish;
         Some(
             [answer]
@@ -644,17 +646,19 @@ impl RandomLog {
             .filter(|consumer| consumer.definition.rules.has_dead_letters)?;
         let (due, parked) = (
             consumer.due_letters(self.clock_ms).next(),
-            consumer.parked().next().map(|(letter, _)| letter),
+            consumer.parked_jobs().next().map(|(letter, _)| letter),
         );
         let Some(offset) = due.map(|due| due.offset) else {
             // Cap the offset at the topic's high watermark, because the broker never redrives a record that the topic
             // has not had.
             let any = Letter {
-                dead_offset: self.offset(&key.dead_topic()),
-                offset: self.offset(topic).min(self.state.topics.high_watermark(topic)),
+                dead_offset: self.random_recent_offset(&key.dead_topic()),
+                offset: self
+                    .random_recent_offset(topic)
+                    .min(self.state.topics.high_watermark(topic)),
             };
             let scope = self.state.topics.get(&key.dead_topic())?.created_index;
-            return Some(work(
+            return Some(work_record(
                 &key,
                 WorkAction::Settle {
                     redrives: !self.one_in(3),
@@ -689,7 +693,7 @@ impl RandomLog {
     }
 
     fn leader_task(&mut self) -> Option<Record> {
-        let (&(_, kind, number), task) = self.state.streams.tasks.in_order().next()?;
+        let (&(_, kind, number), task) = self.state.streams.tasks.by_due_time().next()?;
         let timing = Timing {
             fulfils: Some(Fulfilment {
                 kind,

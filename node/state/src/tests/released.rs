@@ -31,7 +31,7 @@ fn logs_about_everything_give_the_released_outcomes_and_states() {
 
 #[test]
 fn logs_about_jobs_give_the_released_outcomes_and_states() {
-    let sums = [0, 1, 2, 3, 4, 5, 6, 7].map(|seed| checksum(RandomLog::of_jobs(seed), 4));
+    let sums = [0, 1, 2, 3, 4, 5, 6, 7].map(|seed| checksum(RandomLog::about_jobs(seed), 4));
     assert_eq!(
         sums,
         [
@@ -50,6 +50,6 @@ fn logs_about_jobs_give_the_released_outcomes_and_states() {
 /// The expected checksum comes from running the same logs on release a80f61d9.
 #[test]
 fn logs_about_queues_give_the_released_outcomes_and_states_of_format_5() {
-    let sum = (0..4).fold(0, |sum, seed| sum ^ checksum(RandomLog::of_queue(seed), 5));
+    let sum = (0..4).fold(0, |sum, seed| sum ^ checksum(RandomLog::about_queue(seed), 5));
     assert_eq!(sum, 0x0fc3_64ad);
 }

@@ -11,7 +11,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    random_log::{self, RandomLog, work},
+    random_log::{self, RandomLog, work_record},
     *,
 };
 use crate::mutant::Mutant;
@@ -21,7 +21,7 @@ use crate::mutant::Mutant;
 pub(super) struct Records(BTreeMap<(Arc<str>, Address), Record>);
 
 impl Records {
-    pub(super) fn note(&mut self, log_index: u64, change: &Change, outcomes: &[PublishOutcome]) {
+    pub(super) fn add_entry(&mut self, log_index: u64, change: &Change, outcomes: &[PublishOutcome]) {
         let Change::Records(batch) = change else { return };
         for (ordinal, (record, outcome)) in (0..).zip(batch.records.iter().zip(outcomes)) {
             let address = match outcome {
@@ -38,9 +38,9 @@ impl Records {
 }
 
 /// A test `RestoreIo` that reads from `Records`, and passes each batch to a function instead of sending it.
-pub(super) struct Post<'a, F>(pub &'a Records, pub F);
+pub(super) struct CallbackRestoreIo<'a, F>(pub &'a Records, pub F);
 
-impl<F: FnMut(Vec<Record>) -> Result<(), String>> RestoreIo for Post<'_, F> {
+impl<F: FnMut(Vec<Record>) -> Result<(), String>> RestoreIo for CallbackRestoreIo<'_, F> {
     type Error = String;
 
     fn load(&mut self, topic: &str, address: Address) -> Result<Record, String> {
@@ -71,12 +71,12 @@ fn commit(state: &mut State, after_ms: u64, records: Vec<Record>) -> Vec<Publish
     outcomes
 }
 
-fn rest(state: &mut State) {
+fn apply_due_entries(state: &mut State) {
     commit(state, 0, Vec::new());
     while state
-        .due_ms()
+        .next_work_ms()
         .into_iter()
-        .chain(state.consumers.wake_ms())
+        .chain(state.consumers.next_wake_ms())
         .any(|ms| ms <= state.clock_ms)
     {
         commit(state, 0, Vec::new());
@@ -91,10 +91,10 @@ fn restore(
     (token, step_ms, mut most): (u64, u64, u64),
 ) -> Result<(), String> {
     assert_eq!(
-        commit(target, 0, vec![export.begin(token, true)]),
+        commit(target, 0, vec![export.begin_record(token, true)]),
         [PublishOutcome::TopicChanged { removed: 0 }]
     );
-    let begun = target.restores.begun(token).unwrap();
+    let begun = target.restores.begin_info(token).unwrap();
     let send = |batch: Vec<Record>| {
         most = most.checked_sub(1).ok_or("stopped")?;
         while commit(target, step_ms, batch.clone()).contains(&PublishOutcome::TopicBusy) {}
@@ -113,19 +113,21 @@ fn restore(
             .then_some(())
             .ok_or(format!("a repeated request is applied again: {again:?}"))
     };
-    export.send(token, begun, &mut Post(records, send))?;
-    rest(target);
+    export.send(token, begun, &mut CallbackRestoreIo(records, send))?;
+    apply_due_entries(target);
     Ok(())
 }
 
 /// Makes the topic `name` catch up at once with its deletions and expired `keep_done` periods. A restored topic does so
 /// immediately, whereas its original would notice them later.
-fn review(state: &mut State, name: &str) {
+fn catch_up_with_deletions(state: &mut State, name: &str) {
     state.streams.reviews.insert(name.into(), 0);
-    if let Some(number) = state.jobs.number_of(name) {
-        state.jobs.edit(number, |register| register.review(0..u64::MAX));
+    if let Some(number) = state.jobs.register_number(name) {
+        state
+            .jobs
+            .edit(number, |register| register.schedule_review(0..u64::MAX));
     }
-    rest(state);
+    apply_due_entries(state);
 }
 
 fn groups(state: &State, name: &str) -> Vec<Key> {
@@ -140,10 +142,10 @@ fn groups(state: &State, name: &str) -> Vec<Key> {
 fn describe(state: &State, name: &str) -> Vec<String> {
     let (now_ms, mut lines) = (state.clock_ms, Vec::new());
     let left = |due| {
-        if let Due::ClockMs(ms) = due
-            && due != Due::NEVER
+        if let DueTime::ClockMs(ms) = due
+            && due != DueTime::NEVER
         {
-            Due::ClockMs(ms.saturating_sub(now_ms))
+            DueTime::ClockMs(ms.saturating_sub(now_ms))
         } else {
             due
         }
@@ -157,7 +159,7 @@ fn describe(state: &State, name: &str) -> Vec<String> {
             "{:?}",
             (topic.log_start_offset, topic.high_watermark, topic.settings())
         ));
-        let now_ms = now_ms + topic.lead_ms(state.streams.time.downtime_ms);
+        let now_ms = now_ms + topic.clock_lead_ms(state.streams.time.downtime_ms);
         lines.extend(topic.records_from(0).map(|(offset, row)| {
             let expiry = row
                 .filter(|row| row.ttl_ms > 0)
@@ -219,7 +221,7 @@ fn describe(state: &State, name: &str) -> Vec<String> {
 
 /// Resumes each group without its rate limits, and acknowledges all jobs that it delivers. Returns the attempts that
 /// each group has made.
-fn work_off(state: &mut State, name: &str) -> Vec<String> {
+fn ack_all_jobs(state: &mut State, name: &str) -> Vec<String> {
     let mut attempts = Vec::new();
     for key in groups(state, name) {
         let mut changes = GroupChanges::default();
@@ -227,12 +229,12 @@ fn work_off(state: &mut State, name: &str) -> Vec<String> {
         commit(
             state,
             0,
-            vec![work(&key, WorkAction::Define { start: None, changes })],
+            vec![work_record(&key, WorkAction::Define { start: None, changes })],
         );
         commit(
             state,
             0,
-            vec![work(
+            vec![work_record(
                 &key,
                 WorkAction::Run {
                     offsets: Vec::new(),
@@ -243,12 +245,16 @@ fn work_off(state: &mut State, name: &str) -> Vec<String> {
         let mut idle = 0;
         while idle < 30 {
             let token = state.next_index();
-            commit(state, 0, vec![work(&key, WorkAction::Pull { token, max: 50 })]);
+            commit(
+                state,
+                0,
+                vec![work_record(&key, WorkAction::Pull { token, max: 50 })],
+            );
             let group = state.consumers.get(&key).unwrap();
             let grants: Vec<_> = group
                 .holder(token)
                 .into_iter()
-                .flat_map(|pull| group.handouts(pull, 0))
+                .flat_map(|pull| group.held_deliveries(pull, 0))
                 .collect();
             idle = if grants.is_empty() { idle + 1 } else { 0 };
             attempts.extend(
@@ -263,7 +269,7 @@ fn work_off(state: &mut State, name: &str) -> Vec<String> {
             });
             let answers = receipts
                 .map(|receipt| {
-                    work(
+                    work_record(
                         &key,
                         WorkAction::Answer {
                             receipt,
@@ -292,26 +298,26 @@ fn compare(expected: &[String], found: &[String]) -> Result<(), String> {
 fn run(seed: u64) -> Result<usize, String> {
     let (mut log, name) = match seed % 6 {
         1 => (RandomLog::new(seed), "t"),
-        3 => (RandomLog::of_jobs(seed), "S"),
+        3 => (RandomLog::about_jobs(seed), "S"),
         5 => (RandomLog::new(seed), "S"),
-        _ => (RandomLog::of_queue(seed), "S"),
+        _ => (RandomLog::about_queue(seed), "S"),
     };
     let mut records = Records::default();
     // For half of the seeds, stop the log at almost any point, so that the backup may have any log format.
-    for index in 0..1_100 - log.below(if seed.is_multiple_of(2) { 250 } else { 1_090 }) {
+    for index in 0..1_100 - log.random_below(if seed.is_multiple_of(2) { 250 } else { 1_090 }) {
         let change = log.next_change();
-        records.note(index, &change, &log.apply(&change).outcomes);
+        records.add_entry(index, &change, &log.apply(&change).outcomes);
     }
     let Ok(export) = Export::new(
         log.state.clone(),
         vec![(name.into(), "new".into())],
-        log.below(200),
+        log.random_below(200),
     ) else {
         return Ok(0);
     };
-    let (mut source, mut target) = (export.state().clone(), schedules::in_format(5));
+    let (mut source, mut target) = (export.state().clone(), schedules::state_in_format(5));
     let declare = |name| {
-        work(
+        work_record(
             &Key::queue(name),
             WorkAction::Declare(wiber_protocol::jobs::QueueChanges::default()),
         )
@@ -325,21 +331,33 @@ fn run(seed: u64) -> Result<usize, String> {
     // Restore three times. The first restore goes into a clone and is slow, so that records expire meanwhile. The
     // second is left half done. The third runs to its end, and its result is compared with the source.
     restore(&export, &records, &mut target.clone(), (1, 150, u64::MAX))?;
-    drop(restore(&export, &records, &mut target, (2, 0, log.below(40))));
+    drop(restore(
+        &export,
+        &records,
+        &mut target,
+        (2, 0, log.random_below(40)),
+    ));
     restore(&export, &records, &mut target, (3, 0, u64::MAX))?;
-    review(&mut source, name);
+    catch_up_with_deletions(&mut source, name);
     let mut ran = Vec::new();
     // Skip the comparison for a stream with NATS consumers and `retention: done`, because some of its done messages are
     // kept only for those consumers.
-    if source.consumers.count_in(name) == 0 || !source.topics.get(name).is_some_and(Topic::deletes_done) {
+    if source.consumers.nats_consumer_count(name) == 0
+        || !source.topics.get(name).is_some_and(Topic::deletes_done)
+    {
         compare(&describe(&source, name), &describe(&target, "new"))?;
         if !source.streams.deletes_consumed(name) {
-            ran = work_off(&mut target, "new");
-            compare(&work_off(&mut source, name), &ran)?;
+            ran = ack_all_jobs(&mut target, "new");
+            compare(&ack_all_jobs(&mut source, name), &ran)?;
         }
     }
 
-    drop(restore(&export, &records, &mut target, (4, 0, log.below(40))));
+    drop(restore(
+        &export,
+        &records,
+        &mut target,
+        (4, 0, log.random_below(40)),
+    ));
     commit(
         &mut target,
         0,
@@ -347,7 +365,7 @@ fn run(seed: u64) -> Result<usize, String> {
             extras.topic_op = Some(TopicAction::Delete);
         })],
     );
-    rest(&mut target);
+    apply_due_entries(&mut target);
     assert!(
         target.restores.open.is_empty()
             && target
@@ -386,7 +404,7 @@ fn the_mutants_of_a_restore_are_found() {
         (Mutant::RestoreNotFenced, "is applied again"),
         (Mutant::RestoreDropsNotes, "differs from its original"),
     ] {
-        mutant::break_promise(Some(mutant));
+        mutant::set_active_mutant(Some(mutant));
         let mut failures = (0..12).filter_map(|seed| run(seed).err());
         assert!(failures.any(|failure| failure.contains(words)), "{mutant:?}");
     }
@@ -395,7 +413,7 @@ fn the_mutants_of_a_restore_are_found() {
 #[test]
 fn a_gap_counts_against_times_to_live_and_delays_and_not_against_retention() {
     use wiber_protocol::{record::Delay, settings::TopicPolicy};
-    let (mut state, mut settings) = (schedules::in_format(5), TopicPolicy::DEFAULT);
+    let (mut state, mut settings) = (schedules::state_in_format(5), TopicPolicy::DEFAULT);
     settings.max_age_ms = Some(5_000);
     let living = |ttl_ms| random_log::record("t", |extras| extras.ttl_ms = ttl_ms);
     let delayed = |ms: u64| Record {
@@ -437,10 +455,10 @@ fn a_gap_counts_against_times_to_live_and_delays_and_not_against_retention() {
 
     let due = state
         .delayed
-        .in_order((Due::ClockMs(0), Origin::default()))
+        .by_due_time((DueTime::ClockMs(0), Origin::default()))
         .map(|(due, origin, _)| (origin.ordinal, due));
     assert!(
-        due.eq([(1, 0), (0, 1), (2, before_ms + 1_000)].map(|(ordinal, ms)| (ordinal, Due::ClockMs(ms))))
+        due.eq([(1, 0), (0, 1), (2, before_ms + 1_000)].map(|(ordinal, ms)| (ordinal, DueTime::ClockMs(ms))))
     );
     for (records, wait_ms) in [(2, 998), (2, 1), (1, 4_000), (0, 0)] {
         assert_eq!(state.topics.get("t").unwrap().records(), records);

@@ -2,7 +2,7 @@
 
 use super::{random_log::RandomLog, *};
 
-fn saved_of(snapshot: &Snapshot, purpose: SumPurpose) -> SavedState {
+fn saved_state_from(snapshot: &Snapshot, purpose: SumPurpose) -> SavedState {
     let decoded = Snapshot::decode(&snapshot.encode().unwrap()).unwrap();
     SavedState::new(decoded.checkpoint, decoded.deltas, purpose).unwrap()
 }
@@ -14,20 +14,21 @@ fn a_packed_segment_follows_the_files_and_the_snapshot_before_it() {
     for seed in 0..4 {
         let (mut log, mut packer, mut packed_files) = (RandomLog::new(seed), Packer::default(), 0);
         let mut before = log.state.snapshot();
-        let mut sums = [SumPurpose::State, SumPurpose::Snapshot].map(|purpose| saved_of(&before, purpose));
+        let mut sums =
+            [SumPurpose::State, SumPurpose::Snapshot].map(|purpose| saved_state_from(&before, purpose));
         while packed_files < 20 || !log.state.index.growing.is_empty() {
             log.step();
             if !log.state.index.growing.is_empty() {
                 continue;
             }
-            let segment = log.state.index.unsaved().last().unwrap();
+            let segment = log.state.index.unsaved_segments().last().unwrap();
             let sections = packer.pack(segment);
             packed_files += usize::from(sections.is_some());
             let changes = |saved: &SavedState| match sections.clone() {
                 Some([checkpoint, delta]) => saved.unpack(checkpoint, delta).unwrap(),
                 None => SegmentChanges::new(segment.after.clone(), segment.delta.clone()),
             };
-            changes(&saved_of(&before, SumPurpose::State));
+            changes(&saved_state_from(&before, SumPurpose::State));
             for saved in &mut sums {
                 saved.add(changes(saved)).unwrap();
             }

@@ -8,7 +8,7 @@ use wiber_protocol::{
 
 use super::*;
 
-fn format_2(limits: ClusterLimits) -> State {
+fn state_in_format_2(limits: ClusterLimits) -> State {
     let mut state = State::default();
     state.apply(
         LogId { term: 1, index: 0 },
@@ -18,7 +18,7 @@ fn format_2(limits: ClusterLimits) -> State {
     state
 }
 
-pub(super) fn at(
+pub(super) fn apply_at(
     state: &mut State,
     clock_ms: u64,
     records: impl IntoIterator<Item = Record>,
@@ -47,7 +47,7 @@ pub(super) fn message(topic: &str, extras: Extras) -> Record {
     }
 }
 
-fn keyed(key: u64) -> Record {
+fn keyed_record(key: u64) -> Record {
     message(
         "t",
         Extras {
@@ -77,13 +77,13 @@ fn a_new_bound_on_a_large_table_takes_effect_over_several_entries_and_across_a_r
         (Setting::KeepPerKey(Some(1)), 7),
         (Setting::MaxRecords(Some(5)), 5),
     ] {
-        let mut state = format_2(ClusterLimits::default());
-        at(&mut state, 1, (0..40_000).map(|n| keyed(n % 7)));
-        at(&mut state, 2, [change("t", TopicOp::Set(vec![setting]))]);
+        let mut state = state_in_format_2(ClusterLimits::default());
+        apply_at(&mut state, 1, (0..40_000).map(|n| keyed_record(n % 7)));
+        apply_at(&mut state, 2, [change("t", TopicOp::Set(vec![setting]))]);
         assert!((10_000..40_000).contains(&topic(&state).records()));
         let mut state = State::restore(state.limits, state.snapshot(), []).unwrap();
-        while state.due_ms().is_some() {
-            at(&mut state, 3, []);
+        while state.next_work_ms().is_some() {
+            apply_at(&mut state, 3, []);
         }
         assert_eq!(
             (topic(&state).records(), topic(&state).next_stored(1)),
@@ -94,9 +94,9 @@ fn a_new_bound_on_a_large_table_takes_effect_over_several_entries_and_across_a_r
 
 #[test]
 fn a_bounded_topic_without_keys_needs_no_memory_for_each_record() {
-    let mut state = format_2(ClusterLimits::default());
+    let mut state = state_in_format_2(ClusterLimits::default());
     let settings = [Setting::MaxBytes(Some(500_000))].into_iter().collect();
-    at(
+    apply_at(
         &mut state,
         1,
         [change(
@@ -107,7 +107,7 @@ fn a_bounded_topic_without_keys_needs_no_memory_for_each_record() {
             },
         )],
     );
-    at(&mut state, 2, vec![message("t", Extras::default()); 60_000]);
+    apply_at(&mut state, 2, vec![message("t", Extras::default()); 60_000]);
     assert_eq!(
         (topic(&state).bytes(), topic(&state).log_start_offset),
         (500_000, 10_001)
@@ -117,10 +117,10 @@ fn a_bounded_topic_without_keys_needs_no_memory_for_each_record() {
 
 #[test]
 fn a_deleted_name_continues_its_offsets_for_a_week_and_then_begins_at_one() {
-    for (after_ms, offset) in [(DELETED_TOPIC_MS - 1, 2), (DELETED_TOPIC_MS, 1)] {
-        let mut state = format_2(ClusterLimits::default());
-        at(&mut state, 0, [keyed(1), change("t", TopicOp::Delete)]);
-        at(&mut state, after_ms, [keyed(1)]);
+    for (after_ms, offset) in [(DELETED_TOPIC_TTL_MS - 1, 2), (DELETED_TOPIC_TTL_MS, 1)] {
+        let mut state = state_in_format_2(ClusterLimits::default());
+        apply_at(&mut state, 0, [keyed_record(1), change("t", TopicOp::Delete)]);
+        apply_at(&mut state, after_ms, [keyed_record(1)]);
         assert_eq!(
             (topic(&state).high_watermark, topic(&state).records()),
             (offset, 1)
@@ -130,19 +130,19 @@ fn a_deleted_name_continues_its_offsets_for_a_week_and_then_begins_at_one() {
 
 #[test]
 fn deleted_topics_are_bounded_like_existing_ones() {
-    let mut state = format_2(ClusterLimits {
+    let mut state = state_in_format_2(ClusterLimits {
         topics: 2,
         ..ClusterLimits::default()
     });
     for name in ["a", "b", "c", "d"] {
-        let outcomes = at(
+        let outcomes = apply_at(
             &mut state,
             1,
             [message(name, Extras::default()), change(name, TopicOp::Delete)],
         );
         assert_eq!(outcomes[1], PublishOutcome::TopicChanged { removed: 1 });
     }
-    at(&mut state, 2, []);
+    apply_at(&mut state, 2, []);
     assert_eq!(
         ["a", "b", "c", "d"].map(|name| state.topics.high_watermark(name)),
         [0, 0, 1, 1]
@@ -151,17 +151,17 @@ fn deleted_topics_are_bounded_like_existing_ones() {
 
 #[test]
 fn a_segment_saves_only_the_topics_that_changed() {
-    let mut state = format_2(ClusterLimits::default());
+    let mut state = state_in_format_2(ClusterLimits::default());
     state.limits.segment_entries = 1;
-    at(
+    apply_at(
         &mut state,
         1,
         (0..5_000).map(|n| message(&n.to_string(), Extras::default())),
     );
-    at(&mut state, 2, [keyed(1)]);
+    apply_at(&mut state, 2, [keyed_record(1)]);
     let sizes: Vec<_> = state
         .index
-        .unsaved()
+        .unsaved_segments()
         .map(|of| of.delta.size_bytes() + of.after.encode().len())
         .collect();
     assert!(sizes[0] > 50_000 && sizes[1] < 200, "{sizes:?}");
@@ -169,18 +169,18 @@ fn a_segment_saves_only_the_topics_that_changed() {
 
 #[test]
 fn the_ids_of_a_forgotten_topic_do_not_answer_for_its_successor() {
-    let mut state = format_2(ClusterLimits {
+    let mut state = state_in_format_2(ClusterLimits {
         topics: 1,
         ..ClusterLimits::default()
     });
     for (clock_ms, name) in [(1, "t"), (2, "u")] {
-        at(
+        apply_at(
             &mut state,
             clock_ms,
             [record(name, "a", "x", 1), change(name, TopicOp::Delete)],
         );
     }
-    let outcomes = at(
+    let outcomes = apply_at(
         &mut state,
         3,
         [record("t", "b", "x", 1), record("t", "a", "x", 1)],
@@ -194,7 +194,7 @@ fn the_ids_of_a_forgotten_topic_do_not_answer_for_its_successor() {
 /// Regression test: a large record among purged small ones looked dead in its chunk, and was copied for ever.
 #[test]
 fn a_new_chunk_is_wholly_live() {
-    let mut state = format_2(ClusterLimits::default());
+    let mut state = state_in_format_2(ClusterLimits::default());
     state.limits.segment_entries = 1;
     let large = Record {
         body: vec![0; 100_000].into(),
@@ -207,7 +207,7 @@ fn a_new_chunk_is_wholly_live() {
             key: None,
         },
     );
-    at(
+    apply_at(
         &mut state,
         1,
         [
@@ -247,20 +247,20 @@ fn a_new_chunk_is_wholly_live() {
 
 #[test]
 fn a_value_does_not_return_when_its_tombstone_expires() {
-    let mut state = format_2(ClusterLimits::default());
+    let mut state = state_in_format_2(ClusterLimits::default());
     let tombstone = Extras {
         ends_key: true,
         ttl_ms: Some(5),
-        ..keyed(1).extras().clone()
+        ..keyed_record(1).extras().clone()
     };
-    at(&mut state, 0, [keyed(1), message("t", tombstone)]);
-    at(&mut state, 5, []);
-    assert_eq!(topic(&state).table().unwrap().value("1"), None);
+    apply_at(&mut state, 0, [keyed_record(1), message("t", tombstone)]);
+    apply_at(&mut state, 5, []);
+    assert_eq!(topic(&state).table().unwrap().current_value("1"), None);
 }
 
 #[test]
 fn the_limit_of_ended_jobs_survives_a_snapshot() {
-    let mut state = super::schedules::in_format(5);
+    let mut state = super::schedules::state_in_format(5);
     let step = Upkeep::decode(Upkeep::MaxEndedJobs(7).encode()).unwrap();
     state.apply(LogId { term: 1, index: 1 }, 100, &Change::Upkeep(step));
     let snapshot = Snapshot::decode(&state.snapshot().encode().unwrap()).unwrap();

@@ -8,13 +8,13 @@ use wiber_protocol::{
 };
 
 use super::{
-    settings::{at, change, message},
+    settings::{apply_at, change, message},
     *,
 };
-use crate::sweeps::small_records;
+use crate::sweeps::purgeable_per_entry;
 
 /// Returns a state with the stream `t`, which has a record for each key. Key 0 stands for none.
-fn filled(step: fn(ClusterLimits) -> Upkeep, keys: &[u8]) -> State {
+fn state_with_keys(step: fn(ClusterLimits) -> Upkeep, keys: &[u8]) -> State {
     let mut state = State::default();
     let switch = Change::Upkeep(step(ClusterLimits::default()));
     state.apply(LogId { term: 1, index: 0 }, 50, &switch);
@@ -24,8 +24,8 @@ fn filled(step: fn(ClusterLimits) -> Upkeep, keys: &[u8]) -> State {
         first_offset: 1,
         replaces: 0,
     };
-    at(&mut state, 0, [of_stream(define)]);
-    at(&mut state, 0, keys.iter().copied().map(keyed));
+    apply_at(&mut state, 0, [stream_record(define)]);
+    apply_at(&mut state, 0, keys.iter().copied().map(keyed_record));
     state
 }
 
@@ -33,7 +33,7 @@ fn key_text(key: u8) -> Option<String> {
     (key > 0).then(|| format!("{}.{}", key % 2, key / 2))
 }
 
-fn keyed(key: u8) -> Record {
+fn keyed_record(key: u8) -> Record {
     let extras = Extras {
         key: key_text(key),
         ..Extras::default()
@@ -41,7 +41,7 @@ fn keyed(key: u8) -> Record {
     message("t", extras)
 }
 
-fn of_stream(op: StreamOp) -> Record {
+fn stream_record(op: StreamOp) -> Record {
     let extras = Extras {
         stream_op: Some(Box::new(op)),
         ..Extras::default()
@@ -49,7 +49,7 @@ fn of_stream(op: StreamOp) -> Record {
     message("t", extras)
 }
 
-fn stored(state: &State) -> Vec<u64> {
+fn stored_offsets(state: &State) -> Vec<u64> {
     let topic = state.topics.get("t").unwrap();
     topic.records_from(0).map(|(offset, _)| offset).collect()
 }
@@ -69,13 +69,13 @@ fn purges() -> impl Strategy<Value = Record> {
         }),
         (filter, before(), prop_oneof![Just(0), 0..60_u64]).prop_map(|(filter, before, keep)| {
             let filter = filter.map(|filter| Pattern::new(filter).unwrap());
-            of_stream(StreamOp::Purge { filter, before, keep })
+            stream_record(StreamOp::Purge { filter, before, keep })
         }),
     ]
 }
 
 /// Returns the offsets that stay after `purge`, without the code under test.
-fn expected(keys: &[u8], purge: &Record) -> Vec<u64> {
+fn offsets_after_purge(keys: &[u8], purge: &Record) -> Vec<u64> {
     let (filter, before, keep) = match (&purge.extras().topic_op, purge.extras().stream_op.as_deref()) {
         (Some(TopicAction::Purge { before, key }), _) => (
             key.as_deref().map(|key| Pattern::new(key).unwrap()),
@@ -103,39 +103,39 @@ proptest! {
         keys in proptest::collection::vec(0..12_u8, 0..120),
         purge in purges(),
     ) {
-        let mut kept = expected(&keys, &purge);
+        let mut kept = offsets_after_purge(&keys, &purge);
         let deleted = (keys.len() - kept.len()) as u64;
-        let mut at_once = filled(Upkeep::Limits, &keys);
-        let outcomes = at(&mut at_once, 0, [purge.clone()]);
+        let mut at_once = state_with_keys(Upkeep::Limits, &keys);
+        let outcomes = apply_at(&mut at_once, 0, [purge.clone()]);
         prop_assert_eq!(outcomes, [PublishOutcome::TopicChanged { removed: deleted }]);
-        prop_assert_eq!(&stored(&at_once), &kept);
+        prop_assert_eq!(&stored_offsets(&at_once), &kept);
 
-        let mut state = filled(|limits| Upkeep::Format(3, limits), &keys);
-        let counted = match at(&mut state, 0, [purge])[0] {
+        let mut state = state_with_keys(|limits| Upkeep::Format(3, limits), &keys);
+        let counted = match apply_at(&mut state, 0, [purge])[0] {
             PublishOutcome::TopicChanged { removed } => removed,
             PublishOutcome::Sweeping { removed, log_index } => loop {
-                if let Some(uncounted) = state.swept("t", log_index) {
+                if let Some(uncounted) = state.finished_sweep_count("t", log_index) {
                     break removed + uncounted;
                 }
-                prop_assert_eq!(state.due_ms(), Some(0));
+                prop_assert_eq!(state.next_work_ms(), Some(0));
                 let rows = |state: &State| state.topics.totals().tracked_records;
                 let before = rows(&state);
                 state = restarted(&state);
                 // Publish a record while the purge runs. The purge must not delete it.
-                at(&mut state, 0, [keyed(1)]);
+                apply_at(&mut state, 0, [keyed_record(1)]);
                 kept.push(state.topics.high_watermark("t"));
                 let was_replaced = !state.topics.take_garbage().is_empty();
-                prop_assert!(was_replaced || before + 1 - rows(&state) <= small_records());
+                prop_assert!(was_replaced || before + 1 - rows(&state) <= purgeable_per_entry());
             },
             other => panic!("{other:?}"),
         };
-        prop_assert_eq!((counted, stored(&state), state.due_ms()), (deleted, kept, None));
+        prop_assert_eq!((counted, stored_offsets(&state), state.next_work_ms()), (deleted, kept, None));
     }
 }
 
 #[test]
 fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too() {
-    let mut state = filled(|limits| Upkeep::Format(3, limits), &[1, 2]);
+    let mut state = state_with_keys(|limits| Upkeep::Format(3, limits), &[1, 2]);
     let delayed = |number: u32| Record {
         id: number.to_string(),
         ..message(
@@ -146,14 +146,14 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
             },
         )
     };
-    at(&mut state, 0, (0..20).map(delayed));
+    apply_at(&mut state, 0, (0..20).map(delayed));
     let delete = Record {
         client_id: true,
         id: "delete".to_owned(),
         ..change("t", TopicOp::Delete)
     };
     for log_index in [4, 5] {
-        let outcomes = at(&mut state, 0, [delete.clone()]);
+        let outcomes = apply_at(&mut state, 0, [delete.clone()]);
         assert_eq!(
             outcomes,
             [PublishOutcome::Sweeping {
@@ -165,11 +165,14 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
     // A publish and a change of settings must be refused during the deletion. Otherwise both would be acknowledged, and
     // then deleted with the topic.
     let set = change("t", TopicOp::Set(Vec::new()));
-    assert_eq!(at(&mut state, 0, [keyed(1), set]), [PublishOutcome::TopicBusy; 2]);
-    while state.swept("t", 5).is_none() {
+    assert_eq!(
+        apply_at(&mut state, 0, [keyed_record(1), set]),
+        [PublishOutcome::TopicBusy; 2]
+    );
+    while state.finished_sweep_count("t", 5).is_none() {
         assert!(state.topics.existing("t").is_some() && state.next_index() < 20);
         state = restarted(&state);
-        at(&mut state, 0, []);
+        apply_at(&mut state, 0, []);
     }
     assert!(state.topics.existing("t").is_none() && state.streams.get("t").is_none());
     assert_eq!(state.delayed.count(), 0);
@@ -177,40 +180,40 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
 
 #[test]
 fn retention_visits_many_topics_in_several_steps_and_nobody_reads_in_between() {
-    let mut state = filled(|limits| Upkeep::Format(3, limits), &[]);
+    let mut state = state_with_keys(|limits| Upkeep::Format(3, limits), &[]);
     state.limits.segment_entries = 1;
     let names = || (0..100).map(|number| format!("plain.{number}"));
-    at(
+    apply_at(
         &mut state,
         0,
         names().map(|name| message(&name, Extras::default())),
     );
     let expire = Change::Upkeep(Upkeep::Expire { last_index: 3 });
-    state.begin(LogId { term: 1, index: 4 }, 50, &expire);
+    state.begin_entry(LogId { term: 1, index: 4 }, 50, &expire);
     let mut steps = 0;
-    while state.is_walking() {
-        assert!(!state.is_complete());
-        state.walk_on();
+    while state.has_entry_steps_left() {
+        assert!(!state.is_readable());
+        state.continue_entry();
         steps += 1;
     }
-    assert!(steps > 10 && state.is_complete());
+    assert!(steps > 10 && state.is_readable());
     assert!(names().all(|name| state.topics.log_start_offset(&name) == 2));
 }
 
 #[test]
 fn a_tombstone_leaves_the_many_versions_of_its_key_to_a_sweep() {
-    let mut state = filled(|limits| Upkeep::Format(3, limits), &[1; 600]);
+    let mut state = state_with_keys(|limits| Upkeep::Format(3, limits), &[1; 600]);
     let keep = TopicOp::Set(vec![Setting::KeepPerKey(Some(1_000))]);
-    at(&mut state, 0, [change("t", keep)]);
+    apply_at(&mut state, 0, [change("t", keep)]);
     let extras = Extras {
         key: key_text(1),
         ends_key: true,
         ..Extras::default()
     };
-    at(&mut state, 0, [message("t", extras)]);
-    assert!(stored(&state).len() > 500);
-    while state.due_ms() == Some(0) {
-        at(&mut state, 0, []);
+    apply_at(&mut state, 0, [message("t", extras)]);
+    assert!(stored_offsets(&state).len() > 500);
+    while state.next_work_ms() == Some(0) {
+        apply_at(&mut state, 0, []);
     }
-    assert_eq!(stored(&state), [601]);
+    assert_eq!(stored_offsets(&state), [601]);
 }

@@ -6,20 +6,20 @@
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 use super::{DEFAULT_SETTINGS, Span, Topic, WorkBudget, push_tightly};
-use crate::{DeliveryTerms, Invariant, Row, Table, extent::Run, mutant};
+use crate::{DeliveryTerms, Invariant, Row, RowTable, extent::Run, mutant};
 
 /// One span of records covers at most 1/1024 of each of the topic's limits. So a limit is enforced with a precision of
 /// about 0.1%, and a full topic of any size needs about a thousand spans.
-const SPANS_PER_BOUND: u64 = 1_024;
+const SPANS_PER_LIMIT: u64 = 1_024;
 /// The default time to live of a tombstone in a topic with `keep_per_key`. A subscriber that is away for longer never
 /// sees that the key was deleted.
 const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Maximum number of records or spans that one publish or change of settings deletes. If more must go, the topic
-/// becomes due at once ([`Topic::due_ms`]), and the next log entries continue the deletion. So a large deletion does
+/// becomes due at once ([`Topic::next_expiry_ms`]), and the next log entries continue the deletion. So a large deletion does
 /// not stall the node.
-const STEPS_AT_ONCE: u64 = 256;
-const FEWEST_STEPS: u64 = 2;
+const MAX_DELETIONS_AT_ONCE: u64 = 256;
+const MIN_DELETIONS_AT_ONCE: u64 = 2;
 
 /// When and how a record is added.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Arrival {
     pub downtime_ms: u64,
     /// Whether `downtime_ms` may be corrected later.
     pub is_unsure: bool,
-    /// Whether the entry has used up its budget for deletions. Adding the record then deletes at most `FEWEST_STEPS`
+    /// Whether the entry has used up its budget for deletions. Adding the record then deletes at most `MIN_DELETIONS_AT_ONCE`
     /// old rows or spans to make room.
     pub is_out_of_work: bool,
     /// For a tombstone: whether the caller itself deletes the older records with the same key.
@@ -50,10 +50,10 @@ impl Topic {
     /// log entry.
     pub(crate) fn add(&mut self, record: &Record, mut arrival: Arrival) -> bool {
         arrival.clock_ms =
-            (arrival.clock_ms + self.lead_ms(arrival.downtime_ms)).saturating_sub(arrival.age_ms);
-        let is_first = self.take_offset(arrival.log_index);
+            (arrival.clock_ms + self.clock_lead_ms(arrival.downtime_ms)).saturating_sub(arrival.age_ms);
+        let is_first = self.assign_next_offset(arrival.log_index);
         let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
-        if self.tracks(record, arrival.is_unsure) {
+        if self.needs_row(record, arrival.is_unsure) {
             self.add_row(record, bytes, arrival);
         } else {
             self.add_to_span(bytes, arrival);
@@ -63,8 +63,8 @@ impl Topic {
             Arrival { sweeps_key: true, .. } => 0,
             Arrival {
                 is_out_of_work: true, ..
-            } => FEWEST_STEPS,
-            _ => STEPS_AT_ONCE,
+            } => MIN_DELETIONS_AT_ONCE,
+            _ => MAX_DELETIONS_AT_ONCE,
         };
         self.repeat(steps, Self::discard_oldest);
         is_first
@@ -72,7 +72,7 @@ impl Topic {
 
     /// Assigns the next offset to a record of the entry `log_index`. Returns whether this is the topic's first record
     /// in that entry.
-    pub(crate) fn take_offset(&mut self, log_index: u64) -> bool {
+    pub(crate) fn assign_next_offset(&mut self, log_index: u64) -> bool {
         self.high_watermark += 1;
         self.last_log_index = log_index;
         let is_first = self.runs.last().is_none_or(|run| run.log_index != log_index);
@@ -91,7 +91,7 @@ impl Topic {
 
     /// Uses up the next offset without storing a record. The return value is the same as for [`Self::add`].
     pub(crate) fn add_gap(&mut self, log_index: u64) -> bool {
-        let is_first = self.take_offset(log_index);
+        let is_first = self.assign_next_offset(log_index);
         self.remove_all(&[]);
         is_first
     }
@@ -110,12 +110,12 @@ impl Topic {
         self.trim(self.oldest().map_or(u64::MAX, |oldest| oldest.first));
     }
 
-    /// Returns whether a tombstone for `key` would delete more than `STEPS_AT_ONCE` records, the limit for one publish.
-    pub(crate) fn ends_many(&self, key: &str) -> bool {
-        self.bounds().keep_per_key.is_some()
+    /// Returns whether a tombstone for `key` would delete more than `MAX_DELETIONS_AT_ONCE` records, the limit for one publish.
+    pub(crate) fn is_large_key_deletion(&self, key: &str) -> bool {
+        self.effective_settings().keep_per_key.is_some()
             && self
                 .table()
-                .is_some_and(|table| table.version_count(key) > STEPS_AT_ONCE)
+                .is_some_and(|table| table.version_count(key) > MAX_DELETIONS_AT_ONCE)
     }
 
     /// Repeats a step until it returns false, at most `steps` times.
@@ -128,7 +128,11 @@ impl Topic {
     }
 
     fn add_row(&mut self, record: &Record, bytes: u32, arrival: Arrival) {
-        let (extras, offset, keep) = (record.extras(), self.high_watermark, self.bounds().keep_per_key);
+        let (extras, offset, keep) = (
+            record.extras(),
+            self.high_watermark,
+            self.effective_settings().keep_per_key,
+        );
         let default_ttl = (extras.ends_key && keep.is_some()).then_some(TOMBSTONE_TTL_MS);
         let table = self.rare_mut().table.get_or_insert_default();
         table.push(Row {
@@ -139,19 +143,19 @@ impl Topic {
             bytes,
             key: extras.key.as_deref().map(Into::into).as_ref(),
             is_light: arrival.is_light,
-            terms: DeliveryTerms::of(record),
+            terms: DeliveryTerms::from_record(record),
             ends_key: extras.ends_key,
             life: extras.timing().map(|timing| timing.life).unwrap_or_default(),
         });
         if let (Some(key), Some(keep), false) = (&extras.key, keep, arrival.sweeps_key) {
-            let keep = keep.max(table.version_count(key).saturating_sub(STEPS_AT_ONCE));
+            let keep = keep.max(table.version_count(key).saturating_sub(MAX_DELETIONS_AT_ONCE));
             table.trim_key(key, offset, if extras.ends_key { 1 } else { keep });
         }
     }
 
     fn add_to_span(&mut self, bytes: u32, arrival: Arrival) {
-        let step = |bound: Option<u64>| bound.map_or(u64::MAX, |bound| (bound / SPANS_PER_BOUND).max(1));
-        let bounds = self.bounds();
+        let step = |bound: Option<u64>| bound.map_or(u64::MAX, |bound| (bound / SPANS_PER_LIMIT).max(1));
+        let bounds = self.effective_settings();
         let (step_bytes, step_records) = (
             step(bounds.max_bytes).min(u32::MAX.into()),
             step(bounds.max_records),
@@ -192,7 +196,7 @@ impl Topic {
 
     /// Returns the span or row with the lowest offset. A row is returned as a span of one record.
     pub(super) fn oldest(&self) -> Option<Span> {
-        let row = self.table().and_then(Table::first).map(|row| Span {
+        let row = self.table().and_then(RowTable::first).map(|row| Span {
             first: row.offset,
             count: 1,
             bytes: row.bytes,
@@ -235,8 +239,8 @@ impl Topic {
 
     /// Does one step of deleting the records that the topic's settings no longer allow. Returns false if nothing is
     /// left to do.
-    pub(super) fn enforce_next(&mut self) -> bool {
-        let keep = self.bounds().keep_per_key.unwrap_or(u64::MAX);
+    pub(super) fn enforce_settings_step(&mut self) -> bool {
+        let keep = self.effective_settings().keep_per_key.unwrap_or(u64::MAX);
         self.table_mut().is_some_and(|table| table.sweep_next(keep)) || self.discard_oldest()
     }
 
@@ -248,7 +252,7 @@ impl Topic {
             let records = start.min(span.end()) - span.first;
             let bytes = span.bytes_of(records);
             self.span_records -= records;
-            self.span_bytes -= if mutant::breaks(Invariant::Spans) {
+            self.span_bytes -= if mutant::is_invariant_broken(Invariant::Spans) {
                 0
             } else {
                 bytes
@@ -277,7 +281,7 @@ impl Topic {
         while !self.has_settings
             && let Some(oldest) = self.oldest().filter(|oldest| oldest.segment <= last_index)
         {
-            if !work.take(WorkBudget::REMOVAL) {
+            if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 return false;
             }
             self.trim(oldest.end());
@@ -286,21 +290,21 @@ impl Topic {
     }
 
     /// Replaces the settings, and starts to delete the records beyond the new bounds. Records older than `max_age_ms`
-    /// expire later, see [`Self::due_ms`].
+    /// expire later, see [`Self::next_expiry_ms`].
     pub(crate) fn configure(&mut self, settings: TopicPolicy) {
         let keeps_fewer = settings
             .keep_per_key
-            .is_some_and(|new| self.bounds().keep_per_key.is_none_or(|old| new < old));
+            .is_some_and(|new| self.effective_settings().keep_per_key.is_none_or(|old| new < old));
         self.set_settings(Some(settings));
         if let Some(table) = self.table_mut().filter(|_| keeps_fewer) {
             table.sweep_offset = Some(0);
         }
-        self.repeat(STEPS_AT_ONCE, Self::enforce_next);
+        self.repeat(MAX_DELETIONS_AT_ONCE, Self::enforce_settings_step);
     }
 
     /// Removes the topic's own settings, so that the cluster's retention applies again. `expired` is the last log entry
     /// that the cluster's retention has expired. The topic's records up to that entry are deleted now.
-    pub(crate) fn follow_retention(&mut self, expired: Option<u64>) {
+    pub(crate) fn use_cluster_retention(&mut self, expired: Option<u64>) {
         self.set_settings(None);
         if let Some(last_index) = expired {
             self.expire_up_to(last_index);
@@ -319,14 +323,14 @@ impl Topic {
 
     /// Deletes the records below `before`. If few rows remain, replaces the table and returns the old one, so that the
     /// caller can free it on another thread.
-    pub(crate) fn purge(&mut self, before: u64) -> Option<Table> {
+    pub(crate) fn purge(&mut self, before: u64) -> Option<RowTable> {
         let table = if before > self.high_watermark {
             self.rare
                 .as_mut()
                 .and_then(|rare| rare.table.take())
                 .map(|table| *table)
         } else {
-            self.table_mut().and_then(|table| table.keep_few_from(before))
+            self.table_mut().and_then(|table| table.trim_by_copying(before))
         };
         self.trim(before);
         table
@@ -365,7 +369,7 @@ impl Topic {
     }
 
     /// Deletes the topic. Returns its table, like [`Self::purge`].
-    pub(crate) fn delete(&mut self, clock_ms: u64) -> Option<Table> {
+    pub(crate) fn delete(&mut self, clock_ms: u64) -> Option<RowTable> {
         let table = self.purge(u64::MAX);
         self.set_settings(None);
         self.forget_ended();

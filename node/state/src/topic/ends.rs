@@ -12,15 +12,15 @@ use std::ops::Range;
 use wiber_protocol::{codec::Compact, jobs::JobState, settings::Retention, wire};
 
 use super::Topic;
-use crate::{paged::Paged, shift::TimeShift};
+use crate::{paged::PagedMap, shift::TimeShift};
 
 /// The deletion times of done records are rounded up to a multiple of this interval, so that one log entry deletes many
 /// records.
-const ROUNDING_MS: u64 = 1_000;
+const DELETION_ROUNDING_MS: u64 = 1_000;
 
 /// Why a change of a topic deletes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum DeletionCause {
     /// A limit was reached, a time to live ran out, or a newer record of the same key arrived.
     Settings,
     Purge,
@@ -40,7 +40,7 @@ pub(crate) struct DeletionCounts {
     is_gap_cancelled: bool,
     /// With `retention: done`, the ranges of ended records, as a map from first to last offset. A range may include
     /// deleted records.
-    ended: Paged<u64, u64>,
+    ended: PagedMap<u64, u64>,
     /// The next offset at which the topic looks for done records to delete. This cursor skips an ended record that
     /// another consumer still needs. Such a record is deleted when its last consumer is done.
     cursor: u64,
@@ -62,46 +62,51 @@ impl DeletionCounts {
 }
 
 impl Topic {
-    pub(super) fn ends(&self) -> Option<&DeletionCounts> {
+    pub(super) fn deletion_counts(&self) -> Option<&DeletionCounts> {
         self.rare.as_ref()?.ends.as_deref()
     }
 
-    /// Returns a copy of `DeletionCounts` for [`Self::restore_ends`], with its time converted to the receiving cluster's clock.
-    pub(crate) fn shifted_ends(&self, shift: TimeShift) -> Option<DeletionCounts> {
-        let ends = self.ends()?.clone();
+    /// Returns a copy of `DeletionCounts` for [`Self::restore_deletion_counts`], with its time converted to the receiving cluster's clock.
+    pub(crate) fn shifted_deletion_counts(&self, shift: TimeShift) -> Option<DeletionCounts> {
+        let ends = self.deletion_counts()?.clone();
         Some(DeletionCounts {
-            next_ms: ends.next_ms.map(|ms| shift.of(ms)),
+            next_ms: ends.next_ms.map(|ms| shift.shift_time(ms)),
             ..ends
         })
     }
 
-    pub(crate) fn restore_ends(&mut self, ends: Option<DeletionCounts>) {
+    pub(crate) fn restore_deletion_counts(&mut self, ends: Option<DeletionCounts>) {
         if let Some(ends) = ends {
-            *self.ends_mut() = ends;
+            *self.deletion_counts_mut() = ends;
         }
     }
 
-    fn ends_mut(&mut self) -> &mut DeletionCounts {
+    fn deletion_counts_mut(&mut self) -> &mut DeletionCounts {
         self.rare_mut().ends.get_or_insert_default()
     }
 
     /// Returns the number of deleted records: the offsets up to the high watermark that hold no record.
-    pub(crate) fn deleted(&self) -> u64 {
+    pub(crate) fn deleted_count(&self) -> u64 {
         self.high_watermark - self.records()
     }
 
     /// Returns how many records the topic has lost, and how many were cancelled.
     pub(crate) fn lost_and_cancelled(&self) -> (u64, u64) {
-        let (cancelled, consumed) = self.ends().map_or((0, 0), |ends| (ends.cancelled, ends.consumed));
-        (self.deleted().saturating_sub(cancelled + consumed), cancelled)
+        let (cancelled, consumed) = self
+            .deletion_counts()
+            .map_or((0, 0), |ends| (ends.cancelled, ends.consumed));
+        (
+            self.deleted_count().saturating_sub(cancelled + consumed),
+            cancelled,
+        )
     }
 
     /// Returns the final state, `Cancelled` or `Lost`, of the job whose record at `offset` was recently deleted.
-    pub(crate) fn fate_of(&self, offset: u64) -> JobState {
-        let is_cancelled = self.ends().is_some_and(|ends| {
+    pub(crate) fn deleted_job_state(&self, offset: u64) -> JobState {
+        let is_cancelled = self.deletion_counts().is_some_and(|ends| {
             offset < ends.purged_below || (offset >= self.log_start_offset && ends.is_gap_cancelled)
         });
-        if is_cancelled || (self.ends().is_some() && self.lost_and_cancelled().0 == 0) {
+        if is_cancelled || (self.deletion_counts().is_some() && self.lost_and_cancelled().0 == 0) {
             JobState::Cancelled
         } else {
             JobState::Lost
@@ -109,36 +114,36 @@ impl Topic {
     }
 
     /// Splits a range of deleted offsets into three ranges, some of which may be empty. Within each range,
-    /// [`Self::fate_of`] is the same.
-    pub(crate) fn parts_of_gap(&self, Range { start, end }: Range<u64>) -> [Range<u64>; 3] {
-        let purged_below = self.ends().map_or(0, |ends| ends.purged_below);
+    /// [`Self::deleted_job_state`] is the same.
+    pub(crate) fn split_gap_by_state(&self, Range { start, end }: Range<u64>) -> [Range<u64>; 3] {
+        let purged_below = self.deletion_counts().map_or(0, |ends| ends.purged_below);
         let [first, second] = [purged_below, self.log_start_offset].map(|edge| edge.max(start).min(end));
         [start..first, first..second, second..end]
     }
 
     /// Counts a deletion of `removed` records. `displaced` says how many of them were deleted because of
     /// `keep_per_key`.
-    pub(crate) fn note_deletion(
+    pub(crate) fn count_deletion(
         &mut self,
-        cause: Cause,
+        cause: DeletionCause,
         [removed, displaced]: [u64; 2],
         old_start: u64,
         has_gap: bool,
     ) {
-        if cause == Cause::Settings && displaced == 0 && self.ends().is_none() {
+        if cause == DeletionCause::Settings && displaced == 0 && self.deletion_counts().is_none() {
             return;
         }
-        let (start, ends) = (self.log_start_offset, self.ends_mut());
+        let (start, ends) = (self.log_start_offset, self.deletion_counts_mut());
         match cause {
-            Cause::Settings => ends.cancelled += displaced,
-            Cause::Purge => ends.cancelled += removed,
-            Cause::Consumption => ends.consumed += removed,
+            DeletionCause::Settings => ends.cancelled += displaced,
+            DeletionCause::Purge => ends.cancelled += removed,
+            DeletionCause::Consumption => ends.consumed += removed,
         }
-        if cause == Cause::Purge && start > old_start {
+        if cause == DeletionCause::Purge && start > old_start {
             ends.purged_below = start;
         }
         if has_gap {
-            ends.is_gap_cancelled = cause == Cause::Purge || displaced > 0;
+            ends.is_gap_cancelled = cause == DeletionCause::Purge || displaced > 0;
         }
         while let Some((&first, _)) = ends.ended.first().filter(|(_, last)| **last < start) {
             ends.ended.remove(&first);
@@ -147,13 +152,13 @@ impl Topic {
 
     /// Returns whether the topic has `retention: done`.
     pub fn deletes_done(&self) -> bool {
-        self.bounds().retention == Retention::Done
+        self.effective_settings().retention == Retention::Done
     }
 
     /// Estimates how many records are not ended yet. Returns 0 unless the topic has `retention: done`. The estimate
     /// assumes one open record before each ended range, and one at every offset after the last range.
-    pub(crate) fn open_jobs(&self) -> u64 {
-        let ended = self.ends().map(|ends| &ends.ended);
+    pub(crate) fn estimate_open_jobs(&self) -> u64 {
+        let ended = self.deletion_counts().map(|ends| &ends.ended);
         let (ranges, last) = ended
             .and_then(|of| Some((of.len() as u64, *of.last()?.1)))
             .unwrap_or((0, 0));
@@ -164,8 +169,8 @@ impl Topic {
     }
 
     /// Returns whether a limit or a time to live can delete a record.
-    pub(crate) fn may_lose(&self) -> bool {
-        let bounds = self.bounds();
+    pub(crate) fn may_lose_records(&self) -> bool {
+        let bounds = self.effective_settings();
         bounds
             .max_age_ms
             .or(bounds.max_bytes)
@@ -175,7 +180,7 @@ impl Topic {
     }
 
     fn ended_range(&self, offset: u64) -> Option<(u64, u64)> {
-        let (first, last) = self.ends()?.ended.range(..=offset).next_back()?;
+        let (first, last) = self.deletion_counts()?.ended.range(..=offset).next_back()?;
         (offset <= *last).then_some((*first, *last))
     }
 
@@ -184,11 +189,11 @@ impl Topic {
     }
 
     /// Marks a stored record as ended.
-    pub(crate) fn end(&mut self, offset: u64) {
+    pub(crate) fn mark_ended(&mut self, offset: u64) {
         if self.is_ended(offset) {
             return;
         }
-        let ended = self.ends().map(|ends| &ends.ended);
+        let ended = self.deletion_counts().map(|ends| &ends.ended);
         let before = ended.and_then(|ended| ended.range(..offset).next_back());
         let before = before.filter(|(_, last)| self.next_stored(**last + 1) == Some(offset));
         let after = ended.and_then(|ended| ended.range(offset..).next());
@@ -196,7 +201,7 @@ impl Topic {
             after.filter(|(first, _)| self.next_stored(offset + 1).is_none_or(|next| next >= **first));
         let first = before.map_or(offset, |(first, _)| *first);
         let (joined, last) = after.map_or((offset, offset), |(first, last)| (*first, *last));
-        let ended = &mut self.ends_mut().ended;
+        let ended = &mut self.deletion_counts_mut().ended;
         ended.remove(&joined);
         ended.insert(first, last);
     }
@@ -214,46 +219,50 @@ impl Topic {
 
     /// Returns how far the topic's clock is ahead of the replicated clock. `downtime_ms` is the cluster's total
     /// downtime.
-    pub(crate) fn lead_ms(&self, downtime_ms: u64) -> u64 {
-        self.uncounted_ms()
+    pub(crate) fn clock_lead_ms(&self, downtime_ms: u64) -> u64 {
+        self.uncounted_downtime_ms()
             .map_or(0, |ms| downtime_ms.saturating_sub_signed(ms))
     }
 
     /// Returns whether the topic has reached three quarters of a limit. Done records are then deleted early, so that they
     /// never make the topic refuse or discard other records.
-    fn is_crowded(&self) -> bool {
+    fn is_near_limit(&self) -> bool {
         let is_near = |count: u64, most: Option<u64>| most.is_some_and(|most| count >= most - most / 4);
-        is_near(self.records(), self.bounds().max_records) || is_near(self.bytes(), self.bounds().max_bytes)
+        is_near(self.records(), self.effective_settings().max_records)
+            || is_near(self.bytes(), self.effective_settings().max_bytes)
     }
 
     /// Returns whether a done record has been kept long enough. `ended_ms` returns when the record's job ended, or 0 if
     /// unknown.
-    pub(crate) fn is_old(
+    pub(crate) fn is_past_keep_done(
         &self,
         offset: u64,
         clock_ms: u64,
         lead_ms: u64,
         ended_ms: impl FnOnce() -> u64,
     ) -> bool {
-        let keep_ms = self.bounds().keep_done_ms;
+        let keep_ms = self.effective_settings().keep_done_ms;
         keep_ms == 0
-            || self.ends().is_some_and(|ends| offset < ends.hurry_below)
-            || self.is_crowded()
+            || self
+                .deletion_counts()
+                .is_some_and(|ends| offset < ends.hurry_below)
+            || self.is_near_limit()
             || (self.stored_ms(offset, lead_ms) + keep_ms <= clock_ms && ended_ms() + keep_ms <= clock_ms)
     }
 
     /// Returns when the next done record is due for deletion, by the replicated clock.
     pub(crate) fn done_due_ms(&self) -> Option<u64> {
-        let ends = self.ends().filter(|_| self.deletes_done())?;
+        let ends = self.deletion_counts().filter(|_| self.deletes_done())?;
         let next_ms = ends.next_ms?;
-        let is_urgent = ends.cursor < ends.hurry_below || self.is_crowded();
-        let due_ms = (next_ms + self.bounds().keep_done_ms).next_multiple_of(ROUNDING_MS);
+        let is_urgent = ends.cursor < ends.hurry_below || self.is_near_limit();
+        let due_ms =
+            (next_ms + self.effective_settings().keep_done_ms).next_multiple_of(DELETION_ROUNDING_MS);
         Some(if is_urgent { 0 } else { due_ms })
     }
 
     /// Moves the cursor that deletes done records back, if necessary, so that it visits the stored record at `offset`.
-    pub(crate) fn revisit(&mut self, offset: u64, lead_ms: u64) {
-        let (stored_ms, ends) = (self.stored_ms(offset, lead_ms), self.ends_mut());
+    pub(crate) fn rewind_done_cursor(&mut self, offset: u64, lead_ms: u64) {
+        let (stored_ms, ends) = (self.stored_ms(offset, lead_ms), self.deletion_counts_mut());
         ends.cursor = if ends.next_ms.is_some() {
             ends.cursor.min(offset)
         } else {
@@ -263,14 +272,14 @@ impl Topic {
     }
 
     /// Waives `keep_done_ms` for all records stored so far, so that each can be deleted as soon as it is ended.
-    pub(crate) fn hurry(&mut self) {
-        self.ends_mut().hurry_below = self.high_watermark + 1;
+    pub(crate) fn waive_keep_done(&mut self) {
+        self.deletion_counts_mut().hurry_below = self.high_watermark + 1;
     }
 
     /// Forgets which records are ended. Call this when the topic no longer has `retention: done`.
     pub(crate) fn forget_ended(&mut self) {
-        if self.ends().is_some() {
-            let ends = self.ends_mut();
+        if self.deletion_counts().is_some() {
+            let ends = self.deletion_counts_mut();
             (ends.ended, ends.next_ms) = Default::default();
         }
     }
@@ -278,7 +287,7 @@ impl Topic {
     /// Finds the next ended record, starting at `from` or at the cursor, whichever is higher. Returns `(offset, true)`
     /// for a stored record. If the next ended range has no records left, returns `(last offset of the range, false)`.
     pub(crate) fn next_ended(&self, from: u64) -> Option<(u64, bool)> {
-        let ends = self.ends()?;
+        let ends = self.deletion_counts()?;
         let from = from.max(ends.cursor);
         let later = || {
             ends.ended
@@ -302,7 +311,7 @@ impl Topic {
                 0
             }
         });
-        let ends = self.ends_mut();
+        let ends = self.deletion_counts_mut();
         (ends.cursor, ends.next_ms) = (next.map_or(from.max(ends.cursor), |(offset, _)| offset), next_ms);
     }
 
@@ -313,12 +322,12 @@ impl Topic {
     /// then. This affects records without a key that were stored before the topic got `retention: done`.
     pub(crate) fn remove_done(&mut self, offset: u64) {
         if !self.remove(offset) && self.next_stored(offset) == Some(offset) {
-            return self.end(offset);
+            return self.mark_ended(offset);
         }
         if let Some((first, last)) = self.ended_range(offset)
             && self.next_stored(first).is_none_or(|next| next > last)
         {
-            self.ends_mut().ended.remove(&first);
+            self.deletion_counts_mut().ended.remove(&first);
         }
     }
 
@@ -330,12 +339,12 @@ impl Topic {
 
     /// If an ended record has just become the topic's oldest record, makes the cursor check it again. A record in a
     /// span can only be deleted once it is the oldest. `before` is the previous oldest offset.
-    pub(crate) fn follow_oldest(&mut self, before: Option<u64>) {
+    pub(crate) fn recheck_new_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
             // The topic's `lead_ms` is unknown here, so pass the maximum. That makes the record look as old as
             // possible, so the cursor checks it too early rather than too late.
-            self.revisit(oldest, u64::MAX);
+            self.rewind_done_cursor(oldest, u64::MAX);
         }
     }
 }

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use wiber_protocol::{record::Record, stream_op::Life};
 
 use super::Topic;
-use crate::{DeliveryTerms, Row, Table};
+use crate::{DeliveryTerms, Row, RowTable};
 
 impl Topic {
     /// Returns whether the records also age while the cluster has no leader.
     pub fn ages_by_cluster_time(&self) -> bool {
-        self.uncounted_ms().is_some()
+        self.uncounted_downtime_ms().is_some()
     }
 
-    pub(crate) fn uncounted_ms(&self) -> Option<i64> {
+    pub(crate) fn uncounted_downtime_ms(&self) -> Option<i64> {
         self.rare.as_ref()?.uncounted_ms
     }
 
     /// Makes the records age by cluster time from now on, so that future downtime counts towards their age.
     /// `downtime_ms` is the cluster's total downtime so far, which does not count.
-    pub(crate) fn count_downtime(&mut self, downtime_ms: u64) {
+    pub(crate) fn start_aging_by_cluster_time(&mut self, downtime_ms: u64) {
         self.rare_mut()
             .uncounted_ms
             .get_or_insert(downtime_ms.cast_signed());
@@ -33,9 +33,9 @@ impl Topic {
 
     /// Changes the times of the records from the log entry `first_index` on. `correct` maps `(log index, old time)` to
     /// the new time.
-    pub(crate) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
+    pub(crate) fn correct_times(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
         if let Some(table) = self.table_mut() {
-            table.redate(first_index, correct);
+            table.correct_times(first_index, correct);
         }
     }
 
@@ -45,29 +45,29 @@ impl Topic {
     /// - The topic has a message that never expires. Later records then expire from the middle of the topic, and only a
     ///   record with a row can be deleted there.
     /// - `is_unsure` is true, so the record's date may have to be corrected later. The correction requires a row.
-    pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
+    pub(crate) fn needs_row(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
-            || DeliveryTerms::of(record) != DeliveryTerms::NONE
+            || DeliveryTerms::from_record(record) != DeliveryTerms::NONE
             || (is_unsure && self.ages_by_cluster_time())
-            || self.table().is_some_and(Table::has_lasting)
+            || self.table().is_some_and(RowTable::has_non_expiring_rows)
     }
 
     /// Returns the time of the topic's clock at which the next record expires.
-    pub(crate) fn due_ms(&self) -> Option<u64> {
+    pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         if self.is_sweeping() || self.excess().is_some() {
             return Some(0);
         }
         let by_ttl = self
             .table()
-            .and_then(Table::next_expiry)
+            .and_then(RowTable::next_expiry)
             .map(|(due_ms, _)| due_ms);
-        by_ttl.into_iter().chain(self.too_old_ms()).min()
+        by_ttl.into_iter().chain(self.max_age_expiry_ms()).min()
     }
 
     /// Returns the topic's table only if the oldest record never expires (`Life::Lasting`). In that case the oldest
     /// record is not the next one to expire, so the caller must search the table.
-    fn behind_lasting(&self) -> Option<&Table> {
+    fn table_if_oldest_permanent(&self) -> Option<&RowTable> {
         let is_oldest = |row: Row<'_>| self.spans.front().is_none_or(|span| row.offset < span.first);
         self.table().filter(|table| {
             table
@@ -76,31 +76,35 @@ impl Topic {
         })
     }
 
-    fn too_old_ms(&self) -> Option<u64> {
-        let max_age_ms = self.bounds().max_age_ms?;
-        let stored_ms = match self.behind_lasting() {
+    fn max_age_expiry_ms(&self) -> Option<u64> {
+        let max_age_ms = self.effective_settings().max_age_ms?;
+        let stored_ms = match self.table_if_oldest_permanent() {
             Some(table) => table.first_expiring()?.clock_ms,
             None => self.oldest()?.clock_ms,
         };
         Some(stored_ms.saturating_add(max_age_ms))
     }
 
-    /// Deletes the records that expire at [`Self::due_ms`]. Older records of the same key may have to be deleted first.
+    /// Deletes the records that expire at [`Self::next_expiry_ms`]. Older records of the same key may have to be deleted first.
     /// If `in_steps` is true, each call deletes only one such older record. Returns the key for which a NATS stream may
-    /// need a delete marker, see [`to_mark`].
+    /// need a delete marker, see [`delete_marker_key`].
     pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
-        if self.enforce_next() {
+        if self.enforce_settings_step() {
             return None;
         }
-        if self.too_old_ms() == self.due_ms() {
+        if self.max_age_expiry_ms() == self.next_expiry_ms() {
             return self.expire_oldest();
         }
-        let keeps_values = self.bounds().keep_per_key.is_some();
+        let keeps_values = self.effective_settings().keep_per_key.is_some();
         let table = self.table_mut()?;
         let row = table.get(table.next_expiry()?.1)?;
         // Also delete the key's older records, or one of them would become the key's value again.
         let takes_older = row.life == Life::Plain && (keeps_values || row.ends_key);
-        let (offset, key, marked) = (row.offset, row.key.filter(|_| takes_older).cloned(), to_mark(row));
+        let (offset, key, marked) = (
+            row.offset,
+            row.key.filter(|_| takes_older).cloned(),
+            delete_marker_key(row),
+        );
         if let Some(key) = key {
             let oldest = table.versions(&key).next();
             if let Some(oldest) = oldest.filter(|oldest| in_steps && *oldest < offset) {
@@ -113,16 +117,18 @@ impl Topic {
     }
 
     fn expire_oldest(&mut self) -> Option<Arc<str>> {
-        if let Some(table) = self.behind_lasting() {
-            let (offset, marked) = table.first_expiring().map(|row| (row.offset, to_mark(row)))?;
+        if let Some(table) = self.table_if_oldest_permanent() {
+            let (offset, marked) = table
+                .first_expiring()
+                .map(|row| (row.offset, delete_marker_key(row)))?;
             return self.table_mut()?.remove(offset).and(marked);
         }
         let oldest = self.oldest()?;
         let marked = self
             .table()
-            .and_then(Table::first)
+            .and_then(RowTable::first)
             .filter(|row| row.offset == oldest.first)
-            .and_then(to_mark);
+            .and_then(delete_marker_key);
         self.trim(oldest.end());
         marked
     }
@@ -130,6 +136,6 @@ impl Topic {
 
 /// Returns the key for which a NATS stream may publish a delete marker when `row` expires. Returns `None` if the row is
 /// itself a marker.
-fn to_mark(row: Row<'_>) -> Option<Arc<str>> {
+fn delete_marker_key(row: Row<'_>) -> Option<Arc<str>> {
     row.key.filter(|_| row.life != Life::Marker).cloned()
 }

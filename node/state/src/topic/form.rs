@@ -59,8 +59,8 @@ impl Topic {
             .map_or(0, |table| table.records() * 16 + table.key_bytes());
         let lists = self.spans.len() * 24
             + self.copied_runs().len() * 10
-            + self.ends().map_or(0, DeletionCounts::encoded_bytes);
-        (48 + self.bounds().description.len() + lists) as u64 + table
+            + self.deletion_counts().map_or(0, DeletionCounts::encoded_bytes);
+        (48 + self.effective_settings().description.len() + lists) as u64 + table
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut, since: EncodingBaseline) {
@@ -70,8 +70,8 @@ impl Topic {
         out.put_u8(
             flag(HAS_SETTINGS, self.has_settings)
                 | flag(WAS_DELETED, self.generation() > 0)
-                | flag(BY_CLUSTER_TIME, self.uncounted_ms().is_some())
-                | flag(HAS_ENDS, self.ends().is_some())
+                | flag(BY_CLUSTER_TIME, self.uncounted_downtime_ms().is_some())
+                | flag(HAS_ENDS, self.deletion_counts().is_some())
                 | flag(HAS_TABLE, self.table().is_some()),
         );
         if let Some(settings) = self.settings() {
@@ -81,10 +81,10 @@ impl Topic {
             put_varint(out, self.generation());
             put_option(out, self.deleted_ms());
         }
-        if let Some(ms) = self.uncounted_ms() {
+        if let Some(ms) = self.uncounted_downtime_ms() {
             put!(out, ms);
         }
-        if let Some(ends) = self.ends() {
+        if let Some(ends) = self.deletion_counts() {
             ends.put(out);
         }
         if let Some(table) = self.table() {
@@ -168,14 +168,14 @@ impl Topic {
             push_tightly(&mut self.segment_ranges, reader.get("range")?);
         }
         for _ in 0..reader.count("copied runs")? {
-            self.note_copy(reader.varint("copied offset")?, reader.varint("copied index")?);
+            self.record_chunk_copy(reader.varint("copied offset")?, reader.varint("copied index")?);
         }
         Ok(())
     }
 
     /// Builds a topic from a file of log format 1. `records` describes the topic's records in one index segment. `None`
     /// gives a topic without records.
-    pub(crate) fn of_format_1(end: &TopicEnd, records: Option<(&SegmentMeta, &SegmentTopic)>) -> Self {
+    pub(crate) fn from_format_1(end: &TopicEnd, records: Option<(&SegmentMeta, &SegmentTopic)>) -> Self {
         let mut topic = Self {
             high_watermark: end.high_watermark,
             last_log_index: end.last_log_index,
@@ -205,7 +205,7 @@ impl Topic {
 
     /// Sets the time of the newest span to `clock_ms`, the time at which its segment is sealed. Files of format 1 store
     /// only this time, and reading the files must give the same state as applying the log.
-    pub(crate) fn round_age(&mut self, clock_ms: u64) {
+    pub(crate) fn set_newest_span_time(&mut self, clock_ms: u64) {
         if let Some(span) = self.spans.back_mut() {
             span.clock_ms = clock_ms;
         }

@@ -90,14 +90,14 @@ impl Topic {
 
     /// Returns an address for looking up the chunk of the record at `offset`. Returns `None` if the record is known not
     /// to be in a chunk.
-    pub(crate) fn chunk_index(&self, offset: u64) -> Option<u64> {
+    pub(crate) fn chunk_address(&self, offset: u64) -> Option<u64> {
         let row = self.table().and_then(|table| table.get(offset));
         row.map(|row| row.log_index)
             .or_else(|| Some(self.copied_run(offset)?.log_index))
     }
 
     /// Notes that cleaning has copied the record at `offset` into a chunk. `log_index` is the chunk's first address.
-    pub(crate) fn note_copy(&mut self, offset: u64, log_index: u64) {
+    pub(crate) fn record_chunk_copy(&mut self, offset: u64, log_index: u64) {
         let runs = &mut self.rare_mut().copied;
         match runs.last_mut().filter(|run| run.log_index == log_index) {
             Some(run) => run.last_offset = offset,
@@ -113,7 +113,7 @@ impl Topic {
 
     /// Drops the index data that a cut makes obsolete: the `segment_ranges` up to the log index `cut`, and the `copied`
     /// runs that end before the topic's first offset.
-    pub(crate) fn forget_places(&mut self, cut: u64) {
+    pub(crate) fn drop_obsolete_locations(&mut self, cut: u64) {
         self.segment_ranges.retain(|range| range.segment > cut);
         self.segment_ranges.shrink_to_fit();
         if let Some(rare) = &mut self.rare {
@@ -150,7 +150,7 @@ impl Topic {
     /// Tells cleaning where the topic's live records are, from the offset `start` on. Calls `report(location in the
     /// log, weight)` for each table row or range of records. Stops after `limit` rows or spans, and then returns the
     /// offset at which to continue.
-    pub(crate) fn survey(
+    pub(crate) fn report_live_records(
         &self,
         start: u64,
         limit: usize,

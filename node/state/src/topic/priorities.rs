@@ -8,12 +8,12 @@ use std::{iter::successors, ops::Range};
 
 use super::Topic;
 use crate::{
-    Versions,
+    KeyOffsets,
     table::{PRIORITIES, Subset},
 };
 
 /// A search for priority 0 checks this many records one by one. Then it switches to a binary search over counts.
-const VISITS: usize = if cfg!(test) { 1 } else { 8 };
+const LINEAR_SCAN_RECORDS: usize = if cfg!(test) { 1 } else { 8 };
 
 impl Topic {
     pub(crate) fn priority_of(&self, offset: u64) -> i8 {
@@ -23,7 +23,7 @@ impl Topic {
 
     /// Returns the first offset within `offsets` that has a record of `subset`. If `priority` is given, the record must
     /// have that priority.
-    pub(crate) fn next_of(
+    pub(crate) fn next_offset_in(
         &self,
         subset: Subset<'_>,
         priority: Option<i8>,
@@ -36,23 +36,31 @@ impl Topic {
             (Some(0), _) => self.next_without_priority(subset, offsets),
             (Some(priority), _) => self
                 .table()?
-                .of_priority(subset, priority)?
+                .offsets_with_priority(subset, priority)?
                 .within(offsets)
                 .next(),
         }
     }
 
     /// Counts the records of `subset` within `offsets`. If `priority` is given, counts only records with that priority.
-    pub(crate) fn count_of(&self, subset: Subset<'_>, priority: Option<i8>, offsets: Range<u64>) -> u64 {
-        let count = |rows: &Versions| rows.count_from(offsets.start) - rows.count_from(offsets.end);
-        let indexed = |priority| self.table()?.of_priority(subset, priority).map(count);
+    pub(crate) fn count_records_in(
+        &self,
+        subset: Subset<'_>,
+        priority: Option<i8>,
+        offsets: Range<u64>,
+    ) -> u64 {
+        let count = |rows: &KeyOffsets| rows.count_from(offsets.start) - rows.count_from(offsets.end);
+        let indexed = |priority| self.table()?.offsets_with_priority(subset, priority).map(count);
         match (priority, subset) {
             _ if offsets.is_empty() => 0,
             (None, Subset::Lane(parts, lane)) => self.count_in_lane(parts, lane, offsets),
-            (None, Subset::Key(key)) => self.table().and_then(|table| table.of_key(key)).map_or(0, count),
+            (None, Subset::Key(key)) => self
+                .table()
+                .and_then(|table| table.offsets_of_key(key))
+                .map_or(0, count),
             (Some(0), _) => {
                 let others: u64 = PRIORITIES.into_iter().filter_map(indexed).sum();
-                self.count_of(subset, None, offsets) - others
+                self.count_records_in(subset, None, offsets) - others
             }
             (Some(priority), _) => indexed(priority).unwrap_or(0),
         }
@@ -60,8 +68,8 @@ impl Topic {
 
     fn next_without_priority(&self, subset: Subset<'_>, offsets: Range<u64>) -> Option<u64> {
         let (mut from, end) = (offsets.start, offsets.end.min(self.high_watermark + 1));
-        for _ in 0..VISITS {
-            let next = self.next_of(subset, None, from..end)?;
+        for _ in 0..LINEAR_SCAN_RECORDS {
+            let next = self.next_offset_in(subset, None, from..end)?;
             if self.priority_of(next) == 0 {
                 return Some(next);
             }
@@ -70,7 +78,7 @@ impl Topic {
         // Find the first record of priority 0: double the range until it contains such a record, then halve it
         // repeatedly.
         let has_one =
-            |from: u64, length: u64| self.count_of(subset, Some(0), from..end.min(from + length)) > 0;
+            |from: u64, length: u64| self.count_records_in(subset, Some(0), from..end.min(from + length)) > 0;
         let mut lengths = successors(Some(1), |length| (from + length < end).then(|| length * 2));
         let mut length = lengths.find(|length| has_one(from, *length))?;
         while length > 1 {

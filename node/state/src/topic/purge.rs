@@ -4,11 +4,11 @@
 use wiber_protocol::pattern::Pattern;
 
 use super::Topic;
-use crate::{Filter, Table};
+use crate::{Filter, RowTable};
 
 /// Returns the maximum number of keys for which a purge looks up records by key. With more keys, the purge scans every
 /// row.
-fn few_keys() -> usize {
+fn max_key_lookups() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 1_024 }
 }
 
@@ -17,12 +17,12 @@ fn few_keys() -> usize {
 pub(crate) struct WorkBudget(pub u64);
 
 impl WorkBudget {
-    pub(crate) const VISIT: u64 = 1;
-    pub(crate) const SEARCH: u64 = 4;
-    pub(crate) const REMOVAL: u64 = 16;
+    pub(crate) const VISIT_COST: u64 = 1;
+    pub(crate) const SEARCH_COST: u64 = 4;
+    pub(crate) const REMOVAL_COST: u64 = 16;
 
     /// Subtracts `units` from the budget. Returns false, and subtracts nothing, if too few are left.
-    pub(crate) fn take(&mut self, units: u64) -> bool {
+    pub(crate) fn try_spend(&mut self, units: u64) -> bool {
         let left = self.0.checked_sub(units);
         self.0 = left.unwrap_or(self.0);
         left.is_some()
@@ -65,7 +65,7 @@ impl Purge {
     /// Returns the extra work units that matching a long filter costs for each row.
     pub(crate) fn filter_work(&self) -> u64 {
         match &self.keys {
-            Keys::Matching(filter) => (filter.cost() / 64).min(2 * WorkBudget::REMOVAL),
+            Keys::Matching(filter) => (filter.cost() / 64).min(2 * WorkBudget::REMOVAL_COST),
             _ => 0,
         }
     }
@@ -85,7 +85,7 @@ impl Topic {
         let selected = match &purge.keys {
             Keys::All => self.count(0..purge.before),
             Keys::One(key) => {
-                let versions = self.table().and_then(|table| table.of_key(key));
+                let versions = self.table().and_then(|table| table.offsets_of_key(key));
                 versions.map_or(0, |versions| versions.count_below(purge.before))
             }
             Keys::Matching(_) => return None,
@@ -100,7 +100,8 @@ impl Topic {
             return false;
         };
         let Keys::Matching(filter) = &purge.keys else {
-            let is_at_once = purge.keys == Keys::All && purge.keep == 0 && table.has_few_from(purge.before);
+            let is_at_once =
+                purge.keys == Keys::All && purge.keep == 0 && table.has_few_rows_from(purge.before);
             return !is_at_once && self.count_purged(purge) > Some(records);
         };
         let mut visited = 0;
@@ -116,14 +117,16 @@ impl Topic {
         &mut self,
         purge: &mut Purge,
         (work, filter_work): (&mut WorkBudget, u64),
-        garbage: &mut Vec<Table>,
+        garbage: &mut Vec<RowTable>,
     ) -> bool {
         if purge.keys == Keys::All {
-            return self.pass_kept(purge, work, 0) && self.trim_some(purge.before, work, garbage);
+            return self.exclude_kept_records(purge, work, 0) && self.trim_some(purge.before, work, garbage);
         }
-        let (offsets, is_complete) = match self.few_selected(purge, work) {
+        let (offsets, is_complete) = match self.select_by_key_lookup(purge, work) {
             Some(offsets) => (offsets, true),
-            None if self.pass_kept(purge, work, filter_work) => self.next_selected(purge, work, filter_work),
+            None if self.exclude_kept_records(purge, work, filter_work) => {
+                self.select_by_scan(purge, work, filter_work)
+            }
             None => return false,
         };
         for offset in offsets {
@@ -134,15 +137,15 @@ impl Topic {
 
     /// Lowers `purge.before` to exclude the newest `purge.keep` selected records. Returns false if `work` runs out
     /// first.
-    fn pass_kept(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> bool {
+    fn exclude_kept_records(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> bool {
         if purge.keep > 0 && purge.keys == Keys::All && !self.has_gaps() {
             purge.before = self.offset_back(purge.before, std::mem::take(&mut purge.keep), Filter::All);
         }
-        while purge.keep > 0 && work.take(WorkBudget::SEARCH + filter_work) {
+        while purge.keep > 0 && work.try_spend(WorkBudget::SEARCH_COST + filter_work) {
             let previous = if purge.keys == Keys::All {
                 self.previous_stored(purge.before).map(|offset| (offset, true))
             } else {
-                let row = self.table().and_then(|table| table.before(purge.before));
+                let row = self.table().and_then(|table| table.last_row_before(purge.before));
                 row.map(|row| (row.offset, purge.selects(row.key())))
             };
             (purge.before, purge.keep) = match previous {
@@ -153,10 +156,10 @@ impl Topic {
         purge.keep == 0
     }
 
-    fn trim_some(&mut self, before: u64, work: &mut WorkBudget, garbage: &mut Vec<Table>) -> bool {
-        if self.table().is_some_and(|table| !table.has_few_from(before)) {
+    fn trim_some(&mut self, before: u64, work: &mut WorkBudget, garbage: &mut Vec<RowTable>) -> bool {
+        if self.table().is_some_and(|table| !table.has_few_rows_from(before)) {
             while let Some(oldest) = self.oldest().filter(|oldest| oldest.first < before) {
-                if !work.take(WorkBudget::REMOVAL) {
+                if !work.try_spend(WorkBudget::REMOVAL_COST) {
                     return false;
                 }
                 self.trim(oldest.end().min(before));
@@ -168,22 +171,22 @@ impl Topic {
 
     /// Looks up the offsets to delete by key, without scanning the topic. Returns `None` if the purge selects too many
     /// keys, or if the budget `work` is too small to delete all their records.
-    fn few_selected(&self, purge: &Purge, work: &mut WorkBudget) -> Option<Vec<u64>> {
+    fn select_by_key_lookup(&self, purge: &Purge, work: &mut WorkBudget) -> Option<Vec<u64>> {
         let keys: Vec<_> = match &purge.keys {
-            Keys::One(key) => vec![self.table().and_then(|table| table.of_key(key))],
+            Keys::One(key) => vec![self.table().and_then(|table| table.offsets_of_key(key))],
             Keys::Matching(filter) => {
-                let keys = self.keys_matching(filter, None).take(few_keys() + 1);
+                let keys = self.keys_matching(filter, None).take(max_key_lookups() + 1);
                 keys.map(|(_, versions)| versions).collect()
             }
             Keys::All => return None,
         };
-        work.spend(keys.len() as u64 * WorkBudget::VISIT);
+        work.spend(keys.len() as u64 * WorkBudget::VISIT_COST);
         let versions = || keys.iter().flatten();
         let count: u64 = versions().map(|of| of.count_below(purge.before)).sum();
-        if keys.len() > few_keys() || count * WorkBudget::REMOVAL > work.0 {
+        if keys.len() > max_key_lookups() || count * WorkBudget::REMOVAL_COST > work.0 {
             return None;
         }
-        work.spend(count * WorkBudget::REMOVAL);
+        work.spend(count * WorkBudget::REMOVAL_COST);
         let mut offsets: Vec<u64> = versions().flat_map(|of| of.within(0..purge.before)).collect();
         offsets.sort_unstable();
         offsets.truncate(usize::try_from(count.saturating_sub(purge.keep)).unwrap_or(usize::MAX));
@@ -191,17 +194,17 @@ impl Topic {
     }
 
     /// Scans rows until `work` is used up. Returns `(offsets to delete, whether the scan is complete)`.
-    fn next_selected(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> (Vec<u64>, bool) {
+    fn select_by_scan(&self, purge: &mut Purge, work: &mut WorkBudget, filter_work: u64) -> (Vec<u64>, bool) {
         let (mut offsets, next, before) = (Vec::new(), purge.next, purge.before);
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));
         for row in rows.take_while(|row| row.offset < before) {
             let is_selected = purge.selects(row.key());
-            if !work.take(
+            if !work.try_spend(
                 filter_work
                     + if is_selected {
-                        WorkBudget::REMOVAL
+                        WorkBudget::REMOVAL_COST
                     } else {
-                        WorkBudget::VISIT
+                        WorkBudget::VISIT_COST
                     },
             ) {
                 purge.next = row.offset;

@@ -10,14 +10,14 @@ use wiber_protocol::{lanes::NO_KEY_LANE, pattern::Pattern};
 
 use super::Topic;
 use crate::{
-    Row, Versions,
-    filter::{Filter, Stored},
+    KeyOffsets, Row,
+    filter::{Filter, StoredRange},
 };
 
 impl Topic {
     /// Returns the stored records from `offset` on.
-    pub(crate) fn stored_from(&self, offset: u64) -> impl Iterator<Item = Stored> {
-        let untracked = move |first: u64, end| Stored {
+    pub(crate) fn stored_from(&self, offset: u64) -> impl Iterator<Item = StoredRange> {
+        let untracked = move |first: u64, end| StoredRange {
             offsets: first.max(offset)..end,
             address: None,
         };
@@ -33,7 +33,7 @@ impl Topic {
             from_fn(move || {
                 match spans.next_if(|span| rows.peek().is_none_or(|row| span.first < row.offset)) {
                     Some(span) => Some(untracked(span.first, span.end())),
-                    None => rows.next().map(Stored::from),
+                    None => rows.next().map(StoredRange::from),
                 }
             })
         });
@@ -57,7 +57,7 @@ impl Topic {
         let next = if parts == 0 {
             self.next_stored(offsets.start)
         } else {
-            let rows = self.table().and_then(|table| table.of_lane(parts, lane));
+            let rows = self.table().and_then(|table| table.lane_offsets(parts, lane));
             let span = (lane == NO_KEY_LANE)
                 .then(|| self.spans_from(offsets.start).next())
                 .flatten();
@@ -74,7 +74,7 @@ impl Topic {
         if parts == 0 || offsets.is_empty() {
             return self.count(offsets);
         }
-        let rows = self.table().and_then(|table| table.of_lane(parts, lane));
+        let rows = self.table().and_then(|table| table.lane_offsets(parts, lane));
         let rows = rows.map_or(0, |rows| {
             rows.count_from(offsets.start) - rows.count_from(offsets.end)
         });
@@ -92,17 +92,17 @@ impl Topic {
         &'a self,
         filter: &'a Pattern,
         after: Option<&'a str>,
-    ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Versions>)> {
-        let keys = self.keys_near(filter, after);
+    ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a KeyOffsets>)> {
+        let keys = self.keys_with_filter_prefix(filter, after);
         keys.map(|(key, versions)| (key, filter.matches(key).then_some(versions)))
     }
 
     /// Returns the candidates for [`Self::keys_matching`]: the keys that begin with the filter's literal prefix.
-    pub fn keys_near<'a>(
+    pub fn keys_with_filter_prefix<'a>(
         &'a self,
         filter: &'a Pattern,
         after: Option<&'a str>,
-    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Versions)> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a KeyOffsets)> {
         let (prefix, most) = (filter.prefix(), if filter.is_literal() { 1 } else { usize::MAX });
         let keys = self
             .table()

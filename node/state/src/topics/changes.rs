@@ -6,9 +6,9 @@ use wiber_protocol::{settings::TopicPolicy, topic_op::CONVERSATION_PREFIX};
 
 use super::{Topics, is_hidden, summary::SummaryRow};
 use crate::{
-    Table, Topic,
+    RowTable, Topic,
     now::Now,
-    topic::{Cause, Purge, WorkBudget},
+    topic::{DeletionCause, Purge, WorkBudget},
 };
 
 impl Topics {
@@ -19,18 +19,26 @@ impl Topics {
         created_index: u64,
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
-        self.edit_for(Cause::Settings, name, created_index, change)
+        self.edit_with_cause(DeletionCause::Settings, name, created_index, change)
     }
 
     /// Runs `change` on a known topic. The records that it deletes count as cancelled.
-    pub(crate) fn cancel<T>(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic) -> T) -> T {
-        self.edit_for(Cause::Purge, name, 0, change)
+    pub(crate) fn edit_as_cancellation<T>(
+        &mut self,
+        name: &Arc<str>,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
+        self.edit_with_cause(DeletionCause::Purge, name, 0, change)
     }
 
     /// Runs `change` on a known topic. The records that it deletes count as consumed. Returns the offsets that were
     /// deleted from the topic's middle.
-    pub(crate) fn consume(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic)) -> Vec<u64> {
-        let dropped = self.edit_for(Cause::Consumption, name, 0, |topic| {
+    pub(crate) fn edit_as_consumption(
+        &mut self,
+        name: &Arc<str>,
+        change: impl FnOnce(&mut Topic),
+    ) -> Vec<u64> {
+        let dropped = self.edit_with_cause(DeletionCause::Consumption, name, 0, |topic| {
             change(topic);
             topic.take_dropped()
         });
@@ -38,9 +46,9 @@ impl Topics {
         dropped
     }
 
-    fn edit_for<T>(
+    fn edit_with_cause<T>(
         &mut self,
-        cause: Cause,
+        cause: DeletionCause,
         name: &Arc<str>,
         created_index: u64,
         change: impl FnOnce(&mut Topic) -> T,
@@ -48,29 +56,29 @@ impl Topics {
         let topic = self.by_name.entry(name.clone()).or_insert_with(|| {
             let topic = Topic::new(created_index);
             self.summary
-                .update(name, SummaryRow::default(), SummaryRow::of(name, &topic));
+                .update(name, SummaryRow::default(), SummaryRow::from_topic(name, &topic));
             Box::new(topic)
         });
         if !std::mem::replace(&mut topic.is_changed, true) {
             self.changed.push(name.clone());
         }
-        let (start, deleted) = (topic.log_start_offset, topic.deleted());
+        let (start, deleted) = (topic.log_start_offset, topic.deleted_count());
         let (result, dropped) = self.summary.edit(name, topic, |topic| {
             let oldest = topic.oldest_of_spans();
             let result = change(topic);
             let (dropped, displaced) = (topic.take_dropped(), topic.take_displaced());
-            let removed = topic.deleted().saturating_sub(deleted);
+            let removed = topic.deleted_count().saturating_sub(deleted);
             if self.notes_causes && removed > 0 {
-                topic.note_deletion(cause, [removed, displaced], start, !dropped.is_empty());
-                topic.follow_oldest(oldest);
+                topic.count_deletion(cause, [removed, displaced], start, !dropped.is_empty());
+                topic.recheck_new_oldest(oldest);
             }
             (result, dropped)
         });
         if topic.log_start_offset > start && !is_hidden(name) {
-            self.trims.note(name);
+            self.trims.record_trim(name);
         }
         let is_reviewed = if self.notes_causes {
-            cause != Cause::Consumption
+            cause != DeletionCause::Consumption
         } else {
             topic.settings().is_some()
         };
@@ -81,7 +89,12 @@ impl Topics {
     }
 
     /// Runs `change` on a topic that is about to be written to. Creates the topic first if it is unknown or deleted.
-    pub(crate) fn open<T>(&mut self, name: &Arc<str>, now: Now, change: impl FnOnce(&mut Topic) -> T) -> T {
+    pub(crate) fn edit_or_create<T>(
+        &mut self,
+        name: &Arc<str>,
+        now: Now,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
         // In log format 1, a topic's offsets never restart, so `created_index` is not needed. That format has no topic
         // settings either.
         let is_format_2 = now.format.at_least(2);
@@ -98,7 +111,8 @@ impl Topics {
 
     /// Returns a topic, unless its settings forbid deleting records.
     pub(crate) fn deletable(&self, name: &str) -> Option<&Topic> {
-        self.get(name).filter(|topic| !topic.bounds().deny_delete)
+        self.get(name)
+            .filter(|topic| !topic.effective_settings().deny_delete)
     }
 
     /// Continues a purge of the topic `name` with [`Topic::purge_some`]. Returns whether the purge is complete.
@@ -109,14 +123,15 @@ impl Topics {
         work: (&mut WorkBudget, u64),
     ) -> bool {
         let mut garbage = Vec::new();
-        let is_complete = self.cancel(name, |topic| topic.purge_some(purge, work, &mut garbage));
+        let is_complete =
+            self.edit_as_cancellation(name, |topic| topic.purge_some(purge, work, &mut garbage));
         self.garbage.append(&mut garbage);
         is_complete
     }
 
     pub(crate) fn delete(&mut self, name: &Arc<str>, clock_ms: u64) {
         if self.existing(name).is_some() {
-            let table = self.cancel(name, |topic| topic.delete(clock_ms));
+            let table = self.edit_as_cancellation(name, |topic| topic.delete(clock_ms));
             self.garbage.extend(table);
         }
     }
@@ -143,7 +158,7 @@ impl Topics {
 
     /// Takes the discarded tables of purged topics. The caller must drop them outside the state's lock, because freeing
     /// millions of rows takes seconds.
-    pub fn take_garbage(&mut self) -> Vec<Table> {
+    pub fn take_garbage(&mut self) -> Vec<RowTable> {
         std::mem::take(&mut self.garbage)
     }
 

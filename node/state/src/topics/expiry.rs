@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{DELETED_TOPIC_MS, Topics, summary::SummaryRow};
-use crate::{Table, Topic};
+use super::{DELETED_TOPIC_TTL_MS, Topics, summary::SummaryRow};
+use crate::{RowTable, Topic};
 
 impl Topics {
     /// Returns `(due time, topic)` for the done record that is due for deletion next.
@@ -22,7 +22,7 @@ impl Topics {
     pub(crate) fn remove_oldest_result(&mut self, name: &Arc<str>) {
         if let Some(offset) = self
             .table(name)
-            .and_then(Table::oldest_result)
+            .and_then(RowTable::oldest_result)
             .map(|row| row.offset)
         {
             self.edit(name, 0, |topic| topic.remove(offset));
@@ -30,14 +30,14 @@ impl Topics {
     }
 
     /// Makes all done records due for deletion now, regardless of `keep_done_ms`.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn waive_keep_done(&mut self) {
         for (_, name) in self.summary.done.clone() {
-            self.edit(&name, 0, Topic::hurry);
+            self.edit(&name, 0, Topic::waive_keep_done);
         }
     }
 
     /// Returns a topic with records that will expire by cluster time.
-    pub(crate) fn any_aging(&self) -> Option<&Arc<str>> {
+    pub(crate) fn any_aging_by_cluster_time(&self) -> Option<&Arc<str>> {
         self.summary.aged.first().map(|(_, name)| name)
     }
 
@@ -54,7 +54,7 @@ impl Topics {
             .summary
             .deleted
             .first()
-            .map(|(ms, _)| ms.saturating_add(DELETED_TOPIC_MS));
+            .map(|(ms, _)| ms.saturating_add(DELETED_TOPIC_TTL_MS));
         forgotten
             .into_iter()
             .chain(self.next_due(downtime_ms).map(|(ms, _)| ms))
@@ -79,17 +79,20 @@ impl Topics {
         Some((name, row))
     }
 
-    /// Forgets the topic that was deleted longest ago, and returns its name. Does so only after `DELETED_TOPIC_MS`, or
+    /// Forgets the topic that was deleted longest ago, and returns its name. Does so only after `DELETED_TOPIC_TTL_MS`, or
     /// if more than `limit` deleted topics are remembered.
-    pub(crate) fn forget_next(&mut self, clock_ms: u64, limit: u64) -> Option<Arc<str>> {
+    pub(crate) fn forget_oldest_deleted(&mut self, clock_ms: u64, limit: u64) -> Option<Arc<str>> {
         let deleted = &self.summary.deleted;
         let (deleted_ms, name) = deleted.first()?;
-        if clock_ms - deleted_ms < DELETED_TOPIC_MS && deleted.len() as u64 <= limit {
+        if clock_ms - deleted_ms < DELETED_TOPIC_TTL_MS && deleted.len() as u64 <= limit {
             return None;
         }
         let (name, topic) = self.by_name.remove_entry(name)?;
-        self.summary
-            .update(&name, SummaryRow::of(&name, &topic), SummaryRow::default());
+        self.summary.update(
+            &name,
+            SummaryRow::from_topic(&name, &topic),
+            SummaryRow::default(),
+        );
         self.changed.push(name.clone());
         Some(name)
     }

@@ -17,13 +17,13 @@ pub(crate) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, s
 
 impl Topics {
     /// Returns the number of topics that changed in the growing segment.
-    pub(crate) fn changed(&self) -> usize {
+    pub(crate) fn changed_count(&self) -> usize {
         self.changed.len()
     }
 
     /// Seals the growing index segment. Returns `(changes, runs)`: the encoded changes of the topics, and the rows for
     /// the segment's table of runs. `rounded_ms` is set only in log format 1, where it is the replicated clock's time
-    /// to pass to [`Topic::round_age`].
+    /// to pass to [`Topic::set_newest_span_time`].
     pub(crate) fn seal(
         &mut self,
         since: EncodingBaseline,
@@ -39,7 +39,7 @@ impl Topics {
                 continue;
             };
             if let Some(clock_ms) = rounded_ms {
-                topic.round_age(clock_ms);
+                topic.set_newest_span_time(clock_ms);
             }
             topic.seal_runs(since.segment, &mut rows);
             put_topic(&mut out, &name, Some(topic), since);

@@ -9,7 +9,7 @@ use std::{
 use wiber_protocol::{job_op::NOTES_TOPIC, status::STATUS_TOPICS};
 
 use super::is_hidden;
-use crate::{Invariant, People, Table, Topic, mutant, sorted::reindex, weight::weight};
+use crate::{ConversationIndex, Invariant, RowTable, Topic, mutant, sorted::reindex, weight::weight};
 
 /// Sums over all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,22 +58,22 @@ pub(super) struct Summary {
     /// The most recently written topics. The set holds more than `/status` shows, so that enough remain when some are
     /// deleted.
     pub latest: BTreeSet<(Reverse<u64>, Arc<str>)>,
-    pub people: People,
+    pub people: ConversationIndex,
 }
 
 impl SummaryRow {
-    pub(super) fn of(name: &str, topic: &Topic) -> Self {
-        let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
+    pub(super) fn from_topic(name: &str, topic: &Topic) -> Self {
+        let (due_ms, uncounted_ms) = (topic.next_expiry_ms(), topic.uncounted_downtime_ms());
         // Leave the hidden topic of job notes out of the record count. The hidden topic of read markers stays in the
         // count, to agree with older versions: they do not know read markers, and count them as ordinary records.
         let is_counted = name != NOTES_TOPIC;
         Self {
             totals: Totals {
                 records: if is_counted { topic.records() } else { 0 },
-                tracked_records: topic.table().map_or(0, Table::records),
-                limited_records: topic.table().map_or(0, Table::limited_rows),
-                open_jobs: if is_counted { topic.open_jobs() } else { 0 },
-                results: topic.table().map_or(0, Table::result_count),
+                tracked_records: topic.table().map_or(0, RowTable::records),
+                limited_records: topic.table().map_or(0, RowTable::rows_towards_limit),
+                open_jobs: if is_counted { topic.estimate_open_jobs() } else { 0 },
+                results: topic.table().map_or(0, RowTable::result_count),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
@@ -85,7 +85,7 @@ impl SummaryRow {
             done_ms: topic.done_due_ms(),
             result_ms: topic
                 .table()
-                .and_then(Table::oldest_result)
+                .and_then(RowTable::oldest_result)
                 .map(|row| row.clock_ms),
             written: (topic.exists() && !is_hidden(name)).then_some(Reverse(topic.last_log_index)),
         }
@@ -98,21 +98,23 @@ impl Summary {
         self.update_sums(name, old, new);
     }
 
-    pub(super) fn of(topics: &BTreeMap<Arc<str>, Box<Topic>>) -> Self {
+    pub(super) fn from_topics(topics: &BTreeMap<Arc<str>, Box<Topic>>) -> Self {
         let existing = topics.iter().filter(|(_, topic)| topic.exists());
         let mut summary = Self {
-            people: People::of(existing.map(|(name, topic)| (name, topic.last_log_index))),
+            people: ConversationIndex::from_topics(
+                existing.map(|(name, topic)| (name, topic.last_log_index)),
+            ),
             ..Self::default()
         };
         for (name, topic) in topics {
-            summary.update_sums(name, SummaryRow::default(), SummaryRow::of(name, topic));
+            summary.update_sums(name, SummaryRow::default(), SummaryRow::from_topic(name, topic));
         }
         summary
     }
 
     /// Updates everything but `people`.
     fn update_sums(&mut self, name: &Arc<str>, old: SummaryRow, new: SummaryRow) {
-        const LATEST: usize = 4 * STATUS_TOPICS;
+        const MAX_LATEST_TOPICS: usize = 4 * STATUS_TOPICS;
         let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
         self.totals = Totals {
             records: sum(|totals| totals.records),
@@ -126,7 +128,8 @@ impl Summary {
         reindex(
             &mut self.due,
             name,
-            old.due_ms.filter(|_| !mutant::breaks(Invariant::Totals)),
+            old.due_ms
+                .filter(|_| !mutant::is_invariant_broken(Invariant::Totals)),
             new.due_ms,
         );
         reindex(&mut self.aged, name, old.aged_ms, new.aged_ms);
@@ -134,7 +137,7 @@ impl Summary {
         reindex(&mut self.results, name, old.result_ms, new.result_ms);
         reindex(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
         reindex(&mut self.latest, name, old.written, new.written);
-        if self.latest.len() > LATEST {
+        if self.latest.len() > MAX_LATEST_TOPICS {
             self.latest.pop_last();
         }
     }
@@ -145,9 +148,9 @@ impl Summary {
         topic: &mut Topic,
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
-        let old = SummaryRow::of(name, topic);
+        let old = SummaryRow::from_topic(name, topic);
         let result = change(topic);
-        self.update(name, old, SummaryRow::of(name, topic));
+        self.update(name, old, SummaryRow::from_topic(name, topic));
         result
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     format::{SEGMENT_HEADER_BYTES, SegmentHeader},
     gap::{Gap, Patch},
     reader::{FrameRange, WantedEntries, read_entries},
-    scan::{Window, scan_frames},
+    scan::{BufferedFile, scan_frames},
     segment::{Segment, position_of, segment_path},
     shared::Task,
     summary,
@@ -41,7 +41,7 @@ pub fn is_damage(error: &io::Error) -> bool {
 
 /// The result of [`Log::scrub`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubProgress {
     pub bytes: u64,
     /// The index at which to continue. `None` at the end of the log.
     pub next: Option<u64>,
@@ -65,7 +65,7 @@ impl Log {
 
     /// Marks the segment with the entry `index` as suspect (possibly damaged), and returns the error for the reader.
     /// Marks nothing if the log was truncated or purged after `generation`, because that explains the error.
-    pub(super) fn suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
+    pub(super) fn mark_suspect(&self, generation: u64, index: u64, error: io::Error) -> io::Error {
         let newly_suspect = {
             let state = &mut self.inner.shared.lock().state;
             let at = position_of(&state.segments, index).filter(|_| state.generation == generation);
@@ -92,7 +92,7 @@ impl Log {
 
     /// Checks about `max_bytes` of flushed entries in the files, from the index `from` on. If it finds damage,
     /// [`Log::damage`] reports it, and the returned next index is in the following segment. May block.
-    pub fn scrub(&self, from: u64, max_bytes: usize) -> Scrubbed {
+    pub fn scrub(&self, from: u64, max_bytes: usize) -> ScrubProgress {
         let (generation, from, segment) = {
             let state = &self.inner.shared.lock().state;
             let from = from.max(state.first_index);
@@ -100,18 +100,20 @@ impl Log {
             (state.generation, from, segment)
         };
         let Some(segment) = segment.filter(|segment| from < segment.end_index) else {
-            return Scrubbed { bytes: 0, next: None };
+            return ScrubProgress { bytes: 0, next: None };
         };
-        let (bytes, next) = self.check(&segment, from, max_bytes).unwrap_or_else(|error| {
-            drop(self.suspect(generation, from, error));
-            (0, segment.end_index)
-        });
+        let (bytes, next) = self
+            .verify_entries(&segment, from, max_bytes)
+            .unwrap_or_else(|error| {
+                drop(self.mark_suspect(generation, from, error));
+                (0, segment.end_index)
+            });
         let next = Some(next);
-        Scrubbed { bytes, next }
+        ScrubProgress { bytes, next }
     }
 
     /// Returns the size of the checked entries, and the index after them.
-    fn check(&self, segment: &Segment, from: u64, max_bytes: usize) -> io::Result<(u64, u64)> {
+    fn verify_entries(&self, segment: &Segment, from: u64, max_bytes: usize) -> io::Result<(u64, u64)> {
         let path = segment_path(&self.inner.dir, segment.base_index);
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         // Open the file anew, because a handle that is already open would not notice that the file was deleted.
@@ -121,7 +123,7 @@ impl Log {
         if SegmentHeader::decode(&header, self.inner.options.stamp).is_err() {
             return Err(named(io::Error::other("the header is damaged")));
         }
-        let range = FrameRange::from(segment, &path, from);
+        let range = FrameRange::starting_near(segment, &path, from);
         let entries = read_entries(
             &*file,
             range,
@@ -131,7 +133,7 @@ impl Log {
         let bytes = entries.iter().map(|entry| entry.bytes.len() as u64).sum();
         let next = from + entries.len() as u64;
         // Drop the checked range from the page cache, so that the next check reads it from the disk.
-        let end = segment.nearest(next).1;
+        let end = segment.nearest_indexed_frame(next).1;
         file.forget_cached(
             range.position,
             if next < segment.end_index {
@@ -186,8 +188,8 @@ impl Log {
         first_index: u64,
     ) -> io::Result<Option<Gap>> {
         let path = segment_path(&self.inner.dir, segment.base_index);
-        let of_header = Ok(Some(Gap::of_header(&path, segment.header)));
-        let mut window = match Window::open(&*self.inner.disk, &path) {
+        let of_header = Ok(Some(Gap::for_missing_header(&path, segment.header)));
+        let mut window = match BufferedFile::open(&*self.inner.disk, &path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return of_header,
             window => window?.limited_to(segment.len_bytes),
         };
@@ -199,7 +201,7 @@ impl Log {
             return Ok(None);
         }
         let end = Some((segment.end_index, segment.end_hash));
-        let gap = Gap::after(&scanned, &mut window, segment.header, end)?;
+        let gap = Gap::after_valid_frames(&scanned, &mut window, segment.header, end)?;
         gap.map(|gap| gap.without_purged(first_index, segment, &mut window))
             .transpose()
     }
@@ -207,7 +209,7 @@ impl Log {
     /// Writes a patch, and sets `is_written` before it calls `done`. Writes nothing if the log was truncated or purged
     /// after the gap was found, or if the disk is full.
     pub fn patch(&self, patch: Patch, is_written: Arc<AtomicBool>, done: Done) {
-        self.command(done, |_, done| Task::Patch {
+        self.queue_command(done, |_, done| Task::Patch {
             patch: Box::new(patch),
             is_written,
             done,

@@ -20,7 +20,7 @@ impl Log {
                     // Return no mark instead of an error if the entry is purged, because damage to a purged entry is
                     // never repaired.
                     Err(_) if self.purged().is_some_and(|(_, purged)| index <= purged) => Ok(None),
-                    read => read.map_err(|error| self.suspect(generation, index, error)),
+                    read => read.map_err(|error| self.mark_suspect(generation, index, error)),
                 },
                 None => Ok(None),
             };
@@ -75,7 +75,7 @@ impl Log {
         let path = segment_path(&self.inner.dir, segment.base_index);
         let files = &self.inner.shared.open_files;
         let file = files.get(&*self.inner.disk, segment.id, &path)?;
-        let range = FrameRange::from(segment, &path, index);
+        let range = FrameRange::starting_near(segment, &path, index);
         let (_, frame) = find_end_of(&*file, range, index)?;
         Ok(Some(Mark {
             index,

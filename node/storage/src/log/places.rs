@@ -26,7 +26,7 @@ impl Log {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return Ok(Vec::new());
         };
-        let mut next = self.in_file(first, |file, range| find_start_of(file, range, first))?;
+        let mut next = self.with_entry_file(first, |file, range| find_start_of(file, range, first))?;
         let segments = self.segments();
         let place = |entry: &StoredEntry| {
             let is_first = segments
@@ -48,7 +48,7 @@ impl Log {
 
     /// Returns the hash of the log up to the entry at `place`. Fails if the entry is not there. May block.
     pub fn hash_at(&self, place: FramePosition) -> io::Result<u64> {
-        self.in_file(place.index, |file, range| {
+        self.with_entry_file(place.index, |file, range| {
             let bytes = range.read(file, place.position, FRAME_HEADER_BYTES)?;
             FrameHeader::decode(&bytes, range.seed, place.position)
                 .and_then(|header| header.check_index(place.index).map(|()| header.prefix_hash))
@@ -62,7 +62,7 @@ impl Log {
         let read = |file: &dyn DiskFile, range: FrameRange<'_>| {
             read_within(file, find_start_of(file, range, index)?, bytes)
         };
-        self.in_file(index, read).ok()
+        self.with_entry_file(index, read).ok()
     }
 
     /// Like [`Self::read_unchecked`], but the caller supplies the frame's position. So the frame need not be searched
@@ -72,11 +72,11 @@ impl Log {
         if let Some(found) = hot.as_ref().and_then(|hot| hot.first()?.bytes.get(bytes.clone())) {
             return Ok(Bytes::copy_from_slice(found));
         }
-        self.in_file(place.index, |file, _| read_within(file, place.position, bytes))
+        self.with_entry_file(place.index, |file, _| read_within(file, place.position, bytes))
     }
 
     /// Calls `read` with the file of the entry `index`. Fails with `NotFound` if the entry is purged or not flushed.
-    fn in_file<T>(
+    fn with_entry_file<T>(
         &self,
         index: u64,
         read: impl FnOnce(&dyn DiskFile, FrameRange<'_>) -> io::Result<T>,
@@ -88,7 +88,7 @@ impl Log {
             .filter(|segment| (state.first_index..segment.end_index).contains(&index))
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("the log lacks entry {index}")))?;
         let (id, path) = (segment.id, segment_path(&self.inner.dir, segment.base_index));
-        let range = FrameRange::from(segment, &path, index);
+        let range = FrameRange::starting_near(segment, &path, index);
         drop(locked);
         read(
             &*self.inner.shared.open_files.get(&*self.inner.disk, id, &path)?,

@@ -90,7 +90,7 @@ impl Log {
         let locked = self.inner.shared.lock();
         let state = &locked.state;
         let (from, mut to) = (
-            wanted.next(wanted.from.max(state.first_index)),
+            wanted.next_wanted_index(wanted.from.max(state.first_index)),
             wanted.to.min(state.end_index),
         );
         if from >= to || state.generation != generation {
@@ -111,20 +111,22 @@ impl Log {
             .min(state.hot.start_index());
         if wanted.only.is_some() {
             let mut end = from + 1;
-            while wanted.next(end) < to && segment.nearest(wanted.next(end)).1 <= segment.end_of_stretch(end)
+            while wanted.next_wanted_index(end) < to
+                && segment.nearest_indexed_frame(wanted.next_wanted_index(end)).1
+                    <= segment.known_position_after(end)
             {
-                end = wanted.next(end) + 1;
+                end = wanted.next_wanted_index(end) + 1;
             }
             to = to.min(end);
         }
         let (id, path) = (segment.id, segment_path(&self.inner.dir, segment.base_index));
         let range = FrameRange {
-            end_position: segment.end_of_stretch(to),
-            ..FrameRange::from(segment, &path, from)
+            end_position: segment.known_position_after(to),
+            ..FrameRange::starting_near(segment, &path, from)
         };
         drop(locked);
         let file = self.inner.shared.open_files.get(&*self.inner.disk, id, &path);
         file.and_then(|file| read_entries(&*file, range, WantedEntries { from, to, ..wanted }, max_bytes))
-            .map_err(|error| self.suspect(generation, from, error))
+            .map_err(|error| self.mark_suspect(generation, from, error))
     }
 }

@@ -44,7 +44,7 @@ impl Log {
                 fetch(&dir.join(kind.file_name()));
             }
         }
-        self.command(done, |_, done| Task::Scrub { summary, found, done });
+        self.queue_command(done, |_, done| Task::Scrub { summary, found, done });
     }
 }
 
@@ -80,7 +80,7 @@ impl Writer {
                 .find(|segment| segment.id == id && segment.suspicion.is_none())?
                 .clone()
         };
-        if summary::pairs(&*self.disk, &self.dir, &segment).is_some() {
+        if summary::read_summary_body(&*self.disk, &self.dir, &segment).is_some() {
             return None;
         }
         // Rewrite the summary. Report a repair only if the write succeeded and the summary was expected to exist. A

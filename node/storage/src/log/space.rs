@@ -25,7 +25,7 @@ pub struct Reserved {
     pub copied_bytes: u64,
 }
 
-/// A guard that keeps the log from reserving more disk space. Drop it to end the loan. See [`Log::lend`].
+/// A guard that keeps the log from reserving more disk space. Drop it to end the loan. See [`Log::lend_reserved_space`].
 pub struct ReserveLoan(Arc<Shared>);
 
 impl Drop for ReserveLoan {
@@ -57,7 +57,7 @@ impl Log {
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
         let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();
-        locked.demand.note_purged(purged_bytes);
+        locked.demand.set_purged_bytes(purged_bytes);
         (locked.demand.for_copies, locked.demand.is_scarce) = (bytes, is_scarce);
         let is_short = locked.spare_bytes < locked.demand.wanted_bytes(self.reserve_bytes());
         if is_short && locked.has_disk_space && locked.phase == Phase::Open && !locked.has_work() {
@@ -73,9 +73,9 @@ impl Log {
     }
 
     /// Releases up to `bytes` of the reserved space for use by another file. `done` is called when the space is free.
-    pub fn lend(&self, bytes: u64, done: Done) -> ReserveLoan {
+    pub fn lend_reserved_space(&self, bytes: u64, done: Done) -> ReserveLoan {
         self.inner.shared.lock().demand.loans += 1;
-        self.command(done, |_, done| Task::Lend { bytes, done });
+        self.queue_command(done, |_, done| Task::Lend { bytes, done });
         ReserveLoan(Arc::clone(&self.inner.shared))
     }
 

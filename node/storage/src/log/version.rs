@@ -20,7 +20,7 @@ impl Log {
     /// If this program could not open a log of that version.
     pub fn raise_version(&self, version: u32, done: Done) {
         assert!(version <= NEWEST_VERSION, "unknown version {version}");
-        self.command(done, |state, done| {
+        self.queue_command(done, |state, done| {
             state.version = state.version.max(version);
             let version = state.version;
             Task::RaiseVersion { version, done }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::io;
+use super::io_error_mapper;
 use crate::{
     disk::Disk,
     entry::Stamp,
@@ -10,7 +10,7 @@ use crate::{
     format::{FrameSeed, Mismatch, SEGMENT_HEADER_BYTES, SegmentHeader},
     gap::Gap,
     lost_tail::{LostTail, last_frame},
-    scan::{Scanned, Window, flushed_end_after, is_zero_from, scan_frames},
+    scan::{BufferedFile, SegmentScan, flushed_end_after, is_zero_from, scan_frames},
     segment::{Segment, SegmentId, segment_path},
     summary,
     terms::TermRuns,
@@ -31,17 +31,17 @@ pub(super) struct Examiner<'a> {
 
 /// A last segment without a valid header and without valid frames.
 #[derive(Clone, Copy)]
-pub(super) struct Torn {
+pub(super) struct TornSegment {
     pub(super) base: u64,
     /// Whether the file is longer than a header. If so, its header had already been flushed.
     had_frames: bool,
 }
 
-pub(super) struct Examined {
+pub(super) struct ExaminedSegments {
     pub(super) segments: Vec<Segment>,
     pub(super) terms: TermRuns,
     /// The scan of the last segment.
-    pub(super) scanned: Scanned,
+    pub(super) scanned: SegmentScan,
     /// The size of the incomplete frames after the last valid frame, in bytes. 0 if only preallocated zeros follow.
     pub(super) cut_bytes: u64,
     pub(super) lost: Option<LostTail>,
@@ -52,7 +52,7 @@ pub(super) struct Examined {
 
 impl Examiner<'_> {
     /// Returns the last segment if a crash interrupted its creation. The log's first segment is always complete.
-    pub(super) fn find_torn(&self, bases: &[u64]) -> Result<Option<Torn>, OpenError> {
+    pub(super) fn find_torn(&self, bases: &[u64]) -> Result<Option<TornSegment>, OpenError> {
         let Some((&base, [_, ..])) = bases.split_last() else {
             return Ok(None);
         };
@@ -60,20 +60,24 @@ impl Examiner<'_> {
             return Ok(None);
         };
         let frame = window.next_header(FrameSeed::new(self.stamp, base), 0);
-        let frame = frame.map_err(io("read", window.path()))?;
+        let frame = frame.map_err(io_error_mapper("read", window.path()))?;
         let had_frames = window.size_bytes() > SEGMENT_HEADER_BYTES as u64;
-        Ok(frame.is_none().then_some(Torn { base, had_frames }))
+        Ok(frame.is_none().then_some(TornSegment { base, had_frames }))
     }
 
     /// Scans the segments in `bases`, and checks that no entry is missing. `torn` is the incomplete segment after them, if
     /// any.
-    pub(super) fn examine(&self, bases: &[u64], torn: Option<Torn>) -> Result<Examined, OpenError> {
+    pub(super) fn examine(
+        &self,
+        bases: &[u64],
+        torn: Option<TornSegment>,
+    ) -> Result<ExaminedSegments, OpenError> {
         let (mut segments, mut terms) = (Vec::<Segment>::new(), TermRuns::default());
         let mut unsummarised = Vec::new();
-        let mut newest: Option<(Window, Scanned)> = None;
+        let mut newest: Option<(BufferedFile, SegmentScan)> = None;
         for (at, &base) in bases.iter().enumerate() {
             let before = segments.last().zip(newest.as_ref().map(|(_, scanned)| scanned));
-            let (header, mut window) = self.joined_header(base, before)?;
+            let (header, mut window) = self.open_continuing_segment(base, before)?;
             let mut segment = Segment::new(SegmentId(at as u64), header);
             if let Some(&next) = bases.get(at + 1) {
                 if next <= self.unchecked_below
@@ -94,7 +98,7 @@ impl Examiner<'_> {
                 unsummarised.push(at);
             }
             let scanned = scan_frames(&mut window, &mut segment, &mut terms, self.start.first_index);
-            let scanned = scanned.map_err(io("read", window.path()))?;
+            let scanned = scanned.map_err(io_error_mapper("read", window.path()))?;
             // A segment is flushed before the next one is created. So this segment must contain all entries up to the
             // start of the next one, even if that one is torn.
             //
@@ -114,11 +118,12 @@ impl Examiner<'_> {
         }
         let Some(((mut window, scanned), segment)) = newest.zip(segments.last()) else {
             let path = segment_path(self.dir, self.start.first_index);
-            return Err(self.damage(&path, 0, Mismatch::new("a segment", "no file"), None, None));
+            return Err(self.damage_error(&path, 0, Mismatch::new("a segment", "no file"), None, None));
         };
         self.check_durable(segment, &scanned, &mut window)?;
         let path = window.path().to_owned();
-        let is_clean = is_zero_from(&mut window, scanned.len_bytes).map_err(io("read", &path))?;
+        let is_clean =
+            is_zero_from(&mut window, scanned.len_bytes).map_err(io_error_mapper("read", &path))?;
         let cut_bytes = if is_clean {
             0
         } else {
@@ -131,10 +136,10 @@ impl Examiner<'_> {
             None
         } else {
             let frame = last_frame(&mut window, segment.header.seed(), scanned.len_bytes);
-            let frame = frame.map_err(io("read", &path))?;
+            let frame = frame.map_err(io_error_mapper("read", &path))?;
             Some(frame.map_or(any, |last| LostTail { last, ..any }))
         };
-        Ok(Examined {
+        Ok(ExaminedSegments {
             segments,
             terms,
             scanned,
@@ -145,10 +150,10 @@ impl Examiner<'_> {
     }
 
     /// Opens a segment and reads its header. The inner result is an error if the header is invalid.
-    fn open(&self, base: u64) -> Result<(Result<SegmentHeader, Mismatch>, Window), OpenError> {
+    fn open(&self, base: u64) -> Result<(Result<SegmentHeader, Mismatch>, BufferedFile), OpenError> {
         let file = segment_path(self.dir, base);
-        let window = Window::open(self.disk, &file).map_err(io("open", &file))?;
-        let Some(bytes) = window.segment_header().map_err(io("read", &file))? else {
+        let window = BufferedFile::open(self.disk, &file).map_err(io_error_mapper("open", &file))?;
+        let Some(bytes) = window.segment_header().map_err(io_error_mapper("read", &file))? else {
             let found = format!("a file of {} bytes", window.size_bytes());
             return Ok((Err(Mismatch::new("a segment header", found)), window));
         };
@@ -159,11 +164,11 @@ impl Examiner<'_> {
     }
 
     /// Opens a segment, and checks that its header is valid and continues the segment `before` it.
-    fn joined_header(
+    fn open_continuing_segment(
         &self,
         base: u64,
-        before: Option<(&Segment, &Scanned)>,
-    ) -> Result<(SegmentHeader, Window), OpenError> {
+        before: Option<(&Segment, &SegmentScan)>,
+    ) -> Result<(SegmentHeader, BufferedFile), OpenError> {
         let (header, window) = self.open(base)?;
         let path = window.path().to_owned();
         let header_of = |base_index| SegmentHeader {
@@ -176,28 +181,34 @@ impl Examiner<'_> {
             flushed_end: base_index,
         };
         let (mismatch, gap) = match header {
-            Ok(header) => match check_joins(&header, base, before.map(|(_, scanned)| scanned), &self.start) {
-                Ok(()) => return Ok((header, window)),
-                Err(mismatch) => {
-                    let lacks_first = before.is_none() && self.start.first_index == 0 && base > 0;
-                    let first = segment_path(self.dir, 0);
-                    (
-                        mismatch,
-                        lacks_first.then(|| Gap::of_header(&first, header_of(0))),
-                    )
+            Ok(header) => {
+                match check_continues_previous(&header, base, before.map(|(_, scanned)| scanned), &self.start)
+                {
+                    Ok(()) => return Ok((header, window)),
+                    Err(mismatch) => {
+                        let lacks_first = before.is_none() && self.start.first_index == 0 && base > 0;
+                        let first = segment_path(self.dir, 0);
+                        (
+                            mismatch,
+                            lacks_first.then(|| Gap::for_missing_header(&first, header_of(0))),
+                        )
+                    }
                 }
-            },
+            }
             Err(mismatch) => {
-                let bytes = window.segment_header().map_err(io("read", &path))?;
-                let corrected = bytes.and_then(|bytes| SegmentHeader::corrected(&bytes, self.stamp));
+                let bytes = window.segment_header().map_err(io_error_mapper("read", &path))?;
+                let corrected =
+                    bytes.and_then(|bytes| SegmentHeader::decode_with_bit_flip(&bytes, self.stamp));
                 let derived = (before.is_some() || base == 0).then(|| header_of(base));
                 (
                     mismatch,
-                    corrected.or(derived).map(|header| Gap::of_header(&path, header)),
+                    corrected
+                        .or(derived)
+                        .map(|header| Gap::for_missing_header(&path, header)),
                 )
             }
         };
-        Err(self.damage(&path, 0, mismatch, before.map(|(segment, _)| segment), gap))
+        Err(self.damage_error(&path, 0, mismatch, before.map(|(segment, _)| segment), gap))
     }
 
     /// Checks that a segment has all entries that are known to have been flushed. The evidence comes from later frames, or
@@ -205,8 +216,8 @@ impl Examiner<'_> {
     fn check_end(
         &self,
         segment: &Segment,
-        scanned: &Scanned,
-        window: &mut Window,
+        scanned: &SegmentScan,
+        window: &mut BufferedFile,
         next: Option<u64>,
     ) -> Result<(), OpenError> {
         let mut mismatch = next.filter(|next| *next != scanned.end_index).map(|next| {
@@ -215,7 +226,7 @@ impl Examiner<'_> {
         });
         if let Some(stop) = &scanned.stop {
             let marked = flushed_end_after(window, segment.header.seed(), scanned.len_bytes);
-            let marked = marked.map_err(io("read", window.path()))?;
+            let marked = marked.map_err(io_error_mapper("read", window.path()))?;
             if marked.max(next).unwrap_or(0) > scanned.end_index {
                 mismatch = Some(stop.clone());
             }
@@ -224,15 +235,15 @@ impl Examiner<'_> {
         let next = next.map(|base| self.open(base)).transpose()?;
         let end = next.and_then(|(header, _)| header.ok());
         let end = end.map(|header| (header.base_index, header.prefix_hash));
-        Err(self.damaged_end(segment, scanned, window, mismatch, end))
+        Err(self.missing_entries_error(segment, scanned, window, mismatch, end))
     }
 
     /// Checks that the last segment has all entries that were flushed according to the other files.
     fn check_durable(
         &self,
         segment: &Segment,
-        scanned: &Scanned,
-        window: &mut Window,
+        scanned: &SegmentScan,
+        window: &mut BufferedFile,
     ) -> Result<(), OpenError> {
         let (first_index, end_index) = (self.start.first_index, scanned.end_index);
         let durable_end = self.committed.map_or(0, |committed| committed.durable_end);
@@ -244,26 +255,26 @@ impl Examiner<'_> {
             return Ok(());
         };
         let mismatch = Mismatch::new(expected, format!("only entries below {end_index}"));
-        Err(self.damaged_end(segment, scanned, window, mismatch, None))
+        Err(self.missing_entries_error(segment, scanned, window, mismatch, None))
     }
 
     /// Returns the error for entries that are missing after the valid frames of `segment`.
-    fn damaged_end(
+    fn missing_entries_error(
         &self,
         segment: &Segment,
-        scanned: &Scanned,
-        window: &mut Window,
+        scanned: &SegmentScan,
+        window: &mut BufferedFile,
         mismatch: Mismatch,
         end: Option<(u64, u64)>,
     ) -> OpenError {
-        match Gap::after(scanned, window, segment.header, end) {
-            Ok(gap) => self.damage(window.path(), scanned.len_bytes, mismatch, Some(segment), gap),
-            Err(error) => io("read", window.path())(error),
+        match Gap::after_valid_frames(scanned, window, segment.header, end) {
+            Ok(gap) => self.damage_error(window.path(), scanned.len_bytes, mismatch, Some(segment), gap),
+            Err(error) => io_error_mapper("read", window.path())(error),
         }
     }
 
     /// Returns the error for damage after the valid frames of the segment `kept`.
-    fn damage(
+    fn damage_error(
         &self,
         file: &Path,
         position: u64,
@@ -288,10 +299,10 @@ impl Examiner<'_> {
 }
 
 /// Checks that a segment's header matches its file name and continues the previous segment.
-fn check_joins(
+fn check_continues_previous(
     header: &SegmentHeader,
     base: u64,
-    before: Option<&Scanned>,
+    before: Option<&SegmentScan>,
     start: &Start,
 ) -> Result<(), Mismatch> {
     if header.base_index != base {

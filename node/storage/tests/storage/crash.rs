@@ -8,17 +8,17 @@ use proptest::prelude::*;
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{LogOptions, OpenError, StoredEntry};
 
-use crate::support::{Acks, Driven, entry, options};
+use crate::support::{Acks, DrivenLog, entry, options};
 
 /// The contents of a log as its readers see them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct View {
+struct LogContents {
     vote: Option<Bytes>,
     purged: Option<(u64, u64)>,
     entries: Vec<StoredEntry>,
 }
 
-impl View {
+impl LogContents {
     fn end(&self) -> Option<u64> {
         self.entries
             .last()
@@ -43,7 +43,7 @@ impl View {
     }
 
     /// Returns whether a log may look like this after a crash during `command`. `before` is the log before the command.
-    fn is_between(&self, before: &View, command: &Command) -> bool {
+    fn is_possible_after_crash(&self, before: &LogContents, command: &Command) -> bool {
         let mut after = before.clone();
         after.apply(command);
         if *self == *before || *self == after {
@@ -122,7 +122,7 @@ struct Model {
     disk: MemoryDisk,
     hot_tail_bytes: usize,
     fill_bytes: u64,
-    view: View,
+    view: LogContents,
     /// The lowest index at which the log may start.
     lowest_start: u64,
     term: u64,
@@ -132,12 +132,12 @@ struct Model {
 }
 
 impl Model {
-    fn open(&self) -> Result<Driven, OpenError> {
+    fn open(&self) -> Result<DrivenLog, OpenError> {
         let options = LogOptions {
             fill_bytes: self.fill_bytes,
             ..options(900, self.hot_tail_bytes)
         };
-        Driven::open(&self.disk, options)
+        DrivenLog::open(&self.disk, options)
     }
 
     fn command(&mut self, step: &Step) -> Option<Command> {
@@ -168,7 +168,7 @@ impl Model {
     }
 
     /// Runs steps until the power fails. Returns all commands, and how many of them were acknowledged.
-    fn run_cycle(&mut self, driven: &mut Driven, cycle: &PowerCycle) -> (Vec<Command>, usize) {
+    fn run_cycle(&mut self, driven: &mut DrivenLog, cycle: &PowerCycle) -> (Vec<Command>, usize) {
         let acks = Acks::default();
         let mut given = Vec::new();
         self.disk.cut_power_after(cycle.power_after);
@@ -177,7 +177,7 @@ impl Model {
                 break;
             }
             match step {
-                Step::Turn => driven.turn(),
+                Step::Turn => driven.run_writer(),
                 Step::Committed => {
                     if let Some(last) = self.view.end().and_then(|end| end.checked_sub(1)) {
                         driven.log.save_committed(1, last);
@@ -214,7 +214,7 @@ impl Model {
         (given, acknowledged)
     }
 
-    fn check_positions(&self, driven: &Driven) {
+    fn check_positions(&self, driven: &DrivenLog) {
         let last = self
             .view
             .entries
@@ -227,7 +227,7 @@ impl Model {
         }
     }
 
-    fn recover(&mut self, cycle: &PowerCycle) -> Driven {
+    fn recover(&mut self, cycle: &PowerCycle) -> DrivenLog {
         self.disk.crash(cycle.crash_seed);
         for (number, power_after) in cycle.recovery_power_after.iter().enumerate() {
             self.disk.cut_power_after(*power_after);
@@ -251,7 +251,7 @@ fn run(cycles: &[PowerCycle], hot_tail_bytes: usize, fill_bytes: u64, is_direct:
         disk,
         hot_tail_bytes,
         fill_bytes,
-        view: View::default(),
+        view: LogContents::default(),
         lowest_start: 0,
         term: 1,
         salt: 0,
@@ -264,7 +264,7 @@ fn run(cycles: &[PowerCycle], hot_tail_bytes: usize, fill_bytes: u64, is_direct:
         driven = model.recover(cycle);
         let end = driven.recovered.last.map_or(0, |(_, index)| index + 1);
         model.committed_end = model.committed_end.min(end);
-        let found = View {
+        let found = LogContents {
             vote: driven.recovered.vote.clone(),
             purged: driven.recovered.purged,
             entries: driven.read_all(),
@@ -275,7 +275,7 @@ fn run(cycles: &[PowerCycle], hot_tail_bytes: usize, fill_bytes: u64, is_direct:
         }
         let mut possible = found == before;
         for command in open {
-            possible |= found.is_between(&before, command);
+            possible |= found.is_possible_after_crash(&before, command);
             before.apply(command);
         }
         assert!(
@@ -314,9 +314,9 @@ fn a_first_opening_may_be_interrupted_at_any_step() {
         for seed in 0..20 {
             let disk = MemoryDisk::new();
             disk.cut_power_after(power_after);
-            let opened = Driven::open(&disk, options(900, 0)).is_ok();
+            let opened = DrivenLog::open(&disk, options(900, 0)).is_ok();
             disk.crash(seed);
-            let mut driven = Driven::open(&disk, options(900, 0)).unwrap();
+            let mut driven = DrivenLog::open(&disk, options(900, 0)).unwrap();
             assert_eq!(driven.recovered, wiber_storage::Recovered::default());
             driven.store(crate::support::entries(0..3, 1, 10));
             if opened {

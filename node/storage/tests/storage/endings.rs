@@ -7,25 +7,25 @@ use bytes::Bytes;
 use wiber_memory_disk::{DiskOp, MemoryDisk};
 use wiber_storage::{Log, NoObserver};
 
-use crate::support::{Acks, Driven, RecordingObserver, entries, entry, options, waiting};
+use crate::support::{Acks, DrivenLog, RecordingObserver, callback_and_waiter, entries, entry, options};
 
 #[test]
 fn after_a_failed_sync_nothing_is_acknowledged_again() {
     let disk = MemoryDisk::new();
     let observer = Arc::new(RecordingObserver::default());
-    let mut driven = Driven::observed(&disk, options(1 << 20, 1 << 20), observer.clone()).unwrap();
+    let mut driven = DrivenLog::observed(&disk, options(1 << 20, 1 << 20), observer.clone()).unwrap();
     driven.store(entries(0..2, 1, 10));
     let acks = Acks::default();
     disk.fail_next(DiskOp::Sync);
     driven.log.append(entries(2..4, 1, 10), acks.done()).unwrap();
     driven.log.append(entries(4..5, 1, 10), acks.done()).unwrap();
     driven.log.save_vote(Bytes::from_static(b"late"), acks.done());
-    driven.turn();
+    driven.run_writer();
     assert!(driven.log.append(entries(5..6, 1, 10), acks.done()).is_err());
     driven.log.save_vote(Bytes::from_static(b"later"), acks.done());
     driven.log.truncate_after(None, acks.done());
     driven.log.purge(1, 1, acks.done());
-    driven.turn();
+    driven.run_writer();
     let called = acks.called();
     assert_eq!(
         called.iter().map(|(number, _)| *number).collect::<Vec<_>>(),
@@ -40,7 +40,7 @@ fn after_a_failed_sync_nothing_is_acknowledged_again() {
     assert_eq!(*observer.failures.lock().unwrap(), [failed]);
     assert_eq!(driven.log.flushed_index(), Some(1));
     disk.crash(1);
-    let driven = Driven::open(&disk, options(1 << 20, 1 << 20)).unwrap();
+    let driven = DrivenLog::open(&disk, options(1 << 20, 1 << 20)).unwrap();
     assert_eq!(
         (driven.recovered.last, driven.recovered.vote),
         (Some((1, 1)), None)
@@ -53,21 +53,21 @@ fn after_a_failed_sync_nothing_is_acknowledged_again() {
 fn a_segment_whose_first_sync_failed_is_complete_after_a_restart_and_a_power_failure() {
     for seed in 0..20 {
         let disk = MemoryDisk::new();
-        let mut driven = Driven::open(&disk, options(1_000, 0)).unwrap();
+        let mut driven = DrivenLog::open(&disk, options(1_000, 0)).unwrap();
         driven.store(entries(0..5, 1, 100));
         let refused = Acks::default();
         driven.log.append(entries(5..8, 1, 100), refused.done()).unwrap();
         disk.fail_next(DiskOp::Sync);
-        driven.turn();
+        driven.run_writer();
         assert!(refused.called()[0].1.is_err());
         drop(driven);
         disk.end_process();
-        let mut driven = Driven::open(&disk, options(1_000, 0)).unwrap();
+        let mut driven = DrivenLog::open(&disk, options(1_000, 0)).unwrap();
         let next = driven.recovered.last.unwrap().1 + 1;
         driven.store(vec![entry(next, 2, 100, 0)]);
         drop(driven);
         disk.crash(seed);
-        let driven = Driven::open(&disk, options(1_000, 0)).unwrap();
+        let driven = DrivenLog::open(&disk, options(1_000, 0)).unwrap();
         assert_eq!(driven.recovered.last, Some((2, next)));
     }
 }
@@ -84,10 +84,10 @@ fn after_a_failure_the_writer_thread_ends_and_commands_are_refused() {
     )
     .unwrap();
     disk.fail_next(DiskOp::Sync);
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.save_vote(Bytes::from_static(b"v"), done);
     assert!(wait().is_err());
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.save_vote(Bytes::from_static(b"v"), done);
     assert!(wait().unwrap_err().to_string().contains("poisoned"));
     log.close();
@@ -108,7 +108,7 @@ fn a_callback_that_panics_ends_the_log_instead_of_blocking_it() {
         Bytes::from_static(b"v"),
         Box::new(|_| panic!("intended by this test")),
     );
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.save_vote(Bytes::from_static(b"w"), done);
     assert!(wait().is_err());
     assert!(log.failed().unwrap().contains("panicked"));
@@ -128,13 +128,16 @@ fn closing_flushes_queued_commands_and_refuses_later_ones() {
     log.append(entries(0..10, 1, 10), acks.done()).unwrap();
     log.close();
     log.close();
-    assert_eq!(acks.all_ok(), 1);
+    assert_eq!(acks.assert_ok_and_count(), 1);
     assert!(log.append(entries(10..11, 1, 10), acks.done()).is_err());
     assert_eq!((log.last(), log.failed()), (Some((1, 9)), None));
     assert_eq!(log.read(0, 20, usize::MAX).unwrap(), entries(0..10, 1, 10));
     disk.crash(0);
     assert_eq!(
-        Driven::open(&disk, options(1 << 20, 0)).unwrap().recovered.last,
+        DrivenLog::open(&disk, options(1 << 20, 0))
+            .unwrap()
+            .recovered
+            .last,
         Some((1, 9))
     );
 }
@@ -149,7 +152,7 @@ fn a_callback_may_drop_the_last_handle() {
         Arc::new(NoObserver),
     )
     .unwrap();
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     let held = log.clone();
     log.append(
         entries(0..1, 1, 1),
@@ -166,20 +169,20 @@ fn a_callback_may_drop_the_last_handle() {
 #[test]
 fn a_probe_changes_nothing_and_detects_a_failed_disk() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(1 << 20, 1 << 20)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1 << 20, 1 << 20)).unwrap();
     driven.store(entries(0..2, 1, 10));
     let before = disk.counts().syncs;
     let acks = Acks::default();
     driven.log.probe(acks.done());
-    driven.turn();
+    driven.run_writer();
     assert!(acks.called()[0].1.is_ok());
     assert_eq!(disk.counts().syncs, before + 1);
     disk.fail_next(DiskOp::Sync);
     driven.log.probe(acks.done());
-    driven.turn();
+    driven.run_writer();
     assert!(acks.called()[1].1.is_err());
     disk.crash(1);
-    let driven = Driven::open(&disk, options(1 << 20, 1 << 20)).unwrap();
+    let driven = DrivenLog::open(&disk, options(1 << 20, 1 << 20)).unwrap();
     assert_eq!(
         (driven.recovered.last, driven.recovered.purged),
         (Some((1, 1)), None)

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{Log, NoObserver, RealDisk, StoredEntry};
 
-use crate::support::{Acks, Driven, RecordingObserver, entries, entry, options, waiting};
+use crate::support::{Acks, DrivenLog, RecordingObserver, callback_and_waiter, entries, entry, options};
 
 fn indexes(entries: &[StoredEntry]) -> Vec<u64> {
     entries.iter().map(|entry| entry.index).collect()
@@ -38,10 +38,10 @@ fn stored_entries_are_read_back_after_reopening_on_a_real_disk() {
         (None, None, None)
     );
     let stored = entries(0..100, 4, 1000);
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.append(stored.clone(), done).unwrap();
     wait().unwrap();
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.save_vote(Bytes::from_static(b"for n2"), done);
     wait().unwrap();
     log.save_committed(4, 90);
@@ -56,7 +56,7 @@ fn stored_entries_are_read_back_after_reopening_on_a_real_disk() {
     assert!(log.stats().segments > 4);
     assert_eq!(log.read(0, 100, usize::MAX).unwrap(), stored);
     let more = entries(100..120, 5, 50);
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.append(more.clone(), done).unwrap();
     wait().unwrap();
     drop(log);
@@ -73,7 +73,7 @@ fn stored_entries_are_read_back_after_reopening_on_a_real_disk() {
 fn one_flush_covers_every_queued_append() {
     let disk = MemoryDisk::new();
     let observer = Arc::new(RecordingObserver::default());
-    let mut driven = Driven::observed(&disk, options(1 << 20, 1 << 20), observer.clone()).unwrap();
+    let mut driven = DrivenLog::observed(&disk, options(1 << 20, 1 << 20), observer.clone()).unwrap();
     let acks = Acks::default();
     let before = disk.counts();
     for index in 0..500 {
@@ -87,8 +87,8 @@ fn one_flush_covers_every_queued_append() {
         (Some((1, 499)), None)
     );
     assert_eq!(acks.called().len(), 0);
-    driven.turn();
-    assert_eq!(acks.all_ok(), 500);
+    driven.run_writer();
+    assert_eq!(acks.assert_ok_and_count(), 500);
     assert_eq!(driven.log.flushed_index(), Some(499));
     let after = disk.counts();
     assert_eq!((after.syncs - before.syncs, after.writes - before.writes), (1, 1));
@@ -114,7 +114,7 @@ fn appends_from_many_threads_are_all_stored() {
             thread::spawn(move || {
                 barrier.wait();
                 for _ in 0..200 {
-                    let (done, wait) = waiting();
+                    let (done, wait) = callback_and_waiter();
                     {
                         let mut next = turn.lock();
                         log.append(vec![entry(*next, 1, 500, 0)], done).unwrap();
@@ -134,7 +134,7 @@ fn appends_from_many_threads_are_all_stored() {
 
 #[test]
 fn a_refused_append_changes_nothing() {
-    let mut driven = Driven::open(&MemoryDisk::new(), options(1 << 20, 1 << 20)).unwrap();
+    let mut driven = DrivenLog::open(&MemoryDisk::new(), options(1 << 20, 1 << 20)).unwrap();
     driven.store(entries(0..3, 1, 10));
     let acks = Acks::default();
     for refused in [
@@ -151,7 +151,7 @@ fn a_refused_append_changes_nothing() {
     };
     assert!(driven.log.append(vec![large], acks.done()).is_err());
     driven.log.save_vote(Bytes::from(vec![1; 65]), acks.done());
-    driven.turn();
+    driven.run_writer();
     assert!(acks.called().iter().all(|(_, result)| result.is_err()));
     assert_eq!((acks.called().len(), driven.log.failed()), (5, None));
     driven.store(entries(3..4, 1, 10));
@@ -161,7 +161,7 @@ fn a_refused_append_changes_nothing() {
 #[test]
 fn reads_from_files_and_from_memory_return_the_same() {
     let disk = MemoryDisk::new();
-    let mut hot = Driven::open(&disk, options(300_000, 64 << 20)).unwrap();
+    let mut hot = DrivenLog::open(&disk, options(300_000, 64 << 20)).unwrap();
     let sizes = [0, 1, 7, 8, 4_000, 70_000, 200, 1_500_000, 90];
     let stored: Vec<_> = (0..90)
         .map(|index| entry(index, index / 20, sizes[index as usize % 9], 0))
@@ -169,7 +169,7 @@ fn reads_from_files_and_from_memory_return_the_same() {
     for part in stored.chunks(13) {
         hot.store(part.to_vec());
     }
-    let cold = Driven::open(&disk, options(300_000, 0)).unwrap();
+    let cold = DrivenLog::open(&disk, options(300_000, 0)).unwrap();
     assert!(cold.log.read_hot(0, 90, 100).is_none());
     for (from, to) in [
         (0, 90),
@@ -201,7 +201,7 @@ fn reads_from_files_and_from_memory_return_the_same() {
 #[test]
 fn a_read_detects_a_flipped_byte_and_reports_its_position() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(1 << 20, 0)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1 << 20, 0)).unwrap();
     driven.store(entries(0..5, 1, 100));
     disk.flip_byte(
         &Path::new(crate::support::DIR).join("00000000000000000000.seg"),
@@ -242,7 +242,7 @@ fn an_entry_is_readable_from_its_file_while_later_ones_are_written_to_the_same_b
             }
         });
         for index in 0..ENTRIES {
-            let (done, wait) = waiting();
+            let (done, wait) = callback_and_waiter();
             log.append(vec![entry(index, 1, 333, 0)], done).unwrap();
             wait().unwrap();
         }
@@ -266,7 +266,7 @@ fn reads_during_truncations_and_purges_see_one_history() {
         Arc::new(NoObserver),
     )
     .unwrap();
-    let (done, wait) = waiting();
+    let (done, wait) = callback_and_waiter();
     log.append(entries(0..50, 0, 100), done).unwrap();
     wait().unwrap();
     let reader = {
@@ -297,7 +297,7 @@ fn reads_during_truncations_and_purges_see_one_history() {
                 Box::new(|result| result.unwrap()),
             );
         }
-        let (done, wait) = waiting();
+        let (done, wait) = callback_and_waiter();
         log.append(entries(26 + term..60 + term, term, 100), done)
             .unwrap();
         wait().unwrap();

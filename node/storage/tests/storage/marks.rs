@@ -3,7 +3,7 @@
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{Log, Mark};
 
-use crate::support::{Acks, Driven, entries, entry, options};
+use crate::support::{Acks, DrivenLog, entries, entry, options};
 
 fn mark(log: &Log, index: u64) -> Mark {
     log.mark(index).unwrap().unwrap()
@@ -11,8 +11,8 @@ fn mark(log: &Log, index: u64) -> Mark {
 
 #[test]
 fn logs_have_the_same_mark_exactly_up_to_their_first_difference() {
-    let mut one = Driven::open(&MemoryDisk::new(), options(2_000, 0)).unwrap();
-    let mut other = Driven::open(&MemoryDisk::new(), options(100_000, 0)).unwrap();
+    let mut one = DrivenLog::open(&MemoryDisk::new(), options(2_000, 0)).unwrap();
+    let mut other = DrivenLog::open(&MemoryDisk::new(), options(100_000, 0)).unwrap();
     one.store(entries(0..60, 1, 100));
     other.store(entries(0..40, 1, 100));
     // The other log has another entry 40 with the same log id, and the same entries after it.
@@ -31,7 +31,7 @@ fn logs_have_the_same_mark_exactly_up_to_their_first_difference() {
 #[test]
 fn marks_follow_truncations_and_survive_a_restart_and_a_purge() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(2_000, 0)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
     driven.store(entries(0..60, 1, 100));
     let before = mark(&driven.log, 30);
     let acks = Acks::default();
@@ -50,36 +50,36 @@ fn marks_follow_truncations_and_survive_a_restart_and_a_purge() {
         None,
         "an unflushed entry has no mark"
     );
-    driven.turn();
+    driven.run_writer();
     assert_eq!(mark(&driven.log, 30), before);
     assert_eq!(mark(&driven.log, 31).term, 2);
     driven.log.purge(1, 30, acks.done());
-    driven.turn();
+    driven.run_writer();
     assert_eq!(driven.log.mark(29).unwrap(), None, "a purged entry has no mark");
     let at_cut = mark(&driven.log, 30);
     assert_eq!((at_cut.from, at_cut.hash), (before.from, before.hash));
     let newest = mark(&driven.log, 31);
-    let driven = Driven::open(&disk, options(2_000, 0)).unwrap();
+    let driven = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
     assert_eq!(mark(&driven.log, 31), newest);
 }
 
 #[test]
 fn an_emptied_log_continues_the_chain_of_the_log_that_it_copies() {
-    let mut leader = Driven::open(&MemoryDisk::new(), options(2_000, 0)).unwrap();
+    let mut leader = DrivenLog::open(&MemoryDisk::new(), options(2_000, 0)).unwrap();
     leader.store(entries(0..60, 1, 100));
     for continues in [true, false] {
         let disk = MemoryDisk::new();
-        let mut copy = Driven::open(&disk, options(2_000, 0)).unwrap();
+        let mut copy = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
         copy.store(entries(0..5, 1, 100));
         if continues {
             copy.log.continue_chain(mark(&leader.log, 30));
         }
         let acks = Acks::default();
         copy.log.purge(1, 30, acks.done());
-        copy.turn();
+        copy.run_writer();
         assert_eq!(copy.log.mark(30).unwrap().is_some(), continues);
         copy.store(entries(31..50, 1, 100));
-        let copy = Driven::open(&disk, options(2_000, 0)).unwrap();
+        let copy = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
         let (own, theirs) = (mark(&copy.log, 45), mark(&leader.log, 45));
         assert_eq!(own == theirs, continues);
         assert_eq!(own.entry_crc, theirs.entry_crc);

@@ -12,8 +12,8 @@ use wiber_storage::{Log, NoObserver, QUEUE_COMMANDS, StoredEntry, Writer};
 
 use crate::support::{DIR, HookedDisk, entries, entry, options};
 
-fn turn(writer: &mut Writer) {
-    while writer.take_turn() {}
+fn run_until_idle(writer: &mut Writer) {
+    while writer.run_queued_commands() {}
 }
 
 /// Writes 20 entries, calls `before`, and reads the log from the index `from` on. Calls `during` in the middle of the
@@ -34,7 +34,7 @@ fn read_while(
     .unwrap();
     log.append(entries(0..20, 1, 100), Box::new(|result| result.unwrap()))
         .unwrap();
-    turn(&mut writer);
+    run_until_idle(&mut writer);
     before(&log);
     let inside = log.clone();
     *hook.lock().unwrap() = Some(Box::new(move || during(&inside, &mut writer)));
@@ -49,7 +49,7 @@ fn a_truncation_requested_before_a_read_and_done_during_it_is_respected() {
         let (_, read) = read_while(
             0,
             |log| log.truncate_after(Some(last), Box::new(|result| result.unwrap())),
-            |_, writer| turn(writer),
+            |_, writer| run_until_idle(writer),
         );
         assert_eq!(read, entries(0..last + 1, 1, 100));
     }
@@ -70,7 +70,7 @@ fn a_read_during_a_truncation_returns_the_new_entries_and_no_truncated_ones() {
                 log.truncate_after(Some(last), Box::new(|result| result.unwrap()));
                 log.append(newer(last), Box::new(|result| result.unwrap()))
                     .unwrap();
-                turn(writer);
+                run_until_idle(writer);
             },
         );
         let expected: Vec<_> = entries(0..last + 1, 1, 100)
@@ -89,7 +89,7 @@ fn a_read_during_a_purge_returns_the_remaining_entries() {
             |_| {},
             move |log, writer| {
                 log.purge(1, index, Box::new(|result| result.unwrap()));
-                turn(writer);
+                run_until_idle(writer);
             },
         );
         assert_eq!(read, entries((index + 1).max(2)..20, 1, 100));
@@ -105,7 +105,7 @@ fn a_read_while_the_log_is_emptied_returns_the_new_entries() {
             log.purge(3, 99, Box::new(|result| result.unwrap()));
             log.append(entries(100..103, 4, 10), Box::new(|result| result.unwrap()))
                 .unwrap();
-            turn(writer);
+            run_until_idle(writer);
         },
     );
     assert_eq!(read, entries(100..103, 4, 10));

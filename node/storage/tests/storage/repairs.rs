@@ -7,12 +7,14 @@ use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{Damage, Disk as _, Gap, LostTail, OpenError, Patch, is_damage, read_closed};
 
 use crate::{
-    recovery::{FRAME, Files, HEADER, disk_with, flushed_one_by_one, refused, segment, three_segments},
-    support::{Acks, DIR, Driven, STAMP, entries, entry, options},
+    recovery::{
+        FRAME_BYTES, Files, HEADER_BYTES, disk_with, flushed_one_by_one, open_error, segment, three_segments,
+    },
+    support::{Acks, DIR, DrivenLog, STAMP, entries, entry, options},
 };
 
-fn open(disk: &MemoryDisk) -> Result<Driven, OpenError> {
-    Driven::open(disk, options(1 << 20, 0))
+fn open(disk: &MemoryDisk) -> Result<DrivenLog, OpenError> {
+    DrivenLog::open(disk, options(1 << 20, 0))
 }
 
 fn damage_of(error: OpenError) -> Damage {
@@ -29,7 +31,7 @@ fn patch_for(gap: &Gap) -> Patch {
         .expect("the original entries")
 }
 
-fn flipped(files: &Files, base: u64, at: usize) -> Files {
+fn with_flipped_bit(files: &Files, base: u64, at: usize) -> Files {
     let mut files = files.clone();
     files.get_mut(&segment(base)).unwrap()[at] ^= 0x10;
     files
@@ -53,7 +55,7 @@ fn repair_closed(files: &Files) {
 }
 
 /// Scrubs the whole log and fills its gaps. Returns the number of patches.
-fn repair_open(driven: &mut Driven) -> usize {
+fn repair_open(driven: &mut DrivenLog) -> usize {
     let (mut next, mut patches) = (Some(0), 0);
     while let Some(from) = next {
         next = driven.log.scrub(from, 200).next;
@@ -63,7 +65,7 @@ fn repair_open(driven: &mut Driven) -> usize {
             driven
                 .log
                 .patch(patch_for(&gap), Arc::default(), Acks::default().done());
-            driven.turn();
+            driven.run_writer();
             patches += 1;
         }
         assert!(patches < 10, "the repairs do not end");
@@ -75,8 +77,8 @@ fn repair_open(driven: &mut Driven) -> usize {
 fn any_flipped_byte_of_a_closed_log_is_repaired_in_place() {
     let files = three_segments();
     for (base, frames) in [(0, 3), (3, 3), (6, 2)] {
-        for at in 0..HEADER + frames * FRAME {
-            repair_closed(&flipped(&files, base, at));
+        for at in 0..HEADER_BYTES + frames * FRAME_BYTES {
+            repair_closed(&with_flipped_bit(&files, base, at));
         }
     }
 }
@@ -85,7 +87,7 @@ fn any_flipped_byte_of_a_closed_log_is_repaired_in_place() {
 fn missing_shortened_and_zeroed_segments_are_repaired() {
     for base in [0, 3] {
         let mut files = three_segments();
-        files.get_mut(&segment(base)).unwrap()[..HEADER + FRAME + 70].fill(0);
+        files.get_mut(&segment(base)).unwrap()[..HEADER_BYTES + FRAME_BYTES + 70].fill(0);
         repair_closed(&files);
         files.get_mut(&segment(base)).unwrap().truncate(10);
         repair_closed(&files);
@@ -96,8 +98,8 @@ fn missing_shortened_and_zeroed_segments_are_repaired() {
 
 #[test]
 fn other_entries_than_the_original_ones_fill_no_gap() {
-    for at in [HEADER + FRAME + 8, HEADER + FRAME + 60] {
-        let gap = damage_of(refused(&flipped(&three_segments(), 3, at)))
+    for at in [HEADER_BYTES + FRAME_BYTES + 8, HEADER_BYTES + FRAME_BYTES + 60] {
+        let gap = damage_of(open_error(&with_flipped_bit(&three_segments(), 3, at)))
             .gap
             .unwrap();
         assert_eq!(gap.entries(), 4..5);
@@ -116,7 +118,7 @@ fn other_entries_than_the_original_ones_fill_no_gap() {
 fn the_scrubber_finds_any_flipped_byte_of_an_open_log() {
     let files = three_segments();
     for base in [3, 6] {
-        for at in 0..HEADER + 3 * FRAME {
+        for at in 0..HEADER_BYTES + 3 * FRAME_BYTES {
             let disk = disk_with(&files);
             let mut driven = open(&disk).unwrap();
             disk.flip_byte(&segment(base), at);
@@ -143,7 +145,7 @@ fn a_segment_that_is_deleted_under_an_open_log_is_written_again() {
 fn a_patch_is_not_written_after_a_truncation() {
     let disk = disk_with(&three_segments());
     let mut driven = open(&disk).unwrap();
-    disk.flip_byte(&segment(6), HEADER + FRAME + 60);
+    disk.flip_byte(&segment(6), HEADER_BYTES + FRAME_BYTES + 60);
     assert!(is_damage(&driven.log.read(7, 8, 1_000).unwrap_err()));
     let gaps = driven.log.find_gaps().unwrap();
     driven.log.truncate_after(Some(6), Acks::default().done());
@@ -151,17 +153,17 @@ fn a_patch_is_not_written_after_a_truncation() {
     driven
         .log
         .patch(patch_for(&gaps[0]), Arc::default(), Acks::default().done());
-    driven.turn();
+    driven.run_writer();
     assert_eq!(open(&disk).unwrap().read_all()[7..], entries(7..9, 2, 40));
 }
 
 #[test]
 fn damage_in_a_purged_entry_needs_no_repair() {
-    for at in HEADER..HEADER + 2 * FRAME {
+    for at in HEADER_BYTES..HEADER_BYTES + 2 * FRAME_BYTES {
         let disk = disk_with(&three_segments());
         let mut driven = open(&disk).unwrap();
         driven.log.purge(1, 4, Acks::default().done());
-        driven.turn();
+        driven.run_writer();
         disk.flip_byte(&segment(3), at);
         assert_eq!(repair_open(&mut driven), 0, "byte {at}");
         assert_eq!(driven.read_all(), entries(5..9, 1, 100), "byte {at}");
@@ -179,7 +181,7 @@ fn a_lost_segment_that_begins_with_purged_entries_gets_the_kept_ones_back() {
         let disk = disk_with(&three_segments());
         let mut driven = open(&disk).unwrap();
         driven.log.purge(1, purged, Acks::default().done());
-        driven.turn();
+        driven.run_writer();
         let hash = driven.log.mark(purged).unwrap().unwrap().hash;
         disk.unlink(&segment(3)).unwrap();
         driven.log.scrub(0, 200);
@@ -188,13 +190,13 @@ fn a_lost_segment_that_begins_with_purged_entries_gets_the_kept_ones_back() {
             if !is_header {
                 assert_eq!(gap.needs_hash_at(), Some(purged));
                 let kept = entries(gap.entries(), 1, 100);
-                assert!(gap.clone().after_hash(hash ^ 1).patch(&kept).is_none());
-                gap = gap.after_hash(hash);
+                assert!(gap.clone().with_hash_before(hash ^ 1).patch(&kept).is_none());
+                gap = gap.with_hash_before(hash);
             }
             driven
                 .log
                 .patch(patch_for(&gap), Arc::default(), Acks::default().done());
-            driven.turn();
+            driven.run_writer();
         }
         assert_eq!(repair_open(&mut driven), 0);
         let kept = entries(purged + 1..9, 1, 100);
@@ -209,7 +211,7 @@ fn a_lost_segment_that_is_purged_before_its_repair_stops_nothing() {
     let mut driven = open(&disk).unwrap();
     disk.unlink(&segment(0)).unwrap();
     driven.log.purge(1, 4, Acks::default().done());
-    driven.turn();
+    driven.run_writer();
     driven.store(entries(9..10, 1, 100));
     assert!(driven.log.failed().is_none());
     assert_eq!(open(&disk).unwrap().read_all(), entries(5..10, 1, 100));
@@ -217,7 +219,11 @@ fn a_lost_segment_that_is_purged_before_its_repair_stops_nothing() {
 
 #[test]
 fn a_closed_log_gives_its_intact_entries_to_another_copy() {
-    let disk = disk_with(&flipped(&three_segments(), 3, HEADER + FRAME + 8));
+    let disk = disk_with(&with_flipped_bit(
+        &three_segments(),
+        3,
+        HEADER_BYTES + FRAME_BYTES + 8,
+    ));
     let read = |wanted| read_closed(Path::new(DIR), STAMP, &disk, wanted, 1_000).unwrap();
     assert_eq!(read(1..2), entries(1..2, 1, 100));
     assert_eq!(read(3..9), entries(3..4, 1, 100));
@@ -234,13 +240,19 @@ fn a_removed_tail_is_reported_until_it_is_settled() {
     cut_off
         .get_mut(&segment(0))
         .unwrap()
-        .truncate(HEADER + 2 * FRAME + 60);
+        .truncate(HEADER_BYTES + 2 * FRAME_BYTES + 60);
     let mut zeroed = files.clone();
-    zeroed.get_mut(&segment(0)).unwrap()[HEADER + 2 * FRAME + 60..].fill(0);
+    zeroed.get_mut(&segment(0)).unwrap()[HEADER_BYTES + 2 * FRAME_BYTES + 60..].fill(0);
     let unknown = (u64::MAX, u64::MAX);
     for (files, last) in [
-        (flipped(&files, 0, HEADER + 2 * FRAME + 60), (1, 2)),
-        (flipped(&files, 0, HEADER + 2 * FRAME + 8), unknown),
+        (
+            with_flipped_bit(&files, 0, HEADER_BYTES + 2 * FRAME_BYTES + 60),
+            (1, 2),
+        ),
+        (
+            with_flipped_bit(&files, 0, HEADER_BYTES + 2 * FRAME_BYTES + 8),
+            unknown,
+        ),
         (cut_off, unknown),
         (zeroed, unknown),
     ] {
@@ -250,7 +262,7 @@ fn a_removed_tail_is_reported_until_it_is_settled() {
         let mut driven = open(&disk).unwrap();
         assert_eq!((driven.recovered.lost, driven.recovered.cut_bytes), (lost, 0));
         driven.log.settle_lost_tail(Acks::default().done());
-        driven.turn();
+        driven.run_writer();
         assert_eq!(open(&disk).unwrap().recovered.lost, None);
     }
 }
@@ -260,14 +272,17 @@ fn a_cut_at_the_damage_survives_a_power_failure_at_any_step() {
     let mut without_start = three_segments();
     without_start.remove(&segment(0));
     for (files, kept) in [
-        (flipped(&three_segments(), 3, HEADER + FRAME), 4),
+        (
+            with_flipped_bit(&three_segments(), 3, HEADER_BYTES + FRAME_BYTES),
+            4,
+        ),
         (without_start, 0),
     ] {
         for steps in 0..20 {
             let disk = disk_with(&files);
             let cut = |error| damage_of(error).cut(Path::new(DIR), &options(1 << 20, 0), &disk);
             disk.cut_power_after(steps);
-            let is_done = cut(refused(&files)).is_ok();
+            let is_done = cut(open_error(&files)).is_ok();
             disk.crash(steps);
             if let Err(error) = open(&disk) {
                 assert!(!is_done);
@@ -286,7 +301,7 @@ fn any_intact_entry_can_be_given_up_through_a_power_failure_at_any_step() {
     let last = open(&disk_with(&files)).unwrap().recovered.last.unwrap();
     for (from, steps) in (0..=last.1).flat_map(|from| (0..20).map(move |steps| (from, steps))) {
         let (disk, dir) = (disk_with(&files), Path::new(DIR));
-        let declared = || Damage::declared(dir, STAMP, &disk, from, last).unwrap();
+        let declared = || Damage::declare_entry_damaged(dir, STAMP, &disk, from, last).unwrap();
         let cut = |damage: Damage| damage.cut(dir, &options(1 << 20, 0), &disk);
         let damage = declared();
         disk.cut_power_after(steps);

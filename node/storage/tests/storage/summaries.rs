@@ -6,12 +6,12 @@ use std::path::Path;
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{LogOptions, is_damage};
 
-use crate::support::{Driven, entries, options};
+use crate::support::{DrivenLog, entries, options};
 
-const FIRST: &str = "/log/00000000000000000000.seg";
+const FIRST_SEGMENT_PATH: &str = "/log/00000000000000000000.seg";
 const SEGMENT_BYTES: u64 = 200_000;
 
-fn unchecked(below: u64) -> LogOptions {
+fn options_unchecked_below(below: u64) -> LogOptions {
     LogOptions {
         unchecked_below: Some(below),
         ..options(SEGMENT_BYTES, 0)
@@ -19,16 +19,16 @@ fn unchecked(below: u64) -> LogOptions {
 }
 
 /// Returns the log, and how many bytes opening has read.
-fn open(disk: &MemoryDisk) -> (Driven, u64) {
+fn open(disk: &MemoryDisk) -> (DrivenLog, u64) {
     let before = disk.counts().read_bytes;
     (
-        Driven::open(disk, unchecked(u64::MAX)).unwrap(),
+        DrivenLog::open(disk, options_unchecked_below(u64::MAX)).unwrap(),
         disk.counts().read_bytes - before,
     )
 }
 
 /// Writes 2,000 entries of 20 terms into 11 segments.
-fn filled() -> MemoryDisk {
+fn disk_with_filled_log() -> MemoryDisk {
     let disk = MemoryDisk::new();
     let (mut driven, _) = open(&disk);
     for term in 0..20 {
@@ -38,7 +38,10 @@ fn filled() -> MemoryDisk {
 }
 
 fn assert_same_as_a_scan(disk: &MemoryDisk) {
-    let (scanned, (summarised, _)) = (Driven::open(&disk.copy(), unchecked(0)).unwrap(), open(disk));
+    let (scanned, (summarised, _)) = (
+        DrivenLog::open(&disk.copy(), options_unchecked_below(0)).unwrap(),
+        open(disk),
+    );
     assert_eq!(scanned.log.terms(0, u64::MAX), summarised.log.terms(0, u64::MAX));
     assert!(scanned.read_all() == summarised.read_all());
     assert!(open(disk).1 < 3 * SEGMENT_BYTES);
@@ -46,7 +49,10 @@ fn assert_same_as_a_scan(disk: &MemoryDisk) {
 
 #[test]
 fn a_lost_damaged_or_outdated_summary_is_written_again() {
-    let (disk, summary) = (filled(), Path::new(FIRST).with_extension("sum"));
+    let (disk, summary) = (
+        disk_with_filled_log(),
+        Path::new(FIRST_SEGMENT_PATH).with_extension("sum"),
+    );
     assert!(open(&disk).1 < 3 * SEGMENT_BYTES);
     let old = disk.contents()[&summary].clone();
     for position in (0..old.len()).step_by(24) {
@@ -63,28 +69,28 @@ fn a_lost_damaged_or_outdated_summary_is_written_again() {
     assert_same_as_a_scan(&disk);
     let (mut driven, _) = open(&disk);
     driven.log.purge(30, 999, Box::new(drop));
-    driven.turn();
+    driven.run_writer();
     assert!(!disk.contents().contains_key(&summary));
 }
 
 #[test]
 fn unchecked_damage_shows_in_a_read_and_to_the_scrubber() {
-    let disk = filled();
-    disk.flip_byte(Path::new(FIRST), 500);
-    assert!(Driven::open(&disk, unchecked(100)).is_err());
+    let disk = disk_with_filled_log();
+    disk.flip_byte(Path::new(FIRST_SEGMENT_PATH), 500);
+    assert!(DrivenLog::open(&disk, options_unchecked_below(100)).is_err());
     assert!(is_damage(&open(&disk.copy()).0.log.read(0, 1, 1).unwrap_err()));
     let log = open(&disk).0.log;
     log.scrub(0, 1);
     assert_eq!(log.find_gaps().unwrap().len(), 1);
     assert!(
-        Driven::open(&disk, unchecked(u64::MAX)).is_err(),
+        DrivenLog::open(&disk, options_unchecked_below(u64::MAX)).is_err(),
         "a start must meet the damage that is known"
     );
 }
 
 #[test]
 fn scattered_entries_share_their_reads_and_skip_what_lies_between() {
-    let disk = filled();
+    let disk = disk_with_filled_log();
     let (driven, _) = open(&disk);
     for (step, most_bytes) in [(2, 2_200_000), (500, 4 * 135_000)] {
         let (indexes, before): (Vec<u64>, _) = ((0..2_000).step_by(step).collect(), disk.counts().read_bytes);

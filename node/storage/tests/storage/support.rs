@@ -54,14 +54,14 @@ pub(crate) fn options(segment_bytes: u64, hot_tail_bytes: usize) -> LogOptions {
     }
 }
 
-/// A log on a simulated disk. It writes only when the test calls [`Driven::turn`].
-pub(crate) struct Driven {
+/// A log on a simulated disk. It writes only when the test calls [`DrivenLog::run_writer`].
+pub(crate) struct DrivenLog {
     pub(crate) log: Log,
     pub(crate) writer: Writer,
     pub(crate) recovered: Recovered,
 }
 
-impl Driven {
+impl DrivenLog {
     pub(crate) fn open(disk: &MemoryDisk, options: LogOptions) -> Result<Self, OpenError> {
         Self::observed(disk, options, Arc::new(NoObserver))
     }
@@ -80,16 +80,16 @@ impl Driven {
         })
     }
 
-    pub(crate) fn turn(&mut self) {
-        while self.writer.take_turn() {}
+    pub(crate) fn run_writer(&mut self) {
+        while self.writer.run_queued_commands() {}
     }
 
     /// Appends entries and flushes them.
     pub(crate) fn store(&mut self, entries: Vec<StoredEntry>) {
         let acks = Acks::default();
         self.log.append(entries, acks.done()).unwrap();
-        self.turn();
-        assert_eq!(acks.all_ok(), 1);
+        self.run_writer();
+        assert_eq!(acks.assert_ok_and_count(), 1);
     }
 
     pub(crate) fn read_all(&self) -> Vec<StoredEntry> {
@@ -122,7 +122,7 @@ impl Acks {
     }
 
     /// Returns the number of calls so far. Panics if a call came out of order or with an error.
-    pub(crate) fn all_ok(&self) -> usize {
+    pub(crate) fn assert_ok_and_count(&self) -> usize {
         let called = self.called();
         for (at, (number, result)) in called.iter().enumerate() {
             assert_eq!((*number, result), (at as u64, &Ok(())));
@@ -132,7 +132,7 @@ impl Acks {
 }
 
 /// Returns a callback, and a function that waits until the callback is called.
-pub(crate) fn waiting() -> (Done, impl FnOnce() -> io::Result<()>) {
+pub(crate) fn callback_and_waiter() -> (Done, impl FnOnce() -> io::Result<()>) {
     let (sender, receiver) = mpsc::channel();
     let done: Done = Box::new(move |result| sender.send(result).unwrap_or_default());
     (done, move || {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::StoredEntry;
 
-use crate::support::{Acks, Driven, entries, entry, options};
+use crate::support::{Acks, DrivenLog, entries, entry, options};
 
 fn indexes(entries: &[StoredEntry]) -> Vec<u64> {
     entries.iter().map(|entry| entry.index).collect()
@@ -16,7 +16,7 @@ fn indexes(entries: &[StoredEntry]) -> Vec<u64> {
 fn truncated_entries_are_replaced_and_never_read_again() {
     let disk = MemoryDisk::new();
     // The 0 turns off the cache in memory, so all flushed entries are read from files.
-    let mut driven = Driven::open(&disk, options(2_000, 0)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
     driven.store(entries(0..60, 1, 100));
     assert!(driven.log.stats().segments > 3);
     let acks = Acks::default();
@@ -28,18 +28,18 @@ fn truncated_entries_are_replaced_and_never_read_again() {
     let expected: Vec<_> = entries(0..25, 1, 100).into_iter().chain(newer).collect();
     assert_eq!(driven.read_all(), expected, "before the writer has run");
     assert_eq!(driven.log.flushed_index(), Some(24));
-    driven.turn();
-    assert_eq!(acks.all_ok(), 2);
+    driven.run_writer();
+    assert_eq!(acks.assert_ok_and_count(), 2);
     assert_eq!(driven.log.flushed_index(), Some(39));
     assert_eq!(driven.read_all(), expected);
-    let driven = Driven::open(&disk, options(2_000, 0)).unwrap();
+    let driven = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
     assert_eq!(driven.recovered.last, Some((2, 39)));
     assert_eq!(driven.read_all(), expected);
 }
 
 #[test]
 fn a_flush_of_truncated_entries_does_not_count_for_their_successors() {
-    let mut driven = Driven::open(&MemoryDisk::new(), options(1 << 20, 0)).unwrap();
+    let mut driven = DrivenLog::open(&MemoryDisk::new(), options(1 << 20, 0)).unwrap();
     let acks = Acks::default();
     driven.log.append(entries(0..10, 1, 50), acks.done()).unwrap();
     driven.log.truncate_after(Some(4), acks.done());
@@ -57,8 +57,8 @@ fn a_flush_of_truncated_entries_does_not_count_for_their_successors() {
     // as flushed yet.
     driven.log.save_vote(Bytes::from_static(b"v"), Box::new(probe));
     driven.log.append(newer, acks.done()).unwrap();
-    driven.turn();
-    assert_eq!(acks.all_ok(), 3);
+    driven.run_writer();
+    assert_eq!(acks.assert_ok_and_count(), 3);
     assert_eq!(*seen.lock(), [(Some(4), expected.clone())]);
     assert_eq!(driven.read_all(), expected);
 }
@@ -66,7 +66,7 @@ fn a_flush_of_truncated_entries_does_not_count_for_their_successors() {
 #[test]
 fn truncating_everything_keeps_the_purged_position() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(1_000, 1 << 20)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1_000, 1 << 20)).unwrap();
     driven.store(entries(0..30, 3, 100));
     let acks = Acks::default();
     driven.log.truncate_after(Some(99), acks.done());
@@ -77,9 +77,9 @@ fn truncating_everything_keeps_the_purged_position() {
         (driven.log.last(), driven.log.purged()),
         (Some((3, 11)), Some((3, 11)))
     );
-    driven.turn();
-    assert_eq!(acks.all_ok(), 3);
-    let mut driven = Driven::open(&disk, options(1_000, 1 << 20)).unwrap();
+    driven.run_writer();
+    assert_eq!(acks.assert_ok_and_count(), 3);
+    let mut driven = DrivenLog::open(&disk, options(1_000, 1 << 20)).unwrap();
     assert_eq!(
         (driven.recovered.last, driven.recovered.purged),
         (Some((3, 11)), Some((3, 11)))
@@ -97,15 +97,15 @@ fn truncating_everything_keeps_the_purged_position() {
 #[test]
 fn a_purge_is_durable_and_deletes_its_segments() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(1_000, 300)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1_000, 300)).unwrap();
     driven.store(entries(0..60, 1, 100));
     let before = driven.log.stats();
     let acks = Acks::default();
     driven.log.purge(1, 40, acks.done());
     assert_eq!(indexes(&driven.read_all()), (41..60).collect::<Vec<_>>());
     driven.log.purge(1, 20, acks.done());
-    driven.turn();
-    assert_eq!(acks.all_ok(), 2);
+    driven.run_writer();
+    assert_eq!(acks.assert_ok_and_count(), 2);
     let after = driven.log.stats();
     assert!(
         after.segments < before.segments / 2 && after.bytes < before.bytes / 2,
@@ -118,7 +118,7 @@ fn a_purge_is_durable_and_deletes_its_segments() {
             .count(),
         after.segments
     );
-    let driven = Driven::open(&disk, options(1_000, 300)).unwrap();
+    let driven = DrivenLog::open(&disk, options(1_000, 300)).unwrap();
     assert_eq!(
         (driven.recovered.purged, driven.recovered.last),
         (Some((1, 40)), Some((1, 59)))
@@ -130,7 +130,7 @@ fn a_purge_is_durable_and_deletes_its_segments() {
 #[test]
 fn a_purge_beyond_the_end_empties_the_log_there() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(1_000, 1 << 20)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1_000, 1 << 20)).unwrap();
     driven.store(entries(0..20, 1, 100));
     let acks = Acks::default();
     driven.log.purge(5, 200, acks.done());
@@ -140,13 +140,13 @@ fn a_purge_beyond_the_end_empties_the_log_there() {
     );
     driven.log.append(entries(201..203, 6, 10), acks.done()).unwrap();
     assert_eq!(indexes(&driven.read_all()), [201, 202]);
-    driven.turn();
-    assert_eq!(acks.all_ok(), 2);
+    driven.run_writer();
+    assert_eq!(acks.assert_ok_and_count(), 2);
     assert_eq!(
         (driven.log.flushed_index(), driven.log.stats().segments),
         (Some(202), 1)
     );
-    let driven = Driven::open(&disk, options(1_000, 1 << 20)).unwrap();
+    let driven = DrivenLog::open(&disk, options(1_000, 1 << 20)).unwrap();
     assert_eq!(
         (driven.recovered.purged, driven.recovered.last),
         (Some((5, 200)), Some((6, 202)))
@@ -157,10 +157,10 @@ fn a_purge_beyond_the_end_empties_the_log_there() {
 #[test]
 fn a_new_log_may_start_at_any_index() {
     let disk = MemoryDisk::new();
-    let mut driven = Driven::open(&disk, options(1_000, 0)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1_000, 0)).unwrap();
     driven.store(entries(7..9, 1, 10));
     assert_eq!((driven.log.purged(), driven.log.last()), (None, Some((1, 8))));
-    let mut driven = Driven::open(&disk, options(1_000, 0)).unwrap();
+    let mut driven = DrivenLog::open(&disk, options(1_000, 0)).unwrap();
     assert_eq!(
         (driven.recovered.purged, driven.recovered.last),
         (None, Some((1, 8)))
@@ -168,9 +168,13 @@ fn a_new_log_may_start_at_any_index() {
     assert_eq!(indexes(&driven.read_all()), [7, 8]);
     let acks = Acks::default();
     driven.log.truncate_after(None, acks.done());
-    driven.turn();
+    driven.run_writer();
     assert_eq!(
-        (acks.all_ok(), driven.log.last(), driven.log.flushed_index()),
+        (
+            acks.assert_ok_and_count(),
+            driven.log.last(),
+            driven.log.flushed_index()
+        ),
         (1, None, None)
     );
     driven.store(entries(7..8, 2, 10));
@@ -182,7 +186,7 @@ fn a_raised_version_survives_truncation_purge_a_full_disk_and_every_crash() {
     for (stored, free_bytes) in [(0, None), (5, None), (5, Some(0))] {
         for changes in 0.. {
             let disk = MemoryDisk::new();
-            let mut driven = Driven::open(&disk, options(2_000, 0)).unwrap();
+            let mut driven = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
             driven.store(entries(0..stored, 1, 100));
             assert_eq!(driven.log.version(), 1);
             disk.set_free_bytes(free_bytes);
@@ -194,18 +198,18 @@ fn a_raised_version_survives_truncation_purge_a_full_disk_and_every_crash() {
                 .append(entries(stored..7, 2, 100), acks.done())
                 .unwrap();
             driven.log.truncate_after(Some(2), acks.done());
-            driven.turn();
+            driven.run_writer();
             disk.set_free_bytes(None);
             driven.log.purge(2, 50, acks.done());
-            driven.turn();
-            let is_complete = !disk.is_off();
+            driven.run_writer();
+            let is_complete = !disk.is_powered_off();
             disk.crash(changes);
-            let opened = Driven::open(&disk, options(2_000, 0)).unwrap();
+            let opened = DrivenLog::open(&disk, options(2_000, 0)).unwrap();
             if acks.called()[0].1.is_ok() || opened.read_all() != entries(0..stored, 1, 100) {
                 assert_eq!(opened.log.version(), 2, "after {changes} changes");
             }
             if is_complete {
-                assert_eq!(acks.all_ok(), 4);
+                assert_eq!(acks.assert_ok_and_count(), 4);
                 let segments = disk
                     .contents()
                     .into_values()

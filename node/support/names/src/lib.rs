@@ -17,26 +17,26 @@ use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::watch, time::timeout};
 
 /// After this time, a caller stops waiting for a lookup and takes the addresses of an earlier one.
-const PATIENCE: Duration = Duration::from_millis(100);
+const STALE_FALLBACK_TIMEOUT: Duration = Duration::from_millis(100);
 /// A lookup that takes longer is logged.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_LOOKUP_THRESHOLD: Duration = Duration::from_secs(1);
 /// The time after which the next address is tried as well (RFC 8305).
-const HEAD_START: Duration = Duration::from_millis(150);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(150);
 /// Maximum number of cached names. At this limit, the names without a running lookup are forgotten.
 const MAX_NAMES: usize = 256;
 
 /// [`known`] repeats a lookup after this time.
-const FRESH: Duration = Duration::from_secs(2);
+const CACHE_LIFETIME: Duration = Duration::from_secs(2);
 /// The longest wait of [`Lookups`]. The usual resolver gives each of two name servers 5 seconds.
-const FIRST_WAIT: Duration = Duration::from_secs(11);
-const POLL: Duration = Duration::from_millis(1);
+const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(11);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 type Resolver = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
-static NAMES: Mutex<BTreeMap<String, watch::Sender<Name>>> = Mutex::new(BTreeMap::new());
+static NAME_CACHE: Mutex<BTreeMap<String, watch::Sender<CachedName>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default)]
-struct Name {
+struct CachedName {
     is_pending: bool,
     /// The result of the last successful lookup.
     addresses: Vec<SocketAddr>,
@@ -46,27 +46,27 @@ struct Name {
     finished: Option<Instant>,
 }
 
-impl Name {
+impl CachedName {
     /// Stores the result of a lookup. Logs a lasting problem only when it first appears.
-    fn finish(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>, time: Duration) {
+    fn store_lookup_result(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>, time: Duration) {
         let error = found.map(|found| self.addresses = found).err();
         let error = error.map(|error| format!("DNS has no address for {host}: {error}"));
         match &error {
             Some(error) if self.error.is_none() => tracing::warn!(target: "node", "{error}"),
-            None if time > SLOW && !self.was_slow => {
+            None if time > SLOW_LOOKUP_THRESHOLD && !self.was_slow => {
                 tracing::warn!(target: "node", "the DNS lookup of {host} took {time:.1?}; check the name servers");
             }
             _ => {}
         }
-        (self.is_pending, self.error, self.was_slow) = (false, error, time > SLOW);
+        (self.is_pending, self.error, self.was_slow) = (false, error, time > SLOW_LOOKUP_THRESHOLD);
         self.finished = Some(Instant::now());
     }
 }
 
 /// Returns whether the first DNS lookup of `host` is still running, so that connections to it must wait.
 pub fn is_awaited(host: &str) -> bool {
-    let is_awaited = |name: &Name| name.is_pending && name.addresses.is_empty();
-    NAMES
+    let is_awaited = |name: &CachedName| name.is_pending && name.addresses.is_empty();
+    NAME_CACHE
         .lock()
         .get(host)
         .is_some_and(|name| is_awaited(&name.borrow()))
@@ -78,14 +78,14 @@ pub fn known(host: &str) -> Vec<SocketAddr> {
     if let Ok(ip) = host.parse() {
         return vec![SocketAddr::new(ip, 0)];
     }
-    let last = |name: &Name| (name.addresses.clone(), name.finished);
-    let (addresses, finished) = NAMES
+    let last = |name: &CachedName| (name.addresses.clone(), name.finished);
+    let (addresses, finished) = NAME_CACHE
         .lock()
         .get(host)
         .map(|name| last(&name.borrow()))
         .unwrap_or_default();
-    if finished.is_none_or(|at| at.elapsed() > FRESH)
-        && let Err(error) = start_lookup(host, ask_system)
+    if finished.is_none_or(|at| at.elapsed() > CACHE_LIFETIME)
+        && let Err(error) = start_lookup(host, resolve_with_system)
     {
         tracing::debug!(target: "node", "cannot look up {host}: {error}");
     }
@@ -106,13 +106,13 @@ impl<'a> Lookups<'a> {
         Self {
             pending: hosts.into_iter().collect(),
             since: Instant::now(),
-            longest: FIRST_WAIT,
+            longest: FIRST_LOOKUP_TIMEOUT,
         }
     }
 
     /// Returns whether to stop waiting. Once one host has an address, the wait for the other hosts lasts at most `grace`
     /// longer.
-    fn are_over(&mut self, grace: Duration) -> bool {
+    fn should_stop_waiting(&mut self, grace: Duration) -> bool {
         self.pending.retain(|host| {
             let is_known = !known(host).is_empty();
             if is_known {
@@ -125,21 +125,21 @@ impl<'a> Lookups<'a> {
 
     /// Waits for the lookups. Stops waiting for a lookup that takes much longer than the fastest successful one.
     pub async fn wait(mut self) {
-        while !self.are_over(SLOW) {
-            tokio::time::sleep(POLL).await;
+        while !self.should_stop_waiting(SLOW_LOOKUP_THRESHOLD) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Like [`Self::wait`], but blocks the thread.
     pub fn block(mut self) {
-        while !self.are_over(SLOW) {
-            std::thread::sleep(POLL);
+        while !self.should_stop_waiting(SLOW_LOOKUP_THRESHOLD) {
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     pub fn block_for_all(mut self) {
-        while !self.are_over(FIRST_WAIT) {
-            std::thread::sleep(POLL);
+        while !self.should_stop_waiting(FIRST_LOOKUP_TIMEOUT) {
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -151,12 +151,12 @@ pub fn bare(host: &str) -> &str {
         .trim_end_matches('.')
 }
 
-fn ask_system(host: &str) -> io::Result<Vec<SocketAddr>> {
+fn resolve_with_system(host: &str) -> io::Result<Vec<SocketAddr>> {
     Ok((host, 0).to_socket_addrs()?.collect())
 }
 
-fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<Name>> {
-    let mut names = NAMES.lock();
+fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<CachedName>> {
+    let mut names = NAME_CACHE.lock();
     if names.len() >= MAX_NAMES {
         names.retain(|_, name| name.borrow().is_pending);
     }
@@ -169,14 +169,14 @@ fn start_lookup(host: &str, resolve: Resolver) -> io::Result<watch::Receiver<Nam
             .spawn(move || {
                 let since = Instant::now();
                 let found = resolve(&host);
-                sender.send_modify(|name| name.finish(&host, found, since.elapsed()));
+                sender.send_modify(|name| name.store_lookup_result(&host, found, since.elapsed()));
             });
         started.inspect_err(|_| name.send_modify(|name| name.is_pending = false))?;
     }
     Ok(name.subscribe())
 }
 
-async fn addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>> {
+async fn resolve_addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>> {
     let mut name = start_lookup(host, resolve)?;
     let earlier = name.borrow().addresses.clone();
     let current = async {
@@ -194,7 +194,7 @@ async fn addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>>
     }
     // If the lookup is slow, use the addresses of an earlier one, because the nodes must find each other while the name
     // servers are down.
-    Ok(timeout(PATIENCE, current)
+    Ok(timeout(STALE_FALLBACK_TIMEOUT, current)
         .await
         .ok()
         .and_then(Result::ok)
@@ -212,7 +212,7 @@ async fn connect_to_any(host: &str, port: u16) -> io::Result<TcpStream> {
     if let Ok(ip) = host.parse() {
         return TcpStream::connect(SocketAddr::new(ip, port)).await;
     }
-    let found = addresses(host, ask_system).await?;
+    let found = resolve_addresses(host, resolve_with_system).await?;
     first_success(found.into_iter().map(|mut address| {
         address.set_port(port);
         TcpStream::connect(address)
@@ -220,7 +220,7 @@ async fn connect_to_any(host: &str, port: u16) -> io::Result<TcpStream> {
     .await
 }
 
-/// Starts the next attempt when an earlier attempt has failed, or has run for `HEAD_START`.
+/// Starts the next attempt when an earlier attempt has failed, or has run for `NEXT_ADDRESS_DELAY`.
 async fn first_success<T>(
     mut attempts: impl Iterator<Item: Future<Output = io::Result<T>>>,
 ) -> io::Result<T> {
@@ -228,7 +228,7 @@ async fn first_success<T>(
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     loop {
         running.extend(attempts.next());
-        match timeout(HEAD_START, running.next()).await {
+        match timeout(NEXT_ADDRESS_DELAY, running.next()).await {
             Ok(Some(Ok(connected))) => return Ok(connected),
             Ok(Some(Err(error))) => last = error,
             Ok(None) => return Err(last),
@@ -248,20 +248,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_lookup_that_its_caller_gave_up_serves_the_next_caller() {
-        static ANSWERS: Barrier = Barrier::new(2);
-        static LOOKUPS: AtomicU8 = AtomicU8::new(1);
+        static ANSWER_BARRIER: Barrier = Barrier::new(2);
+        static LOOKUP_COUNT: AtomicU8 = AtomicU8::new(1);
         let resolve: Resolver = |_| {
-            ANSWERS.wait();
-            Ok(vec![([127, 0, 0, LOOKUPS.fetch_add(1, Relaxed)], 0).into()])
+            ANSWER_BARRIER.wait();
+            Ok(vec![([127, 0, 0, LOOKUP_COUNT.fetch_add(1, Relaxed)], 0).into()])
         };
-        assert!(timeout(2 * PATIENCE, addresses("slow", resolve)).await.is_err());
+        assert!(
+            timeout(2 * STALE_FALLBACK_TIMEOUT, resolve_addresses("slow", resolve))
+                .await
+                .is_err()
+        );
         assert!(is_awaited("slow"));
         for expected in ["127.0.0.1:0", "127.0.0.2:0"] {
             let mut name = start_lookup("slow", resolve).unwrap();
-            ANSWERS.wait();
+            ANSWER_BARRIER.wait();
             drop(name.wait_for(|name| !name.is_pending).await.unwrap());
             assert_eq!(
-                addresses("slow", resolve).await.unwrap(),
+                resolve_addresses("slow", resolve).await.unwrap(),
                 [expected.parse().unwrap()]
             );
         }

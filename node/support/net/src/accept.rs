@@ -11,11 +11,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wiber_names::keepalive;
 
-pub use crate::refusal::{AtLimit, MAX_REFUSALS, Refuser};
+pub use crate::refusal::{MAX_REFUSALS, RefusalAnswer, Refuser};
 use crate::{
     listening::Listener,
     probes,
-    vanished::{self, Watch},
+    vanished::{self, ConnectionWatch},
 };
 
 /// The pause after `accept` has failed, before the next attempt. The usual reason for a failure is that no file
@@ -32,7 +32,7 @@ pub struct Acceptor {
     refuser: Refuser,
     refusal_logged: LogInterval,
     error_logged: LogInterval,
-    watch: Option<Arc<Watch>>,
+    watch: Option<Arc<ConnectionWatch>>,
     stop: CancellationToken,
 }
 
@@ -47,7 +47,7 @@ pub struct Accepted {
 /// The permission for one open connection. Dropping it allows another connection.
 pub struct Slot {
     _permit: OwnedSemaphorePermit,
-    watched: Option<vanished::Entry>,
+    watched: Option<vanished::WatchGuard>,
 }
 
 impl Slot {
@@ -66,7 +66,7 @@ impl Acceptor {
     pub fn new(
         listener: impl Into<Listener>,
         limit: usize,
-        at_limit: AtLimit,
+        at_limit: RefusalAnswer,
         stop: CancellationToken,
     ) -> Self {
         Self {
@@ -84,7 +84,7 @@ impl Acceptor {
     /// Lets clients pause reading for an unlimited time. The caller must then close a connection when [`Slot::vanished`]
     /// returns.
     #[must_use]
-    pub fn allowing_pauses(mut self, watch: Arc<Watch>) -> Self {
+    pub fn allowing_pauses(mut self, watch: Arc<ConnectionWatch>) -> Self {
         if cfg!(target_os = "linux") {
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(watch.clone().run()));
         }
@@ -93,13 +93,17 @@ impl Acceptor {
     }
 
     /// Sets the options of a new connection.
-    fn prepare(&self, stream: &TcpStream, peer: SocketAddr) -> io::Result<Option<vanished::Entry>> {
+    fn set_socket_options(
+        &self,
+        stream: &TcpStream,
+        peer: SocketAddr,
+    ) -> io::Result<Option<vanished::WatchGuard>> {
         stream.set_nodelay(true)?;
         let Some(watch) = &self.watch else {
             return keepalive::end_when_silent(stream).map(|()| None);
         };
         keepalive::probe_when_idle(stream)?;
-        probes::hasten(stream);
+        probes::shorten_probe_pause(stream);
         Ok(Some(watch.add(peer, stream.local_addr()?)))
     }
 
@@ -114,7 +118,7 @@ impl Acceptor {
             match self.listener.accept().await {
                 Ok((stream, peer)) => match self.slots.clone().try_acquire_owned() {
                     Ok(permit) => {
-                        let watched = self.prepare(&stream, peer).unwrap_or_else(|error| {
+                        let watched = self.set_socket_options(&stream, peer).unwrap_or_else(|error| {
                             // Only log the error, because some systems refuse socket options once the peer has closed
                             // the connection.
                             tracing::debug!(target: "net", "cannot set the options of the connection of {peer}: {error}");
@@ -174,7 +178,7 @@ mod tests {
     use super::*;
 
     /// Creates an acceptor for one connection, and opens this connection.
-    async fn full(at_limit: AtLimit) -> (Acceptor, SocketAddr, (TcpStream, Accepted)) {
+    async fn full_acceptor(at_limit: RefusalAnswer) -> (Acceptor, SocketAddr, (TcpStream, Accepted)) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut acceptor = Acceptor::new(listener, 1, at_limit, CancellationToken::new());
@@ -184,7 +188,7 @@ mod tests {
     }
 
     /// Opens a connection, sends `request`, and returns everything that the client receives.
-    async fn ask(address: SocketAddr, request: &str) -> String {
+    async fn send_and_read_all(address: SocketAddr, request: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
@@ -193,7 +197,7 @@ mod tests {
     }
 
     /// Runs `clients` while `acceptor` refuses all connections.
-    async fn refused<T>(acceptor: &mut Acceptor, clients: impl Future<Output = T>) -> T {
+    async fn run_while_refusing<T>(acceptor: &mut Acceptor, clients: impl Future<Output = T>) -> T {
         tokio::select! {
             _ = acceptor.next() => panic!("a second connection was accepted"),
             result = clients => result,
@@ -203,33 +207,36 @@ mod tests {
     #[tokio::test]
     async fn a_connection_beyond_the_limit_gets_an_answer_in_its_protocol() {
         for (at_limit, request, expected) in [
-            (AtLimit::Close, "", ""),
+            (RefusalAnswer::Close, "", ""),
             (
-                AtLimit::Line,
+                RefusalAnswer::Line,
                 "",
                 "ERR unavailable too many connections: 1 are open\n",
             ),
             (
-                AtLimit::Line,
+                RefusalAnswer::Line,
                 "PING\n",
                 "ERR unavailable too many connections: 1 are open\n",
             ),
             (
-                AtLimit::Http,
+                RefusalAnswer::Http,
                 "GET / HTTP/1.1\r\n\r\n",
                 "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/json\r\nconnection: close\r\n\
                  content-length: 84\r\n\r\n\
                  {\"code\":\"unavailable\",\"detail\":\"Too many connections: 1 are open. Try again later.\"}",
             ),
         ] {
-            let (mut acceptor, address, _open) = full(at_limit).await;
-            assert_eq!(refused(&mut acceptor, ask(address, request)).await, expected);
+            let (mut acceptor, address, _open) = full_acceptor(at_limit).await;
+            assert_eq!(
+                run_while_refusing(&mut acceptor, send_and_read_all(address, request)).await,
+                expected
+            );
         }
     }
 
     #[tokio::test]
     async fn clients_that_stay_after_their_refusal_do_not_keep_others_from_an_answer() {
-        let (mut acceptor, address, _open) = full(AtLimit::Line).await;
+        let (mut acceptor, address, _open) = full_acceptor(RefusalAnswer::Line).await;
         let clients = async {
             let mut staying = Vec::new();
             for _ in 0..2 * MAX_REFUSALS {
@@ -240,12 +247,12 @@ mod tests {
                 staying.push(client);
             }
         };
-        refused(&mut acceptor, clients).await;
+        run_while_refusing(&mut acceptor, clients).await;
     }
 
     #[tokio::test]
     async fn a_closed_connection_makes_room_for_another_one() {
-        let (mut acceptor, address, open) = full(AtLimit::Line).await;
+        let (mut acceptor, address, open) = full_acceptor(RefusalAnswer::Line).await;
         drop(open);
         let _client = TcpStream::connect(address).await.unwrap();
         assert!(acceptor.next().await.is_some());
@@ -263,7 +270,7 @@ mod tests {
             assert_eq!(socket.tcp_keepalive_time().unwrap() + probing, keepalive::SILENCE);
             socket.tcp_user_timeout().unwrap()
         };
-        let (acceptor, address, (_, accepted)) = full(AtLimit::Close).await;
+        let (acceptor, address, (_, accepted)) = full_acceptor(RefusalAnswer::Close).await;
         assert_eq!(limits(&accepted.stream), Some(keepalive::SILENCE));
         drop(accepted);
         let mut acceptor = acceptor.allowing_pauses(Arc::default());
@@ -278,7 +285,7 @@ mod tests {
         if !std::path::Path::new("/proc/sys/net/ipv4/tcp_rto_max_ms").exists() {
             return;
         }
-        let (acceptor, address, _) = full(AtLimit::Close).await;
+        let (acceptor, address, _) = full_acceptor(RefusalAnswer::Close).await;
         let mut acceptor = acceptor.allowing_pauses(Arc::default());
         let _client = TcpStream::connect(address).await.unwrap();
         let stream = acceptor.next().await.unwrap().stream;

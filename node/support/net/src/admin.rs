@@ -26,7 +26,7 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 /// The reason why a request to a node's admin port got no response, or was denied.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    #[error("{}", without_number(.0))]
+    #[error("{}", error_text_without_code(.0))]
     Io(#[from] io::Error),
     #[error("{0}")]
     Http(#[from] hyper::Error),
@@ -47,7 +47,7 @@ impl AdminError {
 
 /// Returns the text of `error` for use within a sentence. For example, `Connection refused (os error 111)` becomes
 /// `connection refused`.
-fn without_number(error: &io::Error) -> String {
+fn error_text_without_code(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error ").next().unwrap_or_default();
     let mut chars = text.chars();
@@ -93,7 +93,7 @@ pub fn post(path: &'static str, json: impl Into<Bytes>) -> AdminRequest {
 }
 
 /// Returns a GET request with a query of plain words and numbers.
-pub fn get_with(path_and_query: String) -> io::Result<AdminRequest> {
+pub fn get_with_query(path_and_query: String) -> io::Result<AdminRequest> {
     let mut request = Request::new(Full::default());
     *request.uri_mut() = path_and_query.try_into().map_err(io::Error::other)?;
     Ok(request)
@@ -114,7 +114,7 @@ pub async fn send(
     mut request: AdminRequest,
     timeout: Duration,
 ) -> Result<AdminResponse, AdminError> {
-    let timeout = with_handshake(timeout);
+    let timeout = add_handshake_time(timeout);
     let deadline = Instant::now() + timeout;
     let connector = crate::login::connector().current();
     let socket = timeout_at(deadline, connector.open(host, port))
@@ -155,7 +155,7 @@ pub async fn send(
 }
 
 /// Extends a caller's timeout if connections begin with a TLS handshake.
-fn with_handshake(timeout: Duration) -> Duration {
+fn add_handshake_time(timeout: Duration) -> Duration {
     if crate::login::connector().is_tls() {
         timeout + HANDSHAKE_TIME
     } else {
@@ -169,7 +169,7 @@ pub async fn fetch(
     request: AdminRequest,
     timeout: Duration,
 ) -> Result<(StatusCode, Bytes), AdminError> {
-    let deadline = Instant::now() + with_handshake(timeout);
+    let deadline = Instant::now() + add_handshake_time(timeout);
     let answer = send(&node.host, node.admin_port(), request, timeout).await?;
     let status = answer.response.status();
     let body = timeout_at(deadline, answer.body())
@@ -192,7 +192,7 @@ pub fn fetch_blocking(
 
 /// Asks all `nodes` for their status at the same time. The status of a node is `None` if it does not answer. Blocks the
 /// thread, which must not belong to an async runtime.
-pub fn statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>> {
+pub fn fetch_statuses(nodes: &[NodeSpec]) -> io::Result<Vec<Option<NodeStatus>>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

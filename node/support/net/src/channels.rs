@@ -19,7 +19,7 @@ use tokio::{
 };
 
 pub use self::channel::Channel;
-use self::channel::{Kind, MAX_DATA_BYTES, Shared};
+use self::channel::{FrameKind, MAX_DATA_BYTES, Shared};
 
 /// The first line of a connection that carries channels.
 pub const REQUEST: &[u8] = b"CHANNELS\n";
@@ -35,9 +35,9 @@ const SILENCE_PER_CHANNEL: Duration = Duration::from_millis(1);
 
 /// The client's side of a connection. The connection ends when it fails, or when it is idle and has no channels.
 #[derive(Clone)]
-pub struct Opener(Arc<Shared>);
+pub struct ChannelOpener(Arc<Shared>);
 
-impl Opener {
+impl ChannelOpener {
     /// Starts the task of a connection on which the node has answered [`ACCEPTED`].
     pub fn start(
         input: impl AsyncRead + Send + Unpin + 'static,
@@ -64,7 +64,7 @@ pub async fn serve(
 }
 
 /// The callback that receives each channel that a client opens. `None` on the client's side.
-type Accept<'a> = Option<&'a mut (dyn FnMut(Channel) + Send)>;
+type AcceptCallback<'a> = Option<&'a mut (dyn FnMut(Channel) + Send)>;
 
 /// Ends all channels when it is dropped.
 struct EndOnDrop(Arc<Shared>, io::ErrorKind);
@@ -79,7 +79,7 @@ async fn run(
     shared: Arc<Shared>,
     input: impl AsyncRead + Unpin,
     output: impl AsyncWrite + Unpin,
-    accept: Accept<'_>,
+    accept: AcceptCallback<'_>,
 ) {
     let mut ending = EndOnDrop(shared.clone(), io::ErrorKind::UnexpectedEof);
     let ended = tokio::select! {
@@ -105,7 +105,7 @@ async fn send(shared: &Shared, mut output: impl AsyncWrite + Unpin) -> io::Resul
 async fn receive(
     shared: &Arc<Shared>,
     input: impl AsyncRead + Unpin,
-    mut accept: Accept<'_>,
+    mut accept: AcceptCallback<'_>,
 ) -> io::Result<()> {
     let mut input = BufReader::with_capacity(MAX_DATA_BYTES, input);
     loop {
@@ -115,7 +115,7 @@ async fn receive(
             if timeout(PING_AFTER, input.fill_buf()).await.is_err() && !shared.ping_if_used() {
                 return Ok(());
             }
-            let patience = SILENCE_TIMEOUT + SILENCE_PER_CHANNEL * shared.count();
+            let patience = SILENCE_TIMEOUT + SILENCE_PER_CHANNEL * shared.channel_count();
             timeout(patience, read_frame(&mut input)).await??
         };
         if let Some(opened) = shared.receive(kind, id, number, data)? {
@@ -124,13 +124,13 @@ async fn receive(
     }
 }
 
-async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> io::Result<(Kind, u64, usize, Vec<u8>)> {
-    let kind = Kind::from_byte(input.read_u8().await?).ok_or(io::ErrorKind::InvalidData)?;
+async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> io::Result<(FrameKind, u64, usize, Vec<u8>)> {
+    let kind = FrameKind::from_byte(input.read_u8().await?).ok_or(io::ErrorKind::InvalidData)?;
     let (id, number) = (input.read_u64().await?, input.read_u32().await? as usize);
     if number > MAX_DATA_BYTES {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    let mut data = vec![0; if kind == Kind::Data { number } else { 0 }];
+    let mut data = vec![0; if kind == FrameKind::Data { number } else { 0 }];
     input.read_exact(&mut data).await?;
     Ok((kind, id, number, data))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use wiber_tls::Expiry;
 
 /// The interval between two checks. A reload may have replaced the certificates in between.
-const PERIOD: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Returns the warnings about the certificates of `owner`.
 pub fn warnings(expiries: &[Expiry], owner: &str) -> Vec<String> {
@@ -29,6 +29,6 @@ pub async fn watch(warnings: impl Fn() -> Vec<String>, report: fn(&str)) {
             report(warning);
         }
         reported = now;
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

@@ -13,12 +13,12 @@ use std::{
 
 /// The interval between two checks. Files may be written in several steps, so a change is applied only when two consecutive
 /// checks give the same result.
-const PERIOD: Duration = Duration::from_secs(1);
-pub(crate) const NOTICED_WITHIN: Duration = PERIOD.saturating_mul(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const NOTICED_WITHIN: Duration = POLL_INTERVAL.saturating_mul(5);
 
 /// Starts a thread that calls `apply` once at the start and after each change of the files. A failed call is retried until
 /// it succeeds. `report` gets each new error. Does nothing if one of the files is a pipe, which can be read only once.
-pub fn follow(
+pub fn watch_files(
     paths: impl Fn() -> Vec<PathBuf> + Send + 'static,
     apply: impl Fn() -> Result<(), String> + Send + 'static,
     report: fn(&str),
@@ -36,13 +36,13 @@ pub fn follow(
         };
         let (mut seen, mut is_applied, mut failure) = (look(), false, None);
         loop {
-            thread::sleep(PERIOD);
+            thread::sleep(POLL_INTERVAL);
             if std::mem::replace(&mut seen, look()) != seen {
                 is_applied = false;
             } else if !is_applied {
                 let error = apply().err();
                 if let Some(text) = error.as_ref().filter(|_| error != failure) {
-                    report(&kept(text));
+                    report(&unusable_file_warning(text));
                 }
                 (is_applied, failure) = (error.is_none(), error);
             }
@@ -55,7 +55,7 @@ pub fn follow(
 }
 
 /// Returns the warning that a changed file cannot be used because of `error`.
-pub fn kept(error: &str) -> String {
+pub fn unusable_file_warning(error: &str) -> String {
     format!("a changed file cannot be used, so the earlier settings stay: {error}")
 }
 

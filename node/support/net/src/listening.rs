@@ -13,15 +13,15 @@ use tokio::{
 const BACKLOG: i32 = 1_024;
 /// Maximum number of sockets. At this limit, a new socket replaces a socket whose address the name no longer resolves to.
 const MAX_SOCKETS: usize = 8;
-/// How often [`Sockets::follow`] should be called.
-pub const FOLLOW_PERIOD: Duration = Duration::from_millis(500);
+/// How often [`Sockets::open_new_addresses`] should be called.
+pub const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The sockets of one port, each with its address. The newest is the last.
 pub struct Sockets<S>(pub Vec<(SocketAddr, S)>);
 
 impl<S> Sockets<S> {
     /// Opens a socket for each new address of `host`.
-    pub fn follow(&mut self, host: &str, port: u16, open: impl Fn(SocketAddr) -> io::Result<S>) {
+    pub fn open_new_addresses(&mut self, host: &str, port: u16, open: impl Fn(SocketAddr) -> io::Result<S>) {
         let mut wanted = wiber_names::known(host);
         for address in &mut wanted {
             address.set_port(port);
@@ -44,7 +44,7 @@ impl<S> Sockets<S> {
 }
 
 /// Returns whether `host` is a name whose addresses can change.
-pub fn is_name(host: &str) -> bool {
+pub fn is_host_name(host: &str) -> bool {
     wiber_names::bare(host).parse::<std::net::IpAddr>().is_err()
 }
 
@@ -67,9 +67,9 @@ impl From<TcpListener> for Listener {
 
 impl Listener {
     /// Creates the listener for `host`. `first` is a socket that already listens on one of the host's addresses.
-    pub fn of(first: std::net::TcpListener, host: &str) -> io::Result<Self> {
+    pub fn from_socket(first: std::net::TcpListener, host: &str) -> io::Result<Self> {
         Ok(Self {
-            name: is_name(host).then(|| (host.to_owned(), Instant::now())),
+            name: is_host_name(host).then(|| (host.to_owned(), Instant::now())),
             ..TcpListener::from_std(first)?.into()
         })
     }
@@ -85,9 +85,9 @@ impl Listener {
         };
         loop {
             if *due <= Instant::now() {
-                *due = Instant::now() + FOLLOW_PERIOD;
+                *due = Instant::now() + ADDRESS_CHECK_INTERVAL;
                 self.sockets
-                    .follow(host, port, |address| TcpListener::from_std(listen_on(address)?));
+                    .open_new_addresses(host, port, |address| TcpListener::from_std(listen_on(address)?));
             }
             let any = poll_fn(|context| {
                 self.sockets
@@ -114,7 +114,7 @@ fn socket_for(address: SocketAddr, kind: Type) -> io::Result<Socket> {
     Ok(socket)
 }
 
-pub fn receive_on(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
+pub fn bind_udp(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket = socket_for(address, Type::DGRAM)?;
     socket.bind(&address.into())?;
     Ok(socket.into())

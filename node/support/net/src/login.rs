@@ -21,11 +21,11 @@ pub const PASSWORD_VARIABLE: &str = "WIBER_PASSWORD";
 
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 /// The watched files, each with the time of its last change before this process started.
-static FILES: OnceLock<Vec<(PathBuf, Option<SystemTime>)>> = OnceLock::new();
+static WATCHED_FILES: OnceLock<Vec<(PathBuf, Option<SystemTime>)>> = OnceLock::new();
 
 /// Returns whether a file has changed so recently that this process may not have reloaded it yet.
-fn is_changing() -> bool {
-    FILES.get().into_iter().flatten().any(|(path, before)| {
+fn has_recent_file_change() -> bool {
+    WATCHED_FILES.get().into_iter().flatten().any(|(path, before)| {
         let changed = files::changed_at(path).filter(|at| Some(*at) != *before);
         changed.is_some_and(|at| at.elapsed().is_ok_and(|age| age < files::NOTICED_WITHIN))
     })
@@ -33,7 +33,7 @@ fn is_changing() -> bool {
 
 /// Sets the connector of this process. A later call also updates the clones that callers already hold.
 pub fn install(connector: Connector) {
-    if let Err(newer) = CONNECTOR.set(connector.expecting_changes(is_changing)) {
+    if let Err(newer) = CONNECTOR.set(connector.expecting_changes(has_recent_file_change)) {
         self::connector().replace(&newer);
     }
 }
@@ -78,7 +78,7 @@ impl Login {
         let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
         let credentials = self.credentials(dir.as_ref())?;
         let connector = self
-            .ca(dir.as_ref())
+            .ca_path(dir.as_ref())
             .map(Connector::tls)
             .transpose()
             .map_err(LoginError::Ca)?
@@ -91,42 +91,42 @@ impl Login {
     }
 
     /// Installs the connector again whenever the CA or the password changes in its file.
-    pub fn follow(self, tls: Option<(&Path, &TlsEntry)>, report: fn(&str)) -> io::Result<()> {
+    pub fn watch_files(self, tls: Option<(&Path, &TlsEntry)>, report: fn(&str)) -> io::Result<()> {
         let dir = tls.map(|(config, entry)| TlsDir::beside(config, &entry.dir));
         let password = self
             .password_file()
             .or_else(|| Some(dir.as_ref()?.password(&self.user()?)));
-        let paths: Vec<_> = self.ca(dir.as_ref()).into_iter().chain(password).collect();
+        let paths: Vec<_> = self.ca_path(dir.as_ref()).into_iter().chain(password).collect();
         let tls = tls.map(|(config, entry)| (config.to_owned(), entry.clone()));
         let apply = move || {
             self.read(tls.as_ref().map(|(config, entry)| (&**config, entry)))
                 .map(install)
                 .map_err(|error| error.to_string())
         };
-        FILES.get_or_init(|| {
+        WATCHED_FILES.get_or_init(|| {
             paths
                 .iter()
                 .map(|path| (path.clone(), files::changed_at(path)))
                 .collect()
         });
-        files::follow(move || paths.clone(), apply, report)
+        files::watch_files(move || paths.clone(), apply, report)
     }
 
-    fn ca(&self, dir: Option<&TlsDir>) -> Option<PathBuf> {
+    fn ca_path(&self, dir: Option<&TlsDir>) -> Option<PathBuf> {
         self.ca
             .clone()
-            .or_else(|| variable("WIBER_TLS_CA"))
+            .or_else(|| env_variable("WIBER_TLS_CA"))
             .or_else(|| Some(dir?.ca()))
     }
 
     fn user(&self) -> Option<String> {
-        self.user.clone().or_else(|| variable("WIBER_USER"))
+        self.user.clone().or_else(|| env_variable("WIBER_USER"))
     }
 
     fn password_file(&self) -> Option<PathBuf> {
         self.password_file
             .clone()
-            .or_else(|| variable("WIBER_PASSWORD_FILE"))
+            .or_else(|| env_variable("WIBER_PASSWORD_FILE"))
     }
 
     fn credentials(&self, dir: Option<&TlsDir>) -> Result<Option<Credentials>, LoginError> {
@@ -136,7 +136,7 @@ impl Login {
             .password_file()
             .map(read)
             .transpose()?
-            .or_else(|| variable(PASSWORD_VARIABLE));
+            .or_else(|| env_variable(PASSWORD_VARIABLE));
         let (user, password) = match (self.user(), password) {
             (None, None) => return Ok(None),
             (None, Some(_)) => return Err(LoginError::NoUser),
@@ -151,7 +151,7 @@ impl Login {
 }
 
 /// Returns an environment variable, unless it is empty.
-fn variable<T: From<String>>(name: &str) -> Option<T> {
+fn env_variable<T: From<String>>(name: &str) -> Option<T> {
     let value = env::var_os(name).filter(|value| !value.is_empty())?;
     Some(value.to_string_lossy().into_owned().into())
 }

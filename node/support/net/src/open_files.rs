@@ -11,7 +11,7 @@ const MAX_ON_MACOS: u64 = 10_240;
 /// Child processes inherit the new limit. This harms only programs that use `select`, and Wiber starts none.
 pub fn raise_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
-    let current = raised(limit, cfg!(target_os = "macos"));
+    let current = highest_soft_limit(limit, cfg!(target_os = "macos"));
     // An error is ignored, because the process also works with the old limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     let now = getrlimit(Resource::Nofile).current;
@@ -20,7 +20,7 @@ pub fn raise_limit() -> usize {
 }
 
 /// Returns the highest soft limit that the system accepts, but at least the current one. `None` means no limit.
-fn raised(limit: Rlimit, is_macos: bool) -> Option<u64> {
+fn highest_soft_limit(limit: Rlimit, is_macos: bool) -> Option<u64> {
     let Rlimit { current, maximum } = limit;
     if is_macos {
         let highest = maximum.map_or(MAX_ON_MACOS, |maximum| maximum.min(MAX_ON_MACOS));
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_limit_is_raised_as_far_as_the_system_accepts_it() {
-        let raised = |current, maximum, is_macos| raised(Rlimit { current, maximum }, is_macos);
+        let raised = |current, maximum, is_macos| highest_soft_limit(Rlimit { current, maximum }, is_macos);
         assert_eq!(raised(Some(1024), Some(4096), false), Some(4096));
         assert_eq!(raised(Some(1024), None, false), None);
         assert_eq!(raised(Some(256), Some(512), true), Some(512));
@@ -50,6 +50,9 @@ mod tests {
         let returned = raise_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current.unwrap_or(u64::MAX), returned as u64);
-        assert_eq!(raised(limit, cfg!(target_os = "macos")), limit.current);
+        assert_eq!(
+            highest_soft_limit(limit, cfg!(target_os = "macos")),
+            limit.current
+        );
     }
 }

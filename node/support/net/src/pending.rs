@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The unauthenticated connections of one port.
-pub struct Pending {
+pub struct PendingLogins {
     limit: usize,
     /// Oldest first. A connection whose token is cancelled no longer counts.
     connections: Mutex<Vec<(IpAddr, CancellationToken)>>,
@@ -26,7 +26,7 @@ pub struct PendingSlot {
     deadline: Instant,
 }
 
-impl Pending {
+impl PendingLogins {
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn the_address_with_the_most_connections_loses_its_oldest_one() {
-        let pending = Pending::new(3);
+        let pending = PendingLogins::new(3);
         let add = |last| pending.add([127, 0, 0, last].into());
         drop([1, 1].map(add));
         let slots = [1, 2, 2, 2, 3].map(add);
@@ -105,7 +105,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_connection_ends_at_its_deadline() {
-        let mut slot = Pending::new(1).add([127, 0, 0, 1].into());
+        let mut slot = PendingLogins::new(1).add([127, 0, 0, 1].into());
         slot.deadline -= LOGIN_TIMEOUT;
         assert_eq!(slot.run(std::future::pending::<()>()).await, None);
     }

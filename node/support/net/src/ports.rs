@@ -7,7 +7,7 @@ use std::{
 
 use wiber_protocol::config::{NodeEntry, NodeSpec};
 
-use crate::listening::{listen_on, receive_on};
+use crate::listening::{bind_udp, listen_on};
 
 /// A port that could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +65,7 @@ impl Ports {
                 spec,
                 spec.time_port(),
                 "time port, client port + 200, UDP",
-                receive_on,
+                bind_udp,
             )?,
             nats: None,
             nats_monitor: None,

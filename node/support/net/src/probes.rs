@@ -37,20 +37,20 @@ fn set_longest_pause(stream: &TcpStream, ms: usize) {
     let _ = nix::sys::socket::setsockopt(stream, option::LongestPause, &ms);
 }
 
-pub(crate) fn hasten(stream: &TcpStream) {
+pub(crate) fn shorten_probe_pause(stream: &TcpStream) {
     set_longest_pause(stream, SHORT_PAUSE_MS);
 }
 
 /// Restores the default pause between window probes, so that a client that has paused reading gets the usual time to
 /// read the rest of its output. Call this before closing the socket.
-pub fn restore(stream: &TcpStream) {
+pub fn restore_probe_pause(stream: &TcpStream) {
     set_longest_pause(stream, DEFAULT_PAUSE_MS);
 }
 
-/// A connection, or its sending half, that calls [`restore`] when it is dropped.
-pub struct Restoring<S>(S, fn(&S) -> &TcpStream);
+/// A connection, or its sending half, that calls [`restore_probe_pause`] when it is dropped.
+pub struct ProbeRestoreGuard<S>(S, fn(&S) -> &TcpStream);
 
-impl Restoring<Stream> {
+impl ProbeRestoreGuard<Stream> {
     pub fn new(stream: Stream) -> Self {
         Self(stream, |stream| match stream {
             Stream::Plain(tcp) => tcp,
@@ -59,23 +59,23 @@ impl Restoring<Stream> {
     }
 }
 
-/// Like [`Stream::into_split`], with halves that are [`Restoring`].
+/// Like [`Stream::into_split`], with halves that are [`ProbeRestoreGuard`].
 pub fn split(stream: Stream) -> wiber_tls::Halves {
     if let Stream::Plain(tcp) = stream {
         let (read, write) = tcp.into_split();
-        return (Box::new(read), Box::new(Restoring(write, AsRef::as_ref)));
+        return (Box::new(read), Box::new(ProbeRestoreGuard(write, AsRef::as_ref)));
     }
-    let (read, write) = tokio::io::split(Restoring::new(stream));
+    let (read, write) = tokio::io::split(ProbeRestoreGuard::new(stream));
     (Box::new(read), Box::new(write))
 }
 
-impl<S> Drop for Restoring<S> {
+impl<S> Drop for ProbeRestoreGuard<S> {
     fn drop(&mut self) {
-        restore(self.1(&self.0));
+        restore_probe_pause(self.1(&self.0));
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Restoring<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ProbeRestoreGuard<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -85,7 +85,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Restoring<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Restoring<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ProbeRestoreGuard<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }

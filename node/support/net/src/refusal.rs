@@ -22,7 +22,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The answer to a connection beyond the maximum. Then the connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AtLimit {
+pub enum RefusalAnswer {
     /// No answer.
     Close,
     /// The line `ERR unavailable …` of the line protocol.
@@ -33,12 +33,12 @@ pub enum AtLimit {
 
 /// Refuses the connections of one port.
 pub struct Refuser {
-    at_limit: AtLimit,
+    at_limit: RefusalAnswer,
     slots: Arc<Semaphore>,
 }
 
 impl Refuser {
-    pub fn new(at_limit: AtLimit) -> Self {
+    pub fn new(at_limit: RefusalAnswer) -> Self {
         Self {
             at_limit,
             slots: Arc::new(Semaphore::new(MAX_REFUSALS)),
@@ -51,7 +51,7 @@ impl Refuser {
             return;
         };
         if let Ok(slot) = self.slots.clone().try_acquire_owned() {
-            let awaits_request = self.at_limit == AtLimit::Http;
+            let awaits_request = self.at_limit == RefusalAnswer::Http;
             tokio::spawn(async move {
                 // An error is ignored, because the client may already be gone.
                 drop(send_and_close(stream, &answer, awaits_request).await);
@@ -64,7 +64,7 @@ impl Refuser {
     }
 }
 
-impl AtLimit {
+impl RefusalAnswer {
     /// Returns the bytes to send to a client when `limit` connections are open.
     fn answer(self, limit: usize) -> Option<Vec<u8>> {
         let mut answer = Vec::new();

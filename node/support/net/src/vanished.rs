@@ -23,31 +23,31 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 /// The interval between two reads of the kernel's socket table.
-const PERIOD: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A connection ends when its packets stay unanswered for this long. The number of unanswered packets must also have
 /// risen during this time.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a connection stays suspected after [`Watch::suspect`]. During this time, [`SUSPECT_PACKETS`] unanswered
+const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a connection stays suspected after [`ConnectionWatch::suspect`]. During this time, [`SUSPECT_PACKETS`] unanswered
 /// packets in a row end the connection. Sending that many packets takes at least 1.4 s.
-const SUSPECT_FOR: Duration = Duration::from_secs(5);
+const SUSPICION_DURATION: Duration = Duration::from_secs(5);
 const SUSPECT_PACKETS: u32 = 3;
 /// The interval between two reads of the socket table while a connection is suspected.
 const SUSPECT_PERIOD: Duration = Duration::from_millis(250);
 /// The pause after a read of the socket table is at least this many times as long as the read, because a busy machine has a
 /// long table.
-const PAUSE_PER_LOOK: u32 = 20;
+const PAUSE_TO_READ_RATIO: u32 = 20;
 /// A table with more sockets than this is read only if the kernel's counters show unanswered packets.
-const SHORT_TABLE: usize = 1_000;
+const SHORT_TABLE_SOCKETS: usize = 1_000;
 /// Even a long socket table is read after this time, because the kernel's counters miss a packet that could not be sent at
 /// all.
-const LONGEST_REST: Duration = Duration::from_secs(30);
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(30);
 
 /// `(peer address, local address)` of a socket.
 type SocketAddresses = (SocketAddr, SocketAddr);
 
 /// Watches the open connections of one port for machines that have vanished.
 #[derive(Default)]
-pub struct Watch {
+pub struct ConnectionWatch {
     open: Mutex<BTreeMap<SocketAddresses, WatchedSocket>>,
     suspected: Notify,
 }
@@ -63,14 +63,14 @@ struct WatchedSocket {
     vanished: CancellationToken,
 }
 
-/// Keeps a connection in a [`Watch`] until it is dropped.
-pub(crate) struct Entry {
-    watch: Arc<Watch>,
+/// Keeps a connection in a [`ConnectionWatch`] until it is dropped.
+pub(crate) struct WatchGuard {
+    watch: Arc<ConnectionWatch>,
     ends: SocketAddresses,
     pub(crate) vanished: CancellationToken,
 }
 
-impl Drop for Entry {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         self.watch.open.lock().remove(&self.ends);
     }
@@ -83,17 +83,20 @@ impl WatchedSocket {
         let earlier = self.unanswered.filter(|_| self.last_count <= count);
         let (since, first_count) = earlier.unwrap_or((now, count));
         (self.unanswered, self.last_count) = ((count > 0).then_some((since, first_count)), count);
-        (count > first_count && now - since >= PATIENCE)
+        (count > first_count && now - since >= UNANSWERED_TIMEOUT)
             || (count >= SUSPECT_PACKETS && self.suspect_until > Some(now))
     }
 }
 
-impl Watch {
-    pub(crate) fn add(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> Entry {
-        let (ends, watched) = ((plain(peer), plain(local)), WatchedSocket::default());
+impl ConnectionWatch {
+    pub(crate) fn add(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> WatchGuard {
+        let (ends, watched) = (
+            (canonical_address(peer), canonical_address(local)),
+            WatchedSocket::default(),
+        );
         let vanished = watched.vanished.clone();
         self.open.lock().insert(ends, watched);
-        Entry {
+        WatchGuard {
             watch: self.clone(),
             ends,
             vanished,
@@ -103,9 +106,9 @@ impl Watch {
     /// Marks `peer` as suspected, so that its connection is closed within seconds if its machine does not answer. For
     /// use when waiting for that peer does harm.
     pub fn suspect(&self, peer: SocketAddr) {
-        self.edit(peer, |watched| {
+        self.edit_peer_socket(peer, |watched| {
             if !watched.is_shared {
-                watched.suspect_until = Some(Instant::now() + SUSPECT_FOR);
+                watched.suspect_until = Some(Instant::now() + SUSPICION_DURATION);
                 self.suspected.notify_one();
             }
         });
@@ -115,12 +118,12 @@ impl Watch {
     ///
     /// With so many clients, there would almost always be one that gets the connection suspected. A short network fault
     /// would then disconnect them all.
-    pub fn note_shared(&self, peer: SocketAddr) {
-        self.edit(peer, |watched| watched.is_shared = true);
+    pub fn mark_shared(&self, peer: SocketAddr) {
+        self.edit_peer_socket(peer, |watched| watched.is_shared = true);
     }
 
-    fn edit(&self, peer: SocketAddr, edit: impl Fn(&mut WatchedSocket)) {
-        let (peer, mut open) = (plain(peer), self.open.lock());
+    fn edit_peer_socket(&self, peer: SocketAddr, edit: impl Fn(&mut WatchedSocket)) {
+        let (peer, mut open) = (canonical_address(peer), self.open.lock());
         let from_peer = open.range_mut((peer, SocketAddr::from(([0; 4], 0)))..);
         for (_, watched) in from_peer.take_while(|(ends, _)| ends.0 == peer) {
             edit(watched);
@@ -132,38 +135,45 @@ impl Watch {
         let (mut has_suspects, mut has_warned) = (false, false);
         // `(the kernel's count of timeouts, time)` at the last read of the socket table. Set only if the table was long
         // and no connection had unanswered packets. While the count stays the same, the loop skips the expensive read,
-        // for up to `LONGEST_REST`.
+        // for up to `MAX_READ_INTERVAL`.
         let mut calm: Option<(u64, Instant)> = None;
         loop {
-            if std::mem::take(&mut has_suspects) || timeout(PERIOD, self.suspected.notified()).await.is_ok() {
+            if std::mem::take(&mut has_suspects)
+                || timeout(CHECK_INTERVAL, self.suspected.notified()).await.is_ok()
+            {
                 calm = None;
             }
             if self.open.lock().is_empty() {
                 continue;
             }
-            let timeouts = tokio::task::spawn_blocking(timeouts).await.ok().flatten();
-            if calm.is_some_and(|(known, at)| timeouts == Some(known) && at.elapsed() < LONGEST_REST) {
+            let timeouts = tokio::task::spawn_blocking(read_timeout_count)
+                .await
+                .ok()
+                .flatten();
+            if calm.is_some_and(|(known, at)| timeouts == Some(known) && at.elapsed() < MAX_READ_INTERVAL) {
                 continue;
             }
             let began = Instant::now();
             let read = tokio::task::spawn_blocking(unanswered_packets).await;
             let mut sockets = 0;
             match read.map_err(io::Error::other).flatten() {
-                Ok((counts, all)) => (has_suspects, sockets) = (self.judge(&counts, Instant::now()), all),
+                Ok((counts, all)) => {
+                    (has_suspects, sockets) = (self.close_vanished(&counts, Instant::now()), all)
+                }
                 Err(error) if !std::mem::replace(&mut has_warned, true) => {
                     tracing::warn!(target: "net", "cannot read /proc/self/net/tcp, so the connection of a failed machine may stay open for 15 minutes: {error}");
                 }
                 Err(_) => {}
             }
-            let is_calm =
-                sockets > SHORT_TABLE && self.open.lock().values().all(|open| open.unanswered.is_none());
+            let is_calm = sockets > SHORT_TABLE_SOCKETS
+                && self.open.lock().values().all(|open| open.unanswered.is_none());
             calm = timeouts.filter(|_| is_calm).map(|count| (count, began));
-            sleep((began.elapsed() * PAUSE_PER_LOOK).clamp(SUSPECT_PERIOD, PERIOD)).await;
+            sleep((began.elapsed() * PAUSE_TO_READ_RATIO).clamp(SUSPECT_PERIOD, CHECK_INTERVAL)).await;
         }
     }
 
     /// Ends the connections of vanished machines. Returns whether any connection is suspected.
-    fn judge(&self, counts: &BTreeMap<SocketAddresses, u32>, now: Instant) -> bool {
+    fn close_vanished(&self, counts: &BTreeMap<SocketAddresses, u32>, now: Instant) -> bool {
         let mut has_suspects = false;
         for (ends, watched) in self.open.lock().iter_mut() {
             if watched.has_vanished(counts.get(ends).copied().unwrap_or(0), now) {
@@ -177,13 +187,13 @@ impl Watch {
 }
 
 /// Returns the form of an address that is the same for IPv4 and IPv6 sockets.
-fn plain(address: SocketAddr) -> SocketAddr {
+fn canonical_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 /// Returns how often this machine has retransmitted a packet after a timeout or sent a window probe. Returns `None` if the
 /// kernel does not report this. Blocks.
-fn timeouts() -> Option<u64> {
+fn read_timeout_count() -> Option<u64> {
     sum_of_timeouts(&std::fs::read_to_string("/proc/self/net/netstat").ok()?)
 }
 
@@ -211,7 +221,7 @@ fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
             table => table?,
         };
         for line in BufReader::new(table).lines() {
-            counts.extend(parse(&line?));
+            counts.extend(parse_socket_line(&line?));
             sockets += 1;
         }
     }
@@ -219,7 +229,7 @@ fn unanswered_packets() -> io::Result<(BTreeMap<SocketAddresses, u32>, usize)> {
 }
 
 /// Returns `None` for the heading, and for a socket without unanswered packets.
-fn parse(line: &str) -> Option<(SocketAddresses, u32)> {
+fn parse_socket_line(line: &str) -> Option<(SocketAddresses, u32)> {
     let mut fields = line.split_ascii_whitespace();
     let (local, peer, timer) = (fields.nth(1)?, fields.next()?, fields.nth(2)?);
     let (retransmissions, probes) = (fields.next()?, fields.nth(1)?);
@@ -228,11 +238,11 @@ fn parse(line: &str) -> Option<(SocketAddresses, u32)> {
         "04" => probes.parse().ok()?,
         _ => 0,
     };
-    (count > 0).then(|| Some(((address(peer)?, address(local)?), count)))?
+    (count > 0).then(|| Some(((parse_kernel_address(peer)?, parse_kernel_address(local)?), count)))?
 }
 
 /// Parses an address from the socket table. The kernel prints an address as 32-bit words in the machine's byte order.
-fn address(text: &str) -> Option<SocketAddr> {
+fn parse_kernel_address(text: &str) -> Option<SocketAddr> {
     let (words, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
     for at in (0..words.len()).step_by(8) {
@@ -265,7 +275,7 @@ mod tests {
         );
         for prefix in ["", "0000000000000000FFFF0000"] {
             let count = |timer: &str| {
-                parse(&format!(
+                parse_socket_line(&format!(
                     "  3: {prefix}0100090A:238D {prefix}0200090A:9C40 01 00000120:00000000 {timer} 187 2 0 160 4 1 1 7"
                 ))
             };
@@ -287,17 +297,25 @@ mod tests {
 
     /// Feeds these counts of unanswered packets to successive checks, and returns the number of the first check that
     /// ends the connection.
-    fn ended_at(counts: &[u32]) -> Option<u32> {
+    fn first_ending_check(counts: &[u32]) -> Option<u32> {
         let (mut watched, start) = (WatchedSocket::default(), Instant::now());
         let mut looks = (0..).zip(counts);
-        let found = looks.find(|(look, count)| watched.has_vanished(**count, start + PERIOD * *look));
+        let found = looks.find(|(look, count)| watched.has_vanished(**count, start + CHECK_INTERVAL * *look));
         found.map(|(look, _)| look)
     }
 
     #[test]
     fn only_a_lasting_silence_ends_a_connection() {
-        assert_eq!(ended_at(&[0, 3, 5, 6, 6, 6, 7]), Some(5));
-        assert_eq!(ended_at(&[4, 5, 6, 0, 4, 5, 6, 2, 5, 6]), None, "a bad link");
-        assert_eq!(ended_at(&[1; 24]), None, "one lost probe of a closed window");
+        assert_eq!(first_ending_check(&[0, 3, 5, 6, 6, 6, 7]), Some(5));
+        assert_eq!(
+            first_ending_check(&[4, 5, 6, 0, 4, 5, 6, 2, 5, 6]),
+            None,
+            "a bad link"
+        );
+        assert_eq!(
+            first_ending_check(&[1; 24]),
+            None,
+            "one lost probe of a closed window"
+        );
     }
 }

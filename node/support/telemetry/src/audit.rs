@@ -20,13 +20,13 @@ use serde::Deserialize as _;
 use serde_json::Value;
 use wiber_protocol::{status::FaultKind, text::HIDDEN};
 
-use crate::log::shortened;
+use crate::log::truncate_text;
 
 /// The log target of audit lines.
 pub const TARGET: &str = crate::log::AUDIT_TARGET;
 /// The directive with which every log filter starts. It keeps audit lines on, unless the user's filter names the audit
 /// target itself.
-pub const FILTER: &str = "audit=info";
+pub const AUDIT_FILTER: &str = "audit=info";
 /// The time between two calls of [`Audit::end_period`].
 pub const PERIOD: Duration = Duration::from_mins(1);
 /// Maximum number of logged refusals per client and period. Further refusals are only counted.
@@ -72,7 +72,7 @@ struct Refusals {
 
 impl Refusals {
     /// Counts a refusal. Returns whether the refusal should be logged.
-    fn admit(&mut self, actor: &Actor) -> bool {
+    fn count_refusal(&mut self, actor: &Actor) -> bool {
         let client = (actor.user.clone(), actor.role, actor.from.map(|from| from.ip()));
         if self.by_client.len() == MAX_CLIENTS && !self.by_client.contains_key(&client) {
             self.of_others += 1;
@@ -96,7 +96,7 @@ impl Audit {
             audit: self.clone(),
             actor,
             action: action.into(),
-            object: shortened(object),
+            object: truncate_text(object),
             details: None,
             outcome: Outcome::Unknown,
             is_routine: false,
@@ -137,7 +137,7 @@ pub enum Outcome {
 
 impl Outcome {
     pub fn refused(reason: impl Display) -> Self {
-        Self::Refused(shortened(&reason.to_string()))
+        Self::Refused(truncate_text(&reason.to_string()))
     }
 }
 
@@ -156,7 +156,7 @@ pub struct Entry {
 impl Entry {
     /// Says what the request asks for, such as the new settings.
     pub fn describe(&mut self, details: &str) {
-        self.details = (!details.is_empty()).then(|| shortened(details));
+        self.details = (!details.is_empty()).then(|| truncate_text(details));
     }
 
     /// Marks the request as one that changes nothing permanent. It is then logged only if it is refused.
@@ -174,7 +174,7 @@ impl Drop for Entry {
         let (outcome, messages, reason) = match &self.outcome {
             Outcome::Done(messages) if !self.is_routine => ("done", *messages, None),
             Outcome::Unknown if !self.is_routine => ("unknown", None, None),
-            Outcome::Refused(reason) if self.audit.refusals().admit(&self.actor) => {
+            Outcome::Refused(reason) if self.audit.refusals().count_refusal(&self.actor) => {
                 ("refused", None, Some(reason.as_str()))
             }
             _ => return,
@@ -202,7 +202,7 @@ impl Drop for Entry {
 
 /// Returns named values as `name=value`, for [`Entry::describe`]. Leaves out the values that can be a part of a message or
 /// a secret.
-pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> String {
+pub fn format_fields<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> String {
     let shown = values.into_iter().map(|(name, value)| match value {
         Value::String(text)
             if name == "subject" && SHOWN_SUBJECTS.iter().any(|start| text.starts_with(start)) =>
@@ -231,10 +231,12 @@ fn is_secret(name: &str, value: &Value) -> bool {
     }
 }
 
-/// Like [`listed`], for the keys of a JSON object. Returns `None` for other bytes.
-pub fn listed_json(bytes: &[u8]) -> Option<String> {
+/// Like [`format_fields`], for the keys of a JSON object. Returns `None` for other bytes.
+pub fn format_json_fields(bytes: &[u8]) -> Option<String> {
     let object: serde_json::Map<String, Value> = serde_json::from_slice(bytes).ok()?;
-    Some(listed(object.iter().map(|(name, value)| (name.as_str(), value))))
+    Some(format_fields(
+        object.iter().map(|(name, value)| (name.as_str(), value)),
+    ))
 }
 
 #[cfg(test)]
@@ -249,10 +251,17 @@ mod tests {
         };
         let mut refusals = Refusals::default();
         assert_eq!(
-            (0..1_000).filter(|port| refusals.admit(&at(0, *port))).count(),
+            (0..1_000)
+                .filter(|port| refusals.count_refusal(&at(0, *port)))
+                .count(),
             20
         );
-        assert_eq!((1..=200).filter(|host| refusals.admit(&at(*host, 1))).count(), 31);
+        assert_eq!(
+            (1..=200)
+                .filter(|host| refusals.count_refusal(&at(*host, 1)))
+                .count(),
+            31
+        );
         assert_eq!(
             refusals.by_client.values().sum::<u64>() + refusals.of_others,
             1_200
@@ -261,16 +270,17 @@ mod tests {
 
     #[test]
     fn secrets_and_parts_of_messages_are_left_out() {
-        let listed = listed_json(br#"{"before":7,"key":"ada","note":"a key=b","subject":"$KV.people.ada"}"#);
+        let listed =
+            format_json_fields(br#"{"before":7,"key":"ada","note":"a key=b","subject":"$KV.people.ada"}"#);
         assert_eq!(listed.unwrap(), r#"before=7 key=… note="a key=b" subject=…"#);
         let inner = br#"{"a":[{"lane":"ada"}],"b[keys]":"ada","filter_subject":"ada","find":"ada","kind":"ada","lanes":1}"#;
         assert_eq!(
-            listed_json(inner).unwrap(),
+            format_json_fields(inner).unwrap(),
             "a=… b[keys]=… filter_subject=… find=… kind=… lanes=1"
         );
-        assert_eq!(listed_json(br#"{"kind":"cut"}"#).unwrap(), "kind=cut");
-        assert_eq!(listed_json(br#"{"unique":"ada"}"#).unwrap(), "unique=…");
-        let deletion = listed_json(br#"{"subject":"$JS.API.CONSUMER.DELETE.S.c"}"#);
+        assert_eq!(format_json_fields(br#"{"kind":"cut"}"#).unwrap(), "kind=cut");
+        assert_eq!(format_json_fields(br#"{"unique":"ada"}"#).unwrap(), "unique=…");
+        let deletion = format_json_fields(br#"{"subject":"$JS.API.CONSUMER.DELETE.S.c"}"#);
         assert_eq!(deletion.unwrap(), "subject=$JS.API.CONSUMER.DELETE.S.c");
     }
 }

@@ -47,7 +47,7 @@ impl Line {
 }
 
 /// Cuts a text at [`MAX_TEXT_CHARS`].
-pub(crate) fn shortened(text: &str) -> String {
+pub(crate) fn truncate_text(text: &str) -> String {
     match text.char_indices().nth(MAX_TEXT_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

@@ -6,30 +6,34 @@ use crate::{
         TIMEOUT,
         cluster::Cluster,
         publisher::Publishers,
-        rows::{assert_gapless, id_of, rows},
+        rows::{assert_gapless, id_in_answer, parse_rows},
         wait_for,
     },
 };
 
 #[test]
 fn a_follower_forwards_publishes_and_answers_redirected() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let leader = cluster.wait_for_leader();
     let follower = cluster.follower();
     let (mut there, mut here) = (cluster.conn(leader), cluster.conn(follower));
 
-    here.check("PUB t --id m-1 hello", "OK REDIRECTED m-1");
-    here.check("PUB t --id m-1 hello", "OK duplicate m-1");
-    there.check("PUB t --id m-1 hello", "OK duplicate m-1");
-    here.check("PUB t --id m-1 other", "ERR id_conflict m-1");
+    here.check_answer("PUB t --id m-1 hello", "OK REDIRECTED m-1");
+    here.check_answer("PUB t --id m-1 hello", "OK duplicate m-1");
+    there.check_answer("PUB t --id m-1 hello", "OK duplicate m-1");
+    here.check_answer("PUB t --id m-1 other", "ERR id_conflict m-1");
     let answer = here.ask("PUB t no id");
-    let made = id_of(&answer, "REDIRECTED").expect(&answer);
+    let made = id_in_answer(&answer, "REDIRECTED").expect(&answer);
 
     let answer = there.ask("PUB t --id m-2 hello");
-    assert_eq!(id_of(&answer, "published").as_deref(), Some("m-2"), "{answer}");
-    here.check("PUB t --id m-2 hello", "OK duplicate m-2");
+    assert_eq!(
+        id_in_answer(&answer, "published").as_deref(),
+        Some("m-2"),
+        "{answer}"
+    );
+    here.check_answer("PUB t --id m-2 hello", "OK duplicate m-2");
 
-    let ids: Vec<String> = rows(&cluster.settled_history("t"))
+    let ids: Vec<String> = parse_rows(&cluster.settled_history("t"))
         .into_iter()
         .map(|row| row.id)
         .collect();
@@ -38,7 +42,7 @@ fn a_follower_forwards_publishes_and_answers_redirected() {
 
 #[test]
 fn a_message_published_through_a_follower_is_visible_to_the_next_command() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let mut conn = cluster.conn(cluster.follower());
     for at in 1..=100 {
         conn.send(format!(
@@ -46,19 +50,19 @@ fn a_message_published_through_a_follower_is_visible_to_the_next_command() {
         ));
         conn.expect(&format!("OK REDIRECTED m-{at}"));
         assert_eq!(
-            conn.until("OK history_end").len(),
+            conn.read_lines_until("OK history_end").len(),
             1,
             "the client does not see its own message"
         );
         // The answer to `SUB` must arrive before any record.
         conn.expect(&format!("OK subscribed t{at}"));
     }
-    conn.check("PING", "PONG");
+    conn.check_answer("PING", "PONG");
 }
 
 #[test]
 fn a_follower_answers_a_thousand_commands_in_order() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let mut conn = cluster.conn(cluster.follower());
     let lines: Vec<String> = (0..500)
         .map(|at| format!("PUB t --id m-{at} text {at}\nPING\n"))
@@ -68,7 +72,7 @@ fn a_follower_answers_a_thousand_commands_in_order() {
         conn.expect(&format!("OK REDIRECTED m-{at}"));
         conn.expect("PONG");
     }
-    let rows = rows(&cluster.settled_history("t"));
+    let rows = parse_rows(&cluster.settled_history("t"));
     assert_gapless(&rows);
     assert!(
         rows.iter()
@@ -80,10 +84,10 @@ fn a_follower_answers_a_thousand_commands_in_order() {
 
 #[test]
 fn a_follower_delivers_to_its_subscribers() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let mut subscribers: Vec<_> = (0..3).map(|at| cluster.conn(at)).collect();
     for conn in &mut subscribers {
-        conn.check("SUB t", "OK subscribed t");
+        conn.check_answer("SUB t", "OK subscribed t");
     }
     let mut publishers: Vec<_> = (0..3).map(|at| cluster.conn(at)).collect();
     for at in 0..30 {
@@ -94,7 +98,7 @@ fn a_follower_delivers_to_its_subscribers() {
         .iter_mut()
         .map(|conn| (0..30).map(|_| conn.line()).collect())
         .collect();
-    assert_gapless(&rows(&lines[0]));
+    assert_gapless(&parse_rows(&lines[0]));
     assert!(
         lines.iter().all(|of| *of == lines[0]),
         "the subscribers received different lines"
@@ -103,12 +107,12 @@ fn a_follower_delivers_to_its_subscribers() {
 
 #[test]
 fn all_nodes_return_identical_lines() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let publishers = Publishers::start(6, addresses(&cluster, 3), "t");
     wait_for("600 messages", TIMEOUT, || {
         (publishers.acknowledged() >= 600).then_some(())
     });
     let acknowledged = publishers.stop();
     // `settled_history` also checks that all nodes return exactly the same lines.
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }

@@ -12,11 +12,11 @@ use crate::support::{
     TIMEOUT,
     cluster::Cluster,
     conn::Conn,
-    rows::{Row, row},
+    rows::{Row, parse_row},
     wait_for,
 };
 
-const WRONG_CLOCKS: [&[&str]; 3] = [
+const WRONG_CLOCK_OPTIONS: [&[&str]; 3] = [
     &["--clock-skew-ms", "250", "--allow-faults"],
     &["--clock-skew-ms", "-40", "--allow-faults"],
     &["--clock-drift-ppm", "30", "--allow-faults"],
@@ -24,26 +24,26 @@ const WRONG_CLOCKS: [&[&str]; 3] = [
 
 #[track_caller]
 fn start_with_wrong_clocks() -> Cluster {
-    start_with(&WRONG_CLOCKS)
+    start_with(&WRONG_CLOCK_OPTIONS)
 }
 
 /// Starts three nodes with these options, and waits until their clocks are synchronised.
 #[track_caller]
 fn start_with(options: &[&[&str]; 3]) -> Cluster {
-    let mut cluster = Cluster::steady();
+    let mut cluster = Cluster::with_long_timeouts();
     for (at, options) in options.iter().enumerate() {
         cluster.start_node_with(at, options);
     }
     cluster.wait_for_leader();
     wait_for("all clocks are synchronised", TIMEOUT, || {
         (0..3)
-            .all(|at| is_synchronised(&clock(&cluster, at)))
+            .all(|at| is_synchronised(&clock_status(&cluster, at)))
             .then_some(())
     });
     cluster
 }
 
-fn clock(cluster: &Cluster, at: usize) -> Value {
+fn clock_status(cluster: &Cluster, at: usize) -> Value {
     cluster
         .status(at)
         .map_or(Value::Null, |status| status["clock"].clone())
@@ -57,7 +57,7 @@ fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(f64::NAN)
 }
 
-fn inject(cluster: &Cluster, at: usize, fault: &Value) -> (u16, String) {
+fn inject_clock_fault(cluster: &Cluster, at: usize, fault: &Value) -> (u16, String) {
     cluster
         .post(at, "/faults/clock", &fault.to_string())
         .expect("an answer")
@@ -69,11 +69,11 @@ fn the_measured_offsets_of_wrong_clocks_are_within_their_error_bounds() {
     // The nodes may have to collect clock samples for up to a minute before their error bounds are as small as 200 µs.
     let minute = Duration::from_mins(1);
     wait_for("every bound is at most 200 µs", minute, || {
-        let small = |at| number(&clock(&cluster, at)["error_bound_ms"]) <= 0.2;
+        let small = |at| number(&clock_status(&cluster, at)["error_bound_ms"]) <= 0.2;
         (0..3).all(small).then_some(())
     });
     for at in 0..3 {
-        let clock = clock(&cluster, at);
+        let clock = clock_status(&cluster, at);
         for peer in clock["peers"].as_array().expect("peers") {
             let (offset, bound) = (number(&peer["offset_ms"]), number(&peer["error_bound_ms"]));
             let truth = number(&peer["truth_ms"]);
@@ -88,12 +88,12 @@ fn the_measured_offsets_of_wrong_clocks_are_within_their_error_bounds() {
     }
 }
 
-fn last(conn: &mut Conn) -> Row {
+fn last_record(conn: &mut Conn) -> Row {
     let lines = conn.history("t", 1);
-    row(lines.last().expect("a record"))
+    parse_row(lines.last().expect("a record"))
 }
 
-fn micros(seconds: &str) -> i64 {
+fn seconds_to_micros(seconds: &str) -> i64 {
     let (whole, fraction) = seconds.split_once('.').expect("a decimal point");
     assert_eq!(fraction.len(), 6, "{seconds}");
     whole.parse::<i64>().expect("seconds") * 1_000_000 + fraction.parse::<i64>().expect("microseconds")
@@ -109,20 +109,20 @@ fn corrected_timestamps_of_different_nodes_can_be_compared() {
         let asked = Instant::now();
         let answer = conns[at].ask(&format!("PUB t message {round}"));
         assert!(answer.starts_with("OK "), "{answer}");
-        let record = last(&mut conns[at]);
+        let record = last_record(&mut conns[at]);
         assert_eq!(record.text, format!("message {round}"));
-        let bound_us = (number(&clock(&cluster, at)["error_bound_ms"]) * 1_000.0).ceil();
+        let bound_us = (number(&clock_status(&cluster, at)["error_bound_ms"]) * 1_000.0).ceil();
         #[allow(clippy::cast_possible_truncation, reason = "a few milliseconds")]
         let bound_us = bound_us as i64 + 2;
         if let Some((earlier, earlier_bound_us, earlier_asked)) = before {
             let elapsed_us = i64::try_from(earlier_asked.elapsed().as_micros()).expect("seconds");
-            let apart_us = micros(&record.corrected_ts) - micros(&earlier.corrected_ts);
+            let apart_us = seconds_to_micros(&record.corrected_ts) - seconds_to_micros(&earlier.corrected_ts);
             let both_us = bound_us + earlier_bound_us;
             assert!(
                 (-both_us..=elapsed_us + both_us).contains(&apart_us),
                 "{apart_us} µs apart within {elapsed_us} µs, bounds {both_us} µs: {earlier:?} {record:?}"
             );
-            let raw_us = micros(&record.ts) - micros(&earlier.ts);
+            let raw_us = seconds_to_micros(&record.ts) - seconds_to_micros(&earlier.ts);
             assert!(
                 raw_us.abs_diff(apart_us) > 30_000,
                 "the clocks of the two nodes must differ"
@@ -136,10 +136,10 @@ fn corrected_timestamps_of_different_nodes_can_be_compared() {
 #[test]
 fn all_nodes_report_a_clock_that_is_five_seconds_wrong_within_three_seconds() {
     let cluster = start_with_wrong_clocks();
-    let (code, body) = inject(&cluster, 2, &json!({"skew_ms": 5_000}));
+    let (code, body) = inject_clock_fault(&cluster, 2, &json!({"skew_ms": 5_000}));
     assert_eq!(code, 200, "{body}");
     let reported = |at: usize| {
-        let clock = clock(&cluster, at);
+        let clock = clock_status(&cluster, at);
         let falsetickers = clock["falsetickers"].as_array().cloned().unwrap_or_default();
         falsetickers
             .iter()
@@ -149,11 +149,11 @@ fn all_nodes_report_a_clock_that_is_five_seconds_wrong_within_three_seconds() {
         (0..3).all(reported).then_some(())
     });
     // The clocks of n1 and n2 are a majority. So all nodes know the cluster time, even n3 with its wrong clock.
-    assert!((0..3).all(|at| is_synchronised(&clock(&cluster, at))));
+    assert!((0..3).all(|at| is_synchronised(&clock_status(&cluster, at))));
     let answer = cluster.conn(2).ask("PUB t taken under a wrong clock");
     assert!(answer.starts_with("OK "), "{answer}");
-    assert!(number(&clock(&cluster, 2)["clock_steps"]) >= 1.0);
-    inject(&cluster, 2, &json!({"skew_ms": 0, "drift_ppm": 0}));
+    assert!(number(&clock_status(&cluster, 2)["clock_steps"]) >= 1.0);
+    inject_clock_fault(&cluster, 2, &json!({"skew_ms": 0, "drift_ppm": 0}));
     wait_for("no node reports n3's clock", TIMEOUT, || {
         (!(0..3).any(reported)).then_some(())
     });
@@ -168,17 +168,17 @@ fn after_a_majority_of_clocks_was_set_back_all_nodes_stamp_records_with_the_corr
         let mut conn = cluster.conn(at);
         let answer = conn.ask(&format!("PUB t from n{}", at + 1));
         assert!(answer.starts_with("OK "), "{answer}");
-        last(&mut conn)
+        last_record(&mut conn)
     };
     let before = publish(2);
     let corrected = Instant::now();
     for at in [0, 1] {
-        let (code, body) = inject(&cluster, at, &json!({"skew_ms": 0}));
+        let (code, body) = inject_clock_fault(&cluster, at, &json!({"skew_ms": 0}));
         assert_eq!(code, 200, "{body}");
     }
     wait_for("cluster time was set on all nodes", TIMEOUT, || {
         let is_set = |at| {
-            let clock = clock(&cluster, at);
+            let clock = clock_status(&cluster, at);
             is_synchronised(&clock) && clock["cluster_steps"] == 1
         };
         (0..3).all(is_set).then_some(())
@@ -188,11 +188,12 @@ fn after_a_majority_of_clocks_was_set_back_all_nodes_stamp_records_with_the_corr
     let after: Vec<Row> = (0..3).map(publish).collect();
     let elapsed_us = i64::try_from(corrected.elapsed().as_micros()).expect("seconds");
     for record in &after {
-        let back_us = micros(&before.corrected_ts) + elapsed_us - micros(&record.corrected_ts);
+        let back_us =
+            seconds_to_micros(&before.corrected_ts) + elapsed_us - seconds_to_micros(&record.corrected_ts);
         assert!((back_us - HOUR_US).abs() < 1_000_000, "{before:?} {record:?}");
         assert!(record.logical_time > before.logical_time);
     }
-    assert!(micros(&after[2].ts) - micros(&after[0].ts) > HOUR_US / 2);
+    assert!(seconds_to_micros(&after[2].ts) - seconds_to_micros(&after[0].ts) > HOUR_US / 2);
     let mut conn = cluster.conn(2);
     conn.send(format!("READ t --since {}\n", after[0].corrected_ts));
     for record in &after {
@@ -221,7 +222,7 @@ fn a_node_without_peers_reports_that_it_is_not_synchronised() {
     cluster.kill(0);
     cluster.kill(1);
     let clock = wait_for("n3 reports that it hears only its own clock", TIMEOUT, || {
-        Some(clock(&cluster, 2)).filter(|clock| clock["reason"] == "hears 1 of 3 clocks")
+        Some(clock_status(&cluster, 2)).filter(|clock| clock["reason"] == "hears 1 of 3 clocks")
     });
     assert_eq!(clock["state"], "unsynchronised");
     assert_eq!(
@@ -233,14 +234,14 @@ fn a_node_without_peers_reports_that_it_is_not_synchronised() {
     });
     cluster.start_node(0);
     wait_for("a majority is synchronised again", TIMEOUT, || {
-        is_synchronised(&self::clock(&cluster, 2)).then_some(())
+        is_synchronised(&self::clock_status(&cluster, 2)).then_some(())
     });
 }
 
 #[test]
 fn the_tcp_time_protocol_is_answered() {
     let cluster = start_with_wrong_clocks();
-    let mut conn = Conn::to(cluster.port(0) + 200);
+    let mut conn = Conn::connect_to_port(cluster.port(0) + 200);
     for _ in 0..2 {
         let answer = conn.ask("TIME_SYNC 1729459200.25");
         let words: Vec<&str> = answer.split(' ').collect();
@@ -248,16 +249,16 @@ fn the_tcp_time_protocol_is_answered() {
             panic!("{answer}");
         };
         assert!(
-            micros(t2) <= micros(t3) && micros(t2) > 1_577_836_800_000_000,
+            seconds_to_micros(t2) <= seconds_to_micros(t3) && seconds_to_micros(t2) > 1_577_836_800_000_000,
             "{answer}"
         );
     }
-    conn.check("TIME_SYNC", "ERR usage: TIME_SYNC <unix seconds>");
-    conn.check("PING", "ERR unknown");
-    let mut page = Conn::to(cluster.port(0) + 200);
+    conn.check_answer("TIME_SYNC", "ERR usage: TIME_SYNC <unix seconds>");
+    conn.check_answer("PING", "ERR unknown");
+    let mut page = Conn::connect_to_port(cluster.port(0) + 200);
     page.send("GET / HTTP/1.1\r\n\r\n");
     page.expect_end();
-    let mut endless = Conn::to(cluster.port(0) + 200);
+    let mut endless = Conn::connect_to_port(cluster.port(0) + 200);
     endless.send("TIME_SYNC ".repeat(200));
     endless.expect_end();
 }
@@ -300,5 +301,5 @@ fn invalid_datagrams_on_the_time_port_are_ignored() {
         socket.recv(&mut answer).is_err(),
         "the node answered a request of another cluster"
     );
-    assert!(is_synchronised(&clock(&cluster, 0)));
+    assert!(is_synchronised(&clock_status(&cluster, 0)));
 }

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
-const CURRENT: &str = "retention: { max_age: 30d }\nlimits: { max_topics: 50 }\n";
-const STALE: &str = "retention: { max_age: 2s }\nlimits: { max_topics: 5, max_message: 4B }\n";
+const CURRENT_CONFIG: &str = "retention: { max_age: 30d }\nlimits: { max_topics: 50 }\n";
+const STALE_CONFIG: &str = "retention: { max_age: 2s }\nlimits: { max_topics: 5, max_message: 4B }\n";
 
 /// Waits until a node has this retention, this limit of topics and this largest message.
 #[track_caller]
-fn await_in_force(cluster: &Cluster, at: usize, expected: [u64; 3]) {
+fn await_settings(cluster: &Cluster, at: usize, expected: [u64; 3]) {
     wait_for(&format!("{expected:?} is in force"), TIMEOUT, || {
         let status = cluster.status(at)?;
         let configuration = &status["configuration"];
@@ -36,15 +36,18 @@ fn await_warning(cluster: &Cluster, at: usize, text: &str) -> Value {
 
 #[test]
 fn a_stale_file_is_named_and_decides_nothing_until_the_others_agree() {
-    const KEPT: [u64; 3] = [30 * 86_400_000, 50, 1 << 20];
-    let mut cluster = Cluster::steady();
+    const CURRENT_SETTINGS: [u64; 3] = [30 * 86_400_000, 50, 1 << 20];
+    let mut cluster = Cluster::with_long_timeouts();
     // n1 founds the cluster, and so is its first leader.
-    for (at, text) in [STALE, CURRENT, CURRENT].into_iter().enumerate() {
+    for (at, text) in [STALE_CONFIG, CURRENT_CONFIG, CURRENT_CONFIG]
+        .into_iter()
+        .enumerate()
+    {
         cluster.configure_node(at, text);
     }
     cluster.start();
-    cluster.publish_surely("t", "first");
-    (0..3).for_each(|at| await_in_force(&cluster, at, KEPT));
+    cluster.publish_until_acknowledged("t", "first");
+    (0..3).for_each(|at| await_settings(&cluster, at, CURRENT_SETTINGS));
     cluster.await_answer(0, "PUB t more than four bytes", "OK ");
     await_warning(
         &cluster,
@@ -67,17 +70,17 @@ fn a_stale_file_is_named_and_decides_nothing_until_the_others_agree() {
     cluster.stop(0);
     cluster.kill_all();
     cluster.start_node(0);
-    await_in_force(&cluster, 0, KEPT);
+    await_settings(&cluster, 0, CURRENT_SETTINGS);
 
     cluster.start_node(1);
-    cluster.configure_node(1, STALE);
-    (0..2).for_each(|at| await_in_force(&cluster, at, [2_000, 5, 4]));
+    cluster.configure_node(1, STALE_CONFIG);
+    (0..2).for_each(|at| await_settings(&cluster, at, [2_000, 5, 4]));
 }
 
 #[test]
 fn the_only_file_of_a_forced_cluster_keeps_less_only_when_it_names_that_cluster() {
     let mut cluster = Cluster::start(1);
-    cluster.publish_surely("t", "first");
+    cluster.publish_until_acknowledged("t", "first");
     cluster.stop(0);
     let stale = "retention: { max_age: 1s }\n";
     cluster.configure_node(0, stale);
@@ -97,7 +100,7 @@ fn the_only_file_of_a_forced_cluster_keeps_less_only_when_it_names_that_cluster(
 fn with_cluster_id_empty_folders_found_no_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.await_log_line(0, "founded the new, empty cluster");
-    cluster.publish_surely("t", "first");
+    cluster.publish_until_acknowledged("t", "first");
     let id = cluster.status(0).expect("a status")["cluster_id"].clone();
     cluster.kill_all();
     let aside = cluster.path("unmounted");

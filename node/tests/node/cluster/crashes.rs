@@ -12,7 +12,7 @@ use crate::{
         conn::Conn,
         node_id,
         publisher::Publishers,
-        rows::{id_of, rows},
+        rows::{id_in_answer, parse_rows},
         wait_for,
     },
 };
@@ -33,7 +33,7 @@ fn a_killed_leader_is_replaced_within_two_seconds_and_catches_up_after_its_resta
     assert_ne!(new, old);
     let answer = cluster.conn(new).ask("PUB other after the failover");
     let published_after = killed.elapsed();
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     assert!(
         published_after <= Duration::from_secs(2),
         "leader after {elected_after:?}, publish after {published_after:?}"
@@ -44,7 +44,7 @@ fn a_killed_leader_is_replaced_within_two_seconds_and_catches_up_after_its_resta
         .find(|at| *at != new)
         .expect("a follower");
     let answer = cluster.conn(other).ask("PUB other through the follower");
-    assert!(id_of(&answer, "REDIRECTED").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "REDIRECTED").is_some(), "{answer}");
 
     let before = publishers.acknowledged();
     wait_for("more messages", TIMEOUT, || {
@@ -56,7 +56,7 @@ fn a_killed_leader_is_replaced_within_two_seconds_and_catches_up_after_its_resta
         (publishers.acknowledged() >= before + 100).then_some(())
     });
     let acknowledged = publishers.stop();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster.settled_history("other").len(), 2);
 }
 
@@ -84,7 +84,7 @@ fn acknowledged_messages_survive_a_crash_of_all_nodes() {
         cluster.start_node(at);
     }
     cluster.wait_for_leader();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn five_nodes_continue_without_two() {
     }
     let acknowledged = publishers.stop();
     cluster.wait_for_leader();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn sigterm_hands_leadership_over_and_exits_0() {
     cluster.start_node(old);
     let acknowledged = publishers.stop();
     cluster.wait_for_leader();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     for at in 0..3 {
         cluster.signal(at, Signal::TERM);
     }
@@ -179,7 +179,7 @@ fn sigterm_hands_leadership_over_and_exits_0() {
 
 #[test]
 fn leadership_is_not_handed_to_a_node_that_is_gone() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let leader = cluster.wait_for_leader();
     cluster.settled_history("t");
     let mut others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
@@ -232,15 +232,15 @@ fn messages_of_one_connection_stay_in_order_when_the_leader_crashes() {
     }
     for at in 0..LINES {
         let answer = conn.line();
-        if id_of(&answer, "published")
-            .or(id_of(&answer, "REDIRECTED"))
+        if id_in_answer(&answer, "published")
+            .or(id_in_answer(&answer, "REDIRECTED"))
             .is_some()
         {
             acknowledged.push(format!("m-{at}"));
         }
     }
     cluster.wait_for_leader();
-    let rows = rows(&cluster.settled_history("t"));
+    let rows = parse_rows(&cluster.settled_history("t"));
     assert_complete(&rows, &acknowledged);
     let sent: Vec<usize> = rows
         .iter()
@@ -255,7 +255,7 @@ fn messages_of_one_connection_stay_in_order_when_the_leader_crashes() {
 /// A clean stop must log no error, because operators alert on errors in the log.
 #[test]
 fn a_new_cluster_and_clean_stops_of_its_leaders_log_no_error_and_the_first_leader_once() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     for _ in 0..3 {
         let leader = cluster.wait_for_leader();
         cluster.stop(leader);

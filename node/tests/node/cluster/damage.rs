@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     cluster::assert_complete,
-    support::{TIMEOUT, cluster::Cluster, node_id, rows::rows, wait_for},
+    support::{TIMEOUT, cluster::Cluster, node_id, rows::parse_rows, wait_for},
 };
 
 /// Publishes `count` small messages and returns their ids.
@@ -36,7 +36,7 @@ fn flip_byte(path: &Path, position: u64) {
     file.write_all(&[byte[0] ^ 1]).expect("a writable file");
 }
 
-fn console(cluster: &Cluster, at: usize) -> String {
+fn console_output(cluster: &Cluster, at: usize) -> String {
     fs::read_to_string(cluster.node_folder(at).join("logs/console.log")).unwrap_or_default()
 }
 
@@ -55,7 +55,7 @@ fn a_node_with_a_damaged_vote_names_the_place_and_starts_only_with_rebuild() {
     cluster.start_node(damaged);
     let status = cluster.wait_for_exit(damaged);
     assert!(!status.success(), "{status}");
-    let said = console(&cluster, damaged);
+    let said = console_output(&cluster, damaged);
     for words in ["log/vote is damaged at byte", "expected", "found", "--rebuild"] {
         assert!(said.contains(words), "the log does not contain `{words}`: {said}");
     }
@@ -68,7 +68,7 @@ fn a_node_with_a_damaged_vote_names_the_place_and_starts_only_with_rebuild() {
         (status["role"] == "follower" && status["formation"]["state"] == "formed").then_some(status)
     });
     assert_ne!(status["raft_id"], old_raft_id);
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     let aside: Vec<_> = fs::read_dir(cluster.data_root())
         .expect("a data root")
         .map(|entry| entry.expect("an entry").path())
@@ -127,7 +127,7 @@ pub(super) fn damage_message(cluster: &Cluster, at: usize, id: &str) -> std::pat
 }
 
 /// Waits until the node's status has a text in this field of `storage`, and returns the text.
-fn await_storage(cluster: &Cluster, at: usize, field: &str) -> String {
+fn await_storage_field(cluster: &Cluster, at: usize, field: &str) -> String {
     wait_for(field, TIMEOUT, || {
         Some(cluster.status(at)?["storage"][field].as_str()?.to_owned())
     })
@@ -135,7 +135,7 @@ fn await_storage(cluster: &Cluster, at: usize, field: &str) -> String {
 
 #[test]
 fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_start() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 30);
     cluster.settled_history("t");
     for at in 0..3 {
@@ -143,11 +143,11 @@ fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_sta
         damage_message(&cluster, at, &acknowledged[5 * at]);
     }
     cluster.start_node(0);
-    let waiting = await_storage(&cluster, 0, "damage");
+    let waiting = await_storage_field(&cluster, 0, "damage");
     assert!(waiting.contains("waiting for a copy from n2 or n3"), "{waiting}");
     cluster.start_node(1);
     cluster.start_node(2);
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     for at in 0..3 {
         assert_eq!(cluster.status(at).expect("a status")["storage"]["repairs"], 1);
     }
@@ -156,7 +156,7 @@ fn nodes_whose_logs_are_damaged_in_different_places_repair_each_other_at_the_sta
 /// Regression: the cluster kept its id, so a subscriber waited at its old offset and skipped the new messages.
 #[test]
 fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 30);
     cluster.settled_history("t");
     let old_id = cluster.status(0).expect("a status")["cluster_id"].clone();
@@ -165,13 +165,13 @@ fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
         damage_message(&cluster, at, &acknowledged[20]);
         cluster.start_node(at);
     }
-    let waiting = await_storage(&cluster, 0, "damage");
+    let waiting = await_storage_field(&cluster, 0, "damage");
     let (_, way_out) = waiting.split_once("start this node with ").expect("the way out");
     let options: Vec<&str> = way_out.split([' ', ',']).take(3).collect();
     cluster.kill(0);
 
     cluster.start_node_with(0, &options[1..]);
-    await_storage(&cluster, 0, "damage");
+    await_storage_field(&cluster, 0, "damage");
     cluster.kill(0);
     for (options, refusal) in [
         (&options[..1], "add --give-up-entry"),
@@ -189,7 +189,7 @@ fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
     for at in 1..3 {
         cluster.start_node_with(at, &["--rebuild"]);
     }
-    let kept = rows(&cluster.settled_history("t"));
+    let kept = parse_rows(&cluster.settled_history("t"));
     assert_complete(&kept, &acknowledged[..20]);
     assert_eq!(kept.len(), 20);
     let new_id = cluster.status(0).expect("a status")["cluster_id"].clone();
@@ -199,7 +199,7 @@ fn entries_without_an_intact_copy_are_given_up_only_by_a_new_cluster() {
 /// Regression: the node advised giving up its whole segment, although another node had most of it.
 #[test]
 fn a_node_without_its_newest_segment_names_the_node_whose_log_goes_further() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let leader = cluster.wait_for_leader();
     let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
     publish(&cluster, leader, 10, 30);
@@ -215,7 +215,7 @@ fn a_node_without_its_newest_segment_names_the_node_whose_log_goes_further() {
     cluster.start_node(damaged);
     let advice = format!("start {} with --force-new-cluster:", node_id(other));
     wait_for(&advice, TIMEOUT, || {
-        await_storage(&cluster, damaged, "damage")
+        await_storage_field(&cluster, damaged, "damage")
             .contains(&advice)
             .then_some(())
     });
@@ -223,7 +223,7 @@ fn a_node_without_its_newest_segment_names_the_node_whose_log_goes_further() {
 
 #[test]
 fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let acknowledged = publish(&cluster, cluster.wait_for_leader(), 10, 100);
     cluster.settled_history("t");
     // After a restart, the entry is no longer in the node's memory.
@@ -235,7 +235,7 @@ fn the_scrubber_has_an_entry_repaired_that_nobody_reads() {
     wait_for("a repair", TIMEOUT, || {
         (cluster.status(damaged)?["storage"]["repairs"] == 1).then_some(())
     });
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }
 
 /// Regression: the damaged node took its last entry for an interrupted write, and elected a leader without the entry.
@@ -255,19 +255,19 @@ fn a_node_whose_last_entry_is_damaged_elects_no_leader_without_it() {
         cluster.start_node(damaged);
         cluster.start_node(behind);
         let waiting = wait_for("the node waits only for the old leader", TIMEOUT, || {
-            let waiting = await_storage(&cluster, damaged, "lost_tail");
+            let waiting = await_storage_field(&cluster, damaged, "lost_tail");
             waiting
                 .contains(&format!("waits for {}.", node_id(leader)))
                 .then_some(waiting)
         });
         if returns {
             wait_for("the wait has lasted several election timeouts", TIMEOUT, || {
-                console(&cluster, damaged)
+                console_output(&cluster, damaged)
                     .contains("--give-up-entry")
                     .then_some(())
             });
             cluster.start_node(leader);
-            assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+            assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
         } else {
             let (_, index) = waiting.rsplit_once(' ').expect("the way out");
             cluster.kill(damaged);
@@ -279,7 +279,7 @@ fn a_node_whose_last_entry_is_damaged_elects_no_leader_without_it() {
 
 #[test]
 fn a_damaged_index_segment_is_rebuilt_at_the_start() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let leader = cluster.wait_for_leader();
     // An index segment covers 64 MiB of the log, so 70 messages of almost 1 MiB fill the first segment.
     let text = "x".repeat((1 << 20) - 1_000);
@@ -307,11 +307,11 @@ fn a_damaged_index_segment_is_rebuilt_at_the_start() {
     wait_for("the index segment has its original content", TIMEOUT, || {
         (fs::read(&segment).ok()? == original).then_some(())
     });
-    let said = console(&cluster, damaged);
+    let said = console_output(&cluster, damaged);
     assert!(said.contains("rebuilding an index segment"), "{said}");
     assert!(!segment.with_added_extension("tmp").exists());
     cluster.wait_for_leader();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     let first = cluster.conn(damaged).history("large", 1_000);
     assert_eq!(first.len(), 70);
 }
@@ -348,13 +348,13 @@ fn a_start_skips_old_segments_until_a_read_has_found_their_damage() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_key_that_was_loaded_in_bulk_is_read_and_checked_without_its_whole_entry() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let node = cluster.wait_for_leader();
     let mut conn = cluster.conn(node);
     let value = |key: usize| format!("{key:x>1999}.");
     // These entries take more than twice the memory that a node has for partly read ones.
     for batch in 0..40 {
-        conn.check("BATCH 500", "OK batch 500");
+        conn.check_answer("BATCH 500", "OK batch 500");
         for key in batch * 500..(batch + 1) * 500 {
             conn.send(format!("PUBLISH bulk 2000 --key k{key}\n{}\n", value(key)));
         }

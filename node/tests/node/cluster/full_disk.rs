@@ -6,7 +6,7 @@ use crate::support::{NODE, TIMEOUT, cluster::Cluster, wait_for};
 
 /// Starts a node on each disk. The nodes have NATS ports.
 pub(crate) fn start_on_disks(disks_mib: &[u32]) -> Cluster {
-    let mut cluster = Cluster::of(disks_mib.len());
+    let mut cluster = Cluster::with_nodes(disks_mib.len());
     cluster.open_nats_ports();
     fs::create_dir(cluster.data_root()).expect("a folder");
     for (at, mib) in disks_mib.iter().enumerate() {
@@ -194,7 +194,7 @@ fn full_disks_drop_other_results_before_those_that_a_parent_needs() {
     let mut worker = cluster.conn(0);
     assert!(worker.ask("WORKER w --steps").starts_with("OK "));
     let mut answer = |verb: &str, rest: &str| {
-        let job = crate::support::rows::record(&worker.ask("PULL q workers --wait 20000"));
+        let job = crate::support::rows::parse_record(&worker.ask("PULL q workers --wait 20000"));
         worker.expect("OK pulled 1");
         let command = format!("{verb} --receipt {}{rest}", job["receipt"].as_str().unwrap());
         wait_for("the answer is stored", TIMEOUT, || {

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
 /// The C source of a library that blocks reads, writes and flushes while the file `$HANG` exists.
-const HOLDING: &str = r#"
+const HANG_LIBRARY_SOURCE: &str = r#"
     #define _GNU_SOURCE
     #include <dlfcn.h>
     #include <stdlib.h>
@@ -26,10 +26,10 @@ const HOLDING: &str = r#"
     }
 "#;
 
-fn start() -> Cluster {
-    let mut cluster = Cluster::of(3);
+fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::with_nodes(3);
     let (source, library) = (cluster.path("hold.c"), cluster.path("hold.so"));
-    fs::write(&source, HOLDING).expect("a file");
+    fs::write(&source, HANG_LIBRARY_SOURCE).expect("a file");
     let mut compiler = Command::new("cc");
     compiler
         .args(["-shared", "-fPIC", "-o"])
@@ -45,7 +45,7 @@ fn start() -> Cluster {
 }
 
 #[track_caller]
-fn await_page(cluster: &Cluster, at: usize, path: &'static str, text: &str) {
+fn await_admin_page_text(cluster: &Cluster, at: usize, path: &'static str, text: &str) {
     wait_for(&format!("`{text}` in {path}"), TIMEOUT, || {
         cluster.get(at, path)?.1.contains(text).then_some(())
     });
@@ -54,26 +54,26 @@ fn await_page(cluster: &Cluster, at: usize, path: &'static str, text: &str) {
 /// Regression test: the leader stayed ready and kept leading, so that stopping one follower stopped the cluster.
 #[test]
 fn a_leader_whose_disk_hangs_gives_way_tells_why_and_can_be_stopped() {
-    let mut cluster = start();
-    cluster.publish_surely("t", "1");
+    let mut cluster = start_cluster();
+    cluster.publish_until_acknowledged("t", "1");
     let hung = cluster.wait_for_leader();
     let others = [(hung + 1) % 3, (hung + 2) % 3];
     let mut subscriber = cluster.conn(hung);
     assert!(subscriber.ask("SUBSCRIBE quiet").starts_with("OK "));
     fs::write(cluster.path(&format!("hang-{hung}")), "").expect("a file");
 
-    await_page(&cluster, hung, "/readyz", "the disk hangs");
+    await_admin_page_text(&cluster, hung, "/readyz", "the disk hangs");
     subscriber.expect_end();
     cluster.await_answer(hung, "PUB t x", "ERR unavailable the disk hangs");
     cluster.await_answer(others[0], "PUB t --id 2 x", "OK ");
     let leader = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
-    await_page(&cluster, leader, "/metrics", "\nwiber_tolerated_failures 0");
+    await_admin_page_text(&cluster, leader, "/metrics", "\nwiber_tolerated_failures 0");
 
     // Restart a healthy node. Its Lamport time then exceeds the upper bound that the hung node has saved on its disk.
     cluster.stop(others[0]);
     cluster.start_node(others[0]);
     cluster.await_answer(others[0], "PUB t --id 3 x", "OK ");
-    await_page(&cluster, hung, "/metrics", "\nwiber_disk_hung 1");
+    await_admin_page_text(&cluster, hung, "/metrics", "\nwiber_disk_hung 1");
     cluster.signal(hung, Signal::TERM);
     assert_eq!(cluster.wait_for_exit(hung).code(), Some(1));
 }

@@ -21,10 +21,10 @@ use tokio::time::timeout;
 use crate::support::{TIMEOUT, cluster::Cluster};
 
 /// Starts three nodes. `network` chooses their timeouts.
-fn start(network: &str) -> Cluster {
-    let mut cluster = Cluster::of(3);
+fn start_cluster(network: &str) -> Cluster {
+    let mut cluster = Cluster::with_nodes(3);
     cluster.open_nats_ports();
-    cluster.configure(&format!("network: {network}\n"));
+    cluster.append_config(&format!("network: {network}\n"));
     (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
     cluster.wait_for_leader();
     cluster
@@ -77,12 +77,12 @@ async fn fetch(consumer: &PullConsumer) -> Vec<Message> {
 }
 
 /// Returns the sequence and the delivery attempt of each message.
-fn attempts(messages: &[Message]) -> Vec<(u64, i64)> {
+fn sequences_and_attempts(messages: &[Message]) -> Vec<(u64, i64)> {
     let infos = messages.iter().map(|message| message.info().expect("metadata"));
     infos.map(|info| (info.stream_sequence, info.delivered)).collect()
 }
 
-async fn next<T, E: std::fmt::Debug>(
+async fn next_item<T, E: std::fmt::Debug>(
     items: &mut (impl futures_util::Stream<Item = Result<T, E>> + Unpin),
 ) -> T {
     let item = timeout(TIMEOUT, items.next()).await.expect("an item in time");
@@ -91,7 +91,7 @@ async fn next<T, E: std::fmt::Debug>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_is_a_topic_on_every_node() {
-    let cluster = start("wan");
+    let cluster = start_cluster("wan");
     let [first, second, third] = [
         connect(&cluster, 0).await,
         connect(&cluster, 1).await,
@@ -150,7 +150,7 @@ async fn a_stream_is_a_topic_on_every_node() {
 
     cluster
         .conn(0)
-        .check("TOPIC ORDERS --delete", "OK topic_deleted ORDERS 2");
+        .check_answer("TOPIC ORDERS --delete", "OK topic_deleted ORDERS 2");
     assert!(second.get_stream("ORDERS").await.is_err());
     create_orders(&third).await;
     let again = second
@@ -164,7 +164,7 @@ async fn a_stream_is_a_topic_on_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_keeps_its_attempts_and_acknowledgements_through_a_restart_of_all_nodes() {
-    let mut cluster = start("wan");
+    let mut cluster = start_cluster("wan");
     let context = connect(&cluster, 0).await;
     create_orders(&context).await;
     for subject in ["orders.eu", "orders.us", "orders.eu", "orders.eu", "orders.eu"] {
@@ -177,7 +177,7 @@ async fn a_consumer_keeps_its_attempts_and_acknowledgements_through_a_restart_of
         ..Default::default()
     };
     let messages = fetch(&create_consumer(&connect(&cluster, 1).await, config.clone()).await).await;
-    assert_eq!(attempts(&messages), [(1, 1), (3, 1), (4, 1)]);
+    assert_eq!(sequences_and_attempts(&messages), [(1, 1), (3, 1), (4, 1)]);
     messages[2].ack_with(AckKind::Nak(None)).await.unwrap();
     messages[1].double_ack().await.unwrap();
 
@@ -185,7 +185,7 @@ async fn a_consumer_keeps_its_attempts_and_acknowledgements_through_a_restart_of
     (0..3).for_each(|at| cluster.start_node(at));
     cluster.wait_for_leader();
     let mut consumer = create_consumer(&connect(&cluster, 2).await, config).await;
-    assert_eq!(attempts(&fetch(&consumer).await), [(4, 2), (5, 1)]);
+    assert_eq!(sequences_and_attempts(&fetch(&consumer).await), [(4, 2), (5, 1)]);
     let info = consumer.info().await.unwrap();
     assert_eq!(
         (info.num_ack_pending, info.num_redelivered, info.num_pending),
@@ -195,7 +195,7 @@ async fn a_consumer_keeps_its_attempts_and_acknowledgements_through_a_restart_of
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_on_all_nodes_share_a_quiet_stream() {
-    let cluster = start("wan");
+    let cluster = start_cluster("wan");
     let context = connect(&cluster, 0).await;
     create_orders(&context).await;
     let mut workers = Vec::new();
@@ -214,8 +214,11 @@ async fn workers_on_all_nodes_share_a_quiet_stream() {
         BTreeMap::<usize, u64>::new(),
     );
     for sequence in 1..=60 {
-        let (_, (at, message)) = tokio::join!(publish(&context, "orders.eu", ""), next(&mut deliveries));
-        assert_eq!(attempts(std::slice::from_ref(&message)), [(sequence, 1)]);
+        let (_, (at, message)) = tokio::join!(publish(&context, "orders.eu", ""), next_item(&mut deliveries));
+        assert_eq!(
+            sequences_and_attempts(std::slice::from_ref(&message)),
+            [(sequence, 1)]
+        );
         message.ack().await.unwrap();
         *shares.entry(at).or_default() += 1;
     }
@@ -227,7 +230,7 @@ async fn workers_on_all_nodes_share_a_quiet_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_consumer_delivers_on_the_node_of_its_subscriber() {
-    let cluster = start("wan");
+    let cluster = start_cluster("wan");
     let context = connect(&cluster, 0).await;
     let config = push::Config {
         durable_name: Some("mail".to_owned()),
@@ -248,14 +251,14 @@ async fn a_push_consumer_delivers_on_the_node_of_its_subscriber() {
         .unwrap();
     let mut messages = consumer.messages().await.unwrap();
     assert_eq!(
-        attempts(&[next(&mut messages).await, next(&mut messages).await]),
+        sequences_and_attempts(&[next_item(&mut messages).await, next_item(&mut messages).await]),
         [(1, 1), (1, 2)]
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_shows_every_write_at_once_on_every_node() {
-    let cluster = start("wan");
+    let cluster = start_cluster("wan");
     let config = kv::Config {
         bucket: "prices".to_owned(),
         history: 2,
@@ -284,7 +287,7 @@ async fn a_bucket_shows_every_write_at_once_on_every_node() {
             .await
             .is_err()
     );
-    while next(&mut watcher).await.revision < revision {}
+    while next_item(&mut watcher).await.revision < revision {}
 
     let history = buckets[1]
         .history("tea")
@@ -312,7 +315,7 @@ async fn a_bucket_shows_every_write_at_once_on_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_does_not_read_pauses_its_deliveries() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.open_nats_ports();
     cluster.start_node(0);
     let context = connect(&cluster, 0).await;

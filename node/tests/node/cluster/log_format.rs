@@ -19,7 +19,7 @@ fn await_status(cluster: &Cluster, pointer: &str, expected: &Value) {
 }
 
 /// Asks the leader for the newest format. Returns the code and the text of its answer.
-fn switch(cluster: &Cluster) -> (u16, String) {
+fn request_format_switch(cluster: &Cluster) -> (u16, String) {
     let body = json!({ "log_format": NEWEST_LOG_FORMAT }).to_string();
     wait_for("a leader answers", TIMEOUT, || {
         let answer = cluster.post(cluster.leader()?, "/switch-format", &body);
@@ -34,7 +34,7 @@ fn logs(cluster: &Cluster) -> String {
 }
 
 fn start_in_format(format: &str) -> Cluster {
-    let mut cluster = Cluster::steady();
+    let mut cluster = Cluster::with_long_timeouts();
     for at in 0..3 {
         cluster.start_node_with(at, &["--first-log-format", format]);
     }
@@ -44,7 +44,7 @@ fn start_in_format(format: &str) -> Cluster {
 
 /// Returns a killed cluster in format 1 whose nodes have saved each other's versions.
 fn killed_cluster() -> Cluster {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     for at in 0..3 {
         cluster.start_node_with(at, &["--first-log-format", "1"]);
     }
@@ -103,7 +103,7 @@ fn a_member_of_unknown_version_prevents_only_the_new_forms() {
 #[test]
 fn a_new_cluster_begins_in_the_newest_format() {
     let cluster = Cluster::start(3);
-    cluster.publish_surely("t", "1");
+    cluster.publish_until_acknowledged("t", "1");
     await_status(&cluster, "/log_format", &NEWEST_LOG_FORMAT.into());
     assert!(!logs(&cluster).contains("switched to log format 3"));
 }
@@ -115,7 +115,7 @@ fn the_requests_of_format_4_take_an_older_cluster_no_further() {
         cluster.await_answer(0, request, "OK ");
     }
     await_status(&cluster, "/log_format", &4.into());
-    assert_eq!(switch(&cluster).0, 200);
+    assert_eq!(request_format_switch(&cluster).0, 200);
     await_status(&cluster, "/log_format", &NEWEST_LOG_FORMAT.into());
 }
 
@@ -145,7 +145,7 @@ fn only_the_operator_takes_an_older_cluster_to_the_newest_format_and_each_switch
         cluster.conn(0).ask(&line).replace(&format!("\"{group}\""), "")
     };
     let before = settings(&cluster, "g");
-    assert_eq!(switch(&cluster).0, 200);
+    assert_eq!(request_format_switch(&cluster).0, 200);
     await_switch(&cluster, NEWEST_LOG_FORMAT, "an operator's `wiber switch-format`");
     cluster.await_answer(cluster.follower(), &set.replace("t g", "t i"), "OK group_set ");
     cluster.kill_all();
@@ -170,7 +170,7 @@ fn a_large_purge_switches_to_format_3_and_is_answered_when_it_is_complete() {
     await_status(&cluster, "/log_format", &2.into());
     let entries = || cluster.status(cluster.wait_for_leader()).expect("a status")["last_log_index"].as_u64();
     let before = entries().expect("a number");
-    conn.check("TOPIC t --purge --before 18001", "OK topic_purged t 18000");
+    conn.check_answer("TOPIC t --purge --before 18001", "OK topic_purged t 18000");
     let end = conn.ask("READ t --from 1");
     assert_eq!(end, format!("ERR offset_out_of_range 18001 {KEYS}"));
     assert!(entries() >= Some(before + 5), "the purge took one entry");
@@ -179,8 +179,8 @@ fn a_large_purge_switches_to_format_3_and_is_answered_when_it_is_complete() {
 
 #[test]
 fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("limits: { max_topics: 5, max_tracked_records: 6, max_delayed_records: 7 }\n");
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config("limits: { max_topics: 5, max_tracked_records: 6, max_delayed_records: 7 }\n");
     cluster.start();
     let publish = |cluster: &Cluster, number| cluster.await_answer(0, &format!("PUB t{number} x"), "OK ");
     let warning = "the cluster has 4 of at most 5 topics; delete some, or raise limits.max_topics";
@@ -196,7 +196,7 @@ fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
     assert!(cluster.get(0, "/status").expect("a status").1.contains(warning));
     cluster.await_log_line(0, warning);
     publish(&cluster, 5);
-    cluster.conn(0).check("PUB t6 x", "ERR too_many_topics 5");
+    cluster.conn(0).check_answer("PUB t6 x", "ERR too_many_topics 5");
     let (_, metrics) = cluster.get(0, "/metrics").expect("metrics");
     for sample in [
         &format!("wiber_log_format {NEWEST_LOG_FORMAT}"),
@@ -219,8 +219,8 @@ fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
 
 #[test]
 fn the_limit_of_ended_jobs_waits_for_format_5_and_reaching_it_is_no_warning() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("limits: { max_ended_jobs: 1 }\n");
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config("limits: { max_ended_jobs: 1 }\n");
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "4");
     cluster.start();
     cluster.await_answer(0, "QUEUE q", "OK ");

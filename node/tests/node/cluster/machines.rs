@@ -20,14 +20,16 @@ use wiber_testkit::change_members;
 
 use crate::{
     cluster::assert_complete,
-    cluster::members::{add, change, out_of_service, remove, replace, wait_for_vote},
+    cluster::members::{
+        add_request, await_out_of_service, change_voters, remove_request, replace_request, wait_for_vote,
+    },
     support::{
         TIMEOUT,
         cluster::Cluster,
         conn::Conn,
         node_id,
         publisher::{Publishers, connect_to},
-        rows::{record, rows},
+        rows::{parse_record, parse_rows},
         wait_for,
     },
 };
@@ -57,7 +59,7 @@ const CREATE_NAMESPACES: &str = r#"
 
 /// Removes the names of the namespaces. A namespace ends with its last process and the last open file that refers to
 /// it, so none remains when the test process is killed.
-const FORGET_NAMES: &str = r#"for at in $(seq 0 "$2"); do ip netns del "$1-$at"; done"#;
+const REMOVE_NAMESPACE_NAMES: &str = r#"for at in $(seq 0 "$2"); do ip netns del "$1-$at"; done"#;
 
 struct Machines {
     /// The namespace of the clients, and those of the nodes. Empty if the machines are loopback addresses.
@@ -80,13 +82,13 @@ impl Machines {
         } else {
             Vec::new()
         };
-        run(FORGET_NAMES);
+        run(REMOVE_NAMESPACE_NAMES);
         println!("namespaces: {}", namespaces.len());
         Self { namespaces }
     }
 
     /// Calls `what` on a new thread in the namespace. The threads and processes that `what` starts are in it, too.
-    fn within<T: Send>(&self, namespace: usize, what: impl FnOnce() -> T + Send) -> T {
+    fn run_in_namespace<T: Send>(&self, namespace: usize, what: impl FnOnce() -> T + Send) -> T {
         let enter = || {
             if let Some(namespace) = self.namespaces.get(namespace) {
                 let kind = Some(LinkNameSpaceType::Network);
@@ -97,12 +99,12 @@ impl Machines {
         thread::scope(|scope| scope.spawn(enter).join()).unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    fn on_clients<T: Send>(&self, what: impl FnOnce() -> T + Send) -> T {
-        self.within(0, what)
+    fn run_on_client_machine<T: Send>(&self, what: impl FnOnce() -> T + Send) -> T {
+        self.run_in_namespace(0, what)
     }
 
-    fn on_node<T: Send>(&self, at: usize, what: impl FnOnce() -> T + Send) -> T {
-        self.within(at + 1, what)
+    fn run_on_node_machine<T: Send>(&self, at: usize, what: impl FnOnce() -> T + Send) -> T {
+        self.run_in_namespace(at + 1, what)
     }
 
     /// Gives the machine of a node an address in the network number `network`, instead of its former address.
@@ -112,20 +114,20 @@ impl Machines {
             return Ipv4Addr::new(127, 0, network, host).into();
         }
         let address = Ipv4Addr::new(10, 61, network, host);
-        self.configure_cable(at, &["addr", "flush", "dev", "cable"]);
-        self.configure_cable(at, &["addr", "add", &format!("{address}/16"), "dev", "cable"]);
+        self.configure_link(at, &["addr", "flush", "dev", "cable"]);
+        self.configure_link(at, &["addr", "add", &format!("{address}/16"), "dev", "cable"]);
         address.into()
     }
 
     /// Disconnects the machine of a node from the others.
     fn unplug(&self, at: usize) {
         if !self.namespaces.is_empty() {
-            self.configure_cable(at, &["link", "set", "cable", "down"]);
+            self.configure_link(at, &["link", "set", "cable", "down"]);
         }
     }
 
-    fn configure_cable(&self, at: usize, arguments: &[&str]) {
-        let status = self.on_node(at, || Command::new("ip").args(arguments).status());
+    fn configure_link(&self, at: usize, arguments: &[&str]) {
+        let status = self.run_on_node_machine(at, || Command::new("ip").args(arguments).status());
         assert!(status.expect("the program `ip`").success(), "ip {arguments:?}");
     }
 }
@@ -137,7 +139,7 @@ fn start_reader(nodes: Arc<Mutex<Vec<SocketAddr>>>) -> JoinHandle<Vec<String>> {
         let mut ids = Vec::new();
         for node in 0.. {
             if let Ok(conn) = connect_to(&nodes, node)
-                && read_on(conn, &mut ids).is_ok()
+                && resume_reading(conn, &mut ids).is_ok()
             {
                 break;
             }
@@ -148,7 +150,7 @@ fn start_reader(nodes: Arc<Mutex<Vec<SocketAddr>>>) -> JoinHandle<Vec<String>> {
 }
 
 /// Reads on from the message after `ids`. Returns an error if the connection ends before [`LAST_ID`].
-fn read_on(mut conn: Conn, ids: &mut Vec<String>) -> io::Result<()> {
+fn resume_reading(mut conn: Conn, ids: &mut Vec<String>) -> io::Result<()> {
     let answer = conn.try_ask(&format!("SUBSCRIBE t --from {}", ids.len() + 1))?;
     if !answer.starts_with("OK ") {
         return Err(io::Error::other(answer));
@@ -158,7 +160,7 @@ fn read_on(mut conn: Conn, ids: &mut Vec<String>) -> io::Result<()> {
         if line.starts_with("LAG ") {
             continue;
         }
-        let record = record(&line);
+        let record = parse_record(&line);
         assert_eq!(record["offset"], ids.len() + 1, "a gap or a repeated message");
         let id = record["id"].as_str().expect("an id");
         if id == LAST_ID {
@@ -169,25 +171,25 @@ fn read_on(mut conn: Conn, ids: &mut Vec<String>) -> io::Result<()> {
 }
 
 /// A cluster whose nodes run on machines of their own.
-struct Site<'a> {
+struct MultiMachineCluster<'a> {
     machines: &'a Machines,
     cluster: Cluster,
     /// The nodes in `cluster.yaml`.
     nodes: Vec<usize>,
 }
 
-impl Site<'_> {
+impl MultiMachineCluster<'_> {
     fn start(&mut self, at: usize) {
         let cluster = &mut self.cluster;
-        self.machines.on_node(at, || cluster.start_node(at));
+        self.machines.run_on_node_machine(at, || cluster.start_node(at));
     }
 
-    fn list(&mut self, node: usize) {
+    fn add_to_config(&mut self, node: usize) {
         self.nodes.push(node);
         self.cluster.list_nodes(self.nodes.clone());
     }
 
-    fn unlist(&mut self, node: usize) {
+    fn remove_from_config(&mut self, node: usize) {
         self.nodes.retain(|listed| *listed != node);
         self.cluster.list_nodes(self.nodes.clone());
     }
@@ -207,25 +209,25 @@ impl Site<'_> {
         self.cluster.kill(dead);
         self.machines.unplug(dead);
         let through = self.cluster.wait_for_leader();
-        self.list(3);
+        self.add_to_config(3);
         self.start(3);
-        let voters = change(&self.cluster, through, &replace(&node_id(dead), "n4"));
+        let voters = change_voters(&self.cluster, through, &replace_request(&node_id(dead), "n4"));
         assert!(
             voters.len() == 3 && !voters.contains(&node_id(dead)),
             "{voters:?}"
         );
-        self.unlist(dead);
+        self.remove_from_config(dead);
         wait_for_vote(&self.cluster, 3);
     }
 
     /// Adds one node that runs before the request, and one that is started after it.
     fn grow_to_five(&mut self) {
-        self.list(4);
+        self.add_to_config(4);
         self.start(4);
-        assert_eq!(change(&self.cluster, 3, &add("n5")).len(), 4);
-        self.list(5);
+        assert_eq!(change_voters(&self.cluster, 3, &add_request("n5")).len(), 4);
+        self.add_to_config(5);
         let through = self.cluster.address(4);
-        let request = thread::spawn(move || change_members(through, &add("n6")));
+        let request = thread::spawn(move || change_members(through, &add_request("n6")));
         wait_for("the members show the change", TIMEOUT, || {
             let (_, body) = self.cluster.get(3, "/members")?;
             body.contains(r#""change":"adding n6""#).then_some(())
@@ -240,12 +242,12 @@ impl Site<'_> {
     fn shrink_to_three(&mut self) {
         for rest in [4, 3] {
             let leader = self.cluster.wait_for_leader();
-            let left = change(&self.cluster, leader, &remove(leader));
+            let left = change_voters(&self.cluster, leader, &remove_request(leader));
             assert!(left.len() == rest && !left.contains(&node_id(leader)), "{left:?}");
-            let reason = out_of_service(&self.cluster, leader);
+            let reason = await_out_of_service(&self.cluster, leader);
             assert!(reason.contains("is not a member"), "{reason}");
             self.cluster.stop(leader);
-            self.unlist(leader);
+            self.remove_from_config(leader);
         }
     }
 
@@ -274,10 +276,10 @@ impl Site<'_> {
 #[test]
 fn machines_are_replaced_added_removed_and_moved_under_load() {
     let machines = Machines::create(6);
-    machines.on_clients(|| {
-        let mut site = Site {
+    machines.run_on_client_machine(|| {
+        let mut site = MultiMachineCluster {
             machines: &machines,
-            cluster: Cluster::of(6),
+            cluster: Cluster::with_nodes(6),
             nodes: vec![0, 1, 2],
         };
         (0..6).for_each(|at| site.move_node(at, 1));
@@ -288,17 +290,17 @@ fn machines_are_replaced_added_removed_and_moved_under_load() {
         let known = publishers.nodes();
         let reader = start_reader(publishers.nodes());
         let steps = [
-            Site::replace_dead_machine,
-            Site::grow_to_five,
-            Site::shrink_to_three,
-            Site::move_leader,
+            MultiMachineCluster::replace_dead_machine,
+            MultiMachineCluster::grow_to_five,
+            MultiMachineCluster::shrink_to_three,
+            MultiMachineCluster::move_leader,
         ];
         for step in steps {
             step(&mut site);
             // Clients find the new addresses in `cluster.yaml`.
             *known.lock().expect("no panic") = site.addresses();
         }
-        let slowest = publishers.slowest();
+        let slowest = publishers.slowest_publish_time();
         assert!(slowest < CLIENT_TIMEOUT, "the slowest publish took {slowest:?}");
         site.move_all_while_stopped();
         *known.lock().expect("no panic") = site.addresses();
@@ -308,7 +310,7 @@ fn machines_are_replaced_added_removed_and_moved_under_load() {
         });
         println!(
             "slowest publish: {slowest:?}, with the full stop {:?}",
-            publishers.slowest()
+            publishers.slowest_publish_time()
         );
         let acknowledged = publishers.stop();
         let leader = site.cluster.wait_for_leader();
@@ -318,7 +320,7 @@ fn machines_are_replaced_added_removed_and_moved_under_load() {
             .ask(&format!("PUB t --id {LAST_ID} last"));
         assert!(last.starts_with("OK published "), "{last}");
         let read = reader.join().expect("a reader");
-        let stored = rows(&site.cluster.settled_history("t"));
+        let stored = parse_rows(&site.cluster.settled_history("t"));
         assert_complete(&stored, &acknowledged);
         assert!(stored.iter().map(|row| &row.id).take(read.len()).eq(&read));
         assert_eq!(stored[read.len()].id, LAST_ID);
@@ -332,10 +334,10 @@ fn a_member_whose_machine_vanishes_does_not_use_up_the_attempts_of_its_jobs() {
     if machines.namespaces.is_empty() {
         return;
     }
-    machines.on_clients(|| {
-        let mut site = Site {
+    machines.run_on_client_machine(|| {
+        let mut site = MultiMachineCluster {
             machines: &machines,
-            cluster: Cluster::of(1),
+            cluster: Cluster::with_nodes(1),
             nodes: vec![0],
         };
         site.move_node(0, 1);
@@ -345,15 +347,15 @@ fn a_member_whose_machine_vanishes_does_not_use_up_the_attempts_of_its_jobs() {
         let set = "GROUP jobs g --set --start --ack-timeout 1000 --max-deliveries 8";
         cluster.await_answer(0, set, "OK group_set");
         machines.set_address(1, 1);
-        let mut member = machines.on_node(1, || cluster.conn(0));
-        member.check("SUBSCRIBE jobs --group g", "OK subscribed jobs group g");
+        let mut member = machines.run_on_node_machine(1, || cluster.conn(0));
+        member.check_answer("SUBSCRIBE jobs --group g", "OK subscribed jobs group g");
         machines.unplug(1);
-        cluster.publish_surely("jobs", "1");
+        cluster.publish_until_acknowledged("jobs", "1");
         wait_for("the member has left", TIMEOUT, || {
             let (_, clients) = cluster.get(0, "/clients")?;
             (!clients.contains("10.61.1.2:")).then_some(())
         });
-        let job = record(&cluster.conn(0).ask("PULL jobs g --wait 10000"));
+        let job = parse_record(&cluster.conn(0).ask("PULL jobs g --wait 10000"));
         assert!(job["delivery"].as_u64() > Some(1), "{job}");
     });
 }

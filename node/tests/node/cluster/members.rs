@@ -9,21 +9,21 @@ use wiber_testkit::change_members;
 
 use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
 
-pub(crate) fn add(id: &str) -> String {
+pub(crate) fn add_request(id: &str) -> String {
     format!(r#"{{"action":"add","id":"{id}"}}"#)
 }
 
-pub(crate) fn remove(at: usize) -> String {
+pub(crate) fn remove_request(at: usize) -> String {
     format!(r#"{{"action":"remove","id":"{}"}}"#, node_id(at))
 }
 
-pub(crate) fn replace(old: &str, new: &str) -> String {
+pub(crate) fn replace_request(old: &str, new: &str) -> String {
     format!(r#"{{"action":"replace","id":"{old}","with":"{new}"}}"#)
 }
 
 /// Changes the members, and returns the names of the voters after the change.
 #[track_caller]
-pub(crate) fn change(cluster: &Cluster, through: usize, json: &str) -> Vec<String> {
+pub(crate) fn change_voters(cluster: &Cluster, through: usize, json: &str) -> Vec<String> {
     let (code, body) = change_members(cluster.address(through), json).expect("an answer");
     assert_eq!(code, 200, "{json}: {body}");
     voters(&serde_json::from_str(&body).expect("JSON"))
@@ -39,7 +39,7 @@ fn voters(document: &Value) -> Vec<String> {
 
 /// Requests a change that must be refused. Returns the status code and the reason.
 #[track_caller]
-fn refused(cluster: &Cluster, through: usize, json: &str) -> (u16, String) {
+fn expect_refused_change(cluster: &Cluster, through: usize, json: &str) -> (u16, String) {
     let (code, body) = change_members(cluster.address(through), json).expect("an answer");
     let body: Value = serde_json::from_str(&body).expect("JSON");
     (code, body["detail"].as_str().expect("a reason").to_owned())
@@ -47,7 +47,7 @@ fn refused(cluster: &Cluster, through: usize, json: &str) -> (u16, String) {
 
 /// Waits until a node says that it is out of service, and returns its reason.
 #[track_caller]
-pub(crate) fn out_of_service(cluster: &Cluster, at: usize) -> String {
+pub(crate) fn await_out_of_service(cluster: &Cluster, at: usize) -> String {
     wait_for("the node is out of service", TIMEOUT, || {
         Some(cluster.status(at)?["out_of_service"].as_str()?.to_owned())
     })
@@ -58,7 +58,7 @@ pub(crate) fn wait_for_vote(cluster: &Cluster, at: usize) {
     wait_for("the node votes and serves", TIMEOUT, || {
         let status = cluster.status(at)?;
         let takes_part = status["role"] == "follower" || status["role"] == "leader";
-        (takes_part && status["out_of_service"].is_null() && cluster.conn(at).reads_strongly("t"))
+        (takes_part && status["out_of_service"].is_null() && cluster.conn(at).can_read_strongly("t"))
             .then_some(())
     });
 }
@@ -66,7 +66,7 @@ pub(crate) fn wait_for_vote(cluster: &Cluster, at: usize) {
 #[test]
 fn a_late_copy_of_a_change_is_refused_after_the_members_have_changed() {
     let cluster = Cluster::start(3);
-    cluster.publish_surely("t", "1");
+    cluster.publish_until_acknowledged("t", "1");
     let (leader, removed) = (cluster.wait_for_leader(), cluster.follower());
     let other = 3 - leader - removed;
     let (_, members) = cluster.get(leader, "/members").expect("an answer");
@@ -77,9 +77,9 @@ fn a_late_copy_of_a_change_is_refused_after_the_members_have_changed() {
         request.headers_mut().insert(HEADER_SEEN_INDEX, seen.into());
         cluster.ask_admin(through, request).map(|(code, _)| code)
     };
-    assert_eq!(change(&cluster, other, &remove(removed)).len(), 2);
+    assert_eq!(change_voters(&cluster, other, &remove_request(removed)).len(), 2);
     for through in [leader, other] {
-        assert_eq!(send(through, remove(other)), Some(412));
+        assert_eq!(send(through, remove_request(other)), Some(412));
     }
 }
 
@@ -92,9 +92,9 @@ fn a_removed_node_serves_nobody_and_does_not_come_back_by_itself() {
     let other = (0..3).find(|at| *at != removed).expect("three nodes");
     let mut subscriber = cluster.conn(removed);
     subscriber.ask("SUB t");
-    assert_eq!(change(&cluster, other, &remove(removed)).len(), 2);
+    assert_eq!(change_voters(&cluster, other, &remove_request(removed)).len(), 2);
     for run in ["still running", "restarted"] {
-        let reason = out_of_service(&cluster, removed);
+        let reason = await_out_of_service(&cluster, removed);
         assert!(
             reason.contains(&format!("wiber members add {name}")),
             "{run}: {reason}"
@@ -114,21 +114,24 @@ fn a_removed_node_serves_nobody_and_does_not_come_back_by_itself() {
     subscriber.expect_end();
     let term = |at: usize| cluster.status(at).expect("a status")["term"].clone();
     let before = term(other);
-    out_of_service(&cluster, removed);
+    await_out_of_service(&cluster, removed);
     assert_eq!(term(other), before, "the removed node caused an election");
-    assert_eq!(refused(&cluster, removed, &add(&name)).0, 503);
-    assert_eq!(change(&cluster, other, &add(&name)).len(), 3);
+    assert_eq!(
+        expect_refused_change(&cluster, removed, &add_request(&name)).0,
+        503
+    );
+    assert_eq!(change_voters(&cluster, other, &add_request(&name)).len(), 3);
     wait_for_vote(&cluster, removed);
 }
 
 #[test]
 fn a_new_node_joins_although_it_first_asks_a_removed_one() {
     let mut cluster = Cluster::start(3);
-    change(&cluster, 1, &remove(0));
-    out_of_service(&cluster, 0);
+    change_voters(&cluster, 1, &remove_request(0));
+    await_out_of_service(&cluster, 0);
     cluster.configure_nodes(4);
     cluster.start_node(3);
-    assert_eq!(change(&cluster, 1, &add("n4")), ["n2", "n3", "n4"]);
+    assert_eq!(change_voters(&cluster, 1, &add_request("n4")), ["n2", "n3", "n4"]);
 }
 
 #[test]
@@ -137,12 +140,12 @@ fn a_removed_node_knows_it_although_its_configuration_lacks_all_members() {
     cluster.configure_nodes(4);
     for at in [2, 3] {
         cluster.start_node(at);
-        change(&cluster, 0, &add(&node_id(at)));
+        change_voters(&cluster, 0, &add_request(&node_id(at)));
     }
     for at in [0, 1] {
-        let left = change(&cluster, 2, &remove(at));
+        let left = change_voters(&cluster, 2, &remove_request(at));
         assert!(!left.contains(&node_id(at)), "{left:?}");
-        out_of_service(&cluster, at);
+        await_out_of_service(&cluster, at);
         cluster.kill(at);
     }
 }
@@ -162,14 +165,17 @@ fn a_dead_node_is_replaced_in_one_step() {
         warnings.contains("wiber members add n4").then_some(())
     });
     let other = (0..3).find(|at| *at != dead).expect("three nodes");
-    let left = change(&cluster, other, &replace(&node_id(dead), "n4"));
+    let left = change_voters(&cluster, other, &replace_request(&node_id(dead), "n4"));
     assert!(left.len() == 3 && !left.contains(&node_id(dead)), "{left:?}");
     wait_for_vote(&cluster, 3);
     // The same request again succeeds, although the dead node is no member any more.
-    assert_eq!(change(&cluster, other, &replace(&node_id(dead), "n4")).len(), 3);
+    assert_eq!(
+        change_voters(&cluster, other, &replace_request(&node_id(dead), "n4")).len(),
+        3
+    );
     assert_eq!(cluster.settled_history("t").len(), 1);
     cluster.start_node(dead);
-    out_of_service(&cluster, dead);
+    await_out_of_service(&cluster, dead);
 }
 
 #[test]
@@ -177,13 +183,13 @@ fn an_addition_continues_when_the_leader_is_lost() {
     let mut cluster = Cluster::start(3);
     cluster.configure_nodes(4);
     let node = cluster.address(cluster.follower());
-    let request = thread::spawn(move || change_members(node, &add("n4")));
+    let request = thread::spawn(move || change_members(node, &add_request("n4")));
     let leader = cluster.wait_for_leader();
     wait_for("the leader waits for the new node", TIMEOUT, || {
         let (_, body) = cluster.get(leader, "/members?local")?;
         body.contains(r#""change":"adding n4""#).then_some(())
     });
-    let (code, reason) = refused(&cluster, leader, &add("n5"));
+    let (code, reason) = expect_refused_change(&cluster, leader, &add_request("n5"));
     assert!(
         code == 409 && reason.starts_with("the cluster is adding n4"),
         "{reason}"
@@ -200,15 +206,15 @@ fn an_addition_continues_when_the_leader_is_lost() {
 fn the_wait_for_a_node_that_does_not_exist_is_cancelled_by_its_removal() {
     let cluster = Cluster::start(3);
     let node = cluster.address(cluster.follower());
-    let request = thread::spawn(move || change_members(node, &add("n9")));
+    let request = thread::spawn(move || change_members(node, &add_request("n9")));
     let leader = cluster.wait_for_leader();
     wait_for("the leader waits for the new node", TIMEOUT, || {
         let (_, body) = cluster.get(leader, "/members?local")?;
         body.contains(r#""change":"adding n9""#).then_some(())
     });
-    let (_, reason) = refused(&cluster, leader, &remove(0));
+    let (_, reason) = expect_refused_change(&cluster, leader, &remove_request(0));
     assert!(reason.contains("`wiber members remove n9`"), "{reason}");
-    assert_eq!(change(&cluster, leader, &remove(8)).len(), 3);
+    assert_eq!(change_voters(&cluster, leader, &remove_request(8)).len(), 3);
     let (code, body) = request.join().expect("a request").expect("an answer");
     assert!(code == 409 && body.contains("no longer adding n9"), "{body}");
 }
@@ -216,14 +222,20 @@ fn the_wait_for_a_node_that_does_not_exist_is_cancelled_by_its_removal() {
 #[test]
 fn an_unsafe_or_impossible_change_is_refused_with_the_way_out() {
     let mut cluster = Cluster::start(3);
-    let (code, reason) = refused(&cluster, 0, r#"{"action":"remove","id":"n9"}"#);
+    let (code, reason) = expect_refused_change(&cluster, 0, r#"{"action":"remove","id":"n9"}"#);
     assert_eq!(
         (code, &*reason),
         (404, "n9 is not a member; the members are n1, n2, n3")
     );
-    assert_eq!(refused(&cluster, 0, r#"{"action":"drop","id":"n3"}"#).0, 400);
-    assert_eq!(refused(&cluster, 0, &replace("n3", "n2")).0, 409);
-    let (_, reason) = refused(&cluster, 0, &add("N1"));
+    assert_eq!(
+        expect_refused_change(&cluster, 0, r#"{"action":"drop","id":"n3"}"#).0,
+        400
+    );
+    assert_eq!(
+        expect_refused_change(&cluster, 0, &replace_request("n3", "n2")).0,
+        409
+    );
+    let (_, reason) = expect_refused_change(&cluster, 0, &add_request("N1"));
     assert_eq!(
         reason,
         "N1 is unknown; did you mean n1, which already is a member?"
@@ -235,13 +247,16 @@ fn an_unsafe_or_impossible_change_is_refused_with_the_way_out() {
         .find(|at| ![dead, leader].contains(at))
         .expect("three nodes");
     for at in [leader, other] {
-        let (code, reason) = refused(&cluster, other, &remove(at));
+        let (code, reason) = expect_refused_change(&cluster, other, &remove_request(at));
         let way_out = format!("{} does not answer: start it, or remove it first", node_id(dead));
         assert!(code == 409 && reason.ends_with(&way_out), "{code} {reason}");
     }
-    assert_eq!(change(&cluster, other, &remove(dead)).len(), 2);
-    assert_eq!(change(&cluster, other, &remove(leader)), [node_id(other)]);
-    let (code, reason) = refused(&cluster, other, &remove(other));
+    assert_eq!(change_voters(&cluster, other, &remove_request(dead)).len(), 2);
+    assert_eq!(
+        change_voters(&cluster, other, &remove_request(leader)),
+        [node_id(other)]
+    );
+    let (code, reason) = expect_refused_change(&cluster, other, &remove_request(other));
     assert!(
         code == 409 && reason.contains("is the only voter"),
         "{code} {reason}"

@@ -7,7 +7,7 @@ use crate::{
         cluster::Cluster,
         node_id,
         publisher::Publishers,
-        rows::{id_of, rows},
+        rows::{id_in_answer, parse_rows},
         wait_for,
     },
 };
@@ -35,7 +35,7 @@ fn a_wiped_node_joins_under_a_new_identity_and_catches_up() {
     assert_ne!(status["raft_id"], old_raft_id);
     assert_eq!(status["cluster_id"], cluster_id);
     let acknowledged = publishers.stop();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 
     // The node that joined again must be a voter. To check this, the test kills another node. The two remaining nodes
     // must still form a majority.
@@ -53,7 +53,7 @@ fn a_wiped_node_joins_under_a_new_identity_and_catches_up() {
     cluster.wait_for_leader();
     let answer = cluster.conn(wiped).ask("PUB t --id last message");
     assert!(
-        answer == "OK REDIRECTED last" || id_of(&answer, "published").is_some(),
+        answer == "OK REDIRECTED last" || id_in_answer(&answer, "published").is_some(),
         "{answer}"
     );
 }
@@ -126,7 +126,7 @@ fn two_wiped_nodes_do_not_form_a_second_cluster() {
 
 #[test]
 fn a_cluster_forms_when_all_nodes_answer_or_the_missing_one_is_excluded() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     cluster.start_node(0);
     cluster.start_node(1);
     for at in 0..2 {
@@ -137,7 +137,7 @@ fn a_cluster_forms_when_all_nodes_answer_or_the_missing_one_is_excluded() {
                 .then_some(())
         });
     }
-    cluster.conn(0).check("PUB t a", "ERR not_leader");
+    cluster.conn(0).check_answer("PUB t a", "ERR not_leader");
     // The node belongs to no cluster yet, so it cannot know which records the topic has. It must return an error and
     // not an empty topic.
     for command in ["HISTORY t 9", "READ t --local", "SUB t"] {
@@ -165,7 +165,7 @@ fn a_cluster_forms_when_all_nodes_answer_or_the_missing_one_is_excluded() {
 fn nodes_with_different_waiting_times_warn() {
     let mut cluster = Cluster::start(3);
     cluster.kill(2);
-    cluster.configure("network: wan\n");
+    cluster.append_config("network: wan\n");
     cluster.start_node(2);
     for (at, other) in [
         (0, "n3 with `network: wan`"),

@@ -6,18 +6,18 @@ use serde_json::Value;
 
 use crate::{
     cluster::{addresses, assert_complete},
-    support::{NODE, TIMEOUT, cluster::Cluster, node_id, publisher::Publishers, rows::rows, wait_for},
+    support::{NODE, TIMEOUT, cluster::Cluster, node_id, publisher::Publishers, rows::parse_rows, wait_for},
 };
 
 /// Returns the ids of the messages in `topic`, which all nodes must have.
 #[track_caller]
-fn ids(cluster: &Cluster, topic: &str) -> Vec<String> {
-    let rows = rows(&cluster.settled_history(topic));
+fn message_ids(cluster: &Cluster, topic: &str) -> Vec<String> {
+    let rows = parse_rows(&cluster.settled_history(topic));
     rows.into_iter().map(|row| row.id).collect()
 }
 
 #[track_caller]
-fn copy(from: &Path, to: &Path) {
+fn copy_folder(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(copied.expect("the program `cp`").success());
 }
@@ -37,12 +37,12 @@ fn wait_for_stored_port(cluster: &Cluster, at: usize) {
 #[test]
 fn a_stopped_cluster_starts_on_new_ports() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_surely("t", "before");
+    cluster.publish_until_acknowledged("t", "before");
     cluster.kill_all();
     (0..3).for_each(|at| cluster.move_node(at));
     (0..3).for_each(|at| cluster.start_node(at));
-    cluster.publish_surely("t", "after");
-    assert_eq!(ids(&cluster, "t"), ["before", "after"]);
+    cluster.publish_until_acknowledged("t", "after");
+    assert_eq!(message_ids(&cluster, "t"), ["before", "after"]);
     (0..3).for_each(|at| wait_for_stored_port(&cluster, at));
     // `cluster.yaml` has the new addresses, so there is nothing to correct.
     for at in 0..3 {
@@ -77,26 +77,26 @@ fn running_nodes_find_a_node_that_has_moved() {
         let other = (0..3).find(|at| *at != moved).expect("three nodes");
         cluster.kill(other);
         cluster.wait_for_leader();
-        cluster.publish_surely("u", &format!("round-{round}"));
+        cluster.publish_until_acknowledged("u", &format!("round-{round}"));
         cluster.start_node(other);
     }
     let acknowledged = publishers.stop();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }
 
 #[test]
 fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
     let mut original = Cluster::start(3);
-    original.publish_surely("t", "shared");
+    original.publish_until_acknowledged("t", "shared");
     original.kill_all();
-    let mut copied = Cluster::of(3);
-    copy(&original.data_root(), &copied.data_root());
+    let mut copied = Cluster::with_nodes(3);
+    copy_folder(&original.data_root(), &copied.data_root());
     (0..3).for_each(|at| copied.start_node(at));
-    copied.publish_surely("t", "copy");
+    copied.publish_until_acknowledged("t", "copy");
     (0..3).for_each(|at| original.start_node(at));
-    original.publish_surely("t", "original");
-    assert_eq!(ids(&copied, "t"), ["shared", "copy"]);
-    assert_eq!(ids(&original, "t"), ["shared", "original"]);
+    original.publish_until_acknowledged("t", "original");
+    assert_eq!(message_ids(&copied, "t"), ["shared", "copy"]);
+    assert_eq!(message_ids(&original, "t"), ["shared", "original"]);
 }
 
 /// Regression: after the copied cluster had stored its new addresses, it read the missing member's address from the
@@ -104,16 +104,16 @@ fn a_copied_cluster_works_alone_and_never_reaches_the_original() {
 #[test]
 fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_original() {
     let mut original = Cluster::start(3);
-    original.publish_surely("t", "shared");
+    original.publish_until_acknowledged("t", "shared");
     original.kill_all();
-    let mut copied = Cluster::of(3);
-    copy(&original.data_root(), &copied.data_root());
+    let mut copied = Cluster::with_nodes(3);
+    copy_folder(&original.data_root(), &copied.data_root());
     copied.configure_nodes(2);
     original.start_node(2);
     for at in [0, 1] {
         copied.start_node(at);
     }
-    copied.publish_surely("t", "copy");
+    copied.publish_until_acknowledged("t", "copy");
     // The copied cluster compares its addresses once a second, so give it time to do so. It must not store any new
     // address while the address of n3 is unknown.
     wait_for("the copy has run for some seconds", TIMEOUT, || {
@@ -125,18 +125,18 @@ fn a_copied_cluster_whose_configuration_lacks_a_member_never_reaches_the_origina
     for at in [0, 1] {
         original.start_node(at);
     }
-    original.publish_surely("t", "original");
-    assert_eq!(ids(&original, "t"), ["shared", "original"]);
+    original.publish_until_acknowledged("t", "original");
+    assert_eq!(message_ids(&original, "t"), ["shared", "original"]);
 }
 
 /// Regression: the copies of n1 and n2 took over the original n3, which then refused the originals of n1 and n2.
 #[test]
 fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_surely("t", "before");
+    cluster.publish_until_acknowledged("t", "before");
     cluster.kill_all();
     let copied = cluster.path("copy");
-    copy(&cluster.data_root(), &copied);
+    copy_folder(&cluster.data_root(), &copied);
     (0..2).for_each(|at| cluster.move_node(at));
     let mut command = Command::new(NODE);
     command
@@ -153,19 +153,19 @@ fn a_copied_cluster_that_keeps_an_address_of_the_original_does_not_start() {
     fs::rename(cluster.data_root(), cluster.path("old")).expect("the original");
     fs::rename(copied, cluster.data_root()).expect("the copy");
     (0..3).for_each(|at| cluster.start_node(at));
-    cluster.publish_surely("t", "after");
-    assert_eq!(ids(&cluster, "t"), ["before", "after"]);
+    cluster.publish_until_acknowledged("t", "after");
+    assert_eq!(message_ids(&cluster, "t"), ["before", "after"]);
 }
 
 #[test]
 fn a_node_with_a_copy_of_a_used_data_folder_stops() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_surely("t", "before");
+    cluster.publish_until_acknowledged("t", "before");
     let copied = cluster.follower();
     cluster.kill(copied);
     let folder = cluster.path("copy");
     fs::create_dir(&folder).expect("a new directory");
-    copy(&cluster.node_folder(copied), &folder);
+    copy_folder(&cluster.node_folder(copied), &folder);
     cluster.start_node(copied);
     cluster.wait_for_leader();
     let id = node_id(copied);

@@ -19,18 +19,18 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn of(cluster: &Cluster, at: usize) -> Self {
+    pub(super) fn connect_to(cluster: &Cluster, at: usize) -> Self {
         let mut conn = wait_for("an open port", TIMEOUT, || {
             Conn::connect(cluster.nats_address(at)).ok()
         });
         let info = serde_json::from_str(conn.line().strip_prefix("INFO ").expect("INFO")).expect("JSON");
         let mut client = Self { conn, info };
-        client.sync(r#"CONNECT {"verbose":false,"headers":true,"no_responders":true}"#);
+        client.send_and_flush(r#"CONNECT {"verbose":false,"headers":true,"no_responders":true}"#);
         client
     }
 
     /// Sends `lines`, and returns all lines that arrive until the node has handled them.
-    fn sync(&mut self, lines: &str) -> Vec<String> {
+    fn send_and_flush(&mut self, lines: &str) -> Vec<String> {
         self.conn.send(format!("{lines}\nPING\n").replace('\n', "\r\n"));
         let lines = std::iter::repeat_with(|| self.line());
         lines.take_while(|line| line != "PONG").collect()
@@ -61,7 +61,7 @@ impl Client {
         serde_json::from_str(&answer).unwrap_or_else(|_| panic!("{line} {answer}"))
     }
 
-    pub(super) fn api(&mut self, name: &str, body: &Value) -> Value {
+    pub(super) fn call_jetstream_api(&mut self, name: &str, body: &Value) -> Value {
         let answer = self.request(&format!("$JS.API.{name}"), "", &body.to_string());
         assert!(answer["error"].is_null(), "{name}: {answer}");
         answer
@@ -69,12 +69,12 @@ impl Client {
 
     pub(super) fn add_stream(&mut self, name: &str, mut config: Value) {
         config["name"] = json!(name);
-        self.api(&format!("STREAM.CREATE.{name}"), &config);
+        self.call_jetstream_api(&format!("STREAM.CREATE.{name}"), &config);
     }
 
     pub(super) fn add_consumer(&mut self, stream: &str, name: &str, mut config: Value) {
         config["durable_name"] = json!(name);
-        self.api(
+        self.call_jetstream_api(
             &format!("CONSUMER.CREATE.{stream}.{name}"),
             &json!({ "stream_name": stream, "config": config }),
         );
@@ -94,7 +94,7 @@ impl Client {
 
     /// Returns whether this client's node knows a subscriber of `subject`. If it does, an empty request is sent there.
     fn has_responder(&mut self, subject: &str) -> bool {
-        let answer = self.sync(&format!("SUB probe 99\nPUB {subject} probe 0\n\nUNSUB 99"));
+        let answer = self.send_and_flush(&format!("SUB probe 99\nPUB {subject} probe 0\n\nUNSUB 99"));
         assert!(answer.is_empty() || answer[1] == "NATS/1.0 503", "{answer:?}");
         answer.is_empty()
     }
@@ -102,19 +102,19 @@ impl Client {
     /// Waits until this client's messages reach all earlier subscriptions of `other`.
     fn await_subscriptions_of(&mut self, other: &mut Self) {
         let subject = format!("known.{}", rand::random::<u64>());
-        other.sync(&format!("SUB {subject} 98\nUNSUB 98 1"));
+        other.send_and_flush(&format!("SUB {subject} 98\nUNSUB 98 1"));
         // Wait until a message really arrives. It is not enough that this node knows the subscription. Nodes use one
         // connection per direction, so the connection that carries messages to the subscriber's node may not be up yet.
         wait_for("a message for the subscription", TIMEOUT, || {
-            self.sync(&format!("PUB {subject} 0\n"));
-            other.sync("PONG").pop()
+            self.send_and_flush(&format!("PUB {subject} 0\n"));
+            other.send_and_flush("PONG").pop()
         });
     }
 }
 
 /// Starts three nodes. Their timeouts are long, so that a busy machine closes no connection between them.
-fn start() -> Cluster {
-    let mut cluster = Cluster::steady();
+fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::with_long_timeouts();
     cluster.open_nats_ports();
     (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
     cluster.wait_for_leader();
@@ -131,31 +131,31 @@ fn metric(cluster: &Cluster, at: usize, name: &str) -> u64 {
 
 #[test]
 fn messages_requests_and_queue_groups_cross_the_nodes() {
-    let cluster = start();
-    let [mut first, mut second, mut third] = [0, 1, 2].map(|at| Client::of(&cluster, at));
+    let cluster = start_cluster();
+    let [mut first, mut second, mut third] = [0, 1, 2].map(|at| Client::connect_to(&cluster, at));
     assert_eq!(
         first.info["connect_urls"],
         json!([1, 2].map(|at| cluster.nats_address(at)))
     );
 
-    second.sync("SUB orders.> 1\nSUB jobs workers 2");
-    third.sync("SUB jobs workers 2");
+    second.send_and_flush("SUB orders.> 1\nSUB jobs workers 2");
+    third.send_and_flush("SUB jobs workers 2");
     first.await_subscriptions_of(&mut second);
     first.await_subscriptions_of(&mut third);
     second.await_subscriptions_of(&mut first);
 
     // The responder's node learns of the reply's subject before it gets the request.
-    first.sync("SUB _INBOX.a 1\nPUB orders.eu _INBOX.a 4\nping");
+    first.send_and_flush("SUB _INBOX.a 1\nPUB orders.eu _INBOX.a 4\nping");
     assert_eq!(second.message(), ["MSG orders.eu 1 _INBOX.a 4", "ping"]);
-    second.sync("PUB _INBOX.a 4\npong");
+    second.send_and_flush("PUB _INBOX.a 4\npong");
     assert_eq!(first.message(), ["MSG _INBOX.a 1 4", "pong"]);
 
     for worker in [&mut second, &mut third] {
-        worker.sync("SUB end 3");
+        worker.send_and_flush("SUB end 3");
         first.await_subscriptions_of(worker);
     }
     let jobs: Vec<String> = (100..300).map(|job| format!("PUB jobs 3\n{job}")).collect();
-    first.sync(&format!("{}\nPUB end 0\n", jobs.join("\n")));
+    first.send_and_flush(&format!("{}\nPUB end 0\n", jobs.join("\n")));
     let shares = [second, third].map(|mut worker| {
         let bodies = std::iter::repeat_with(|| worker.message()[1].parse::<u32>().ok());
         bodies.map_while(|job| job).collect::<Vec<_>>()
@@ -172,10 +172,10 @@ fn messages_requests_and_queue_groups_cross_the_nodes() {
 
 #[test]
 fn subscriptions_end_with_their_node_and_reach_a_restarted_node() {
-    let mut cluster = start();
-    let [mut staying, mut leaving] = [0, 1].map(|at| Client::of(&cluster, at));
-    staying.sync("SUB stays 1");
-    leaving.sync("SUB leaves 1");
+    let mut cluster = start_cluster();
+    let [mut staying, mut leaving] = [0, 1].map(|at| Client::connect_to(&cluster, at));
+    staying.send_and_flush("SUB stays 1");
+    leaving.send_and_flush("SUB leaves 1");
     staying.await_subscriptions_of(&mut leaving);
     assert!(staying.has_responder("leaves"));
 
@@ -184,7 +184,7 @@ fn subscriptions_end_with_their_node_and_reach_a_restarted_node() {
         (!staying.has_responder("leaves")).then_some(())
     });
     cluster.start_node(1);
-    let mut returned = Client::of(&cluster, 1);
+    let mut returned = Client::connect_to(&cluster, 1);
     returned.await_subscriptions_of(&mut staying);
     assert!(returned.has_responder("stays"));
     assert_eq!(staying.message(), ["MSG stays 1 probe 0", ""]);
@@ -192,10 +192,10 @@ fn subscriptions_end_with_their_node_and_reach_a_restarted_node() {
 
 #[test]
 fn a_slow_subscriber_is_disconnected_and_a_cut_link_drops_counted_messages() {
-    let cluster = start();
-    let [mut publisher, mut slow, mut distant] = [0, 0, 1].map(|at| Client::of(&cluster, at));
-    slow.sync("SUB large 1");
-    distant.sync("SUB large 1");
+    let cluster = start_cluster();
+    let [mut publisher, mut slow, mut distant] = [0, 0, 1].map(|at| Client::connect_to(&cluster, at));
+    slow.send_and_flush("SUB large 1");
+    distant.send_and_flush("SUB large 1");
     publisher.await_subscriptions_of(&mut distant);
 
     // Cut only the direction from n1 to n2. The other direction stays open, so that n1 keeps its connection.
@@ -203,20 +203,20 @@ fn a_slow_subscriber_is_disconnected_and_a_cut_link_drops_counted_messages() {
     assert_eq!(cluster.post(0, "/faults/set", &cut.to_string()).unwrap().0, 200);
     let message = format!("PUB large 1000000\r\n{}\r\n", "x".repeat(1_000_000));
     (0..400).for_each(|_| publisher.conn.send(&message));
-    assert!(publisher.sync("PONG").is_empty());
+    assert!(publisher.send_and_flush("PONG").is_empty());
     assert_eq!(metric(&cluster, 0, "wiber_nats_slow_consumers_total"), 1);
     assert!(metric(&cluster, 0, "wiber_nats_dropped_total") > 0);
     #[cfg(target_os = "linux")]
     assert!(cluster.resident_bytes(0) < 250 << 20);
 
     cluster.post(0, "/faults/heal", "{}").unwrap();
-    let mut later = Client::of(&cluster, 1);
+    let mut later = Client::connect_to(&cluster, 1);
     publisher.await_subscriptions_of(&mut later);
 }
 
 #[test]
 fn a_violation_of_the_protocol_gets_its_error_and_ends_the_connection() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.open_nats_ports();
     cluster.start_node(0);
     for (line, error) in [
@@ -224,27 +224,30 @@ fn a_violation_of_the_protocol_gets_its_error_and_ends_the_connection() {
         ("PUB orders 1048577".to_owned(), "Maximum Payload Violation"),
         ("x".repeat(5_000), "maximum control line exceeded"),
     ] {
-        let mut client = Client::of(&cluster, 0);
-        client.conn.check(&line, &format!("-ERR '{error}'\r"));
+        let mut client = Client::connect_to(&cluster, 0);
+        client.conn.check_answer(&line, &format!("-ERR '{error}'\r"));
         client.conn.expect_end();
     }
     assert_eq!(
-        Client::of(&cluster, 0).sync("SUB a..b 1"),
+        Client::connect_to(&cluster, 0).send_and_flush("SUB a..b 1"),
         ["-ERR 'Invalid Subject'"]
     );
 }
 
 #[test]
 fn a_stopping_node_tells_its_clients_first() {
-    let mut cluster = start();
-    let [mut stopped, mut drained] = [0, 1].map(|at| Client::of(&cluster, at));
+    let mut cluster = start_cluster();
+    let [mut stopped, mut drained] = [0, 1].map(|at| Client::connect_to(&cluster, at));
     cluster.stop(0);
     assert!(stopped.line().contains(r#""ldm":true"#));
     stopped.conn.expect_end();
 
     cluster.signal(1, Signal::USR2);
     assert!(drained.line().contains(r#""ldm":true"#));
-    assert_eq!(drained.sync("SUB a 1\nPUB a 2\nhi"), ["MSG a 1 2", "hi"]);
+    assert_eq!(
+        drained.send_and_flush("SUB a 1\nPUB a 2\nhi"),
+        ["MSG a 1 2", "hi"]
+    );
     assert!(Conn::connect(cluster.nats_address(1)).is_err());
     cluster.signal(1, Signal::TERM);
     assert!(cluster.wait_for_exit(1).success());
@@ -252,10 +255,10 @@ fn a_stopping_node_tells_its_clients_first() {
 
 #[test]
 fn a_purge_spares_the_message_that_its_client_sends_next() {
-    let cluster = start();
-    let mut client = Client::of(&cluster, cluster.follower());
+    let cluster = start_cluster();
+    let mut client = Client::connect_to(&cluster, cluster.follower());
     let ask = |verb: &str, body: &str| format!("PUB $JS.API.STREAM.{verb}.S r {}\r\n{body}\r\n", body.len());
-    client.sync("SUB r 1");
+    client.send_and_flush("SUB r 1");
     client.conn.send(ask("CREATE", r#"{"name":"S"}"#));
     assert!(client.message()[1].contains("did_create"));
     client.conn.send(format!(

@@ -14,21 +14,22 @@ use crate::{
         TIMEOUT,
         cluster::Cluster,
         publisher::Publishers,
-        rows::{id_of, rows},
+        rows::{id_in_answer, parse_rows},
         wait_for,
     },
 };
 
-const FORCE: &[&str] = &["--force-new-cluster"];
+const FORCE_OPTIONS: &[&str] = &["--force-new-cluster"];
 
-fn console(cluster: &Cluster, at: usize) -> String {
+fn console_output(cluster: &Cluster, at: usize) -> String {
     fs::read_to_string(cluster.node_folder(at).join("logs/console.log")).unwrap_or_default()
 }
 
 #[track_caller]
 fn publish(cluster: &Cluster, ids: std::ops::Range<usize>) -> Vec<String> {
     let ids = ids.map(|n| format!("m-{n}"));
-    ids.inspect(|id| cluster.publish_surely("t", id)).collect()
+    ids.inspect(|id| cluster.publish_until_acknowledged("t", id))
+        .collect()
 }
 
 #[track_caller]
@@ -38,7 +39,7 @@ fn cluster_id(cluster: &Cluster, at: usize) -> Value {
 
 /// Starts a node that must refuse to start. Returns the line on standard error.
 #[track_caller]
-fn refusal(cluster: &mut Cluster, at: usize, options: &[&str]) -> String {
+fn expect_refused_start(cluster: &mut Cluster, at: usize, options: &[&str]) -> String {
     let path = cluster.path(&format!("n{}.stderr", at + 1));
     drop(fs::remove_file(&path));
     cluster.start_node_with(at, options);
@@ -47,7 +48,7 @@ fn refusal(cluster: &mut Cluster, at: usize, options: &[&str]) -> String {
 }
 
 /// Copies the data folders of all nodes as `cp -a` does. A running node may delete a file meanwhile.
-fn copy(from: &Path, to: &Path) {
+fn copy_folders(from: &Path, to: &Path) {
     let copied = Command::new("cp")
         .arg("-a")
         .arg(from)
@@ -73,11 +74,11 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
         fs::remove_dir_all(cluster.node_folder(*at)).expect("a data folder");
     }
 
-    cluster.start_node_with(survivor, FORCE);
+    cluster.start_node_with(survivor, FORCE_OPTIONS);
     acknowledged.extend(publish(&cluster, 100..150));
     let new = cluster_id(&cluster, survivor);
     assert_ne!(new, old);
-    let said = console(&cluster, survivor);
+    let said = console_output(&cluster, survivor);
     for words in [
         "which ends with log entry",
         "is the last one known to be committed",
@@ -89,16 +90,16 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     for at in &lost {
         cluster.start_node_with(*at, &["--rebuild"]);
     }
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     let mut conn = cluster.conn(cluster.wait_for_leader());
-    conn.check("PUB t --id m-3 message", "OK duplicate m-3");
+    conn.check_answer("PUB t --id m-3 message", "OK duplicate m-3");
 
     // Restart all nodes, the survivor first and again with `--force-new-cluster`, as if its service file still had the
     // option.
     cluster.kill_all();
-    cluster.start_node_with(survivor, FORCE);
+    cluster.start_node_with(survivor, FORCE_OPTIONS);
     wait_for("the option is ignored", TIMEOUT, || {
-        console(&cluster, survivor)
+        console_output(&cluster, survivor)
             .contains("ignored --force-new-cluster")
             .then_some(())
     });
@@ -106,7 +107,7 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
         cluster.start_node(*at);
     }
     acknowledged.extend(publish(&cluster, 150..160));
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster_id(&cluster, survivor), new);
 
     // After one start without `--force-new-cluster`, the option must work again for the next loss of the majority.
@@ -114,9 +115,9 @@ fn a_survivor_begins_a_new_cluster_with_all_of_its_data_and_new_nodes_join_it() 
     cluster.start_node(survivor);
     cluster.settled_history("t");
     cluster.kill_all();
-    cluster.start_node_with(survivor, FORCE);
+    cluster.start_node_with(survivor, FORCE_OPTIONS);
     acknowledged.extend(publish(&cluster, 160..170));
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_ne!(cluster_id(&cluster, survivor), new);
 }
 
@@ -127,7 +128,7 @@ fn a_new_cluster_is_refused_while_a_majority_can_go_on() {
     let old = cluster_id(&cluster, 0);
     cluster.kill(1);
     cluster.kill(2);
-    let said = refusal(&mut cluster, 1, FORCE);
+    let said = expect_refused_start(&mut cluster, 1, FORCE_OPTIONS);
     assert!(
         said.contains("n2 and the running members (n1) are a majority"),
         "{said}"
@@ -137,12 +138,12 @@ fn a_new_cluster_is_refused_while_a_majority_can_go_on() {
 
     cluster.start_node(1);
     cluster.start_node(2);
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster_id(&cluster, 1), old);
 
     cluster.kill(2);
     fs::remove_dir_all(cluster.node_folder(2)).expect("a data folder");
-    let said = refusal(&mut cluster, 2, FORCE);
+    let said = expect_refused_start(&mut cluster, 2, FORCE_OPTIONS);
     assert!(said.contains("n3 has no data"), "{said}");
 }
 
@@ -154,13 +155,13 @@ fn a_crash_leaves_the_old_or_the_new_cluster() {
     cluster.kill_all();
     // Some of these processes end before they change anything, others after the new cluster has elected its leader.
     for delay_ms in (0..200).step_by(10) {
-        cluster.start_node_with(survivor, FORCE);
+        cluster.start_node_with(survivor, FORCE_OPTIONS);
         thread::sleep(Duration::from_millis(delay_ms));
         cluster.kill(survivor);
     }
-    cluster.start_node_with(survivor, FORCE);
+    cluster.start_node_with(survivor, FORCE_OPTIONS);
     cluster.wait_for_leader();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
 }
 
 #[test]
@@ -175,7 +176,7 @@ fn a_crash_right_after_the_change_of_the_identity_needs_no_further_option() {
     let folder = DataDir::open(&cluster.data_root(), &own.id, StartedBy::Hand, 0, 0).expect("a data folder");
     let mut rng = rand::rng();
     let identity = Identity::load_or_create(&folder.identity_path(), &own.id, &mut rng, &OsFiles);
-    let forced = new_cluster::force(
+    let forced = new_cluster::force_new_cluster(
         identity.expect("an identity"),
         own,
         &config,
@@ -192,7 +193,7 @@ fn a_crash_right_after_the_change_of_the_identity_needs_no_further_option() {
 
     cluster.start_node(survivor);
     cluster.wait_for_leader();
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
     assert_eq!(cluster_id(&cluster, survivor), forced.to_string().as_str());
 }
 
@@ -202,23 +203,23 @@ fn a_copied_cluster_lives_on_beside_the_original() {
     let acknowledged = publish(&original, 0..20);
     original.settled_history("t");
     original.kill_all();
-    let mut copied = Cluster::of(3);
-    copy(&original.data_root(), &copied.data_root());
+    let mut copied = Cluster::with_nodes(3);
+    copy_folders(&original.data_root(), &copied.data_root());
     for at in 0..3 {
         original.start_node(at);
     }
     original.wait_for_leader();
 
-    copied.start_node_with(0, FORCE);
+    copied.start_node_with(0, FORCE_OPTIONS);
     copied.wait_for_leader();
     for at in 1..3 {
         copied.start_node_with(at, &["--rebuild"]);
     }
-    assert_complete(&rows(&copied.settled_history("t")), &acknowledged);
+    assert_complete(&parse_rows(&copied.settled_history("t")), &acknowledged);
     assert_ne!(cluster_id(&copied, 0), cluster_id(&original, 0));
     let mut conn = copied.conn(copied.wait_for_leader());
     let answer = conn.ask("PUB t --id only-here x");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     assert_eq!(original.settled_history("t").len(), 20);
 }
 
@@ -233,8 +234,8 @@ fn a_copy_of_a_running_node_starts_with_everything_or_not_at_all() {
             (publishers.acknowledged() > before + 200).then_some(())
         });
         let acknowledged = original.conn(0).history("t", 1_000_000);
-        let mut copied = Cluster::of(1);
-        copy(&original.data_root(), &copied.data_root());
+        let mut copied = Cluster::with_nodes(1);
+        copy_folders(&original.data_root(), &copied.data_root());
         copied.start_node(0);
         let leads = wait_for("the copy starts or is refused", TIMEOUT, || {
             if copied.has_exited(0) {

@@ -27,7 +27,7 @@ fn term(cluster: &Cluster, node: usize) -> u64 {
 
 #[test]
 fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
-    let mut cluster = Cluster::steady();
+    let mut cluster = Cluster::with_long_timeouts();
     cluster.limit_open_files(256);
     for at in 0..3 {
         cluster.start_node(at);
@@ -35,7 +35,7 @@ fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
     let leader = cluster.wait_for_leader();
     let before = term(&cluster, leader);
     let mut publisher = cluster.conn(leader);
-    publisher.check("PING", "PONG");
+    publisher.check_answer("PING", "PONG");
 
     let mut idle: Vec<Conn> = (0..120).map(|_| cluster.conn(leader)).collect();
     let mut refused = idle.pop().expect("many clients");
@@ -52,7 +52,7 @@ fn a_leader_refuses_clients_beyond_its_limit_and_continues_its_log() {
         .collect();
 
     assert_eq!(publish_a_segment(&mut publisher), MESSAGES);
-    idle[0].check("PING", "PONG");
+    idle[0].check_answer("PING", "PONG");
     drop(others);
     assert_eq!(term(&cluster, leader), before, "the leader is still the same");
     drop(idle);
@@ -72,7 +72,7 @@ fn a_leader_that_cannot_open_its_next_segment_waits_and_loses_nothing() {
     let leader = cluster.wait_for_leader();
     let before = term(&cluster, leader);
     let mut publisher = cluster.conn(leader);
-    publisher.check("PING", "PONG");
+    publisher.check_answer("PING", "PONG");
     let limit = |current| {
         let pid = Pid::from_child(&cluster.process(leader).child);
         let maximum = getrlimit(Resource::Nofile).maximum;

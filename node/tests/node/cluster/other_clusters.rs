@@ -1,20 +1,20 @@
 //! Tests a `cluster.yaml` that leads to nodes of different clusters: only one of the clusters may serve clients.
 
-use crate::support::{TIMEOUT, cluster::Cluster, rows::id_of, wait_for};
+use crate::support::{TIMEOUT, cluster::Cluster, rows::id_in_answer, wait_for};
 
 #[test]
 fn a_node_with_the_data_of_another_cluster_serves_nobody() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     cluster.list_nodes([0]);
     cluster.start_node(0);
     cluster.wait_for_leader();
     let answer = cluster.conn(0).ask("PUB t --id foreign hello");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     cluster.stop(0);
     cluster.list_nodes(0..3);
     // Use long timeouts, because a starting node waits only a limited time to learn which cluster the other nodes are
     // in.
-    cluster.configure("network: wan\n");
+    cluster.append_config("network: wan\n");
     for at in [1, 2] {
         cluster.start_node_with(at, &["--form-without", "n1"]);
     }
@@ -34,7 +34,7 @@ fn a_node_with_the_data_of_another_cluster_serves_nobody() {
         assert!(answer.starts_with("ERR "), "{command}: {answer}");
     }
     let answer = cluster.conn(leader).ask("PUB t --id ours hello");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
 
     // Once the nodes of the other cluster are gone, n1 sees no conflict and must serve clients again.
     cluster.kill(1);
@@ -44,7 +44,7 @@ fn a_node_with_the_data_of_another_cluster_serves_nobody() {
         status["out_of_service"].is_null().then_some(())
     });
     let answer = cluster.conn(0).ask("PUB t --id later hello");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_copied_node_never_reaches_a_member_that_its_file_does_not_name() {
     original.settled_history("t");
     original.kill(0);
     for _ in 0..3 {
-        let mut copy = Cluster::of(1);
+        let mut copy = Cluster::with_nodes(1);
         std::fs::create_dir(copy.data_root()).expect("a data root");
         let copied = std::process::Command::new("cp")
             .arg("-a")
@@ -76,7 +76,7 @@ fn a_copied_node_never_reaches_a_member_that_its_file_does_not_name() {
 /// Regression: the old cluster called the address of its former member, and the new node joined it.
 #[test]
 fn a_new_node_at_the_address_of_a_member_waits_for_the_nodes_of_its_own_configuration() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let (leader, replaced) = (cluster.wait_for_leader(), cluster.follower());
     let console = cluster.node_folder(leader).join("logs/console.log");
     let connections = || {

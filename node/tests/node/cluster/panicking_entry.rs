@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     cluster::assert_complete,
-    support::{cluster::Cluster, rows::rows},
+    support::{cluster::Cluster, rows::parse_rows},
 };
 
 /// Runs a node until it ends with `code`. Returns what it has logged and printed.
@@ -25,13 +25,13 @@ fn run_to_end(cluster: &mut Cluster, at: usize, options: &[&str], code: i32) -> 
 
 #[test]
 fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
-    let mut cluster = Cluster::steady();
+    let mut cluster = Cluster::with_long_timeouts();
     for at in 0..3 {
         cluster.set_variable(at, "WIBER_MUTANT_PANIC_TOPIC", "poison");
         cluster.start_node(at);
     }
     let at = cluster.wait_for_leader();
-    cluster.publish_surely("t", "before");
+    cluster.publish_until_acknowledged("t", "before");
     let mut conn = cluster.conn(at);
     conn.send("PUB poison --id fatal x\n");
     assert_eq!(cluster.wait_for_exit(at).code(), Some(1));
@@ -67,7 +67,7 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
     for (options, id) in [(&options[..], "first"), (&options[..], "second"), (&[], "third")] {
         cluster.start_node_with(at, options);
         cluster.wait_for_leader();
-        cluster.publish_surely("t", id);
+        cluster.publish_until_acknowledged("t", id);
         cluster.kill(at);
     }
     let said = run_to_end(&mut cluster, at, &options, 2);
@@ -79,6 +79,6 @@ fn an_entry_that_makes_apply_panic_is_named_and_can_be_given_up() {
         cluster.start_node_with(other, &["--rebuild"]);
     }
     let acknowledged = ["before", "first", "second", "third"].map(str::to_owned);
-    assert_complete(&rows(&cluster.settled_history("t")), &acknowledged);
-    assert!(rows(&cluster.settled_history("poison")).is_empty());
+    assert_complete(&parse_rows(&cluster.settled_history("t")), &acknowledged);
+    assert!(parse_rows(&cluster.settled_history("poison")).is_empty());
 }

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::support::{
     TIMEOUT,
     cluster::Cluster,
-    rows::{id_of, rows},
+    rows::{id_in_answer, parse_rows},
     wait_for,
 };
 
@@ -19,13 +19,13 @@ fn a_leader_that_was_suspended_during_an_election_returns_no_stale_data() {
     let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
     let mut suspended = cluster.conn(old);
     let answer = suspended.ask("PUB t --id m-1 before");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     cluster.signal(old, Signal::STOP);
     // The suspended node executes these commands only after it resumes. By then, another node is the leader.
     suspended.send("READ t --strong\nPUB t --id m-3 from the past\n");
     let new = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
     let answer = cluster.conn(new).ask("PUB t --id m-2 meanwhile");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     cluster.signal(old, Signal::CONT);
 
     let mut read = vec![suspended.line()];
@@ -40,7 +40,7 @@ fn a_leader_that_was_suspended_during_an_election_returns_no_stale_data() {
     );
     let answer = suspended.line();
     cluster.wait_for_leader();
-    let ids: Vec<String> = rows(&cluster.settled_history("t"))
+    let ids: Vec<String> = parse_rows(&cluster.settled_history("t"))
         .into_iter()
         .map(|row| row.id)
         .collect();
@@ -56,7 +56,7 @@ fn a_node_without_a_majority_acknowledges_nothing_and_still_answers_local_reads(
     let leader = cluster.wait_for_leader();
     let mut conn = cluster.conn(leader);
     let answer = conn.ask("PUB t --id m-1 hello");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     cluster.settled_history("t");
     for at in (0..3).filter(|at| *at != leader) {
         cluster.kill(at);
@@ -88,7 +88,7 @@ fn a_node_without_a_majority_acknowledges_nothing_and_still_answers_local_reads(
         Some(conn.ask("PUB t --id m-2 hello")).filter(|answer| answer.starts_with("OK "))
     });
     assert!(answer.contains("m-2"), "{answer}");
-    let ids: Vec<String> = rows(&cluster.settled_history("t"))
+    let ids: Vec<String> = parse_rows(&cluster.settled_history("t"))
         .into_iter()
         .map(|row| row.id)
         .collect();
@@ -127,12 +127,15 @@ fn messages_sent_while_no_majority_answers_are_published_when_it_answers_again()
     late.send(lines.concat());
     late.expect_silence(Duration::from_millis(200));
     cluster.signal(stalled, Signal::CONT);
-    assert_eq!(id_of(&early.line(), "published").as_deref(), Some("m-early"));
+    assert_eq!(
+        id_in_answer(&early.line(), "published").as_deref(),
+        Some("m-early")
+    );
     for at in 0..LINES {
-        assert_eq!(id_of(&late.line(), "published"), Some(format!("m-{at}")));
+        assert_eq!(id_in_answer(&late.line(), "published"), Some(format!("m-{at}")));
     }
     assert_eq!(status("term"), term, "there was an election");
-    let ids: Vec<String> = rows(&cluster.settled_history("t"))
+    let ids: Vec<String> = parse_rows(&cluster.settled_history("t"))
         .into_iter()
         .map(|row| row.id)
         .collect();
@@ -158,7 +161,7 @@ fn a_new_subscription_on_a_lagging_node_delivers_no_old_records() {
         conn.send(lines.concat());
         for _ in 0..100 {
             let answer = conn.line();
-            assert!(id_of(&answer, "published").is_some(), "{answer}");
+            assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
         }
     }
     // The suspended node executes these commands only after it resumes. By then, it lacks the newest records.
@@ -178,7 +181,7 @@ fn a_new_subscription_on_a_lagging_node_delivers_no_old_records() {
         let line = conn.line();
         let id = match line.strip_prefix("RECORD ") {
             Some(json) => serde_json::from_str::<serde_json::Value>(json).expect("JSON")["id"].clone(),
-            None => rows(&[line])[0].id.clone().into(),
+            None => parse_rows(&[line])[0].id.clone().into(),
         };
         assert_eq!(id, new);
     }
@@ -187,9 +190,9 @@ fn a_new_subscription_on_a_lagging_node_delivers_no_old_records() {
 #[test]
 fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old() {
     const RECORDS: usize = 200;
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let (leader, lagging) = (cluster.wait_for_leader(), cluster.follower());
-    cluster.publish_surely("t", "first");
+    cluster.publish_until_acknowledged("t", "first");
     cluster.settled_history("t");
     let mut subscriber = cluster.conn(lagging);
     cluster.signal(lagging, Signal::STOP);
@@ -200,7 +203,7 @@ fn a_lagging_node_without_a_leader_learns_from_another_one_which_records_are_old
     }
     let current = 3 - leader - lagging;
     wait_for("the third node has all records", TIMEOUT, || {
-        cluster.conn(current).reads_strongly("t").then_some(())
+        cluster.conn(current).can_read_strongly("t").then_some(())
     });
     subscriber.send("SUBSCRIBE t\n");
     cluster.kill(leader);

@@ -17,7 +17,7 @@ const MESSAGES: usize = 256;
 const MESSAGE_BYTES: usize = 64 << 10;
 /// How much the leader's memory may grow while messages wait: 256 MiB for the messages, and 64 MiB for connection
 /// buffers and the log.
-const BOUND_BYTES: u64 = (256 << 20) + (64 << 20);
+const MAX_GROWTH_BYTES: u64 = (256 << 20) + (64 << 20);
 
 #[test]
 fn publishes_without_a_majority_wait_in_bounded_memory_and_are_answered() {
@@ -31,7 +31,7 @@ fn publishes_without_a_majority_wait_in_bounded_memory_and_are_answered() {
     let (stored, unknown) = (AtomicUsize::new(0), AtomicUsize::new(0));
     thread::scope(|scope| {
         for which in 0..CONNECTIONS {
-            let (mut listener, mut speaker) = Conn::to(cluster.port(leader)).split();
+            let (mut listener, mut speaker) = Conn::connect_to_port(cluster.port(leader)).split();
             scope.spawn(move || {
                 let body = vec![b'x'; MESSAGE_BYTES];
                 for at in 0..MESSAGES {
@@ -55,10 +55,10 @@ fn publishes_without_a_majority_wait_in_bounded_memory_and_are_answered() {
         let mut idle = cluster.conn(leader);
         while Instant::now() < stalled_until {
             most = most.max(cluster.resident_bytes(leader).saturating_sub(before));
-            idle.check("PING", "PONG");
+            idle.check_answer("PING", "PONG");
         }
         assert!(
-            most < BOUND_BYTES,
+            most < MAX_GROWTH_BYTES,
             "the node uses {} MiB more for waiting messages",
             most >> 20
         );
@@ -92,7 +92,7 @@ fn publishes_without_a_majority_wait_in_bounded_memory_and_are_answered() {
 #[test]
 fn an_idle_subscriber_needs_little_memory() {
     const SUBSCRIBERS: usize = 400;
-    const BOUND_BYTES: u64 = 50_000;
+    const MAX_MEMORY_BYTES: u64 = 50_000;
     let cluster = Cluster::start(1);
     let subscribe = |at: usize| {
         let mut conn = cluster.conn(0);
@@ -110,7 +110,7 @@ fn an_idle_subscriber_needs_little_memory() {
     conns.extend((0..SUBSCRIBERS).map(subscribe));
     let each = |before: u64| cluster.resident_bytes(0).saturating_sub(before) / SUBSCRIBERS as u64;
     assert!(
-        each(before) <= BOUND_BYTES,
+        each(before) <= MAX_MEMORY_BYTES,
         "{} bytes for each subscriber",
         each(before)
     );
@@ -120,7 +120,7 @@ fn an_idle_subscriber_needs_little_memory() {
         assert!(conn.line().starts_with("RECORD "));
     }
     assert!(
-        each(before) <= BOUND_BYTES,
+        each(before) <= MAX_MEMORY_BYTES,
         "{} bytes for each subscriber after a record",
         each(before)
     );
@@ -159,7 +159,7 @@ fn subscribers_that_do_not_read_share_one_budget_and_make_room_for_one_that_does
         assert!(metric(&cluster, "wiber_output_bytes ") <= 256 << 20);
         (metric(&cluster, "wiber_slow_clients_total ") > 0).then_some(())
     });
-    conn.check("SUBSCRIBE big --start", "OK subscribed big 1");
+    conn.check_answer("SUBSCRIBE big --start", "OK subscribed big 1");
     (0..RECORDS).for_each(|_| assert!(conn.line().starts_with("RECORD ")));
     drop(stalled);
     wait_for("the memory is released", TIMEOUT, || {

@@ -1,7 +1,7 @@
 //! Tests a node without a majority: it must answer that it knows no leader, and must not redirect clients to the dead
 //! leader.
 
-use crate::support::{TIMEOUT, cluster::Cluster, rows::id_of, wait_for};
+use crate::support::{TIMEOUT, cluster::Cluster, rows::id_in_answer, wait_for};
 
 fn wait_until_leaderless(cluster: &Cluster, at: usize) {
     wait_for("the node knows no leader", TIMEOUT, || {
@@ -13,7 +13,7 @@ fn wait_until_leaderless(cluster: &Cluster, at: usize) {
 #[test]
 fn a_follower_forgets_a_leader_that_is_silent() {
     let mut cluster = Cluster::start(3);
-    cluster.publish_surely("t", "m-1");
+    cluster.publish_until_acknowledged("t", "m-1");
     let history = cluster.settled_history("t");
     let leader = cluster.wait_for_leader();
     let survivor = cluster.follower();
@@ -47,7 +47,7 @@ fn a_node_answers_reads_and_subscriptions_right_after_its_start() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
     let answer = cluster.conn(leader).ask("PUB t --id m-1 hello");
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     let history = cluster.settled_history("t");
     let restarted = cluster.follower();
     cluster.kill(restarted);

@@ -15,7 +15,7 @@ use wiber_state::{Change, Key, State};
 use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 
 /// Acknowledges jobs as a member, until the connection fails.
-fn work(node: SocketAddr, done: &AtomicU64) -> io::Result<()> {
+fn run_worker(node: SocketAddr, done: &AtomicU64) -> io::Result<()> {
     let mut conn = Conn::connect(node)?;
     let mut line = conn.try_ask("WORK q workers --max-in-flight 1024")?;
     while !line.starts_with("ERR") && !line.starts_with("ENDED") {
@@ -64,7 +64,7 @@ fn delivery_times(cluster: &Cluster, at: usize) -> Vec<u64> {
 /// Runs workers under three successive leaders, for about `seconds` each. Returns the fraction of `rate` that they
 /// reached.
 #[expect(clippy::cast_precision_loss, reason = "the numbers are small")]
-fn share_of(rate: usize, seconds: usize) -> f64 {
+fn reached_rate_fraction(rate: usize, seconds: usize) -> f64 {
     let mut cluster = Cluster::start(3);
     cluster.await_answer(0, &format!("QUEUE q --lanes 1 --rate {rate}/1000"), "OK queue");
     let jobs = (3 * seconds + 4) * rate;
@@ -88,7 +88,7 @@ fn share_of(rate: usize, seconds: usize) -> f64 {
             scope.spawn(move || {
                 while !has_ended.load(Relaxed) {
                     // Ignore connection errors, because the node is killed from time to time.
-                    drop(work(node, done));
+                    drop(run_worker(node, done));
                     thread::sleep(Duration::from_millis(20));
                 }
             });
@@ -136,7 +136,7 @@ fn no_second_of_the_log_has_more_deliveries_than_the_rate() {
         .ok()
         .map(|text| text.parse().unwrap());
     for rate in [5, 5_000] {
-        let share = share_of(rate, seconds.unwrap_or(1));
+        let share = reached_rate_fraction(rate, seconds.unwrap_or(1));
         assert!(seconds.is_none() || share >= 0.9, "{share}");
     }
 }

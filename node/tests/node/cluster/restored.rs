@@ -7,12 +7,12 @@ use crate::support::{
     TIMEOUT,
     cluster::Cluster,
     conn::Conn,
-    rows::{Row, rows},
+    rows::{Row, parse_rows},
     wait_for,
 };
 
-const INTACT: usize = 0;
-const RESTORED: [usize; 2] = [1, 2];
+const INTACT_NODE: usize = 0;
+const RESTORED_NODES: [usize; 2] = [1, 2];
 
 fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
@@ -36,17 +36,17 @@ fn publish(cluster: &Cluster, at: usize, ids: std::ops::Range<usize>) {
 }
 
 /// Returns a stopped cluster with the messages 0 to 59. Two nodes were restored from a backup that ends at message 19.
-fn restored() -> Cluster {
-    let mut cluster = Cluster::start_steady();
+fn partly_restored_cluster() -> Cluster {
+    let mut cluster = Cluster::start_with_long_timeouts();
     let leader = cluster.wait_for_leader();
     publish(&cluster, leader, 0..20);
     cluster.settled_history("t");
     cluster.kill_all();
     let backup = |at: usize| cluster.path(&format!("backup-{at}"));
-    for at in RESTORED {
+    for at in RESTORED_NODES {
         copy_folder(&cluster.node_folder(at), &backup(at));
     }
-    let backups = RESTORED.map(|at| (at, backup(at)));
+    let backups = RESTORED_NODES.map(|at| (at, backup(at)));
     for at in 0..3 {
         cluster.start_node(at);
     }
@@ -54,7 +54,7 @@ fn restored() -> Cluster {
     publish(&cluster, leader, 20..60);
     cluster.settled_history("t");
     // Stop this node cleanly, because a killed node may not know that its last entry was committed.
-    cluster.stop(INTACT);
+    cluster.stop(INTACT_NODE);
     cluster.kill_all();
     for (at, backup) in backups {
         fs::remove_dir_all(cluster.node_folder(at)).expect("a folder");
@@ -70,7 +70,7 @@ fn ids(rows: &[Row]) -> Vec<&str> {
 /// Regression: a node that was still copying found no record after the time, and delivered the topic from its start.
 #[test]
 fn a_subscription_from_a_time_gets_no_older_records_from_a_node_that_is_behind() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let (leader, behind) = (cluster.wait_for_leader(), cluster.follower());
     cluster.settled_history("t");
     cluster.kill(behind);
@@ -96,28 +96,28 @@ fn a_subscription_from_a_time_gets_no_older_records_from_a_node_that_is_behind()
 
 #[test]
 fn restored_nodes_catch_up_from_the_intact_node() {
-    let mut cluster = restored();
-    for at in [INTACT, RESTORED[0], RESTORED[1]] {
+    let mut cluster = partly_restored_cluster();
+    for at in [INTACT_NODE, RESTORED_NODES[0], RESTORED_NODES[1]] {
         cluster.start_node(at);
     }
     let leader = cluster.wait_for_leader();
     publish(&cluster, leader, 60..70);
-    let all = rows(&cluster.settled_history("t"));
+    let all = parse_rows(&cluster.settled_history("t"));
     let expected: Vec<String> = (0..70).map(|id| format!("m-{id}")).collect();
     assert_eq!(ids(&all), expected);
 }
 
 #[test]
 fn a_node_that_contradicts_a_majority_stops_serving_and_keeps_its_messages() {
-    let mut cluster = restored();
-    for at in RESTORED {
+    let mut cluster = partly_restored_cluster();
+    for at in RESTORED_NODES {
         cluster.start_node(at);
     }
     let leader = cluster.wait_for_leader();
     publish(&cluster, leader, 100..110);
-    cluster.start_node(INTACT);
+    cluster.start_node(INTACT_NODE);
     let reason = wait_for("the intact node is out of service", TIMEOUT, || {
-        let status = cluster.status(INTACT)?;
+        let status = cluster.status(INTACT_NODE)?;
         let reason = status["out_of_service"].as_str()?;
         // Wait until the reason lists offsets. At first, the node is still counting its messages.
         reason.contains("offsets").then(|| reason.to_owned())
@@ -131,9 +131,9 @@ fn a_node_that_contradicts_a_majority_stops_serving_and_keeps_its_messages() {
     ] {
         assert!(reason.contains(words), "`{words}` is missing: {reason}");
     }
-    let (code, text) = cluster.get(INTACT, "/readyz").expect("an answer");
+    let (code, text) = cluster.get(INTACT_NODE, "/readyz").expect("an answer");
     assert_eq!(code, 503, "{text}");
-    let mut conn = cluster.conn(INTACT);
+    let mut conn = cluster.conn(INTACT_NODE);
     for command in [
         "PUB t x",
         "HISTORY t 10",
@@ -151,24 +151,26 @@ fn a_node_that_contradicts_a_majority_stops_serving_and_keeps_its_messages() {
 
     // The intact node still has its messages: with the others stopped, nobody can overwrite them.
     cluster.kill_all();
-    cluster.start_node(INTACT);
+    cluster.start_node(INTACT_NODE);
     let kept = wait_for("the intact node answers", TIMEOUT, || {
-        let mut conn = Conn::open(cluster.port(INTACT)).ok()?;
+        let mut conn = Conn::open(cluster.port(INTACT_NODE)).ok()?;
         (conn.try_ask("PING").ok()? == "PONG").then(|| conn.history("t", 1_000))
     });
     assert_eq!(kept.len(), 60);
-    for at in RESTORED {
+    for at in RESTORED_NODES {
         cluster.start_node(at);
     }
     wait_for("the intact node is out of service again", TIMEOUT, || {
-        cluster.status(INTACT)?["out_of_service"].as_str().map(|_| ())
+        cluster.status(INTACT_NODE)?["out_of_service"]
+            .as_str()
+            .map(|_| ())
     });
 
     // Recover by giving up the messages that only the intact node has.
-    cluster.kill(INTACT);
-    cluster.start_node_with(INTACT, &["--rebuild"]);
+    cluster.kill(INTACT_NODE);
+    cluster.start_node_with(INTACT_NODE, &["--rebuild"]);
     wait_for("the rebuilt node is a member", TIMEOUT, || {
-        let status = cluster.status(INTACT)?;
+        let status = cluster.status(INTACT_NODE)?;
         (status["role"] == "follower" && status["out_of_service"].is_null()).then_some(())
     });
     assert_eq!(cluster.settled_history("t").len(), 40);

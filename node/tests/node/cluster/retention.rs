@@ -3,7 +3,7 @@
 use serde_json::Value;
 use wiber_folder::backup;
 
-use crate::support::{TIMEOUT, backup::Backup, cluster::Cluster, conn::Conn, rows::rows, wait_for};
+use crate::support::{TIMEOUT, backup::Backup, cluster::Cluster, conn::Conn, rows::parse_rows, wait_for};
 
 /// The size of a large message. About 64 of these messages fill an index segment. Retention only deletes whole
 /// segments.
@@ -17,7 +17,7 @@ fn publish_large(conn: &mut Conn, count: usize) {
     }
 }
 
-fn topic(status: &Value, name: &str) -> Option<(u64, u64)> {
+fn topic_offsets(status: &Value, name: &str) -> Option<(u64, u64)> {
     let topics = status["topics"].as_array()?;
     let topic = topics.iter().find(|topic| topic["name"] == name)?;
     Some((
@@ -26,7 +26,7 @@ fn topic(status: &Value, name: &str) -> Option<(u64, u64)> {
     ))
 }
 
-fn range_of(answer: &str) -> (u64, u64) {
+fn parse_offset_range(answer: &str) -> (u64, u64) {
     let range = answer
         .strip_prefix("ERR offset_out_of_range ")
         .and_then(|range| range.split_once(' '));
@@ -36,8 +36,8 @@ fn range_of(answer: &str) -> (u64, u64) {
 
 #[test]
 fn retention_deletes_the_same_records_everywhere_and_a_node_that_was_down_catches_up() {
-    let mut cluster = Cluster::steady();
-    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    let mut cluster = Cluster::with_long_timeouts();
+    cluster.append_config("retention: { max_bytes: 1MiB }\n");
     for at in 0..3 {
         cluster.start_node(at);
     }
@@ -50,7 +50,7 @@ fn retention_deletes_the_same_records_everywhere_and_a_node_that_was_down_catche
 
     publish_large(&mut cluster.conn(leader), 80);
     let (start, end) = wait_for("retention deletes the oldest messages", TIMEOUT, || {
-        let (start, end) = topic(&cluster.status(leader)?, "large")?;
+        let (start, end) = topic_offsets(&cluster.status(leader)?, "large")?;
         (start > 1).then_some((start, end))
     });
     assert_eq!(end, 80);
@@ -60,25 +60,31 @@ fn retention_deletes_the_same_records_everywhere_and_a_node_that_was_down_catche
     for at in [leader, other] {
         wait_for("the node deletes the start of its log", TIMEOUT, || {
             let status = cluster.status(at)?;
-            (status["first_log_index"].as_u64()? > 1 && topic(&status, "large")? == (start, end))
+            (status["first_log_index"].as_u64()? > 1 && topic_offsets(&status, "large")? == (start, end))
                 .then_some(())
         });
         let mut conn = cluster.conn(at);
-        assert_eq!(range_of(&conn.ask("READ large --from 1 --limit 5")), (start, end));
-        assert_eq!(range_of(&conn.ask("SUBSCRIBE large --from 1")), (start, end));
+        assert_eq!(
+            parse_offset_range(&conn.ask("READ large --from 1 --limit 5")),
+            (start, end)
+        );
+        assert_eq!(
+            parse_offset_range(&conn.ask("SUBSCRIBE large --from 1")),
+            (start, end)
+        );
         let left = conn.history("large", 1_000);
         assert_eq!(left.len() as u64, end - start + 1);
         assert!(conn.history("small", 10).is_empty());
-        conn.check("PING", "PONG");
+        conn.check_answer("PING", "PONG");
     }
 
     // The restarted node needs log entries that the other nodes have deleted. So it must first install a snapshot.
     cluster.start_node(down);
     wait_for("the node that was down has caught up", TIMEOUT, || {
-        (topic(&cluster.status(down)?, "large")? == (start, end)).then_some(())
+        (topic_offsets(&cluster.status(down)?, "large")? == (start, end)).then_some(())
     });
     assert_eq!(
-        rows(&cluster.settled_history("large")).len() as u64,
+        parse_rows(&cluster.settled_history("large")).len() as u64,
         end - start + 1
     );
 
@@ -97,7 +103,7 @@ fn retention_deletes_the_same_records_everywhere_and_a_node_that_was_down_catche
     });
     for at in 0..3 {
         assert_eq!(
-            topic(&cluster.status(at).expect("a status"), "large"),
+            topic_offsets(&cluster.status(at).expect("a status"), "large"),
             Some((start, end))
         );
     }
@@ -105,8 +111,8 @@ fn retention_deletes_the_same_records_everywhere_and_a_node_that_was_down_catche
 
 #[test]
 fn retention_keeps_the_log_until_a_backup_has_read_it() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config("retention: { max_bytes: 1MiB }\n");
     cluster.start();
     let first_index = |cluster: &Cluster| cluster.status(0)?["first_log_index"].as_u64();
     let before = first_index(&cluster).expect("a status");

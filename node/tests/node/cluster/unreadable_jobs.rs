@@ -9,7 +9,7 @@ use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn};
 
 /// Starts a node with three jobs in `t`, and damages the second.
 fn with_damaged_job() -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.open_nats_ports();
     cluster.start();
     for job in 1..=3 {

@@ -13,14 +13,14 @@ use std::{
 
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
-use self::{members::Members, served::Served};
+use self::{members::Members, served::FeatureRounds};
 use crate::{
     cluster::{addresses, assert_complete},
     released::{format_2, format_3, format_4, format_5},
-    support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::rows, wait_for},
+    support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::parse_rows, wait_for},
 };
 
-fn released() -> PathBuf {
+fn released_binary() -> PathBuf {
     env::var_os("WIBER_RELEASED_NODE")
         .expect("WIBER_RELEASED_NODE names a released node")
         .into()
@@ -34,8 +34,8 @@ fn released_format() -> u32 {
 }
 
 /// Configures `count` nodes, with NATS ports if the release knows them.
-fn configured(count: usize) -> Cluster {
-    let cluster = Cluster::of(count);
+fn configure_cluster(count: usize) -> Cluster {
+    let cluster = Cluster::with_nodes(count);
     if released_format() >= 2 {
         cluster.open_nats_ports();
     }
@@ -119,14 +119,14 @@ fn replace_nodes(cluster: &mut Cluster, from: &Path, to: &Path, publishers: &Pub
 /// Takes the three released nodes of a cluster forward, back and forward again, and then switches the log format. Each
 /// version continues with what the versions before it have served.
 fn upgrade_under_load(cluster: &mut Cluster) {
-    let (old, new) = (&released(), Path::new(NODE));
+    let (old, new) = (&released_binary(), Path::new(NODE));
     let publishers = Publishers::start(3, addresses(cluster, 3), "t");
     let members = Members::start(&addresses(cluster, 3));
-    let mut served = Served::default();
-    served.check_and_add(cluster);
+    let mut served = FeatureRounds::default();
+    served.check_and_add_round(cluster);
 
     replace_nodes(cluster, old, new, &publishers, &members);
-    served.check_and_add(cluster);
+    served.check_and_add_round(cluster);
     // Fill an extra index segment before the ones that the test compares. Cleaning will cut the first segment, because
     // over a third of it consists of deleted records from the archive.
     if released_format() > 1 {
@@ -136,7 +136,7 @@ fn upgrade_under_load(cluster: &mut Cluster) {
     cluster.await_log_format(released_format());
 
     replace_nodes(cluster, new, old, &publishers, &members);
-    served.check_and_add(cluster);
+    served.check_and_add_round(cluster);
     // The first release cannot read later index segments, and rebuilds them from the log.
     if released_format() > 1 {
         for (at, segments) in written.iter().enumerate() {
@@ -147,12 +147,12 @@ fn upgrade_under_load(cluster: &mut Cluster) {
     replace_nodes(cluster, old, new, &publishers, &members);
     cluster.await_log_format(released_format());
     cluster.switch_format();
-    served.check_and_add(cluster);
+    served.check_and_add_round(cluster);
     await_messages(&publishers, 200);
     let acknowledged = publishers.stop();
     let history = cluster.settled_history("t");
-    assert_complete(&rows(&history), &acknowledged);
-    members.finish(history.len());
+    assert_complete(&parse_rows(&history), &acknowledged);
+    members.verify_deliveries(history.len());
     cluster.await_answer(0, "GROUP t g --delete", "OK ");
     cluster.settled_history("t");
 }
@@ -160,13 +160,13 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn released_and_new_nodes_carry_a_load_together() {
-    let mut cluster = configured(3);
-    cluster.use_binary(released());
+    let mut cluster = configure_cluster(3);
+    cluster.use_binary(released_binary());
     cluster.start();
     upgrade_under_load(&mut cluster);
     if released_format() < NEWEST_LOG_FORMAT {
         cluster.stop(0);
-        cluster.use_binary(released());
+        cluster.use_binary(released_binary());
         cluster.start_node(0);
         assert!(!cluster.wait_for_exit(0).success());
         cluster.await_log_line(0, &format!("format version {NEWEST_LOG_FORMAT}"));
@@ -176,67 +176,67 @@ fn released_and_new_nodes_carry_a_load_together() {
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
-    let mut cluster = configured(1);
-    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    let mut cluster = configure_cluster(1);
+    cluster.append_config("retention: { max_bytes: 1MiB }\n");
     cluster.start_node_with(0, &["--first-log-format", &released_format().to_string()]);
     cluster.wait_for_leader();
     cluster.await_log_format(released_format());
-    let mut served = Served::default();
-    served.check_and_add(&cluster);
+    let mut served = FeatureRounds::default();
+    served.check_and_add_round(&cluster);
     fill_index_segment(&cluster, "large");
     wait_for("retention cuts the log", TIMEOUT, || {
         (cluster.status(0)?["first_log_index"] != 0).then_some(())
     });
     let before = cluster.settled_history("large");
     cluster.stop(0);
-    cluster.use_binary(released());
+    cluster.use_binary(released_binary());
     cluster.start();
     assert!(
         cluster.settled_history("large") == before,
         "the records have changed"
     );
-    served.check_and_add(&cluster);
+    served.check_and_add_round(&cluster);
 }
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn from_format_2_keys_streams_and_pending_deliveries_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_2::ARCHIVE, &released());
+    let mut cluster = Cluster::open_released_with(format_2::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
-    format_2::check(&cluster);
+    format_2::check_released_data(&cluster);
 }
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn from_format_3_running_jobs_and_parked_keys_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_3::ARCHIVE, &released());
+    let mut cluster = Cluster::open_released_with(format_3::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
-    format_3::check(&cluster);
+    format_3::check_released_data(&cluster);
 }
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn from_format_4_queues_lanes_and_schedules_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_4::ARCHIVE, &released());
+    let mut cluster = Cluster::open_released_with(format_4::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
-    format_4::check(&cluster);
+    format_4::check_released_data(&cluster);
 }
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn from_format_5_steps_children_and_unique_names_survive_the_upgrade() {
-    let mut cluster = Cluster::open_released_with(format_5::ARCHIVE, &released());
+    let mut cluster = Cluster::open_released_with(format_5::ARCHIVE, &released_binary());
     upgrade_under_load(&mut cluster);
-    format_5::check(&cluster);
+    format_5::check_released_data(&cluster);
 }
 
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn since_format_4_a_new_cluster_with_a_released_member_begins_in_that_format() {
-    let mut cluster = configured(3);
+    let mut cluster = configure_cluster(3);
     (0..2).for_each(|at| cluster.start_node(at));
-    cluster.use_binary(released());
+    cluster.use_binary(released_binary());
     cluster.start_node(2);
-    cluster.publish_surely("t", "1");
+    cluster.publish_until_acknowledged("t", "1");
     cluster.await_log_format(released_format());
 }

@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, io::Write as _, time::SystemTime};
 
 use crate::{
-    line::one,
-    support::rows::{assert_gapless, id_of, row, rows},
+    line::start_single_node,
+    support::rows::{assert_gapless, id_in_answer, parse_row, parse_rows},
 };
 
 #[test]
 fn ping_is_answered_in_any_case_and_with_either_line_end() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     for ping in ["PING\n", "ping\n", "PiNg\n", "PING\r\n", "ping\r\n"] {
         conn.send(ping);
@@ -19,15 +19,15 @@ fn ping_is_answered_in_any_case_and_with_either_line_end() {
 
 #[test]
 fn the_node_generates_an_id_if_the_client_sends_none() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let mut ids = BTreeSet::new();
     for _ in 0..50 {
         let answer = conn.ask("PUB t hello");
-        ids.insert(id_of(&answer, "published").expect(&answer));
+        ids.insert(id_in_answer(&answer, "published").expect(&answer));
     }
     assert_eq!(ids.len(), 50, "the generated ids are not unique");
-    let rows = rows(&conn.history("t", 100));
+    let rows = parse_rows(&conn.history("t", 100));
     assert_gapless(&rows);
     assert_eq!(
         rows.iter().map(|row| row.id.clone()).collect::<BTreeSet<_>>(),
@@ -37,16 +37,20 @@ fn the_node_generates_an_id_if_the_client_sends_none() {
 
 #[test]
 fn an_id_is_stored_once_however_often_it_is_published() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let answer = conn.ask("PUB t --id m-1 hello  you");
-    assert_eq!(id_of(&answer, "published").as_deref(), Some("m-1"), "{answer}");
-    conn.check("PUB t --id m-1 hello  you", "OK duplicate m-1");
-    conn.check("PUB t --id m-1   hello  you  \r", "OK duplicate m-1");
-    conn.check("PUB t --id m-1 hello you", "ERR id_conflict m-1");
+    assert_eq!(
+        id_in_answer(&answer, "published").as_deref(),
+        Some("m-1"),
+        "{answer}"
+    );
+    conn.check_answer("PUB t --id m-1 hello  you", "OK duplicate m-1");
+    conn.check_answer("PUB t --id m-1   hello  you  \r", "OK duplicate m-1");
+    conn.check_answer("PUB t --id m-1 hello you", "ERR id_conflict m-1");
     let elsewhere = conn.ask("PUB u --id m-1 something else");
     assert_eq!(
-        id_of(&elsewhere, "published").as_deref(),
+        id_in_answer(&elsewhere, "published").as_deref(),
         Some("m-1"),
         "another topic can use the same id: {elsewhere}"
     );
@@ -54,16 +58,16 @@ fn an_id_is_stored_once_however_often_it_is_published() {
     // These lines arrive together, so the node handles them as one batch. It must also find duplicates and conflicts
     // within a batch.
     conn.send("PUB t --id m-2 a\nPUB t --id m-2 a\nPUB t --id m-2 b\nPUB t --id m-3 c\n");
-    assert!(id_of(&conn.line(), "published").is_some());
+    assert!(id_in_answer(&conn.line(), "published").is_some());
     conn.expect("OK duplicate m-2");
     conn.expect("ERR id_conflict m-2");
-    assert!(id_of(&conn.line(), "published").is_some());
+    assert!(id_in_answer(&conn.line(), "published").is_some());
     assert_eq!(conn.history("t", 10).len(), 3);
 }
 
 #[test]
 fn a_message_is_the_rest_of_its_line() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let texts = [
         ("PUB t a", "a"),
@@ -81,9 +85,9 @@ fn a_message_is_the_rest_of_its_line() {
     ];
     for (line, _) in texts {
         let answer = conn.ask(line);
-        assert!(id_of(&answer, "published").is_some(), "{answer}");
+        assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     }
-    let rows = rows(&conn.history("t", 100));
+    let rows = parse_rows(&conn.history("t", 100));
     assert_eq!(
         rows.iter().map(|row| row.text.as_str()).collect::<Vec<_>>(),
         texts.map(|(_, text)| text)
@@ -93,7 +97,7 @@ fn a_message_is_the_rest_of_its_line() {
 
 #[test]
 fn a_record_has_nine_fields() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let now = || {
         SystemTime::now()
@@ -104,7 +108,7 @@ fn a_record_has_nine_fields() {
     let before = now();
     conn.ask("PUB dm:a:b --id m-1 hi  there");
     let after = now();
-    let row = row(&conn.history("dm:a:b", 1)[0]);
+    let row = parse_row(&conn.history("dm:a:b", 1)[0]);
     assert_eq!(
         (row.kind.as_str(), row.topic.as_str(), row.id.as_str()),
         ("HISTORY", "dm:a:b", "m-1")
@@ -133,42 +137,47 @@ fn a_record_has_nine_fields() {
 
 #[test]
 fn lamport_times_increase_across_topics() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let mut times = Vec::new();
     for at in 0..20 {
         let topic = format!("t{}", at % 3);
         conn.ask(&format!("PUB {topic} x"));
-        times.push(row(&conn.history(&topic, 1)[0]).logical_time);
+        times.push(parse_row(&conn.history(&topic, 1)[0]).logical_time);
     }
     assert!(times.windows(2).all(|pair| pair[0] < pair[1]), "{times:?}");
 }
 
 #[test]
 fn history_returns_the_newest_records_in_ascending_order() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
-    conn.check("HISTORY nobody 5", "OK history_end");
+    conn.check_answer("HISTORY nobody 5", "OK history_end");
     for at in 1..=9 {
         conn.ask(&format!("PUB t text {at}"));
     }
-    let offsets = |lines: Vec<String>| rows(&lines).into_iter().map(|row| row.offset).collect::<Vec<_>>();
+    let offsets = |lines: Vec<String>| {
+        parse_rows(&lines)
+            .into_iter()
+            .map(|row| row.offset)
+            .collect::<Vec<_>>()
+    };
     assert_eq!(offsets(conn.history("t", 3)), [7, 8, 9]);
     assert_eq!(offsets(conn.history("t", 9)), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(conn.history("t", 1_000_000_000_000).len(), 9);
-    conn.check("HISTORY t 0", "OK history_end");
-    conn.check("HISTORY t x", "ERR n_must_be_int");
-    conn.check("HISTORY t 1.5", "ERR n_must_be_int");
-    conn.check("HISTORY t -1", "ERR n_must_be_int");
-    conn.check("PING", "PONG");
+    conn.check_answer("HISTORY t 0", "OK history_end");
+    conn.check_answer("HISTORY t x", "ERR n_must_be_int");
+    conn.check_answer("HISTORY t 1.5", "ERR n_must_be_int");
+    conn.check_answer("HISTORY t -1", "ERR n_must_be_int");
+    conn.check_answer("PING", "PONG");
 }
 
 #[test]
 fn quit_is_answered_and_ends_the_connection() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     conn.send("PUB t a\nQUIT\nPUB t b\n");
-    assert!(id_of(&conn.line(), "published").is_some());
+    assert!(id_in_answer(&conn.line(), "published").is_some());
     conn.expect("OK bye");
     conn.expect_end();
     assert_eq!(
@@ -180,7 +189,7 @@ fn quit_is_answered_and_ends_the_connection() {
 
 #[test]
 fn unknown_commands_and_wrong_forms_are_refused() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     for line in [
         "",
@@ -192,7 +201,7 @@ fn unknown_commands_and_wrong_forms_are_refused() {
         "quit",
         "PUBt a",
     ] {
-        conn.check(line, "ERR unknown");
+        conn.check_answer(line, "ERR unknown");
     }
     for line in [
         "PUB",
@@ -208,13 +217,13 @@ fn unknown_commands_and_wrong_forms_are_refused() {
         let answer = conn.ask(line);
         assert!(answer.starts_with("ERR usage: "), "{answer} to `{line}`");
     }
-    conn.check("PING", "PONG");
-    conn.check("HISTORY t 9", "OK history_end");
+    conn.check_answer("PING", "PONG");
+    conn.check_answer("HISTORY t 9", "OK history_end");
 }
 
 #[test]
 fn a_thousand_pipelined_commands_are_answered_in_order() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let mut lines = Vec::new();
     for at in 0..250 {
@@ -227,12 +236,16 @@ fn a_thousand_pipelined_commands_are_answered_in_order() {
     conn.send(&lines);
     for at in 0..250 {
         let answer = conn.line();
-        assert_eq!(id_of(&answer, "published"), Some(format!("m-{at}")), "{answer}");
+        assert_eq!(
+            id_in_answer(&answer, "published"),
+            Some(format!("m-{at}")),
+            "{answer}"
+        );
         conn.expect("PONG");
         conn.expect("OK history_end");
         conn.expect("ERR unknown");
     }
-    let rows = rows(&conn.history("t", 1000));
+    let rows = parse_rows(&conn.history("t", 1000));
     assert_gapless(&rows);
     let ids: Vec<String> = rows.into_iter().map(|row| row.id).collect();
     assert_eq!(

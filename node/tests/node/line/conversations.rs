@@ -3,16 +3,16 @@
 use wiber_protocol::{conversation::ConversationPage, line::ConversationReply};
 
 use crate::{
-    line::one,
+    line::start_single_node,
     support::{cluster::Cluster, conn::Conn},
 };
 
-fn ok(conn: &mut Conn, command: &str) {
+fn ask_ok(conn: &mut Conn, command: &str) {
     let answer = conn.ask(command);
     assert!(answer.starts_with("OK "), "{command}: {answer}");
 }
 
-fn page(line: &str) -> ConversationPage {
+fn parse_page(line: &str) -> ConversationPage {
     match ConversationReply::parse(line) {
         Some(ConversationReply::Page(page) | ConversationReply::Changed(page)) => page,
         _ => panic!("no page: {line}"),
@@ -20,15 +20,15 @@ fn page(line: &str) -> ConversationPage {
 }
 
 /// Returns `<other person> <unread> <read by the other>` of each conversation.
-fn rows(line: &str) -> Vec<String> {
-    let all = page(line).conversations.into_iter();
+fn conversation_summaries(line: &str) -> Vec<String> {
+    let all = parse_page(line).conversations.into_iter();
     all.map(|each| format!("{} {} {}", each.with, each.unread, each.read_by_other))
         .collect()
 }
 
 #[test]
 fn lists_and_markers_are_the_same_on_all_nodes_and_after_a_restart() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let conn = &mut cluster.conn(0);
     for topic in [
         "dm:ada:bob",
@@ -38,16 +38,19 @@ fn lists_and_markers_are_the_same_on_all_nodes_and_after_a_restart() {
         "dm:eve:bob",
         "dm:ada:bob",
     ] {
-        ok(conn, &format!("PUBLISH {topic} 7 --header sender=bob\nada: hi"));
+        ask_ok(conn, &format!("PUBLISH {topic} 7 --header sender=bob\nada: hi"));
     }
-    conn.check("MARK dm:ada:bob ada 99", "OK marked 2");
-    conn.check("MARK dm:ada:bob ada 1", "OK marked 2");
-    conn.check("MARK dm:ada:bob bob 1", "OK marked 1");
-    conn.check("MARK dm:no:one no 1", "OK marked 0");
+    conn.check_answer("MARK dm:ada:bob ada 99", "OK marked 2");
+    conn.check_answer("MARK dm:ada:bob ada 1", "OK marked 2");
+    conn.check_answer("MARK dm:ada:bob bob 1", "OK marked 1");
+    conn.check_answer("MARK dm:no:one no 1", "OK marked 0");
     assert!(conn.ask("MARK dm:ada:bob eve 1").starts_with("ERR usage"));
     let all = conn.ask("CONVERSATIONS bob");
-    assert_eq!(rows(&all), ["ada 1 2", "eve 1 0", "bob 1 0", "c d 1 0"]);
-    let first = page(&conn.ask("CONVERSATIONS bob --limit 2"));
+    assert_eq!(
+        conversation_summaries(&all),
+        ["ada 1 2", "eve 1 0", "bob 1 0", "c d 1 0"]
+    );
+    let first = parse_page(&conn.ask("CONVERSATIONS bob --limit 2"));
     assert_eq!(
         first.conversations[0].last.as_ref().unwrap().sender.as_deref(),
         Some("bob")
@@ -58,8 +61,11 @@ fn lists_and_markers_are_the_same_on_all_nodes_and_after_a_restart() {
         first.next_after.unwrap()
     ));
     assert_eq!(
-        (&rows(&second)[..], page(&second).next_after),
-        (&rows(&all)[2..], None)
+        (
+            &conversation_summaries(&second)[..],
+            parse_page(&second).next_after
+        ),
+        (&conversation_summaries(&all)[2..], None)
     );
     cluster.kill_all();
     (0..3).for_each(|at| cluster.start_node(at));
@@ -68,9 +74,9 @@ fn lists_and_markers_are_the_same_on_all_nodes_and_after_a_restart() {
 
 #[test]
 fn a_watch_tells_of_messages_reads_and_deletions_and_a_marker_ends_with_its_offsets() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (conn, watch) = (&mut cluster.conn(0), &mut cluster.conn(0));
-    assert!(rows(&watch.ask("CONVERSATIONS bob --watch")).is_empty());
+    assert!(conversation_summaries(&watch.ask("CONVERSATIONS bob --watch")).is_empty());
     for (command, expected) in [
         ("PUB dm:ada:bob a", "ada 1 0"),
         ("MARK dm:ada:bob ada 1", "ada 1 1"),
@@ -80,30 +86,34 @@ fn a_watch_tells_of_messages_reads_and_deletions_and_a_marker_ends_with_its_offs
         ("PUB dm:ada:bob b", "ada 1 0"),
         ("TOPIC dm:ada:bob --purge", "ada 0 0"),
     ] {
-        ok(conn, command);
-        assert_eq!(rows(&watch.line()).concat(), expected, "{command}");
+        ask_ok(conn, command);
+        assert_eq!(
+            conversation_summaries(&watch.line()).concat(),
+            expected,
+            "{command}"
+        );
     }
 }
 
 #[test]
 fn markers_are_hidden_and_keep_to_their_budget() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("limits: { max_tracked_records: 8 }");
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config("limits: { max_tracked_records: 8 }");
     cluster.start();
     let (conn, mut live, mut later) = (&mut cluster.conn(0), cluster.conn(0), cluster.conn(0));
-    ok(&mut live, "SUBSCRIBE >");
+    ask_ok(&mut live, "SUBSCRIBE >");
     for number in 0..9 {
-        ok(conn, &format!("PUB dm:{number}:bob hi"));
-        conn.check(&format!("MARK dm:{number}:bob bob 1"), "OK marked 1");
+        ask_ok(conn, &format!("PUB dm:{number}:bob hi"));
+        conn.check_answer(&format!("MARK dm:{number}:bob bob 1"), "OK marked 1");
     }
     assert_eq!(
-        rows(&conn.ask("CONVERSATIONS bob --limit 3")),
+        conversation_summaries(&conn.ask("CONVERSATIONS bob --limit 3")),
         ["8 0 0", "7 0 0", "6 1 0"]
     );
     for key in 0..6 {
-        ok(conn, &format!("PUBLISH t 0 --key {key}"));
+        ask_ok(conn, &format!("PUBLISH t 0 --key {key}"));
     }
-    ok(&mut later, "SUBSCRIBE > --since 0");
+    ask_ok(&mut later, "SUBSCRIBE > --since 0");
     for mut subscriber in [live, later] {
         assert!(
             subscriber
@@ -124,11 +134,11 @@ fn markers_are_hidden_and_keep_to_their_budget() {
 
 #[test]
 fn a_page_before_an_offset_is_full_in_spite_of_gaps() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    ok(conn, "TOPIC t --create --keep-per-key 1");
+    ask_ok(conn, "TOPIC t --create --keep-per-key 1");
     for key in ["a", "b", "x", "c", "x", "x"] {
-        ok(conn, &format!("PUBLISH t 0 --key {key}"));
+        ask_ok(conn, &format!("PUBLISH t 0 --key {key}"));
     }
     for (before, offsets) in [(99, &[4, 6][..]), (6, &[2, 4]), (2, &[1]), (0, &[])] {
         conn.send(format!("READ t --last 2 --before {before}\n"));

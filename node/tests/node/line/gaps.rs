@@ -6,13 +6,13 @@ mod reads;
 mod subscriptions;
 
 use crate::{
-    line::one,
-    support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::record, wait_for},
+    line::start_single_node,
+    support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::parse_record, wait_for},
 };
 
 /// Sends a command that must succeed.
 #[track_caller]
-fn ok(conn: &mut Conn, command: &str) -> String {
+fn ask_ok(conn: &mut Conn, command: &str) -> String {
     let answer = conn.ask(command);
     assert!(answer.starts_with("OK "), "{answer}");
     answer
@@ -20,7 +20,7 @@ fn ok(conn: &mut Conn, command: &str) -> String {
 
 /// Sends commands that must succeed together, so that they share log entries.
 #[track_caller]
-fn all_ok(conn: &mut Conn, commands: impl Iterator<Item = String>) {
+fn ask_all_ok(conn: &mut Conn, commands: impl Iterator<Item = String>) {
     for commands in commands.collect::<Vec<_>>().chunks(500) {
         conn.send(commands.join("\n") + "\n");
         for command in commands {
@@ -32,8 +32,8 @@ fn all_ok(conn: &mut Conn, commands: impl Iterator<Item = String>) {
 
 /// Publishes a record for each letter of `keys`.
 #[track_caller]
-fn put(conn: &mut Conn, topic: &str, keys: &str) {
-    all_ok(
+fn publish_keys(conn: &mut Conn, topic: &str, keys: &str) {
+    ask_all_ok(
         conn,
         keys.chars()
             .map(|key| format!("PUBLISH {topic} 1 --key {key}\nv")),
@@ -42,17 +42,17 @@ fn put(conn: &mut Conn, topic: &str, keys: &str) {
 
 /// Starts a node whose topic `t` keeps the newest record of each key, and publishes to these keys.
 #[track_caller]
-fn keyed(keys: &str) -> (Cluster, Conn) {
-    let cluster = one();
+fn start_with_keys(keys: &str) -> (Cluster, Conn) {
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
-    ok(&mut conn, "TOPIC t --create --keep-per-key 1");
-    put(&mut conn, "t", keys);
+    ask_ok(&mut conn, "TOPIC t --create --keep-per-key 1");
+    publish_keys(&mut conn, "t", keys);
     (cluster, conn)
 }
 
 #[track_caller]
 fn offset(line: &str) -> u64 {
-    record(line)["offset"].as_u64().expect("an offset")
+    parse_record(line)["offset"].as_u64().expect("an offset")
 }
 
 /// Returns the offsets of the records that a `READ` returns, and its `next_offset`.
@@ -75,7 +75,7 @@ fn read(conn: &mut Conn, arguments: &str) -> (Vec<u64>, u64) {
 #[track_caller]
 fn subscriber(cluster: &Cluster, at: usize, arguments: &str) -> Conn {
     let mut conn = cluster.conn(at);
-    ok(&mut conn, &format!("SUBSCRIBE {arguments}"));
+    ask_ok(&mut conn, &format!("SUBSCRIBE {arguments}"));
     conn
 }
 

@@ -10,8 +10,8 @@ mod sharing;
 use serde_json::Value;
 
 use crate::{
-    line::one,
-    support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::id_of, wait_for},
+    line::start_single_node,
+    support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::id_in_answer, wait_for},
 };
 
 /// A record that a member of a group has received.
@@ -24,7 +24,7 @@ struct Delivery {
 }
 
 #[track_caller]
-fn delivery(line: &str) -> Delivery {
+fn parse_delivery(line: &str) -> Delivery {
     let json = line
         .strip_prefix("RECORD ")
         .unwrap_or_else(|| panic!("not a record: `{line}`"));
@@ -39,8 +39,8 @@ fn delivery(line: &str) -> Delivery {
 
 /// Waits for the next record of a member. Returns the record's offset and its delivery attempt.
 #[track_caller]
-fn next(conn: &mut Conn) -> (u64, u64) {
-    let record = delivery(&conn.line());
+fn next_delivery(conn: &mut Conn) -> (u64, u64) {
+    let record = parse_delivery(&conn.line());
     (record.offset, record.attempt)
 }
 
@@ -49,7 +49,7 @@ fn publish(conn: &mut Conn, texts: std::ops::RangeInclusive<u64>) {
     for text in texts {
         let answer = conn.ask(&format!("PUB t {text}"));
         assert!(
-            id_of(&answer, "published").is_some() || answer.starts_with("OK REDIRECTED"),
+            id_in_answer(&answer, "published").is_some() || answer.starts_with("OK REDIRECTED"),
             "{answer}"
         );
     }
@@ -57,9 +57,9 @@ fn publish(conn: &mut Conn, texts: std::ops::RangeInclusive<u64>) {
 
 /// Opens a connection that is a member of the group `g` of the topic `t`.
 #[track_caller]
-fn member(cluster: &Cluster, at: usize, options: &str) -> Conn {
+fn join_group(cluster: &Cluster, at: usize, options: &str) -> Conn {
     let mut conn = cluster.conn(at);
-    conn.check(
+    conn.check_answer(
         &format!("SUBSCRIBE t --group g {options}"),
         "OK subscribed t group g",
     );
@@ -68,24 +68,24 @@ fn member(cluster: &Cluster, at: usize, options: &str) -> Conn {
 
 #[track_caller]
 fn ack(conn: &mut Conn, offset: u64) {
-    conn.check(&format!("ACK t g {offset}"), &format!("OK acked t g {offset}"));
+    conn.check_answer(&format!("ACK t g {offset}"), &format!("OK acked t g {offset}"));
 }
 
-/// Sends `command`, checks its answer, and returns the next record like [`next`]. The same commit causes both the
+/// Sends `command`, checks its answer, and returns the next record like [`next_delivery`]. The same commit causes both the
 /// answer and the record, so they can arrive in either order.
 #[track_caller]
-fn next_after(conn: &mut Conn, command: &str, answer: &str) -> (u64, u64) {
+fn ask_and_next_delivery(conn: &mut Conn, command: &str, answer: &str) -> (u64, u64) {
     conn.send(format!("{command}\n"));
     let mut lines = [conn.line(), conn.line()];
     lines.sort();
     assert_eq!(lines[0], answer);
-    let record = delivery(&lines[1]);
+    let record = parse_delivery(&lines[1]);
     (record.offset, record.attempt)
 }
 
 /// Returns the entry of the group `g` in the answer to `GROUPS`, or `None` if the group does not exist.
 #[track_caller]
-fn listed(conn: &mut Conn) -> Option<Value> {
+fn listed_group(conn: &mut Conn) -> Option<Value> {
     conn.send("GROUPS t\n");
     let mut lines = Vec::new();
     loop {
@@ -103,6 +103,6 @@ fn listed(conn: &mut Conn) -> Option<Value> {
 #[track_caller]
 fn await_next_offset(conn: &mut Conn, next_offset: u64) {
     wait_for("the group reaches the offset", TIMEOUT, || {
-        (listed(conn)?["next_offset"] == next_offset).then_some(())
+        (listed_group(conn)?["next_offset"] == next_offset).then_some(())
     });
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use crate::{
-    line::one,
-    support::rows::{id_of, row, rows},
+    line::start_single_node,
+    support::rows::{id_in_answer, parse_row, parse_rows},
 };
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 #[test]
 fn a_browser_cannot_publish() {
-    let cluster = one();
+    let cluster = start_single_node();
     for request in [
         "POST / HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 20\r\n\r\nPUB t hello\nPUB t hi\n",
         "GET /PUB%20t%20hello HTTP/1.1\r\nHost: x\r\nPUB t hello\r\n\r\n",
@@ -34,27 +34,27 @@ fn a_browser_cannot_publish() {
         );
     }
     let mut conn = cluster.conn(0);
-    conn.check("HISTORY t 9", "OK history_end");
+    conn.check_answer("HISTORY t 9", "OK history_end");
     let answer = conn.ask("PUB t HTTP/1.1");
     assert!(
-        id_of(&answer, "published").is_some(),
+        id_in_answer(&answer, "published").is_some(),
         "`HTTP/1.1` in a message is allowed: {answer}"
     );
     let answer = cluster.conn(0).ask("PUB t HTTP/1.1");
     assert!(
-        id_of(&answer, "published").is_some(),
+        id_in_answer(&answer, "published").is_some(),
         "`HTTP/1.1` in a message is allowed in the first line: {answer}"
     );
 }
 
 #[test]
 fn a_line_that_is_too_long_is_refused() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let largest = "x".repeat(MAX_BODY_BYTES);
     let answer = conn.ask(&format!("PUB t {largest}"));
-    assert!(id_of(&answer, "published").is_some(), "{answer}");
-    assert_eq!(row(&conn.history("t", 1)[0]).text, largest);
+    assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
+    assert_eq!(parse_row(&conn.history("t", 1)[0]).text, largest);
     let answer = conn.ask(&format!("PUB t {largest}x"));
     assert!(answer.starts_with("ERR usage: "), "{answer}");
 
@@ -67,13 +67,13 @@ fn a_line_that_is_too_long_is_refused() {
         assert!(answer.starts_with("ERR usage: "), "{answer}");
     }
     let mut other = cluster.conn(0);
-    other.check("PING", "PONG");
+    other.check_answer("PING", "PONG");
     assert!(other.history("t", 9).len() <= 2);
 }
 
 #[test]
 fn commands_that_are_not_utf_8_are_refused() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     conn.send(b"PUB t \xff\xfe\nPUB \xc3 a\nPING\n");
     for _ in 0..2 {
@@ -81,12 +81,12 @@ fn commands_that_are_not_utf_8_are_refused() {
         assert!(answer.starts_with("ERR "), "{answer}");
     }
     conn.expect("PONG");
-    conn.check("HISTORY t 9", "OK history_end");
+    conn.check_answer("HISTORY t 9", "OK history_end");
 }
 
 #[test]
 fn long_names_and_control_characters_in_names_are_refused() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let long = "x".repeat(300);
     for line in [
@@ -101,35 +101,35 @@ fn long_names_and_control_characters_in_names_are_refused() {
         assert!(answer.starts_with("ERR usage: "), "{answer}");
     }
     let topic = "x".repeat(200);
-    assert!(id_of(&conn.ask(&format!("PUB {topic} --id {topic} a")), "published").is_some());
+    assert!(id_in_answer(&conn.ask(&format!("PUB {topic} --id {topic} a")), "published").is_some());
 }
 
 #[test]
 fn a_line_can_arrive_in_pieces_and_an_incomplete_line_is_ignored() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     for byte in b"PUB t --id m-1 gr\xc3\xbc\xc3\x9fe\r\nPING\r\n" {
         conn.send([*byte]);
         std::thread::sleep(Duration::from_millis(1));
     }
-    assert!(id_of(&conn.line(), "published").is_some());
+    assert!(id_in_answer(&conn.line(), "published").is_some());
     conn.expect("PONG");
     let mut half = cluster.conn(0);
     half.send("PUB t --id m-2 cut off in the mid");
     half.end_sending();
     half.expect_end();
-    let rows = rows(&conn.history("t", 9));
+    let rows = parse_rows(&conn.history("t", 9));
     assert_eq!(rows.len(), 1, "the node ran an incomplete line: {rows:?}");
     assert_eq!(rows[0].text, "grüße");
 }
 
 #[test]
 fn a_client_that_closes_its_sending_side_still_gets_its_answers() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     conn.send("PUB t --id m-1 a\nPING\n");
     conn.end_sending();
-    assert!(id_of(&conn.line(), "published").is_some());
+    assert!(id_in_answer(&conn.line(), "published").is_some());
     conn.expect("PONG");
     conn.expect_end();
 }

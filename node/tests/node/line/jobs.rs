@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{cluster::Cluster, conn::Conn, rows::record};
+use crate::support::{cluster::Cluster, conn::Conn, rows::parse_record};
 
-fn queue(nodes: usize) -> (Cluster, Conn) {
-    queue_in(Cluster::of(nodes), nodes)
+fn start_with_queue(nodes: usize) -> (Cluster, Conn) {
+    start_queue_in(Cluster::with_nodes(nodes), nodes)
 }
 
-fn queue_in(mut cluster: Cluster, nodes: usize) -> (Cluster, Conn) {
+fn start_queue_in(mut cluster: Cluster, nodes: usize) -> (Cluster, Conn) {
     (0..nodes).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
     cluster.wait_for_leader();
     cluster.await_answer(0, "QUEUE q --backoff 0", "OK queue");
@@ -18,20 +18,20 @@ fn queue_in(mut cluster: Cluster, nodes: usize) -> (Cluster, Conn) {
 }
 
 #[track_caller]
-fn document(line: &str, start: &str) -> Value {
+fn json_after_prefix(line: &str, start: &str) -> Value {
     serde_json::from_str(line.strip_prefix(start).unwrap_or_else(|| panic!("{line}"))).expect("JSON")
 }
 
 #[track_caller]
 fn pull(conn: &mut Conn) -> String {
-    let job = record(&conn.ask("PULL q workers --wait 10000"));
+    let job = parse_record(&conn.ask("PULL q workers --wait 10000"));
     conn.expect("OK pulled 1");
     job["receipt"].as_str().expect("a receipt").to_owned()
 }
 
 #[test]
 fn every_pairing_of_producer_worker_and_waiter_gets_the_result() {
-    let (cluster, mut conn) = queue(1);
+    let (cluster, mut conn) = start_with_queue(1);
     for (number, (verb, is_new_worker)) in [
         ("PUBLISH", false),
         ("PUBLISH", true),
@@ -42,7 +42,7 @@ fn every_pairing_of_producer_worker_and_waiter_gets_the_result() {
     .enumerate()
     {
         let (id, mut waiter, mut subscriber) = (format!("job{number}"), cluster.conn(0), cluster.conn(0));
-        waiter.check(&format!("WAIT q {id} --tag 7 --ahead"), "OK waiting 7");
+        waiter.check_answer(&format!("WAIT q {id} --tag 7 --ahead"), "OK waiting 7");
         subscriber.ask(&format!("SUBSCRIBE results.q --table --key {id}"));
         subscriber.expect("LIVE results.q");
         conn.ask(&format!("{verb} q 1 --id {id} --header result-ttl-ms=60000\nx"));
@@ -50,13 +50,13 @@ fn every_pairing_of_producer_worker_and_waiter_gets_the_result() {
         if is_new_worker {
             conn.send(format!("DONE q 4 --receipt {receipt}\n{id}\n"));
         } else {
-            conn.check(&format!("BATCH 1 --ack q workers --receipt {receipt}\nPUBLISH results.q 4 --key {id} --ttl 60000\n{id}"), "OK batch 1");
+            conn.check_answer(&format!("BATCH 1 --ack q workers --receipt {receipt}\nPUBLISH results.q 4 --key {id} --ttl 60000\n{id}"), "OK batch 1");
         }
         assert!(conn.line().starts_with("OK "));
-        assert_eq!(document(&waiter.line(), "JOBEND 7 ")["result"], *id);
-        assert_eq!(record(&subscriber.line())["text"], *id);
+        assert_eq!(json_after_prefix(&waiter.line(), "JOBEND 7 ")["result"], *id);
+        assert_eq!(parse_record(&subscriber.line())["text"], *id);
         assert_eq!(
-            record(&conn.ask(&format!("READ results.q --key {id} --last 16")))["text"],
+            parse_record(&conn.ask(&format!("READ results.q --key {id} --last 16")))["text"],
             *id
         );
         assert!(conn.line().starts_with("OK read_end"));
@@ -66,24 +66,24 @@ fn every_pairing_of_producer_worker_and_waiter_gets_the_result() {
 
 #[test]
 fn a_long_error_loses_its_middle_and_a_large_result_does_not_fail_its_job() {
-    let (cluster, mut conn) = queue(1);
-    conn.check(
+    let (cluster, mut conn) = start_with_queue(1);
+    conn.check_answer(
         "WORKER box:7 --version 1.2",
         r#"OK worker {"name":"box:7","max_message_bytes":1048576}"#,
     );
     conn.ask("ENQUEUE q 1 --id a\nx");
     let (receipt, error) = (pull(&mut conn), format!("start{}end", "x".repeat(40_000)));
-    conn.check(
+    conn.check_answer(
         &format!("FAIL q --receipt {receipt} --kind Bad --error {error}"),
         "OK nacked q workers 1",
     );
     let (receipt, result) = (pull(&mut conn), "PING\n".repeat(400_000));
-    conn.check(
+    conn.check_answer(
         &format!("DONE q {} --receipt {receipt}\n{result}", result.len()),
         "OK acked q workers 1",
     );
 
-    let job = document(&conn.ask("JOB q a"), "OK job ");
+    let job = json_after_prefix(&conn.ask("JOB q a"), "OK job ");
     let (first, missing) = (
         &job["attempts"][0],
         job["result_missing"].as_str().expect("a cause"),
@@ -106,16 +106,16 @@ fn a_long_error_loses_its_middle_and_a_large_result_does_not_fail_its_job() {
     let mut reader = cluster.conn(0);
     reader.ask("SUBSCRIBE > --start");
     assert_eq!(
-        [(); 2].map(|()| record(&reader.line())["topic"].clone()),
+        [(); 2].map(|()| parse_record(&reader.line())["topic"].clone()),
         ["q", "last"]
     );
     conn.send("TOPICS\n");
-    assert_eq!(conn.until("OK topics_end 2").len(), 2);
+    assert_eq!(conn.read_lines_until("OK topics_end 2").len(), 2);
 }
 
 #[test]
 fn the_body_of_a_refused_job_is_no_command() {
-    let (_cluster, mut conn) = queue(1);
+    let (_cluster, mut conn) = start_with_queue(1);
     conn.ask("QUEUE q --order key");
     for (command, refusal) in [
         ("ENQUEUE q 4 --priority 3", "ERR usage: a priority"),
@@ -127,38 +127,41 @@ fn the_body_of_a_refused_job_is_no_command() {
         let answer = conn.ask(&format!("{command}\nQUIT"));
         assert!(answer.starts_with(refusal), "{answer}");
     }
-    conn.check("SEARCH q", r#"OK page {"jobs":[],"next":null}"#);
+    conn.check_answer("SEARCH q", r#"OK page {"jobs":[],"next":null}"#);
 }
 
 #[test]
 fn a_wait_ends_with_its_queue_and_a_node_that_is_cut_off_sends_its_waiters_away() {
-    let (cluster, mut conn) = queue(3);
+    let (cluster, mut conn) = start_with_queue(3);
     let follower = cluster.follower();
     let mut waiter = cluster.conn(follower);
     conn.ask("ENQUEUE q 1 --id a\nx");
-    waiter.check("WAIT q a --tag 1", "OK waiting 1");
-    waiter.check("WAIT q unknown --tag 2", "OK waiting 2");
+    waiter.check_answer("WAIT q a --tag 1", "OK waiting 1");
+    waiter.check_answer("WAIT q unknown --tag 2", "OK waiting 2");
     waiter.expect("JOBEND 2 null");
     conn.ask("TOPIC q --delete");
-    assert_eq!(document(&waiter.line(), "JOBEND 1 ")["state"], "cancelled");
-    waiter.check("WAIT q later --tag 3 --ahead", "OK waiting 3");
+    assert_eq!(
+        json_after_prefix(&waiter.line(), "JOBEND 1 ")["state"],
+        "cancelled"
+    );
+    waiter.check_answer("WAIT q later --tag 3 --ahead", "OK waiting 3");
     cluster.set_cut(follower, 1);
     waiter.expect_end();
 }
 
 #[test]
 fn a_worker_learns_of_a_last_attempt_and_another_one_of_its_crash() {
-    let (cluster, mut conn) = queue(3);
+    let (cluster, mut conn) = start_with_queue(3);
     conn.ask("ENQUEUE q 1 --id a --name send --max-deliveries 2\nx");
     for last in [Value::Null, true.into()] {
         let mut worker = cluster.conn(0);
         worker.ask("WORK q workers");
-        assert_eq!(record(&worker.line())["last"], last);
+        assert_eq!(parse_record(&worker.line())["last"], last);
     }
     let mut other = cluster.conn(cluster.follower());
-    other.check("WAIT q a --tag 1", "OK waiting 1");
-    assert_eq!(document(&other.line(), "JOBEND 1 ")["state"], "dead");
-    let crash = document(&other.ask("CRASHED q"), "OK crashed ");
+    other.check_answer("WAIT q a --tag 1", "OK waiting 1");
+    assert_eq!(json_after_prefix(&other.line(), "JOBEND 1 ")["state"], "dead");
+    let crash = json_after_prefix(&other.ask("CRASHED q"), "OK crashed ");
     let job = &crash["record"];
     assert_eq!(
         [
@@ -170,8 +173,8 @@ fn a_worker_learns_of_a_last_attempt_and_another_one_of_its_crash() {
         ],
         ["member_left", "q", "a", "x", "send"]
     );
-    conn.check("CRASHED q", "OK crashed null");
-    conn.check(
+    conn.check_answer("CRASHED q", "OK crashed null");
+    conn.check_answer(
         &format!("CRASHED q --reported {}", crash["ticket"]),
         "OK crashed null",
     );
@@ -179,13 +182,13 @@ fn a_worker_learns_of_a_last_attempt_and_another_one_of_its_crash() {
 
 #[test]
 fn a_sole_job_is_answered_like_a_message_and_needs_its_queue() {
-    let (_cluster, mut conn) = queue(1);
+    let (_cluster, mut conn) = start_with_queue(1);
     assert!(
         conn.ask("ENQUEUE q 1 --sole --id a\nx")
             .starts_with("OK published a 1 ")
     );
-    conn.check("ENQUEUE q 1 --id b --delay 9000 --sole\nx", "OK delayed b");
-    conn.check(
+    conn.check_answer("ENQUEUE q 1 --id b --delay 9000 --sole\nx", "OK delayed b");
+    conn.check_answer(
         "BATCH 2\nENQUEUE q 1 --sole --id a\nx\nENQUEUE q 1 --sole --id c\nx",
         "OK batch 2",
     );
@@ -196,14 +199,14 @@ fn a_sole_job_is_answered_like_a_message_and_needs_its_queue() {
 
 #[test]
 fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
-    let (cluster, mut conn) = queue_in(Cluster::steady(), 3);
+    let (cluster, mut conn) = start_queue_in(Cluster::with_long_timeouts(), 3);
     conn.ask("QUEUE q --ack-timeout 600000");
     conn.ask("WORKER puller --version 1");
     for id in ["a", "b", "c"] {
         conn.ask(&format!("ENQUEUE q 1 --id {id} --name send\nx"));
     }
     let receipt = pull(&mut conn);
-    conn.check(
+    conn.check_answer(
         &format!("DONE q 1 --receipt {receipt}\nx"),
         "OK acked q workers 1",
     );
@@ -217,7 +220,7 @@ fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
     cluster.await_answer(follower, "JOB q c", "OK job");
     cluster.set_cut(follower, 1);
     let mut reader = cluster.conn(follower);
-    let list = document(&reader.ask("WORKERS"), "OK workers ");
+    let list = json_after_prefix(&reader.ask("WORKERS"), "OK workers ");
     let facts = |of: &Value| {
         json!([
             of["name"],
@@ -232,11 +235,11 @@ fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
         ("--queue q --name puller", json!("puller")),
         ("--queue p", Value::Null),
     ] {
-        let list = document(&reader.ask(&format!("WORKERS {filter}")), "OK workers ");
+        let list = json_after_prefix(&reader.ask(&format!("WORKERS {filter}")), "OK workers ");
         assert_eq!(list["workers"][0]["name"], first);
     }
 
-    let figures = document(&reader.ask("FIGURES"), "OK figures ");
+    let figures = json_after_prefix(&reader.ask("FIGURES"), "OK figures ");
     let (name, mark) = (
         &figures["queues"][0]["names"][0],
         &figures["queues"][0]["marks"][1],
@@ -259,7 +262,7 @@ fn every_node_knows_the_workers_and_the_figures_also_when_it_is_cut_off() {
 
 #[test]
 fn a_search_finds_a_text_in_each_part_of_a_job_on_the_disk() {
-    let (mut cluster, mut conn) = queue(1);
+    let (mut cluster, mut conn) = start_with_queue(1);
     let fields = ["id", "name", "key", "unique", "data", "error", "result"];
     // Put the search text into one field at a time. Surround each matching job with two jobs that do not match, so that
     // the search has log entries to skip without decoding them.
@@ -277,7 +280,7 @@ fn a_search_finds_a_text_in_each_part_of_a_job_on_the_disk() {
     cluster.stop(0);
     cluster.start_node(0);
     cluster.await_answer(0, "QUEUE q", "OK queue");
-    let page = document(
+    let page = json_after_prefix(
         &cluster.conn(0).ask("SEARCH q --find nEEDLE --visits 99"),
         "OK page ",
     );

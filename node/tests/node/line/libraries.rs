@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::one;
+use super::start_single_node;
 use crate::support::{TIMEOUT, wait_for};
 
 #[test]
 fn a_message_is_found_by_its_id_also_after_a_delay_and_behind_many_others() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     for (id, delay) in [("due", 1), ("later", 600_000), ("gone", 600_000)] {
         conn.ask(&format!("PUBLISH t 1 --id {id} --delay {delay}\nx"));
@@ -38,7 +38,7 @@ fn a_message_is_found_by_its_id_also_after_a_delay_and_behind_many_others() {
 
 #[test]
 fn a_silent_member_keeps_its_job_for_as_long_as_the_node_holds_it() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (conn, worker) = (&mut cluster.conn(0), &mut cluster.conn(0));
     cluster.await_answer(0, "QUEUE q --ack-timeout 1000", "OK queue");
     assert_eq!(worker.ask("HOLD q workers --for 3000"), "OK holding false");
@@ -51,22 +51,25 @@ fn a_silent_member_keeps_its_job_for_as_long_as_the_node_holds_it() {
     assert!(began.elapsed() > Duration::from_secs(3), "{:?}", began.elapsed());
 }
 
-fn job(record: &str) -> serde_json::Value {
+fn parse_job(record: &str) -> serde_json::Value {
     serde_json::from_str(record.trim_start_matches("RECORD ")).expect("a record")
 }
 
 fn offset_and_attempt(record: &str) -> (u64, u64) {
-    let number = |field| job(record)[field].as_u64().expect("a number");
+    let number = |field| parse_job(record)[field].as_u64().expect("a number");
     (number("offset"), number("delivery"))
 }
 
 fn receipt(record: &str) -> String {
-    job(record)["receipt"].as_str().expect("a receipt").to_owned()
+    parse_job(record)["receipt"]
+        .as_str()
+        .expect("a receipt")
+        .to_owned()
 }
 
 #[test]
 fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job_stays() {
-    let cluster = one();
+    let cluster = start_single_node();
     let [conn, frozen, other] = &mut [0; 3].map(|at| cluster.conn(at));
     cluster.await_answer(0, "QUEUE q --ack-timeout 5000", "OK queue");
     frozen.ask("WORK q workers");
@@ -94,7 +97,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
 /// Regression: a worker's answer to its previous job counted as a sign of life for the next job that was sent to it.
 #[test]
 fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
-    let cluster = one();
+    let cluster = start_single_node();
     let [conn, frozen, other] = &mut [0; 3].map(|at| cluster.conn(at));
     cluster.await_answer(0, "QUEUE q --ack-timeout 3000", "OK queue");
     frozen.ask("WORK q workers");
@@ -113,7 +116,7 @@ fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
 
 #[test]
 fn a_cancelled_job_and_its_neighbour_stay_held_until_their_answers() {
-    let cluster = one();
+    let cluster = start_single_node();
     let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
     cluster.await_answer(0, "QUEUE q --ack-timeout 6000 --max-deliveries 1", "OK queue");
     worker.ask("WORK q workers --max-in-flight 2");
@@ -139,7 +142,7 @@ fn a_cancelled_job_and_its_neighbour_stay_held_until_their_answers() {
 
 #[test]
 fn a_held_job_survives_its_old_deadline_when_the_queue_gets_a_longer_one() {
-    let cluster = one();
+    let cluster = start_single_node();
     let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
     cluster.await_answer(0, "QUEUE q --ack-timeout 6000 --max-deliveries 1", "OK queue");
     worker.ask("WORK q workers --max-in-flight 1");

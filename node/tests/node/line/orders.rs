@@ -6,24 +6,24 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::{
-    line::one,
-    support::{TIMEOUT, cluster::Cluster, conn::Conn, node_id, rows::record, wait_for},
+    line::start_single_node,
+    support::{TIMEOUT, cluster::Cluster, conn::Conn, node_id, rows::parse_record, wait_for},
 };
 
 #[test]
 fn a_record_is_held_back_for_the_requested_time() {
-    const HOLD: Duration = Duration::from_millis(400);
-    let cluster = one();
+    const HOLD_BACK_TIME: Duration = Duration::from_millis(400);
+    let cluster = start_single_node();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
-    conn.check("SUBSCRIBE t --order 400", "OK subscribed t 1");
+    conn.check_answer("SUBSCRIBE t --order 400", "OK subscribed t 1");
     let before = Instant::now();
     publisher.ask("PUB t --id m-1 x");
     publisher.ask("PUB t --id m-2 x");
-    conn.check("PING", "PONG");
-    let ids = [record(&conn.line()), record(&conn.line())].map(|record| record["id"].clone());
+    conn.check_answer("PING", "PONG");
+    let ids = [parse_record(&conn.line()), parse_record(&conn.line())].map(|record| record["id"].clone());
     assert_eq!(ids, ["m-1", "m-2"]);
-    assert!(before.elapsed() >= HOLD, "{:?}", before.elapsed());
-    conn.check("UNSUB t", "OK unsubscribed t");
+    assert!(before.elapsed() >= HOLD_BACK_TIME, "{:?}", before.elapsed());
+    conn.check_answer("UNSUB t", "OK unsubscribed t");
     assert!(conn.ask("SUBSCRIBE t --order 0").starts_with("ERR usage: "));
 }
 
@@ -31,7 +31,7 @@ fn a_record_is_held_back_for_the_requested_time() {
 #[track_caller]
 fn newest(conn: &mut Conn, topic: &str) -> Value {
     conn.send(format!("READ {topic} --last 1\n"));
-    let newest = record(&conn.line());
+    let newest = parse_record(&conn.line());
     assert!(conn.line().starts_with("OK read_end "));
     newest
 }
@@ -53,23 +53,23 @@ fn publish_until(conn: &mut Conn, topic: &str, id: &str, accept: impl Fn(&Value)
 #[test]
 fn a_much_newer_record_releases_the_older_ones() {
     const HOLD_S: f64 = 60.0;
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.start_node_with(0, &["--allow-faults"]);
     cluster.wait_for_leader();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
-    conn.check("SUBSCRIBE t --order 60000", "OK subscribed t 1");
+    conn.check_answer("SUBSCRIBE t --order 60000", "OK subscribed t 1");
     publisher.ask("PUB t --id m-1 x");
     publisher.ask("PUB t --id m-2 x");
-    conn.check("PING", "PONG");
-    let last_s = seconds(&newest(&mut publisher, "t"));
+    conn.check_answer("PING", "PONG");
+    let last_s = timestamp_seconds(&newest(&mut publisher, "t"));
     // The test sets the node's clock three minutes ahead, so the next records get much later timestamps.
     let fault = json!({"skew_ms": 3.0 * HOLD_S * 1_000.0}).to_string();
     let (code, body) = cluster.post(0, "/faults/clock", &fault).expect("an answer");
     assert_eq!(code, 200, "{body}");
     publish_until(&mut publisher, "t", "newer", |record| {
-        seconds(record) >= last_s + HOLD_S
+        timestamp_seconds(record) >= last_s + HOLD_S
     });
-    let records = [record(&conn.line()), record(&conn.line())];
+    let records = [parse_record(&conn.line()), parse_record(&conn.line())];
     assert_eq!(
         records.each_ref().map(|record| record["id"].clone()),
         ["m-1", "m-2"]
@@ -77,7 +77,7 @@ fn a_much_newer_record_releases_the_older_ones() {
     assert!(records.iter().all(|record| record.get("late").is_none()));
 }
 
-fn seconds(record: &Value) -> f64 {
+fn timestamp_seconds(record: &Value) -> f64 {
     record["corrected_ts"].as_f64().expect("a time")
 }
 
@@ -85,17 +85,17 @@ fn seconds(record: &Value) -> f64 {
 /// time, so its first record is late.
 #[test]
 fn a_late_record_is_delivered_and_marked() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let leader = cluster.wait_for_leader();
     let behind = cluster.follower();
     let mut publisher = cluster.conn(leader);
     let (mut of_topic, mut of_pattern) = (cluster.conn(leader), cluster.conn(leader));
-    of_topic.check("SUBSCRIBE t.a --order 1", "OK subscribed t.a 1");
+    of_topic.check_answer("SUBSCRIBE t.a --order 1", "OK subscribed t.a 1");
     let answer = of_pattern.ask("SUBSCRIBE t.* --order 1");
     assert!(answer.starts_with("OK subscribed t.* after "), "{answer}");
     publisher.ask("PUB t.a --id in-time x");
     for conn in [&mut of_topic, &mut of_pattern] {
-        let record = record(&conn.line());
+        let record = parse_record(&conn.line());
         assert_eq!((&record["id"], record.get("late")), (&"in-time".into(), None));
     }
     // If the restarted node learns cluster time before it gets the message, the record is not late. Then try again.
@@ -115,7 +115,7 @@ fn a_late_record_is_delivered_and_marked() {
     });
     for conn in [&mut of_topic, &mut of_pattern] {
         for at in 0..sent {
-            let shown = record(&conn.line());
+            let shown = parse_record(&conn.line());
             assert_eq!(shown["id"], format!("late-{at}"));
             if shown["id"] == late["id"] {
                 assert_eq!(shown["late"], true, "{shown}");
@@ -125,7 +125,7 @@ fn a_late_record_is_delivered_and_marked() {
     // After the late record, delivery must continue as before: the next record is not late.
     publisher.ask("PUB t.a --id last x");
     for conn in [&mut of_topic, &mut of_pattern] {
-        let record = record(&conn.line());
+        let record = parse_record(&conn.line());
         assert_eq!((&record["id"], record.get("late")), (&"last".into(), None));
     }
 }
@@ -134,7 +134,7 @@ fn a_late_record_is_delivered_and_marked() {
 #[test]
 fn all_records_of_several_nodes_are_delivered_by_time_of_origin() {
     const ROUNDS: usize = 150;
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let mut conn = cluster.conn(0);
     let answer = conn.ask("SUBSCRIBE t.* --order 1000");
     assert!(answer.starts_with("OK subscribed t.* after "), "{answer}");
@@ -151,7 +151,7 @@ fn all_records_of_several_nodes_are_delivered_by_time_of_origin() {
     let mut last = None;
     let mut ids = std::collections::BTreeSet::new();
     for _ in 0..3 * ROUNDS {
-        let record = record(&conn.line());
+        let record = parse_record(&conn.line());
         let key = (
             record["corrected_ts"].to_string(),
             record["logical_time"].as_u64(),
@@ -168,5 +168,5 @@ fn all_records_of_several_nodes_are_delivered_by_time_of_origin() {
             );
         }
     }
-    conn.check("UNSUB t.*", "OK unsubscribed t.*");
+    conn.check_answer("UNSUB t.*", "OK unsubscribed t.*");
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::{
-    line::one,
-    support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::record, wait_for},
+    line::start_single_node,
+    support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::parse_record, wait_for},
 };
 
 /// Returns the topic, offset and Lamport time of a record.
@@ -16,8 +16,8 @@ fn position(record: &Value) -> (String, u64, u64) {
     (topic, number("offset"), number("logical_time"))
 }
 
-fn next(conn: &mut Conn) -> (String, u64, u64) {
-    position(&record(&conn.skip_while(|line| line.starts_with("LAG "))))
+fn next_position(conn: &mut Conn) -> (String, u64, u64) {
+    position(&parse_record(&conn.skip_while(|line| line.starts_with("LAG "))))
 }
 
 /// Subscribes to a pattern. Returns the Lamport time after which delivery starts.
@@ -44,7 +44,7 @@ fn publish(conn: &mut Conn, topics: &[String]) {
 
 #[test]
 fn a_pattern_delivers_matching_topics_in_log_order_including_new_topics() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
     let topics = |round: usize| {
         let names = ["in.a", "in.b", "out.a", "in.a", "in", "in.a.b"].map(str::to_owned);
@@ -60,7 +60,7 @@ fn a_pattern_delivers_matching_topics_in_log_order_including_new_topics() {
     let mut positions = Vec::new();
     for round in 0..=3 {
         for expected in ["in.a", "in.b", "in.a", &format!("in.new-{round}")] {
-            let position = next(&mut conn);
+            let position = next_position(&mut conn);
             assert_eq!(position.0, expected, "round {round}");
             positions.push(position);
         }
@@ -82,34 +82,34 @@ fn a_pattern_delivers_matching_topics_in_log_order_including_new_topics() {
         let start = format!("--after {logical_time}");
         assert_eq!(subscribe(&mut conn, "in.*", &start), *logical_time);
         for expected in &positions[at + 1..] {
-            assert_eq!(next(&mut conn), *expected);
+            assert_eq!(next_position(&mut conn), *expected);
         }
     }
     // Without a start option, delivery starts with the next record that is published.
     let mut conn = cluster.conn(0);
     subscribe(&mut conn, ">", "");
     publish(&mut publisher, &["elsewhere".to_owned()]);
-    assert_eq!(next(&mut conn).0, "elsewhere");
-    conn.check("UNSUB >", "OK unsubscribed >");
+    assert_eq!(next_position(&mut conn).0, "elsewhere");
+    conn.check_answer("UNSUB >", "OK unsubscribed >");
     publish(&mut publisher, &["elsewhere".to_owned()]);
-    conn.check("PING", "PONG");
+    conn.check_answer("PING", "PONG");
     assert!(conn.ask("SUBSCRIBE in.* --from 1").starts_with("ERR usage: "));
 }
 
 #[test]
 fn a_pattern_can_start_at_a_time() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
     let mut member = cluster.conn(0);
-    member.check("SUBSCRIBE t.0 --group g --start", "OK subscribed t.0 group g");
+    member.check_answer("SUBSCRIBE t.0 --group g --start", "OK subscribed t.0 group g");
     for at in 0..10 {
         publish(&mut publisher, &[format!("t.{}", at % 3), "other".to_owned()]);
         if at % 3 == 0 {
             // Each acknowledgement adds a log entry without a record. The search for the first record must skip these
             // entries.
-            let offset = record(&member.line())["offset"].to_string();
+            let offset = parse_record(&member.line())["offset"].to_string();
             for _ in 0..3 {
-                member.check(
+                member.check_answer(
                     &format!("ACK t.0 g {offset}"),
                     &format!("OK acked t.0 g {offset}"),
                 );
@@ -117,30 +117,30 @@ fn a_pattern_can_start_at_a_time() {
         }
     }
     subscribe(&mut conn, "t.*", "--start");
-    let records: Vec<Value> = (0..10).map(|_| record(&conn.line())).collect();
+    let records: Vec<Value> = (0..10).map(|_| parse_record(&conn.line())).collect();
     for (at, wanted) in records.iter().enumerate() {
         let time = &wanted["corrected_ts"];
         let is_later = |earlier: &Value| earlier["corrected_ts"].as_f64() < time.as_f64();
         if records[..at].iter().all(is_later) {
             let mut conn = cluster.conn(0);
             subscribe(&mut conn, "t.*", &format!("--since {time}"));
-            assert_eq!(next(&mut conn), position(wanted), "since {time}");
+            assert_eq!(next_position(&mut conn), position(wanted), "since {time}");
         }
     }
     let mut conn = cluster.conn(0);
     subscribe(&mut conn, "t.*", "--since 99999999999");
     publish(&mut publisher, &["t.new".to_owned()]);
-    assert_eq!(next(&mut conn).0, "t.new");
+    assert_eq!(next_position(&mut conn).0, "t.new");
 }
 
 /// The log is so long that the oldest part of its index is only on disk. The node must search that part, too.
 #[test]
 fn a_rare_topic_is_found_in_a_long_log_and_the_lag_is_reported() {
-    const RARE: u64 = 40;
-    let cluster = one();
+    const RARE_RECORDS: u64 = 40;
+    let cluster = start_single_node();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
     let text = "x".repeat(100_000);
-    for round in 0..RARE {
+    for round in 0..RARE_RECORDS {
         let lines: Vec<String> = (0..20)
             .map(|at| format!("PUB busy.{} {text}\n", at % 7))
             .collect();
@@ -152,26 +152,26 @@ fn a_rare_topic_is_found_in_a_long_log_and_the_lag_is_reported() {
         }
     }
     subscribe(&mut conn, "rare.*", "--start");
-    let positions: Vec<_> = (0..RARE).map(|_| next(&mut conn)).collect();
+    let positions: Vec<_> = (0..RARE_RECORDS).map(|_| next_position(&mut conn)).collect();
     assert!(positions.windows(2).all(|pair| pair[0].2 < pair[1].2));
     let (_, _, middle) = positions[20];
     let mut again = cluster.conn(0);
     subscribe(&mut again, "rare.*", &format!("--after {middle}"));
-    assert_eq!(next(&mut again), positions[21]);
+    assert_eq!(next_position(&mut again), positions[21]);
     let many: Vec<String> = (0..6_000).map(|at| format!("many.{}", at % 50)).collect();
     publish(&mut publisher, &many);
     let mut behind = cluster.conn(0);
     subscribe(&mut behind, "many.*", "--start");
     behind.expect("LAG many.* 6000");
     for _ in 0..6_000 {
-        assert!(next(&mut behind).0.starts_with("many."));
+        assert!(next_position(&mut behind).0.starts_with("many."));
     }
 }
 
 #[test]
 fn a_pattern_whose_next_records_were_deleted_ends_with_the_range_that_is_kept() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config("retention: { max_bytes: 1MiB }\n");
     cluster.start_node(0);
     cluster.wait_for_leader();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
@@ -188,25 +188,25 @@ fn a_pattern_whose_next_records_were_deleted_ends_with_the_range_that_is_kept() 
     });
     let ended = conn.skip_while(|line| line.starts_with("RECORD ") || line.starts_with("LAG "));
     assert_eq!(ended, format!("ENDED t.* offset_out_of_range {range}"));
-    conn.check("UNSUB t.*", "ERR not_subscribed t.*");
+    conn.check_answer("UNSUB t.*", "ERR not_subscribed t.*");
     let (start, end) = range.split_once(' ').expect("two times");
     assert_eq!(
         subscribe(&mut conn, "t.*", &format!("--after {start}")).to_string(),
         start
     );
-    let kept = next(&mut conn);
+    let kept = next_position(&mut conn);
     assert_eq!(
         subscribe(&mut cluster.conn(0), "t.*", "--start").to_string(),
         start
     );
     let mut last = kept;
     while last.2.to_string() != end {
-        let position = next(&mut conn);
+        let position = next_position(&mut conn);
         assert!(position.2 > last.2);
         last = position;
     }
     // No record of `u.*` was deleted, so a subscription can still start after the Lamport time 1.
     publish(&mut publisher, &["u.new".to_owned()]);
     subscribe(&mut conn, "u.*", "--after 1");
-    assert_eq!(next(&mut conn).0, "u.new");
+    assert_eq!(next_position(&mut conn).0, "u.new");
 }

@@ -3,13 +3,13 @@
 use serde_json::Value;
 
 use crate::{
-    line::one,
+    line::start_single_node,
     support::{cluster::Cluster, conn::Conn},
 };
 
 /// Sends all commands at once, with `#` replaced by `name`. Checks how each last line begins, and returns the other lines.
 #[track_caller]
-fn check(conn: &mut Conn, name: &str, script: &[(&str, &str)]) -> Vec<String> {
+fn check_pipeline(conn: &mut Conn, name: &str, script: &[(&str, &str)]) -> Vec<String> {
     let commands: Vec<_> = script
         .iter()
         .map(|(command, _)| command.replace('#', name))
@@ -36,10 +36,10 @@ fn receipt(line: &str) -> String {
 
 #[test]
 fn no_write_overtakes_and_no_read_misses_an_earlier_command_on_any_node() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     for round in 0..9 {
         let (conn, name) = (&mut cluster.conn(round % 3), &format!("t{round}"));
-        let jobs = check(
+        let jobs = check_pipeline(
             conn,
             name,
             &[
@@ -52,7 +52,7 @@ fn no_write_overtakes_and_no_read_misses_an_earlier_command_on_any_node() {
                 ("PUB # three", "OK"),
             ],
         );
-        check(
+        check_pipeline(
             conn,
             name,
             &[
@@ -74,9 +74,9 @@ fn no_write_overtakes_and_no_read_misses_an_earlier_command_on_any_node() {
 
 #[test]
 fn a_waiting_pull_delays_no_write() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    check(
+    check_pipeline(
         conn,
         "t",
         &[
@@ -87,7 +87,7 @@ fn a_waiting_pull_delays_no_write() {
             ("PUB # job", "OK"),
         ],
     );
-    check(
+    check_pipeline(
         conn,
         "t",
         &[
@@ -100,9 +100,9 @@ fn a_waiting_pull_delays_no_write() {
 
 #[test]
 fn a_member_that_drains_or_leaves_has_done_so_before_its_next_command() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    check(
+    check_pipeline(
         conn,
         "t",
         &[
@@ -111,9 +111,9 @@ fn a_member_that_drains_or_leaves_has_done_so_before_its_next_command() {
             ("GROUP # g --set --start", "OK"),
         ],
     );
-    check(conn, "t", &[("WORK # g --max-in-flight 1", "OK")]);
+    check_pipeline(conn, "t", &[("WORK # g --max-in-flight 1", "OK")]);
     receipt(&conn.line());
-    check(
+    check_pipeline(
         conn,
         "t",
         &[
@@ -128,20 +128,21 @@ fn a_member_that_drains_or_leaves_has_done_so_before_its_next_command() {
 
 #[test]
 fn a_node_tells_which_receipt_has_answered_also_after_a_restart() {
-    let mut cluster = one();
+    let mut cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    check(
+    check_pipeline(
         conn,
         "t",
         &[("PUB # job", "OK"), ("GROUP # g --set --start", "OK")],
     );
-    let pull = |conn: &mut Conn| receipt(&check(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")])[0]);
+    let pull =
+        |conn: &mut Conn| receipt(&check_pipeline(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")])[0]);
     let unanswered = pull(conn);
-    check(conn, "t", &[("GROUP # g --seek 1", "OK")]);
+    check_pipeline(conn, "t", &[("GROUP # g --seek 1", "OK")]);
     let nacked = pull(conn);
-    check(conn, &nacked, &[("NACK t g --receipt #", "OK")]);
+    check_pipeline(conn, &nacked, &[("NACK t g --receipt #", "OK")]);
     let acked = pull(conn);
-    check(
+    check_pipeline(
         conn,
         &acked,
         &[
@@ -167,16 +168,16 @@ fn a_node_tells_which_receipt_has_answered_also_after_a_restart() {
 
 #[test]
 fn a_stop_gives_back_the_later_records_and_a_detached_worker_keeps_the_others() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     let setup = ("GROUP # g --set --start --max-deliveries 1", "OK");
-    check(
+    check_pipeline(
         conn,
         "t",
         &[("PUB # 1", "OK"), ("PUB # 2", "OK"), setup, ("WORK # g", "OK")],
     );
     let [taken, _] = [conn.line(), conn.line()].map(|line| receipt(&line));
-    let pulled = check(
+    let pulled = check_pipeline(
         conn,
         &taken,
         &[
@@ -192,18 +193,18 @@ fn a_stop_gives_back_the_later_records_and_a_detached_worker_keeps_the_others() 
 
 #[test]
 fn a_dead_letter_stands_in_for_its_original_with_every_field() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     conn.send(
         b"PUBLISH t 2 --key k --ttl 900000 --header z=1 --header dead-error=own --header a=2\n\xff\0\n",
     );
     assert!(conn.line().starts_with("OK "));
-    check(conn, "t", &[("GROUP # g --set --start", "OK")]);
+    check_pipeline(conn, "t", &[("GROUP # g --set --start", "OK")]);
     let mut deliveries = Vec::new();
     // Reject the job three times. The second and third dead letter each derive from the first.
     for _ in 0..3 {
-        let job = check(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")]).remove(0);
-        check(
+        let job = check_pipeline(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")]).remove(0);
+        check_pipeline(
             conn,
             &receipt(&job),
             &[

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use crate::{
-    line::one,
-    support::{cluster::Cluster, conn::Conn, rows::row},
+    line::start_single_node,
+    support::{cluster::Cluster, conn::Conn, rows::parse_row},
 };
 
 const MAX_BODY_BYTES: usize = 1 << 20;
@@ -38,7 +38,7 @@ fn read(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
 
 #[test]
 fn any_bytes_are_stored_and_read_back() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let all: Vec<u8> = (0..=255).collect();
     let answer = publish(&mut conn, "t --id m-1", &all);
@@ -64,16 +64,16 @@ fn any_bytes_are_stored_and_read_back() {
     assert_eq!(records[3]["text"], "PUB u hi\nQUIT\n");
     let shown = conn.history("t", 3);
     assert_eq!(
-        row(&shown[0]).text,
+        parse_row(&shown[0]).text,
         r"two\nlines\r\n",
         "`HISTORY` escapes line ends"
     );
-    conn.check("HISTORY u 5", "OK history_end");
+    conn.check_answer("HISTORY u 5", "OK history_end");
 }
 
 #[test]
 fn headers_are_stored_and_compared_when_an_id_is_repeated() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let head = "t --id m-1 --header kind=a%20b --header empty= --header path=%2Fx%3D%25";
     assert!(publish(&mut conn, head, b"hi").starts_with("OK published m-1 1 "));
@@ -91,10 +91,10 @@ fn headers_are_stored_and_compared_when_an_id_is_repeated() {
 #[test]
 fn many_messages_with_only_headers_are_stored() {
     const MESSAGES: usize = 3_000;
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let line = format!("PUBLISH t 0 --header k={}\n", "v".repeat(8_000));
-    let (mut listener, mut speaker) = Conn::to(cluster.port(0)).split();
+    let (mut listener, mut speaker) = Conn::connect_to_port(cluster.port(0)).split();
     std::thread::scope(|scope| {
         scope.spawn(move || {
             for _ in 0..MESSAGES {
@@ -115,7 +115,7 @@ fn many_messages_with_only_headers_are_stored() {
 
 #[test]
 fn a_message_that_expects_another_offset_is_not_stored() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     assert_eq!(publish(&mut conn, "t --expect 1", b"no"), "ERR offset_mismatch 0");
     assert!(publish(&mut conn, "t --expect 0 --id a", b"one").starts_with("OK published a 1 "));
@@ -148,7 +148,7 @@ fn a_message_that_expects_another_offset_is_not_stored() {
 
 #[test]
 fn a_message_that_is_too_large_is_refused_and_skipped() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let largest = vec![b'x'; MAX_BODY_BYTES];
     assert!(publish(&mut conn, "t", &largest).starts_with("OK published "));
@@ -158,15 +158,15 @@ fn a_message_that_is_too_large_is_refused_and_skipped() {
     let mut body = b"PUB u no\n".repeat((MAX_BODY_BYTES + 1).div_ceil(9));
     body.truncate(MAX_BODY_BYTES + 1);
     conn.send(body);
-    conn.check("PING", "PONG");
-    conn.check("HISTORY u 5", "OK history_end");
+    conn.check_answer("PING", "PONG");
+    conn.check_answer("HISTORY u 5", "OK history_end");
     assert_eq!(read(&mut conn, "t", 1).len(), 1);
 }
 
 #[test]
 fn the_configuration_can_lower_the_size_limit() {
-    let cluster = Cluster::of(1);
-    cluster.configure("limits: { max_message: 1KiB }\n");
+    let cluster = Cluster::with_nodes(1);
+    cluster.append_config("limits: { max_message: 1KiB }\n");
     let mut cluster = cluster;
     cluster.start_node(0);
     cluster.wait_for_leader();
@@ -174,13 +174,13 @@ fn the_configuration_can_lower_the_size_limit() {
     assert!(publish(&mut conn, "t", &[b'x'; 1024]).starts_with("OK published "));
     assert_eq!(publish(&mut conn, "t", &[b'x'; 1025]), "ERR too_large 1024");
     let long = "x".repeat(1025);
-    conn.check(&format!("PUB t {long}"), "ERR too_large 1024");
-    conn.check("PING", "PONG");
+    conn.check_answer(&format!("PUB t {long}"), "ERR too_large 1024");
+    conn.check_answer("PING", "PONG");
 }
 
 #[test]
 fn a_wrong_publish_is_answered_once_and_its_body_is_skipped() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     for head in [
         "PUBLISH t 9 --id",
@@ -206,7 +206,7 @@ fn a_wrong_publish_is_answered_once_and_its_body_is_skipped() {
         assert!(answer.starts_with("ERR usage: PUBLISH "), "{answer}");
         conn.expect_end();
     }
-    cluster.conn(0).check("HISTORY u 5", "OK history_end");
+    cluster.conn(0).check_answer("HISTORY u 5", "OK history_end");
 }
 
 #[test]

@@ -8,11 +8,11 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    line::one,
+    line::start_single_node,
     support::{
         TIMEOUT,
         conn::Conn,
-        rows::{record, row},
+        rows::{parse_record, parse_row},
         wait_for,
     },
 };
@@ -22,7 +22,7 @@ fn read(conn: &mut Conn, command: &str) -> (Vec<Value>, String) {
     let mut line = conn.ask(command);
     let mut records = Vec::new();
     while line.starts_with("RECORD ") {
-        records.push(record(&line));
+        records.push(parse_record(&line));
         line = conn.line();
     }
     (records, line)
@@ -43,7 +43,7 @@ fn publish(conn: &mut Conn, topic: &str, count: usize) {
 
 #[test]
 fn the_final_line_of_a_read_has_the_offset_of_the_next_page() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     publish(&mut conn, "t", 7);
     let mut next = 1;
@@ -71,7 +71,7 @@ fn the_final_line_of_a_read_has_the_offset_of_the_next_page() {
 fn a_long_read_does_not_keep_other_clients_waiting() {
     const RECORDS: usize = 24;
     const BYTES: usize = 1_000_000;
-    let cluster = one();
+    let cluster = start_single_node();
     let (mut conn, mut other) = (cluster.conn(0), cluster.conn(0));
     for _ in 0..RECORDS {
         conn.send(format!("PUBLISH t {BYTES}\n{}", "x".repeat(BYTES)));
@@ -88,14 +88,14 @@ fn a_long_read_does_not_keep_other_clients_waiting() {
         wait_for("the first record", TIMEOUT, || {
             (received.load(Ordering::Relaxed) > 0).then_some(())
         });
-        other.check("PING", "PONG");
+        other.check_answer("PING", "PONG");
         assert!(received.load(Ordering::Relaxed) < RECORDS);
     });
 }
 
 #[test]
 fn a_read_returns_at_most_the_requested_bytes_but_at_least_one_record() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     publish(&mut conn, "t", 9);
     conn.send("READ t --local\n");
@@ -125,13 +125,13 @@ fn a_read_returns_at_most_the_requested_bytes_but_at_least_one_record() {
 
 #[test]
 fn a_read_can_start_at_a_time() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     publish(&mut conn, "t", 20);
     let times: Vec<String> = conn
         .history("t", 20)
         .iter()
-        .map(|line| row(line).corrected_ts)
+        .map(|line| parse_row(line).corrected_ts)
         .collect();
     for (at, time) in times.iter().enumerate() {
         // If several records have the same timestamp, `--since` must start with the first of them.
@@ -157,11 +157,11 @@ fn a_read_can_start_at_a_time() {
 
 #[test]
 fn a_read_in_json_returns_only_json_documents() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     publish(&mut conn, "t", 3);
     conn.send("READ t --last 2\n");
-    let records = [conn.line(), conn.line()].map(|line| record(&line));
+    let records = [conn.line(), conn.line()].map(|line| parse_record(&line));
     conn.expect("OK read_end 3 1 strong 4");
     let json = |line: String| serde_json::from_str::<Value>(&line).expect("JSON");
     conn.send("READ t --last 2 --json\n");

@@ -9,14 +9,14 @@ use wiber_protocol::{
     revocation::{HEADER_CONNECTION, HEADER_REVOKE, REVOKED_REASON},
 };
 
-use super::one;
-use crate::support::{cluster::Cluster, conn::Conn, rows::record};
+use super::start_single_node;
+use crate::support::{cluster::Cluster, conn::Conn, rows::parse_record};
 
-const NAME: &str = "00000000000000a1";
+const CONNECTION_NAME: &str = "00000000000000a1";
 
-fn named(cluster: &Cluster, at: usize, name: &str) -> Conn {
+fn named_connection(cluster: &Cluster, at: usize, name: &str) -> Conn {
     let mut conn = cluster.conn(at);
-    conn.check(&format!("CONNECTION {name}"), "OK named true");
+    conn.check_answer(&format!("CONNECTION {name}"), "OK named true");
     conn
 }
 
@@ -36,18 +36,22 @@ fn no_change_of_a_revoked_connection_takes_effect() {
     }
     let mut other = cluster.conn(leader);
     let [dead, running] = [(); 2].map(|()| {
-        let job = record(&other.ask("PULL q workers --wait 10000"));
+        let job = parse_record(&other.ask("PULL q workers --wait 10000"));
         other.expect("OK pulled 1");
         job["receipt"].as_str().expect("a receipt").to_owned()
     });
-    other.check(&format!("REJECT q workers --receipt {dead}"), "OK rejected 1");
+    other.check_answer(&format!("REJECT q workers --receipt {dead}"), "OK rejected 1");
     let before = other.ask("JOBS q workers");
 
-    let lost = [(leader, NAME), (follower, "00000000000000a2")].map(|(at, name)| named(&cluster, at, name));
-    other.check(&format!("REVOKE {NAME} 00000000000000a2"), "OK revoked true");
+    let lost = [(leader, CONNECTION_NAME), (follower, "00000000000000a2")]
+        .map(|(at, name)| named_connection(&cluster, at, name));
+    other.check_answer(
+        &format!("REVOKE {CONNECTION_NAME} 00000000000000a2"),
+        "OK revoked true",
+    );
     let refusal = format!("ERR unavailable {REVOKED_REASON}");
     for mut conn in lost {
-        assert!(conn.reads_strongly("q"), "a revoked connection still reads");
+        assert!(conn.can_read_strongly("q"), "a revoked connection still reads");
         for command in [
             "PUB q x",
             "PUBLISH new 1 --id m\nx",
@@ -75,7 +79,7 @@ fn no_change_of_a_revoked_connection_takes_effect() {
             assert_eq!(conn.ask(command), refusal, "{command}");
         }
         for head in ["BATCH 2", &format!("BATCH 2 --ack q workers --receipt {running}")] {
-            conn.check(&format!("{head}\nPUBLISH q 1\nx\nPUBLISH q 1\ny"), "OK batch 2");
+            conn.check_answer(&format!("{head}\nPUBLISH q 1\nx\nPUBLISH q 1\ny"), "OK batch 2");
             assert_eq!([conn.line(), conn.line()], [refusal.as_str(); 2], "{head}");
         }
     }
@@ -87,20 +91,21 @@ fn no_change_of_a_revoked_connection_takes_effect() {
     };
     assert_eq!(states(&before).len(), 3);
     assert_eq!(states(&other.ask("JOBS q workers")), states(&before));
-    named(&cluster, follower, "00000000000000a3").check("PAUSE q workers", "OK paused true");
+    named_connection(&cluster, follower, "00000000000000a3")
+        .check_answer("PAUSE q workers", "OK paused true");
 }
 
 #[test]
 fn a_revocation_outlives_a_restart() {
-    let mut cluster = one();
-    cluster.publish_surely("t", "1");
-    cluster.await_answer(0, &format!("REVOKE {NAME}"), "OK revoked true");
+    let mut cluster = start_single_node();
+    cluster.publish_until_acknowledged("t", "1");
+    cluster.await_answer(0, &format!("REVOKE {CONNECTION_NAME}"), "OK revoked true");
     cluster.kill_all();
     cluster.start();
-    cluster.publish_surely("t", "2");
-    let mut conn = named(&cluster, 0, NAME);
-    conn.check("CONNECTION 00000000000000a2", "OK named false");
-    conn.check("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
+    cluster.publish_until_acknowledged("t", "2");
+    let mut conn = named_connection(&cluster, 0, CONNECTION_NAME);
+    conn.check_answer("CONNECTION 00000000000000a2", "OK named false");
+    conn.check_answer("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
     for wrong in [
         "CONNECTION a1",
         "CONNECTION 0000000000000000",
@@ -113,22 +118,22 @@ fn a_revocation_outlives_a_restart() {
 
 #[test]
 fn a_revocation_does_not_switch_the_log_format_and_works_after_the_switch() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.start_node_with(0, &["--first-log-format", "4"]);
-    cluster.publish_surely("t", "1");
-    let mut conn = named(&cluster, 0, NAME);
-    conn.check(&format!("REVOKE {NAME}"), "OK revoked false");
+    cluster.publish_until_acknowledged("t", "1");
+    let mut conn = named_connection(&cluster, 0, CONNECTION_NAME);
+    conn.check_answer(&format!("REVOKE {CONNECTION_NAME}"), "OK revoked false");
     assert!(conn.ask("PUB t x").starts_with("OK published "));
     cluster.await_log_format(4);
     cluster.switch_format();
-    conn.check(&format!("REVOKE {NAME}"), "OK revoked true");
-    conn.check("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
+    conn.check_answer(&format!("REVOKE {CONNECTION_NAME}"), "OK revoked true");
+    conn.check_answer("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
 }
 
 #[test]
 fn a_step_of_an_import_is_refused_once_its_repetition_has_revoked_it() {
-    let cluster = one();
-    cluster.publish_surely("t", "1");
+    let cluster = start_single_node();
+    cluster.publish_until_acknowledged("t", "1");
     let send = |step, header, value: &str| {
         let (stream, mut body) = ("S".to_owned(), BytesMut::new());
         let created_us = 1;
@@ -147,10 +152,10 @@ fn a_step_of_an_import_is_refused_once_its_repetition_has_revoked_it() {
         cluster.ask_admin(0, request).expect("an answer")
     };
     let config = r#"{"name":"S","subjects":["s"]}"#.to_owned();
-    let (code, text) = send(Step::Begin { config }, HEADER_REVOKE, NAME);
+    let (code, text) = send(Step::Begin { config }, HEADER_REVOKE, CONNECTION_NAME);
     assert_eq!(code, 200, "{text}");
-    let (code, text) = send(Step::Discard, HEADER_CONNECTION, &format!("{NAME} 0"));
+    let (code, text) = send(Step::Discard, HEADER_CONNECTION, &format!("{CONNECTION_NAME} 0"));
     assert!(code == 503 && text.contains(REVOKED_REASON), "{code} {text}");
-    assert_eq!(send(Step::Discard, HEADER_CONNECTION, NAME).0, 400);
+    assert_eq!(send(Step::Discard, HEADER_CONNECTION, CONNECTION_NAME).0, 400);
     assert!(cluster.conn(0).ask("TOPICS S").starts_with("TOPIC "));
 }

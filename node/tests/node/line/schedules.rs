@@ -10,11 +10,11 @@ use wiber_protocol::{
     schedule::{RunOutcome, ScheduleDetails, SchedulePage},
 };
 
-use super::one;
+use super::start_single_node;
 use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 
 /// Repeats a command while the cluster has no leader or no time.
-fn ask(conn: &mut Conn, command: &str) -> ScheduleReply {
+fn ask_with_retries(conn: &mut Conn, command: &str) -> ScheduleReply {
     wait_for(command, TIMEOUT, || {
         let answer = conn.ask(command);
         let may_pass =
@@ -23,22 +23,24 @@ fn ask(conn: &mut Conn, command: &str) -> ScheduleReply {
     })
 }
 
-fn set(conn: &mut Conn, rest: &str) -> ScheduleDetails {
-    match ask(conn, &format!("SCHEDULE {rest}")) {
+fn set_schedule(conn: &mut Conn, rest: &str) -> ScheduleDetails {
+    match ask_with_retries(conn, &format!("SCHEDULE {rest}")) {
         ScheduleReply::Set(details) => *details,
         other => panic!("{rest}: {other:?}"),
     }
 }
 
-fn list(conn: &mut Conn, rest: &str) -> SchedulePage {
-    match ask(conn, &format!("SCHEDULES {rest}")) {
+fn list_schedules(conn: &mut Conn, rest: &str) -> SchedulePage {
+    match ask_with_retries(conn, &format!("SCHEDULES {rest}")) {
         ScheduleReply::Page(page) => page,
         other => panic!("{rest}: {other:?}"),
     }
 }
 
 fn await_schedule(conn: &mut Conn, name: &str, holds: impl Fn(&ScheduleDetails) -> bool) -> ScheduleDetails {
-    wait_for(name, TIMEOUT, || list(conn, name).schedules.pop().filter(&holds))
+    wait_for(name, TIMEOUT, || {
+        list_schedules(conn, name).schedules.pop().filter(&holds)
+    })
 }
 
 fn now_ms() -> i64 {
@@ -48,11 +50,11 @@ fn now_ms() -> i64 {
 
 #[test]
 fn runs_are_stored_once_and_an_outage_is_made_up_for_by_one() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let conn = &mut cluster.conn(cluster.follower());
     let daily = "daily --topic reports --cron 30%202%20*%20*%20* --zone Europe/Berlin";
-    let declared = set(conn, daily);
-    let first_ms = set(
+    let declared = set_schedule(conn, daily);
+    let first_ms = set_schedule(
         conn,
         "tick --topic t --every 200 --text a%20b --key k --header h=v",
     )
@@ -67,8 +69,8 @@ fn runs_are_stored_once_and_an_outage_is_made_up_for_by_one() {
     cluster.start();
     let conn = &mut cluster.conn(cluster.wait_for_leader());
     await_schedule(conn, "tick", |tick| tick.last_run_ms > Some(down_ms + 1_000));
-    assert_eq!(set(conn, daily), declared);
-    ask(conn, "SCHEDULE tick --delete");
+    assert_eq!(set_schedule(conn, daily), declared);
+    ask_with_retries(conn, "SCHEDULE tick --delete");
 
     conn.send("READ t --last 10000\n");
     let (mut previous_ms, mut made_up) = (0.0, 0);
@@ -95,7 +97,7 @@ fn runs_are_stored_once_and_an_outage_is_made_up_for_by_one() {
 
 #[test]
 fn a_run_is_skipped_until_every_group_has_ended_the_previous_one() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     for group in ["a", "b"] {
         assert!(
@@ -103,13 +105,13 @@ fn a_run_is_skipped_until_every_group_has_ended_the_previous_one() {
                 .starts_with("OK")
         );
     }
-    set(conn, "s --topic t --every 100 --overlap skip");
+    set_schedule(conn, "s --topic t --every 100 --overlap skip");
     for group in ["a", "b"] {
         await_schedule(conn, "s", |schedule| schedule.stored > 0);
         let job = conn.ask(&format!("PULL t {group}"));
         let job: Value = serde_json::from_str(job.strip_prefix("RECORD ").expect(&job)).unwrap();
         conn.expect("OK pulled 1");
-        let skipped = list(conn, "s").schedules[0].skipped;
+        let skipped = list_schedules(conn, "s").schedules[0].skipped;
         let waiting = await_schedule(conn, "s", |schedule| schedule.skipped > skipped);
         assert_eq!(
             (waiting.stored, waiting.last_outcome),
@@ -126,14 +128,14 @@ fn a_run_is_skipped_until_every_group_has_ended_the_previous_one() {
 
 #[test]
 fn a_refused_run_is_reported_and_a_deleted_topic_ends_its_schedules() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    conn.check(
+    conn.check_answer(
         "TOPIC t --create --max-records 1 --discard new",
         "OK topic_created t",
     );
-    set(conn, "other --topic u --every 3600000");
-    set(conn, "s --topic t --every 100");
+    set_schedule(conn, "other --topic u --every 3600000");
+    set_schedule(conn, "s --topic t --every 100");
     let full = await_schedule(conn, "s", |schedule| schedule.refused > 0);
     assert_eq!((full.stored, full.last_outcome), (1, Some(RunOutcome::Refused)));
     assert!(full.last_error.unwrap().contains("does not fit into the topic"));
@@ -152,18 +154,18 @@ fn a_refused_run_is_reported_and_a_deleted_topic_ends_its_schedules() {
     shows("/metrics", "\nwiber_schedules_failing 0\n");
 
     assert!(conn.ask("TOPIC t --delete").starts_with("OK topic_deleted"));
-    let left = list(conn, "").schedules;
+    let left = list_schedules(conn, "").schedules;
     assert!(left.len() == 1 && left[0].name == "other", "{left:?}");
     conn.expect_silence(Duration::from_millis(200));
-    conn.check("TOPICS t", "OK topics_end 0");
+    conn.check_answer("TOPICS t", "OK topics_end 0");
 }
 
 #[test]
 fn a_page_of_large_schedules_is_short_and_names_the_next() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     for number in 0..10 {
-        set(
+        set_schedule(
             conn,
             &format!(
                 "s{number} --topic t --cron @yearly --text {}",
@@ -176,16 +178,16 @@ fn a_page_of_large_schedules_is_short_and_names_the_next() {
         ("--after s7", 2, None),
         ("--limit 1", 1, Some("s0")),
     ] {
-        let page = list(conn, rest);
+        let page = list_schedules(conn, rest);
         assert_eq!((page.schedules.len(), page.next_after.as_deref()), (count, next));
     }
 }
 
 #[test]
 fn a_wrong_schedule_is_refused_with_its_cause() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    set(conn, "known --topic t --cron @daily");
+    set_schedule(conn, "known --topic t --cron @daily");
     for (rest, cause) in [
         ("s --topic t", "either a cron expression or an interval"),
         ("s --topic t --every 1000 --cron @daily", "either"),
@@ -225,18 +227,18 @@ fn a_wrong_schedule_is_refused_with_its_cause() {
 
 #[test]
 fn a_cluster_in_format_3_switches_for_a_schedule_unless_it_is_pinned() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "3");
     cluster.start();
-    cluster.publish_surely("t", "1");
+    cluster.publish_until_acknowledged("t", "1");
     let refusal = "ERR needs_upgrade this request needs log format 4, but n1 runs with";
     cluster.await_answer(0, "SCHEDULE s --topic t --every 100", refusal);
-    assert_eq!(list(&mut cluster.conn(0), ""), SchedulePage::default());
+    assert_eq!(list_schedules(&mut cluster.conn(0), ""), SchedulePage::default());
 
     cluster.stop(0);
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "");
     cluster.start();
-    set(&mut cluster.conn(0), "s --topic t --every 100");
+    set_schedule(&mut cluster.conn(0), "s --topic t --every 100");
     cluster.await_log_line(0, "the cause is the schedule s of the topic t");
 }
 
@@ -246,10 +248,10 @@ fn before_format_5_a_schedule_is_stored_only_as_earlier_releases_read_it() {
         "s --topic t --cron 0%209%20*%20*%20sat-sun --zone utc",
         "s --topic t --cron 0%209%20L%20*%20*",
     );
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "4");
     cluster.start();
-    let stored = set(&mut cluster.conn(0), weekend);
+    let stored = set_schedule(&mut cluster.conn(0), weekend);
     assert_eq!(
         (stored.cron.as_deref(), stored.zone.as_deref()),
         (Some("0 9 * * sat-7"), Some("UTC"))
@@ -268,8 +270,8 @@ fn before_format_5_a_schedule_is_stored_only_as_earlier_releases_read_it() {
     cluster.switch_format();
     cluster.await_log_format(wiber_protocol::upkeep::NEWEST_LOG_FORMAT);
     assert_eq!(
-        set(&mut cluster.conn(0), weekend).cron.as_deref(),
+        set_schedule(&mut cluster.conn(0), weekend).cron.as_deref(),
         Some("0 9 * * sat-sun")
     );
-    assert_eq!(set(&mut cluster.conn(0), last).warning, None);
+    assert_eq!(set_schedule(&mut cluster.conn(0), last).warning, None);
 }

@@ -1,11 +1,11 @@
 //! Tests the verbs for steps. Each refusal must get one answer, store nothing, and leave the connection usable.
 
-use crate::support::{cluster::Cluster, conn::Conn, rows::record};
+use crate::support::{cluster::Cluster, conn::Conn, rows::parse_record};
 
 /// Pulls a job, and sends the commands with its receipt in place of `$R`. Each answer must begin as expected.
 #[track_caller]
-fn run(conn: &mut Conn, script: &[(&str, &str)]) {
-    let job = record(&conn.ask("PULL q workers --wait 20000"));
+fn run_on_pulled_job(conn: &mut Conn, script: &[(&str, &str)]) {
+    let job = parse_record(&conn.ask("PULL q workers --wait 20000"));
     conn.expect("OK pulled 1");
     let receipt = format!("--receipt {}", job["receipt"].as_str().expect("a receipt"));
     for (command, expected) in script {
@@ -16,14 +16,14 @@ fn run(conn: &mut Conn, script: &[(&str, &str)]) {
 
 #[test]
 fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let follower = cluster.follower();
     cluster.await_answer(follower, "QUEUE q --backoff 0 --ack-timeout 600000", "OK queue");
     let conn = &mut cluster.conn(follower);
     for command in ["QUEUE keyed --order key", "QUEUE parts", "ENQUEUE q 1 --id a\nx"] {
         assert!(conn.ask(command).starts_with("OK "));
     }
-    run(
+    run_on_pulled_job(
         conn,
         &[
             ("STEP q 1 $R --name s\nx", "ERR step_refused this job was pulled"),
@@ -36,7 +36,7 @@ fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing()
         "PING\n".repeat(300_000)
     );
     let join = |child: &str| format!("STEP q 0 $R --join j --with 2\n\nENQUEUE parts 1\nx\n{child}\nx");
-    run(
+    run_on_pulled_job(
         conn,
         &[
             (&large, "ERR too_large"),
@@ -81,7 +81,7 @@ fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing()
             ("ACK q workers $R", "ERR receipt_expired"),
         ],
     );
-    run(
+    run_on_pulled_job(
         conn,
         &[
             ("STEP q 0 $R --wait w --timeout 600000\n", "OK step"),
@@ -91,7 +91,7 @@ fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing()
             ("TOPIC parts --purge", "OK"),
         ],
     );
-    run(
+    run_on_pulled_job(
         conn,
         &[
             (&join("ENQUEUE parts 1 --key other"), "ERR other_children"),
@@ -107,18 +107,18 @@ fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing()
 
 #[test]
 fn a_parent_gets_the_result_of_an_older_worker_after_its_time_to_live() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let follower = cluster.follower();
     cluster.await_answer(follower, "QUEUE q --ack-timeout 600000", "OK queue");
     let conn = &mut cluster.conn(follower);
     for command in ["ENQUEUE q 1 --id a\nx", "WORKER w --steps"] {
         assert!(conn.ask(command).starts_with("OK "));
     }
-    run(
+    run_on_pulled_job(
         conn,
         &[("STEP q 0 $R --join j --with 1\n\nENQUEUE q 1\nx", "OK step")],
     );
-    let child = record(&conn.ask("PULL q workers --wait 20000"));
+    let child = parse_record(&conn.ask("PULL q workers --wait 20000"));
     conn.expect("OK pulled 1");
     let [id, receipt] = ["id", "receipt"].map(|field| child[field].as_str().expect("a text"));
     let mut worker = cluster.conn(follower);
@@ -127,14 +127,14 @@ fn a_parent_gets_the_result_of_an_older_worker_after_its_time_to_live() {
     ));
     assert!(answer.starts_with("OK batch"), "{answer}");
     // The parent wakes when the finish is committed.
-    run(conn, &[("TOPIC results.q --purge", "OK")]);
+    run_on_pulled_job(conn, &[("TOPIC results.q --purge", "OK")]);
     let children = conn.ask("CHILDREN q --id a --join j");
     assert!(children.contains(r#""result":"packed""#), "{children}");
 }
 
 #[test]
 fn a_follower_names_a_refused_message_and_one_retry_replaces_a_purged_result() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let follower = cluster.follower();
     cluster.await_answer(follower, "QUEUE q --ack-timeout 600000", "OK queue");
     let conn = &mut cluster.conn(follower);
@@ -151,7 +151,7 @@ fn a_follower_names_a_refused_message_and_one_retry_replaces_a_purged_result() {
         "ERR step_refused another message has the id of one of these: use another id, or none (message 1)";
     let join = "STEP q 0 $R --join j --with 1\n\nENQUEUE q 1 --id c --key k --keep-result 0\nx";
     let (sleeps, passes) = ((join, r#"OK step "sleeping""#), (join, r#"OK step "stored""#));
-    run(
+    run_on_pulled_job(
         conn,
         &[
             (&step("x"), duplicate),
@@ -160,7 +160,7 @@ fn a_follower_names_a_refused_message_and_one_retry_replaces_a_purged_result() {
         ],
     );
     assert!(!conn.ask("JOB q c").contains("keeps_no_result"));
-    run(
+    run_on_pulled_job(
         conn,
         &[
             ("QUEUE q --order key", "ERR bad_settings the queue has children"),
@@ -168,7 +168,7 @@ fn a_follower_names_a_refused_message_and_one_retry_replaces_a_purged_result() {
             ("TOPIC q --purge --key k", "OK"),
         ],
     );
-    run(
+    run_on_pulled_job(
         conn,
         &[
             passes,
@@ -176,9 +176,9 @@ fn a_follower_names_a_refused_message_and_one_retry_replaces_a_purged_result() {
             ("JOB q a --retry", "OK"),
         ],
     );
-    run(conn, &[sleeps]);
-    run(conn, &[("DONE q 3 $R\nnew", "OK")]);
-    run(conn, &[passes]);
+    run_on_pulled_job(conn, &[sleeps]);
+    run_on_pulled_job(conn, &[("DONE q 3 $R\nnew", "OK")]);
+    run_on_pulled_job(conn, &[passes]);
     let children = conn.ask("CHILDREN q --id a --join j");
     assert!(children.contains(r#""result":"new""#), "{children}");
 }

@@ -3,25 +3,25 @@
 use serde_json::Value;
 
 use crate::{
-    line::one,
+    line::start_single_node,
     support::{
         TIMEOUT,
         conn::Conn,
-        rows::{assert_gapless, id_of, row, rows},
+        rows::{assert_gapless, id_in_answer, parse_row, parse_rows},
         wait_for,
     },
 };
 
 #[test]
 fn a_subscription_delivers_new_records_and_the_connection_takes_other_commands() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
     publisher.ask("PUB t before");
-    conn.check("SUB t", "OK subscribed t");
+    conn.check_answer("SUB t", "OK subscribed t");
     publisher.ask("PUB t --id m-2 after");
     publisher.ask("PUB u elsewhere");
     publisher.ask("PUB t --id m-3 later");
-    let (two, three) = (row(&conn.line()), row(&conn.line()));
+    let (two, three) = (parse_row(&conn.line()), parse_row(&conn.line()));
     assert_eq!(
         (two.kind.as_str(), two.offset, two.id.as_str(), two.text.as_str()),
         ("MSG", 2, "m-2", "after")
@@ -35,23 +35,27 @@ fn a_subscription_delivers_new_records_and_the_connection_takes_other_commands()
         .iter()
         .map(|line| line.replacen("HISTORY", "MSG", 1))
         .collect();
-    assert_eq!(rows(&same), [two, three], "MSG and HISTORY show the same record");
+    assert_eq!(
+        parse_rows(&same),
+        [two, three],
+        "MSG and HISTORY show the same record"
+    );
 
-    conn.check("PING", "PONG");
-    conn.check("SUB u", "OK subscribed u");
+    conn.check_answer("PING", "PONG");
+    conn.check_answer("SUB u", "OK subscribed u");
     publisher.ask("PUB u again");
-    assert_eq!(row(&conn.line()).text, "again");
+    assert_eq!(parse_row(&conn.line()).text, "again");
     // The duplicate adds no record, so the subscriber receives `last` next.
-    publisher.check("PUB t --id m-3 later", "OK duplicate m-3");
+    publisher.check_answer("PUB t --id m-3 later", "OK duplicate m-3");
     publisher.ask("PUB t last");
-    assert_eq!(row(&conn.line()).text, "last");
-    conn.check("QUIT", "OK bye");
+    assert_eq!(parse_row(&conn.line()).text, "last");
+    conn.check_answer("QUIT", "OK bye");
     conn.expect_end();
 }
 
 #[test]
 fn a_subscriber_receives_its_own_messages() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     conn.send("SUB t\nPUB t --id m-1 a\nPUB t --id m-2 b\nPING\n");
     conn.expect("OK subscribed t");
@@ -61,14 +65,14 @@ fn a_subscriber_receives_its_own_messages() {
         .filter(|line| !line.starts_with("MSG "))
         .cloned()
         .collect();
-    assert_eq!(id_of(&answers[0], "published").as_deref(), Some("m-1"));
-    assert_eq!(id_of(&answers[1], "published").as_deref(), Some("m-2"));
+    assert_eq!(id_in_answer(&answers[0], "published").as_deref(), Some("m-1"));
+    assert_eq!(id_in_answer(&answers[1], "published").as_deref(), Some("m-2"));
     assert_eq!(answers[2..], ["PONG"]);
     let messages: Vec<String> = lines
         .into_iter()
         .filter(|line| line.starts_with("MSG "))
         .collect();
-    let texts: Vec<(u64, String)> = rows(&messages)
+    let texts: Vec<(u64, String)> = parse_rows(&messages)
         .into_iter()
         .map(|row| (row.offset, row.text))
         .collect();
@@ -78,10 +82,10 @@ fn a_subscriber_receives_its_own_messages() {
 #[test]
 fn a_slow_subscriber_delays_no_other_and_loses_nothing() {
     const RECORDS: usize = 3000;
-    let cluster = one();
+    let cluster = start_single_node();
     let (mut slow, mut fast, mut publisher) = (cluster.conn(0), cluster.conn(0), cluster.conn(0));
-    slow.check("SUB t", "OK subscribed t");
-    fast.check("SUB t", "OK subscribed t");
+    slow.check_answer("SUB t", "OK subscribed t");
+    fast.check_answer("SUB t", "OK subscribed t");
     let text = "x".repeat(8000);
     for start in (0..RECORDS).step_by(100) {
         let lines: Vec<String> = (start..start + 100)
@@ -89,12 +93,12 @@ fn a_slow_subscriber_delays_no_other_and_loses_nothing() {
             .collect();
         publisher.send(lines.concat());
         for _ in 0..100 {
-            assert!(id_of(&publisher.line(), "published").is_some());
+            assert!(id_in_answer(&publisher.line(), "published").is_some());
         }
     }
     for conn in [&mut fast, &mut slow] {
         for at in 0..RECORDS {
-            assert_eq!(row(&conn.line()).id, format!("m-{at}"));
+            assert_eq!(parse_row(&conn.line()).id, format!("m-{at}"));
         }
     }
 }
@@ -102,9 +106,9 @@ fn a_slow_subscriber_delays_no_other_and_loses_nothing() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_sockets_of_disconnected_subscribers_are_closed_without_a_new_message() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut connected = cluster.conn(0);
-    connected.check("SUB t", "OK subscribed t");
+    connected.check_answer("SUB t", "OK subscribed t");
     let before = cluster.open_files(0);
     for at in 0..40 {
         let mut conn = cluster.conn(0);
@@ -113,19 +117,19 @@ fn the_sockets_of_disconnected_subscribers_are_closed_without_a_new_message() {
         } else {
             ("SUBSCRIBE", "OK subscribed t 1")
         };
-        conn.check(&format!("{verb} t"), answer);
+        conn.check_answer(&format!("{verb} t"), answer);
     }
     wait_for("the unused sockets are closed", TIMEOUT, || {
         // The node may also have opened a file of its log.
         (cluster.open_files(0) <= before + 3).then_some(())
     });
     cluster.conn(0).ask("PUB t a");
-    assert_eq!(row(&connected.line()).text, "a");
+    assert_eq!(parse_row(&connected.line()).text, "a");
 }
 
 #[test]
 fn records_offsets_and_subscriptions_continue_after_a_restart() {
-    let mut cluster = one();
+    let mut cluster = start_single_node();
     let mut publisher = cluster.conn(0);
     for at in 1..=3 {
         publisher.ask(&format!("PUB t text {at}"));
@@ -136,12 +140,12 @@ fn records_offsets_and_subscriptions_continue_after_a_restart() {
     cluster.wait_for_leader();
     let mut conn = cluster.conn(0);
     let rows = wait_for("the records are available again", TIMEOUT, || {
-        Some(rows(&conn.history("t", 9))).filter(|rows| rows.len() == 3)
+        Some(parse_rows(&conn.history("t", 9))).filter(|rows| rows.len() == 3)
     });
     assert_gapless(&rows);
-    conn.check("SUB t", "OK subscribed t");
+    conn.check_answer("SUB t", "OK subscribed t");
     cluster.conn(0).ask("PUB t text 4");
-    let fourth = row(&conn.line());
+    let fourth = parse_row(&conn.line());
     assert_eq!(fourth.offset, 4);
     assert!(
         fourth.logical_time > rows[2].logical_time,
@@ -162,7 +166,7 @@ fn read(conn: &mut Conn, command: &str) -> (Vec<Value>, String) {
 
 #[test]
 fn a_read_returns_its_range_and_consistency() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     for at in 1..=5 {
         conn.ask(&format!("PUB t --id m-{at} text \"{at}\""));
@@ -200,7 +204,7 @@ fn a_read_returns_its_range_and_consistency() {
 
     conn.send("READ t --last 1\n");
     let line = conn.line();
-    let history = row(&{
+    let history = parse_row(&{
         conn.expect("OK read_end 5 1 strong 6");
         conn.history("t", 1).remove(0)
     });
@@ -241,12 +245,12 @@ fn a_read_returns_its_range_and_consistency() {
 fn a_read_of_large_records_stops_at_the_maximum_size() {
     const RECORDS: u64 = 40;
     const MAX_BYTES: usize = 33 << 20;
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     let text = "x".repeat(1_000_000);
     for at in 1..=RECORDS {
         let answer = conn.ask(&format!("PUB t --id m-{at} {text}"));
-        assert!(id_of(&answer, "published").is_some(), "{answer}");
+        assert!(id_in_answer(&answer, "published").is_some(), "{answer}");
     }
     for (command, newest) in [
         ("READ t --last 10000", true),
@@ -283,7 +287,7 @@ fn a_read_of_large_records_stops_at_the_maximum_size() {
 
 #[test]
 fn a_subscribe_resumes_at_an_offset() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (mut publisher, mut conn) = (cluster.conn(0), cluster.conn(0));
     for at in 1..=3 {
         publisher.ask(&format!("PUB t text {at}"));
@@ -293,11 +297,11 @@ fn a_subscribe_resumes_at_an_offset() {
         let record: Value = serde_json::from_str(line.strip_prefix("RECORD ").expect(&line)).expect("JSON");
         record["offset"].as_u64().expect("an offset")
     };
-    conn.check("SUBSCRIBE t --from 2", "OK subscribed t 2");
+    conn.check_answer("SUBSCRIBE t --from 2", "OK subscribed t 2");
     assert_eq!([next(&mut conn), next(&mut conn)], [2, 3]);
     let mut tail = cluster.conn(0);
-    tail.check("SUBSCRIBE t", "OK subscribed t 4");
-    tail.check("PING", "PONG");
+    tail.check_answer("SUBSCRIBE t", "OK subscribed t 4");
+    tail.check_answer("PING", "PONG");
     publisher.ask("PUB t text 4");
     assert_eq!([next(&mut conn), next(&mut tail)], [4, 4]);
 }

@@ -40,7 +40,7 @@ fn documents(conn: &mut Conn) -> Vec<Value> {
 
 /// Sends a `READ` or `TOPICS`, and returns one field of each document.
 #[track_caller]
-fn column(conn: &mut Conn, command: &str, field: &str) -> Vec<Value> {
+fn field_values(conn: &mut Conn, command: &str, field: &str) -> Vec<Value> {
     conn.send(format!("{command}\n"));
     documents(conn)
         .iter()
@@ -50,5 +50,5 @@ fn column(conn: &mut Conn, command: &str, field: &str) -> Vec<Value> {
 
 #[track_caller]
 fn texts(conn: &mut Conn, topic: &str) -> Vec<Value> {
-    column(conn, &format!("READ {topic} --last 10000"), "text")
+    field_values(conn, &format!("READ {topic} --last 10000"), "text")
 }

@@ -4,11 +4,11 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{deliveries, groups, read_topic, restored_from};
-use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::record, wait_for};
+use super::{groups, read_topic, receive_deliveries, restored_from};
+use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, rows::parse_record, wait_for};
 
 /// Makes a backup of the released data in `archive`, and restores it as a new cluster of `count` nodes.
-fn restored(archive: &str, count: usize) -> Cluster {
+fn restore_archive(archive: &str, count: usize) -> Cluster {
     restored_from(Cluster::open_released(archive), count)
 }
 
@@ -47,7 +47,7 @@ fn read_node(conn: &mut Conn) -> Vec<Value> {
     assert!(answer.starts_with("OK subscribed > after "), "{answer}");
     let mut records = Vec::new();
     loop {
-        let record = record(&conn.skip_while(|line| line.starts_with("LAG ")));
+        let record = parse_record(&conn.skip_while(|line| line.starts_with("LAG ")));
         if record["id"] == "new-1" {
             return records;
         }
@@ -66,7 +66,7 @@ fn assert_message(record: &Value, topic: &str, offset: u64, id: &str, text: &str
 #[test]
 fn messages_headers_and_group_positions_of_a2336d8_are_kept() {
     check_messages(&Cluster::open_released("a2336d8.tar.gz"));
-    check_messages(&restored("a2336d8.tar.gz", 3));
+    check_messages(&restore_archive("a2336d8.tar.gz", 3));
 }
 
 fn check_messages(cluster: &Cluster) {
@@ -112,7 +112,7 @@ fn check_messages(cluster: &Cluster) {
     );
 
     for offset in [1, 200] {
-        conn.check(
+        conn.check_answer(
             &format!("PUB dm:alice:bob --id dm-{offset} {}", direct(offset)),
             &format!("OK duplicate dm-{offset}"),
         );
@@ -125,7 +125,7 @@ fn check_messages(cluster: &Cluster) {
     conn.expect("OK duplicate bin-1 1");
 
     assert_eq!(
-        deliveries(cluster, "jobs", "workers", 7),
+        receive_deliveries(cluster, "jobs", "workers", 7),
         [(6, 2), (7, 2), (8, 2), (9, 2), (10, 2), (11, 1), (12, 1)]
     );
 }
@@ -133,7 +133,7 @@ fn check_messages(cluster: &Cluster) {
 #[test]
 fn the_retention_cut_of_a2336d8_is_kept() {
     check_retention_cut(&Cluster::open_released("a2336d8-cut.tar.gz"));
-    check_retention_cut(&restored("a2336d8-cut.tar.gz", 1));
+    check_retention_cut(&restore_archive("a2336d8-cut.tar.gz", 1));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_node
     let kept = read_topic(&mut cluster.conn(0), "bulk", 8_301);
     cluster
         .conn(0)
-        .check("TOPIC bulk --set --max-records 1700", "OK topic_set bulk 4100");
+        .check_answer("TOPIC bulk --set --max-records 1700", "OK topic_set bulk 4100");
     wait_for("cleaning cuts the log", TIMEOUT, || {
         (first_index(&cluster) > before).then_some(())
     });
@@ -168,19 +168,19 @@ fn the_data_of_a2336d8_takes_settings_is_cleaned_and_is_restored_on_several_node
 }
 
 fn check_retention_cut(cluster: &Cluster) {
-    const FIRST: u64 = 4201;
+    const FIRST_OFFSET: u64 = 4201;
     let mut conn = cluster.conn(0);
-    conn.check("READ bulk --from 4200", "ERR offset_out_of_range 4201 10000");
-    conn.check("READ early --from 1", "ERR offset_out_of_range 2 1");
+    conn.check_answer("READ bulk --from 4200", "ERR offset_out_of_range 4201 10000");
+    conn.check_answer("READ early --from 1", "ERR offset_out_of_range 2 1");
 
     cluster
         .conn(0)
-        .check("SUBSCRIBE > --start", "OK subscribed > after 5246");
+        .check_answer("SUBSCRIBE > --start", "OK subscribed > after 5246");
 
-    let bulk = read_topic(&mut conn, "bulk", FIRST);
+    let bulk = read_topic(&mut conn, "bulk", FIRST_OFFSET);
     let text = "x".repeat(16_000);
     assert_eq!(bulk.len(), 5_800);
-    for (record, offset) in bulk.iter().zip(FIRST..=10_000) {
+    for (record, offset) in bulk.iter().zip(FIRST_OFFSET..=10_000) {
         assert_message(record, "bulk", offset, &format!("b-{offset}"), &text);
     }
     let late = read_topic(&mut conn, "late", 1);
@@ -188,14 +188,14 @@ fn check_retention_cut(cluster: &Cluster) {
     assert_message(&late[0], "late", 1, "l-1", "last of all");
 
     // The cluster must recognise the id of every earlier message, even if retention has deleted the message.
-    conn.check("PUB early --id e-1 first of all", "OK duplicate e-1");
-    for offset in [1, FIRST - 1, FIRST, 10_000] {
-        conn.check(
+    conn.check_answer("PUB early --id e-1 first of all", "OK duplicate e-1");
+    for offset in [1, FIRST_OFFSET - 1, FIRST_OFFSET, 10_000] {
+        conn.check_answer(
             &format!("PUB bulk --id b-{offset} {text}"),
             &format!("OK duplicate b-{offset}"),
         );
     }
-    conn.check("PUB bulk --id b-1 another text", "ERR id_conflict b-1");
+    conn.check_answer("PUB bulk --id b-1 another text", "ERR id_conflict b-1");
     let answer = conn.ask("PUB early --id e-2 the second");
     assert!(answer.starts_with("OK published e-2 2 "), "{answer}");
     assert_message(
@@ -210,7 +210,7 @@ fn check_retention_cut(cluster: &Cluster) {
 #[test]
 fn group_states_and_the_full_list_of_topics_of_a2336d8_are_kept() {
     check_groups(&Cluster::open_released("a2336d8-groups.tar.gz"));
-    check_groups(&restored("a2336d8-groups.tar.gz", 3));
+    check_groups(&restore_archive("a2336d8-groups.tar.gz", 3));
 }
 
 fn check_groups(cluster: &Cluster) {
@@ -240,7 +240,7 @@ fn check_groups(cluster: &Cluster) {
             group("working", [6, 5, 14, 1, 0, 60_000, 5]),
         ]
     );
-    conn.check("ACK jobs deleted 1", "ERR no_group jobs deleted");
+    conn.check_answer("ACK jobs deleted 1", "ERR no_group jobs deleted");
 
     let log = read_all(cluster, "jobs", 21);
     assert_eq!(log.len(), 20 + 2 + 9_997);
@@ -271,16 +271,22 @@ fn check_groups(cluster: &Cluster) {
         let number = number.to_string();
         assert_message(record, &format!("t-{number}"), 1, &number, &number);
     }
-    conn.check("PUB t-9997 --id 9997 9997", "OK duplicate 9997");
-    conn.check("PUB jobs --id job-1 job 1", "OK duplicate job-1");
+    conn.check_answer("PUB t-9997 --id 9997 9997", "OK duplicate 9997");
+    conn.check_answer("PUB jobs --id job-1 job 1", "OK duplicate job-1");
 
     assert_eq!(
-        deliveries(cluster, "jobs", "working", 5),
+        receive_deliveries(cluster, "jobs", "working", 5),
         [(6, 2), (8, 3), (9, 2), (10, 2), (11, 1)]
     );
-    assert_eq!(deliveries(cluster, "jobs", "nacked", 2), [(3, 2), (4, 1)]);
-    assert_eq!(deliveries(cluster, "jobs", "moved", 2), [(15, 1), (16, 1)]);
-    assert_eq!(deliveries(cluster, "jobs", "timed-out", 2), [(2, 1), (3, 1)]);
+    assert_eq!(receive_deliveries(cluster, "jobs", "nacked", 2), [(3, 2), (4, 1)]);
+    assert_eq!(
+        receive_deliveries(cluster, "jobs", "moved", 2),
+        [(15, 1), (16, 1)]
+    );
+    assert_eq!(
+        receive_deliveries(cluster, "jobs", "timed-out", 2),
+        [(2, 1), (3, 1)]
+    );
 
     // The log contains a refused publish to this topic. It stays refused under the limits of log format 2.
     let answer = conn.ask("PUB one-too-many --id more x");

@@ -7,7 +7,7 @@ use futures_util::TryStreamExt as _;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 
-use super::{deliveries, groups, read_topic, restored_from, restored_from_file};
+use super::{groups, read_topic, receive_deliveries, restored_from, restored_from_file};
 use crate::support::{
     TIMEOUT,
     cluster::{Cluster, unpack_released},
@@ -19,11 +19,11 @@ pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
 
 /// The name suffixes of the archive's two sets of data. Cleaning has copied the first set and cut its part of the log.
 /// The second set is in the log's tail.
-pub(super) const ENDINGS: [&str; 2] = ["", "2"];
+pub(super) const NAME_SUFFIXES: [&str; 2] = ["", "2"];
 
 #[test]
 fn the_folders_of_df23b53e_are_kept() {
-    check(&Cluster::open_released(ARCHIVE));
+    check_released_data(&Cluster::open_released(ARCHIVE));
 }
 
 #[test]
@@ -31,29 +31,29 @@ fn the_groups_and_consumers_of_df23b53e_continue_in_log_format_3() {
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.await_answer(0, "GROUP jobs workers --set --backoff 1", "OK group_set");
     assert_eq!(cluster.status(0).expect("a status")["log_format"], 3);
-    check(&cluster);
+    check_released_data(&cluster);
 }
 
 #[test]
 fn the_folders_of_df23b53e_are_kept_in_the_newest_log_format() {
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.switch_format();
-    check(&cluster);
+    check_released_data(&cluster);
 }
 
 #[test]
 fn a_backup_by_df23b53e_is_restored() {
     let unpacked = unpack_released(ARCHIVE);
-    check(&restored_from_file(&unpacked.path().join("backup.wiber"), 3));
+    check_released_data(&restored_from_file(&unpacked.path().join("backup.wiber"), 3));
 }
 
 #[test]
 fn a_new_backup_of_the_folders_of_df23b53e_is_restored() {
-    check(&restored_from(Cluster::open_released(ARCHIVE), 3));
+    check_released_data(&restored_from(Cluster::open_released(ARCHIVE), 3));
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
-pub(crate) fn check(cluster: &Cluster) {
+pub(crate) fn check_released_data(cluster: &Cluster) {
     check_against(cluster, &expected_json(ARCHIVE), 17);
 }
 
@@ -62,7 +62,7 @@ pub(super) fn expected_json(archive: &str) -> Value {
     serde_json::from_slice(&expected).expect("JSON")
 }
 
-/// Like [`check`], for any archive that has this data among its `topics`.
+/// Like [`check_released_data`], for any archive that has this data among its `topics`.
 pub(super) fn check_against(cluster: &Cluster, expected: &Value, topics: usize) {
     assert_eq!(expected["topics"].as_object().expect("topics").len(), topics);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -72,7 +72,7 @@ pub(super) fn check_against(cluster: &Cluster, expected: &Value, topics: usize) 
         check_groups(&mut conn, &expected["groups"]);
         runtime.block_on(async { check_streams(&connect(cluster, at).await, &expected["nats"]).await });
     }
-    for ending in ENDINGS {
+    for ending in NAME_SUFFIXES {
         continue_topics(cluster, ending);
         runtime.block_on(async { continue_streams(&connect(cluster, 0).await, ending).await });
     }
@@ -151,11 +151,11 @@ fn check_groups(conn: &mut Conn, expected: &Value) {
 /// Uses the state that no listing shows: the known ids, the keys and a group's position.
 fn continue_topics(cluster: &Cluster, ending: &str) {
     let mut conn = cluster.conn(cluster.wait_for_leader());
-    conn.check(
+    conn.check_answer(
         &format!("PUB jobs{ending} --id j1 another text"),
         "ERR id_conflict j1",
     );
-    let jobs = deliveries(cluster, &format!("jobs{ending}"), "workers", 2);
+    let jobs = receive_deliveries(cluster, &format!("jobs{ending}"), "workers", 2);
     assert_eq!(jobs, [(11, 1), (12, 1)]);
 
     let prices = format!("prices{ending}");
@@ -179,7 +179,7 @@ pub(super) async fn connect(cluster: &Cluster, at: usize) -> Context {
 }
 
 async fn check_streams(context: &Context, expected: &Value) {
-    for ending in ENDINGS {
+    for ending in NAME_SUFFIXES {
         for (stream, consumer) in [("ORDERS", "billing"), ("WORK", "w")] {
             let name = format!("{stream}{ending}");
             let stream = context.get_stream(&name).await.expect("a stream");

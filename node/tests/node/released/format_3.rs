@@ -5,13 +5,13 @@ use async_nats::jetstream::Context;
 use serde_json::{Value, json};
 
 use super::{
-    format_2::{ENDINGS, acknowledge_next, assert_includes, check_against, connect, expected_json},
+    format_2::{NAME_SUFFIXES, acknowledge_next, assert_includes, check_against, connect, expected_json},
     restored_from, restored_from_file,
 };
 use crate::support::{
     cluster::{Cluster, unpack_released},
     conn::Conn,
-    rows::record,
+    rows::parse_record,
 };
 
 pub(crate) const ARCHIVE: &str = "cb5e3030-format3.tar.xz";
@@ -20,7 +20,7 @@ const TOPICS: usize = 29;
 #[test]
 fn the_folders_of_cb5e3030_are_kept_and_stay_in_their_log_format() {
     let cluster = Cluster::open_released(ARCHIVE);
-    check(&cluster);
+    check_released_data(&cluster);
     cluster.await_log_format(3);
 }
 
@@ -28,7 +28,7 @@ fn the_folders_of_cb5e3030_are_kept_and_stay_in_their_log_format() {
 fn the_folders_of_cb5e3030_are_kept_in_the_newest_log_format() {
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.switch_format();
-    check(&cluster);
+    check_released_data(&cluster);
 }
 
 #[test]
@@ -47,14 +47,14 @@ fn a_new_backup_of_the_folders_of_cb5e3030_is_restored_after_the_switch() {
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
-pub(crate) fn check(cluster: &Cluster) {
+pub(crate) fn check_released_data(cluster: &Cluster) {
     check_with(cluster, &expected_json(ARCHIVE), TOPICS, finish);
 }
 
 /// A function that ends the running job of a topic. It is given the job's receipt.
 pub(super) type EndJob = fn(&mut Conn, &str, &str);
 
-/// Like [`check`], for any archive that has this data among its `topics`.
+/// Like [`check_released_data`], for any archive that has this data among its `topics`.
 pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end_job: EndJob) {
     let answers = &expected["answers"];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -62,7 +62,7 @@ pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end
         runtime.block_on(async { check_streams(&connect(cluster, at).await, &answers["nats 3"]).await });
     }
     check_against(cluster, answers, topics);
-    for ending in ENDINGS {
+    for ending in NAME_SUFFIXES {
         let (topic, receipt) = (format!("bills{ending}"), &expected["receipts"][ending]);
         let mut conn = cluster.conn(cluster.wait_for_leader());
         let answer = conn.ask(&format!("GROUP {topic} pay --set"));
@@ -111,7 +111,7 @@ async fn check_streams(context: &Context, expected: &Value) {
 }
 
 pub(super) fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
-    conn.check(
+    conn.check_answer(
         &format!("BATCH 1 --ack {topic} pay --receipt {receipt}"),
         "OK batch 1",
     );
@@ -127,7 +127,7 @@ pub(super) fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
 pub(super) fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str) {
     let answer = conn.ask(&format!("ACK {topic} pay --receipt {receipt}"));
     assert!(answer.starts_with("ERR receipt_expired"), "{answer}");
-    conn.check(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));
+    conn.check_answer(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));
 }
 
 /// Continues with the archive's jobs: three keys with two jobs each. The first job of each key is, in turn, done,
@@ -144,7 +144,7 @@ fn pull(conn: &mut Conn, topic: &str) -> Vec<String> {
     let mut texts = Vec::new();
     let mut line = conn.ask(&format!("PULL {topic} pay --max 10"));
     while line.starts_with("RECORD ") {
-        texts.push(record(&line)["text"].as_str().expect("a text").to_owned());
+        texts.push(parse_record(&line)["text"].as_str().expect("a text").to_owned());
         line = conn.line();
     }
     assert_eq!(line, format!("OK pulled {}", texts.len()));

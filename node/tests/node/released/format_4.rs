@@ -4,14 +4,14 @@
 use serde_json::Value;
 
 use super::{
-    format_2::{ENDINGS, assert_includes, expected_json},
+    format_2::{NAME_SUFFIXES, assert_includes, expected_json},
     format_3::{self, EndJob, acknowledge_by_offset, finish},
     restored_from, restored_from_file,
 };
 use crate::support::{
     cluster::{Cluster, unpack_released},
     conn::Conn,
-    rows::record,
+    rows::parse_record,
 };
 
 pub(crate) const ARCHIVE: &str = "6999ccec-format4.tar.xz";
@@ -20,7 +20,7 @@ const TOPICS: usize = 37;
 #[test]
 fn the_folders_of_6999ccec_are_kept_and_stay_in_their_log_format() {
     let cluster = Cluster::open_released(ARCHIVE);
-    check(&cluster);
+    check_released_data(&cluster);
     cluster.await_log_format(4);
 }
 
@@ -40,15 +40,15 @@ fn a_backup_by_6999ccec_is_restored() {
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
-pub(crate) fn check(cluster: &Cluster) {
+pub(crate) fn check_released_data(cluster: &Cluster) {
     check_folders(cluster, ARCHIVE, TOPICS);
 }
 
-/// Like [`check`], for any archive that has this data among its `topics`.
+/// Like [`check_released_data`], for any archive that has this data among its `topics`.
 pub(super) fn check_folders(cluster: &Cluster, archive: &str, topics: usize) {
     check_with(cluster, archive, topics, finish);
     let receipts = &expected_json(archive)["receipts"];
-    for ending in ENDINGS {
+    for ending in NAME_SUFFIXES {
         let receipt = receipts[ending][1].as_str().expect("a receipt");
         continue_queues(&mut cluster.conn(cluster.wait_for_leader()), ending, receipt);
     }
@@ -57,7 +57,7 @@ pub(super) fn check_folders(cluster: &Cluster, archive: &str, topics: usize) {
 pub(super) fn check_with(cluster: &Cluster, archive: &str, topics: usize, end_job: EndJob) {
     let mut expected = expected_json(archive);
     check_queues(cluster, &expected["answers"]);
-    for ending in ENDINGS {
+    for ending in NAME_SUFFIXES {
         expected["receipts"][ending] = expected["receipts"][ending][0].take();
     }
     format_3::check_with(cluster, &expected, topics, end_job);
@@ -66,19 +66,19 @@ pub(super) fn check_with(cluster: &Cluster, archive: &str, topics: usize, end_jo
 fn check_queues(cluster: &Cluster, answers: &Value) {
     for at in cluster.running() {
         let conn = &mut cluster.conn(at);
-        for ending in ENDINGS {
+        for ending in NAME_SUFFIXES {
             let queue = format!("mails{ending}");
             let expected = &answers[&queue];
-            let listed = document(conn, &format!("JOBS {queue} workers"));
+            let listed = ask_json(conn, &format!("JOBS {queue} workers"));
             assert_includes(&listed["counts"], &expected[0]);
             assert_each_includes(&listed["jobs"], &expected[1]);
-            let lanes = document(conn, &format!("LANES {queue} workers"));
+            let lanes = ask_json(conn, &format!("LANES {queue} workers"));
             assert_each_includes(&lanes["lanes"], &expected[2]);
-            assert_each_includes(&document(conn, &format!("DELAYED {queue}")), &expected[3]);
-            let settings = document(conn, &format!("GROUP {queue} workers --set"));
+            assert_each_includes(&ask_json(conn, &format!("DELAYED {queue}")), &expected[3]);
+            let settings = ask_json(conn, &format!("GROUP {queue} workers --set"));
             assert_includes(&settings, &expected[4]);
         }
-        assert_each_includes(&document(conn, "SCHEDULES")["schedules"], &answers["schedules"]);
+        assert_each_includes(&ask_json(conn, "SCHEDULES")["schedules"], &answers["schedules"]);
     }
 }
 
@@ -90,10 +90,10 @@ fn continue_queues(conn: &mut Conn, ending: &str, receipt: &str) {
         (&mails, format!("LANE {mails} workers --lane spam --paused no"), 7),
         (&held, format!("RESUME {held} workers"), 1),
     ] {
-        conn.check(&format!("PULL {queue} workers"), "OK pulled 0");
+        conn.check_answer(&format!("PULL {queue} workers"), "OK pulled 0");
         let answer = conn.ask(&release);
         assert!(answer.starts_with("OK "), "{release}: {answer}");
-        let job = record(&conn.ask(&format!("PULL {queue} workers --wait 10000")));
+        let job = parse_record(&conn.ask(&format!("PULL {queue} workers --wait 10000")));
         assert_eq!(job["offset"], offset, "after {release}");
         conn.expect("OK pulled 1");
     }
@@ -101,7 +101,7 @@ fn continue_queues(conn: &mut Conn, ending: &str, receipt: &str) {
 
 /// Returns the JSON of an answer `OK <word> <JSON>`.
 #[track_caller]
-pub(super) fn document(conn: &mut Conn, command: &str) -> Value {
+pub(super) fn ask_json(conn: &mut Conn, command: &str) -> Value {
     let answer = conn.ask(command);
     let json = answer.strip_prefix("OK ").and_then(|rest| rest.split_once(' '));
     serde_json::from_str(json.expect(&answer).1).expect(&answer)

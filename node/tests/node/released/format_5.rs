@@ -4,15 +4,15 @@
 use serde_json::{Value, json};
 
 use super::{
-    format_2::{ENDINGS, assert_includes, expected_json},
+    format_2::{NAME_SUFFIXES, assert_includes, expected_json},
     format_3::acknowledge_by_offset,
-    format_4::{self, document},
+    format_4::{self, ask_json},
     restored_from, restored_from_file,
 };
 use crate::support::{
     cluster::{Cluster, unpack_released},
     conn::Conn,
-    rows::record,
+    rows::parse_record,
 };
 
 pub(crate) const ARCHIVE: &str = "a80f61d9-format5.tar.xz";
@@ -21,7 +21,7 @@ const TOPICS: usize = 43;
 #[test]
 fn the_folders_of_a80f61d9_are_kept_and_stay_in_their_log_format() {
     let cluster = Cluster::open_released(ARCHIVE);
-    check(&cluster);
+    check_released_data(&cluster);
     cluster.await_log_format(5);
 }
 
@@ -40,7 +40,7 @@ fn a_backup_by_a80f61d9_is_restored() {
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
-pub(crate) fn check(cluster: &Cluster) {
+pub(crate) fn check_released_data(cluster: &Cluster) {
     format_4::check_folders(cluster, ARCHIVE, TOPICS);
     check_jobs(cluster);
     continue_jobs(cluster);
@@ -60,7 +60,7 @@ fn check_jobs(cluster: &Cluster) {
     for at in cluster.running() {
         let conn = &mut cluster.conn(at);
         for (name, expected) in &jobs {
-            let mut job = document(conn, &format!("JOB {}", name.replace('/', " ")));
+            let mut job = ask_json(conn, &format!("JOB {}", name.replace('/', " ")));
             let attempts = job["attempts"].as_array().into_iter().flatten();
             job["attempts"] = attempts.map(|of| json!([of["worker"], of["error"]])).collect();
             assert_includes(&job, expected);
@@ -70,10 +70,10 @@ fn check_jobs(cluster: &Cluster) {
 
 fn continue_jobs(cluster: &Cluster) {
     let conn = &mut cluster.conn(cluster.wait_for_leader());
-    document(conn, "WORKER new --steps");
-    for ending in ENDINGS {
+    ask_json(conn, "WORKER new --steps");
+    for ending in NAME_SUFFIXES {
         let (shop, parts) = (format!("shop{ending}"), format!("parts{ending}"));
-        let duplicate = document(conn, &format!("ENQUEUE {shop} 1 --unique doc-7\nx"));
+        let duplicate = ask_json(conn, &format!("ENQUEUE {shop} 1 --unique doc-7\nx"));
         assert_eq!(duplicate["id"], "reminder");
         assert_eq!(first_step(conn, &shop, "early"), "bob");
         for id in ["high", "early", "low"] {
@@ -82,14 +82,14 @@ fn continue_jobs(cluster: &Cluster) {
         for _ in 0..4 {
             finish_next(conn, &parts);
         }
-        let join = document(conn, &format!("CHILDREN {shop} --id parent --join pack"));
+        let join = ask_json(conn, &format!("CHILDREN {shop} --id parent --join pack"));
         assert_eq!(join["children"][3]["result"], "new", "{join}");
         assert_eq!(finish_next(conn, &shop), "parent");
         for (id, wake) in [
             ("asleep", format!("SIGNAL {shop} --id asleep --name signed")),
             ("dead", format!("JOB {shop} dead --retry")),
         ] {
-            document(conn, &wake);
+            ask_json(conn, &wake);
             assert_eq!(first_step(conn, &shop, id), "old");
             assert_eq!(finish_next(conn, &shop), id);
         }
@@ -97,12 +97,12 @@ fn continue_jobs(cluster: &Cluster) {
 }
 
 fn first_step(conn: &mut Conn, queue: &str, id: &str) -> Value {
-    document(conn, &format!("STEPS {queue} --id {id}"))["steps"][0]["text"].take()
+    ask_json(conn, &format!("STEPS {queue} --id {id}"))["steps"][0]["text"].take()
 }
 
 /// Finishes the next job of a queue, and returns its id.
 fn finish_next(conn: &mut Conn, queue: &str) -> Value {
-    let mut job = record(&conn.ask(&format!("PULL {queue} workers --wait 10000")));
+    let mut job = parse_record(&conn.ask(&format!("PULL {queue} workers --wait 10000")));
     conn.expect("OK pulled 1");
     let receipt = job["receipt"].as_str().expect("a receipt");
     let answer = conn.ask(&format!("DONE {queue} 3 --receipt {receipt}\nnew"));

@@ -30,29 +30,29 @@ pub(crate) struct Cluster(wiber_testkit::Cluster);
 
 impl Cluster {
     /// Writes a configuration with `count` nodes, without starting them.
-    pub(crate) fn of(count: usize) -> Self {
+    pub(crate) fn with_nodes(count: usize) -> Self {
         Self(wiber_testkit::Cluster::new(NODE, count))
     }
 
     /// Starts a cluster of `count` nodes and waits for its leader.
     #[track_caller]
     pub(crate) fn start(count: usize) -> Self {
-        let mut cluster = Self::of(count);
+        let mut cluster = Self::with_nodes(count);
         cluster.0.start();
         cluster
     }
 
     /// Configures three nodes with long timeouts, for tests that do not retry. A busy machine then causes no election.
-    pub(crate) fn steady() -> Self {
-        let cluster = Self::of(3);
-        cluster.configure("network: wan\n");
+    pub(crate) fn with_long_timeouts() -> Self {
+        let cluster = Self::with_nodes(3);
+        cluster.append_config("network: wan\n");
         cluster
     }
 
-    /// Starts the nodes of [`Self::steady`] and waits for their leader.
+    /// Starts the nodes of [`Self::with_long_timeouts`] and waits for their leader.
     #[track_caller]
-    pub(crate) fn start_steady() -> Self {
-        let mut cluster = Self::steady();
+    pub(crate) fn start_with_long_timeouts() -> Self {
+        let mut cluster = Self::with_long_timeouts();
         cluster.0.start();
         cluster
     }
@@ -72,18 +72,18 @@ impl Cluster {
         let nodes = ClusterConfig::parse(&config, "cluster.yaml")
             .expect("a configuration")
             .nodes;
-        let mut cluster = Self::of(nodes.len());
+        let mut cluster = Self::with_nodes(nodes.len());
         if config.contains("nats:") {
             cluster.open_nats_ports();
         }
         let retention = config.lines().filter(|line| line.starts_with("retention:"));
-        retention.for_each(|line| cluster.configure(line));
+        retention.for_each(|line| cluster.append_config(line));
         fs::rename(unpacked.keep(), cluster.data_root()).expect("a data root");
         cluster.use_binary(binary);
         cluster.0.start();
         for at in cluster.running() {
             wait_for("the node answers a strong read", TIMEOUT, || {
-                cluster.conn(at).reads_strongly("t").then_some(())
+                cluster.conn(at).can_read_strongly("t").then_some(())
             });
         }
         cluster
@@ -109,7 +109,7 @@ impl Cluster {
 
     /// Publishes a message until it is acknowledged. The id keeps a repeated message from being stored twice.
     #[track_caller]
-    pub(crate) fn publish_surely(&self, topic: &str, id: &str) {
+    pub(crate) fn publish_until_acknowledged(&self, topic: &str, id: &str) {
         let command = format!("PUB {topic} --id {id} message");
         self.await_answer(self.wait_for_leader(), &command, "OK ");
     }

@@ -33,7 +33,7 @@ impl Conn {
     }
 
     #[track_caller]
-    pub(crate) fn to(port: u16) -> Self {
+    pub(crate) fn connect_to_port(port: u16) -> Self {
         Self::open(port).expect("a node that listens")
     }
 
@@ -87,7 +87,7 @@ impl Conn {
 
     /// Sends a command and checks that the next line is `answer`.
     #[track_caller]
-    pub(crate) fn check(&mut self, command: &str, answer: &str) {
+    pub(crate) fn check_answer(&mut self, command: &str, answer: &str) {
         assert_eq!(self.ask(command), answer, "to `{command}`");
     }
 
@@ -126,12 +126,12 @@ impl Conn {
     #[track_caller]
     pub(crate) fn history(&mut self, topic: &str, count: u64) -> Vec<String> {
         self.send(format!("HISTORY {topic} {count}\n"));
-        self.until("OK history_end")
+        self.read_lines_until("OK history_end")
     }
 
     /// Returns whether a strong read of the topic succeeds, which needs a majority.
     #[track_caller]
-    pub(crate) fn reads_strongly(&mut self, topic: &str) -> bool {
+    pub(crate) fn can_read_strongly(&mut self, topic: &str) -> bool {
         self.strong_read(topic).is_ok()
     }
 
@@ -160,7 +160,7 @@ impl Conn {
 
     /// Reads lines up to the line `last`, and returns the lines before it.
     #[track_caller]
-    pub(crate) fn until(&mut self, last: &str) -> Vec<String> {
+    pub(crate) fn read_lines_until(&mut self, last: &str) -> Vec<String> {
         std::iter::from_fn(|| Some(self.line()).filter(|line| line != last)).collect()
     }
 }

@@ -62,7 +62,7 @@ impl Publishers {
     }
 
     /// Returns how long the slowest message has taken from its first attempt to its acknowledgement.
-    pub(crate) fn slowest(&self) -> Duration {
+    pub(crate) fn slowest_publish_time(&self) -> Duration {
         Duration::from_millis(self.slowest_ms.load(Ordering::Relaxed))
     }
 
@@ -107,10 +107,10 @@ impl Publisher {
         let mut acknowledged = Vec::new();
         let mut conn = None;
         let mut node = self.which;
-        while !self.stopped() {
+        while !self.is_stopped() {
             let id = format!("w{}-{}", self.which, acknowledged.len());
             let began = Instant::now();
-            while !self.stopped() {
+            while !self.is_stopped() {
                 if self.publish(&mut conn, node, &id) {
                     acknowledged.push(id);
                     self.acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -126,7 +126,7 @@ impl Publisher {
         acknowledged
     }
 
-    fn stopped(&self) -> bool {
+    fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
@@ -139,7 +139,7 @@ impl Publisher {
         let Ok(answer) = conn.try_ask(&format!("PUB {} --id {id} message {id}", self.topic)) else {
             return false;
         };
-        let is = |word: &str| super::rows::id_of(&answer, word).is_some_and(|of| of == id);
+        let is = |word: &str| super::rows::id_in_answer(&answer, word).is_some_and(|of| of == id);
         assert!(
             !answer.starts_with("ERR id_conflict") && !answer.starts_with("ERR usage"),
             "{answer}"

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// Returns the JSON document of a `RECORD` line.
 #[track_caller]
-pub(crate) fn record(line: &str) -> Value {
+pub(crate) fn parse_record(line: &str) -> Value {
     let json = line.strip_prefix("RECORD ");
     serde_json::from_str(json.unwrap_or_else(|| panic!("not a record: `{line}`"))).expect("JSON")
 }
@@ -24,7 +24,7 @@ pub(crate) struct Row {
 }
 
 #[track_caller]
-pub(crate) fn row(line: &str) -> Row {
+pub(crate) fn parse_row(line: &str) -> Row {
     let fields: Vec<&str> = line.splitn(9, ' ').collect();
     let [
         kind,
@@ -54,8 +54,8 @@ pub(crate) fn row(line: &str) -> Row {
 }
 
 #[track_caller]
-pub(crate) fn rows(lines: &[String]) -> Vec<Row> {
-    lines.iter().map(|line| row(line)).collect()
+pub(crate) fn parse_rows(lines: &[String]) -> Vec<Row> {
+    lines.iter().map(|line| parse_row(line)).collect()
 }
 
 /// Checks that the offsets are 1, 2, 3 … and that the Lamport times increase.
@@ -72,7 +72,7 @@ pub(crate) fn assert_gapless(rows: &[Row]) {
 }
 
 /// Returns the id of an answer `OK <word> <id> …`, or `None` for any other answer.
-pub(crate) fn id_of(answer: &str, word: &str) -> Option<String> {
+pub(crate) fn id_in_answer(answer: &str, word: &str) -> Option<String> {
     let mut fields = answer
         .strip_prefix("OK ")?
         .strip_prefix(word)?

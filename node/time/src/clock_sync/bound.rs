@@ -1,6 +1,9 @@
 //! Computes the error bound of cluster time, and whether this node is synchronised.
 
-use super::{AHEAD_NS, ClockSync, Now, SYNCHRONISED_NS, View, span, votes::PeerDistance};
+use super::{
+    BOUND_VALIDITY_NS, ClockSync, MAX_SYNCHRONISED_BOUND_NS, Now, WallClockView, format_duration,
+    votes::PeerDistance,
+};
 use crate::clock_model::{Bound, ClockModel, LEASE_NS, Reading};
 
 impl ClockSync {
@@ -17,7 +20,7 @@ impl ClockSync {
         let (Some(model), None) = (model, &self.reason) else {
             return;
         };
-        let later_ns = now.mono_ns + AHEAD_NS;
+        let later_ns = now.mono_ns + BOUND_VALIDITY_NS;
         let Some(bound) = self.quorum_bound(&model, now.mono_ns, later_ns) else {
             let voters = self.view.voters;
             self.reason = Some(format!(
@@ -25,8 +28,8 @@ impl ClockSync {
             ));
             return;
         };
-        if bound.ns > SYNCHRONISED_NS {
-            let apart = span(bound.ns);
+        if bound.ns > MAX_SYNCHRONISED_BOUND_NS {
+            let apart = format_duration(bound.ns);
             self.reason = Some(format!("cluster time differs by {apart} from a majority's"));
             return;
         }
@@ -38,7 +41,7 @@ impl ClockSync {
 
     /// Returns why this node is unsynchronised, if it is. Does not check the size of the error bound.
     fn unsynchronised_reason(&self, now: &Now) -> Option<String> {
-        let View { voters, heard, .. } = self.view;
+        let WallClockView { voters, heard, .. } = self.view;
         if voters == 0 {
             return Some("the cluster's members are not known yet".to_owned());
         }
@@ -56,7 +59,12 @@ impl ClockSync {
     pub(super) fn quorum_bound(&self, model: &ClockModel, from_ns: i64, until_ns: i64) -> Option<Bound> {
         let reach = |place: usize, at_ns: i64| {
             let ahead_ns = model.ahead_at(at_ns);
-            Some(self.peers[place].steady_model(at_ns)?.shifted(-ahead_ns).reach())
+            Some(
+                self.peers[place]
+                    .steady_model(at_ns)?
+                    .shifted(-ahead_ns)
+                    .max_abs(),
+            )
         };
         let others = (0..self.peers.len()).filter_map(|place| {
             // The difference is largest at the start or at the end, so only these two times are checked.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{MS, SECOND, US, peer::Restart};
+use crate::{MS, SECOND, US, peer::DiscardReason};
 
 /// An event of the clock synchronisation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum SyncEvent {
         by_ns: i64,
     },
     /// The measurements of a peer's clock were discarded.
-    Discarded(String, Restart),
+    Discarded(String, DiscardReason),
 }
 
 impl SyncEvent {
@@ -59,29 +59,41 @@ impl fmt::Display for SyncEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Synchronised { bound_ns } => {
-                write!(f, "synchronised: cluster time is known to ± {}", span(*bound_ns))
+                write!(
+                    f,
+                    "synchronised: cluster time is known to ± {}",
+                    format_duration(*bound_ns)
+                )
             }
             Self::Unsynchronised { reason } => write!(f, "unsynchronised: {reason}"),
             Self::Outvoted { name, off_ns } => write!(
                 f,
                 "{name}'s clock is outvoted: {} the clocks that agree",
-                off(*off_ns, "ahead of", "behind")
+                describe_offset(*off_ns, "ahead of", "behind")
             ),
             Self::AgreesAgain { name } => write!(f, "{name}'s clock agrees again"),
             Self::Started { ahead_ns } => write!(
                 f,
                 "started cluster time {} this clock",
-                off(*ahead_ns, "ahead of", "behind")
+                describe_offset(*ahead_ns, "ahead of", "behind")
             ),
-            Self::ClusterSet { by_ns } => write!(f, "cluster time was set {}", off(*by_ns, "ahead", "back")),
+            Self::ClusterSet { by_ns } => write!(
+                f,
+                "cluster time was set {}",
+                describe_offset(*by_ns, "ahead", "back")
+            ),
             Self::ClockSet { by_ns } => {
-                write!(f, "this machine's clock was set {}", off(*by_ns, "ahead", "back"))
+                write!(
+                    f,
+                    "this machine's clock was set {}",
+                    describe_offset(*by_ns, "ahead", "back")
+                )
             }
             Self::Discarded(name, restart) => {
                 let why = match restart {
-                    Restart::NewRun => "its process restarted or its clock rate was changed",
-                    Restart::Jump => "its clock or this one jumped or stopped",
-                    Restart::NewRate => "the rate of its clock or of this one changed",
+                    DiscardReason::NewRun => "its process restarted or its clock rate was changed",
+                    DiscardReason::Jump => "its clock or this one jumped or stopped",
+                    DiscardReason::NewRate => "the rate of its clock or of this one changed",
                 };
                 write!(f, "discarded the measurements of {name}'s clock: {why}")
             }
@@ -89,16 +101,16 @@ impl fmt::Display for SyncEvent {
     }
 }
 
-fn off(ns: i64, ahead: &str, behind: &str) -> String {
+fn describe_offset(ns: i64, ahead: &str, behind: &str) -> String {
     format!(
         "{} {}",
-        span(ns.saturating_abs()),
+        format_duration(ns.saturating_abs()),
         if ns < 0 { behind } else { ahead }
     )
 }
 
 /// Formats a duration in the unit that fits: `14 µs`, `250.0 ms`, `5.000 s`.
-pub fn span(ns: i64) -> String {
+pub fn format_duration(ns: i64) -> String {
     let (size, sign) = (ns.saturating_abs(), if ns < 0 { "-" } else { "" });
     // Milliseconds are rounded to one decimal.
     if size < MS {
@@ -126,7 +138,7 @@ mod tests {
             (5 * SECOND, "5.000 s"),
             (-SECOND - 500 * MS, "-1.500 s"),
         ] {
-            assert_eq!(span(ns), text);
+            assert_eq!(format_duration(ns), text);
         }
     }
 

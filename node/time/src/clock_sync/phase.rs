@@ -2,17 +2,17 @@
 //! node's monotonic time to cluster time.
 
 use super::{
-    BOOTSTRAP_WAIT_NS, ClockSync, FOLLOW_PPB, FOLLOW_S, LEAVE_DELAY_NS, Now, STEP_NS, SYNCHRONISED_NS,
-    SyncEvent, news::span,
+    BOOTSTRAP_WAIT_NS, ClockSync, LEAVE_DELAY_NS, MAX_SLEW_PPB, MAX_SYNCHRONISED_BOUND_NS, Now, SLEW_TIME_S,
+    STEP_THRESHOLD_NS, SyncEvent, news::format_duration,
 };
 use crate::{
     Interval, MS,
-    clock_model::{ClockModel, LEASE_OVER_NS, MAX_MODEL_RATE_PPB},
+    clock_model::{ClockModel, LEASE_EXPIRY_WAIT_NS, MAX_MODEL_RATE_PPB},
     marzullo::agreement,
 };
 
 /// Differences up to this size between two clock models are ignored.
-const SAME_TIME_NS: i64 = MS;
+const SAME_MODEL_TOLERANCE_NS: i64 = MS;
 
 /// The phase of this node's cluster time.
 #[derive(Clone, Debug)]
@@ -71,14 +71,20 @@ impl Phase {
             Self::Steady { .. } => return None,
             Self::Leaving { leave_reason, .. } => match *leave_reason {
                 LeaveReason::Behind { by_ns } => {
-                    format!("cluster time is about to be set ahead by {}", span(by_ns))
+                    format!(
+                        "cluster time is about to be set ahead by {}",
+                        format_duration(by_ns)
+                    )
                 }
                 LeaveReason::Ahead { by_ns } => {
-                    format!("cluster time is about to be set back by {}", span(by_ns))
+                    format!(
+                        "cluster time is about to be set back by {}",
+                        format_duration(by_ns)
+                    )
                 }
                 LeaveReason::OffMajority { by_ns } => format!(
                     "about to adopt the majority's cluster time, which is {} away",
-                    span(by_ns)
+                    format_duration(by_ns)
                 ),
             },
         })
@@ -109,7 +115,7 @@ impl ClockSync {
         let agreed_ns = agreed_ns.unwrap_or(now.mono_ns);
         let is_whole = self.view.heard == self.view.voters || now.mono_ns - agreed_ns >= BOOTSTRAP_WAIT_NS;
         let is_first = !self.peers.iter().any(|peer| {
-            let may_found = peer.heard().is_some_and(|heard| heard.answer.may_found);
+            let may_found = peer.newest_answer().is_some_and(|heard| heard.answer.may_found);
             peer.votes.is_voter() && peer.is_fresh(now.mono_ns) && may_found && peer.name < self.own.name
         });
         if !is_whole || !is_first {
@@ -143,25 +149,25 @@ impl ClockSync {
     /// Chooses the clock model that most peers use. Returns how far its cluster time is ahead of this node's monotonic
     /// clock, and its rate.
     ///
-    /// Returns `None` unless a majority of voters uses the model, or the model is within [`STEP_NS`] of the agreeing
+    /// Returns `None` unless a majority of voters uses the model, or the model is within [`STEP_THRESHOLD_NS`] of the agreeing
     /// wall clocks. This node would soon leave any other model again.
     fn model_to_adopt(&self, now: &Now) -> Option<(i64, i64)> {
         let steady = self.steady_models(now.mono_ns);
         let wide: Vec<Interval> = steady
             .iter()
-            .map(|(_, ahead)| ahead.widened(SAME_TIME_NS))
+            .map(|(_, ahead)| ahead.widened(SAME_MODEL_TOLERANCE_NS))
             .collect();
         let (found, _) = agreement(&wide)?;
         let having: Vec<usize> = steady
             .iter()
             .zip(&wide)
-            .filter(|(_, ahead)| ahead.touches(found))
+            .filter(|(_, ahead)| ahead.overlaps(found))
             .map(|((place, _), _)| *place)
             .collect();
         let is_majority = self.is_majority(|of| of.is_some_and(|place| having.contains(&place)));
         let is_right = self.view.agreement.is_some_and(|agreed| {
             let wall_ns = now.wall_ahead_ns().saturating_add(agreed.middle());
-            wall_ns.saturating_sub(found.middle()).saturating_abs() <= STEP_NS
+            wall_ns.saturating_sub(found.middle()).saturating_abs() <= STEP_THRESHOLD_NS
         });
         let rates: Vec<i64> = having
             .iter()
@@ -174,7 +180,7 @@ impl ClockSync {
     fn start_model(&mut self, now: &Now, ahead_ns: i64, rate_ppb: i64) -> Phase {
         if let Some(before) = &self.last_model {
             let by_ns = ahead_ns.saturating_sub(before.ahead_at(now.mono_ns));
-            if by_ns.saturating_abs() > SAME_TIME_NS {
+            if by_ns.saturating_abs() > SAME_MODEL_TOLERANCE_NS {
                 self.cluster_steps += 1;
                 self.news.push(SyncEvent::ClusterSet { by_ns });
             }
@@ -215,13 +221,14 @@ impl ClockSync {
             return Phase::Leaving {
                 model,
                 leave_reason,
-                until_ns: now.mono_ns + LEASE_OVER_NS,
+                until_ns: now.mono_ns + LEASE_EXPIRY_WAIT_NS,
             };
         }
-        let follow_ppb =
-            wall_lead_ns.map_or(0, |lead_ns| (lead_ns / FOLLOW_S).clamp(-FOLLOW_PPB, FOLLOW_PPB));
+        let follow_ppb = wall_lead_ns.map_or(0, |lead_ns| {
+            (lead_ns / SLEW_TIME_S).clamp(-MAX_SLEW_PPB, MAX_SLEW_PPB)
+        });
         let rate_ppb = self.mean_rate_ppb(now.mono_ns).saturating_add(follow_ppb);
-        let error_ns = self.middle(&model, now.mono_ns);
+        let error_ns = self.correction_to_middle_ns(&model, now.mono_ns);
         model.steer(now.mono_ns, error_ns, rate_ppb);
         Phase::Steady { model, leave_reason }
     }
@@ -232,17 +239,17 @@ impl ClockSync {
         wall_lead_ns: Option<i64>,
         now_ns: i64,
     ) -> Option<LeaveReason> {
-        if let Some(by_ns) = wall_lead_ns.filter(|lead_ns| *lead_ns > STEP_NS) {
+        if let Some(by_ns) = wall_lead_ns.filter(|lead_ns| *lead_ns > STEP_THRESHOLD_NS) {
             return Some(LeaveReason::Behind { by_ns });
         }
         // If a majority has already set its cluster time back, this node follows the majority.
         if let Some(bound) = self.quorum_bound(model, now_ns, now_ns)
-            && bound.ns > SYNCHRONISED_NS
+            && bound.ns > MAX_SYNCHRONISED_BOUND_NS
         {
             return Some(LeaveReason::OffMajority { by_ns: bound.ns });
         }
         let by_ns = wall_lead_ns?.saturating_neg();
-        (by_ns > STEP_NS).then_some(LeaveReason::Ahead { by_ns })
+        (by_ns > STEP_THRESHOLD_NS).then_some(LeaveReason::Ahead { by_ns })
     }
 
     /// Returns whether a majority of the voters, this node included, would start a new cluster time from the wall
@@ -254,14 +261,14 @@ impl ClockSync {
         self.is_majority(|of| {
             of.is_none_or(|place| {
                 let peer = &self.peers[place];
-                peer.is_fresh(now_ns) && peer.heard().is_some_and(|heard| heard.answer.may_found)
+                peer.is_fresh(now_ns) && peer.newest_answer().is_some_and(|heard| heard.answer.may_found)
             })
         })
     }
 
     /// Returns whether this node would start a new cluster time from the wall clocks. It would if it has no cluster time, or
     /// if its cluster time has been ahead of the wall clocks for a while.
-    pub(super) fn may_found(&self, now_ns: i64) -> bool {
+    pub(super) fn would_start_cluster_time(&self, now_ns: i64) -> bool {
         let has_no_right_time = match &self.phase {
             Phase::Waiting { .. } => true,
             Phase::Steady { leave_reason, .. } => leave_reason
@@ -273,7 +280,7 @@ impl ClockSync {
 
     /// Returns the correction in nanoseconds that moves `model` to the middle of the voters' clock models. Ignores
     /// models that are far away.
-    fn middle(&self, model: &ClockModel, now_ns: i64) -> i64 {
+    fn correction_to_middle_ns(&self, model: &ClockModel, now_ns: i64) -> i64 {
         let own_ns = model.ahead_at(now_ns);
         let near = self.near_models(own_ns, now_ns).map(|(_, away)| away.middle());
         let all: Vec<i64> = near.chain(self.is_voter().then_some(0)).collect();
@@ -287,13 +294,13 @@ impl ClockSync {
         self.steady_models(now_ns)
             .into_iter()
             .map(move |(place, ahead)| (place, ahead.shifted(-own_ns)))
-            .filter(|(_, away)| away.reach() <= SYNCHRONISED_NS)
+            .filter(|(_, away)| away.max_abs() <= MAX_SYNCHRONISED_BOUND_NS)
     }
 
     /// Returns how much faster the voters' clocks run on average than this node's clock, in parts per 10⁹. Ignores
     /// voters with a different cluster time.
     fn mean_rate_ppb(&self, now_ns: i64) -> i64 {
-        let own_ns = self.phase_ahead(now_ns);
+        let own_ns = self.model_ahead_ns(now_ns);
         let counts = |place: usize| match own_ns {
             Some(own_ns) => self.near_models(own_ns, now_ns).any(|(near, _)| near == place),
             None => self.peers[place].is_fresh(now_ns),
@@ -305,7 +312,7 @@ impl ClockSync {
         mean(&all)
     }
 
-    fn phase_ahead(&self, now_ns: i64) -> Option<i64> {
+    fn model_ahead_ns(&self, now_ns: i64) -> Option<i64> {
         Some(self.reading.model?.ahead_at(now_ns))
     }
 

@@ -2,7 +2,7 @@
 //! majority of the new voters.
 
 use super::{Bound, ClockSync};
-use crate::peer::{MAX_SETS, Votes};
+use crate::peer::{MAX_SETS, VoterSets};
 
 /// How much a node's cluster time may differ from this node's cluster time.
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +16,7 @@ pub(super) struct PeerDistance {
 }
 
 impl ClockSync {
-    pub(super) fn votes(&self, of: Option<usize>) -> Votes {
+    pub(super) fn votes(&self, of: Option<usize>) -> VoterSets {
         of.map_or(self.votes, |place| self.peers[place].votes)
     }
 
@@ -26,13 +26,17 @@ impl ClockSync {
 
     /// Returns the index and the size of each voter set that is not empty.
     fn set_sizes(&self) -> impl Iterator<Item = (usize, usize)> {
-        let size = |set: usize| self.everybody().filter(|of| self.votes(*of).is_in(set)).count();
+        let size = |set: usize| {
+            self.all_node_indexes()
+                .filter(|of| self.votes(*of).is_in(set))
+                .count()
+        };
         (0..MAX_SETS)
             .map(move |set| (set, size(set)))
             .filter(|(_, size)| *size > 0)
     }
 
-    fn everybody(&self) -> impl Iterator<Item = Option<usize>> {
+    fn all_node_indexes(&self) -> impl Iterator<Item = Option<usize>> {
         std::iter::once(None).chain((0..self.peers.len()).map(Some))
     }
 
@@ -41,7 +45,7 @@ impl ClockSync {
         let mut sets = self.set_sizes().peekable();
         sets.peek().is_some()
             && sets.all(|(set, size)| {
-                let of_set = self.everybody().filter(|of| self.votes(*of).is_in(set));
+                let of_set = self.all_node_indexes().filter(|of| self.votes(*of).is_in(set));
                 of_set.filter(|of| holds(*of)).count() > size / 2
             })
     }

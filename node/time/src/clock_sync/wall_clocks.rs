@@ -1,11 +1,11 @@
 //! Finds the wall clocks that disagree with the majority.
 
-use super::{ClockSync, Now, SyncEvent, TOLERANCE_NS, View};
+use super::{ClockSync, Now, SyncEvent, TOLERANCE_NS, WallClockView};
 use crate::{Interval, marzullo::agreement};
 
 impl ClockSync {
     /// Finds the range in which a majority of the voters' wall clocks agrees, and the wall clocks outside that range.
-    pub(super) fn compare_wall_clocks(&self, now: &Now) -> View {
+    pub(super) fn compare_wall_clocks(&self, now: &Now) -> WallClockView {
         let own = Interval::around(0, TOLERANCE_NS);
         let walls: Vec<(Option<usize>, Interval)> = std::iter::once((None, own))
             .chain(self.peers.iter().enumerate().filter_map(|(place, peer)| {
@@ -18,17 +18,17 @@ impl ClockSync {
         let agreement = agreement(&counted).map(|found| found.0).filter(|found| {
             let touches = |of: Option<usize>| {
                 let wall = walls.iter().find(|wall| wall.0 == of);
-                wall.is_some_and(|wall| wall.1.touches(*found))
+                wall.is_some_and(|wall| wall.1.overlaps(*found))
             };
             self.is_majority(touches)
         });
         let falsetickers = walls.iter().filter_map(|(of, wall)| {
             let agreed = agreement?;
             let off_ns = wall.middle().saturating_sub(agreed.middle());
-            (!wall.touches(agreed)).then_some((*of, off_ns))
+            (!wall.overlaps(agreed)).then_some((*of, off_ns))
         });
         let others = self.peers.iter().filter(|peer| peer.votes.is_voter()).count();
-        View {
+        WallClockView {
             voters: others + usize::from(self.is_voter()),
             heard: counted.len(),
             agreement,

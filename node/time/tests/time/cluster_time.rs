@@ -7,7 +7,7 @@ use wiber_time::{MS, SECOND, SyncEvent, US};
 
 use crate::support::{LOOPBACK, Machine, Net, SeededRng, World};
 
-fn skewed() -> [Machine; 3] {
+fn skewed_machines() -> [Machine; 3] {
     [
         Machine::new(250 * MS, 0),
         Machine::new(-40 * MS, 0),
@@ -18,7 +18,7 @@ fn skewed() -> [Machine; 3] {
 #[test]
 fn skewed_clocks_synchronise_within_seconds_and_reach_a_small_bound_within_a_minute() {
     for seed in 0..20 {
-        let mut world = World::new(seed, LOOPBACK, &skewed());
+        let mut world = World::new(seed, LOOPBACK, &skewed_machines());
         world.run(3 * SECOND);
         assert!(
             world.worst_bound_ns().is_some(),
@@ -38,11 +38,11 @@ fn skewed_clocks_synchronise_within_seconds_and_reach_a_small_bound_within_a_min
 #[test]
 fn a_clock_five_seconds_off_is_reported_within_three_seconds() {
     for seed in 0..20 {
-        let mut world = World::new(seed, LOOPBACK, &skewed());
+        let mut world = World::new(seed, LOOPBACK, &skewed_machines());
         world.run(20 * SECOND);
         world.set_wall(2, if seed % 2 == 0 { 5 * SECOND } else { -5 * SECOND });
         let mut waited_ns = 0;
-        while !world.is_named(2) {
+        while !world.is_reported_wrong(2) {
             world.run(50 * MS);
             waited_ns += 50 * MS;
             assert!(waited_ns <= 3 * SECOND, "seed {seed}: not reported");
@@ -52,7 +52,7 @@ fn a_clock_five_seconds_off_is_reported_within_three_seconds() {
         assert!(world.worst_bound_ns().is_some());
         world.set_wall(2, if seed % 2 == 0 { -5 * SECOND } else { 5 * SECOND });
         world.run(3 * SECOND);
-        assert!(!world.is_named(2));
+        assert!(!world.is_reported_wrong(2));
         assert_eq!(world.cluster_steps(), [0; 3]);
         let agrees = world.nodes[0]
             .news
@@ -64,11 +64,11 @@ fn a_clock_five_seconds_off_is_reported_within_three_seconds() {
 
 #[test]
 fn a_clock_that_is_wrong_from_the_start_is_outvoted() {
-    let mut machines = skewed();
+    let mut machines = skewed_machines();
     machines[0] = Machine::new(-7_200 * SECOND, 0);
     let mut world = World::new(5, LOOPBACK, &machines);
     world.run(5 * SECOND);
-    assert!(world.is_named(0));
+    assert!(world.is_reported_wrong(0));
     // Cluster time lies between the two correct clocks, because the wrong clock is ignored.
     let now = world.now_of(1);
     let cluster_ns = world.stamp(1).cluster_ns;
@@ -87,12 +87,12 @@ fn without_a_majority_of_agreeing_clocks_nodes_are_unsynchronised() {
     for node in 0..3 {
         assert!(!world.is_synchronised(node));
         assert_eq!(
-            world.nodes[node].clock_sync.reason(),
+            world.nodes[node].clock_sync.last_unsynchronised_reason(),
             Some("no 2 of 3 clocks agree")
         );
     }
     // The clocks agree at first. Then two of them are set, so that all three differ.
-    let mut world = World::new(1, LOOPBACK, &skewed());
+    let mut world = World::new(1, LOOPBACK, &skewed_machines());
     world.run(10 * SECOND);
     world.set_wall(0, 10 * SECOND);
     world.set_wall(1, -10 * SECOND);
@@ -102,12 +102,15 @@ fn without_a_majority_of_agreeing_clocks_nodes_are_unsynchronised() {
 
 #[test]
 fn an_isolated_node_is_unsynchronised_after_the_lease() {
-    let mut world = World::new(2, LOOPBACK, &skewed());
+    let mut world = World::new(2, LOOPBACK, &skewed_machines());
     world.run(10 * SECOND);
     world.isolate(0, true);
     world.run(3_500 * MS);
     assert!(!world.is_synchronised(0));
-    assert_eq!(world.nodes[0].clock_sync.reason(), Some("hears 1 of 3 clocks"));
+    assert_eq!(
+        world.nodes[0].clock_sync.last_unsynchronised_reason(),
+        Some("hears 1 of 3 clocks")
+    );
     assert!(world.is_synchronised(1) && world.is_synchronised(2));
     // After an hour, the isolated node is connected again and must become synchronised.
     world.run(3_600 * SECOND);
@@ -116,13 +119,13 @@ fn an_isolated_node_is_unsynchronised_after_the_lease() {
     assert!(
         world.worst_bound_ns().is_some(),
         "{:?}",
-        world.nodes[0].clock_sync.reason()
+        world.nodes[0].clock_sync.last_unsynchronised_reason()
     );
 }
 
 #[test]
 fn a_restarted_node_adopts_the_time_of_the_others() {
-    let mut world = World::new(3, LOOPBACK, &skewed());
+    let mut world = World::new(3, LOOPBACK, &skewed_machines());
     world.run(30 * SECOND);
     for node in [0, 1, 2, 0] {
         world.stop(node);
@@ -134,7 +137,7 @@ fn a_restarted_node_adopts_the_time_of_the_others() {
         assert!(
             world.is_synchronised(node),
             "{:?}",
-            world.nodes[node].clock_sync.reason()
+            world.nodes[node].clock_sync.last_unsynchronised_reason()
         );
     }
     // Cluster time never jumped, because each restarted node adopted it from the others.
@@ -148,7 +151,7 @@ fn a_restarted_node_adopts_the_time_of_the_others() {
 
 #[test]
 fn after_a_machine_slept_cluster_time_is_set_ahead_once() {
-    let mut world = World::new(4, LOOPBACK, &skewed());
+    let mut world = World::new(4, LOOPBACK, &skewed_machines());
     world.run(20 * SECOND);
     let before_ns = world.stamp(0).cluster_ns;
     world.suspend_all(8 * 3_600 * SECOND);
@@ -157,7 +160,7 @@ fn after_a_machine_slept_cluster_time_is_set_ahead_once() {
         assert!(
             world.is_synchronised(node),
             "{:?}",
-            world.nodes[node].clock_sync.reason()
+            world.nodes[node].clock_sync.last_unsynchronised_reason()
         );
         assert_eq!(world.nodes[node].clock_sync.cluster_steps(), 1);
         assert!(world.stamp(node).cluster_ns - before_ns > 8 * 3_600 * SECOND);
@@ -169,15 +172,15 @@ fn after_a_machine_slept_cluster_time_is_set_ahead_once() {
 #[test]
 fn a_machine_that_slept_alone_is_unsynchronised_until_it_hears_the_others() {
     for (seed, slept_ns) in [(1, 3_600 * SECOND), (2, 20 * SECOND), (3, 300 * MS)] {
-        let mut world = World::new(seed, LOOPBACK, &skewed());
+        let mut world = World::new(seed, LOOPBACK, &skewed_machines());
         world.run(20 * SECOND);
-        world.sleep_one(2, slept_ns);
+        world.suspend_one(2, slept_ns);
         assert!(!world.is_synchronised(2), "after {slept_ns} ns");
         world.run(5 * SECOND);
         assert!(
             world.worst_bound_ns().is_some(),
             "{:?}",
-            world.nodes[2].clock_sync.reason()
+            world.nodes[2].clock_sync.last_unsynchronised_reason()
         );
         assert!(world.spread_ns() < MS, "{}", world.spread_ns());
     }
@@ -185,7 +188,7 @@ fn a_machine_that_slept_alone_is_unsynchronised_until_it_hears_the_others() {
 
 #[test]
 fn a_clock_whose_rate_changed_during_an_hour_of_silence_is_measured_right() {
-    let mut world = World::new(7, LOOPBACK, &skewed());
+    let mut world = World::new(7, LOOPBACK, &skewed_machines());
     world.run(90 * SECOND);
     world.isolate(2, true);
     for minute in 0..70 {
@@ -203,7 +206,7 @@ fn a_clock_whose_rate_changed_during_an_hour_of_silence_is_measured_right() {
 
 #[test]
 fn cluster_time_of_a_single_node_that_is_hours_behind_is_not_adopted() {
-    let mut world = World::new(8, LOOPBACK, &skewed());
+    let mut world = World::new(8, LOOPBACK, &skewed_machines());
     world.run(10 * SECOND);
     // n1 and n2 restart with wall clocks that are five hours ahead, so they start a new cluster time. n3 keeps the old
     // one.
@@ -239,22 +242,22 @@ fn cluster_time_approaches_the_middle_of_the_agreeing_clocks() {
 /// Regression: a wrong clock was reported again after every update of the member list.
 #[test]
 fn an_outvoted_clock_is_reported_once() {
-    let mut world = World::new(9, LOOPBACK, &skewed());
+    let mut world = World::new(9, LOOPBACK, &skewed_machines());
     world.run(10 * SECOND);
     world.set_wall(2, 5 * SECOND);
     for _ in 0..20 {
         world.run(500 * MS);
-        world.tell_members();
+        world.resend_member_list();
     }
     let told = |news: &&(i64, SyncEvent)| matches!(news.1, SyncEvent::Outvoted { .. });
     assert_eq!(world.nodes[0].news.iter().filter(told).count(), 1);
-    assert!(world.is_named(2));
+    assert!(world.is_reported_wrong(2));
 }
 
 #[test]
 fn a_paused_process_is_measured_right_when_it_resumes() {
     for seed in 0..10 {
-        let mut world = World::new(seed, LOOPBACK, &skewed());
+        let mut world = World::new(seed, LOOPBACK, &skewed_machines());
         world.run(20 * SECOND);
         world.pause(1, 20 * SECOND);
         world.run(10 * SECOND);
@@ -293,7 +296,7 @@ fn bounds_hold_for_hours_of_drift_faults_and_bad_networks() {
             match rng.between(0, 9) {
                 0 => {
                     // Correct all clocks first, so that only this one is wrong. Another test covers two wrong clocks.
-                    set_right(&mut world);
+                    correct_wall_clocks(&mut world);
                     world.set_wall(node, rng.between(-7_200 * SECOND, 7_200 * SECOND));
                 }
                 1 => {
@@ -310,7 +313,7 @@ fn bounds_hold_for_hours_of_drift_faults_and_bad_networks() {
                 4 => world.suspend_all(rng.between(SECOND, 3_600 * SECOND)),
                 5 => {
                     // All clocks are set to the same wrong time, one after the other.
-                    set_right(&mut world);
+                    correct_wall_clocks(&mut world);
                     let by_ns = rng.between(-7_200 * SECOND, 7_200 * SECOND);
                     for node in 0..world.nodes.len() {
                         world.set_wall(node, by_ns);
@@ -326,7 +329,7 @@ fn bounds_hold_for_hours_of_drift_faults_and_bad_networks() {
                 }
             }
         }
-        set_right(&mut world);
+        correct_wall_clocks(&mut world);
         world.run(60 * SECOND);
         assert!(
             world.worst_bound_ns().is_some(),
@@ -343,7 +346,7 @@ fn bounds_hold_for_hours_of_drift_faults_and_bad_networks() {
     }
 }
 
-fn set_right(world: &mut World) {
+fn correct_wall_clocks(world: &mut World) {
     for node in 0..world.nodes.len() {
         let wrong_ns = world.now_of(node).injected_ns;
         world.set_wall(node, -wrong_ns);

@@ -15,25 +15,25 @@ use wiber_time::{
     filter::{Filter, Sample},
 };
 
-const LOOPBACK: &str = include_str!("../traces/loopback.txt");
+const LOOPBACK_RECORDING: &str = include_str!("../traces/loopback.txt");
 
-struct Recorded {
+struct RecordedSample {
     peer: &'static str,
     sample: Sample,
     truth_ns: i64,
 }
 
-fn recorded() -> impl Iterator<Item = Recorded> {
-    LOOPBACK.lines().map(|line| {
+fn recorded_samples() -> impl Iterator<Item = RecordedSample> {
+    LOOPBACK_RECORDING.lines().map(|line| {
         let mut words = line.split(' ');
         let peer = words.next().expect("a name");
         let numbers: Vec<i64> = words.map(|word| word.parse().expect("a number")).collect();
         let [t1, t2, t3, t4, truth_ns] = numbers[..] else {
             panic!("{line}");
         };
-        Recorded {
+        RecordedSample {
             peer,
-            sample: Sample::of(t1, t2, t3, t4).expect("possible timestamps"),
+            sample: Sample::from_timestamps(t1, t2, t3, t4).expect("possible timestamps"),
             truth_ns,
         }
     })
@@ -50,15 +50,15 @@ struct Measured {
 #[test]
 fn every_recorded_sample_and_estimate_contains_the_true_offset() {
     let mut peers: BTreeMap<&str, Measured> = BTreeMap::new();
-    for Recorded {
+    for RecordedSample {
         peer,
         sample,
         truth_ns,
-    } in recorded()
+    } in recorded_samples()
     {
         let measured = peers.entry(peer).or_default();
         assert!(
-            sample.offset.holds(truth_ns),
+            sample.offset.contains(truth_ns),
             "{sample:?} does not contain {truth_ns}"
         );
         assert!(
@@ -72,7 +72,7 @@ fn every_recorded_sample_and_estimate_contains_the_true_offset() {
         assert!(measured.drift.push(best), "no rate changed");
         let estimate = best.offset_at(sample.at_ns, measured.drift.rate_ppb());
         assert!(
-            estimate.holds(truth_ns),
+            estimate.contains(truth_ns),
             "{estimate:?} does not contain {truth_ns}"
         );
         measured.bounds_ns.push(estimate.radius());
@@ -82,7 +82,7 @@ fn every_recorded_sample_and_estimate_contains_the_true_offset() {
         let measured = &peers[peer];
         assert!(measured.bounds_ns.len() > 300);
         assert!(
-            measured.drift.rate_ppb().holds(rate_ppb),
+            measured.drift.rate_ppb().contains(rate_ppb),
             "{peer}: {:?}",
             measured.drift.rate_ppb()
         );
@@ -104,7 +104,7 @@ fn the_filter_is_better_than_the_newest_sample() {
     let (mut worst_raw_ns, mut worst_filtered_ns) = (0, 0);
     let mut filter = Filter::default();
     let rate = Interval::around(0, 40_000);
-    for Recorded { sample, truth_ns, .. } in recorded().filter(|one| one.peer == "n2") {
+    for RecordedSample { sample, truth_ns, .. } in recorded_samples().filter(|one| one.peer == "n2") {
         filter.push(sample, rate);
         let best = filter
             .best(sample.at_ns, rate)

@@ -5,14 +5,15 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 use wiber_protocol::probe::ClockAnswer;
 use wiber_time::{
-    ClockSync, MS, Now, SECOND, Stamp, SyncEvent, US, clock_sync::ClockIdentity, drifted, peer::Outcome,
+    ClockSync, MS, Now, SECOND, Stamp, SyncEvent, US, clock_sync::ClockIdentity, drift_offset_ns,
+    peer::Outcome,
 };
 
 /// A small random number generator (splitmix64) whose seed makes runs repeatable.
 pub(crate) struct SeededRng(pub(crate) u64);
 
 impl SeededRng {
-    pub(crate) fn word(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,11 +23,11 @@ impl SeededRng {
 
     pub(crate) fn between(&mut self, lo: i64, hi: i64) -> i64 {
         let span = u64::try_from(hi - lo).expect("from low to high") + 1;
-        lo + i64::try_from(self.word() % span).expect("a span of 63 bits")
+        lo + i64::try_from(self.next_u64() % span).expect("a span of 63 bits")
     }
 
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
-        self.word().is_multiple_of(n)
+        self.next_u64().is_multiple_of(n)
     }
 }
 
@@ -57,7 +58,7 @@ impl Machine {
     }
 
     fn mono_ns(&self, true_ns: i64) -> i64 {
-        true_ns - self.base_ns + self.gained_ns + drifted(true_ns - self.since_ns, self.rate_ppb)
+        true_ns - self.base_ns + self.gained_ns + drift_offset_ns(true_ns - self.since_ns, self.rate_ppb)
     }
 
     /// Returns how far the wall clock is ahead of true time.
@@ -66,7 +67,7 @@ impl Machine {
     }
 
     fn set_rate(&mut self, true_ns: i64, rate_ppb: i64) {
-        self.gained_ns += drifted(true_ns - self.since_ns, self.rate_ppb);
+        self.gained_ns += drift_offset_ns(true_ns - self.since_ns, self.rate_ppb);
         self.since_ns = true_ns;
         self.rate_ppb = rate_ppb;
     }
@@ -157,7 +158,7 @@ impl World {
         };
         for machine in machines {
             let place = world.nodes.len();
-            let run = world.rng.word();
+            let run = world.rng.next_u64();
             world.nodes.push(Node {
                 machine: *machine,
                 clock_sync: clock_sync(place, size, run),
@@ -202,7 +203,7 @@ impl World {
         one.up && !one.asleep && self.stamp(node).bound_ns.is_some()
     }
 
-    fn delay(&mut self) -> Option<i64> {
+    fn random_delay_ns(&mut self) -> Option<i64> {
         let net = self.net;
         if self.rng.one_in(net.lost_one_in) {
             return None;
@@ -227,11 +228,11 @@ impl World {
             let event = self.bodies.remove(&id).expect("every event has a body");
             self.handle(event);
             if self.rng.one_in(16) {
-                self.check();
+                self.check_invariants();
             }
         }
         self.now_ns = end_ns;
-        self.check();
+        self.check_invariants();
     }
 
     fn handle(&mut self, event: Event) {
@@ -242,19 +243,19 @@ impl World {
             return self.push(until_ns, event);
         }
         match event {
-            Event::Look(node, run) => self.look(node, run),
+            Event::Look(node, run) => self.update_and_probe(node, run),
             Event::Request { from, to, nonce } => {
                 if !self.nodes[to].up {
                     return;
                 }
                 let now = self.now_of(to);
-                let mut answer = self.nodes[to].clock_sync.answers(now.mono_ns, &now);
+                let mut answer = self.nodes[to].clock_sync.answer_probe(now.mono_ns, &now);
                 if self.nodes[to].is_older || self.nodes[from].is_older {
                     // Simulate an older release, which neither announces nor understands that cluster time should go
                     // back.
                     answer.may_found &= answer.course.is_none();
                 }
-                if let Some(delay_ns) = self.delay().filter(|_| !self.cut[to][from]) {
+                if let Some(delay_ns) = self.random_delay_ns().filter(|_| !self.cut[to][from]) {
                     let event = Event::Answer {
                         from: to,
                         to: from,
@@ -274,28 +275,30 @@ impl World {
                     return;
                 }
                 let now = self.now_of(to);
-                let place = peer_place(to, from);
+                let place = peer_index(to, from);
                 let clock_sync = &mut self.nodes[to].clock_sync;
-                if clock_sync.hears(place, nonce, answer, now.mono_ns, &now) != Outcome::Refused {
-                    clock_sync.looks(&now);
-                    self.news(to);
+                if clock_sync.handle_answer(place, nonce, answer, now.mono_ns, &now) != Outcome::Refused {
+                    clock_sync.update_cluster_time(&now);
+                    self.collect_events(to);
                 }
             }
         }
     }
 
-    fn look(&mut self, node: usize, run: u64) {
-        if !self.nodes[node].up || self.nodes[node].clock_sync.own().run != run {
+    fn update_and_probe(&mut self, node: usize, run: u64) {
+        if !self.nodes[node].up || self.nodes[node].clock_sync.identity().run != run {
             return;
         }
         let now = self.now_of(node);
-        self.nodes[node].clock_sync.looks(&now);
-        self.news(node);
-        for place in self.nodes[node].clock_sync.due(now.mono_ns) {
-            let nonce = self.rng.word();
-            self.nodes[node].clock_sync.sends(place, nonce, now.mono_ns);
+        self.nodes[node].clock_sync.update_cluster_time(&now);
+        self.collect_events(node);
+        for place in self.nodes[node].clock_sync.peers_to_probe(now.mono_ns) {
+            let nonce = self.rng.next_u64();
+            self.nodes[node]
+                .clock_sync
+                .on_probe_sent(place, nonce, now.mono_ns);
             let to = if place < node { place } else { place + 1 };
-            if let Some(delay_ns) = self.delay().filter(|_| !self.cut[node][to]) {
+            if let Some(delay_ns) = self.random_delay_ns().filter(|_| !self.cut[node][to]) {
                 self.push(
                     self.now_ns + delay_ns,
                     Event::Request {
@@ -310,15 +313,19 @@ impl World {
         self.push(self.now_ns + due_ns.max(100 * US), Event::Look(node, run));
     }
 
-    fn news(&mut self, node: usize) {
+    fn collect_events(&mut self, node: usize) {
         let now_ns = self.now_ns;
         let node = &mut self.nodes[node];
-        node.news
-            .extend(node.clock_sync.take_news().into_iter().map(|news| (now_ns, news)));
+        node.news.extend(
+            node.clock_sync
+                .take_events()
+                .into_iter()
+                .map(|news| (now_ns, news)),
+        );
     }
 
     /// Checks everything that the clock synchronisation guarantees about measured offsets and cluster times.
-    fn check(&mut self) {
+    fn check_invariants(&mut self) {
         for node in 0..self.nodes.len() {
             if self.nodes[node].up && !self.nodes[node].asleep {
                 self.check_offsets(node);
@@ -351,16 +358,17 @@ impl World {
             let is_of_now = peer.is_fresh(now.mono_ns)
                 && self.nodes[other].up
                 && !self.nodes[other].asleep
-                && peer.heard().is_some_and(|heard| {
+                && peer.newest_answer().is_some_and(|heard| {
                     let set_ns = now.mono_ns - (self.now_ns - self.set_ns);
-                    heard.answer.run == self.nodes[other].clock_sync.own().run && heard.asked_ns > set_ns + MS
+                    heard.answer.run == self.nodes[other].clock_sync.identity().run
+                        && heard.asked_ns > set_ns + MS
                 });
             let Some(offset) = peer.wall_offset(&now).filter(|_| is_of_now) else {
                 continue;
             };
             let truth_ns = self.now_of(other).wall_ns - now.wall_ns;
             assert!(
-                offset.holds(truth_ns),
+                offset.contains(truth_ns),
                 "at {} s n{} measures n{}'s offset as {offset:?}, but the true offset is {truth_ns}",
                 self.now_ns / SECOND,
                 node + 1,
@@ -407,7 +415,7 @@ impl World {
     }
 
     /// Suspends the machine of one node. Its monotonic clock and its process stop, but its wall clock continues.
-    pub(crate) fn sleep_one(&mut self, node: usize, span_ns: i64) {
+    pub(crate) fn suspend_one(&mut self, node: usize, span_ns: i64) {
         self.pause(node, span_ns);
         self.nodes[node].asleep = true;
         // Simulates the time until just before the machine wakes.
@@ -420,10 +428,10 @@ impl World {
     }
 
     /// Gives every node the list of members again, as a real node does repeatedly.
-    pub(crate) fn tell_members(&mut self) {
+    pub(crate) fn resend_member_list(&mut self) {
         for node in 0..self.nodes.len() {
             let others = (0..self.nodes.len()).filter(|other| *other != node);
-            let others: Vec<_> = others.map(|other| (name(other), true.into())).collect();
+            let others: Vec<_> = others.map(|other| (node_name(other), true.into())).collect();
             self.nodes[node].clock_sync.set_peers(true.into(), others);
         }
     }
@@ -442,7 +450,7 @@ impl World {
     }
 
     pub(crate) fn start(&mut self, node: usize) {
-        let run = self.rng.word();
+        let run = self.rng.next_u64();
         let size = self.nodes.len();
         let now_ns = self.now_ns;
         let one = &mut self.nodes[node];
@@ -478,7 +486,7 @@ impl World {
 
     /// Simulates time until all running nodes are synchronised and their cluster times are at most 0.5 s from true time.
     /// Returns how long that took.
-    pub(crate) fn run_until_right(&mut self) -> i64 {
+    pub(crate) fn run_until_correct(&mut self) -> i64 {
         let start_ns = self.now_ns;
         let is_right = |world: &Self, node: usize| {
             !world.nodes[node].up
@@ -486,7 +494,7 @@ impl World {
         };
         while !(0..self.nodes.len()).all(|node| is_right(self, node)) {
             let waited_ns = self.now_ns - start_ns;
-            let reason = self.nodes[0].clock_sync.reason();
+            let reason = self.nodes[0].clock_sync.last_unsynchronised_reason();
             assert!(
                 waited_ns < 60 * SECOND,
                 "cluster time is still wrong after a minute: {reason:?}"
@@ -510,7 +518,7 @@ impl World {
     }
 
     /// Returns whether every other running node reports the clock of `node` as wrong.
-    pub(crate) fn is_named(&self, node: usize) -> bool {
+    pub(crate) fn is_reported_wrong(&self, node: usize) -> bool {
         (0..self.nodes.len())
             .filter(|other| *other != node && self.nodes[*other].up)
             .all(|other| {
@@ -518,28 +526,28 @@ impl World {
                 let named = &clock_sync.view().falsetickers;
                 named
                     .iter()
-                    .any(|(place, _)| clock_sync.name_of(*place) == name(node))
+                    .any(|(place, _)| clock_sync.name_of(*place) == node_name(node))
             })
     }
 }
 
-fn name(node: usize) -> String {
+fn node_name(node: usize) -> String {
     format!("n{}", node + 1)
 }
 
-fn peer_place(of: usize, other: usize) -> usize {
+fn peer_index(of: usize, other: usize) -> usize {
     if other < of { other } else { other - 1 }
 }
 
 fn clock_sync(place: usize, size: usize, run: u64) -> ClockSync {
     let own = ClockIdentity {
-        name: name(place),
+        name: node_name(place),
         machine: 1,
         run,
     };
     let peers = (0..size)
         .filter(|other| *other != place)
-        .map(|other| (name(other), true.into()));
+        .map(|other| (node_name(other), true.into()));
     let mut clock_sync = ClockSync::new(own);
     clock_sync.set_peers(true.into(), peers);
     clock_sync

@@ -5,21 +5,21 @@ use crate::{
     injected,
     node_state::ClusterSummary,
     view::{NodeView, ProcessState},
-    words::list,
+    words::join_with_and,
 };
 
 /// The nodes of a scene.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cast {
+pub struct SceneNodes {
     pub leader: String,
     /// The node that the scene kills, freezes, cuts off or delays.
     pub target: String,
     pub voters: Vec<String>,
 }
 
-impl Cast {
+impl SceneNodes {
     /// Chooses the nodes, or returns why the scene is unsafe for this cluster. The nodes refuse forbidden faults themselves.
-    pub fn of(scene: Scene, nodes: &[NodeView], chosen: Option<&str>) -> Result<Self, String> {
+    pub fn choose(scene: Scene, nodes: &[NodeView], chosen: Option<&str>) -> Result<Self, String> {
         let cluster = ClusterSummary::of_nodes(nodes);
         if cluster.running.is_empty() {
             return Err("No node is running.".to_owned());
@@ -31,7 +31,10 @@ impl Cast {
             return Err("A scene needs a cluster of at least three nodes.".to_owned());
         }
         if !cluster.lost.is_empty() {
-            return Err(format!("A scene needs all nodes, also {}.", list(&cluster.lost)));
+            return Err(format!(
+                "A scene needs all nodes, also {}.",
+                join_with_and(&cluster.lost)
+            ));
         }
         let leader = cluster.leader.filter(|_| cluster.verdict.may_fail > 0);
         let leader = leader.ok_or("A scene needs a leader, and a cluster that can lose any one node.")?;
@@ -61,7 +64,7 @@ impl Cast {
     }
 
     /// Returns the voters without the target.
-    pub fn others(&self) -> Vec<&str> {
+    pub fn other_voters(&self) -> Vec<&str> {
         let voters = self.voters.iter().map(String::as_str);
         voters.filter(|id| *id != self.target).collect()
     }
@@ -72,48 +75,55 @@ mod tests {
     use wiber_protocol::status::Role;
 
     use super::*;
-    use crate::fixture::{blank, cut, gone, live};
+    use crate::fixture::{cut_link, killed_node, live_node, unstarted_node};
 
-    fn healthy() -> [NodeView; 3] {
+    fn healthy_nodes() -> [NodeView; 3] {
         [
-            live("n1", Role::Leader, 8),
-            live("n2", Role::Follower, 8),
-            live("n3", Role::Follower, 8),
+            live_node("n1", Role::Leader, 8),
+            live_node("n2", Role::Follower, 8),
+            live_node("n3", Role::Follower, 8),
         ]
     }
 
     #[test]
     fn only_two_scenes_take_the_chosen_node() {
-        let targets = Scene::NAMED.map(|(_, scene)| Cast::of(scene, &healthy(), Some("n3")).unwrap().target);
+        let targets = Scene::ALL_WITH_NAMES.map(|(_, scene)| {
+            SceneNodes::choose(scene, &healthy_nodes(), Some("n3"))
+                .unwrap()
+                .target
+        });
         assert_eq!(targets, ["n1", "n3", "n1", "n3", "n2"]);
-        assert!(Cast::of(Scene::Reads, &healthy(), Some("n9")).is_err());
+        assert!(SceneNodes::choose(Scene::Reads, &healthy_nodes(), Some("n9")).is_err());
     }
 
     #[test]
     fn no_scene_plays_on_a_weakened_cluster() {
-        let (mut short, mut bridged, mut frozen) = (healthy(), healthy(), healthy());
-        short[2] = gone("n3", true);
-        cut(&mut bridged, 1, "n3");
+        let (mut short, mut bridged, mut frozen) = (healthy_nodes(), healthy_nodes(), healthy_nodes());
+        short[2] = killed_node("n3", true);
+        cut_link(&mut bridged, 1, "n3");
         frozen[1].frozen = true;
-        for nodes in [&short, &bridged, &frozen, &["n1", "n2", "n3"].map(blank)] {
-            for (name, scene) in Scene::NAMED {
-                assert!(Cast::of(scene, nodes, None).is_err(), "{name}: {nodes:?}");
+        for nodes in [&short, &bridged, &frozen, &["n1", "n2", "n3"].map(unstarted_node)] {
+            for (name, scene) in Scene::ALL_WITH_NAMES {
+                assert!(
+                    SceneNodes::choose(scene, nodes, None).is_err(),
+                    "{name}: {nodes:?}"
+                );
             }
         }
     }
 
     #[test]
     fn a_process_of_another_supervisor_is_not_killed() {
-        let mut nodes = healthy();
+        let mut nodes = healthy_nodes();
         nodes[0].process = ProcessState::Running {
             pid: 1,
             by_gateway: false,
         };
         assert!(
-            Cast::of(Scene::Dedup, &nodes, None)
+            SceneNodes::choose(Scene::Dedup, &nodes, None)
                 .unwrap_err()
                 .contains("did not start n1")
         );
-        assert!(Cast::of(Scene::Reads, &nodes, Some("n1")).is_ok());
+        assert!(SceneNodes::choose(Scene::Reads, &nodes, Some("n1")).is_ok());
     }
 }

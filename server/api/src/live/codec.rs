@@ -21,7 +21,7 @@ pub struct PageFrame {
 
 impl PageFrame {
     /// Returns the complete frame. `before` is the view after the previous frame.
-    pub fn completed(mut self, before: &ClusterView) -> LiveFrame {
+    pub fn into_full_frame(mut self, before: &ClusterView) -> LiveFrame {
         if let LiveFrame::Change { change, .. } = &mut self.frame {
             for node in change
                 .nodes
@@ -92,7 +92,7 @@ impl Decoder {
 mod tests {
     use super::*;
 
-    fn numbers(count: u64) -> String {
+    fn sample_json_array(count: u64) -> String {
         format!("{:?}", (0..count).map(|n| n * n % 99_991).collect::<Vec<_>>())
     }
 
@@ -100,11 +100,11 @@ mod tests {
     fn each_message_decodes_without_waiting_for_the_next() {
         let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
         for json in [
-            numbers(1),
+            sample_json_array(1),
             "a".repeat(32 << 10),
-            numbers(90_000),
+            sample_json_array(90_000),
             "φ".into(),
-            numbers(5_000),
+            sample_json_array(5_000),
         ] {
             assert_eq!(decoder.decode(&encoder.encode(&json)), Some(json));
         }
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn repeated_text_costs_almost_nothing() {
         let mut encoder = Encoder::default();
-        let [first, second] = [(); 2].map(|()| encoder.encode(&numbers(1_000)).len());
+        let [first, second] = [(); 2].map(|()| encoder.encode(&sample_json_array(1_000)).len());
         assert!(second * 10 < first, "{first}, then {second} bytes");
     }
 }

@@ -21,7 +21,7 @@ pub fn node_state_changed(painted: &NodeView, now: &NodeView) -> bool {
                 || old.voted_for != new.voted_for
                 || old.formation != new.formation
                 || old.faults != new.faults
-                || !clocks_stand_alike(&old.clock, &new.clock)
+                || !have_same_clock_state(&old.clock, &new.clock)
         }
         (None, None) => false,
         _ => true,
@@ -30,7 +30,7 @@ pub fn node_state_changed(painted: &NodeView, now: &NodeView) -> bool {
 
 /// Returns true if both statuses have the same clock state, the same injected clock fault, and the same list of nodes
 /// whose clocks disagree with the majority.
-pub fn clocks_stand_alike(before: &ClockStatus, after: &ClockStatus) -> bool {
+pub fn have_same_clock_state(before: &ClockStatus, after: &ClockStatus) -> bool {
     let named = |clock: &ClockStatus| {
         clock
             .falsetickers

@@ -18,21 +18,24 @@ use super::{
 use crate::{invariants::InvariantsReport, live::codec::PageFrame};
 
 /// A block ends when the JSON of its changes has this size. A snapshot with a full trace adds about 300 KB.
-const FULL_BYTES: usize = 400_000;
+const FULL_BLOCK_BYTES: usize = 400_000;
 
 /// One frame in a block.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Line {
+pub(super) struct FrameLine {
     /// The snapshot or the change, without its trace events.
     pub feed: PageFrame,
-    #[serde(serialize_with = "as_rows", deserialize_with = "from_rows")]
+    #[serde(
+        serialize_with = "serialize_as_rows",
+        deserialize_with = "deserialize_from_rows"
+    )]
     pub trace: Vec<TraceEvent>,
     /// The results of the invariant checks. Only present with a snapshot, or if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checks: Option<InvariantsReport>,
 }
 
-fn as_rows<S: Serializer>(events: &[TraceEvent], serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_as_rows<S: Serializer>(events: &[TraceEvent], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(events.iter().map(Row))
 }
 
@@ -73,7 +76,7 @@ impl Serialize for Row<'_> {
     }
 }
 
-fn from_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TraceEvent>, D::Error> {
+fn deserialize_from_rows<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TraceEvent>, D::Error> {
     let rows = Vec::<ReadRow>::deserialize(deserializer)?;
     Ok(rows.into_iter().map(|row| row.0).collect())
 }
@@ -106,7 +109,7 @@ impl<'de> Visitor<'de> for RowVisitor {
 
 /// The information about one frame that is stored in the file's head.
 #[derive(Clone, Default)]
-pub(super) struct Summary {
+pub(super) struct FrameSummary {
     pub at_ms: i64,
     pub moment: Option<(MomentKind, String)>,
     pub is_thinned: bool,
@@ -118,11 +121,11 @@ pub(super) struct Summary {
 pub(super) struct OpenBlock {
     json: Vec<u8>,
     snapshot_bytes: usize,
-    pub frames: Vec<Summary>,
+    pub frames: Vec<FrameSummary>,
 }
 
 impl OpenBlock {
-    pub(super) fn push(&mut self, line: &Line, summary: Summary) {
+    pub(super) fn push(&mut self, line: &FrameLine, summary: FrameSummary) {
         serde_json::to_writer(&mut self.json, line).expect("a frame has no maps");
         self.json.push(b'\n');
         if self.frames.is_empty() {
@@ -132,7 +135,8 @@ impl OpenBlock {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.frames.len() >= limits::BLOCK_FRAMES || self.json.len() >= self.snapshot_bytes + FULL_BYTES
+        self.frames.len() >= limits::MAX_BLOCK_FRAMES
+            || self.json.len() >= self.snapshot_bytes + FULL_BLOCK_BYTES
     }
 
     pub(super) fn clear(&mut self) {
@@ -140,7 +144,7 @@ impl OpenBlock {
         self.frames.clear();
     }
 
-    pub(super) fn packed(&self) -> Block {
+    pub(super) fn compress(&self) -> Block {
         let bytes: Arc<[u8]> = deflate(&self.json).into();
         Block {
             entry: BlockEntry {
@@ -158,7 +162,7 @@ impl OpenBlock {
 pub(super) struct Block {
     pub entry: BlockEntry,
     pub bytes: Arc<[u8]>,
-    pub frames: Vec<Summary>,
+    pub frames: Vec<FrameSummary>,
 }
 
 impl Block {

@@ -2,13 +2,13 @@
 
 use std::{collections::VecDeque, mem::take};
 
-use super::{Recording, Refusal, block::Line, file::inflate, limits, validation};
+use super::{Recording, RecordingError, block::FrameLine, file::inflate, limits, validation};
 use crate::{
     invariants::InvariantsReport,
-    view::{ClusterView, LiveFrame, TRACE_BEATS, TRACE_EVENTS, keep_newest},
+    view::{ClusterView, LiveFrame, MAX_REPEATED_TRACE_EVENTS, MAX_TRACE_EVENTS, keep_newest},
 };
 
-const MISSING: Refusal = Refusal::Damaged("a frame is missing");
+const MISSING_FRAME: RecordingError = RecordingError::Damaged("a frame is missing");
 
 /// What a page shows at one frame.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,7 +23,7 @@ pub struct Frame {
 pub struct Cursor {
     /// The block from which `lines` were decoded.
     packed: Vec<u8>,
-    lines: Vec<Line>,
+    lines: Vec<FrameLine>,
     /// The number of `lines` that `frame` includes.
     applied: usize,
     frame: Frame,
@@ -32,7 +32,7 @@ pub struct Cursor {
 impl Cursor {
     /// Returns the frame with this number, or the last frame if the number is too high. Refuses an invalid frame that a
     /// gateway could not have written.
-    pub fn seek(&mut self, recording: &Recording, frame: usize) -> Result<&Frame, Refusal> {
+    pub fn seek(&mut self, recording: &Recording, frame: usize) -> Result<&Frame, RecordingError> {
         let (packed, place) = recording.locate(frame);
         if self.packed != packed {
             (self.lines, self.packed, self.applied) = (decode(packed)?, packed.to_vec(), 0);
@@ -44,7 +44,7 @@ impl Cursor {
             (applied, self.frame) = (0, Frame::default());
         }
         self.frame
-            .apply(self.lines.get(applied..=place).ok_or(MISSING)?)?;
+            .apply(self.lines.get(applied..=place).ok_or(MISSING_FRAME)?)?;
         validation::check_frame(&self.frame.view, self.frame.checks.as_ref())?;
         self.applied = place + 1;
         Ok(&self.frame)
@@ -52,7 +52,7 @@ impl Cursor {
 }
 
 impl Frame {
-    fn apply(&mut self, lines: &[Line]) -> Result<(), Refusal> {
+    fn apply(&mut self, lines: &[FrameLine]) -> Result<(), RecordingError> {
         // Work on references to the trace events instead of the events themselves. Each change trims the trace, which
         // moves all its elements, and references are much faster to move.
         let before = take(&mut self.view.trace);
@@ -60,11 +60,11 @@ impl Frame {
         for line in lines {
             validation::check_line(line, &self.view)?;
             trace.extend(&line.trace);
-            match line.feed.clone().completed(&self.view) {
+            match line.feed.clone().into_full_frame(&self.view) {
                 LiveFrame::Snapshot { view } => self.view = view,
                 LiveFrame::Change { seq, at_ms, change } => {
-                    self.view.apply(seq, at_ms, change).map_err(|_| MISSING)?;
-                    keep_newest(&mut trace, TRACE_EVENTS, TRACE_BEATS);
+                    self.view.apply(seq, at_ms, change).map_err(|_| MISSING_FRAME)?;
+                    keep_newest(&mut trace, MAX_TRACE_EVENTS, MAX_REPEATED_TRACE_EVENTS);
                 }
             }
             self.checks = line.checks.clone().or(self.checks.take());
@@ -74,13 +74,13 @@ impl Frame {
     }
 }
 
-fn decode(packed: &[u8]) -> Result<Vec<Line>, Refusal> {
+fn decode(packed: &[u8]) -> Result<Vec<FrameLine>, RecordingError> {
     let mut lines = Vec::new();
-    for json in inflate(packed)?.lines().take(limits::BLOCK_FRAMES) {
-        let line: Line =
-            serde_json::from_str(json).map_err(|_| Refusal::Damaged("a frame cannot be read"))?;
+    for json in inflate(packed)?.lines().take(limits::MAX_BLOCK_FRAMES) {
+        let line: FrameLine =
+            serde_json::from_str(json).map_err(|_| RecordingError::Damaged("a frame cannot be read"))?;
         if lines.is_empty() != matches!(line.feed.frame, LiveFrame::Snapshot { .. }) {
-            return Err(MISSING);
+            return Err(MISSING_FRAME);
         }
         lines.push(line);
     }

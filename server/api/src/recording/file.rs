@@ -14,17 +14,17 @@ use std::sync::Arc;
 use miniz_oxide::{deflate::compress_to_vec, inflate::decompress_to_vec_with_limit, mz_adler32_oxide};
 use serde::{Deserialize, Serialize};
 
-use super::{About, Mark, Moment, Refusal, VERSION, limits};
+use super::{IncompletePeriod, Moment, RecordingError, RecordingMetadata, VERSION, limits};
 
 pub(super) const MAGIC: &str = "wiber-recording ";
 
 /// The head of a recording file: the data that a page needs before it can show any frame.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Head {
-    pub about: About,
+    pub about: RecordingMetadata,
     pub times_ms: Vec<i64>,
     pub moments: Vec<Moment>,
-    pub marks: Vec<Mark>,
+    pub marks: Vec<IncompletePeriod>,
     pub blocks: Vec<BlockEntry>,
     /// The number of frames in the first block that lie before the saved period.
     pub skipped: usize,
@@ -40,7 +40,7 @@ pub(super) struct BlockEntry {
 impl Head {
     /// Selects those of `blocks` that hold this head's frames. Adds their entries to the head, and returns their
     /// contents. `first` is the position of the head's first frame among all frames of `blocks`.
-    pub(super) fn choose<B>(
+    pub(super) fn select_blocks<B>(
         &mut self,
         first: usize,
         blocks: impl Iterator<Item = (BlockEntry, B)>,
@@ -59,12 +59,12 @@ impl Head {
 }
 
 /// A recording file that is not yet joined into bytes. It shares its compressed blocks with the recorder.
-pub struct Saved {
+pub struct SavedRecording {
     pub head: Vec<u8>,
     pub blocks: Vec<Arc<[u8]>>,
 }
 
-impl Saved {
+impl SavedRecording {
     pub(super) fn new(head: &Head, blocks: Vec<Arc<[u8]>>) -> Self {
         let packed = deflate(&serde_json::to_vec(head).expect("the head has no maps"));
         let size = u32::try_from(packed.len()).expect("the ring bounds the head");
@@ -88,7 +88,8 @@ pub(super) fn deflate(json: &[u8]) -> Vec<u8> {
     compress_to_vec(json, 2)
 }
 
-pub(super) fn inflate(packed: &[u8]) -> Result<String, Refusal> {
-    let json = decompress_to_vec_with_limit(packed, limits::JSON_BYTES).ok();
-    (json.and_then(|json| String::from_utf8(json).ok())).ok_or(Refusal::Damaged("a part cannot be unpacked"))
+pub(super) fn inflate(packed: &[u8]) -> Result<String, RecordingError> {
+    let json = decompress_to_vec_with_limit(packed, limits::MAX_JSON_BYTES).ok();
+    (json.and_then(|json| String::from_utf8(json).ok()))
+        .ok_or(RecordingError::Damaged("a part cannot be unpacked"))
 }

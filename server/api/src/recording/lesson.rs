@@ -20,7 +20,7 @@ pub struct Caption {
     pub frame: usize,
     pub sentence: String,
     /// All requests of the client until this step.
-    pub told: Vec<Told>,
+    pub told: Vec<ClientRequest>,
     /// Whether this step shows the damage that breaking the rule causes.
     pub harm: bool,
     /// The client's messages in each node's log, in the order of the nodes.
@@ -51,7 +51,7 @@ pub struct HeldMessage {
 
 /// A request of the client, and the answer that the client received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct ClientRequest {
     pub request: String,
     /// `None` while the client waits.
     pub answer: Option<String>,

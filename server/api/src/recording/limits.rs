@@ -1,10 +1,10 @@
 //! The bounds of a file. A recorder stays within them, and a reader refuses more.
 
 /// Maximum size of the head or of a block, when inflated.
-pub(super) const JSON_BYTES: usize = 4_000_000;
-pub(super) const BLOCK_FRAMES: usize = 64;
+pub(super) const MAX_JSON_BYTES: usize = 4_000_000;
+pub(super) const MAX_BLOCK_FRAMES: usize = 64;
 /// Maximum number of frames. Ten minutes under load produce 12,000 frames.
-pub(super) const FRAMES: usize = 20_000;
-pub(super) const MOMENTS: usize = 1_000;
+pub(super) const MAX_FRAMES: usize = 20_000;
+pub(super) const MAX_MOMENTS: usize = 1_000;
 /// Maximum number of nodes. It is low because computing the verdict tries every combination of four failed nodes.
-pub(super) const NODES: usize = 16;
+pub(super) const MAX_NODES: usize = 16;

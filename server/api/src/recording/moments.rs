@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Maximum length of a moment's text. Longer texts are truncated, so that the head of a file stays small.
-const TEXT_BYTES: usize = 240;
+const MAX_TEXT_BYTES: usize = 240;
 
 /// An important event in a recording, to which the player can jump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,14 +41,14 @@ pub enum MomentKind {
 }
 
 /// The parts of a view that are compared to detect important events.
-pub(super) struct Outline {
+pub(super) struct ViewOutline {
     leader: Option<(String, u64)>,
     nodes: Vec<(String, bool, Standing)>,
     faults: Vec<Fault>,
 }
 
-impl Outline {
-    pub(super) fn of(view: &ClusterView) -> Self {
+impl ViewOutline {
+    pub(super) fn from_view(view: &ClusterView) -> Self {
         Self {
             leader: (view.leader()).and_then(|node| Some((node.id.clone(), node.status.as_ref()?.term))),
             nodes: (view
@@ -75,7 +75,7 @@ impl Outline {
             .or_else(|| Some((MomentKind::Fault, describe(&self.fault_change(before)?) + ".")))
             .or_else(|| {
                 let text = &events.iter().find(|event| event.alarm)?.text;
-                let (start, rest) = text.split_at(text.floor_char_boundary(TEXT_BYTES));
+                let (start, rest) = text.split_at(text.floor_char_boundary(MAX_TEXT_BYTES));
                 Some((
                     MomentKind::Alarm,
                     [start, if rest.is_empty() { "" } else { "…" }].concat(),

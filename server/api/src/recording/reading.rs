@@ -3,24 +3,24 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use super::{
-    About, MAX_FILE_BYTES, Moment, Recording, Refusal, VERSION,
-    file::{BlockEntry, Head, MAGIC, Saved, checksum, inflate},
+    MAX_FILE_BYTES, Moment, Recording, RecordingError, RecordingMetadata, VERSION,
+    file::{BlockEntry, Head, MAGIC, SavedRecording, checksum, inflate},
     validation::{check_head, require},
 };
 
-const CUT_OFF: Refusal = Refusal::Damaged("its end is missing");
+const TRUNCATED_FILE: RecordingError = RecordingError::Damaged("its end is missing");
 
 impl Recording {
     /// Checks the version, the head and all checksums. A [`Cursor`](super::Cursor) checks the frames that it decodes.
-    pub fn open(bytes: Vec<u8>) -> Result<Self, Refusal> {
+    pub fn open(bytes: Vec<u8>) -> Result<Self, RecordingError> {
         if bytes.len() > MAX_FILE_BYTES {
-            return Err(Refusal::TooLarge);
+            return Err(RecordingError::TooLarge);
         }
-        let mut rest = after_version(&bytes)?;
+        let mut rest = strip_version_line(&bytes)?;
         let (size, sum) = (take_number(&mut rest)?, take_number(&mut rest)?);
         let json = inflate(take_checked(&mut rest, size as usize, sum)?)?;
-        let head: Head =
-            serde_json::from_str(&json).map_err(|_| Refusal::Damaged("its list of frames cannot be read"))?;
+        let head: Head = serde_json::from_str(&json)
+            .map_err(|_| RecordingError::Damaged("its list of frames cannot be read"))?;
         check_head(&head)?;
         let blocks_at = bytes.len() - rest.len();
         for block in &head.blocks {
@@ -35,7 +35,7 @@ impl Recording {
     }
 
     /// Returns the file of these frames, with all elections and without a lesson. It has at least one frame.
-    pub fn cut(&self, frames: RangeInclusive<usize>) -> Vec<u8> {
+    pub fn export_frames(&self, frames: RangeInclusive<usize>) -> Vec<u8> {
         let (first, last) = frames.into_inner();
         let last = last.min(self.last_frame());
         let first = first.min(last);
@@ -44,9 +44,9 @@ impl Recording {
         let marks = (self.marks().iter())
             .filter(|mark| mark.to_ms >= times_ms[first] && mark.from_ms <= times_ms[last]);
         let mut head = Head {
-            about: About {
+            about: RecordingMetadata {
                 lesson: None,
-                ..self.about().clone()
+                ..self.metadata().clone()
             },
             times_ms: times_ms[first..=last].to_vec(),
             moments: moments
@@ -58,8 +58,8 @@ impl Recording {
             marks: marks.copied().collect(),
             ..Head::default()
         };
-        let blocks = head.choose(first + self.head.skipped, self.blocks());
-        Saved::new(&head, blocks.into_iter().map(Arc::from).collect()).into_bytes()
+        let blocks = head.select_blocks(first + self.head.skipped, self.blocks());
+        SavedRecording::new(&head, blocks.into_iter().map(Arc::from).collect()).into_bytes()
     }
 
     fn blocks(&self) -> impl Iterator<Item = (BlockEntry, &[u8])> {
@@ -80,24 +80,27 @@ impl Recording {
     }
 }
 
-fn after_version(bytes: &[u8]) -> Result<&[u8], Refusal> {
-    let rest = (bytes.strip_prefix(MAGIC.as_bytes())).ok_or(Refusal::NotARecording)?;
-    let end = rest.iter().position(|byte| *byte == b'\n').ok_or(CUT_OFF)?;
+fn strip_version_line(bytes: &[u8]) -> Result<&[u8], RecordingError> {
+    let rest = (bytes.strip_prefix(MAGIC.as_bytes())).ok_or(RecordingError::NotARecording)?;
+    let end = rest
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .ok_or(TRUNCATED_FILE)?;
     match str::from_utf8(&rest[..end]).map(str::parse) {
         Ok(Ok(VERSION)) => Ok(&rest[end + 1..]),
-        Ok(Ok(version)) if version > VERSION => Err(Refusal::Newer(version)),
-        _ => Err(Refusal::Damaged("its version cannot be read")),
+        Ok(Ok(version)) if version > VERSION => Err(RecordingError::Newer(version)),
+        _ => Err(RecordingError::Damaged("its version cannot be read")),
     }
 }
 
-fn take_number(rest: &mut &[u8]) -> Result<u32, Refusal> {
-    let (number, after) = rest.split_first_chunk().ok_or(CUT_OFF)?;
+fn take_number(rest: &mut &[u8]) -> Result<u32, RecordingError> {
+    let (number, after) = rest.split_first_chunk().ok_or(TRUNCATED_FILE)?;
     *rest = after;
     Ok(u32::from_le_bytes(*number))
 }
 
-fn take_checked<'a>(rest: &mut &'a [u8], size: usize, sum: u32) -> Result<&'a [u8], Refusal> {
-    let part = rest.split_off(..size).ok_or(CUT_OFF)?;
+fn take_checked<'a>(rest: &mut &'a [u8], size: usize, sum: u32) -> Result<&'a [u8], RecordingError> {
+    let part = rest.split_off(..size).ok_or(TRUNCATED_FILE)?;
     require(checksum(part) == sum, "a checksum is wrong")?;
     Ok(part)
 }

@@ -8,9 +8,9 @@ use std::{mem::take, ops::RangeInclusive};
 use wiber_protocol::event::{EventKind, RpcKind, TraceEvent};
 
 use super::{
-    About, Saved,
-    block::{Line, Summary},
-    moments::Outline,
+    RecordingMetadata, SavedRecording,
+    block::{FrameLine, FrameSummary},
+    moments::ViewOutline,
     ring::Ring,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// After this many trace events in one window, only election and fault events are kept. Each `Moment` starts a new window.
-const WINDOW_EVENTS: usize = 2_000;
+const MAX_EVENTS_PER_WINDOW: usize = 2_000;
 const WINDOW_MS: i64 = 5_000;
 /// If two frames are further apart than this, the recording marks a gap between them.
 const GAP_MS: i64 = 3 * HEARTBEAT_MS.cast_signed();
@@ -38,7 +38,7 @@ pub struct Recorder {
 impl Recorder {
     /// Begins with `view` as frame 0.
     pub fn new(mut view: ClusterView) -> Self {
-        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        view.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
         let at_ms = view.at_ms;
         let mut recorder = Self {
             view,
@@ -48,9 +48,9 @@ impl Recorder {
             window_events: 0,
             ring: Ring::default(),
         };
-        recorder.push_snapshot(Summary {
+        recorder.push_snapshot(FrameSummary {
             at_ms,
-            ..Summary::default()
+            ..FrameSummary::default()
         });
         recorder
     }
@@ -73,19 +73,19 @@ impl Recorder {
     }
 
     /// Adds a frame. After an error, call [`Self::resume`].
-    pub fn change(&mut self, seq: u64, at_ms: i64, mut change: Change) -> Result<(), SequenceGap> {
-        change.nodes.iter_mut().for_each(NodeView::drop_lists);
-        let is_thinned = self.thin(&mut change.trace, at_ms);
-        let (before, before_ms) = (Outline::of(&self.view), self.view.at_ms);
+    pub fn record_change(&mut self, seq: u64, at_ms: i64, mut change: Change) -> Result<(), SequenceGap> {
+        change.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
+        let is_thinned = self.thin_trace(&mut change.trace, at_ms);
+        let (before, before_ms) = (ViewOutline::from_view(&self.view), self.view.at_ms);
         let mut stored = change.clone();
         let same_tail = self.drop_same_tails(&mut stored);
         self.view.apply(seq, at_ms, change)?;
-        self.follow_clock(before_ms);
-        let moment = Outline::of(&self.view).moment_since(&before, &stored.cluster_events);
+        self.handle_clock_set_back(before_ms);
+        let moment = ViewOutline::from_view(&self.view).moment_since(&before, &stored.cluster_events);
         if moment.is_some() {
             (self.window_from_ms, self.window_events) = (at_ms, 0);
         }
-        let summary = Summary {
+        let summary = FrameSummary {
             at_ms,
             moment,
             is_thinned,
@@ -95,7 +95,7 @@ impl Recorder {
             self.ring.seal();
             self.push_snapshot(summary);
         } else {
-            let line = Line {
+            let line = FrameLine {
                 trace: take(&mut stored.trace),
                 feed: PageFrame {
                     frame: LiveFrame::Change {
@@ -114,33 +114,34 @@ impl Recorder {
 
     /// Goes on from `view` after changes were missed, and marks the gap.
     pub fn resume(&mut self, mut view: ClusterView) {
-        view.nodes.iter_mut().for_each(NodeView::drop_lists);
+        view.nodes.iter_mut().for_each(NodeView::drop_topics_and_groups);
         let before = std::mem::replace(&mut self.view, view);
-        self.follow_clock(before.at_ms);
+        self.handle_clock_set_back(before.at_ms);
         let mut missed = Vec::from(self.view.cluster_events.clone());
         missed.retain(|event| !before.cluster_events.contains(event));
         self.ring.seal();
-        self.push_snapshot(Summary {
+        self.push_snapshot(FrameSummary {
             at_ms: self.view.at_ms,
-            moment: Outline::of(&self.view).moment_since(&Outline::of(&before), &missed),
+            moment: ViewOutline::from_view(&self.view)
+                .moment_since(&ViewOutline::from_view(&before), &missed),
             is_thinned: false,
             follows_gap: true,
         });
     }
 
     /// Returns the file of the frames that were current during `period_ms`, or `None` if none of them is kept.
-    pub fn save(&self, period_ms: RangeInclusive<i64>, about: About) -> Option<Saved> {
+    pub fn save(&self, period_ms: RangeInclusive<i64>, about: RecordingMetadata) -> Option<SavedRecording> {
         self.ring.save(&period_ms, about)
     }
 
-    fn follow_clock(&mut self, before_ms: i64) {
+    fn handle_clock_set_back(&mut self, before_ms: i64) {
         if self.view.at_ms < before_ms {
-            self.ring.set_back(before_ms - self.view.at_ms);
+            self.ring.shift_times_back(before_ms - self.view.at_ms);
         }
     }
 
-    fn push_snapshot(&mut self, summary: Summary) {
-        let line = Line {
+    fn push_snapshot(&mut self, summary: FrameSummary) {
+        let line = FrameLine {
             trace: take(&mut self.view.trace).into(),
             feed: PageFrame {
                 frame: LiveFrame::Snapshot {
@@ -155,12 +156,12 @@ impl Recorder {
     }
 
     /// Thins out the trace events of a frame. Returns whether any event was dropped.
-    fn thin(&mut self, trace: &mut Vec<TraceEvent>, at_ms: i64) -> bool {
+    fn thin_trace(&mut self, trace: &mut Vec<TraceEvent>, at_ms: i64) -> bool {
         if !(0..WINDOW_MS).contains(&(at_ms - self.window_from_ms)) {
             (self.window_from_ms, self.window_events) = (at_ms, 0);
         }
         let count = trace.len();
-        if self.window_events >= WINDOW_EVENTS {
+        if self.window_events >= MAX_EVENTS_PER_WINDOW {
             trace.retain(is_of_election_or_fault);
         }
         self.window_events += count;

@@ -3,9 +3,9 @@
 use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc};
 
 use super::{
-    About, KEPT_MS, Mark, MarkKind, Moment,
-    block::{Block, OpenBlock, Summary},
-    file::{Head, Saved},
+    IncompletePeriod, KEPT_MS, MarkKind, Moment, RecordingMetadata,
+    block::{Block, FrameSummary, OpenBlock},
+    file::{Head, SavedRecording},
     limits,
 };
 
@@ -15,7 +15,7 @@ pub(super) const RING_BYTES: usize = 20_000_000;
 /// Maximum size of the retired blocks. They stay so that a download which has just begun can finish.
 pub(super) const RETIRED_BYTES: usize = 2_000_000;
 /// Marks of one kind that are closer than this are joined.
-const JOIN_MS: i64 = 5_000;
+const MARK_MERGE_GAP_MS: i64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Ring {
@@ -29,7 +29,7 @@ pub(super) struct Ring {
 impl Ring {
     /// Compresses the open block, and retires the blocks that are too old or too many.
     pub(super) fn seal(&mut self) {
-        let block = self.open.packed();
+        let block = self.open.compress();
         let oldest_ms = block.end_ms() - KEPT_MS;
         self.blocks.push_back(block);
         self.open.clear();
@@ -51,9 +51,9 @@ impl Ring {
     fn is_overfull(&self) -> bool {
         let frames = || self.blocks.iter().flat_map(|block| &block.frames);
         self.blocks.iter().map(|block| block.bytes.len()).sum::<usize>() > RING_BYTES
-            || frames().count() + limits::BLOCK_FRAMES > limits::FRAMES
-            || frames().filter(|frame| frame.moment.is_some()).count() + limits::BLOCK_FRAMES
-                > limits::MOMENTS
+            || frames().count() + limits::MAX_BLOCK_FRAMES > limits::MAX_FRAMES
+            || frames().filter(|frame| frame.moment.is_some()).count() + limits::MAX_BLOCK_FRAMES
+                > limits::MAX_MOMENTS
     }
 
     pub(super) fn frame_count(&self) -> usize {
@@ -61,7 +61,7 @@ impl Ring {
     }
 
     /// Moves all frames back in time, after the clock was set back.
-    pub(super) fn set_back(&mut self, by_ms: i64) {
+    pub(super) fn shift_times_back(&mut self, by_ms: i64) {
         let frames =
             (self.blocks.iter_mut().flat_map(|block| &mut block.frames)).chain(&mut self.open.frames);
         for at_ms in frames.map(|frame| &mut frame.at_ms).chain(&mut self.began_ms) {
@@ -69,10 +69,14 @@ impl Ring {
         }
     }
 
-    pub(super) fn save(&self, period_ms: &RangeInclusive<i64>, about: About) -> Option<Saved> {
-        let newest = self.open.packed();
+    pub(super) fn save(
+        &self,
+        period_ms: &RangeInclusive<i64>,
+        about: RecordingMetadata,
+    ) -> Option<SavedRecording> {
+        let newest = self.open.compress();
         let blocks = || self.blocks.iter().chain([&newest]);
-        let frames: Vec<&Summary> = blocks().flat_map(|block| &block.frames).collect();
+        let frames: Vec<&FrameSummary> = blocks().flat_map(|block| &block.frames).collect();
         let from_ms = (newest.end_ms() - KEPT_MS).max(*period_ms.start());
         let end = frames.partition_point(|frame| frame.at_ms <= *period_ms.end());
         let mut first = frames.partition_point(|frame| frame.at_ms < from_ms);
@@ -87,23 +91,23 @@ impl Ring {
         }
         let mut head = head_of(&frames[first..end], about);
         if let Some(began_ms) = self.began_ms.filter(|_| from_ms < frames[0].at_ms) {
-            let shortened = Mark {
+            let shortened = IncompletePeriod {
                 kind: MarkKind::Shortened,
                 from_ms: from_ms.max(began_ms),
                 to_ms: frames[0].at_ms,
             };
             head.marks.insert(0, shortened);
         }
-        let parts = head.choose(
+        let parts = head.select_blocks(
             first,
             blocks().map(|block| (block.entry, Arc::clone(&block.bytes))),
         );
-        Some(Saved::new(&head, parts))
+        Some(SavedRecording::new(&head, parts))
     }
 }
 
-fn head_of(frames: &[&Summary], about: About) -> Head {
-    let moment = |(frame, summary): (usize, &&Summary)| {
+fn head_of(frames: &[&FrameSummary], about: RecordingMetadata) -> Head {
+    let moment = |(frame, summary): (usize, &&FrameSummary)| {
         let (kind, text) = summary.moment.clone()?;
         Some(Moment { frame, kind, text })
     };
@@ -120,13 +124,20 @@ fn head_of(frames: &[&Summary], about: About) -> Head {
     }
 }
 
-fn marks(frames: &[&Summary], kind: MarkKind, is_marked: fn(&Summary) -> bool) -> Vec<Mark> {
-    let mut marks: Vec<Mark> = Vec::new();
+fn marks(
+    frames: &[&FrameSummary],
+    kind: MarkKind,
+    is_marked: fn(&FrameSummary) -> bool,
+) -> Vec<IncompletePeriod> {
+    let mut marks: Vec<IncompletePeriod> = Vec::new();
     for pair in frames.windows(2).filter(|pair| is_marked(pair[1])) {
         let (from_ms, to_ms) = (pair[0].at_ms, pair[1].at_ms);
-        match marks.last_mut().filter(|last| from_ms - last.to_ms < JOIN_MS) {
+        match marks
+            .last_mut()
+            .filter(|last| from_ms - last.to_ms < MARK_MERGE_GAP_MS)
+        {
             Some(last) => last.to_ms = to_ms,
-            None => marks.push(Mark { kind, from_ms, to_ms }),
+            None => marks.push(IncompletePeriod { kind, from_ms, to_ms }),
         }
     }
     marks

@@ -8,15 +8,18 @@ use wiber_protocol::{
 
 use super::*;
 use crate::{
-    fixture::{at_positions, cluster, gone, live},
+    fixture::{at_positions, cluster, killed_node, live_node},
     invariants::{Invariant, InvariantsReport, Light},
     view::{Change, ClusterEvent, ClusterView, NodeView},
 };
 
-fn start() -> ClusterView {
+fn initial_view() -> ClusterView {
     ClusterView {
         at_ms: 0,
-        ..cluster(&[live("n1", Role::Leader, 1), live("n2", Role::Follower, 1)])
+        ..cluster(&[
+            live_node("n1", Role::Leader, 1),
+            live_node("n2", Role::Follower, 1),
+        ])
     }
 }
 
@@ -59,30 +62,34 @@ fn event(seq: u64) -> TraceEvent {
     }
 }
 
-fn add(recorder: &mut Recorder, at_ms: i64, nodes: Vec<NodeView>, trace: Vec<TraceEvent>) {
+fn add_frame(recorder: &mut Recorder, at_ms: i64, nodes: Vec<NodeView>, trace: Vec<TraceEvent>) {
     let change = Change {
         nodes,
         trace,
         ..Change::default()
     };
-    recorder.change(recorder.view().seq + 1, at_ms, change).unwrap();
+    recorder
+        .record_change(recorder.view().seq + 1, at_ms, change)
+        .unwrap();
 }
 
 /// Returns a recorder with one frame a second.
-fn idle(seconds: i64) -> Recorder {
-    let mut recorder = Recorder::new(start());
+fn idle_recorder(seconds: i64) -> Recorder {
+    let mut recorder = Recorder::new(initial_view());
     for second in 1..=seconds {
-        add(&mut recorder, second * 1_000, vec![], vec![]);
+        add_frame(&mut recorder, second * 1_000, vec![], vec![]);
     }
     recorder
 }
 
-fn saved(recorder: &Recorder) -> Saved {
-    recorder.save(i64::MIN..=i64::MAX, About::default()).unwrap()
+fn save_recording(recorder: &Recorder) -> SavedRecording {
+    recorder
+        .save(i64::MIN..=i64::MAX, RecordingMetadata::default())
+        .unwrap()
 }
 
-fn opened(recorder: &Recorder) -> Recording {
-    Recording::open(saved(recorder).into_bytes()).unwrap()
+fn save_and_open(recorder: &Recorder) -> Recording {
+    Recording::open(save_recording(recorder).into_bytes()).unwrap()
 }
 
 fn marks(recording: &Recording) -> Vec<(MarkKind, i64, i64)> {
@@ -95,14 +102,14 @@ fn marks(recording: &Recording) -> Vec<(MarkKind, i64, i64)> {
 
 #[test]
 fn every_frame_equals_the_live_view_by_steps_and_by_jumps() {
-    let (mut view, mut recorder) = (start(), Recorder::new(start()));
+    let (mut view, mut recorder) = (initial_view(), Recorder::new(initial_view()));
     let mut frames = vec![Frame {
-        view: start(),
+        view: initial_view(),
         checks: None,
     }];
     for step in 1..150 {
         let change = Change {
-            nodes: vec![at_positions(live("n1", Role::Leader, 1), [step / 3; 4])],
+            nodes: vec![at_positions(live_node("n1", Role::Leader, 1), [step / 3; 4])],
             trace: (step * 30..step * 30 + 30).map(event).collect(),
             ..Change::default()
         };
@@ -116,13 +123,13 @@ fn every_frame_equals_the_live_view_by_steps_and_by_jumps() {
         view.apply(view.seq + 1, view.at_ms + 250, change.clone())
             .unwrap();
         recorder.set_checks(checks.clone());
-        recorder.change(view.seq, view.at_ms, change).unwrap();
+        recorder.record_change(view.seq, view.at_ms, change).unwrap();
         frames.push(Frame {
             view: view.clone(),
             checks: Some(checks),
         });
     }
-    let (recording, mut cursor) = (opened(&recorder), Cursor::default());
+    let (recording, mut cursor) = (save_and_open(&recorder), Cursor::default());
     assert_eq!((recording.last_frame(), recorder.last_frame()), (149, 149));
     assert_eq!(marks(&recording), []);
     for frame in (0..150).chain([149, 140, 127, 64, 63, 0, 0, 100]) {
@@ -135,8 +142,10 @@ fn every_frame_equals_the_live_view_by_steps_and_by_jumps() {
 
 #[test]
 fn a_stretch_begins_with_the_frame_that_was_current_and_can_be_cut_again() {
-    let recorder = idle(300);
-    let stretch = recorder.save(70_500..=200_500, About::default()).unwrap();
+    let recorder = idle_recorder(300);
+    let stretch = recorder
+        .save(70_500..=200_500, RecordingMetadata::default())
+        .unwrap();
     assert_eq!(stretch.blocks.len(), 3);
     let stretch = Recording::open(stretch.into_bytes()).unwrap();
     let ends = |recording: &Recording| {
@@ -144,19 +153,19 @@ fn a_stretch_begins_with_the_frame_that_was_current_and_can_be_cut_again() {
     };
     assert_eq!(ends(&stretch), [70_000, 200_000]);
     assert_eq!(
-        ends(&Recording::open(stretch.cut(60..=125)).unwrap()),
+        ends(&Recording::open(stretch.export_frames(60..=125)).unwrap()),
         [130_000, 195_000]
     );
-    assert!(recorder.save(-9..=-1, About::default()).is_none());
+    assert!(recorder.save(-9..=-1, RecordingMetadata::default()).is_none());
 }
 
 #[test]
 fn ten_minutes_are_kept_also_when_the_clock_is_set_back() {
-    let mut recorder = idle(1_000);
-    assert_eq!(opened(&recorder).times_ms()[0], 400_000);
-    assert!(recorder.last_frame() < 600 + 2 * limits::BLOCK_FRAMES);
-    add(&mut recorder, 0, vec![], vec![]);
-    let recording = opened(&recorder);
+    let mut recorder = idle_recorder(1_000);
+    assert_eq!(save_and_open(&recorder).times_ms()[0], 400_000);
+    assert!(recorder.last_frame() < 600 + 2 * limits::MAX_BLOCK_FRAMES);
+    add_frame(&mut recorder, 0, vec![], vec![]);
+    let recording = save_and_open(&recorder);
     assert_eq!((recording.times_ms()[0], marks(&recording)), (-KEPT_MS, vec![]));
 }
 
@@ -168,15 +177,15 @@ fn a_full_ring_frees_its_oldest_blocks_and_says_so() {
         char::from(b'#' + seed.to_be_bytes()[0] % 90)
     };
     let noise: String = (0..400_000).map(|_| letter()).collect();
-    let (mut recorder, mut blocks) = (idle(0), Vec::new());
+    let (mut recorder, mut blocks) = (idle_recorder(0), Vec::new());
     for second in 1..=80 {
         let node = NodeView {
             host: noise.clone(),
-            ..live("n2", Role::Follower, 1)
+            ..live_node("n2", Role::Follower, 1)
         };
-        add(&mut recorder, second * 1_000, vec![node], vec![]);
+        add_frame(&mut recorder, second * 1_000, vec![node], vec![]);
         if second % 40 == 0 {
-            blocks.extend(saved(&recorder).blocks.iter().map(Arc::downgrade));
+            blocks.extend(save_recording(&recorder).blocks.iter().map(Arc::downgrade));
         }
     }
     let mut alive: Vec<_> = blocks.iter().filter_map(Weak::upgrade).collect();
@@ -187,7 +196,7 @@ fn a_full_ring_frees_its_oldest_blocks_and_says_so() {
         (ring::RING_BYTES..=ring::RING_BYTES + ring::RETIRED_BYTES).contains(&bytes),
         "{bytes}"
     );
-    let recording = opened(&recorder);
+    let recording = save_and_open(&recorder);
     assert_eq!(
         marks(&recording),
         [(MarkKind::Shortened, 0, recording.times_ms()[0])]
@@ -196,36 +205,36 @@ fn a_full_ring_frees_its_oldest_blocks_and_says_so() {
 
 #[test]
 fn a_flapping_node_shortens_the_recording_and_leaves_it_readable() {
-    let mut recorder = idle(0);
+    let mut recorder = idle_recorder(0);
     for step in 0..1_200 {
-        add(
+        add_frame(
             &mut recorder,
             step,
             vec![NodeView {
                 live: step % 2 == 1,
-                ..live("n2", Role::Follower, 1)
+                ..live_node("n2", Role::Follower, 1)
             }],
             vec![],
         );
     }
-    assert_eq!(opened(&recorder).marks()[0].kind, MarkKind::Shortened);
+    assert_eq!(save_and_open(&recorder).marks()[0].kind, MarkKind::Shortened);
 }
 
 #[test]
 fn thinning_keeps_votes_and_is_marked_like_gaps() {
-    let mut recorder = idle(0);
+    let mut recorder = idle_recorder(0);
     let vote = TraceEvent::new("n2", EventKind::Vote, 2);
-    add(&mut recorder, 100, vec![], (0..2_000).map(event).collect());
-    add(&mut recorder, 200, vec![], vec![vote.clone(), event(2_001)]);
-    add(&mut recorder, 6_000, vec![], vec![event(2_002)]);
-    add(&mut recorder, 9_000, vec![], vec![]);
-    add(&mut recorder, 12_000, vec![], vec![]);
+    add_frame(&mut recorder, 100, vec![], (0..2_000).map(event).collect());
+    add_frame(&mut recorder, 200, vec![], vec![vote.clone(), event(2_001)]);
+    add_frame(&mut recorder, 6_000, vec![], vec![event(2_002)]);
+    add_frame(&mut recorder, 9_000, vec![], vec![]);
+    add_frame(&mut recorder, 12_000, vec![], vec![]);
     recorder.resume(ClusterView {
         seq: 900,
         at_ms: 13_000,
-        ..start()
+        ..initial_view()
     });
-    let (recording, mut cursor) = (opened(&recorder), Cursor::default());
+    let (recording, mut cursor) = (save_and_open(&recorder), Cursor::default());
     assert_eq!(
         marks(&recording),
         [
@@ -250,14 +259,14 @@ fn thinning_keeps_votes_and_is_marked_like_gaps() {
 
 #[test]
 fn the_moments_of_a_failover_are_the_loss_the_new_leader_and_the_return() {
-    let mut recorder = idle(0);
+    let mut recorder = idle_recorder(0);
     for node in [
-        gone("n1", true),
-        live("n2", Role::Candidate, 2),
-        live("n2", Role::Leader, 2),
-        live("n1", Role::Follower, 2),
+        killed_node("n1", true),
+        live_node("n2", Role::Candidate, 2),
+        live_node("n2", Role::Leader, 2),
+        live_node("n1", Role::Follower, 2),
     ] {
-        add(&mut recorder, 1, vec![node], vec![]);
+        add_frame(&mut recorder, 1, vec![node], vec![]);
     }
     let told = |recording: &Recording| -> Vec<_> {
         (recording
@@ -266,13 +275,13 @@ fn the_moments_of_a_failover_are_the_loss_the_new_leader_and_the_return() {
             .map(|moment| format!("{} {}", moment.frame, moment.text)))
         .collect()
     };
-    let recording = opened(&recorder);
+    let recording = save_and_open(&recorder);
     assert_eq!(
         told(&recording),
         ["1 n1 stops reporting.", "3 n2 leads term 2.", "4 n1 is up."]
     );
     assert_eq!(
-        told(&Recording::open(recording.cut(2..=3)).unwrap()),
+        told(&Recording::open(recording.export_frames(2..=3)).unwrap()),
         ["1 n2 leads term 2."]
     );
 }
@@ -281,9 +290,14 @@ fn the_moments_of_a_failover_are_the_loss_the_new_leader_and_the_return() {
 fn a_moment_names_all_lost_nodes_and_an_alarm_in_a_gap() {
     let mut recorder = Recorder::new(ClusterView {
         cluster_events: [].into(),
-        ..start()
+        ..initial_view()
     });
-    add(&mut recorder, 1, vec![gone("n1", true), gone("n2", true)], vec![]);
+    add_frame(
+        &mut recorder,
+        1,
+        vec![killed_node("n1", true), killed_node("n2", true)],
+        vec![],
+    );
     let alarm = ClusterEvent {
         seq: 1,
         at_ms: 1,
@@ -297,7 +311,7 @@ fn a_moment_names_all_lost_nodes_and_an_alarm_in_a_gap() {
         cluster_events: [alarm].into(),
         ..recorder.view().clone()
     });
-    let texts: Vec<_> = (opened(&recorder)
+    let texts: Vec<_> = (save_and_open(&recorder)
         .moments()
         .iter()
         .map(|moment| moment.text.clone()))
@@ -308,35 +322,35 @@ fn a_moment_names_all_lost_nodes_and_an_alarm_in_a_gap() {
 #[test]
 fn a_foreign_newer_large_cut_or_changed_file_is_refused() {
     let refusal = |bytes: &[u8]| Recording::open(bytes.to_vec()).unwrap_err();
-    assert_eq!(refusal(b"{}"), Refusal::NotARecording);
-    assert_eq!(refusal(b"wiber-recording 2\nanything"), Refusal::Newer(2));
-    assert_eq!(refusal(&vec![0; MAX_FILE_BYTES + 1]), Refusal::TooLarge);
-    let bytes = saved(&idle(70)).into_bytes();
+    assert_eq!(refusal(b"{}"), RecordingError::NotARecording);
+    assert_eq!(refusal(b"wiber-recording 2\nanything"), RecordingError::Newer(2));
+    assert_eq!(refusal(&vec![0; MAX_FILE_BYTES + 1]), RecordingError::TooLarge);
+    let bytes = save_recording(&idle_recorder(70)).into_bytes();
     for at in "wiber-recording 1".len()..bytes.len() {
         let mut changed = bytes.clone();
         changed[at] ^= 0x40;
         assert!(matches!(
             [refusal(&changed), refusal(&bytes[..at])],
-            [Refusal::Damaged(_), Refusal::Damaged(_)]
+            [RecordingError::Damaged(_), RecordingError::Damaged(_)]
         ));
     }
-    assert!(file::inflate(&file::deflate(&vec![b' '; limits::JSON_BYTES + 1])).is_err());
+    assert!(file::inflate(&file::deflate(&vec![b' '; limits::MAX_JSON_BYTES + 1])).is_err());
 }
 
 #[test]
 fn views_that_the_figures_cannot_draw_are_refused() {
-    let node = || live("n1", Role::Leader, 1);
+    let node = || live_node("n1", Role::Leader, 1);
     let mut endless = node();
     endless.status.as_mut().unwrap().last_log_index = u64::MAX;
     let lanes = (0..100).map(|lane| TraceEvent::new(lane.to_string(), EventKind::Vote, 1));
     for view in [
         ClusterView {
             nodes: vec![node(), node()],
-            ..start()
+            ..initial_view()
         },
         ClusterView {
             nodes: vec![endless],
-            ..start()
+            ..initial_view()
         },
         ClusterView {
             nodes: (1..18)
@@ -345,15 +359,15 @@ fn views_that_the_figures_cannot_draw_are_refused() {
                     ..node()
                 })
                 .collect(),
-            ..start()
+            ..initial_view()
         },
         ClusterView {
             seq: u64::MAX,
-            ..start()
+            ..initial_view()
         },
         ClusterView {
             trace: lanes.collect(),
-            ..start()
+            ..initial_view()
         },
         ClusterView {
             trace: [TraceEvent {
@@ -361,10 +375,14 @@ fn views_that_the_figures_cannot_draw_are_refused() {
                 ..event(1)
             }]
             .into(),
-            ..start()
+            ..initial_view()
         },
     ] {
-        assert!(Cursor::default().seek(&opened(&Recorder::new(view)), 0).is_err());
+        assert!(
+            Cursor::default()
+                .seek(&save_and_open(&Recorder::new(view)), 0)
+                .is_err()
+        );
     }
 }
 
@@ -374,16 +392,16 @@ proptest! {
         counts in prop::array::uniform3(prop_oneof![0..70_usize, Just(64), Just(usize::MAX)]),
         frames in 0..72_usize,
     ) {
-        let recorder = idle(70);
-        let mut head = opened(&recorder).head;
+        let recorder = idle_recorder(70);
+        let mut head = save_and_open(&recorder).head;
         [head.skipped, head.blocks[0].frames, head.blocks[1].frames] = counts;
         head.times_ms.truncate(frames);
-        if let Ok(recording) = Recording::open(Saved::new(&head, saved(&recorder).blocks).into_bytes()) {
+        if let Ok(recording) = Recording::open(SavedRecording::new(&head, save_recording(&recorder).blocks).into_bytes()) {
             let mut cursor = Cursor::default();
             for frame in 0..frames {
-                prop_assert!(cursor.seek(&recording, frame).map_or(true, |frame| frame.view.nodes == start().nodes));
+                prop_assert!(cursor.seek(&recording, frame).map_or(true, |frame| frame.view.nodes == initial_view().nodes));
             }
-            prop_assert!(Recording::open(recording.cut(5..=60)).is_ok());
+            prop_assert!(Recording::open(recording.export_frames(5..=60)).is_ok());
         }
     }
 }

@@ -7,12 +7,12 @@ use std::{iter::Sum, ops::Add};
 
 use wiber_protocol::job::{Durations, FIGURE_SERIES, NameFigures};
 
-use crate::words::real;
+use crate::words::as_float;
 
 /// The minimum number of attempts for a meaningful mean.
 pub(super) const MIN_ATTEMPTS: u64 = 5;
 /// The least ratio between the means of neighbouring levels.
-pub(super) const MIN_STEP: f64 = 1.5;
+pub(super) const MIN_LEVEL_RATIO: f64 = 1.5;
 /// The minimum distance between the means of neighbouring levels, in standard errors. It is high because every split point
 /// of the day is tested, for every name.
 const MIN_STANDARD_ERRORS: f64 = 4.0;
@@ -30,19 +30,20 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) fn mean(self) -> f64 {
-        (real(self.ran.sum_ms) / real(self.ran.count)).max(1.0)
+        (as_float(self.ran.sum_ms) / as_float(self.ran.count)).max(1.0)
     }
 
     fn variance(self) -> f64 {
-        (self.squares / real(self.ran.count) - self.mean().powi(2)).max((MIN_DEVIATION * self.mean()).powi(2))
+        (self.squares / as_float(self.ran.count) - self.mean().powi(2))
+            .max((MIN_DEVIATION * self.mean()).powi(2))
     }
 
     /// Uses the larger variance for both samples, because a small sample may have missed the rare long jobs.
     pub(super) fn differs_from(self, other: Self) -> bool {
         let (low, high) = (self.mean().min(other.mean()), self.mean().max(other.mean()));
         let variance = self.variance().max(other.variance());
-        let error = (variance / real(self.ran.count) + variance / real(other.ran.count)).sqrt();
-        high >= low * MIN_STEP && high - low >= error * MIN_STANDARD_ERRORS
+        let error = (variance / as_float(self.ran.count) + variance / as_float(other.ran.count)).sqrt();
+        high >= low * MIN_LEVEL_RATIO && high - low >= error * MIN_STANDARD_ERRORS
     }
 }
 
@@ -80,12 +81,12 @@ pub(super) struct Level {
 
 impl Level {
     pub(super) fn mean(&self) -> f64 {
-        self.core().mean()
+        self.sample_without_outliers().mean()
     }
 
     /// Returns the level's attempts. Leaves out the first and the last period if they are outliers, because they may contain
     /// attempts of a neighbouring level.
-    pub(super) fn core(&self) -> Sample {
+    pub(super) fn sample_without_outliers(&self) -> Sample {
         let mut kept = self.all;
         for edge in [self.last.sample, self.first.sample] {
             if kept.ran.count >= edge.ran.count + MIN_ATTEMPTS {
@@ -129,14 +130,14 @@ pub(super) fn periods(name: &NameFigures, now_ms: i64) -> Vec<Period> {
             sample: Sample {
                 ran: of.ran,
                 failed: of.failed,
-                squares: real(of.ran.sum_ms) * real(of.ran.max_ms),
+                squares: as_float(of.ran.sum_ms) * as_float(of.ran.max_ms),
             },
         }));
     }
     periods
 }
 
-pub(super) fn divide(periods: &[Period]) -> Vec<Level> {
+pub(super) fn divide_into_levels(periods: &[Period]) -> Vec<Level> {
     if periods.len() < 2 {
         return periods
             .iter()
@@ -148,9 +149,13 @@ pub(super) fn divide(periods: &[Period]) -> Vec<Level> {
             .collect();
     }
     let (earlier, later) = periods.split_at(sharpest_change(periods));
-    let mut levels = divide(earlier);
-    for mut level in divide(later) {
-        while let Some(before) = levels.pop_if(|before| !before.core().differs_from(level.core())) {
+    let mut levels = divide_into_levels(earlier);
+    for mut level in divide_into_levels(later) {
+        while let Some(before) = levels.pop_if(|before| {
+            !before
+                .sample_without_outliers()
+                .differs_from(level.sample_without_outliers())
+        }) {
             (level.first, level.all) = (before.first, before.all + level.all);
         }
         levels.push(level);
@@ -162,11 +167,11 @@ pub(super) fn divide(periods: &[Period]) -> Vec<Level> {
 /// means, so that a single long job cannot decide the split.
 fn sharpest_change(periods: &[Period]) -> usize {
     let values: Vec<_> = periods.iter().map(|of| of.sample.mean().ln()).collect();
-    let mean = values.iter().sum::<f64>() / real(values.len());
+    let mean = values.iter().sum::<f64>() / as_float(values.len());
     let (mut excess, mut best) = (0.0, (1e-9, values.len() / 2));
     for (at, value) in (1..values.len()).zip(&values) {
         excess += value - mean;
-        let gain = excess * excess / real(at * (values.len() - at));
+        let gain = excess * excess / as_float(at * (values.len() - at));
         if gain > best.0 {
             best = (gain, at);
         }

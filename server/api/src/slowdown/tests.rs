@@ -4,16 +4,16 @@ use wiber_protocol::job::{Bucket, Durations, FIGURE_SERIES, QueueFigures};
 
 use super::*;
 
-const HOUR: i64 = 3_600;
-const DAY: i64 = 23 * HOUR;
+const HOUR_S: i64 = 3_600;
+const DAY_S: i64 = 23 * HOUR_S;
 
 /// `(start time, running time in milliseconds)` of the jobs from that time on. Jobs that take 1 ms fail.
 type Phase = (i64, u32);
 /// Turns a uniform random number into a factor for one job's time.
 type Noise = fn(f64) -> f64;
 
-const STEADY: Noise = |chance| 0.8 + 0.4 * chance;
-const EXPONENTIAL: Noise = |chance| -chance.ln();
+const STEADY_NOISE: Noise = |chance| 0.8 + 0.4 * chance;
+const EXPONENTIAL_NOISE: Noise = |chance| -chance.ln();
 
 /// Returns the current time for a seed. Each seed puts it at a different position within the time buckets.
 fn now_ms(seed: u32) -> i64 {
@@ -25,7 +25,7 @@ fn now_ms(seed: u32) -> i64 {
     clippy::cast_sign_loss,
     reason = "positive durations"
 )]
-fn day(seed: u32, every_s: usize, phases: &[Phase], noise: Noise) -> NameFigures {
+fn synthetic_day(seed: u32, every_s: usize, phases: &[Phase], noise: Noise) -> NameFigures {
     let (mut name, mut random) = (NameFigures::default(), u64::from(seed));
     for ago in (0..phases[0].0).rev().step_by(every_s) {
         random = random
@@ -33,7 +33,9 @@ fn day(seed: u32, every_s: usize, phases: &[Phase], noise: Noise) -> NameFigures
             .wrapping_add(1_442_695_040_888_963_407);
         let ms = phases.iter().rfind(|phase| phase.0 > ago).unwrap().1;
         let mut job = Bucket::default();
-        job.ran = Durations::single((f64::from(ms) * noise(real((random >> 40) + 1) / real(1 << 24))) as u64);
+        job.ran = Durations::single(
+            (f64::from(ms) * noise(as_float((random >> 40) + 1) / as_float(1 << 24))) as u64,
+        );
         job.failed = (ms == 1).into();
         for (series, (step_ms, count)) in name.series.iter_mut().zip(FIGURE_SERIES) {
             let step = step_ms.cast_signed();
@@ -49,25 +51,25 @@ fn day(seed: u32, every_s: usize, phases: &[Phase], noise: Noise) -> NameFigures
 }
 
 /// Analyses the running time of `name`, with deploys at the given times. Each deploy's version is its time as text.
-fn judged(seed: u32, name: &NameFigures, deploys: &[i64]) -> RunningTime {
+fn analyse_running_time(seed: u32, name: &NameFigures, deploys: &[i64]) -> RunningTime {
     let marks = deploys.iter().map(|ago| {
         let mut mark = VersionMark::default();
         (mark.at_ms, mark.version, mark.previous) =
             (now_ms(seed) - ago * 1_000, ago.to_string(), Some("old".into()));
         mark
     });
-    RunningTime::of("q", name, &marks.collect::<Vec<_>>(), now_ms(seed)).unwrap()
+    RunningTime::from_figures("q", name, &marks.collect::<Vec<_>>(), now_ms(seed)).unwrap()
 }
 
 /// `expected` has the time of the rise, and the running time before it.
 #[track_caller]
-fn check(every_s: usize, phases: &[Phase], deploys: &[i64], expected: Option<Phase>) {
+fn check_slowdown(every_s: usize, phases: &[Phase], deploys: &[i64], expected: Option<Phase>) {
     for seed in 0..20 {
-        let time = judged(seed, &day(seed, every_s, phases, STEADY), deploys);
+        let time = analyse_running_time(seed, &synthetic_day(seed, every_s, phases, STEADY_NOISE), deploys);
         let case = format!("{phases:?}, seed {seed}: {time:?}");
         assert_eq!(time.slowdown.is_some(), expected.is_some(), "{case}");
         if let Some((found, (since, before_ms))) = time.slowdown.zip(expected) {
-            let is_near = |ms: u64, to: u32| (0.75..1.25).contains(&(real(ms) / real(to)));
+            let is_near = |ms: u64, to: u32| (0.75..1.25).contains(&(as_float(ms) / as_float(to)));
             assert_eq!(
                 found.version,
                 deploys.contains(&since).then(|| since.to_string()),
@@ -86,18 +88,21 @@ fn check(every_s: usize, phases: &[Phase], deploys: &[i64], expected: Option<Pha
 #[test]
 fn each_attempt_is_in_one_period() {
     for seed in 0..20 {
-        let periods = levels::periods(&day(seed, 5, &[(2 * HOUR, 9)], STEADY), now_ms(seed));
+        let periods = levels::periods(
+            &synthetic_day(seed, 5, &[(2 * HOUR_S, 9)], STEADY_NOISE),
+            now_ms(seed),
+        );
         assert_eq!(periods.iter().map(|of| of.sample.ran.count).sum::<u64>(), 1_440);
     }
 }
 
 #[test]
 fn a_slowdown_names_the_deploy_at_its_start() {
-    for since in [90, 590, 2_000, HOUR, 20 * HOUR] {
-        check(
+    for since in [90, 590, 2_000, HOUR_S, 20 * HOUR_S] {
+        check_slowdown(
             10,
-            &[(DAY, 300), (since, 2_100)],
-            &[22 * HOUR, since, 20],
+            &[(DAY_S, 300), (since, 2_100)],
+            &[22 * HOUR_S, since, 20],
             Some((since, 300)),
         );
     }
@@ -106,27 +111,27 @@ fn a_slowdown_names_the_deploy_at_its_start() {
 #[test]
 fn minutes_of_figures_or_a_job_an_hour_are_enough() {
     for since in [60, 550, 1_500] {
-        check(
+        check_slowdown(
             3,
             &[(since + 150, 300), (since, 2_100)],
             &[since],
             Some((since, 300)),
         );
     }
-    check(
+    check_slowdown(
         3_600,
-        &[(DAY, 60_000), (7 * HOUR, 300_000)],
-        &[7 * HOUR],
-        Some((7 * HOUR, 60_000)),
+        &[(DAY_S, 60_000), (7 * HOUR_S, 300_000)],
+        &[7 * HOUR_S],
+        Some((7 * HOUR_S, 60_000)),
     );
 }
 
 #[test]
 fn a_deploy_at_another_time_is_not_blamed() {
-    for (since, apart) in [(300, 200), (5 * HOUR, 1_200)] {
-        check(
+    for (since, apart) in [(300, 200), (5 * HOUR_S, 1_200)] {
+        check_slowdown(
             10,
-            &[(DAY, 300), (since, 900)],
+            &[(DAY_S, 300), (since, 900)],
             &[since + apart, since - apart],
             Some((since, 300)),
         );
@@ -136,16 +141,16 @@ fn a_deploy_at_another_time_is_not_blamed() {
 #[test]
 fn a_deploy_late_in_the_first_slow_period_is_named() {
     // The period from 100 s to 90 s ago has only slow attempts, as after a gap without workers.
-    let name = day(0, 1, &[(400, 100), (101, 1_000)], STEADY);
-    let slowdown = judged(0, &name, &[93]).slowdown.unwrap();
+    let name = synthetic_day(0, 1, &[(400, 100), (101, 1_000)], STEADY_NOISE);
+    let slowdown = analyse_running_time(0, &name, &[93]).slowdown.unwrap();
     assert_eq!(slowdown.version.as_deref(), Some("93"));
 }
 
 #[test]
 fn a_rolling_deploy_is_one_rise() {
-    check(
+    check_slowdown(
         2,
-        &[(HOUR, 300), (500, 900), (350, 1_500), (200, 2_100)],
+        &[(HOUR_S, 300), (500, 900), (350, 1_500), (200, 2_100)],
         &[500],
         Some((500, 300)),
     );
@@ -153,16 +158,16 @@ fn a_rolling_deploy_is_one_rise() {
 
 #[test]
 fn the_newest_rise_counts() {
-    let (first, second) = (9 * HOUR, 2 * HOUR);
-    check(
+    let (first, second) = (9 * HOUR_S, 2 * HOUR_S);
+    check_slowdown(
         20,
-        &[(DAY, 100), (first, 400), (second, 2_000)],
+        &[(DAY_S, 100), (first, 400), (second, 2_000)],
         &[first, second],
         Some((second, 400)),
     );
-    check(
+    check_slowdown(
         20,
-        &[(DAY, 300), (first, 9_000), (5 * HOUR, 300), (second, 900)],
+        &[(DAY_S, 300), (first, 9_000), (5 * HOUR_S, 300), (second, 900)],
         &[first],
         Some((second, 300)),
     );
@@ -171,11 +176,11 @@ fn the_newest_rise_counts() {
 #[test]
 fn a_spike_or_half_a_recovery_does_not_end_a_slowdown() {
     for last in [(60, 30_000), (400, 1_000)] {
-        check(
+        check_slowdown(
             5,
-            &[(5 * HOUR, 300), (HOUR, 5_000), last],
-            &[HOUR],
-            Some((HOUR, 300)),
+            &[(5 * HOUR_S, 300), (HOUR_S, 5_000), last],
+            &[HOUR_S],
+            Some((HOUR_S, 300)),
         );
     }
 }
@@ -183,34 +188,38 @@ fn a_spike_or_half_a_recovery_does_not_end_a_slowdown() {
 #[test]
 fn recoveries_hiccups_dips_and_small_changes_are_no_slowdowns() {
     for phases in [
-        &[(DAY, 300), (5 * HOUR, 2_100), (60, 300)][..],
-        &[(DAY, 300), (60, 9_000)],
-        &[(DAY, 2_000), (1_500, 100), (600, 2_000)],
-        &[(DAY, 2_000), (9 * HOUR, 1), (5 * HOUR, 2_000)],
-        &[(DAY, 2_000), (5 * HOUR, 300)],
-        &[(DAY, 300), (5 * HOUR, 500)],
-        &[(DAY, 5), (5 * HOUR, 50)],
-        &[(DAY, 20), (HOUR, 200)],
+        &[(DAY_S, 300), (5 * HOUR_S, 2_100), (60, 300)][..],
+        &[(DAY_S, 300), (60, 9_000)],
+        &[(DAY_S, 2_000), (1_500, 100), (600, 2_000)],
+        &[(DAY_S, 2_000), (9 * HOUR_S, 1), (5 * HOUR_S, 2_000)],
+        &[(DAY_S, 2_000), (5 * HOUR_S, 300)],
+        &[(DAY_S, 300), (5 * HOUR_S, 500)],
+        &[(DAY_S, 5), (5 * HOUR_S, 50)],
+        &[(DAY_S, 20), (HOUR_S, 200)],
         &[(400, 20), (320, 900)],
     ] {
-        check(10, phases, &[5 * HOUR], None);
+        check_slowdown(10, phases, &[5 * HOUR_S], None);
     }
 }
 
 #[test]
 fn noise_is_no_slowdown() {
     let kinds: [Noise; 4] = [
-        EXPONENTIAL,
+        EXPONENTIAL_NOISE,
         f64::recip,
         |chance| if chance < 0.05 { 100.0 } else { 1.0 },
         |chance| if chance < 0.5 { 10.0 } else { 1.0 },
     ];
     for (kind, noise) in kinds.into_iter().enumerate() {
-        for (every_s, span) in [(1, 600), (10, HOUR), (120, DAY), (1_800, DAY)] {
+        for (every_s, span) in [(1, 600), (10, HOUR_S), (120, DAY_S), (1_800, DAY_S)] {
             let is_slow = |seed: &u32| {
-                judged(*seed, &day(*seed, every_s, &[(span, 500)], noise), &[100])
-                    .slowdown
-                    .is_some()
+                analyse_running_time(
+                    *seed,
+                    &synthetic_day(*seed, every_s, &[(span, 500)], noise),
+                    &[100],
+                )
+                .slowdown
+                .is_some()
             };
             assert_eq!(
                 (0..200).filter(is_slow).count(),
@@ -225,14 +234,14 @@ fn noise_is_no_slowdown() {
 fn noise_does_not_hide_a_slowdown() {
     let outliers: Noise = |chance| if chance < 0.01 { 20.0 } else { 1.0 };
     for (noise, since) in [
-        (EXPONENTIAL, 1_500),
-        (EXPONENTIAL, 3 * HOUR),
-        (outliers, 3 * HOUR),
+        (EXPONENTIAL_NOISE, 1_500),
+        (EXPONENTIAL_NOISE, 3 * HOUR_S),
+        (outliers, 3 * HOUR_S),
     ] {
         for seed in 0..40 {
-            let time = judged(
+            let time = analyse_running_time(
                 seed,
-                &day(seed, 5, &[(8 * HOUR, 300), (since, 2_100)], noise),
+                &synthetic_day(seed, 5, &[(8 * HOUR_S, 300), (since, 2_100)], noise),
                 &[since],
             );
             let version = time.slowdown.clone().and_then(|of| of.version);
@@ -244,10 +253,10 @@ fn noise_does_not_hide_a_slowdown() {
 #[test]
 fn the_answer_is_bounded_and_has_the_worst_first() {
     let (mut figures, mut queue) = (Figures::default(), QueueFigures::default());
-    let names = (1..=30).map(|step| day(0, 5, &[(900, 280), (300, step * 100)], |_| 1.0));
+    let names = (1..=30).map(|step| synthetic_day(0, 5, &[(900, 280), (300, step * 100)], |_| 1.0));
     queue.names = names.chain([NameFigures::default()]).collect();
     (figures.at_ms, figures.queues) = (now_ms(0), vec![queue]);
-    let all = Slowdowns::of(&figures);
+    let all = Slowdowns::from_figures(&figures);
     assert_eq!(
         (all.slower_count, all.slower.len(), all.longest.len()),
         (25, 20, 3)

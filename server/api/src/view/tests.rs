@@ -32,10 +32,10 @@ fn repeated_requests_do_not_displace_other_trace_events() {
     )
     .unwrap();
     let seqs: Vec<u64> = view.trace.iter().map(|event| event.seq).collect();
-    assert_eq!(seqs.len(), TRACE_BEATS + 2);
+    assert_eq!(seqs.len(), MAX_REPEATED_TRACE_EVENTS + 2);
     assert_eq!(
-        (seqs[0], seqs[1], seqs[TRACE_BEATS + 1]),
-        (1, 5_000 - TRACE_BEATS as u64, 5_000)
+        (seqs[0], seqs[1], seqs[MAX_REPEATED_TRACE_EVENTS + 1]),
+        (1, 5_000 - MAX_REPEATED_TRACE_EVENTS as u64, 5_000)
     );
 }
 
@@ -52,7 +52,7 @@ fn the_oldest_events_are_dropped_at_the_bound() {
         },
     )
     .unwrap();
-    assert_eq!(view.trace.len(), TRACE_EVENTS);
+    assert_eq!(view.trace.len(), MAX_TRACE_EVENTS);
     assert_eq!(view.trace.front().unwrap().seq, 1_001);
 }
 
@@ -95,6 +95,9 @@ fn reads_do_not_displace_a_message() {
     view.trace.push_back(event(1, RpcKind::Append));
     view.trace
         .extend((2..3_000).map(|seq| event(seq, RpcKind::ReadIndex)));
-    view.keep_newest_trace(TRACE_EVENTS, TRACE_BEATS);
-    assert_eq!((view.trace[0].seq, view.trace.len()), (1, TRACE_BEATS + 1));
+    view.keep_newest_trace(MAX_TRACE_EVENTS, MAX_REPEATED_TRACE_EVENTS);
+    assert_eq!(
+        (view.trace[0].seq, view.trace.len()),
+        (1, MAX_REPEATED_TRACE_EVENTS + 1)
+    );
 }

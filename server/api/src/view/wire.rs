@@ -8,14 +8,14 @@ use super::{Change, ClusterView, LiveFrame, ProcessState};
 /// The error if a field that the variant needs is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the field {field:?} of a {tag:?} is missing")]
-pub(super) struct Missing {
+pub(super) struct MissingField {
     tag: &'static str,
     field: &'static str,
 }
 
 /// Returns the value of the field. If it is missing, returns an error that names the tag and the field.
-fn needed<T>(value: Option<T>, tag: &'static str, field: &'static str) -> Result<T, Missing> {
-    value.ok_or(Missing { tag, field })
+fn required_field<T>(value: Option<T>, tag: &'static str, field: &'static str) -> Result<T, MissingField> {
+    value.ok_or(MissingField { tag, field })
 }
 
 #[derive(Deserialize)]
@@ -35,17 +35,17 @@ pub(super) struct FlatFrame {
 }
 
 impl TryFrom<FlatFrame> for LiveFrame {
-    type Error = Missing;
+    type Error = MissingField;
 
-    fn try_from(flat: FlatFrame) -> Result<Self, Missing> {
+    fn try_from(flat: FlatFrame) -> Result<Self, MissingField> {
         Ok(match flat.event {
             FrameTag::Snapshot => Self::Snapshot {
-                view: needed(flat.view, "snapshot", "view")?,
+                view: required_field(flat.view, "snapshot", "view")?,
             },
             FrameTag::Change => Self::Change {
-                seq: needed(flat.seq, "change", "seq")?,
-                at_ms: needed(flat.at_ms, "change", "at_ms")?,
-                change: needed(flat.change, "change", "change")?,
+                seq: required_field(flat.seq, "change", "seq")?,
+                at_ms: required_field(flat.at_ms, "change", "at_ms")?,
+                change: required_field(flat.change, "change", "change")?,
             },
         })
     }
@@ -71,22 +71,22 @@ pub(super) struct FlatProcess {
 }
 
 impl TryFrom<FlatProcess> for ProcessState {
-    type Error = Missing;
+    type Error = MissingField;
 
-    fn try_from(flat: FlatProcess) -> Result<Self, Missing> {
+    fn try_from(flat: FlatProcess) -> Result<Self, MissingField> {
         Ok(match flat.state {
             ProcessTag::Stopped => Self::Stopped,
             ProcessTag::Starting => Self::Starting {
-                pid: needed(flat.pid, "starting", "pid")?,
+                pid: required_field(flat.pid, "starting", "pid")?,
             },
             ProcessTag::Running => Self::Running {
-                pid: needed(flat.pid, "running", "pid")?,
-                by_gateway: needed(flat.by_gateway, "running", "by_gateway")?,
+                pid: required_field(flat.pid, "running", "pid")?,
+                by_gateway: required_field(flat.by_gateway, "running", "by_gateway")?,
             },
             ProcessTag::Exited => Self::Exited {
-                how: needed(flat.how, "exited", "how")?,
-                at_ms: needed(flat.at_ms, "exited", "at_ms")?,
-                expected: needed(flat.expected, "exited", "expected")?,
+                how: required_field(flat.how, "exited", "how")?,
+                at_ms: required_field(flat.at_ms, "exited", "at_ms")?,
+                expected: required_field(flat.expected, "exited", "expected")?,
             },
         })
     }
@@ -98,7 +98,7 @@ mod tests {
     use wiber_protocol::status::{Formation, Role};
 
     use super::*;
-    use crate::fixture::{at_positions, blank, cluster, gone, live};
+    use crate::fixture::{at_positions, cluster, killed_node, live_node, unstarted_node};
 
     fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T) {
         let text = serde_json::to_string(value).expect("it can be written");
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn every_frame_survives_a_round_trip() {
-        let mut waiting = live("n4", Role::Learner, 0);
+        let mut waiting = live_node("n4", Role::Learner, 0);
         if let Some(status) = &mut waiting.status {
             status.formation = Formation::Waiting {
                 missing: vec!["n3".into()],
@@ -115,12 +115,12 @@ mod tests {
         }
         let starting = crate::view::NodeView {
             process: ProcessState::Starting { pid: 7 },
-            ..blank("n5")
+            ..unstarted_node("n5")
         };
         let nodes = vec![
-            at_positions(live("n1", Role::Leader, 7), [1, 2, 3, 4]),
-            gone("n2", false),
-            blank("n3"),
+            at_positions(live_node("n1", Role::Leader, 7), [1, 2, 3, 4]),
+            killed_node("n2", false),
+            unstarted_node("n3"),
             waiting,
             starting,
         ];

@@ -17,7 +17,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-pub(super) fn install() {
+pub(super) fn install_provider() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         PROVIDER
@@ -26,22 +26,25 @@ pub(super) fn install() {
     });
 }
 
-struct Ring(Algorithm, Vec<u8>);
+struct RingVerifier(Algorithm, Vec<u8>);
 
 fn verifier(algorithm: Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
     if algorithm.family() != key.family() {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }
-    Ok(Box::new(Ring(algorithm, key.try_get_as_bytes()?.to_vec())))
+    Ok(Box::new(RingVerifier(
+        algorithm,
+        key.try_get_as_bytes()?.to_vec(),
+    )))
 }
 
-impl JwtVerifier for Ring {
+impl JwtVerifier for RingVerifier {
     fn algorithm(&self) -> Algorithm {
         self.0
     }
 }
 
-impl Verifier<Vec<u8>> for Ring {
+impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), BadSignature> {
         let Self(algorithm, key) = self;
         let by_secret = |hash| hmac::verify(&hmac::Key::new(hash, key), message, signed);

@@ -12,7 +12,7 @@ use super::Session;
 use crate::{
     app_figures::Cause,
     app_port::{
-        payload::{Payload, publication, safe_json},
+        payload::{Payload, parse_portable_json, publication},
         refusal::Refusal,
         store::Start,
         user::User,
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-const DEFAULT_HISTORY: u64 = 50;
+const DEFAULT_HISTORY_LIMIT: u64 = 50;
 const MAX_TYPING_BYTES: usize = 1 << 10;
 /// An error can quote the client's input, and is cut at this length.
 const MAX_ERROR_CHARS: usize = 200;
@@ -93,13 +93,13 @@ impl Session {
                 let page = store
                     .conversations(user, after, limit.unwrap_or(DEFAULT_CONVERSATIONS))
                     .await?;
-                let rows: Vec<_> = page.conversations.iter().map(row).collect();
+                let rows: Vec<_> = page.conversations.iter().map(conversation_json).collect();
                 json!({"conversations": rows, "next_after": page.next_after})
             }
             "typing" => {
                 let TypingCall { channel, data } = arguments(call)?;
                 let data = data.unwrap_or(json!({})).to_string();
-                if data.len() > MAX_TYPING_BYTES || safe_json(data.as_bytes()).is_none() {
+                if data.len() > MAX_TYPING_BYTES || parse_portable_json(data.as_bytes()).is_none() {
                     return Err(Refusal::over_limit(
                         Cause::Size,
                         "`data` has at most 1024 bytes and 64 levels",
@@ -137,12 +137,12 @@ impl Session {
         let bytes;
         let payload = match (
             call.encoding.as_deref(),
-            Payload::received(Codec::Json, &call.data)?,
+            Payload::from_client_data(Codec::Json, &call.data)?,
         ) {
             (None, payload) => payload,
             (Some("base64"), Payload::Text(text)) if let Ok(decoded) = BASE64.decode(&*text) => {
                 bytes = decoded;
-                Payload::received(Codec::Protobuf, &bytes)?
+                Payload::from_client_data(Codec::Protobuf, &bytes)?
             }
             _ => {
                 return Err(Refusal::bad_request(
@@ -163,7 +163,7 @@ impl Session {
         };
         let (epoch, limit) = (
             call.epoch.unwrap_or_default(),
-            call.limit.unwrap_or(DEFAULT_HISTORY),
+            call.limit.unwrap_or(DEFAULT_HISTORY_LIMIT),
         );
         let page = self
             .port
@@ -193,7 +193,7 @@ fn arguments<T: DeserializeOwned>(call: &Rpc) -> Result<T, Refusal> {
         .map_err(|error| Refusal::bad_request(&format!("{:.MAX_ERROR_CHARS$}", error.to_string())))
 }
 
-fn row(conversation: &Conversation) -> Value {
+fn conversation_json(conversation: &Conversation) -> Value {
     let last = conversation.last.as_ref().map(
         |last| json!({"offset": last.offset, "user": last.sender, "text": last.text, "time": last.at_ms}),
     );

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Session, subscribing::Opener};
+use super::{Session, subscribing::OpenedBy};
 use crate::{
     app_port::{
-        limits::Rate,
+        limits::RefusingRateLimit,
         refusal::Refusal,
         roster::RegisteredSocket,
         token::Claims,
@@ -20,13 +20,18 @@ use crate::{
 
 impl Session {
     pub(super) async fn connect(&self, id: u32, mut asked: Connect) -> Result<(), Refusal> {
-        let verified = self.state.lock().verified.take().ok_or(Refusal::OUT_OF_TURN)?;
+        let verified = self
+            .state
+            .lock()
+            .verified
+            .take()
+            .ok_or(Refusal::CONNECT_OUT_OF_ORDER)?;
         let claims = Claims::verify(&self.port.keys, &asked.token, None, now_ms())?;
-        let seat = self.port.roster.seat(&claims.sub)?;
+        let seat = self.port.roster.register_socket(&claims.sub)?;
         verified.cancel();
         let user = User::new(&claims, seat.account.clone(), self.mailbox.connection.clone());
         let channels: BTreeSet<_> = claims.channels.iter().flatten().cloned().collect();
-        let ttl = self.adopt(&user, &seat, claims).await?;
+        let ttl = self.apply_token(&user, &seat, claims).await?;
         let (mut opened, mut subs) = (Vec::new(), BTreeMap::new());
         for channel in channels {
             let Subscribe {
@@ -42,14 +47,14 @@ impl Session {
                 offset,
                 ..Subscribe::default()
             };
-            match self.open(&user, &subscribe, Opener::Claim).await {
+            match self.open(&user, &subscribe, OpenedBy::Claim).await {
                 Ok((subscription, subscribed)) => {
                     opened.push(subscription);
                     subs.insert(subscribe.channel, subscribed);
                 }
                 Err(refusal) if refusal.is_temporary() => return Err(refusal),
                 // Only count the refusal. The connection succeeds, and the answer omits this channel.
-                Err(refusal) => self.port.count(&refusal),
+                Err(refusal) => self.port.count_refusal(&refusal),
             }
         }
         let mut state = self.state.lock();
@@ -85,7 +90,7 @@ impl Session {
         if claims.sub != user.name() {
             return Err(Refusal::invalid_token("`sub` names another user"));
         }
-        let ttl = self.adopt(user, seat, claims).await?;
+        let ttl = self.apply_token(user, seat, claims).await?;
         Ok(Refreshed {
             client: user.who.client.clone(),
             expires: true,
@@ -94,14 +99,19 @@ impl Session {
     }
 
     /// Gives the socket the rights and the lifetime of a token. Returns the seconds until the next refresh.
-    async fn adopt(&self, user: &User, seat: &RegisteredSocket, claims: Claims) -> Result<u32, Refusal> {
-        user.take(Rate::Reads)?;
+    async fn apply_token(
+        &self,
+        user: &User,
+        seat: &RegisteredSocket,
+        claims: Claims,
+    ) -> Result<u32, Refusal> {
+        user.try_consume(RefusingRateLimit::Reads)?;
         let admission = self.port.store.admit(user, claims.issued_s()).await?;
-        seat.watch(&self.port.store, admission, &self.mailbox);
+        seat.watch_user_removal(&self.port.store, admission, &self.mailbox);
         let (mut state, ttl) = (self.state.lock(), claims.ttl_s(now_ms()));
         state.expires_ms = claims.exp.0;
-        user.adopt(claims);
-        self.review(&mut state, user);
+        user.apply_claims(claims);
+        self.end_denied_subscriptions(&mut state, user);
         Ok(ttl)
     }
 }

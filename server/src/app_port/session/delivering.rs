@@ -11,15 +11,15 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Session,
-    subscribing::{Opener, Source, Subscription},
+    subscribing::{OpenedBy, Source, Subscription},
 };
 use crate::app_port::{
-    cursor::{Cursor, Stop},
+    cursor::{Cursor, StopReason},
     mailbox::MailboxItem,
     refusal::{Refusal, UnsubscribeReason},
     rights::Right,
     user::User,
-    wire::reply::{Pushed, Reply, Repositioned},
+    wire::reply::{PushEvent, Reply, Repositioned},
 };
 
 /// Records that are ready are written together, up to this size.
@@ -39,7 +39,7 @@ impl Session {
                     frames.push(frame);
                 }
                 (MailboxItem::End(channel, ending), Some(user)) => {
-                    self.end(&mut state, user, &channel, ending);
+                    self.end_subscription(&mut state, user, &channel, ending);
                 }
                 (MailboxItem::About(..) | MailboxItem::End(..), _) => {}
             }
@@ -52,12 +52,12 @@ impl Session {
                     bytes += frame.len();
                     frames.push(frame);
                 }
-                Poll::Ready(Err(Stop::FirstRecord)) if subscription.opener == Opener::Claim => {
+                Poll::Ready(Err(StopReason::FirstRecord)) if subscription.opener == OpenedBy::Claim => {
                     subscription.source = self.reopen(subscription.listener.channel.clone());
                 }
                 Poll::Ready(Err(_)) => {
                     let channel = subscription.listener.channel.clone();
-                    self.end(&mut state, user, &channel, UnsubscribeReason::Resubscribe);
+                    self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Resubscribe);
                 }
             }
             if bytes >= BATCH_BYTES {
@@ -79,7 +79,7 @@ impl Session {
         context: &mut Context<'_>,
         user: &User,
         subscription: &mut Subscription,
-    ) -> Poll<Result<Bytes, Stop>> {
+    ) -> Poll<Result<Bytes, StopReason>> {
         let codec = self.mailbox.codec;
         match &mut subscription.source {
             Source::Personal | Source::Lapsed => Poll::Pending,
@@ -95,12 +95,12 @@ impl Session {
                     subscription.source = Source::Topic(Cursor::new(following));
                     Ok(codec.encode(&Reply::push(
                         &subscription.listener.channel,
-                        Pushed::Subscribe(position),
+                        PushEvent::Subscribe(position),
                     )))
                 }
                 // Report any other outcome as a loss. The client then reconnects, and gets the real reason at that
                 // time.
-                _ => Err(Stop::Loss),
+                _ => Err(StopReason::Loss),
             }),
         }
     }

@@ -14,7 +14,7 @@ use crate::{
         user::User,
         wire::{
             command::{SubRefresh, Subscribe},
-            reply::{Answer, Pushed, Reply, SubRefreshed, Subscribed, Unsubscribed},
+            reply::{Answer, PushEvent, Reply, SubRefreshed, Subscribed, Unsubscribed},
         },
     },
     cluster::now_ms,
@@ -24,10 +24,10 @@ use crate::{
 /// The bit of `flag` with which a client asks for an error if its missed records cannot be recovered.
 const REJECT_UNRECOVERED: i64 = 2;
 /// How long a [lapsed](Source::Lapsed) subscription waits for its client to subscribe again.
-const LAPSE_MS: i64 = 10_000;
+const RESUBSCRIBE_TIMEOUT_MS: i64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Opener {
+pub(super) enum OpenedBy {
     Client,
     /// The token's claim `channels` opened the subscription. An SDK can reopen it only by reconnecting.
     Claim,
@@ -45,7 +45,7 @@ pub(super) enum Source {
 
 pub(super) struct Subscription {
     pub listener: Listener,
-    pub opener: Opener,
+    pub opener: OpenedBy,
     pub source: Source,
     present: Option<PresenceGuard>,
     expires_ms: i64,
@@ -94,13 +94,16 @@ impl Session {
         };
         let mut token = None;
         if !asked.token.is_empty() {
-            let claims = token.insert(self.verify_for(user, &asked.channel, &asked.token).await?);
+            let claims = token.insert(
+                self.verify_subscription_token(user, &asked.channel, &asked.token)
+                    .await?,
+            );
             user.rights
                 .write()
                 .by_token
                 .insert(asked.channel.clone(), claims.allow.unwrap_or_default());
         }
-        let opened = self.open(user, asked, Opener::Client).await;
+        let opened = self.open(user, asked, OpenedBy::Client).await;
         let mut state = self.state.lock();
         let (mut subscription, mut subscribed) =
             opened.inspect_err(|_| drop(state.remove(user, &asked.channel)))?;
@@ -119,18 +122,18 @@ impl Session {
         &self,
         user: &User,
         asked: &Subscribe,
-        opener: Opener,
+        opener: OpenedBy,
     ) -> Result<(Subscription, Subscribed), Refusal> {
         let hears = match opener {
             // Send no typing or join events on a channel from the claim `channels`. These events have no offset. On
             // such a channel, the JavaScript SDK would treat a Protobuf publication without an offset as having offset
             // 0.
-            Opener::Claim => WantedEvents::News,
-            Opener::Client if !asked.join_leave => WantedEvents::Typing,
-            Opener::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
-            Opener::Client => return Err(Refusal::DENIED),
+            OpenedBy::Claim => WantedEvents::News,
+            OpenedBy::Client if !asked.join_leave => WantedEvents::Typing,
+            OpenedBy::Client if user.may(Right::Presence, &asked.channel) => WantedEvents::Joins,
+            OpenedBy::Client => return Err(Refusal::DENIED),
         };
-        let listener = self.port.roster.listener(user, &asked.channel, hears)?;
+        let listener = self.port.roster.register_listener(user, &asked.channel, hears)?;
         let saved = asked.recover.then_some((asked.offset, asked.epoch.as_str()));
         let mut subscribed = Subscribed {
             was_recovering: asked.recover,
@@ -169,7 +172,10 @@ impl Session {
     pub(super) fn start(&self, state: &mut State, user: &User, mut subscription: Subscription) {
         subscription.listener.start(user, &self.mailbox);
         if subscription.present.is_none() {
-            subscription.present = self.port.store.join(user, &subscription.listener.channel);
+            subscription.present = self
+                .port
+                .store
+                .join_presence(user, &subscription.listener.channel);
         }
         state.subscriptions.push(subscription);
     }
@@ -179,7 +185,9 @@ impl Session {
         user: &User,
         asked: &SubRefresh,
     ) -> Result<SubRefreshed, Refusal> {
-        let claims = self.verify_for(user, &asked.channel, &asked.token).await?;
+        let claims = self
+            .verify_subscription_token(user, &asked.channel, &asked.token)
+            .await?;
         let mut state = self.state.lock();
         let subscription = state.find(&asked.channel).ok_or(Refusal::DENIED)?;
         subscription.expires_ms = claims.exp.0;
@@ -187,14 +195,19 @@ impl Session {
             .write()
             .by_token
             .insert(asked.channel.clone(), claims.allow.unwrap_or_default());
-        self.review(&mut state, user);
+        self.end_denied_subscriptions(&mut state, user);
         Ok(SubRefreshed {
             expires: true,
             ttl: claims.ttl_s(now_ms()),
         })
     }
 
-    async fn verify_for(&self, user: &User, channel: &str, token: &str) -> Result<Claims, Refusal> {
+    async fn verify_subscription_token(
+        &self,
+        user: &User,
+        channel: &str,
+        token: &str,
+    ) -> Result<Claims, Refusal> {
         let verifying = async {
             let claims = Claims::verify(&self.port.keys, token, Some(channel), now_ms())?;
             if claims.sub != user.name() {
@@ -207,21 +220,23 @@ impl Session {
     }
 
     /// Ends the subscriptions that the user's new rights do not cover.
-    pub(super) fn review(&self, state: &mut State, user: &User) {
+    pub(super) fn end_denied_subscriptions(&self, state: &mut State, user: &User) {
         let mut denied = Vec::new();
         for Subscription {
             listener, present, ..
         } in &mut state.subscriptions
         {
             let may = |right| user.may(right, &listener.channel);
-            if !may(Right::Subscribe) || listener.hears() == WantedEvents::Joins && !may(Right::Presence) {
+            if !may(Right::Subscribe)
+                || listener.wanted_events() == WantedEvents::Joins && !may(Right::Presence)
+            {
                 denied.push(listener.channel.clone());
             } else if present.is_some() != may(Right::Presence) {
-                *present = self.port.store.join(user, &listener.channel);
+                *present = self.port.store.join_presence(user, &listener.channel);
             }
         }
         for channel in denied {
-            self.end(state, user, &channel, UnsubscribeReason::Denied);
+            self.end_subscription(state, user, &channel, UnsubscribeReason::Denied);
         }
     }
 
@@ -239,7 +254,7 @@ impl Session {
                 .find(|found| found.expires_ms <= now_ms)
         {
             let channel = expired.listener.channel.clone();
-            self.end(&mut state, user, &channel, UnsubscribeReason::Expired);
+            self.end_subscription(&mut state, user, &channel, UnsubscribeReason::Expired);
         }
         let next_ms = state
             .subscriptions
@@ -250,17 +265,23 @@ impl Session {
     }
 
     /// Ends a subscription, and tells the client.
-    pub(super) fn end(&self, state: &mut State, user: &User, channel: &str, ending: UnsubscribeReason) {
+    pub(super) fn end_subscription(
+        &self,
+        state: &mut State,
+        user: &User,
+        channel: &str,
+        ending: UnsubscribeReason,
+    ) {
         let Some(subscription) = state.find(channel) else {
             return;
         };
-        if subscription.opener == Opener::Claim && ending != UnsubscribeReason::Denied {
+        if subscription.opener == OpenedBy::Claim && ending != UnsubscribeReason::Denied {
             self.mailbox.close(Refusal::RECONNECT);
         } else if !subscription.is_lapsed() {
             let (code, reason) = ending.code_and_reason();
             self.mailbox.reply(&Reply::push(
                 channel,
-                Pushed::Unsubscribe(Unsubscribed {
+                PushEvent::Unsubscribe(Unsubscribed {
                     code,
                     reason: reason.to_owned(),
                 }),
@@ -268,7 +289,7 @@ impl Session {
         }
         if ending == UnsubscribeReason::Resubscribe {
             subscription.source = Source::Lapsed;
-            subscription.expires_ms = subscription.expires_ms.min(now_ms() + LAPSE_MS);
+            subscription.expires_ms = subscription.expires_ms.min(now_ms() + RESUBSCRIBE_TIMEOUT_MS);
         } else {
             state.remove(user, channel);
         }

@@ -9,9 +9,9 @@ use wiber_protocol::status::{DiskStatus, LimitUse, NodeStatus};
 use crate::app_port::refusal::Refusal;
 
 /// The reserve for the backend is `1 / KEPT_PART` of the topic limit, and the same share of a disk.
-const KEPT_PART: u64 = 5;
+const RESERVE_DIVISOR: u64 = 5;
 /// Maximum disk space that is reserved for the backend, however large the disk is.
-const MAX_KEPT_BYTES: u64 = 2 << 30;
+const MAX_RESERVE_BYTES: u64 = 2 << 30;
 /// A node's status shows a change within this time.
 const STATUS_DELAY: Duration = Duration::from_secs(3);
 
@@ -23,7 +23,7 @@ pub(super) struct FreeCapacity {
 }
 
 impl FreeCapacity {
-    pub(super) fn of(status: &NodeStatus) -> Self {
+    pub(super) fn from_status(status: &NodeStatus) -> Self {
         let dead_bytes = status.cleaning.map_or(0, |cleaning| cleaning.dead_bytes);
         Self::new(
             status.limits.map(|limits| limits.topics),
@@ -35,16 +35,16 @@ impl FreeCapacity {
     fn new(topics: Option<LimitUse>, disk: Option<&DiskStatus>, dead_bytes: u64) -> Self {
         Self {
             topics: topics.map_or(u64::MAX, |LimitUse { used, max }| {
-                (max - max.div_ceil(KEPT_PART)).saturating_sub(used)
+                (max - max.div_ceil(RESERVE_DIVISOR)).saturating_sub(used)
             }),
             bytes: disk.map_or(u64::MAX, |disk| {
                 (disk.free_bytes + dead_bytes)
-                    .saturating_sub((disk.size_bytes / KEPT_PART).min(MAX_KEPT_BYTES))
+                    .saturating_sub((disk.size_bytes / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES))
             }),
         }
     }
 
-    pub(super) fn least(self, other: Self) -> Self {
+    pub(super) fn min_with(self, other: Self) -> Self {
         Self {
             topics: self.topics.min(other.topics),
             bytes: self.bytes.min(other.bytes),
@@ -58,7 +58,7 @@ impl FreeCapacity {
 struct Estimate(Option<(u64, Instant)>);
 
 impl Estimate {
-    fn take(&mut self, reported: u64, amount: u64, now: Instant) -> Option<()> {
+    fn try_consume(&mut self, reported: u64, amount: u64, now: Instant) -> Option<()> {
         let (left, until) = self
             .0
             .filter(|(_, until)| now < *until)
@@ -76,7 +76,7 @@ pub(super) struct Headroom {
 
 impl Headroom {
     /// Subtracts a message from the capacity that users may use, or refuses the message if it does not fit.
-    pub(super) fn take(
+    pub(super) fn admit_message(
         &mut self,
         room: FreeCapacity,
         bytes: usize,
@@ -84,10 +84,12 @@ impl Headroom {
         now: Instant,
     ) -> Result<(), Refusal> {
         self.bytes
-            .take(room.bytes, bytes.max(1) as u64, now)
-            .ok_or(Refusal::NO_DISK)?;
+            .try_consume(room.bytes, bytes.max(1) as u64, now)
+            .ok_or(Refusal::DISK_FULL)?;
         if is_new_topic {
-            self.topics.take(room.topics, 1, now).ok_or(Refusal::NO_TOPICS)?;
+            self.topics
+                .try_consume(room.topics, 1, now)
+                .ok_or(Refusal::TOO_MANY_TOPICS)?;
             // Extend the estimate's validity until a status can show this new topic. If the estimate expired earlier,
             // an outdated status would replace it, and one burst of new topics could use up the backend's whole
             // reserve.
@@ -111,11 +113,20 @@ mod tests {
         let room = FreeCapacity::new(Some(LimitUse { used: 6, max: 10 }), Some(&disk), 50);
         let (mut headroom, now) = (Headroom::default(), Instant::now());
         let results = [(1, true), (1, true), (1, true), (97, false), (1, false)]
-            .map(|(bytes, is_new)| headroom.take(room, bytes, is_new, now).err());
+            .map(|(bytes, is_new)| headroom.admit_message(room, bytes, is_new, now).err());
         assert_eq!(
             results,
-            [None, None, Some(Refusal::NO_TOPICS), None, Some(Refusal::NO_DISK)]
+            [
+                None,
+                None,
+                Some(Refusal::TOO_MANY_TOPICS),
+                None,
+                Some(Refusal::DISK_FULL)
+            ]
         );
-        assert_eq!(headroom.take(room, 100, true, now + STATUS_DELAY), Ok(()));
+        assert_eq!(
+            headroom.admit_message(room, 100, true, now + STATUS_DELAY),
+            Ok(())
+        );
     }
 }

@@ -5,7 +5,7 @@ use tokio::sync::{mpsc, oneshot};
 use wiber_client::{Client, ReadError};
 
 /// Maximum number of topics in one batch, and also the capacity of the queue of questions. Further users wait.
-const MAX_TOGETHER: usize = 512;
+const MAX_BATCH_TOPICS: usize = 512;
 
 type Question = (String, oneshot::Sender<Result<bool, ReadError>>);
 
@@ -14,10 +14,10 @@ pub(super) struct QueueCheck(mpsc::Sender<Question>);
 
 impl QueueCheck {
     pub(super) fn start(client: Client) -> Self {
-        let (questions, mut waiting) = mpsc::channel::<Question>(MAX_TOGETHER);
+        let (questions, mut waiting) = mpsc::channel::<Question>(MAX_BATCH_TOPICS);
         tokio::spawn(async move {
             let mut asked = Vec::new();
-            while waiting.recv_many(&mut asked, MAX_TOGETHER).await > 0 {
+            while waiting.recv_many(&mut asked, MAX_BATCH_TOPICS).await > 0 {
                 let (topics, callers): (Vec<_>, Vec<_>) = asked.drain(..).unzip();
                 let answers = client.are_queues(&topics).await;
                 for (place, caller) in callers.into_iter().enumerate() {

@@ -10,7 +10,7 @@ use wiber_protocol::conversation::{Conversation, MAX_CONVERSATIONS};
 use super::Store;
 use crate::{
     app_port::{
-        limits::{Rate, WaitingRateLimit},
+        limits::{RefusingRateLimit, WaitingRateLimit},
         position::{Epoch, StoredOffsets},
         refusal::Refusal,
         rights::{PERSONAL_PREFIX, Right},
@@ -61,23 +61,23 @@ impl Store {
         channel: &str,
         saved: Option<(u64, &str)>,
     ) -> Result<Option<Following>, Refusal> {
-        self.authorize(user, Rate::Reads, Right::Subscribe, channel)
+        self.authorize(user, RefusingRateLimit::Reads, Right::Subscribe, channel)
             .await?;
         if channel.starts_with(PERSONAL_PREFIX) {
             return Ok(None);
         }
         let recovered = |extent: &StoredOffsets| {
             saved
-                .filter(|(offset, epoch)| extent.continues(*offset, epoch))
+                .filter(|(offset, epoch)| extent.can_resume_from(*offset, epoch))
                 .map(|(offset, _)| offset)
         };
         let newest = Read::new(channel, ReadFrom::Last);
-        let mut extent = self.extent(channel).await?;
+        let mut extent = self.stored_offsets(channel).await?;
         if saved.is_some() && recovered(&extent).is_none() {
             // Confirm with a strong read before reporting lost records, because a single node may just be behind.
             self.read(user, newest.clone().limit(0), Consistency::Strong)
                 .await?;
-            extent = self.extent(channel).await?;
+            extent = self.stored_offsets(channel).await?;
         }
         let offset = recovered(&extent).unwrap_or(extent.high_watermark);
         let mut end = offset;
@@ -95,7 +95,7 @@ impl Store {
             .metered(user.connection.clone())
             .reader(&Subscribe::new(channel).start(SubscribeStart::From(offset + 1)));
         Ok(Some(Following {
-            reader: reader.map_err(|error| self.rejected(&error))?,
+            reader: reader.map_err(|error| self.rejection_refusal(&error))?,
             is_recovered: recovered(&extent).is_some(),
             start: extent.log_start_offset,
             epoch: extent.epoch,
@@ -113,7 +113,8 @@ impl Store {
         epoch: &str,
         limit: u64,
     ) -> Result<HistoryPage, Refusal> {
-        self.authorize(user, Rate::Reads, Right::History, channel).await?;
+        self.authorize(user, RefusingRateLimit::Reads, Right::History, channel)
+            .await?;
         let read = Read::new(channel, ReadFrom::Last)
             .limit(limit.min(PAGE_RECORDS))
             .max_bytes(PAGE_BYTES);
@@ -183,7 +184,7 @@ impl Store {
         after: Option<String>,
         limit: u64,
     ) -> Result<ConversationPage, Refusal> {
-        user.take(Rate::Reads)?;
+        user.try_consume(RefusingRateLimit::Reads)?;
         let mut query = ConversationQuery::new(user.name());
         (query.after, query.limit) = (after, limit.clamp(1, MAX_CONVERSATIONS));
         if query.after.is_some() && query.place().is_none() {
@@ -191,21 +192,21 @@ impl Store {
                 "`after` is the `next_after` of the previous page",
             ));
         }
-        let turn = self.turn(Consistency::Strong).await?;
+        let turn = self.acquire_read_permit(Consistency::Strong).await?;
         let page = Box::pin(self.client.conversations(&query))
             .await
-            .map_err(|error| self.unread(&error))?;
+            .map_err(|error| self.read_error_refusal(&error))?;
         drop(turn);
         // Each row costs three records from the log: its last message and two read markers.
-        pace(user, vec![0; 3 * page.conversations.len()]).await;
+        throttle_records(user, vec![0; 3 * page.conversations.len()]).await;
         Ok(page)
     }
 
-    pub(super) async fn extent(&self, topic: &str) -> Result<StoredOffsets, Refusal> {
+    pub(super) async fn stored_offsets(&self, topic: &str) -> Result<StoredOffsets, Refusal> {
         match Box::pin(self.messages.topic_end(topic)).await {
             Ok(end) => Ok(StoredOffsets::from(&end)),
-            Err(EndError::Refused(reason)) => Err(self.rejected(&reason)),
-            Err(error) => Err(self.unread(&ReadError::Unavailable(error.to_string()))),
+            Err(EndError::Refused(reason)) => Err(self.rejection_refusal(&reason)),
+            Err(error) => Err(self.read_error_refusal(&ReadError::Unavailable(error.to_string()))),
         }
     }
 
@@ -228,7 +229,7 @@ impl Store {
                 .first()
                 .is_none_or(|first| epoch.origin.is_some_and(|origin| origin <= first.log_index))
         };
-        let extent = self.extent(topic).await?;
+        let extent = self.stored_offsets(topic).await?;
         match self.read(user, read.clone(), Consistency::Local).await {
             Ok(page)
                 if page.high_watermark >= extent.high_watermark
@@ -242,7 +243,7 @@ impl Store {
             _ => {}
         }
         let page = self.read(user, read, Consistency::Strong).await?;
-        let epoch = self.extent(topic).await?.epoch;
+        let epoch = self.stored_offsets(topic).await?.epoch;
         if !has_start(&page, &epoch) {
             return Err(Refusal::UNRECOVERABLE);
         }
@@ -254,15 +255,15 @@ impl Store {
     }
 
     async fn read(&self, user: &User, read: Read, consistency: Consistency) -> Result<ReadPage, Refusal> {
-        let turn = self.turn(consistency).await?;
+        let turn = self.acquire_read_permit(consistency).await?;
         let client = self.client.metered(user.connection.clone());
         let page = Box::pin(client.read_page(&read.consistency(consistency)))
             .await
-            .map_err(|error| self.unread(&error))?;
+            .map_err(|error| self.read_error_refusal(&error))?;
         drop(turn);
         let sizes: Vec<_> = page.records.iter().map(size_of_body).collect();
         let _held = user.connection.charge(sizes.iter().sum());
-        pace(user, sizes).await;
+        throttle_records(user, sizes).await;
         Ok(page)
     }
 }
@@ -272,7 +273,7 @@ pub(crate) fn size_of_body(record: &RecordLine) -> usize {
 }
 
 /// Charges records of these sizes to the user's rate limit, and waits until the limit allows them.
-pub(super) async fn pace(user: &User, sizes: Vec<usize>) {
+pub(super) async fn throttle_records(user: &User, sizes: Vec<usize>) {
     let now = Instant::now();
     if let Some(until) = sizes
         .into_iter()

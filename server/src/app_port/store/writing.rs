@@ -10,7 +10,7 @@ use super::{Store, headroom::FreeCapacity};
 use crate::{
     app_figures::Cause,
     app_port::{
-        limits::Rate,
+        limits::RefusingRateLimit,
         payload::{Payload, id_prefix},
         refusal::Refusal,
         rights::{Right, is_conversation_of},
@@ -33,8 +33,8 @@ impl Store {
         id: Option<&str>,
         payload: &Payload<'_>,
     ) -> Result<Published, Refusal> {
-        let is_known = self.is_plain(channel);
-        self.authorize(user, Rate::Messages, Right::Publish, channel)
+        let is_known = self.is_cached_non_queue(channel);
+        self.authorize(user, RefusingRateLimit::Messages, Right::Publish, channel)
             .await?;
         let (bytes, max_bytes) = (payload.bytes().len(), user.account.limits.size_bytes);
         if bytes > max_bytes as usize {
@@ -51,7 +51,7 @@ impl Store {
         }
         let is_new = !is_known && !self.exists(channel).await?;
         if is_new {
-            user.take(Rate::Conversations)?;
+            user.try_consume(RefusingRateLimit::Conversations)?;
         }
         let published = self
             .publish(&publish, bytes, is_new)
@@ -62,7 +62,7 @@ impl Store {
                 }
             })?;
         if !is_known {
-            self.note_plain(channel);
+            self.cache_non_queue(channel);
         }
         if let Some(offset) = published
             .offset
@@ -82,7 +82,7 @@ impl Store {
 
     /// Moves the user's read marker forward, and returns its resulting offset.
     pub(crate) async fn mark_read(&self, user: &User, channel: &str, offset: u64) -> Result<u64, Refusal> {
-        self.authorize(user, Rate::Reads, Right::Subscribe, channel)
+        self.authorize(user, RefusingRateLimit::Reads, Right::Subscribe, channel)
             .await?;
         if !is_conversation_of(user.name(), channel) {
             return Err(Refusal::DENIED);
@@ -90,19 +90,19 @@ impl Store {
         self.client
             .mark_read(channel, user.name(), offset)
             .await
-            .map_err(|error| self.unread(&error))
+            .map_err(|error| self.read_error_refusal(&error))
     }
 
     async fn exists(&self, topic: &str) -> Result<bool, Refusal> {
-        let extent = self.extent(topic).await?;
+        let extent = self.stored_offsets(topic).await?;
         if extent.epoch.origin.is_none() || extent.log_start_offset <= extent.high_watermark {
             return Ok(extent.epoch.origin.is_some());
         }
         // The topic has no records left. An empty topic and a deleted topic have the same offset range, so ask the
         // cluster whether the topic still exists.
-        let _turn = self.turn(Consistency::Strong).await?;
+        let _turn = self.acquire_read_permit(Consistency::Strong).await?;
         let found = Box::pin(self.client.topic(topic)).await;
-        Ok(found.map_err(|error| self.unread(&error))?.is_some())
+        Ok(found.map_err(|error| self.read_error_refusal(&error))?.is_some())
     }
 
     async fn publish(
@@ -113,16 +113,17 @@ impl Store {
     ) -> Result<Published, Refusal> {
         let room = self
             .cluster
-            .of_live_members(FreeCapacity::of)
+            .map_live_members(FreeCapacity::from_status)
             .into_iter()
-            .reduce(FreeCapacity::least);
-        let room = room
-            .ok_or_else(|| self.logged(&"no node's admin port reports its status", Refusal::UNAVAILABLE))?;
+            .reduce(FreeCapacity::min_with);
+        let room = room.ok_or_else(|| {
+            self.log_and_refuse(&"no node's admin port reports its status", Refusal::UNAVAILABLE)
+        })?;
         let taken = self
             .headroom
             .lock()
-            .take(room, bytes, is_new_topic, Instant::now());
-        taken.map_err(|refusal| self.logged(&refusal.text, refusal.clone()))?;
+            .admit_message(room, bytes, is_new_topic, Instant::now());
+        taken.map_err(|refusal| self.log_and_refuse(&refusal.text, refusal.clone()))?;
         Box::pin(self.client.send(publish))
             .await
             .map_err(|error| match error {
@@ -130,15 +131,17 @@ impl Store {
                     Refusal::bad_request("this `id` was used for another message")
                 }
                 PublishError::TooLarge { max_bytes } => too_large(max_bytes),
-                PublishError::TooManyTopics { .. } => self.logged(&error, Refusal::NO_TOPICS),
+                PublishError::TooManyTopics { .. } => self.log_and_refuse(&error, Refusal::TOO_MANY_TOPICS),
                 PublishError::Unknown(_) | PublishError::IdExpired { .. } => {
-                    self.logged(&error, Refusal::OUTCOME_UNKNOWN)
+                    self.log_and_refuse(&error, Refusal::OUTCOME_UNKNOWN)
                 }
-                PublishError::Unavailable(_) => self.logged(&error, Refusal::UNAVAILABLE),
+                PublishError::Unavailable(_) => self.log_and_refuse(&error, Refusal::UNAVAILABLE),
                 _ if error.refusal() == Some(wiber_client::Refusal::TopicFull) => {
                     Refusal::over_limit(Cause::Size, "the channel is full")
                 }
-                PublishError::Rejected(_) | PublishError::OffsetMismatch { .. } => self.rejected(&error),
+                PublishError::Rejected(_) | PublishError::OffsetMismatch { .. } => {
+                    self.rejection_refusal(&error)
+                }
             })
     }
 }

@@ -17,13 +17,13 @@ pub(crate) struct Command {
     #[prost(message, optional, tag = 5)]
     pub subscribe: Option<Subscribe>,
     #[prost(message, optional, tag = 6)]
-    pub unsubscribe: Option<OnChannel>,
+    pub unsubscribe: Option<ChannelRequest>,
     #[prost(message, optional, tag = 7)]
     pub publish: Option<Publish>,
     #[prost(message, optional, tag = 8)]
-    pub presence: Option<OnChannel>,
+    pub presence: Option<ChannelRequest>,
     #[prost(message, optional, tag = 9)]
-    pub presence_stats: Option<OnChannel>,
+    pub presence_stats: Option<ChannelRequest>,
     #[prost(message, optional, tag = 10)]
     pub history: Option<History>,
     #[prost(message, optional, tag = 11)]
@@ -41,10 +41,10 @@ pub(crate) struct Command {
 pub(crate) enum Request {
     Connect(Connect),
     Subscribe(Subscribe),
-    Unsubscribe(OnChannel),
+    Unsubscribe(ChannelRequest),
     Publish(Publish),
-    Presence(OnChannel),
-    PresenceStats(OnChannel),
+    Presence(ChannelRequest),
+    PresenceStats(ChannelRequest),
     History(History),
     Rpc(Rpc),
     Refresh(Refresh),
@@ -108,7 +108,7 @@ pub(crate) struct Subscribe {
 
 #[derive(PartialEq, Message, Deserialize)]
 #[serde(default)]
-pub(crate) struct OnChannel {
+pub(crate) struct ChannelRequest {
     #[prost(string, tag = 1)]
     pub channel: String,
 }
@@ -137,14 +137,14 @@ pub(crate) struct History {
     #[prost(int32, tag = 7)]
     pub limit: i32,
     #[prost(message, optional, tag = 8)]
-    pub since: Option<Since>,
+    pub since: Option<StreamPosition>,
     #[prost(bool, tag = 9)]
     pub reverse: bool,
 }
 
 #[derive(PartialEq, Message, Deserialize)]
 #[serde(default)]
-pub(crate) struct Since {
+pub(crate) struct StreamPosition {
     #[prost(uint64, tag = 1)]
     pub offset: u64,
     #[prost(string, tag = 2)]

@@ -6,7 +6,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 
 use super::{
     Codec,
-    reply::{Publication, Pushed, Reply},
+    reply::{Publication, PushEvent, Reply},
 };
 use crate::app_port::payload::Payload;
 
@@ -23,13 +23,13 @@ const COMMANDS: [&str; 10] = [
     r#"{"send":{"data":1}}"#,
 ];
 /// JSON's special characters, and the bytes that begin a group or continue a number in Protobuf.
-const TRICKY: &[u8] = b"[]{}\"\\,:-e09\n\0\x13\x7f\x80\xff";
+const TRICKY_BYTES: &[u8] = b"[]{}\"\\,:-e09\n\0\x13\x7f\x80\xff";
 
-fn valid(codec: Codec, json: &'static str) -> Vec<u8> {
+fn valid_frame(codec: Codec, json: &'static str) -> Vec<u8> {
     match codec {
         Codec::Json => format!("{json}\n").into(),
         Codec::Protobuf => Codec::Json
-            .take(&mut json.into())
+            .take_command(&mut json.into())
             .unwrap()
             .encode_length_delimited_to_vec(),
     }
@@ -40,9 +40,9 @@ fn damage(frame: &mut Vec<u8>, random: &mut StdRng) {
     let end = frame.len().min(start + random.random_range(0..3));
     let new = match random.random_range(0..20) {
         0 => return frame.truncate(start),
-        1 => vec![*TRICKY.choose(random).unwrap(); random.random_range(0..2_000)],
+        1 => vec![*TRICKY_BYTES.choose(random).unwrap(); random.random_range(0..2_000)],
         2..5 => frame[random.random_range(0..=start)..end].to_vec(),
-        5..12 => vec![*TRICKY.choose(random).unwrap()],
+        5..12 => vec![*TRICKY_BYTES.choose(random).unwrap()],
         _ => (start..end).map(|_| random.random()).collect(),
     };
     frame.splice(start..end, new);
@@ -50,18 +50,18 @@ fn damage(frame: &mut Vec<u8>, random: &mut StdRng) {
 
 /// Checks that `data` comes back unchanged, and reaches a JSON client as one line that it can parse.
 fn check_delivery(codec: Codec, data: &[u8], seed: u64) {
-    let Ok(sent) = Payload::received(codec, data) else {
+    let Ok(sent) = Payload::from_client_data(codec, data) else {
         return;
     };
     for topic in ["room", "dm:ada:bob"] {
         let body = sent.body("ada", topic);
-        let (_, stored) = Payload::stored(&body, topic, Some("ada"));
+        let (_, stored) = Payload::from_record_body(&body, topic, Some("ada"));
         assert_eq!(stored, sent, "seed {seed}");
         let publication = Publication {
             data: stored.data(Codec::Json),
             ..Publication::default()
         };
-        let line = Codec::Json.encode(&Reply::push(topic, Pushed::Pub(publication)));
+        let line = Codec::Json.encode(&Reply::push(topic, PushEvent::Pub(publication)));
         assert!(
             !line.contains(&b'\n') && serde_json::from_slice::<serde_json::Value>(&line).is_ok(),
             "seed {seed}"
@@ -73,7 +73,7 @@ fn check_delivery(codec: Codec, data: &[u8], seed: u64) {
 fn damaged_frames_are_parsed_or_refused_and_their_data_harms_no_reader() {
     let seeds = std::env::var("WIBER_FUZZ_SEEDS").map_or(5_000, |seeds| seeds.parse().unwrap());
     for codec in [Codec::Json, Codec::Protobuf] {
-        let (samples, mut refused) = (COMMANDS.map(|json| valid(codec, json)), 0);
+        let (samples, mut refused) = (COMMANDS.map(|json| valid_frame(codec, json)), 0);
         for seed in 0..seeds {
             let mut random = StdRng::seed_from_u64(seed);
             let mut frame = [(); 2]
@@ -84,7 +84,7 @@ fn damaged_frames_are_parsed_or_refused_and_their_data_harms_no_reader() {
             }
             let mut frame = Bytes::from(frame);
             while let before @ 1.. = frame.len() {
-                let Ok(command) = codec.take(&mut frame) else {
+                let Ok(command) = codec.take_command(&mut frame) else {
                     refused += 1;
                     break;
                 };
@@ -106,9 +106,9 @@ fn deep_nesting_overflows_no_stack_here_or_in_a_reader() {
     for depth in (1..140).chain([100_000]) {
         let data = "[".repeat(depth) + &"]".repeat(depth);
         let json = format!(r#"{{"id":1,"other":{data},"publish":{{"data":{data}}}}}"#);
-        assert!(Codec::Json.take(&mut json.into()).is_ok());
+        assert!(Codec::Json.take_command(&mut json.into()).is_ok());
         check_delivery(Codec::Protobuf, data.as_bytes(), depth as u64);
     }
     let groups = [&[0x80, 0x80, 0x04][..], &vec![0x13; 1 << 16]].concat();
-    assert!(Codec::Protobuf.take(&mut groups.into()).is_err());
+    assert!(Codec::Protobuf.take_command(&mut groups.into()).is_err());
 }

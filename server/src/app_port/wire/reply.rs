@@ -18,15 +18,15 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    pub(crate) fn to(id: u32, answer: Answer) -> Self {
+    pub(crate) fn for_command(id: u32, answer: Answer) -> Self {
         Self {
             id,
             answer: Some(answer),
         }
     }
 
-    pub(crate) fn push(channel: &str, event: Pushed) -> Self {
-        Self::to(
+    pub(crate) fn push(channel: &str, event: PushEvent) -> Self {
+        Self::for_command(
             0,
             Answer::Push(Push {
                 channel: channel.to_owned(),
@@ -60,7 +60,7 @@ pub(crate) enum Answer {
     #[prost(message, tag = 12)]
     Ping(Empty),
     #[prost(message, tag = 13)]
-    Rpc(Returned),
+    Rpc(RpcResult),
     #[prost(message, tag = 14)]
     Refresh(Refreshed),
     #[prost(message, tag = 15)]
@@ -71,20 +71,20 @@ pub(crate) enum Answer {
 pub(crate) struct Push {
     #[prost(string, tag = 2)]
     pub channel: String,
-    #[prost(oneof = "Pushed", tags = "4, 5, 6, 7, 9")]
+    #[prost(oneof = "PushEvent", tags = "4, 5, 6, 7, 9")]
     #[serde(flatten)]
-    pub event: Option<Pushed>,
+    pub event: Option<PushEvent>,
 }
 
 #[derive(PartialEq, Oneof, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Pushed {
+pub(crate) enum PushEvent {
     #[prost(message, tag = 4)]
     Pub(Publication),
     #[prost(message, tag = 5)]
-    Join(Visitor),
+    Join(JoinOrLeave),
     #[prost(message, tag = 6)]
-    Leave(Visitor),
+    Leave(JoinOrLeave),
     #[prost(message, tag = 7)]
     Unsubscribe(Unsubscribed),
     #[prost(message, tag = 9)]
@@ -185,7 +185,7 @@ pub(crate) struct ClientInfo {
 }
 
 #[derive(PartialEq, Message, Serialize)]
-pub(crate) struct Visitor {
+pub(crate) struct JoinOrLeave {
     #[prost(message, optional, tag = 1)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub info: Option<ClientInfo>,
@@ -224,7 +224,7 @@ pub(crate) struct HistoryPage {
 }
 
 #[derive(PartialEq, Message, Serialize)]
-pub(crate) struct Returned {
+pub(crate) struct RpcResult {
     #[prost(bytes = "vec", tag = 1)]
     #[serde(serialize_with = "raw_json", skip_serializing_if = "Vec::is_empty")]
     pub data: Vec<u8>,

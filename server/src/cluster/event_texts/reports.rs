@@ -1,8 +1,8 @@
 //! The texts of the cluster events that come from a node's statuses and from its trace.
 
 use wiber_api::{
-    log_match::discarded,
-    words::{counted, grouped, list},
+    log_match::discarded_entries,
+    words::{count_with_noun, group_digits, join_with_and},
 };
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
@@ -16,7 +16,7 @@ const USUAL_WAIT_MS: u64 = 2_000;
 
 /// Compares two successive statuses of a node and returns a cluster event for each important change. Leaves out warnings
 /// that one of the `others` has already reported.
-pub(in crate::cluster) fn of_status(
+pub(in crate::cluster) fn events_from_status(
     before: Option<&NodeStatus>,
     after: &NodeStatus,
     others: &[&NodeStatus],
@@ -42,14 +42,14 @@ pub(in crate::cluster) fn of_status(
             0 => String::new(),
             count => format!(
                 " It had {}: the next leader commits those that it has, and the others are discarded.",
-                counted(count, "uncommitted entry", "uncommitted entries")
+                count_with_noun(count, "uncommitted entry", "uncommitted entries")
             ),
         };
         say(format!("{id} no longer leads{why}.{open}"), false);
     }
-    if let Some(entries) = before.and_then(|before| discarded(before, after)) {
-        let count = counted(entries.count, "uncommitted entry", "uncommitted entries");
-        let first = grouped(entries.first_index);
+    if let Some(entries) = before.and_then(|before| discarded_entries(before, after)) {
+        let count = count_with_noun(entries.count, "uncommitted entry", "uncommitted entries");
+        let first = group_digits(entries.first_index);
         say(
             format!("{id} has discarded {count} from index {first} on, and takes the leader’s instead."),
             false,
@@ -65,7 +65,7 @@ pub(in crate::cluster) fn of_status(
             say(
                 format!(
                     "{id} has no data yet and waits for {} to form a cluster.",
-                    list(missing)
+                    join_with_and(missing)
                 ),
                 false,
             );
@@ -92,7 +92,10 @@ pub(in crate::cluster) fn of_status(
 
 /// Writes the text of the cluster event for a node that takes no part in the cluster. Returns `None` if the node takes
 /// part, or may do so soon.
-pub(in crate::cluster) fn of_standing(status: &NodeStatus, members: &MemberList) -> Option<EventText> {
+pub(in crate::cluster) fn non_participation_event(
+    status: &NodeStatus,
+    members: &MemberList,
+) -> Option<EventText> {
     if members.asks_to_join(status) {
         return None;
     }
@@ -112,7 +115,7 @@ fn is_waiting(status: &NodeStatus) -> bool {
 
 /// Writes the text of the cluster event for a trace event. Returns `None` if the trace event is not important enough,
 /// for example if a node became a follower. Votes are not listed one by one, because the winner names them.
-pub(in crate::cluster) fn of_event(event: &TraceEvent) -> Option<EventText> {
+pub(in crate::cluster) fn event_from_trace(event: &TraceEvent) -> Option<EventText> {
     let id = &event.node;
     let detail = event.detail_text();
     let (text, alarm) = match event.kind {

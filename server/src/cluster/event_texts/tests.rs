@@ -93,10 +93,10 @@ fn a_running_node_that_is_no_member_is_not_counted_as_alive() {
     status.out_of_service = Some("another process is n1".into());
     let nodes = vec![&n1, &n2, &n3];
     assert_eq!(
-        EventContext { nodes }.left_without(2),
+        EventContext { nodes }.describe_remaining_voters(2),
         ("1 of 3 alive: no majority.".to_owned(), true)
     );
-    let text = of_standing(n1.status.as_ref().unwrap(), &MemberList(members())).unwrap();
+    let text = non_participation_event(n1.status.as_ref().unwrap(), &MemberList(members())).unwrap();
     assert!(text.alarm && text.text.starts_with("n1 is not a member: "));
 }
 
@@ -129,7 +129,7 @@ fn waiting_and_joining_of_a_blank_node_are_each_reported_once() {
         }
     };
     let told = |before: &NodeStatus, after: &NodeStatus| -> Vec<String> {
-        of_status(Some(before), after, &[])
+        events_from_status(Some(before), after, &[])
             .into_iter()
             .map(|sentence| sentence.text)
             .collect()
@@ -163,12 +163,12 @@ fn a_warning_is_reported_once() {
         warnings: vec!["n4 is in cluster.yaml only".into()],
         ..before.clone()
     };
-    let told = of_status(Some(&before), &after, &[]);
+    let told = events_from_status(Some(&before), &after, &[]);
     assert_eq!(told.len(), 1);
     assert_eq!(told[0].text, "n1 reports: n4 is in cluster.yaml only.");
-    assert_eq!(of_status(Some(&after), &after, &[]), []);
+    assert_eq!(events_from_status(Some(&after), &after, &[]), []);
     assert_eq!(
-        of_status(Some(&before), &after, &[&after]),
+        events_from_status(Some(&before), &after, &[&after]),
         [],
         "another node reported it"
     );

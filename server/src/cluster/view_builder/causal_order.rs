@@ -35,7 +35,12 @@ impl CausalOrder {
     /// Returns the sort key for a step of a term. The key is the step's time `at_us`. If that time contradicts the
     /// order of the terms and their phases, the key is moved so that it follows all earlier steps and precedes all
     /// later ones.
-    pub(super) fn place(&mut self, cluster: Option<ClusterId>, step: (u64, TermPhase), at_us: i64) -> i64 {
+    pub(super) fn assign_sort_key(
+        &mut self,
+        cluster: Option<ClusterId>,
+        step: (u64, TermPhase),
+        at_us: i64,
+    ) -> i64 {
         let (mut after_us, mut before_us) = (i64::MIN, i64::MAX);
         for placed in self.0.iter().filter(|placed| placed.cluster == cluster) {
             match placed.step.cmp(&step) {
@@ -79,7 +84,7 @@ mod tests {
         for arrival in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
             let (mut order, mut keys) = (CausalOrder::default(), [0; 3]);
             for place in arrival {
-                keys[place] = order.place(None, steps[place].0, steps[place].1);
+                keys[place] = order.assign_sort_key(None, steps[place].0, steps[place].1);
             }
             assert!(keys[0] < keys[1] && keys[1] < keys[2], "{arrival:?}: {keys:?}");
         }
@@ -88,9 +93,9 @@ mod tests {
     #[test]
     fn the_terms_of_a_new_cluster_start_again() {
         let mut order = CausalOrder::default();
-        order.place(Some(ClusterId(1)), (9, TermPhase::Leads), 1_000);
+        order.assign_sort_key(Some(ClusterId(1)), (9, TermPhase::Leads), 1_000);
         assert_eq!(
-            order.place(Some(ClusterId(2)), (1, TermPhase::Asks), 5_000),
+            order.assign_sort_key(Some(ClusterId(2)), (1, TermPhase::Asks), 5_000),
             5_000
         );
     }

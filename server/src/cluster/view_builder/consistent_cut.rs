@@ -3,7 +3,7 @@
 //!
 //! A busy log grows by hundreds of entries between two reports, so the newest reports contradict each other. All nodes
 //! report at the same regular instants, and the gateway shows the leader's newest report for which every follower has a
-//! consistent report (see [`fits`]). Reports are only chosen, never changed.
+//! consistent report (see [`are_consistent`]). Reports are only chosen, never changed.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -51,14 +51,14 @@ impl Reports {
         });
     }
 
-    fn newest(&self) -> usize {
+    fn newest_index(&self) -> usize {
         self.reports.len().saturating_sub(1)
     }
 
     /// Shows the report at `place`, and drops the earlier ones.
     fn show(&mut self, place: usize) {
         if place > 0 {
-            let urgency = pace::of_status(Some(&self.reports[0].status), &self.reports[place].status);
+            let urgency = pace::status_urgency(Some(&self.reports[0].status), &self.reports[place].status);
             self.urgency = self.urgency.max(urgency);
             self.reports.drain(..place);
         }
@@ -73,7 +73,7 @@ impl Reports {
 
 /// Returns whether both reports can be true at the same moment: neither report shows an effect of something that the
 /// other node has not done yet.
-fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
+fn are_consistent(leader: &NodeStatus, other: &NodeStatus) -> bool {
     let peer = leader.peers.iter().find(|peer| peer.raft_id == other.raft_id);
     let Some(peer) = peer.filter(|_| other.term <= leader.term) else {
         return true;
@@ -90,11 +90,11 @@ fn fits(leader: &NodeStatus, other: &NodeStatus) -> bool {
 
 /// Returns, for each node, the index of the report to show. A node that takes no part in the cluster shows its newest
 /// report. If no consistent set exists, the other nodes keep their current reports.
-fn choose(nodes: &[TrackedNode]) -> Vec<usize> {
+fn choose_reports(nodes: &[TrackedNode]) -> Vec<usize> {
     let leads = |node: &TrackedNode| node.view.takes_part() && node.view.live_role() == Some(Role::Leader);
     let is_overdue = nodes.iter().any(|node| node.reports.is_overdue());
     let Some(leader) = nodes.iter().position(leads).filter(|_| !is_overdue) else {
-        return nodes.iter().map(|node| node.reports.newest()).collect();
+        return nodes.iter().map(|node| node.reports.newest_index()).collect();
     };
     let cut_through = |(place, anchor): (usize, &Report)| {
         let places = nodes.iter().enumerate().map(|(index, node)| {
@@ -102,9 +102,9 @@ fn choose(nodes: &[TrackedNode]) -> Vec<usize> {
                 Some(place)
             } else if node.view.takes_part() {
                 let mut reports = node.reports.reports.iter();
-                reports.rposition(|report| fits(&anchor.status, &report.status))
+                reports.rposition(|report| are_consistent(&anchor.status, &report.status))
             } else {
-                Some(node.reports.newest())
+                Some(node.reports.newest_index())
             }
         });
         places.collect::<Option<Vec<usize>>>()
@@ -113,7 +113,7 @@ fn choose(nodes: &[TrackedNode]) -> Vec<usize> {
         if node.view.takes_part() {
             0
         } else {
-            node.reports.newest()
+            node.reports.newest_index()
         }
     };
     let mut anchors = nodes[leader].reports.reports.iter().enumerate().rev();
@@ -124,7 +124,7 @@ fn choose(nodes: &[TrackedNode]) -> Vec<usize> {
 
 impl TrackedNode {
     /// Returns the node as the browsers get it.
-    pub(super) fn shown(&self) -> NodeView {
+    pub(super) fn shown_view(&self) -> NodeView {
         let mut view = self.view.clone();
         if let Some(report) = self.reports.reports.front() {
             view.status = Some(report.status.clone());
@@ -138,18 +138,19 @@ impl ViewBuilder {
     /// Shows the newest reports at once, even if they contradict each other.
     pub(crate) fn show_newest(&mut self) {
         for node in &mut self.nodes {
-            node.reports.show(node.reports.newest());
-            node.throttle.raise(Urgency::Immediate);
+            node.reports.show(node.reports.newest_index());
+            node.throttle.raise_urgency(Urgency::Immediate);
         }
     }
 
     /// Decides again which node leads, and which reports are shown.
     pub(super) fn update_cut(&mut self) {
         self.mark_deposed();
-        let places = choose(&self.nodes);
+        let places = choose_reports(&self.nodes);
         for (node, place) in self.nodes.iter_mut().zip(places) {
             node.reports.show(place);
-            node.throttle.raise(std::mem::take(&mut node.reports.urgency));
+            node.throttle
+                .raise_urgency(std::mem::take(&mut node.reports.urgency));
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::cluster::{
 
 /// The grace period after a frozen or silent node resumes. The node briefly has no cluster time, and its late answers
 /// look like a slow network. So warnings and the loss of cluster time are listed only if they outlast this period.
-const WAKING: Duration = Duration::from_secs(3);
+const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 impl ViewBuilder {
     /// Adds the cluster event for `action` and returns its text.
@@ -42,7 +42,7 @@ impl ViewBuilder {
     }
 
     /// Adds a node's role changes that are older than its buffered trace to the list of cluster events.
-    pub(crate) fn earlier_roles(&mut self, node: usize, events: &[TraceEvent]) {
+    pub(crate) fn add_earlier_role_events(&mut self, node: usize, events: &[TraceEvent]) {
         for event in events {
             if self.nodes[node].advance_trace(event) {
                 self.list_trace_event(node, event);
@@ -51,7 +51,7 @@ impl ViewBuilder {
     }
 
     pub(super) fn list_trace_event(&mut self, node: usize, event: &TraceEvent) {
-        let Some(text) = event_texts::of_event(event) else {
+        let Some(text) = event_texts::event_from_trace(event) else {
             return;
         };
         let step = match (event.kind, &event.detail) {
@@ -64,29 +64,41 @@ impl ViewBuilder {
     }
 
     /// Lists what has changed between the node's previous status and `status`.
-    pub(super) fn list_status(&mut self, node: usize, mut status: NodeStatus, at_ms: i64, now: Instant) {
+    pub(super) fn add_status_events(
+        &mut self,
+        node: usize,
+        mut status: NodeStatus,
+        at_ms: i64,
+        now: Instant,
+    ) {
         let before = self.nodes[node].listed.take();
         if let Some(before) = before.as_ref().filter(|before| before.pid == status.pid) {
             if !self.nodes[node].view.live {
                 self.woke_at = Some(now);
             }
-            if self.woke_at.is_some_and(|at| now < at + WAKING) {
+            if self.woke_at.is_some_and(|at| now < at + RESUME_GRACE_PERIOD) {
                 status.warnings.clone_from(&before.warnings);
                 if status.clock.state != before.clock.state {
                     status.clock.clone_from(&before.clock);
                 }
             }
         }
-        self.list_changes(node, before.as_ref(), &status, at_ms);
+        self.add_change_events(node, before.as_ref(), &status, at_ms);
         self.nodes[node].listed = Some(status);
     }
 
-    fn list_changes(&mut self, node: usize, before: Option<&NodeStatus>, status: &NodeStatus, at_ms: i64) {
+    fn add_change_events(
+        &mut self,
+        node: usize,
+        before: Option<&NodeStatus>,
+        status: &NodeStatus,
+        at_ms: i64,
+    ) {
         let others = self.other_live_statuses(node);
-        let faults = fault_events::of_status(before, status);
-        let texts = event_texts::of_status(before, status, &others);
-        let clock_texts = clock_events::of_clock(before, status, &others);
-        let jump = clock_events::of_lamport_start(before, status);
+        let faults = fault_events::fault_events_between(before, status);
+        let texts = event_texts::events_from_status(before, status, &others);
+        let clock_texts = clock_events::clock_events_between(before, status, &others);
+        let jump = clock_events::lamport_jump_event(before, status);
         if before.is_some_and(|before| before.term > status.term) {
             self.causal_order.forget();
         }
@@ -136,7 +148,7 @@ impl ViewBuilder {
             seq: self.next_event_seq,
             at_ms: at_us.div_euclid(1_000),
             order: step.map_or(at_us, |step| {
-                self.causal_order.place(cluster, (term, step), at_us)
+                self.causal_order.assign_sort_key(cluster, (term, step), at_us)
             }),
             node: node.map(|node| node.id.clone()),
             term,
@@ -144,7 +156,7 @@ impl ViewBuilder {
             alarm,
         };
         self.next_event_seq += 1;
-        self.trace_throttle.raise(Urgency::Progress);
+        self.trace_throttle.raise_urgency(Urgency::Progress);
         if self.cluster_events.len() == MAX_CLUSTER_EVENTS {
             self.cluster_events.remove(0);
         }

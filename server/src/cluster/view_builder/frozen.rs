@@ -22,7 +22,7 @@ impl ViewBuilder {
         };
         tracked.view.frozen = frozen;
         tracked.view.live &= !frozen;
-        tracked.throttle.raise(Urgency::Immediate);
+        tracked.throttle.raise_urgency(Urgency::Immediate);
         let event = EventText {
             term,
             text: text.clone(),

@@ -17,7 +17,7 @@ pub(super) const SILENT_TICKS: u32 = 7;
 /// When a later term begins, the old leader counts as silent if its last status is this old. The value is longer than
 /// the interval between reports, so that a running leader does not count as silent. It is shorter than the silence that
 /// causes an election, so that a failed leader does.
-const OUTDATED_LEADER: Duration = Duration::from_millis(180);
+const OUTDATED_LEADER_AGE: Duration = Duration::from_millis(180);
 
 /// Tracks when the gateway last received a status from a node.
 #[derive(Debug, Default)]
@@ -45,18 +45,18 @@ fn leads_earlier_term(status: &NodeStatus, later: &NodeStatus) -> bool {
 impl TrackedNode {
     pub(super) fn set_live(&mut self, live: bool) {
         if std::mem::replace(&mut self.view.live, live) != live {
-            self.throttle.raise(Urgency::Immediate);
+            self.throttle.raise_urgency(Urgency::Immediate);
         }
     }
 
     pub(super) fn set_repair(&mut self, repair: Option<String>) {
         if self.view.repair != repair {
             self.view.repair = repair;
-            self.throttle.raise(Urgency::Immediate);
+            self.throttle.raise_urgency(Urgency::Immediate);
         }
     }
 
-    pub(super) fn note_leadership(&mut self) {
+    pub(super) fn remember_led_term(&mut self) {
         let leads = self.view.live_role() == Some(Role::Leader);
         self.liveness.led_term = self
             .view
@@ -69,7 +69,7 @@ impl TrackedNode {
 
 impl ViewBuilder {
     /// Records that the process `pid` has sent a status.
-    pub(super) fn note_answer(&mut self, node: usize, pid: u32, at_ms: i64, now: Instant) {
+    pub(super) fn record_status_arrival(&mut self, node: usize, pid: u32, at_ms: i64, now: Instant) {
         let liveness = &mut self.nodes[node].liveness;
         (liveness.last, liveness.quiet_ticks) = (Some(now), 0);
         if liveness.silent_pid.take() == Some(pid) {
@@ -104,7 +104,7 @@ impl ViewBuilder {
     }
 
     /// If `status` is the node's first one in a later term, marks each leader of an earlier term as not live, unless
-    /// that leader has reported within `OUTDATED_LEADER`.
+    /// that leader has reported within `OUTDATED_LEADER_AGE`.
     pub(super) fn suspect_earlier_leaders(&mut self, node: usize, status: &NodeStatus, now: Instant) {
         let before = self.nodes[node].view.status.as_ref();
         if before.is_none_or(|before| before.term >= status.term) {
@@ -114,7 +114,7 @@ impl ViewBuilder {
             let is_outdated = other
                 .liveness
                 .last
-                .is_some_and(|last| now.duration_since(last) >= OUTDATED_LEADER);
+                .is_some_and(|last| now.duration_since(last) >= OUTDATED_LEADER_AGE);
             if is_outdated
                 && other
                     .view
@@ -139,7 +139,7 @@ impl ViewBuilder {
                 .is_some_and(|own| reports.any(|later| own.is_deposed_by(later)));
             let tracked = &mut self.nodes[node];
             if std::mem::replace(&mut tracked.view.deposed, is_deposed) != is_deposed {
-                tracked.throttle.raise(Urgency::Immediate);
+                tracked.throttle.raise_urgency(Urgency::Immediate);
             }
         }
     }

@@ -24,7 +24,7 @@ impl ViewBuilder {
     /// Adds a node that `cluster.yaml` lacks. Returns its position.
     pub(crate) fn add_node(&mut self, spec: &NodeSpec) -> usize {
         let mut node = TrackedNode::new(spec, false);
-        node.throttle.raise(Urgency::Immediate);
+        node.throttle.raise_urgency(Urgency::Immediate);
         self.nodes.push(node);
         self.nodes.len() - 1
     }
@@ -32,7 +32,7 @@ impl ViewBuilder {
     pub(crate) fn move_node(&mut self, node: usize, spec: &NodeSpec) {
         let tracked = &mut self.nodes[node];
         (tracked.view.host, tracked.view.port) = (spec.host.clone(), spec.port);
-        tracked.throttle.raise(Urgency::Immediate);
+        tracked.throttle.raise_urgency(Urgency::Immediate);
     }
 
     pub(crate) fn is_live(&self, node: usize) -> bool {
@@ -50,27 +50,27 @@ impl ViewBuilder {
             id,
             ..NodeView::default()
         };
-        tracked.throttle.raise(Urgency::Immediate);
+        tracked.throttle.raise_urgency(Urgency::Immediate);
     }
 
     /// Sets the reason why the gateway cannot start the node.
-    pub(crate) fn refuse_start(&mut self, node: usize, reason: Option<String>) {
+    pub(crate) fn set_start_refusal(&mut self, node: usize, reason: Option<String>) {
         self.nodes[node].view.start_refusal = reason;
-        self.nodes[node].throttle.raise(Urgency::Immediate);
+        self.nodes[node].throttle.raise_urgency(Urgency::Immediate);
     }
 
-    pub(crate) fn begin_idle(&mut self, node: usize) {
+    pub(crate) fn mark_initially_idle(&mut self, node: usize) {
         self.nodes[node].view.began_idle = true;
-        self.nodes[node].throttle.raise(Urgency::Immediate);
+        self.nodes[node].throttle.raise_urgency(Urgency::Immediate);
     }
 
-    fn shown(&self) -> impl Iterator<Item = &TrackedNode> {
+    fn visible_nodes(&self) -> impl Iterator<Item = &TrackedNode> {
         self.nodes.iter().filter(|node| !node.is_removed)
     }
 
     /// Returns the newest membership that any node knows. `None` if no node has reported one.
     pub(crate) fn members(&self) -> Option<MemberList> {
-        newest_members(self.shown().map(|node| &node.view))
+        newest_members(self.visible_nodes().map(|node| &node.view))
     }
 
     /// Updates for each node whether it is a member of the cluster.
@@ -94,10 +94,10 @@ impl ViewBuilder {
             };
             if standing != tracked.view.standing {
                 tracked.view.standing = standing;
-                tracked.throttle.raise(Urgency::Immediate);
+                tracked.throttle.raise_urgency(Urgency::Immediate);
             }
             let text = match (&members, &tracked.view.status) {
-                (Some(members), Some(status)) => event_texts::of_standing(status, members),
+                (Some(members), Some(status)) => event_texts::non_participation_event(status, members),
                 _ => None,
             };
             let explained = text
@@ -120,7 +120,7 @@ impl ViewBuilder {
         };
         let mut discovered: Vec<NodeSpec> = Vec::new();
         // Without a running member, only `cluster.yaml` can give the cluster's current addresses.
-        if !self.shown().any(|node| node.view.takes_part()) {
+        if !self.visible_nodes().any(|node| node.view.takes_part()) {
             discovered.extend(
                 self.listed
                     .iter()
@@ -143,14 +143,19 @@ impl ViewBuilder {
                 });
             }
         }
-        for node in self.shown().filter(|node| !node.is_configured && node.view.live) {
+        for node in self
+            .visible_nodes()
+            .filter(|node| !node.is_configured && node.view.live)
+        {
             if discovered.iter().all(|known| known.id != node.view.id) {
                 discovered.push(node.view.spec());
             }
         }
         discovered.sort_by(|a, b| a.id.cmp(&b.id));
         // Use only members to serve clients, because a process that is not a member could return outdated messages.
-        let serving = self.shown().filter(|node| node.view.standing.takes_part());
+        let serving = self
+            .visible_nodes()
+            .filter(|node| node.view.standing.takes_part());
         Topology {
             serving: serving.map(|node| node.view.spec()).collect(),
             discovered,
@@ -204,9 +209,9 @@ mod tests {
         }
     }
 
-    fn tracked() -> ViewBuilder {
+    fn two_node_builder() -> ViewBuilder {
         let mut tracked = ViewBuilder::new(&[spec(1), spec(2)], 0);
-        (0..2).for_each(|node| tracked.process(node, RUNNING));
+        (0..2).for_each(|node| tracked.set_process_state(node, RUNNING));
         tracked
     }
 
@@ -216,20 +221,20 @@ mod tests {
 
     #[test]
     fn a_new_member_is_discovered_and_disappears_once_removed_and_stopped() {
-        let (mut tracked, now) = (tracked(), Instant::now());
-        tracked.status(0, status(1, 1, 1, &[1, 2]), 0, now);
+        let (mut tracked, now) = (two_node_builder(), Instant::now());
+        tracked.update_status(0, status(1, 1, 1, &[1, 2]), 0, now);
         assert_eq!(tracked.topology().discovered, []);
-        tracked.status(0, status(1, 1, 8, &[1, 2, 4]), 0, now);
+        tracked.update_status(0, status(1, 1, 8, &[1, 2, 4]), 0, now);
         assert_eq!(tracked.topology().discovered, [spec(4)]);
         let n4 = tracked.add_node(&spec(4));
-        tracked.process(n4, RUNNING);
-        tracked.status(n4, status(4, 4, 8, &[1, 2, 4]), 0, now);
+        tracked.set_process_state(n4, RUNNING);
+        tracked.update_status(n4, status(4, 4, 8, &[1, 2, 4]), 0, now);
         assert_eq!(ids(&tracked.topology().serving), ["n1", "n2", "n4"]);
 
-        tracked.status(0, status(1, 1, 9, &[1, 2]), 0, now);
+        tracked.update_status(0, status(1, 1, 9, &[1, 2]), 0, now);
         assert_eq!(tracked.topology().discovered, [spec(4)], "it still runs");
         assert_eq!(ids(&tracked.topology().serving), ["n1", "n2"]);
-        tracked.disconnected(n4);
+        tracked.mark_disconnected(n4);
         assert_eq!(tracked.topology().discovered, []);
 
         let mut browser = tracked.view().clone();
@@ -245,27 +250,27 @@ mod tests {
 
     #[test]
     fn a_process_with_a_new_data_directory_does_not_keep_the_standing_of_the_previous_one() {
-        let (mut tracked, now) = (tracked(), Instant::now());
-        tracked.status(0, status(1, 1, 1, &[1, 2]), 0, now);
+        let (mut tracked, now) = (two_node_builder(), Instant::now());
+        tracked.update_status(0, status(1, 1, 1, &[1, 2]), 0, now);
         assert_eq!(tracked.nodes[0].view.standing, Standing::Voter);
         // No other node has reported the members yet.
         let blank = NodeStatus {
             formation: Formation::Joining,
             ..status(1, 77, 0, &[])
         };
-        tracked.status(0, blank, 0, now);
+        tracked.update_status(0, blank, 0, now);
         assert_eq!(tracked.nodes[0].view.standing, Standing::Unknown);
     }
 
     #[test]
     fn an_expelled_process_is_marked_once_and_serves_no_clients() {
-        let (mut tracked, now) = (tracked(), Instant::now());
+        let (mut tracked, now) = (two_node_builder(), Instant::now());
         let asking = status(1, 77, 0, &[1, 2]);
         let mut refused = asking.clone();
         refused.out_of_service = Some("another process is n1".into());
         for of_n1 in [asking, refused.clone(), refused] {
-            tracked.status(1, status(2, 2, 5, &[1, 2]), 0, now);
-            tracked.status(0, of_n1, 0, now);
+            tracked.update_status(1, status(2, 2, 5, &[1, 2]), 0, now);
+            tracked.update_status(0, of_n1, 0, now);
         }
         assert_eq!(ids(&tracked.topology().serving), ["n2"]);
         let (_, _, change) = tracked.take_due(now, 0).unwrap();

@@ -7,7 +7,7 @@ use wiber_protocol::{ids::RaftId, status::PeerStatus};
 
 use super::{liveness::SILENT_TICKS, *};
 
-struct Story {
+struct ThreeNodeScenario {
     builder: ViewBuilder,
     now: Instant,
 }
@@ -35,7 +35,7 @@ fn status(node: usize, role: Role, term: u64, index: u64) -> NodeStatus {
     }
 }
 
-impl Story {
+impl ThreeNodeScenario {
     /// n0 leads term 1, and all logs end at 10.
     fn new() -> Self {
         let specs = [0, 1, 2].map(|node| NodeSpec {
@@ -48,7 +48,7 @@ impl Story {
             now: Instant::now(),
         };
         for node in 0..3 {
-            story.builder.process(
+            story.builder.set_process_state(
                 node,
                 ProcessState::Running {
                     pid: 9,
@@ -56,18 +56,18 @@ impl Story {
                 },
             );
         }
-        story.beat([10; 3]);
+        story.report_all([10; 3]);
         story
     }
 
     fn report(&mut self, node: usize, role: Role, term: u64, index: u64) {
         self.builder
-            .status(node, status(node, role, term, index), 0, self.now);
+            .update_status(node, status(node, role, term, index), 0, self.now);
         self.builder.take_due(self.now, 0);
     }
 
     /// Lets every node report, and returns the shown commit indexes.
-    fn beat(&mut self, indexes: [u64; 3]) -> [u64; 3] {
+    fn report_all(&mut self, indexes: [u64; 3]) -> [u64; 3] {
         for (node, role) in [Role::Leader, Role::Follower, Role::Follower]
             .into_iter()
             .enumerate()
@@ -92,21 +92,29 @@ impl Story {
 
 #[test]
 fn only_reports_that_fit_together_are_shown() {
-    let mut story = Story::new();
-    assert_eq!(story.beat([20, 21, 20]), [10; 3], "committed beyond the leader");
-    assert_eq!(story.beat([30, 30, 29]), [10; 3], "the match is beyond the log");
-    assert_eq!(story.beat([40; 3]), [40; 3]);
+    let mut story = ThreeNodeScenario::new();
+    assert_eq!(
+        story.report_all([20, 21, 20]),
+        [10; 3],
+        "committed beyond the leader"
+    );
+    assert_eq!(
+        story.report_all([30, 30, 29]),
+        [10; 3],
+        "the match is beyond the log"
+    );
+    assert_eq!(story.report_all([40; 3]), [40; 3]);
 }
 
 #[test]
 fn a_lasting_contradiction_is_not_hidden() {
-    let mut story = Story::new();
-    assert!((0..8).any(|_| story.beat([20, 25, 20]) == [20, 25, 20]));
+    let mut story = ThreeNodeScenario::new();
+    assert!((0..8).any(|_| story.report_all([20, 25, 20]) == [20, 25, 20]));
 }
 
 #[test]
 fn a_frozen_leader_is_silent_as_soon_as_a_later_term_begins() {
-    let mut story = Story::new();
+    let mut story = ThreeNodeScenario::new();
     story.report(1, Role::Candidate, 2, 10);
     assert_eq!(story.state(0), NodeState::Unresponsive);
     for _ in 0..2 * SILENT_TICKS {
@@ -124,7 +132,7 @@ fn a_frozen_leader_is_silent_as_soon_as_a_later_term_begins() {
 
 #[test]
 fn a_leader_that_is_cut_off_is_deposed_by_a_winner_and_not_by_a_candidate() {
-    let mut story = Story::new();
+    let mut story = ThreeNodeScenario::new();
     story.report(0, Role::Leader, 1, 10);
     story.report(1, Role::Candidate, 2, 10);
     assert_eq!(story.state(0), NodeState::Leader);
@@ -139,9 +147,9 @@ fn a_leader_that_is_cut_off_is_deposed_by_a_winner_and_not_by_a_candidate() {
 
 #[test]
 fn a_restarted_node_is_starting_until_it_has_read_its_log() {
-    let mut story = Story::new();
-    story.builder.disconnected(2);
-    story.builder.process(
+    let mut story = ThreeNodeScenario::new();
+    story.builder.mark_disconnected(2);
+    story.builder.set_process_state(
         2,
         ProcessState::Running {
             pid: 10,
@@ -154,7 +162,7 @@ fn a_restarted_node_is_starting_until_it_has_read_its_log() {
 
     let mut repairing = status(2, Role::Learner, 0, 0);
     repairing.storage.damage = Some("1.seg is damaged".into());
-    story.builder.status(2, repairing, 0, story.now);
+    story.builder.update_status(2, repairing, 0, story.now);
     story.report(0, Role::Leader, 1, 10);
     assert_eq!(story.state(2), NodeState::Repairing);
     story.report(2, Role::Follower, 1, 10);
@@ -163,15 +171,15 @@ fn a_restarted_node_is_starting_until_it_has_read_its_log() {
 
 #[test]
 fn a_warning_after_a_node_woke_up_is_listed_only_if_it_lasts() {
-    let mut story = Story::new();
-    story.builder.disconnected(2);
+    let mut story = ThreeNodeScenario::new();
+    story.builder.mark_disconnected(2);
     story.report(2, Role::Follower, 1, 10);
     let mut warns = status(0, Role::Leader, 1, 10);
     warns.warnings.push("the answers of n2 are too slow".into());
     for (seconds, listed) in [(1, 0), (4, 1)] {
         story
             .builder
-            .status(0, warns.clone(), 0, story.now + Duration::from_secs(seconds));
+            .update_status(0, warns.clone(), 0, story.now + Duration::from_secs(seconds));
         assert_eq!(story.builder.cluster_events.len(), listed);
     }
 }

@@ -14,7 +14,7 @@ fn builder() -> ViewBuilder {
     };
     let mut builder = ViewBuilder::new(&[spec("n1"), spec("n2")], 0);
     for node in 0..2 {
-        builder.process(
+        builder.set_process_state(
             node,
             ProcessState::Running {
                 pid: 9,
@@ -58,14 +58,14 @@ fn positions_are_throttled_and_a_role_is_not() {
     let mut builder = builder();
     let start = Instant::now();
     let at = |ms: u64| start + Duration::from_millis(ms);
-    builder.status(0, status(Role::Follower, 1), 0, at(0));
+    builder.update_status(0, status(Role::Follower, 1), 0, at(0));
     assert!(builder.take_due(at(0), 0).is_some());
-    assert_eq!(builder.due(at(1)), at(1_000), "a heartbeat");
+    assert_eq!(builder.next_frame_time(at(1)), at(1_000), "a heartbeat");
 
-    builder.status(0, status(Role::Follower, 2), 0, at(10));
-    assert_eq!(builder.due(at(10)), at(100));
+    builder.update_status(0, status(Role::Follower, 2), 0, at(10));
+    assert_eq!(builder.next_frame_time(at(10)), at(100));
     assert!(builder.take_due(at(10), 0).is_none());
-    builder.status(0, status(Role::Follower, 3), 0, at(20));
+    builder.update_status(0, status(Role::Follower, 3), 0, at(20));
     let (_, _, change) = builder.take_due(at(100), 0).unwrap();
     assert_eq!(change.nodes.len(), 1, "the other node did not change");
     assert_eq!(
@@ -74,13 +74,13 @@ fn positions_are_throttled_and_a_role_is_not() {
         "only the newest status is sent"
     );
 
-    builder.status(0, status(Role::Leader, 3), 0, at(110));
-    assert_eq!(builder.due(at(110)), at(110));
+    builder.update_status(0, status(Role::Leader, 3), 0, at(110));
+    assert_eq!(builder.next_frame_time(at(110)), at(110));
     assert_eq!(
         builder.take_due(at(110), 0).unwrap().2.nodes[0].live_role(),
         Some(Role::Leader)
     );
-    builder.disconnected(0);
+    builder.mark_disconnected(0);
     assert_eq!(builder.take_due(at(111), 0).unwrap().2.nodes[0].live_role(), None);
 }
 
@@ -90,8 +90,8 @@ fn the_sent_changes_reproduce_the_view() {
     let now = Instant::now();
     let mut browser = builder.view().clone();
     for step in 0..50 {
-        builder.status(step % 2, status(Role::Follower, step as u64), 7, now);
-        builder.trace(0, batch(vec![event(1, step as u64)]));
+        builder.update_status(step % 2, status(Role::Follower, step as u64), 7, now);
+        builder.add_trace_batch(0, batch(vec![event(1, step as u64)]));
         builder.record_action(1, &GatewayAction::Started { pid: 4 }, 7);
         let now = now + Duration::from_millis(step as u64 * 30);
         if let Some((seq, at_ms, change)) = builder.take_due(now, 7) {
@@ -108,11 +108,11 @@ fn the_sent_changes_reproduce_the_view() {
 #[test]
 fn repeated_trace_events_are_skipped_and_those_of_a_new_run_are_not() {
     let mut builder = builder();
-    builder.trace(0, batch(vec![event(1, 1), event(1, 2)]));
-    builder.trace(0, batch(vec![event(1, 1), event(1, 2), event(1, 5)]));
-    builder.trace(0, batch(vec![event(3, 1)]));
+    builder.add_trace_batch(0, batch(vec![event(1, 1), event(1, 2)]));
+    builder.add_trace_batch(0, batch(vec![event(1, 1), event(1, 2), event(1, 5)]));
+    builder.add_trace_batch(0, batch(vec![event(3, 1)]));
     // The node's wall clock was set back before the node restarted, so the new epoch is lower.
-    builder.trace(0, batch(vec![event(2, 1), event(2, 2)]));
+    builder.add_trace_batch(0, batch(vec![event(2, 1), event(2, 2)]));
     let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
     let places: Vec<_> = change
         .trace
@@ -125,13 +125,13 @@ fn repeated_trace_events_are_skipped_and_those_of_a_new_run_are_not() {
 #[test]
 fn waiting_events_are_limited_and_the_newest_are_kept() {
     let mut builder = builder();
-    let many = TRACE_EVENTS as u64 + 10;
-    builder.trace(0, batch((1..=many).map(|seq| event(1, seq)).collect()));
+    let many = MAX_TRACE_EVENTS as u64 + 10;
+    builder.add_trace_batch(0, batch((1..=many).map(|seq| event(1, seq)).collect()));
     for _ in 0..MAX_CLUSTER_EVENTS + 10 {
         builder.record_action(0, &GatewayAction::Started { pid: 4 }, 0);
     }
     let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
-    assert_eq!((change.trace.len(), change.trace[0].seq), (TRACE_EVENTS, 11));
+    assert_eq!((change.trace.len(), change.trace[0].seq), (MAX_TRACE_EVENTS, 11));
     assert_eq!(
         (change.cluster_events.len(), change.cluster_events[0].seq),
         (MAX_CLUSTER_EVENTS, 11)
@@ -148,7 +148,7 @@ fn an_event_has_its_cluster_time_and_not_the_time_of_the_nodes_clock() {
         corrected_us: 4_000_000,
         ..event(1, 1)
     };
-    builder.trace(0, batch(vec![won]));
+    builder.add_trace_batch(0, batch(vec![won]));
     let (_, _, change) = builder.take_due(Instant::now(), 0).unwrap();
     assert_eq!(change.cluster_events[0].at_ms, 4_000);
 }
@@ -157,14 +157,14 @@ fn an_event_has_its_cluster_time_and_not_the_time_of_the_nodes_clock() {
 fn an_outwon_clock_is_reported_at_once_for_its_own_node() {
     let mut builder = builder();
     let now = Instant::now();
-    builder.status(0, status(Role::Leader, 1), 0, now);
+    builder.update_status(0, status(Role::Leader, 1), 0, now);
     builder.take_due(now, 0);
     let mut outwon = status(Role::Leader, 1);
     outwon.clock.falsetickers = vec![wiber_protocol::status::Falseticker {
         id: "n2".into(),
         ..Default::default()
     }];
-    builder.status(0, outwon, 0, now);
+    builder.update_status(0, outwon, 0, now);
     let (_, _, change) = builder.take_due(now, 0).unwrap();
     assert_eq!(change.cluster_events[0].node.as_deref(), Some("n2"));
     assert!(change.cluster_events[0].alarm);
@@ -173,7 +173,7 @@ fn an_outwon_clock_is_reported_at_once_for_its_own_node() {
 #[test]
 fn a_node_whose_process_has_ended_is_not_live() {
     let mut builder = builder();
-    builder.process(
+    builder.set_process_state(
         0,
         ProcessState::Exited {
             how: "exit status 1".into(),
@@ -181,7 +181,7 @@ fn a_node_whose_process_has_ended_is_not_live() {
             expected: false,
         },
     );
-    builder.status(0, status(Role::Leader, 1), 0, Instant::now());
+    builder.update_status(0, status(Role::Leader, 1), 0, Instant::now());
     builder.take_due(Instant::now(), 0);
     assert!(!builder.view().nodes[0].live);
 }

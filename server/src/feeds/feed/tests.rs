@@ -9,9 +9,9 @@ use super::*;
 
 const KEYS: [Option<&str>; 3] = [None, Some("a"), Some("b")];
 
-struct Woken(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Woken {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Relaxed);
     }
@@ -21,28 +21,28 @@ impl Wake for Woken {
 type Log = Vec<(u64, Option<&'static str>)>;
 
 struct Client {
-    seat: Seat,
+    seat: FeedCursor,
     from: u64,
     key: Option<&'static str>,
-    woken: Arc<Woken>,
+    woken: Arc<WakeFlag>,
     got: Vec<u64>,
     reads: usize,
 }
 
 impl Client {
     fn new(feed: &Arc<Feed>, from: u64, floor: u64, key: Option<&'static str>) -> Self {
-        let seat = Seat::new(feed.clone(), from, floor, key.map(Into::into));
+        let seat = FeedCursor::new(feed.clone(), from, floor, key.map(Into::into));
         Self {
             seat,
             from,
             key,
-            woken: Woken(true.into()).into(),
+            woken: WakeFlag(true.into()).into(),
             got: Vec::new(),
             reads: 0,
         }
     }
 
-    fn wanted(&self, log: &Log, offsets: impl RangeBounds<u64>) -> Vec<u64> {
+    fn expected_offsets(&self, log: &Log, offsets: impl RangeBounds<u64>) -> Vec<u64> {
         let wanted = log
             .iter()
             .filter(|(offset, key)| offsets.contains(offset) && (self.key.is_none() || self.key == *key));
@@ -50,15 +50,16 @@ impl Client {
     }
 
     fn step(&mut self, log: &Log) {
-        match self.seat.poll_turn(&self.woken.clone().into()) {
+        match self.seat.poll_next_step(&self.woken.clone().into()) {
             Poll::Pending => self.woken.0.store(false, Relaxed),
-            Poll::Ready(Turn::Record(record, _)) => {
+            Poll::Ready(NextStep::Record(record, _)) => {
                 assert!(record.offset >= self.seat.floor);
                 self.got.push(record.offset);
                 self.seat.position += 1;
             }
-            Poll::Ready(Turn::Behind(until)) => {
-                self.got.extend(self.wanted(log, self.seat.position..until));
+            Poll::Ready(NextStep::Behind(until)) => {
+                self.got
+                    .extend(self.expected_offsets(log, self.seat.position..until));
                 (self.seat.position, self.reads) = (until, self.reads + 1);
             }
             Poll::Ready(_) => {}
@@ -73,7 +74,7 @@ impl Client {
 }
 
 fn feed() -> Arc<Feed> {
-    Feed::new(Numbering::in_cluster("c".into()), 1, Some("n1".into()))
+    Feed::new(TopicIncarnation::in_cluster("c".into()), 1, Some("n1".into()))
 }
 
 fn push(feed: &Feed, offset: u64, key: Option<&str>) {
@@ -115,7 +116,11 @@ fn every_reader_gets_its_records_once_and_in_order() {
         }
         for mut client in clients {
             client.finish(&log);
-            assert_eq!(client.got, client.wanted(&log, client.from..), "seed {seed}");
+            assert_eq!(
+                client.got,
+                client.expected_offsets(&log, client.from..),
+                "seed {seed}"
+            );
         }
         assert!(feed.0.lock().sleepers.is_empty());
     }

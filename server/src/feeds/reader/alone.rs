@@ -12,12 +12,12 @@ use futures_util::{StreamExt as _, stream::BoxStream};
 use wiber_client::{Detailed, LineError, Restart, Subscribe, SubscriptionEvent};
 
 use super::{
-    seated::Seated,
-    wanted::{Sharing, Wanted},
+    seated::FeedReader,
+    wanted::{ReaderSpec, Sharing},
 };
 use crate::feeds::event::{Event, Notice, Record};
 
-pub(super) struct Alone {
+pub(super) struct UnsharedReader {
     events: BoxStream<'static, Event>,
     /// Whether to hide the first `Connected` event, because the client was already connected.
     pub hides_connection: bool,
@@ -30,9 +30,9 @@ pub(super) struct Alone {
     began_us: i64,
 }
 
-impl Alone {
+impl UnsharedReader {
     pub(super) fn new(
-        wanted: &Wanted,
+        wanted: &ReaderSpec,
         subscribe: &Subscribe,
         is_near_end: bool,
     ) -> Result<Box<Self>, LineError> {
@@ -40,7 +40,7 @@ impl Alone {
         let events = stream! {
             loop {
                 yield match (subscription.next_detailed().await, subscription.restart().cloned()) {
-                    // The cluster was replaced, so end the reader. `Cluster::recreated` usually does that, but it does
+                    // The cluster was replaced, so end the reader. `Cluster::wait_until_recreated` usually does that, but it does
                     // not detect a new cluster while a node of the old one still runs.
                     (_, Some(Restart::Cluster { .. })) => return,
                     (Detailed::Record(record), _) => Event::Record(Record::new(record, None)),
@@ -51,7 +51,9 @@ impl Alone {
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(Box::new(Self {
-            events: events.take_until(wanted.feeds.cluster.recreated()).boxed(),
+            events: events
+                .take_until(wanted.feeds.cluster.wait_until_recreated())
+                .boxed(),
             hides_connection: false,
             place: None,
             is_near_end,
@@ -60,7 +62,11 @@ impl Alone {
     }
 
     /// Returns `None` when the cluster is replaced.
-    pub(super) fn poll_next(&mut self, wanted: &Wanted, context: &mut Context<'_>) -> Poll<Option<Event>> {
+    pub(super) fn poll_next(
+        &mut self,
+        wanted: &ReaderSpec,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Event>> {
         let event = ready!(self.events.poll_next_unpin(context));
         match (&event, &mut self.place) {
             (Some(Event::Record(record)), Some((_, position))) => {
@@ -91,19 +97,19 @@ impl Alone {
     }
 
     /// Joins the pattern's shared feed if the reader has caught up with it, and returns the joined reader.
-    pub(super) fn seat(&self, wanted: &Wanted, cluster: Option<&str>) -> Option<Seated> {
+    pub(super) fn try_join_feed(&self, wanted: &ReaderSpec, cluster: Option<&str>) -> Option<FeedReader> {
         let is_pattern = matches!(wanted.sharing, Sharing::Keys | Sharing::Topics);
         let (node, position) = self.place.clone().filter(|_| is_pattern)?;
         let subscribed = if self.is_near_end {
             let subscribe = wanted.subscribe(wanted.start_at(position));
             wanted
                 .feeds
-                .of_pattern(wanted.name.clone(), &subscribe, position, node)?
+                .pattern_feed(wanted.name.clone(), &subscribe, position, node)?
         } else {
             wanted.feeds.find(&wanted.name)?
         };
-        subscribed.feed.is_reached_by(cluster, position).then(|| {
-            let mut seated = Seated::new(subscribed, wanted, position, position);
+        subscribed.feed.is_caught_up_at(cluster, position).then(|| {
+            let mut seated = FeedReader::new(subscribed, wanted, position, position);
             seated.seat.is_connected = true;
             seated
         })

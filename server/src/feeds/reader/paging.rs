@@ -9,7 +9,7 @@ use std::{
 use tokio::time::sleep;
 use wiber_client::{Consistency, Holding, Meter as _, Need, Read, ReadError, ReadFrom};
 
-use super::wanted::Wanted;
+use super::wanted::ReaderSpec;
 use crate::{
     connections::{Charge, Connection},
     feeds::{event::Record, feed::Feed},
@@ -17,7 +17,7 @@ use crate::{
 
 const PAGE_BYTES: usize = 128 << 10;
 /// The size of a page while memory is scarce. A feed's record up to this size needs no reservation in the budget.
-pub(super) const SMALL_BYTES: usize = 4 << 10;
+pub(super) const SMALL_PAGE_BYTES: usize = 4 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Page {
@@ -28,7 +28,7 @@ pub(super) struct Page {
     _charge: Charge,
 }
 
-pub(super) enum Paged {
+pub(super) enum PageResult {
     Records(Box<Page>),
     /// The records below this offset are deleted.
     Deleted(u64),
@@ -37,8 +37,8 @@ pub(super) enum Paged {
     Obsolete,
 }
 
-fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behind: u64) -> Paged {
-    Paged::Records(Box::new(Page {
+fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behind: u64) -> PageResult {
+    PageResult::Records(Box::new(Page {
         _charge: connection.charge(records.iter().map(|record| record.bytes).sum()),
         records: records.into_iter(),
         next,
@@ -47,16 +47,20 @@ fn page(connection: &Arc<Connection>, records: Vec<Arc<Record>>, next: u64, behi
 }
 
 /// Waits until the memory budget allows the reader's copy of a large record. The feed may drop the record meanwhile.
-pub(super) async fn admit(connection: Arc<Connection>, record: Weak<Record>, position: u64) -> Paged {
-    let _room = when_reading(&connection, || connection.room(Need::Record)).await;
-    record.upgrade().map_or(Paged::Obsolete, |record| {
+pub(super) async fn load_large_record(
+    connection: Arc<Connection>,
+    record: Weak<Record>,
+    position: u64,
+) -> PageResult {
+    let _room = acquire_when_drained(&connection, || connection.room(Need::Record)).await;
+    record.upgrade().map_or(PageResult::Obsolete, |record| {
         page(&connection, vec![record], position + 1, 0)
     })
 }
 
 /// Waits until the client has read its earlier records, and then acquires a resource with `acquire`. The client's other
 /// readers may queue more records meanwhile. In that case, releases the resource and waits again.
-async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> F) -> F::Output {
+async fn acquire_when_drained<F: Future>(connection: &Connection, acquire: impl Fn() -> F) -> F::Output {
     loop {
         if let Some(pause) = connection.pause() {
             pause.await;
@@ -69,8 +73,8 @@ async fn when_reading<F: Future>(connection: &Connection, acquire: impl Fn() -> 
 }
 
 /// Reads the first page of `offsets` from the log.
-pub(super) async fn read(wanted: Wanted, feed: Arc<Feed>, offsets: Range<u64>) -> Paged {
-    let turn = when_reading(&wanted.connection, || wanted.connection.catch_up_turn()).await;
+pub(super) async fn read(wanted: ReaderSpec, feed: Arc<Feed>, offsets: Range<u64>) -> PageResult {
+    let turn = acquire_when_drained(&wanted.connection, || wanted.connection.acquire_catch_up_permit()).await;
     let mut reason = String::new();
     // Try a local read first, which needs no majority. It finds nothing if the answering node lags behind the feed's
     // node. Then fall back to a strong read, which waits for that node or uses another one.
@@ -81,27 +85,27 @@ pub(super) async fn read(wanted: Wanted, feed: Arc<Feed>, offsets: Range<u64>) -
             Err(error) => reason = error.to_string(),
         }
         if feed.has_ended() {
-            return Paged::Obsolete;
+            return PageResult::Obsolete;
         }
     }
     drop(turn);
     sleep(RETRY_INTERVAL).await;
-    Paged::Failed(reason)
+    PageResult::Failed(reason)
 }
 
 /// Returns `None` if the node is behind, or has another topic of this name.
 async fn read_once(
-    wanted: &Wanted,
+    wanted: &ReaderSpec,
     feed: &Feed,
     offsets: &Range<u64>,
     consistency: Consistency,
-) -> Result<Option<Paged>, ReadError> {
+) -> Result<Option<PageResult>, ReadError> {
     let (connection, topic, tails) = (&wanted.connection, &*wanted.name.0, &wanted.feeds.tails);
     let room = connection.room(Need::Page).await;
     let read = Read::new(topic, ReadFrom::Offset(offsets.start))
         .limit(offsets.end - offsets.start)
         .max_bytes(if connection.is_scarce(Holding::Queued) {
-            SMALL_BYTES
+            SMALL_PAGE_BYTES
         } else {
             PAGE_BYTES
         })
@@ -112,14 +116,15 @@ async fn read_once(
             drop(room);
             let end = tails.end_of(topic).await;
             let end = end.map_err(|error| ReadError::Unavailable(error.to_string()))?;
-            let is_deleted =
-                end.log_start_offset > offsets.start && feed.numbering().holds_at(&end.cluster, end.origin);
-            return Ok(is_deleted.then_some(Paged::Deleted(end.log_start_offset)));
+            let is_deleted = end.log_start_offset > offsets.start
+                && feed.incarnation().matches_node(&end.cluster, end.origin);
+            return Ok(is_deleted.then_some(PageResult::Deleted(end.log_start_offset)));
         }
         other => other?,
     };
     // If a node does not report the topic's origin, it uses a log format in which offsets never restart.
-    let is_same_topic = source.is_none_or(|(cluster, origin)| feed.numbering().holds_at(&cluster, origin));
+    let is_same_topic =
+        source.is_none_or(|(cluster, origin)| feed.incarnation().matches_node(&cluster, origin));
     let next = found.next_offset.min(offsets.end);
     let records = found.records.into_iter().filter(|record| record.offset < next);
     let records = records.map(|record| Record::new(record.into(), None)).collect();

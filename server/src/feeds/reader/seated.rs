@@ -13,13 +13,13 @@ use tokio_util::task::AbortOnDropHandle;
 use wiber_client::{Holding, Meter as _, SubscriptionEvent};
 
 use super::{
-    paging::{self, Page, Paged},
-    wanted::{Sharing, Wanted},
+    paging::{self, Page, PageResult},
+    wanted::{ReaderSpec, Sharing},
 };
 use crate::feeds::{
-    Subscribed,
+    SubscribedFeed,
     event::Event,
-    feed::{Ending, Seat, Turn},
+    feed::{EndReason, FeedCursor, NextStep},
 };
 
 /// A reader that is more than this many records behind gets a lag notice, at most once per `LAG_INTERVAL`. Nodes do the
@@ -27,20 +27,25 @@ use crate::feeds::{
 const LAG_RECORDS: u64 = 4_096;
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Seated {
-    pub seat: Seat,
-    subscribed: Arc<Subscribed>,
+pub(super) struct FeedReader {
+    pub seat: FeedCursor,
+    subscribed: Arc<SubscribedFeed>,
     /// The task that loads the next page. A separate task is needed, because a reader that is not polled must not hold
     /// a read permit or a memory reservation.
-    loading: Option<AbortOnDropHandle<Paged>>,
+    loading: Option<AbortOnDropHandle<PageResult>>,
     page: Option<Box<Page>>,
     lag_told_at: Option<Instant>,
 }
 
-impl Seated {
-    pub(super) fn new(subscribed: Arc<Subscribed>, wanted: &Wanted, position: u64, floor: u64) -> Self {
+impl FeedReader {
+    pub(super) fn new(
+        subscribed: Arc<SubscribedFeed>,
+        wanted: &ReaderSpec,
+        position: u64,
+        floor: u64,
+    ) -> Self {
         Self {
-            seat: Seat::new(subscribed.feed.clone(), position, floor, wanted.key.clone()),
+            seat: FeedCursor::new(subscribed.feed.clone(), position, floor, wanted.key.clone()),
             subscribed,
             loading: None,
             page: None,
@@ -51,9 +56,9 @@ impl Seated {
     /// Returns the next event, or why the reader must leave.
     pub(super) fn poll_next(
         &mut self,
-        wanted: &Wanted,
+        wanted: &ReaderSpec,
         context: &mut Context<'_>,
-    ) -> Poll<Result<Event, Ending>> {
+    ) -> Poll<Result<Event, EndReason>> {
         loop {
             if let Some(record) = self.page.as_mut().and_then(|page| page.records.next()) {
                 self.page.take_if(|page| page.records.len() == 0);
@@ -62,10 +67,10 @@ impl Seated {
             let event = if let Some(loading) = &mut self.loading {
                 let paged = ready!(loading.poll_unpin(context));
                 self.loading = None;
-                self.take_page(paged.unwrap_or_else(|error| Paged::Failed(error.to_string())))
+                self.handle_page(paged.unwrap_or_else(|error| PageResult::Failed(error.to_string())))
             } else {
-                let turn = ready!(self.seat.poll_turn(context.waker()));
-                self.take_turn(wanted, turn)?
+                let turn = ready!(self.seat.poll_next_step(context.waker()));
+                self.handle_step(wanted, turn)?
             };
             if let Some(event) = event {
                 return Poll::Ready(Ok(event));
@@ -73,15 +78,15 @@ impl Seated {
         }
     }
 
-    fn take_turn(&mut self, wanted: &Wanted, turn: Turn) -> Result<Option<Event>, Ending> {
+    fn handle_step(&mut self, wanted: &ReaderSpec, turn: NextStep) -> Result<Option<Event>, EndReason> {
         let position = self.seat.position;
         Ok(Some(match turn {
-            Turn::Record(record, behind) => {
-                if let Some(lagging) = self.lagging(behind) {
+            NextStep::Record(record, behind) => {
+                if let Some(lagging) = self.lag_notice(behind) {
                     return Ok(Some(lagging));
                 }
-                if record.bytes > paging::SMALL_BYTES && wanted.connection.is_scarce(Holding::Queued) {
-                    self.load(paging::admit(
+                if record.bytes > paging::SMALL_PAGE_BYTES && wanted.connection.is_scarce(Holding::Queued) {
+                    self.load(paging::load_large_record(
                         wanted.connection.clone(),
                         Arc::downgrade(&record),
                         position,
@@ -91,7 +96,7 @@ impl Seated {
                 self.seat.position += 1;
                 Event::Record(record)
             }
-            Turn::Behind(until) if wanted.sharing == Sharing::Topic => {
+            NextStep::Behind(until) if wanted.sharing == Sharing::Topic => {
                 self.load(paging::read(
                     wanted.clone(),
                     self.subscribed.feed.clone(),
@@ -99,54 +104,56 @@ impl Seated {
                 ));
                 return Ok(None);
             }
-            Turn::Behind(_) => return Err(Ending::Dissolved),
-            Turn::Deleted => SubscriptionEvent::Skipped {
+            NextStep::Behind(_) => return Err(EndReason::Dissolved),
+            NextStep::Deleted => SubscriptionEvent::Skipped {
                 from: Some(position - 1),
                 to: position - 1,
             }
             .into(),
-            Turn::Ended(ending) => return Err(ending),
-            Turn::Connected(node) if wanted.sharing == Sharing::Topics => SubscriptionEvent::ConnectedAfter {
-                node: node.to_string(),
-                logical_time: position - 1,
+            NextStep::Ended(ending) => return Err(ending),
+            NextStep::Connected(node) if wanted.sharing == Sharing::Topics => {
+                SubscriptionEvent::ConnectedAfter {
+                    node: node.to_string(),
+                    logical_time: position - 1,
+                }
+                .into()
             }
-            .into(),
-            Turn::Connected(node) => SubscriptionEvent::Connected {
+            NextStep::Connected(node) => SubscriptionEvent::Connected {
                 node: node.to_string(),
                 next_offset: position,
             }
             .into(),
-            Turn::Disconnected(reason) => SubscriptionEvent::Disconnected {
+            NextStep::Disconnected(reason) => SubscriptionEvent::Disconnected {
                 reason: reason.to_string(),
             }
             .into(),
         }))
     }
 
-    fn load(&mut self, loading: impl Future<Output = Paged> + Send + 'static) {
+    fn load(&mut self, loading: impl Future<Output = PageResult> + Send + 'static) {
         self.loading = Some(AbortOnDropHandle::new(tokio::spawn(loading)));
     }
 
-    fn take_page(&mut self, paged: Paged) -> Option<Event> {
+    fn handle_page(&mut self, paged: PageResult) -> Option<Event> {
         let event = match paged {
-            Paged::Records(page) => {
+            PageResult::Records(page) => {
                 let behind = page.behind;
                 self.seat.position = page.next;
                 self.page = Some(page).filter(|page| page.records.len() > 0);
-                return self.lagging(behind);
+                return self.lag_notice(behind);
             }
-            Paged::Deleted(to) => {
+            PageResult::Deleted(to) => {
                 let from = Some(std::mem::replace(&mut self.seat.position, to));
                 SubscriptionEvent::Skipped { from, to }
             }
-            Paged::Failed(reason) => SubscriptionEvent::Disconnected { reason },
-            Paged::Obsolete => return None,
+            PageResult::Failed(reason) => SubscriptionEvent::Disconnected { reason },
+            PageResult::Obsolete => return None,
         };
         self.seat.is_connected = false;
         Some(event.into())
     }
 
-    fn lagging(&mut self, records: u64) -> Option<Event> {
+    fn lag_notice(&mut self, records: u64) -> Option<Event> {
         let is_due = records > LAG_RECORDS && self.lag_told_at.is_none_or(|at| at.elapsed() >= LAG_INTERVAL);
         is_due.then(|| {
             self.lag_told_at = Some(Instant::now());

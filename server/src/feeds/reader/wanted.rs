@@ -8,7 +8,7 @@ use wiber_protocol::{jobs::RESULTS_PREFIX, line::Keys};
 
 use crate::{
     connections::Connection,
-    feeds::{Feeds, Name},
+    feeds::{FeedKey, Feeds},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,16 +23,16 @@ pub(super) enum Sharing {
 }
 
 #[derive(Clone)]
-pub(super) struct Wanted {
+pub(super) struct ReaderSpec {
     pub feeds: Arc<Feeds>,
     pub connection: Arc<Connection>,
     pub sharing: Sharing,
-    pub name: Name,
+    pub name: FeedKey,
     pub key: Option<Arc<str>>,
     lone_key: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-impl Wanted {
+impl ReaderSpec {
     pub(super) fn new(
         feeds: Arc<Feeds>,
         connection: Arc<Connection>,
@@ -42,7 +42,7 @@ impl Wanted {
             feeds,
             connection,
             sharing: Sharing::Never,
-            name: Name::default(),
+            name: FeedKey::default(),
             key: None,
             lone_key: None,
         };

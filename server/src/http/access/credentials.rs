@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, header};
 
-use crate::reach::{ReachOptions, SESSION_TIME};
+use crate::reach::{ReachOptions, SESSION_LIFETIME};
 
 /// The cookie in which a browser keeps its session.
 pub(super) struct Cookie {
@@ -40,7 +40,7 @@ impl Cookie {
         format!(
             "{}={session}; Max-Age={}; {}",
             self.name,
-            SESSION_TIME.as_secs(),
+            SESSION_LIFETIME.as_secs(),
             self.attributes
         )
     }

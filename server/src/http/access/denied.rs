@@ -56,7 +56,7 @@ impl Denied {
 }
 
 /// Fails if `role` is lower than `needed`.
-pub(super) fn require(role: UserRole, needed: UserRole) -> Result<(), Denied> {
+pub(super) fn require_role(role: UserRole, needed: UserRole) -> Result<(), Denied> {
     (role >= needed)
         .then_some(())
         .ok_or(Denied::Role { role, needed })

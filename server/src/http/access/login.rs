@@ -31,7 +31,7 @@ pub(super) struct Login<'a> {
 
 impl Login<'_> {
     /// If the request is a link with a token, returns the token and the address without it.
-    pub(super) fn link(request: &Request) -> Option<(String, String)> {
+    pub(super) fn parse_token_link(request: &Request) -> Option<(String, String)> {
         if request.method() != Method::GET || request.headers().contains_key(header::UPGRADE) {
             return None;
         }
@@ -57,8 +57,8 @@ impl Login<'_> {
                 );
             }
         };
-        let next = field(&form, "next").unwrap_or_default();
-        let typed = field(&form, "token").unwrap_or_default();
+        let next = form_field(&form, "next").unwrap_or_default();
+        let typed = form_field(&form, "token").unwrap_or_default();
         let in_link = typed.trim().parse().ok().and_then(|link| token_of_link(&link));
         self.log_in(in_link.as_deref().unwrap_or(typed.trim()), &next)
             .await
@@ -131,19 +131,19 @@ fn is_own_path(path: &str) -> bool {
         && path.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-pub(super) fn field(form: &[u8], wanted: &str) -> Option<String> {
+pub(super) fn form_field(form: &[u8], wanted: &str) -> Option<String> {
     form_urlencoded::parse(form).find_map(|(name, value)| (name == wanted).then(|| value.into_owned()))
 }
 
 fn token_of_link(link: &Uri) -> Option<String> {
-    field(link.query()?.as_bytes(), "token")
+    form_field(link.query()?.as_bytes(), "token")
 }
 
 /// Returns the path and the query of a link, without its token.
 fn without_token(link: &Uri) -> String {
     let pairs = link.query().into_iter().flat_map(|query| query.split('&'));
     let kept: Vec<&str> = pairs
-        .filter(|pair| field(pair.as_bytes(), "token").is_none())
+        .filter(|pair| form_field(pair.as_bytes(), "token").is_none())
         .collect();
     if kept.is_empty() {
         link.path().to_owned()

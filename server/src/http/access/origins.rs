@@ -11,7 +11,7 @@ use axum::{
 
 use super::Access;
 
-pub(in crate::http) async fn share(
+pub(in crate::http) async fn add_cors_headers(
     State(access): State<Arc<Access>>,
     request: Request,
     next: Next,

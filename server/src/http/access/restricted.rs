@@ -14,7 +14,7 @@ use wiber_api::{
 };
 use wiber_protocol::status::{ClockFault, InjectedFault};
 
-use super::require;
+use super::require_role;
 use crate::{faults, members, own_cluster::OwnCluster, reach::Grant, request::GatewayState};
 
 /// Gives the app its service, restricted to the role of the current request. Also gives it the role of the user's token.
@@ -25,32 +25,32 @@ pub(in crate::http) fn provide_service(gateway: &GatewayState) {
     if let Some(grant) = extensions.get::<Grant>() {
         provide_context(grant.role);
     }
-    provide_context::<Arc<dyn ClusterService>>(Arc::new(Restricted {
+    provide_context::<Arc<dyn ClusterService>>(Arc::new(RestrictedService {
         gateway: gateway.clone(),
         role: extensions.get().copied().unwrap_or(UserRole::Look),
     }));
 }
 
-struct Restricted {
+struct RestrictedService {
     gateway: GatewayState,
     role: UserRole,
 }
 
-impl Restricted {
+impl RestrictedService {
     /// Runs `call` if the user has the role `needed`.
     fn require<'a, T>(
         &self,
         needed: UserRole,
         call: impl Future<Output = Result<T, ServiceError>> + Send + 'a,
     ) -> ServiceFuture<'a, T> {
-        match require(self.role, needed) {
+        match require_role(self.role, needed) {
             Ok(()) => Box::pin(call),
             Err(denied) => Box::pin(async move { Err(ServiceError::Forbidden(denied.to_string())) }),
         }
     }
 }
 
-impl ClusterService for Restricted {
+impl ClusterService for RestrictedService {
     fn view(&self) -> ClusterView {
         self.gateway.cluster.view()
     }
@@ -74,7 +74,7 @@ impl ClusterService for Restricted {
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault> {
         self.require(UserRole::Operate, async move {
             let spec = self.gateway.supervisor.running_spec(&node)?;
-            OwnCluster::of(&self.gateway.cluster.view()).check(&spec)?;
+            OwnCluster::from_view(&self.gateway.cluster.view()).check(&spec)?;
             faults::inject(&spec, &fault).await
         })
     }

@@ -26,7 +26,7 @@ const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The properties of a request and of the gateway that decide where the request comes from.
-pub(super) struct Source<'a> {
+pub(super) struct RequestSource<'a> {
     pub(super) peer: IpAddr,
     pub(super) method: &'a Method,
     /// The host in the request line, if the line contains a whole URL. It overrides the `Host` header (RFC 9112,
@@ -52,7 +52,7 @@ pub(super) enum RequestOrigin {
     OtherOrigin,
 }
 
-impl Source<'_> {
+impl RequestSource<'_> {
     /// Returns where the request comes from, or the reason why it is rejected even with a token.
     pub(super) fn check(&self) -> Result<RequestOrigin, Denied> {
         let (name, port) = self.host()?;

@@ -16,7 +16,7 @@ use serde::Serialize;
 use wiber_api::role::UserRole;
 use wiber_protocol::{line::check_key, pattern::Pattern};
 
-use super::{Denied, login::field};
+use super::{Denied, login::form_field};
 use crate::{
     http::body::RawBody,
     openapi::{Describe, Operation, Routes, Section},
@@ -29,7 +29,7 @@ const LIFETIME: Duration = Duration::from_hours(1);
 
 /// The parameters that a request with a ticket may have. None of them joins a consumer group. Only group members can
 /// send commands, so a ticket stays read-only.
-const READING: [&str; 12] = [
+const TICKET_PARAMETERS: [&str; 12] = [
     "ticket",
     "from",
     "start",
@@ -88,7 +88,7 @@ impl<S: Send + Sync> FromRequest<S> for NoBody {
 
 impl Describe for NoBody {
     fn describe(operation: &mut Operation<'_>) {
-        operation.errors(&[422]);
+        operation.add_errors(&[422]);
     }
 }
 
@@ -146,19 +146,19 @@ pub(super) async fn grant(keyring: &Keyring, request: &mut Request) -> Option<Re
         .extensions()
         .get::<MatchedPath>()
         .filter(|route| [EVENTS_PATH, RECORDS_PATH].contains(&route.as_str()))?;
-    let ticket = field(request.uri().query()?.as_bytes(), "ticket")?;
+    let ticket = form_field(request.uri().query()?.as_bytes(), "ticket")?;
     let (mut head, ()) = Request::new(()).into_parts();
     head.extensions = request.extensions().clone();
     let PathOf::<String>(pattern) = PathOf::from_request_parts(&mut head, &()).await.ok()?;
     let query = request.uri().query()?.as_bytes();
-    if url::form_urlencoded::parse(query).any(|(name, _)| !READING.contains(&&*name)) {
-        return Some(Err(Denied::BeyondTicket(&READING)));
+    if url::form_urlencoded::parse(query).any(|(name, _)| !TICKET_PARAMETERS.contains(&&*name)) {
+        return Some(Err(Denied::BeyondTicket(&TICKET_PARAMETERS)));
     }
     // Read the key filter from the query. The route parses the query again, but cannot end up with a different filter,
     // because it refuses a parameter that is given twice.
     let asked = Filter {
-        key: field(query, "key"),
-        keys: field(query, "keys"),
+        key: form_field(query, "key"),
+        keys: form_field(query, "keys"),
     };
     // Accept a ticket that was signed for this filter, or for no filter. A ticket without a filter covers all keys, so
     // its holder may choose any filter.

@@ -14,23 +14,23 @@ use tokio::{
     time::{Instant, timeout},
 };
 use wiber_api::{
-    bidi::isolated,
+    bidi::isolate_bidi,
     board::{ErrorKind, Errors, cause, kind, pieces},
 };
 use wiber_client::{Group, JobState, ListedJob, WorkError};
 
 use super::query_of;
 
-/// Maximum number of groups whose results are cached. `MAX_AT_ONCE` limits the pages that are read at the same time.
+/// Maximum number of groups whose results are cached. `MAX_CONCURRENT_READS` limits the pages that are read at the same time.
 const MAX_GROUPS: usize = 64;
-const MAX_AT_ONCE: usize = 2;
-/// Maximum number of error kinds that a count distinguishes. The result lists only the `NAMED_KINDS` most common ones.
+const MAX_CONCURRENT_READS: usize = 2;
+/// Maximum number of error kinds that a count distinguishes. The result lists only the `MAX_LISTED_KINDS` most common ones.
 const MAX_KINDS: usize = 10_000;
-const NAMED_KINDS: usize = 50;
+const MAX_LISTED_KINDS: usize = 50;
 /// How long a result is cached, as a multiple of the time that counting the errors took.
 const REUSE_FACTOR: u32 = 10;
 /// A request waits this long for a new count. Then it gets the previous result, or the partial result of the first count.
-const PATIENCE: Duration = Duration::from_millis(700);
+const COUNT_WAIT_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Default)]
 struct Tally {
@@ -41,10 +41,10 @@ struct Tally {
 }
 
 /// A topic and a group.
-type Names = (String, String);
+type TopicAndGroup = (String, String);
 
 pub(super) struct Tallies {
-    all: Mutex<VecDeque<(Names, watch::Sender<Tally>)>>,
+    all: Mutex<VecDeque<(TopicAndGroup, watch::Sender<Tally>)>>,
     turns: Semaphore,
 }
 
@@ -52,13 +52,17 @@ impl Default for Tallies {
     fn default() -> Self {
         Self {
             all: Mutex::default(),
-            turns: Semaphore::new(MAX_AT_ONCE),
+            turns: Semaphore::new(MAX_CONCURRENT_READS),
         }
     }
 }
 
 impl Tallies {
-    pub(super) async fn of(self: Arc<Self>, names: Names, group: Group) -> Result<Errors, WorkError> {
+    pub(super) async fn errors_of(
+        self: Arc<Self>,
+        names: TopicAndGroup,
+        group: Group,
+    ) -> Result<Errors, WorkError> {
         let tally = self.tally_of(names);
         let is_due = |tally: &mut Tally| {
             tally
@@ -71,12 +75,18 @@ impl Tallies {
         }
         let mut news = tally.subscribe();
         // If the count does not finish in time, answer with the result that is available.
-        drop(timeout(PATIENCE, news.wait_for(|tally| tally.fresh_until.is_some())).await);
+        drop(
+            timeout(
+                COUNT_WAIT_TIMEOUT,
+                news.wait_for(|tally| tally.fresh_until.is_some()),
+            )
+            .await,
+        );
         let Tally { errors, failure, .. } = tally.borrow().clone();
         failure.map_or(Ok(errors), Err)
     }
 
-    fn tally_of(&self, names: Names) -> watch::Sender<Tally> {
+    fn tally_of(&self, names: TopicAndGroup) -> watch::Sender<Tally> {
         let mut all = self.all.lock();
         let known = all
             .iter()
@@ -95,7 +105,7 @@ impl Tallies {
     }
 
     async fn count(self: Arc<Self>, group: Group, tally: watch::Sender<Tally>) {
-        let (began, mut kinds) = (Instant::now(), Kinds::default());
+        let (began, mut kinds) = (Instant::now(), ErrorKindCounter::default());
         let counting = async {
             for state in [JobState::Retrying, JobState::Dead] {
                 let mut next = Some(0);
@@ -130,13 +140,13 @@ impl Tallies {
 }
 
 #[derive(Default)]
-struct Kinds {
+struct ErrorKindCounter {
     /// Each kind with the pieces of its text.
     by_name: HashMap<String, (ErrorKind, Vec<String>)>,
     counted: u64,
 }
 
-impl Kinds {
+impl ErrorKindCounter {
     /// The jobs of each state must come in the order of their list.
     fn add(&mut self, job: &ListedJob) {
         let (name, line) = (kind(job), cause(job));
@@ -179,9 +189,9 @@ impl Kinds {
         Errors {
             kinds: kinds
                 .into_iter()
-                .take(NAMED_KINDS)
+                .take(MAX_LISTED_KINDS)
                 .map(|(of, text)| ErrorKind {
-                    text: isolated(&text.concat()),
+                    text: isolate_bidi(&text.concat()),
                     ..of.clone()
                 })
                 .collect(),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-use super::merge::Merge;
+use super::merge::MergedSearch;
 
 /// Maximum number of kept searches. `MAX_QUEUES` limits the open queues of all searches together, to about 20 MB. Beyond
 /// either limit, the oldest searches are forgotten.
@@ -12,17 +12,17 @@ const MAX_SEARCHES: usize = 1_024;
 const MAX_QUEUES: usize = 100_000;
 
 #[derive(Default)]
-pub(super) struct Cursors(Mutex<VecDeque<(String, Merge)>>);
+pub(super) struct Cursors(Mutex<VecDeque<(String, MergedSearch)>>);
 
 impl Cursors {
-    pub(super) fn get(&self, name: &str) -> Option<Merge> {
+    pub(super) fn get(&self, name: &str) -> Option<MergedSearch> {
         let all = self.0.lock();
         all.iter()
             .find(|(known, _)| known == name)
             .map(|(_, merge)| merge.clone())
     }
 
-    pub(super) fn put(&self, merge: Merge) -> String {
+    pub(super) fn put(&self, merge: MergedSearch) -> String {
         let (name, mut queues) = (format!("{:032x}", rand::random::<u128>()), merge.open_queues());
         let mut all = self.0.lock();
         all.truncate(MAX_SEARCHES - 1);

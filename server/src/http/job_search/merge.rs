@@ -12,26 +12,26 @@ use wiber_protocol::job::{JobFilter, JobPage, JobRecord, ScanPlace};
 /// The number of jobs that the first step in a queue visits. It is small, so that recent jobs are found quickly even
 /// among many queues. Later steps grow, but only up to `MAX_VISITS`, because a running step delays the gateway's other
 /// reads.
-const FIRST_VISITS: u64 = 64;
+const FIRST_STEP_VISITS: u64 = 64;
 const MAX_VISITS: u64 = 4_096;
 /// A step ends after this many matches. The matches stay in memory until they are added to the answer, or until the request
 /// ends.
-const STEP_MATCHES: u64 = 16;
-const NAMED_UNSEARCHED: usize = 20;
+const MAX_MATCHES_PER_STEP: u64 = 16;
+const MAX_LISTED_UNSEARCHED: usize = 20;
 /// The front of a queue before its first step.
-const NOT_BEGUN: i64 = i64::MAX;
+const UNSTARTED_FRONT: i64 = i64::MAX;
 
 #[derive(Clone, Default)]
-pub(super) struct Merge {
+pub(super) struct MergedSearch {
     pub(super) filter: JobFilter,
     /// The queues that may have further matches, by their fronts and names.
-    open: BTreeMap<(i64, String), Source>,
+    open: BTreeMap<(i64, String), QueueSearch>,
     /// The totals of the queues that are no longer in `open`.
     closed: JobSearch,
 }
 
 #[derive(Clone, Default)]
-struct Source {
+struct QueueSearch {
     /// `None` before the first step and after the last one.
     next: Option<String>,
     /// The matches that are not returned yet. The `looked` of each place is counted from the queue's newest job.
@@ -43,10 +43,10 @@ struct Source {
     exact: Option<u64>,
 }
 
-impl Merge {
+impl MergedSearch {
     pub(super) fn new(filter: JobFilter, queues: impl Iterator<Item = String>) -> Self {
         let open: BTreeMap<_, _> = queues
-            .map(|name| ((NOT_BEGUN, name), Source::default()))
+            .map(|name| ((UNSTARTED_FRONT, name), QueueSearch::default()))
             .collect();
         let closed = JobSearch {
             queues: open.len() as u64,
@@ -64,14 +64,18 @@ impl Merge {
     /// for that id.
     pub(super) fn next_step(&self, answer: &JobSearch, limit: u64) -> Option<(String, JobFilter, u64)> {
         let ((front_ms, queue), source) = self.open.last_key_value()?;
-        let has_begun = *front_ms != NOT_BEGUN;
+        let has_begun = *front_ms != UNSTARTED_FRONT;
         if is_full(answer, limit) || (has_begun && !answer.exact.is_empty()) {
             return None;
         }
         let mut filter = self.filter.clone();
         filter.next.clone_from(&source.next);
-        filter.visits = Some((16 * source.looked).clamp(FIRST_VISITS, MAX_VISITS));
-        Some((queue.clone(), filter, if has_begun { STEP_MATCHES } else { 1 }))
+        filter.visits = Some((16 * source.looked).clamp(FIRST_STEP_VISITS, MAX_VISITS));
+        Some((
+            queue.clone(),
+            filter,
+            if has_begun { MAX_MATCHES_PER_STEP } else { 1 },
+        ))
     }
 
     /// Takes the result of the [next step](Self::next_step).
@@ -80,7 +84,7 @@ impl Merge {
             return;
         };
         let scan = page.scan.unwrap_or_default();
-        if front_ms == NOT_BEGUN {
+        if front_ms == UNSTARTED_FRONT {
             source.stored = scan.stored;
         }
         if let Some((at_ms, job)) = scan.exact.map(|exact| *exact) {
@@ -102,8 +106,10 @@ impl Merge {
             }
         }
         source.looked += scan.looked;
-        (source.next, source.reached_ms) =
-            (page.next, scan.reached_ms.unwrap_or(front_ms.min(NOT_BEGUN - 1)));
+        (source.next, source.reached_ms) = (
+            page.next,
+            scan.reached_ms.unwrap_or(front_ms.min(UNSTARTED_FRONT - 1)),
+        );
         self.put_back(queue, source);
     }
 
@@ -121,7 +127,7 @@ impl Merge {
             self.closed
                 .unsearched
                 .sort_by(|one, other| one.queue.cmp(&other.queue));
-            self.closed.unsearched.truncate(NAMED_UNSEARCHED);
+            self.closed.unsearched.truncate(MAX_LISTED_UNSEARCHED);
         }
     }
 
@@ -158,17 +164,22 @@ impl Merge {
             answer.stored += source.stored.max(source.looked);
             answer.back_to_ms = Some(*front_ms);
         }
-        answer.back_to_ms.take_if(|ms| *ms >= NOT_BEGUN - 1);
+        answer.back_to_ms.take_if(|ms| *ms >= UNSTARTED_FRONT - 1);
     }
 
-    fn put_back(&mut self, queue: String, source: Source) {
+    fn put_back(&mut self, queue: String, source: QueueSearch) {
         let of_match = source.matches.front().map(|(place, _)| place.at_ms);
         if let Some(front_ms) = of_match.or(source.next.as_ref().map(|_| source.reached_ms)) {
             self.open.insert((front_ms, queue), source);
         } else {
             self.closed.looked += source.looked;
             self.closed.stored += source.looked;
-            self.closed.back_to_ms = Some(self.closed.back_to_ms.unwrap_or(NOT_BEGUN).min(source.reached_ms));
+            self.closed.back_to_ms = Some(
+                self.closed
+                    .back_to_ms
+                    .unwrap_or(UNSTARTED_FRONT)
+                    .min(source.reached_ms),
+            );
         }
     }
 }

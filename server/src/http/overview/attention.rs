@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 use axum::{Json, extract::State};
 use tokio::time::{Instant, timeout};
 use wiber_api::{
-    attention::{Attention, AttentionItem, JobIds, outage},
-    bidi::isolated,
+    attention::{Attention, AttentionItem, JobIds, outage_reason},
+    bidi::isolate_bidi,
     node_state::ClusterSummary,
     view::{NodeView, is_unstarted},
-    words::{bytes, counted, duration, encoded, list},
+    words::{bytes, count_with_noun, duration, join_with_and, percent_encode},
 };
 use wiber_protocol::{
     overview::OverviewQuery,
@@ -24,12 +24,12 @@ use crate::{
 };
 
 /// The sample traffic is offered only up to this number of topics. A cluster with more topics is in real use.
-const FEW_TOPICS: u64 = 2;
+const MAX_TOPICS_FOR_SAMPLE: u64 = 2;
 /// How long a request waits for the scan of topics and groups, so that a hanging leader does not block the Cluster
 /// page.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn of_node(node: &NodeView) -> Vec<String> {
+fn node_problems(node: &NodeView) -> Vec<String> {
     let id = &node.id;
     let mut texts = Vec::from_iter(node.repair.as_ref().map(|_| format!("{id} is repairing its log")));
     let Some(status) = node.status.as_ref().filter(|_| node.live) else {
@@ -56,7 +56,7 @@ fn of_node(node: &NodeView) -> Vec<String> {
     texts.extend((storage.repairs > 0).then(|| {
         format!(
             "{id} has repaired {}: check its disk",
-            counted(storage.repairs, "damaged place", "damaged places")
+            count_with_noun(storage.repairs, "damaged place", "damaged places")
         )
     }));
     texts
@@ -65,7 +65,11 @@ fn of_node(node: &NodeView) -> Vec<String> {
 /// Applies bidirectional-text isolation to each word of a node's sentence. This isolates the names in it, because a
 /// name has no spaces.
 fn isolated_words(sentence: &str) -> String {
-    sentence.split(' ').map(isolated).collect::<Vec<_>>().join(" ")
+    sentence
+        .split(' ')
+        .map(isolate_bidi)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn full_disks(nodes: &[NodeView]) -> Option<(&NodeView, String)> {
@@ -77,7 +81,7 @@ fn full_disks(nodes: &[NodeView]) -> Option<(&NodeView, String)> {
     let topic = first.status.as_ref()?.storage.filling.as_ref().map(largest_topic);
     let text = format!(
         "the disk is full on {}{}",
-        list(&names),
+        join_with_and(&names),
         topic.unwrap_or_default()
     );
     Some((first, text))
@@ -108,13 +112,13 @@ fn largest_topic(filling: &Filling) -> String {
     largest.map_or_else(String::new, |topic| {
         format!(
             "; the largest topic is {} with {}",
-            isolated(&topic.name),
+            isolate_bidi(&topic.name),
             bytes(topic.bytes)
         )
     })
 }
 
-async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
+async fn scan_topic_problems(reports: Reports) -> Result<Attention, ApiError> {
     let client = reports.gateway.messages.running_client()?;
     let (topics, list, queues, has_sample) = tokio::join!(
         Box::pin(overview(
@@ -137,15 +141,15 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
         queues: queues.ok().map(|list| list.all),
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()
-            && (has_sample || topics.all.topics <= FEW_TOPICS),
-        ..Attention::of(&topics, &list, &JobIds::new())
+            && (has_sample || topics.all.topics <= MAX_TOPICS_FOR_SAMPLE),
+        ..Attention::from_reports(&topics, &list, &JobIds::new())
     };
     *reports.last_attention.lock() = Some((attention.clone(), Instant::now()));
     Ok(attention)
 }
 
 /// Returns the current problems of the topics and groups. Falls back to the last known problems.
-async fn newest_of_topics(reports: Reports, is_out: bool) -> Attention {
+async fn latest_topic_problems(reports: Reports, is_out: bool) -> Attention {
     let last = reports.last_attention.lock().clone();
     // Keep the last result during an outage. No group makes progress then, and a node would report that as a problem of
     // each group.
@@ -155,7 +159,7 @@ async fn newest_of_topics(reports: Reports, is_out: bool) -> Attention {
         let scan = reports.attention_tasks.clone().try_acquire_owned().map(|turn| {
             tokio::spawn(async move {
                 let _turn = turn;
-                of_topics(reports).await
+                scan_topic_problems(reports).await
             })
         });
         if let Ok(Some(known)) = timeout(SCAN_TIMEOUT, async { scan.ok()?.await.ok()?.ok() }).await {
@@ -185,19 +189,21 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         reports.gateway.cluster.view().nodes,
         reports.gateway.notices.warnings(),
     );
-    let outage = outage(&ClusterSummary::of_nodes(&nodes).verdict).map(|text| AttentionItem::new(text, "/"));
+    let outage =
+        outage_reason(&ClusterSummary::of_nodes(&nodes).verdict).map(|text| AttentionItem::new(text, "/"));
     let is_sample_solved = reports.gateway.sample.is_solved();
     let mut attention = Attention {
         is_sample_solved,
-        ..newest_of_topics(reports, outage.is_some()).await
+        ..latest_topic_problems(reports, outage.is_some()).await
     };
     let outage = outage.filter(|_| !is_unstarted(&nodes));
     let of_topics = attention.items.len();
-    let item =
-        |node: &NodeView, text: String| AttentionItem::new(text, format!("/nodes/{}", encoded(&node.id)));
+    let item = |node: &NodeView, text: String| {
+        AttentionItem::new(text, format!("/nodes/{}", percent_encode(&node.id)))
+    };
     let of_nodes = nodes
         .iter()
-        .flat_map(|node| of_node(node).into_iter().map(move |text| item(node, text)));
+        .flat_map(|node| node_problems(node).into_iter().map(move |text| item(node, text)));
     let full = full_disks(&nodes).map(|(node, text)| item(node, text));
     let of_gateway = notices
         .iter()
@@ -227,7 +233,7 @@ mod tests {
     #[test]
     fn a_disk_is_named_if_its_node_finds_it_filling() {
         use wiber_protocol::status::{DiskStatus, TopicSize};
-        let mut node = wiber_api::fixture::live("n1", wiber_protocol::status::Role::Leader, 1);
+        let mut node = wiber_api::fixture::live_node("n1", wiber_protocol::status::Role::Leader, 1);
         node.status.as_mut().unwrap().storage.disk = Some(DiskStatus {
             size_bytes: 1_000,
             free_bytes: 40,
@@ -250,8 +256,8 @@ mod tests {
 
     #[test]
     fn an_expiring_certificate_and_a_repair_are_named() {
-        let mut node = wiber_api::fixture::live("n1", wiber_protocol::status::Role::Leader, 1);
-        assert_eq!(of_node(&node), [""; 0]);
+        let mut node = wiber_api::fixture::live_node("n1", wiber_protocol::status::Role::Leader, 1);
+        assert_eq!(node_problems(&node), [""; 0]);
         let status = node.status.as_mut().unwrap();
         (status.storage.repairs, status.storage.is_hung) = (2, true);
         status
@@ -261,7 +267,7 @@ mod tests {
             .warnings
             .push("this node's cluster.yaml differs in network; use the same file".to_owned());
         assert_eq!(
-            of_node(&node).join(", ").replace('\u{a0}', " "),
+            node_problems(&node).join(", ").replace('\u{a0}', " "),
             "n1’s disk hangs, n1’s certificate expires within 3 days, n1’s cluster.yaml differs in network, n1 has repaired 2 damaged places: check its disk"
         );
     }

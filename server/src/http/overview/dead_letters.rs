@@ -28,7 +28,7 @@ const PREVIEW_CHARS: usize = 160;
 /// Fewer dead letters are listed if they are larger than this together.
 const MAX_READ_BYTES: usize = 1 << 20;
 /// A list is read again after this time, or when the group has a new dead letter.
-const REUSE: Duration = Duration::from_secs(10);
+const CACHE_LIFETIME: Duration = Duration::from_secs(10);
 /// After this time, a report goes out without the dead letters.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The headers that a node adds to a dead letter.
@@ -82,7 +82,7 @@ pub(super) async fn newest(reports: &Reports, group: &GroupReport) -> Option<Vec
     // same name.
     let own = usize::try_from(group.open_letters.unwrap_or(summary.dead_letters)).unwrap_or(usize::MAX);
     letters.drain(..letters.len().saturating_sub(own));
-    reports.dead_letters.put(key, letters.clone(), REUSE);
+    reports.dead_letters.put(key, letters.clone(), CACHE_LIFETIME);
     Some(letters)
 }
 

@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::{Extension, Json, extract::State};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
-use wiber_api::{role::UserRole, service::ServiceError, words::encoded};
+use wiber_api::{role::UserRole, service::ServiceError, words::percent_encode};
 use wiber_protocol::{
     group_report::{GroupList, GroupReport, TopicGroups, keep_most_lagging, nats_group},
     life::Life,
     line::{check_group, check_topic},
 };
 
-use super::{Reports, ask, dead_letters};
+use super::{Reports, dead_letters, fetch_report};
 use crate::{
     cluster::now_ms,
     openapi::schemas::{GroupName, TopicName},
@@ -46,9 +46,15 @@ pub(super) async fn report(
     check_topic(&topic)?;
     let group = group.or(consumer.as_deref().map(nats_group));
     let is_single = group.is_some();
-    let only = group.as_ref().map(|group| format!("&group={}", encoded(group)));
-    let path = format!("/groups?topic={}{}", encoded(&topic), only.unwrap_or_default());
-    let mut report = match ask(&reports.gateway.cluster, &path, REPORT_TIMEOUT).await? {
+    let only = group
+        .as_ref()
+        .map(|group| format!("&group={}", percent_encode(group)));
+    let path = format!(
+        "/groups?topic={}{}",
+        percent_encode(&topic),
+        only.unwrap_or_default()
+    );
+    let mut report = match fetch_report(&reports.gateway.cluster, &path, REPORT_TIMEOUT).await? {
         Some(report) => report,
         None => from_listings(&reports.gateway, &topic, group.as_deref()).await?,
     };
@@ -77,7 +83,7 @@ pub(super) async fn report(
             .summary
             .plain_progress(open.unwrap_or(group.summary.dead_letters));
         match &group.summary.progress {
-            Some(_) if is_single => reports.gateway.trends.note(&group.summary),
+            Some(_) if is_single => reports.gateway.trends.record_progress(&group.summary),
             Some(_) => {}
             None => group.summary.progress = Some(of_line.into()),
         }
@@ -128,7 +134,7 @@ pub(super) struct GroupFilter {
 }
 
 from_params!(GroupFilter {
-    filter: text_that(super::SHORT).unwrap_or_default(),
+    filter: text_that(super::SHORT_TEXT_RULE).unwrap_or_default(),
 });
 
 fn unsupported() -> ApiError {
@@ -139,18 +145,18 @@ pub(super) async fn list(
     State(reports): State<Reports>,
     QueryOf(query): QueryOf<GroupFilter>,
 ) -> Result<Json<GroupList>, ApiError> {
-    let path = format!("/group-list?filter={}", encoded(&query.filter));
+    let path = format!("/group-list?filter={}", percent_encode(&query.filter));
     let _turn = reports.scans.acquire().await;
     if let Some((list, _)) = reports.group_lists.get(&path) {
         return Ok(Json(list));
     }
-    let list: GroupList = ask(&reports.gateway.cluster, &path, super::SCAN_TIMEOUT)
+    let list: GroupList = fetch_report(&reports.gateway.cluster, &path, super::SCAN_TIMEOUT)
         .await?
         .ok_or_else(unsupported)?;
     reports.group_lists.put(
         path,
         list.clone(),
-        Duration::from_micros(list.count * 4 * super::REUSE_US_PER_TOPIC),
+        Duration::from_micros(list.count * 4 * super::CACHE_US_PER_TOPIC),
     );
     Ok(Json(list))
 }
@@ -171,9 +177,9 @@ pub(super) async fn life(
     QueryOf(LifeQuery { offset }): QueryOf<LifeQuery>,
 ) -> Result<Json<Life>, ApiError> {
     check_topic(&topic)?;
-    ask(
+    fetch_report(
         &gateway.cluster,
-        &format!("/life?topic={}&offset={offset}", encoded(&topic)),
+        &format!("/life?topic={}&offset={offset}", percent_encode(&topic)),
         REPORT_TIMEOUT,
     )
     .await?

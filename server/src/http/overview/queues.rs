@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
-use wiber_api::{role::UserRole, words::encoded};
+use wiber_api::{role::UserRole, words::percent_encode};
 use wiber_client::{Client, QUEUE_GROUP, ScheduleDetails, ScheduleError, SchedulePage};
 use wiber_protocol::{
     group_report::GroupList,
@@ -13,9 +13,9 @@ use wiber_protocol::{
     queue_list::{QueueList, QueueQuery, QueueRow},
 };
 
-use super::{REUSE_US_PER_TOPIC, Reports, SHORT, ask, groups::REPORT_TIMEOUT};
+use super::{CACHE_US_PER_TOPIC, Reports, SHORT_TEXT_RULE, fetch_report, groups::REPORT_TIMEOUT};
 use crate::{
-    http::{looking, outage::unless_out},
+    http::{looking, outage::fail_fast_on_outage},
     openapi::schemas::{ScheduleName, TopicName},
     request::{ApiError, GatewayState, QueryOf, from_params},
 };
@@ -23,7 +23,7 @@ use crate::{
 const LISTED_SCHEDULES: u64 = 100;
 
 from_params!(QueueQuery {
-    filter: text_that(SHORT).unwrap_or_default(),
+    filter: text_that(SHORT_TEXT_RULE).unwrap_or_default(),
     from: number().unwrap_or(0),
 });
 
@@ -35,7 +35,7 @@ pub(super) async fn list(
         &reports.gateway,
         format!(
             "/queue-list?filter={}&from={}",
-            encoded(&query.filter),
+            percent_encode(&query.filter),
             query.from
         ),
     );
@@ -44,15 +44,15 @@ pub(super) async fn list(
         if let Some((list, _)) = reports.queue_lists.get(&path) {
             return Ok(Json(list));
         }
-        let list = match ask(&gateway.cluster, &path, REPORT_TIMEOUT).await? {
+        let list = match fetch_report(&gateway.cluster, &path, REPORT_TIMEOUT).await? {
             Some(list) => list,
             None => from_listings(gateway, &query).await?,
         };
-        let reuse = Duration::from_micros(list.all.count * 4 * REUSE_US_PER_TOPIC);
+        let reuse = Duration::from_micros(list.all.count * 4 * CACHE_US_PER_TOPIC);
         reports.queue_lists.put(path, list.clone(), reuse);
         Ok(Json(list))
     };
-    unless_out(gateway, listing).await
+    fail_fast_on_outage(gateway, listing).await
 }
 
 /// Builds the list of queues from the listings of older nodes. These nodes report the progress of only the 100 groups
@@ -60,7 +60,7 @@ pub(super) async fn list(
 async fn from_listings(gateway: &GatewayState, query: &QueueQuery) -> Result<QueueList, ApiError> {
     let queues = gateway.messages.running_client()?.queues().await?;
     let path = format!("/group-list?filter={QUEUE_GROUP}");
-    let worst: GroupList = ask(&gateway.cluster, &path, REPORT_TIMEOUT)
+    let worst: GroupList = fetch_report(&gateway.cluster, &path, REPORT_TIMEOUT)
         .await?
         .unwrap_or_default();
     let mut list = QueueList {
@@ -131,11 +131,11 @@ pub(super) async fn schedules(
         }
         Ok(page)
     };
-    let mut page = unless_out(&gateway, listing).await?;
+    let mut page = fail_fast_on_outage(&gateway, listing).await?;
     page.schedules = page
         .schedules
         .into_iter()
-        .map(|of| looking::schedule(role, of))
+        .map(|of| looking::redact_schedule(role, of))
         .collect();
     Ok(Json(page))
 }

@@ -14,13 +14,13 @@ use wiber_protocol::{
 use super::Reports;
 use crate::{
     connections::Connection,
-    http::{looking, outage::unless_out},
+    http::{looking, outage::fail_fast_on_outage},
     openapi::schemas::TopicName,
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
 };
 
 /// The slowdowns are cached for this time per job name. At the cluster's limit of names, the total is about ten seconds.
-const REUSE_MS_PER_NAME: u64 = 30;
+const CACHE_MS_PER_NAME: u64 = 30;
 
 #[derive(JsonSchema)]
 pub(super) struct WorkerFilter {
@@ -43,7 +43,7 @@ pub(super) async fn list(
     QueryOf(WorkerFilter { queue, name }): QueryOf<WorkerFilter>,
 ) -> Result<Json<WorkerList>, ApiError> {
     let client = gateway.messages.running_client()?.metered(connection);
-    let mut list = unless_out(
+    let mut list = fail_fast_on_outage(
         &gateway,
         client.workers(queue.as_deref(), name.as_deref()).err_into(),
     )
@@ -52,7 +52,7 @@ pub(super) async fn list(
         worker.jobs = worker
             .jobs
             .drain(..)
-            .map(|job| looking::running_job(role, job))
+            .map(|job| looking::redact_running_job(role, job))
             .collect();
     }
     Ok(Json(list))
@@ -66,7 +66,7 @@ pub(super) async fn figures(
 ) -> Result<Json<Figures>, ApiError> {
     check_topic(&queue)?;
     let client = gateway.messages.running_client()?.metered(connection);
-    unless_out(&gateway, client.figures(Some(&queue)).err_into())
+    fail_fast_on_outage(&gateway, client.figures(Some(&queue)).err_into())
         .await
         .map(Json)
 }
@@ -82,13 +82,13 @@ pub(super) async fn slowdowns(
         }
         let figures = reports.gateway.messages.running_client()?.figures(None).await?;
         let names: u64 = figures.queues.iter().map(|queue| queue.names.len() as u64).sum();
-        let found = Slowdowns::of(&figures);
+        let found = Slowdowns::from_figures(&figures);
         reports.slowdowns.put(
             String::new(),
             found.clone(),
-            Duration::from_millis(names * REUSE_MS_PER_NAME),
+            Duration::from_millis(names * CACHE_MS_PER_NAME),
         );
         Ok(Json(found))
     };
-    unless_out(&reports.gateway, finding).await
+    fail_fast_on_outage(&reports.gateway, finding).await
 }

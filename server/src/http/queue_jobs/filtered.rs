@@ -22,20 +22,20 @@ use super::queue_error;
 use crate::{
     connections::Connection,
     http::{
-        board::{FIND, SEARCH_TIME},
+        board::{FIND_RULE, SEARCH_TIME_BUDGET},
         body::JsonBody,
         looking,
-        outage::unless_out,
+        outage::fail_fast_on_outage,
     },
     openapi::{Describe, Operation, Routes, Section},
     request::{ApiError, FromParams, GatewayState, Params, PathOf, QueryOf, from_params},
 };
 
 /// The time budget of a request that retries or cancels jobs. After it, the request starts no further step at the node.
-const STEERING_TIME: Duration = Duration::from_secs(5);
+const BULK_ACTION_TIME_BUDGET: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    const STEPS: &str = "The filter is in the body or in the query. Repeat the request with `next` as long as the answer has one.";
+    const PAGING_DETAILS: &str = "The filter is in the body or in the query. Repeat the request with `next` as long as the answer has one.";
     Routes::new(Section::Queues)
         .for_look("GET /api/queues/{queue}/jobs", search)
         .summary("search_jobs", "List and search the jobs of a queue")
@@ -47,14 +47,14 @@ pub(super) fn routes() -> Routes<GatewayState> {
             |gateway, queue, selection| steer(Steering::Retry, gateway, queue, selection),
         )
         .summary("retry_matching_jobs", "Retry the jobs that match")
-        .details(STEPS)
+        .details(PAGING_DETAILS)
         .errors(&[409, 504])
         .for_operate(
             "POST /api/queues/{queue}/jobs/cancel",
             |gateway, queue, selection| steer(Steering::Cancel, gateway, queue, selection),
         )
         .summary("cancel_matching_jobs", "Cancel the jobs that match")
-        .details(STEPS)
+        .details(PAGING_DETAILS)
         .errors(&[409, 504])
 }
 
@@ -89,7 +89,7 @@ from_params!(Filter {
     lane: checked(check_key),
     kind: checked(check_name),
     unique: text(),
-    find: text_that(FIND),
+    find: text_that(FIND_RULE),
     since_ms: number(),
     until_ms: number(),
     next: text(),
@@ -103,7 +103,7 @@ pub(super) fn states() -> Vec<(&'static str, JobStatus)> {
 }
 
 impl Filter {
-    fn tests_content(&self) -> bool {
+    fn filters_by_content(&self) -> bool {
         [&self.key, &self.lane, &self.kind, &self.unique, &self.find]
             .into_iter()
             .any(Option::is_some)
@@ -151,17 +151,17 @@ async fn search(
     PathOf(queue): PathOf<String>,
     QueryOf(Search { limit, filter }): QueryOf<Search>,
 ) -> Result<Json<JobPage>, ApiError> {
-    if role == UserRole::Look && filter.tests_content() {
+    if role == UserRole::Look && filter.filters_by_content() {
         return Err(ApiError::new(StatusCode::FORBIDDEN, role.explanation()));
     }
     let messages = gateway.messages.metered(connection);
-    let (client, until) = (messages.running_client()?, Instant::now() + SEARCH_TIME);
+    let (client, until) = (messages.running_client()?, Instant::now() + SEARCH_TIME_BUDGET);
     let (mut filter, mut page) = (JobFilter::from(filter), JobPage::default());
     loop {
         let step = client.search_jobs(&queue, &filter, limit - page.jobs.len() as u64);
-        let step = unless_out(&gateway, step.map_err(queue_error)).await?;
+        let step = fail_fast_on_outage(&gateway, step.map_err(queue_error)).await?;
         page.jobs
-            .extend(step.jobs.into_iter().map(|job| looking::job(role, job)));
+            .extend(step.jobs.into_iter().map(|job| looking::redact_job(role, job)));
         if step.next.is_none() || page.jobs.len() as u64 >= limit || Instant::now() >= until {
             page.next = step.next;
             return Ok(Json(page));
@@ -230,7 +230,7 @@ async fn steer(
     PathOf(queue): PathOf<String>,
     Selection { all, filter }: Selection,
 ) -> Result<Json<Steered>, ApiError> {
-    let selects = filter.tests_content()
+    let selects = filter.filters_by_content()
         || filter.name.is_some()
         || filter.state.is_some()
         || filter.since_ms.is_some();
@@ -241,7 +241,10 @@ async fn steer(
             r#"Expected either a filter, such as {"state":"dead"}, or {"all":true}."#,
         ));
     }
-    let (client, until) = (gateway.messages.running_client()?, Instant::now() + STEERING_TIME);
+    let (client, until) = (
+        gateway.messages.running_client()?,
+        Instant::now() + BULK_ACTION_TIME_BUDGET,
+    );
     let (mut filter, mut total) = (JobFilter::from(filter), Steered::default());
     loop {
         let step = client.steer_step(&queue, &filter, steering).await;

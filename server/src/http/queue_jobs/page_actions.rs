@@ -12,10 +12,10 @@ use wiber_protocol::{
 };
 
 use super::{
-    answer,
     enqueue::replaces_only_own,
-    handle,
-    page_reads::{take_values, whole},
+    job_handle,
+    page_reads::{fetch_full_job, take_values},
+    steered_response,
     step_writes::Signalled,
 };
 use crate::{
@@ -59,7 +59,12 @@ async fn retry(
     _: QueryOf<NoParams>,
     JsonBody(ShownJob { id, serial }): JsonBody<ShownJob>,
 ) -> Result<Json<Steered>, ApiError> {
-    answer(handle(&gateway, &(queue, id))?.with_serial(serial).retry().await)
+    steered_response(
+        job_handle(&gateway, &(queue, id))?
+            .with_serial(serial)
+            .retry()
+            .await,
+    )
 }
 
 async fn cancel(
@@ -68,7 +73,12 @@ async fn cancel(
     _: QueryOf<NoParams>,
     JsonBody(ShownJob { id, serial }): JsonBody<ShownJob>,
 ) -> Result<Json<Steered>, ApiError> {
-    answer(handle(&gateway, &(queue, id))?.with_serial(serial).cancel().await)
+    steered_response(
+        job_handle(&gateway, &(queue, id))?
+            .with_serial(serial)
+            .cancel()
+            .await,
+    )
 }
 
 #[derive(JsonSchema)]
@@ -102,7 +112,7 @@ async fn signal(
         content_type: asked.content_type,
     };
     Signalled::send(
-        &handle(&gateway, &(queue, asked.id))?.with_serial(asked.serial),
+        &job_handle(&gateway, &(queue, asked.id))?.with_serial(asked.serial),
         &signal,
     )
     .await
@@ -137,7 +147,7 @@ async fn again(
     JsonBody(asked): JsonBody<JobCopy>,
 ) -> Result<Json<Enqueued>, ApiError> {
     let client = gateway.messages.running_client()?.creating_queues(false);
-    let mut old = whole(&client.job(&queue, &asked.id).with_serial(asked.serial)).await?;
+    let mut old = fetch_full_job(&client.job(&queue, &asked.id).with_serial(asked.serial)).await?;
     let [Some(data), _] = take_values(&mut old)? else {
         let detail = "The job cannot be copied, because its data, key and headers have gone.";
         return Err(ApiError::new(StatusCode::NOT_FOUND, detail));

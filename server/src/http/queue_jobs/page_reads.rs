@@ -26,12 +26,12 @@ use wiber_protocol::line::check_id;
 use super::{no_job, queue_error};
 use crate::{
     connections::Connection,
-    http::{board::SEARCH_TIME, download::Download, looking, outage::unless_out},
+    http::{board::SEARCH_TIME_BUDGET, download::Download, looking, outage::fail_fast_on_outage},
     openapi::{Describe, Operation, Routes, Section},
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
 
-const PAGE_CHILDREN: usize = 10;
+const CHILDREN_PER_PAGE: usize = 10;
 const PREVIEW_BYTES: usize = 200;
 const CHILD_STATES: [(&str, &[JobStatus]); 5] = [
     (
@@ -143,13 +143,13 @@ impl Describe for JobLookup {
     fn describe(operation: &mut Operation<'_>) {
         PathOf::<String>::describe(operation);
         QueryOf::<JobPart>::describe(operation);
-        operation.errors(&[409, 503]);
+        operation.add_errors(&[409, 503]);
     }
 }
 
 impl JobLookup {
     async fn outline_of(&self, job: &JobHandle) -> Result<Option<JobRecord>, ApiError> {
-        unless_out(&self.gateway, async { job.outline().await.map_err(queue_error) }).await
+        fail_fast_on_outage(&self.gateway, async { job.outline().await.map_err(queue_error) }).await
     }
 
     /// Returns a handle with both id and serial, and the step that the request names.
@@ -166,11 +166,11 @@ impl JobLookup {
     async fn value(&self) -> Result<Vec<u8>, ApiError> {
         let (job, step) = self.find().await?;
         if self.part.step.is_none() {
-            let [data, result] = take_values(&mut whole(&job).await?)?;
-            return if self.part.result { result } else { data }.ok_or_else(no_part);
+            let [data, result] = take_values(&mut fetch_full_job(&job).await?)?;
+            return if self.part.result { result } else { data }.ok_or_else(missing_part_error);
         }
         // Also match the step's kind, because steps of different kinds can share a name.
-        let (step, mut next) = (step.ok_or_else(no_part)?, Some(0));
+        let (step, mut next) = (step.ok_or_else(missing_part_error)?, Some(0));
         while let Some(from) = next {
             let page = job
                 .steps(Some(&step.name), from)
@@ -178,14 +178,14 @@ impl JobLookup {
                 .map_err(queue_error)?
                 .ok_or_else(no_job)?;
             if let Some(found) = page.steps.into_iter().find(|other| other.kind == step.kind) {
-                return Ok(bytes_of(found.text, found.base64)?.unwrap_or_default());
+                return Ok(decode_content(found.text, found.base64)?.unwrap_or_default());
             }
             next = page.next;
         }
-        Err(no_part())
+        Err(missing_part_error())
     }
 
-    async fn listed(&self, child: ChildJob) -> Result<ListedChild, ApiError> {
+    async fn load_listed_child(&self, child: ChildJob) -> Result<ListedChild, ApiError> {
         let mut job = JobRecord::default();
         if let (Some(queue), Some(id)) = (&child.queue, &child.id) {
             let handle = self.client.job(queue, id).with_serial(child.serial);
@@ -210,7 +210,7 @@ impl JobLookup {
         Ok(ListedChild {
             position: child.position,
             queue: child.queue.unwrap_or_default(),
-            job: looking::job(self.role, job),
+            job: looking::redact_job(self.role, job),
         })
     }
 }
@@ -222,18 +222,18 @@ fn preview(text: String) -> String {
     }
 }
 
-fn no_part() -> ApiError {
+fn missing_part_error() -> ApiError {
     ApiError::new(
         StatusCode::NOT_FOUND,
         "The job has no such value or join, or no longer.",
     )
 }
 
-pub(super) async fn whole(job: &JobHandle) -> Result<JobRecord, ApiError> {
+pub(super) async fn fetch_full_job(job: &JobHandle) -> Result<JobRecord, ApiError> {
     Box::pin(job.get()).await.map_err(queue_error)?.ok_or_else(no_job)
 }
 
-fn bytes_of(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, ApiError> {
+fn decode_content(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, ApiError> {
     let binary = base64
         .map(|encoded| BASE64.decode(encoded))
         .transpose()
@@ -249,8 +249,8 @@ fn bytes_of(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u
 /// Takes the data and the result out of the job's details.
 pub(super) fn take_values(job: &mut JobRecord) -> Result<[Option<Vec<u8>>; 2], ApiError> {
     Ok([
-        bytes_of(job.text.take(), job.base64.take())?,
-        bytes_of(job.result.take(), job.result_base64.take())?,
+        decode_content(job.text.take(), job.base64.take())?,
+        decode_content(job.result.take(), job.result_base64.take())?,
     ])
 }
 
@@ -264,19 +264,19 @@ async fn outline(asked: JobLookup) -> Result<Json<JobOutline>, ApiError> {
             .and_then(|job| job.serial)
             .filter(|serial| Some(*serial) != own);
     }
-    let job = job.map(|job| looking::job(asked.role, job));
+    let job = job.map(|job| looking::redact_job(asked.role, job));
     Ok(Json(JobOutline { job, newer_serial }))
 }
 
 async fn texts(asked: JobLookup) -> Result<Json<JobTexts>, ApiError> {
-    let mut job = whole(&asked.find().await?.0).await?;
-    let [data, result] = take_values(&mut job)?.map(|bytes| bytes.as_deref().map(Content::of));
+    let mut job = fetch_full_job(&asked.find().await?.0).await?;
+    let [data, result] = take_values(&mut job)?.map(|bytes| bytes.as_deref().map(Content::from_bytes));
     job.steps.clear();
     Ok(Json(JobTexts { job, data, result }))
 }
 
 async fn value(asked: JobLookup) -> Result<Json<Content>, ApiError> {
-    Ok(Json(Content::of(&asked.value().await?)))
+    Ok(Json(Content::from_bytes(&asked.value().await?)))
 }
 
 async fn download(
@@ -294,16 +294,19 @@ async fn download(
 
 async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
     let (job, step) = asked.find().await?;
-    let (join, until) = (step.ok_or_else(no_part)?.name, Instant::now() + SEARCH_TIME);
+    let (join, until) = (
+        step.ok_or_else(missing_part_error)?.name,
+        Instant::now() + SEARCH_TIME_BUDGET,
+    );
     let states: Vec<_> = asked
         .part
         .state
         .map_or(vec![None], |states| states.iter().copied().map(Some).collect());
     let (mut found, mut next) = (Vec::new(), asked.part.from.or(Some(0)));
     // Read one extra child to find out whether a full page is the last one.
-    while let Some(from) = next.take_if(|_| found.len() <= PAGE_CHILDREN && Instant::now() < until) {
+    while let Some(from) = next.take_if(|_| found.len() <= CHILDREN_PER_PAGE && Instant::now() < until) {
         for state in &states {
-            let (join, state, limit) = (join.clone(), *state, Some(PAGE_CHILDREN as u64 + 1));
+            let (join, state, limit) = (join.clone(), *state, Some(CHILDREN_PER_PAGE as u64 + 1));
             let page = job
                 .children(&ChildQuery {
                     join,
@@ -312,7 +315,7 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
                     limit,
                 })
                 .await;
-            let page = page.map_err(queue_error)?.ok_or_else(no_part)?;
+            let page = page.map_err(queue_error)?.ok_or_else(missing_part_error)?;
             found.extend(page.children);
             next = next.into_iter().chain(page.next).min();
         }
@@ -322,11 +325,11 @@ async fn children(asked: JobLookup) -> Result<Json<ListedChildren>, ApiError> {
         found.sort_by_key(|child| child.position);
         found.dedup_by_key(|child| child.position);
     }
-    let next = found.get(PAGE_CHILDREN).map(|child| child.position).or(next);
+    let next = found.get(CHILDREN_PER_PAGE).map(|child| child.position).or(next);
     // Read the children one at a time, because each may have megabytes of data.
     let mut children = Vec::new();
-    for child in found.into_iter().take(PAGE_CHILDREN) {
-        children.push(Box::pin(asked.listed(child)).await?);
+    for child in found.into_iter().take(CHILDREN_PER_PAGE) {
+        children.push(Box::pin(asked.load_listed_child(child)).await?);
     }
     Ok(Json(ListedChildren { children, next }))
 }

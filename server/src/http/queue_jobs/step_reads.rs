@@ -132,7 +132,7 @@ from_params!(Children {
 });
 
 impl Children {
-    fn of(self, join: String) -> ChildQuery {
+    fn into_query(self, join: String) -> ChildQuery {
         let Self { state, from, limit } = self;
         ChildQuery {
             join,
@@ -143,7 +143,7 @@ impl Children {
     }
 }
 
-fn no_join() -> ApiError {
+fn missing_join_error() -> ApiError {
     ApiError::new(
         StatusCode::NOT_FOUND,
         "The job is unknown, or has no join of this name.",
@@ -162,11 +162,11 @@ async fn children(
         .metered(connection)
         .running_client()?
         .job(&queue, &id);
-    job.children(&children.of(join))
+    job.children(&children.into_query(join))
         .await
         .map_err(queue_error)?
         .map(Json)
-        .ok_or_else(no_join)
+        .ok_or_else(missing_join_error)
 }
 
 #[derive(JsonSchema)]
@@ -196,7 +196,7 @@ async fn own_children(
 ) -> Result<Json<ChildPage>, ApiError> {
     let page = handler
         .group
-        .children(&asked.receipt, &asked.children.of(asked.join))
+        .children(&asked.receipt, &asked.children.into_query(asked.join))
         .await?;
-    page.map(Json).ok_or_else(no_join)
+    page.map(Json).ok_or_else(missing_join_error)
 }

@@ -18,7 +18,7 @@ use wiber_protocol::{job::MAX_WAIT_MS, line::check_name};
 
 use super::{
     enqueue::{FurtherJob, replaces_only_own},
-    handle, no_job, queue_error,
+    job_handle, no_job, queue_error,
 };
 use crate::{
     batch_message::BatchMessage,
@@ -121,7 +121,7 @@ impl Describe for Handler {
 }
 
 impl Handler {
-    fn jobs(&self, jobs: Vec<FurtherJob>) -> impl Iterator<Item = Publish> {
+    fn to_publishes(&self, jobs: Vec<FurtherJob>) -> impl Iterator<Item = Publish> {
         jobs.into_iter()
             .map(|job| self.trace.add_to(job.into_publish(&self.queue, self.only_own)))
     }
@@ -153,7 +153,7 @@ struct StepAnswer {
     step: Option<JobStep>,
 }
 
-fn content(text: Option<String>, bytes: Option<Vec<u8>>) -> Result<Vec<u8>, ApiError> {
+fn text_or_bytes(text: Option<String>, bytes: Option<Vec<u8>>) -> Result<Vec<u8>, ApiError> {
     if text.is_some() && bytes.is_some() {
         return Err(ApiError::invalid("`text` and `base64` exclude each other."));
     }
@@ -195,9 +195,9 @@ async fn step(
     JsonBody(asked): JsonBody<StepToStore>,
 ) -> Result<Json<StepAnswer>, ApiError> {
     let messages = asked.messages.into_iter().flatten();
-    let step = Step::value(&asked.name, content(asked.text, asked.base64)?)
+    let step = Step::value(&asked.name, text_or_bytes(asked.text, asked.base64)?)
         .ran(Duration::from_millis(asked.ran_ms.unwrap_or(0)))
-        .messages(handler.jobs(asked.jobs.unwrap_or_default()))
+        .messages(handler.to_publishes(asked.jobs.unwrap_or_default()))
         .messages(messages.map(|message| handler.trace.add_to(message.into_publish())));
     let step = asked.content_type.into_iter().fold(step, Step::content_type);
     let mut answer = handler.write(&asked.receipt, step).await?;
@@ -263,7 +263,7 @@ async fn join(handler: Handler, JsonBody(asked): JsonBody<Join>) -> Result<Json<
         has_more: asked.more,
         is_detached: asked.no_wait,
     };
-    let step = Step::join(asked.name, piece, handler.jobs(asked.children));
+    let step = Step::join(asked.name, piece, handler.to_publishes(asked.children));
     handler.write(&asked.receipt, step).await
 }
 
@@ -336,10 +336,10 @@ async fn signal(
 ) -> Result<Json<Signalled>, ApiError> {
     let signal = JobSignal {
         name: asked.name,
-        data: content(asked.text, asked.base64)?.into(),
+        data: text_or_bytes(asked.text, asked.base64)?.into(),
         content_type: asked.content_type,
     };
-    Signalled::send(&handle(&gateway, &names)?, &signal).await
+    Signalled::send(&job_handle(&gateway, &names)?, &signal).await
 }
 
 impl Signalled {

@@ -43,7 +43,7 @@ from_params!(Runs {
 });
 
 impl Runs {
-    pub(super) fn schedule(self, topic: &str) -> Result<Schedule, ApiError> {
+    pub(super) fn into_schedule(self, topic: &str) -> Result<Schedule, ApiError> {
         if self.cron.is_some() == self.every_ms.is_some() {
             return Err(ApiError::invalid("Expected either `cron` or `every_ms`."));
         }
@@ -56,7 +56,7 @@ impl Runs {
 }
 
 /// Returns `first`, followed by the keys of [`Runs`].
-const fn keys(first: &'static str) -> [&'static str; 1 + Runs::NAMES.len()] {
+const fn with_run_keys(first: &'static str) -> [&'static str; 1 + Runs::NAMES.len()] {
     let mut keys = [first; _];
     keys.split_at_mut(1).1.copy_from_slice(Runs::NAMES);
     keys
@@ -72,7 +72,7 @@ pub(super) struct ForTopic {
 }
 
 impl FromParams for ForTopic {
-    const NAMES: &'static [&'static str] = &keys("topic");
+    const NAMES: &'static [&'static str] = &with_run_keys("topic");
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         Ok(Self {
@@ -91,7 +91,7 @@ pub(super) struct ForQueue {
 }
 
 impl FromParams for ForQueue {
-    const NAMES: &'static [&'static str] = &keys("job_name");
+    const NAMES: &'static [&'static str] = &with_run_keys("job_name");
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         Ok(Self {

@@ -9,7 +9,7 @@ use wiber_client::{Consistency, Read, ReadFrom};
 use wiber_protocol::line::check_key;
 
 use super::{
-    Nodes,
+    ClusterSource,
     fields::Fields,
     scan::{READ_BYTES, Source as _},
 };
@@ -40,7 +40,7 @@ from_params!(ExportQuery {
     offsets: text(),
 });
 
-fn ranges(text: &str) -> Option<Vec<Range<u64>>> {
+fn parse_offset_ranges(text: &str) -> Option<Vec<Range<u64>>> {
     let range = |text: &str| {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         Some(first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?).filter(|range| !range.is_empty())
@@ -61,7 +61,7 @@ pub(super) async fn export(
         Needle::new(&query.q.unwrap_or_default()),
         Fields::parse(None, query.having.as_deref())?,
     );
-    let ranges = ranges(&query.offsets.unwrap_or_default()).ok_or_else(|| {
+    let ranges = parse_offset_ranges(&query.offsets.unwrap_or_default()).ok_or_else(|| {
         ApiError::invalid("`offsets` must be up to 100 offsets or ranges, such as `3 7-20`.")
     })?;
     let client = gateway.messages.running_client()?.clone();
@@ -78,7 +78,7 @@ pub(super) async fn export(
         &connection,
         topic + ".jsonl",
         async_stream::try_stream! {
-            let (nodes, mut from) = (Nodes { client: &client, read, end }, 1);
+            let (nodes, mut from) = (ClusterSource { client: &client, read, end }, 1);
             for range in ranges {
                 let before = range.end.min(end);
                 from = from.max(range.start);

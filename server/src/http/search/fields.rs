@@ -87,7 +87,7 @@ impl Fields {
         !self.conditions.is_empty()
     }
 
-    fn hold_for(&self, json: &str) -> bool {
+    fn matches_conditions(&self, json: &str) -> bool {
         self.conditions.iter().all(|[path, sign, wanted]| {
             field(json, path).is_some_and(|found| {
                 // Compare as integers if possible, because long integers lose precision as floats.
@@ -110,7 +110,7 @@ impl Fields {
     /// Returns `None` if the record does not match.
     pub(super) fn preview(&self, record: &RecordDetails, needle: &Needle) -> Option<Preview> {
         let preview = self
-            .hold_for(&record.text)
+            .matches_conditions(&record.text)
             .then(|| Preview::of_match(record, needle))??;
         let fields = self
             .columns
@@ -136,7 +136,9 @@ mod tests {
             ("other!=1", false),
         ] {
             assert_eq!(
-                Fields::parse(None, Some(conditions)).unwrap().hold_for(json),
+                Fields::parse(None, Some(conditions))
+                    .unwrap()
+                    .matches_conditions(json),
                 holds,
                 "{conditions}"
             );

@@ -16,7 +16,7 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 /// A scan stops after this time. It always covers at least one offset.
 const MAX_TIME: Duration = Duration::from_secs(1);
 /// The factor by which a span grows or shrinks.
-const GROWTH: u64 = 4;
+const SPAN_GROWTH_FACTOR: u64 = 4;
 /// The approximate size of a record's ids and times in a node's answer.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
@@ -26,13 +26,13 @@ struct Budget {
     records_per_read: u64,
 }
 
-const SEARCHING: Budget = Budget {
+const SEARCH_BUDGET: Budget = Budget {
     bytes: 32 << 20,
     records_per_read: 4_096,
 };
 /// The budget for listing without a search. It is smaller, because a dashboard page that follows a topic lists it every
 /// second.
-const LISTING: Budget = Budget {
+const LISTING_BUDGET: Budget = Budget {
     bytes: 4 << 20,
     records_per_read: 256,
 };
@@ -63,7 +63,11 @@ impl<S: Source> Scan<S> {
     pub(super) fn new(source: S, needle: Needle, limit: u64) -> Self {
         Self {
             source,
-            left: if needle.is_empty() { LISTING } else { SEARCHING },
+            left: if needle.is_empty() {
+                LISTING_BUDGET
+            } else {
+                SEARCH_BUDGET
+            },
             needle,
             wanted: limit,
             deadline: Instant::now() + MAX_TIME,
@@ -72,10 +76,10 @@ impl<S: Source> Scan<S> {
         }
     }
 
-    pub(super) fn with(self, fields: Fields) -> Self {
+    pub(super) fn with_fields(self, fields: Fields) -> Self {
         Self {
             left: if fields.has_conditions() {
-                SEARCHING
+                SEARCH_BUDGET
             } else {
                 self.left
             },
@@ -89,7 +93,7 @@ impl<S: Source> Scan<S> {
         while cursor < range.end && self.may_continue() {
             let (records, next) = self.read(cursor..range.end).await?;
             cursor = self
-                .visit(records.iter())
+                .collect_matches(records.iter())
                 .map_or(next.min(range.end), |last| last + 1);
         }
         Ok((self.matches, range.start..cursor))
@@ -101,19 +105,19 @@ impl<S: Source> Scan<S> {
             let from = cursor.saturating_sub(span).max(range.start);
             let (records, next) = self.read(from..cursor).await?;
             if next < cursor {
-                (span, may_grow) = ((span / GROWTH).max(1), false);
+                (span, may_grow) = ((span / SPAN_GROWTH_FACTOR).max(1), false);
                 continue;
             }
             if records.is_empty() {
                 cursor = self.end_of_stored(range.start..from).await?;
                 may_grow = true;
             } else {
-                cursor = self.visit(records.iter().rev()).unwrap_or(from);
+                cursor = self.collect_matches(records.iter().rev()).unwrap_or(from);
             }
-            let is_small = size(&records) * GROWTH <= READ_BYTES as u64
-                && records.len() as u64 * GROWTH <= self.left.records_per_read;
+            let is_small = estimated_bytes(&records) * SPAN_GROWTH_FACTOR <= READ_BYTES as u64
+                && records.len() as u64 * SPAN_GROWTH_FACTOR <= self.left.records_per_read;
             if may_grow && is_small {
-                span = span.saturating_mul(GROWTH);
+                span = span.saturating_mul(SPAN_GROWTH_FACTOR);
             }
         }
         self.matches.reverse();
@@ -127,13 +131,13 @@ impl<S: Source> Scan<S> {
     async fn read(&mut self, range: Range<u64>) -> Result<Chunk, ReadError> {
         let limit = (range.end - range.start).min(self.left.records_per_read);
         let (mut records, next) = self.source.read(range.start, limit).await?;
-        self.left.bytes = self.left.bytes.saturating_sub(size(&records));
+        self.left.bytes = self.left.bytes.saturating_sub(estimated_bytes(&records));
         records.retain(|record| record.offset < range.end);
         Ok((records, next))
     }
 
     /// Keeps the matches. If the answer becomes full, stops and returns the offset of its last record.
-    fn visit<'a>(&mut self, records: impl Iterator<Item = &'a RecordDetails>) -> Option<u64> {
+    fn collect_matches<'a>(&mut self, records: impl Iterator<Item = &'a RecordDetails>) -> Option<u64> {
         for preview in records.filter_map(|record| self.fields.preview(record, &self.needle)) {
             let offset = preview.offset;
             self.matches.push(preview);
@@ -162,7 +166,7 @@ impl<S: Source> Scan<S> {
 }
 
 /// Estimates the size of records in a node's answer, in bytes.
-pub(super) fn size(records: &[RecordDetails]) -> u64 {
+pub(super) fn estimated_bytes(records: &[RecordDetails]) -> u64 {
     let of_one = |record: &RecordDetails| {
         let headers: usize = record.headers.values().map(String::len).sum();
         RECORD_OVERHEAD_BYTES + headers + record.text.len() + record.data.as_ref().map_or(0, String::len)

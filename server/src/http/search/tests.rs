@@ -1,16 +1,16 @@
 use serde_json::json;
 use wiber_client::RecordDetails;
 
-use super::{scan::size, *};
+use super::{scan::estimated_bytes, *};
 
-const END: u64 = 1 << 40;
+const END_OFFSET: u64 = 1 << 40;
 
 impl Source for &[RecordDetails] {
     async fn read(&self, from: u64, limit: u64) -> Result<Chunk, ReadError> {
         let rest = &self[self.partition_point(|record| record.offset < from)..];
         let (mut count, mut bytes) = (0, 0);
         for record in rest.chunks(1).take(limit.try_into().unwrap()) {
-            bytes += size(record);
+            bytes += estimated_bytes(record);
             if count > 0 && bytes > READ_BYTES as u64 {
                 break;
             }
@@ -18,7 +18,7 @@ impl Source for &[RecordDetails] {
         }
         Ok((
             rest[..count].to_vec(),
-            rest.get(count).map_or(END, |next| next.offset),
+            rest.get(count).map_or(END_OFFSET, |next| next.offset),
         ))
     }
 }
@@ -34,13 +34,13 @@ fn topic(offsets: impl Iterator<Item = u64>, text: fn(u64) -> String) -> Vec<Rec
 }
 
 /// Pages through the topic in both directions. Returns the number of backward pages.
-async fn check(topic: &[RecordDetails], text: &str) -> usize {
+async fn check_paging(topic: &[RecordDetails], text: &str) -> usize {
     let matching = topic.iter().filter(|record| record.text.contains(text));
     let expected: Vec<u64> = matching.map(|record| record.offset).collect();
     let scan = || Scan::new(topic, Needle::new(text), 100);
     let (mut cursor, mut found) = (1, Vec::new());
-    while cursor < END {
-        let (page, covered) = scan().forward(cursor..END).await.unwrap();
+    while cursor < END_OFFSET {
+        let (page, covered) = scan().forward(cursor..END_OFFSET).await.unwrap();
         found.extend(page.iter().map(|preview| preview.offset));
         cursor = covered.end;
     }
@@ -59,15 +59,15 @@ async fn check(topic: &[RecordDetails], text: &str) -> usize {
 async fn pages_contain_each_match_once_whatever_the_gaps() {
     let offsets = (5..700)
         .chain((10..200).map(|n| n * n * n))
-        .chain(END - 30..END - 3);
+        .chain(END_OFFSET - 30..END_OFFSET - 3);
     let topic = topic(offsets, |offset| offset.to_string());
-    assert!(check(&topic, "").await < 20);
-    check(&topic, "7").await;
-    check(&topic, "absent").await;
+    assert!(check_paging(&topic, "").await < 20);
+    check_paging(&topic, "7").await;
+    check_paging(&topic, "absent").await;
 }
 
 #[tokio::test]
 async fn large_messages_end_a_page_early() {
     let topic = topic(1..60, |offset| "x".repeat(if offset <= 12 { 1 << 20 } else { 1 }));
-    assert!(check(&topic, "").await >= 3);
+    assert!(check_paging(&topic, "").await >= 3);
 }

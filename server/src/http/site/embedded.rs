@@ -22,17 +22,17 @@ pub(super) fn paths() -> impl Iterator<Item = &'static str> {
 pub(super) async fn serve(request: Request, next: Next) -> Response {
     match FILES.iter().find(|file| file.path == request.uri().path()) {
         Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => {
-            answer(file, request.headers())
+            file_response(file, request.headers())
         }
         _ => next.run(request).await,
     }
 }
 
-fn answer(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
+fn file_response(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
     // The tag is weak, because it is the same for all encodings.
     let tag = format!("W/\"{}\"", file.hash);
     let caching = [(header::ETAG, tag.as_str()), (header::VARY, "accept-encoding")];
-    if list(asked, header::IF_NONE_MATCH).any(|cached| cached == tag) {
+    if header_items(asked, header::IF_NONE_MATCH).any(|cached| cached == tag) {
         return (StatusCode::NOT_MODIFIED, caching).into_response();
     }
     let content_type = [(header::CONTENT_TYPE, file.content_type)];
@@ -48,12 +48,12 @@ fn answer(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
             bytes,
         )
             .into_response(),
-        None => (caching, content_type, plain(file)).into_response(),
+        None => (caching, content_type, uncompressed_content(file)).into_response(),
     }
 }
 
 /// Returns the content of a file. It is unpacked once, for the first client that takes no compressed form.
-fn plain(file: &EmbeddedFile) -> &'static [u8] {
+fn uncompressed_content(file: &EmbeddedFile) -> &'static [u8] {
     static UNPACKED: LazyLock<Vec<OnceLock<Vec<u8>>>> = LazyLock::new(|| vec![OnceLock::new(); FILES.len()]);
     let unpack = || {
         let packed = file.compressed.iter().find(|(encoding, _)| *encoding == "gzip");
@@ -71,7 +71,7 @@ fn plain(file: &EmbeddedFile) -> &'static [u8] {
 
 /// Returns whether `Accept-Encoding` names `encoding` with a weight above 0.
 fn accepts(asked: &HeaderMap, encoding: &str) -> bool {
-    list(asked, header::ACCEPT_ENCODING).any(|item| {
+    header_items(asked, header::ACCEPT_ENCODING).any(|item| {
         let (name, weight) = item.split_once(';').unwrap_or((item, "q=1"));
         let weight = weight.trim().trim_start_matches("q=").parse::<f32>();
         name.trim().eq_ignore_ascii_case(encoding) && weight.is_ok_and(|weight| weight > 0.0)
@@ -79,7 +79,7 @@ fn accepts(asked: &HeaderMap, encoding: &str) -> bool {
 }
 
 /// Returns the items of a header whose value is a comma-separated list.
-fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let values = headers
         .get_all(name)
         .into_iter()

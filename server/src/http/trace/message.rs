@@ -13,7 +13,7 @@ use super::search;
 use crate::{
     openapi::schemas::TopicName,
     request::{ApiError, GatewayState, QueryOf, from_params},
-    trace::Subject,
+    trace::TracedMessage,
 };
 
 /// How many of the newest traced messages are tried. Some may be deleted already.
@@ -40,7 +40,7 @@ pub(super) async fn follow(
     QueryOf(query): QueryOf<MessageQuery>,
 ) -> Result<Json<MessageTrace>, ApiError> {
     let cluster = gateway.cluster.clone();
-    let trace = move || cluster.archive(|archive, _| archive.for_messages());
+    let trace = move || cluster.with_archive(|archive, _| archive.excerpt_for_messages());
     let newest = {
         let trace = trace.clone();
         move || trace().newest_complete(MAX_ATTEMPTS)
@@ -63,14 +63,14 @@ pub(super) async fn follow(
             // some topics.
             Ok(None) | Err(_) => continue,
         };
-        let subject = Subject {
+        let subject = TracedMessage {
             place: message.place.clone(),
             node: message.node.clone(),
             index: message.log_index,
             lamport: message.lamport,
             received_us: message.received_us,
         };
-        let (way, nearest) = search(move || trace().follow(&subject)).await?;
+        let (way, nearest) = search(move || trace().trace_message(&subject)).await?;
         return Ok(Json(MessageTrace {
             message: Some(message),
             way,

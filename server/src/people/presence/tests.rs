@@ -6,8 +6,8 @@ use rand::{prelude::*, rngs::StdRng};
 
 use super::*;
 
-fn who(client: u32) -> Arc<Who> {
-    Arc::new(Who {
+fn socket_identity(client: u32) -> Arc<SocketIdentity> {
+    Arc::new(SocketIdentity {
         user: "ada".into(),
         client: client.to_string(),
         info: Some("\"".repeat(1_024)),
@@ -38,13 +38,13 @@ fn after_lost_frames_and_restarts_all_gateways_agree_and_their_notices_add_up() 
             match random.random_range(0..60) {
                 0 => *gateway = Presence::new(step.into()),
                 1..30 => gateway.leave(random.random_range(0..=gateway.last_seat)),
-                _ => drop(gateway.join("room", &who(step))),
+                _ => drop(gateway.join("room", &socket_identity(step))),
             }
-            now += BEAT;
+            now += HEARTBEAT_INTERVAL;
             exchange(&mut all, now, || random.random_range(0..3));
         }
         for _ in 0..20 {
-            now += BEAT;
+            now += HEARTBEAT_INTERVAL;
             exchange(&mut all, now, || 1);
         }
         let seats = all.iter().flat_map(|gateway| gateway.own.values());
@@ -58,7 +58,7 @@ fn after_lost_frames_and_restarts_all_gateways_agree_and_their_notices_add_up() 
                 });
             }
             assert_eq!(
-                (&told, gateway.of("room").len()),
+                (&told, gateway.present_in("room").len()),
                 (&expected, expected.len()),
                 "seed {seed}"
             );
@@ -70,13 +70,16 @@ fn after_lost_frames_and_restarts_all_gateways_agree_and_their_notices_add_up() 
 fn typing_arrives_once_and_a_crowd_beyond_the_queue_arrives_by_a_listing() {
     let (mut all, now) = ([1, 2].map(Presence::new), Instant::now());
     exchange(&mut all, now, || 3);
-    all[0].typing("room", &who(0), "{}");
+    all[0].typing("room", &socket_identity(0), "{}");
     exchange(&mut all, now, || 3);
     assert_eq!(all[1].take_notices().len(), 1);
     for client in 0..4_100 {
-        all[0].join("room", &who(client));
+        all[0].join("room", &socket_identity(client));
     }
     assert!(all[0].unsent.len() < 1_000);
     (0..700).for_each(|_| exchange(&mut all, now, || 1));
-    assert_eq!((all[1].of("room").len(), all[1].of("roo").len()), (4_100, 0));
+    assert_eq!(
+        (all[1].present_in("room").len(), all[1].present_in("roo").len()),
+        (4_100, 0)
+    );
 }

@@ -5,11 +5,11 @@
 
 use serde_json::Value;
 
-use super::{ApiError, Pairs, shown};
+use super::{ApiError, Pairs, truncate_for_error};
 
 /// Parses a JSON object that contains broken characters. Returns `None` if the JSON is invalid for another reason.
 pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>> {
-    let read = |mark| serde_json::from_str::<Pairs>(&mended(json, mark)).ok();
+    let read = |mark| serde_json::from_str::<Pairs>(&replace_broken_characters(json, mark)).ok();
     // Parse twice, with different replacement characters. A value is broken if the two results differ.
     let (Pairs(values), Pairs(others)) = (read(char::REPLACEMENT_CHARACTER)?, read('?')?);
     let broken = (values.iter().zip(&others)).find(|(pair, other)| pair != other && pair.0 != "error");
@@ -17,20 +17,23 @@ pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>
         None => Ok(values),
         Some(((name, _), _)) => Err(ApiError::invalid(format!(
             "`{}` has invalid UTF-8 or half a surrogate pair: cut texts between characters, and send bytes as base64.",
-            shown(name)
+            truncate_for_error(name)
         ))),
     })
 }
 
 /// Puts `mark` in the place of each broken character.
-fn mended(json: &[u8], mark: char) -> String {
+fn replace_broken_characters(json: &[u8], mark: char) -> String {
     let mut out = String::with_capacity(json.len());
     for chunk in json.utf8_chunks() {
         let mut rest = chunk.valid();
         while let Some(at) = rest.find('\\') {
             out.push_str(&rest[..at]);
             rest = &rest[at..];
-            let (bytes, is_whole) = match (escaped(rest), rest.get(6..).and_then(escaped)) {
+            let (bytes, is_whole) = match (
+                parse_unicode_escape(rest),
+                rest.get(6..).and_then(parse_unicode_escape),
+            ) {
                 (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => (12, true),
                 (Some(0xd800..0xe000), _) => (6, false),
                 _ => (if rest.starts_with(r"\\") { 2 } else { 1 }, true),
@@ -49,7 +52,7 @@ fn mended(json: &[u8], mark: char) -> String {
 }
 
 /// Returns the code unit of the escape `\uXXXX` at the start of `text`.
-fn escaped(text: &str) -> Option<u16> {
+fn parse_unicode_escape(text: &str) -> Option<u16> {
     u16::from_str_radix(text.strip_prefix(r"\u")?.get(..4)?, 16).ok()
 }
 
@@ -65,6 +68,9 @@ mod tests {
             br"\ud83d\u0041\ud83d",
         ]
         .concat();
-        assert_eq!(mended(&json, '?'), r"? \ud83d\ude00 \\ud83d \n ??\u0041?");
+        assert_eq!(
+            replace_broken_characters(&json, '?'),
+            r"? \ud83d\ude00 \\ud83d \n ??\u0041?"
+        );
     }
 }

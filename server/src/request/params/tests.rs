@@ -26,7 +26,7 @@ from_params!(Kinds {
 
 fn query(pairs: &[(&str, &str)]) -> Result<Kinds, String> {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    let params = Params::of_query(pairs.iter().map(owned).collect());
+    let params = Params::from_query(pairs.iter().map(owned).collect());
     params.read().map_err(ApiError::into_detail)
 }
 
@@ -103,7 +103,7 @@ fn an_error_names_the_parameter_and_the_accepted_values() {
 fn a_route_without_parameters_rejects_every_parameter() {
     let read = |pairs: &[(&str, &str)]| {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        let params = Params::of_query(pairs.iter().map(owned).collect());
+        let params = Params::from_query(pairs.iter().map(owned).collect());
         params
             .read::<NoParams>()
             .map(|NoParams| ())

@@ -1,12 +1,12 @@
 //! Works out why a node granted or refused a vote, by the rules of Raft (Ongaro 2014, sections 3.4, 3.6.1 and 9.6).
 
-use wiber_api::words::{grouped, list};
+use wiber_api::words::{group_digits, join_with_and};
 
 use super::facts::{ElectionFacts, VoteRound, ballot};
-use crate::trace::exchange::Exchange;
+use crate::trace::exchange::RpcExchange;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Answer {
+pub(super) enum VoteAnswer {
     Yes,
     NewerLog,
     AlreadyVoted,
@@ -17,8 +17,8 @@ pub(super) enum Answer {
     Unknown,
 }
 
-impl Answer {
-    pub(super) fn of(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, rpc: &Exchange<'_>) -> Self {
+impl VoteAnswer {
+    pub(super) fn from_rpc(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, rpc: &RpcExchange<'_>) -> Self {
         let asked = ballot(rpc.sent).or(ballot(rpc.received));
         let Some((asked, answer)) = asked.zip(ballot(rpc.answered).or(ballot(rpc.returned))) else {
             return if facts.vote_of(rpc.to) == Some(round.asker) && !round.is_trial {
@@ -41,18 +41,18 @@ impl Answer {
     }
 
     /// Returns the sentence and the explanation for the voters of `rpcs`, which all gave this answer.
-    pub(super) fn told(
+    pub(super) fn describe(
         self,
         facts: &ElectionFacts<'_>,
         round: &VoteRound<'_>,
-        rpcs: &[Exchange<'_>],
+        rpcs: &[RpcExchange<'_>],
     ) -> (String, String) {
-        let who = list(&rpcs.iter().map(|rpc| rpc.to).collect::<Vec<_>>());
+        let who = join_with_and(&rpcs.iter().map(|rpc| rpc.to).collect::<Vec<_>>());
         let (asker, term, s) = (round.asker, facts.term, if rpcs.len() == 1 { "s" } else { "" });
         let end = |node: &str, event| {
             Some(format!(
                 "{node}’s log ends at entry {}",
-                grouped(ballot(event)?.last_index)
+                group_digits(ballot(event)?.last_index)
             ))
         };
         let ends = rpcs

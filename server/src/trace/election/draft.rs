@@ -12,12 +12,12 @@ pub(super) enum Change {
     Vote(String),
 }
 
-pub(super) struct Draft {
+pub(super) struct StepDraft {
     pub(super) step: ElectionStep,
     changes: Vec<(String, Change)>,
 }
 
-impl Draft {
+impl StepDraft {
     pub(super) fn new(at_us: i64, [label, jargon]: [&str; 2], sentence: String, explanation: String) -> Self {
         let step = ElectionStep {
             at_us,
@@ -49,7 +49,7 @@ impl Draft {
     }
 
     /// Shows the votes for `candidate`.
-    pub(super) fn counting(mut self, candidate: &str) -> Self {
+    pub(super) fn with_vote_count(mut self, candidate: &str) -> Self {
         self.step.candidate = Some(candidate.to_owned());
         self
     }

@@ -2,30 +2,32 @@
 
 use wiber_api::{
     election::ElectionRole as Role,
-    words::{counted, grouped},
+    words::{count_with_noun, group_digits},
 };
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
-    draft::{Change, Draft},
+    draft::{Change, StepDraft},
     facts::{Cause, ElectionFacts},
 };
 
 /// Returns the final steps of an election. `voted_us` is the time of the last step so far.
-pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<Draft> {
+pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<StepDraft> {
     let Some(winner) = facts.winner else {
-        return vec![undecided(facts, voted_us)];
+        return vec![undecided_step(facts, voted_us)];
     };
     let (append, commit) = (
-        facts.of_winner(EventKind::Append),
-        facts.of_winner(EventKind::Commit),
+        facts.winner_event(EventKind::Append),
+        facts.winner_event(EventKind::Commit),
     );
     let first_index = append.and_then(|append| append.first_index);
     let entry = first_index
-        .map(|index| format!(", number {},", grouped(index)))
+        .map(|index| format!(", number {},", group_digits(index)))
         .unwrap_or_default();
-    let won_us = append.map_or(voted_us, |append| facts.shifts.time(append).max(voted_us));
-    let mut wins = Draft::new(
+    let won_us = append.map_or(voted_us, |append| {
+        facts.shifts.corrected_time(append).max(voted_us)
+    });
+    let mut wins = StepDraft::new(
         won_us,
         ["leads", "leader elected, no-op entry"],
         format!("{winner} has a majority and leads term {}.", facts.term),
@@ -34,33 +36,38 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, voted_us: i64) -> Vec<Draft> {
     )
     .change(winner, Change::Role(Role::Leader))
     .change(winner, Change::LastIndex(first_index))
-    .counting(winner);
+    .with_vote_count(winner);
     if let Cause::Handover(old) = facts.cause
         && old != winner
     {
         wins = wins.change(old, Change::Role(Role::Follower));
     }
     let Some(commit) = commit else { return vec![wins] };
-    let mut commits = settles(facts, commit, first_index, won_us);
+    let mut commits = first_commit_step(facts, commit, first_index, won_us);
     for node in facts.voters.iter().filter(|node| **node != winner) {
         if let Some(copy) = facts
-            .own(node, EventKind::Append)
-            .find(|copy| facts.shifts.time(copy) <= commits.step.at_us)
+            .events_of_node(node, EventKind::Append)
+            .find(|copy| facts.shifts.corrected_time(copy) <= commits.step.at_us)
         {
-            wins = follows(wins, facts, node).arrow([winner, node], "I lead.", false);
+            wins = mark_as_follower(wins, facts, node).arrow([winner, node], "I lead.", false);
             commits = commits.change(node, Change::LastIndex(copy.log_index));
         }
     }
     vec![wins, commits]
 }
 
-fn follows(draft: Draft, facts: &ElectionFacts<'_>, node: &str) -> Draft {
+fn mark_as_follower(draft: StepDraft, facts: &ElectionFacts<'_>, node: &str) -> StepDraft {
     draft
         .change(node, Change::Role(Role::Follower))
         .change(node, Change::Term(facts.term))
 }
 
-fn settles(facts: &ElectionFacts<'_>, commit: &TraceEvent, first_index: Option<u64>, won_us: i64) -> Draft {
+fn first_commit_step(
+    facts: &ElectionFacts<'_>,
+    commit: &TraceEvent,
+    first_index: Option<u64>,
+    won_us: i64,
+) -> StepDraft {
     let winner = &commit.node;
     let inherited = match first_index
         .zip(commit.first_index)
@@ -68,7 +75,7 @@ fn settles(facts: &ElectionFacts<'_>, commit: &TraceEvent, first_index: Option<u
     {
         None => String::new(),
         Some(0) => " (here, none was waiting)".to_owned(),
-        Some(count) => format!(" (here, up to {})", counted(count, "entry", "entries")),
+        Some(count) => format!(" (here, up to {})", count_with_noun(count, "entry", "entries")),
     };
     let explanation = if first_index == Some(1) {
         "A majority has the entry on disk. From now on, the cluster accepts messages.".to_owned()
@@ -78,15 +85,15 @@ fn settles(facts: &ElectionFacts<'_>, commit: &TraceEvent, first_index: Option<u
                  committed too{inherited}. Any other is dropped, and a publisher that got no OK sends it again."
         )
     };
-    Draft::new(
-        facts.shifts.time(commit).max(won_us),
+    StepDraft::new(
+        facts.shifts.corrected_time(commit).max(won_us),
         ["committed", "commit, leader completeness"],
         format!("{winner} commits its first entry, and everything before it."),
         explanation,
     )
 }
 
-fn undecided(facts: &ElectionFacts<'_>, at_us: i64) -> Draft {
+fn undecided_step(facts: &ElectionFacts<'_>, at_us: i64) -> StepDraft {
     let (jargon, explanation) = match facts.candidacies.len() {
         0 => (
             "failed pre-vote",
@@ -104,7 +111,7 @@ fn undecided(facts: &ElectionFacts<'_>, at_us: i64) -> Draft {
             that one of them asks first in the next term.",
         ),
     };
-    Draft::new(
+    StepDraft::new(
         at_us,
         ["no winner", jargon],
         format!("Nobody has a majority in term {}.", facts.term),
@@ -113,12 +120,12 @@ fn undecided(facts: &ElectionFacts<'_>, at_us: i64) -> Draft {
 }
 
 /// Returns the step in which the lost leader comes back, if it did so in this term and after `over_us`.
-pub(super) fn comeback(facts: &ElectionFacts<'_>, over_us: i64) -> Option<Draft> {
+pub(super) fn old_leader_return_step(facts: &ElectionFacts<'_>, over_us: i64) -> Option<StepDraft> {
     let (Cause::Gone(old) | Cause::Silent(old)) = facts.cause else {
         return None;
     };
     let discarded = facts
-        .own(old, EventKind::Fault)
+        .events_of_node(old, EventKind::Fault)
         .find_map(|event| Some(event.log_index? + 1 - event.first_index?));
     let winner = facts
         .winner
@@ -130,21 +137,21 @@ pub(super) fn comeback(facts: &ElectionFacts<'_>, over_us: i64) -> Option<Draft>
             .started_us(old)
             .zip(facts.last_heard_us())
             .is_some_and(|(us, heard_us)| {
-                (heard_us..facts.shifts.time(facts.rounds[0].request)).contains(&us)
+                (heard_us..facts.shifts.corrected_time(facts.rounds[0].request)).contains(&us)
             })
     {
         return None;
     }
-    let append = facts.own(old, EventKind::Append).next()?;
+    let append = facts.events_of_node(old, EventKind::Append).next()?;
     let discards = match discarded {
         Some(count) => format!(
             "It discards {} that {winner} does not have: no publisher got an OK for these, and they are sent again.",
-            counted(count, "uncommitted entry", "uncommitted entries")
+            count_with_noun(count, "uncommitted entry", "uncommitted entries")
         ),
         None => format!("{winner} has all of its entries, so it discards none."),
     };
-    let draft = Draft::new(
-        Some(facts.shifts.time(append))
+    let draft = StepDraft::new(
+        Some(facts.shifts.corrected_time(append))
             .filter(|at_us| *at_us > over_us)
             .or(discarded.map(|_| over_us))?,
         ["back", "step down, log repair"],
@@ -160,5 +167,5 @@ pub(super) fn comeback(facts: &ElectionFacts<'_>, over_us: i64) -> Option<Draft>
         .voters
         .iter()
         .fold(draft, |draft, node| draft.change(node, Change::LastIndex(None)));
-    Some(follows(draft, facts, old).arrow([winner, old], "I lead.", false))
+    Some(mark_as_follower(draft, facts, old).arrow([winner, old], "I lead.", false))
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use wiber_protocol::event::{Ballot, EventKind, RpcKind, TraceEvent};
 
 use crate::trace::{
-    exchange::{Exchange, TimeCorrections},
+    exchange::{RpcExchange, TimeCorrections},
     roster::Roster,
 };
 
 /// The requests of one node within this time are one round. A node repeats a failed round after 20 ms at the earliest.
-const ROUND_US: i64 = 15_000;
+const VOTE_ROUND_US: i64 = 15_000;
 /// Maximum time between a round of pre-votes and the first vote. An earlier round did not lead to this election.
 const MAX_PRE_VOTE_AGE_US: i64 = 2_000_000;
 
@@ -31,7 +31,7 @@ pub(super) struct VoteRound<'a> {
     pub(super) asker: &'a str,
     pub(super) is_trial: bool,
     pub(super) request: &'a TraceEvent,
-    pub(super) rpcs: Vec<Exchange<'a>>,
+    pub(super) rpcs: Vec<RpcExchange<'a>>,
     /// Whether the node had asked before.
     pub(super) is_repeated: bool,
 }
@@ -57,7 +57,7 @@ pub(super) fn ballot(event: Option<&TraceEvent>) -> Option<&Ballot> {
 
 /// Returns the last round of `asker`.
 fn last_round<'a>(
-    rpcs: &[Exchange<'a>],
+    rpcs: &[RpcExchange<'a>],
     asker: &'a str,
     kind: RpcKind,
     shifts: &TimeCorrections<'_>,
@@ -67,17 +67,17 @@ fn last_round<'a>(
             .copied()
             .filter(|rpc| rpc.from == asker && rpc.kind == kind)
     };
-    let time = |rpc: &Exchange<'_>| rpc.request().map_or(0, |event| shifts.time(event));
+    let time = |rpc: &RpcExchange<'_>| rpc.request().map_or(0, |event| shifts.corrected_time(event));
     let last_us = own().map(|rpc| time(&rpc)).max()?;
     let is_trial = kind == RpcKind::PreVote;
     let mut round: Vec<_> = own()
-        .filter(|rpc| !is_trial || time(rpc) >= last_us - ROUND_US)
+        .filter(|rpc| !is_trial || time(rpc) >= last_us - VOTE_ROUND_US)
         .collect();
     round.sort_by_key(|rpc| (rpc.to, -time(rpc)));
     round.dedup_by_key(|rpc| rpc.to);
     let request = round.iter().copied().min_by_key(time)?.request()?;
-    let is_repeated =
-        own().any(|rpc| (last_us - MAX_PRE_VOTE_AGE_US..shifts.time(request)).contains(&time(&rpc)));
+    let is_repeated = own()
+        .any(|rpc| (last_us - MAX_PRE_VOTE_AGE_US..shifts.corrected_time(request)).contains(&time(&rpc)));
     Some(VoteRound {
         asker,
         is_trial,
@@ -91,7 +91,7 @@ impl<'a> ElectionFacts<'a> {
     /// Returns the start time of the process that took part in this election as `node`.
     pub(super) fn started_us(&self, node: &str) -> Option<i64> {
         let event = self.events.iter().find(|event| event.node == node)?;
-        Some(self.shifts.time(event) - (event.ts_us - event.epoch))
+        Some(self.shifts.corrected_time(event) - (event.ts_us - event.epoch))
     }
 
     /// Returns whether the nodes lacked a majority for a while after they had lost their leader.
@@ -120,7 +120,7 @@ impl<'a> ElectionFacts<'a> {
 
     pub(super) fn find(all: &[&'a TraceEvent], roster: &'a Roster, term: u64) -> Self {
         let events: Vec<_> = all.iter().copied().filter(|event| event.term == term).collect();
-        let mut rpcs = Exchange::find(all, |kind, event| {
+        let mut rpcs = RpcExchange::find(all, |kind, event| {
             event.term + u64::from(kind == RpcKind::Transfer) == term
         });
         let winner = roster.leader(term);
@@ -139,13 +139,18 @@ impl<'a> ElectionFacts<'a> {
             transfer: rpcs
                 .iter()
                 .filter(|rpc| rpc.kind == RpcKind::Transfer)
-                .find_map(Exchange::request),
+                .find_map(RpcExchange::request),
             cause: Cause::NoLeader,
-            shifts: TimeCorrections::to(reference, &rpcs),
+            shifts: TimeCorrections::relative_to(reference, &rpcs),
         };
         // Ignore requests outside the election's time range, because a node that missed the election may ask for votes
         // in this term long afterwards.
-        let times = || facts.candidacies.iter().map(|event| facts.shifts.time(event));
+        let times = || {
+            facts
+                .candidacies
+                .iter()
+                .map(|event| facts.shifts.corrected_time(event))
+        };
         let from_us = times().min().map_or(i64::MIN, |us| us - MAX_PRE_VOTE_AGE_US);
         let stood_us = times().max().unwrap_or(i64::MAX);
         let end_us = facts.end_us();
@@ -156,11 +161,11 @@ impl<'a> ElectionFacts<'a> {
                 end_us
             };
             rpc.request()
-                .is_some_and(|event| (from_us..=to_us).contains(&facts.shifts.time(event)))
+                .is_some_and(|event| (from_us..=to_us).contains(&facts.shifts.corrected_time(event)))
         });
         facts
             .candidacies
-            .retain(|event| facts.shifts.time(event) <= end_us);
+            .retain(|event| facts.shifts.corrected_time(event) <= end_us);
         // Ignore a leadership transfer if the election began because the leader was silent. A cut-off leader also tries
         // to hand over, but no node receives its request.
         let is_heard = facts
@@ -168,7 +173,7 @@ impl<'a> ElectionFacts<'a> {
             .is_none_or(|(_, reason)| !reason.contains(" was silent"));
         facts.transfer = facts
             .transfer
-            .filter(|event| is_heard && facts.shifts.time(event) >= from_us);
+            .filter(|event| is_heard && facts.shifts.corrected_time(event) >= from_us);
         facts.rounds = facts.rounds_of(&rpcs);
         let index = facts
             .rounds
@@ -176,7 +181,7 @@ impl<'a> ElectionFacts<'a> {
             .filter_map(|round| Some(ballot(Some(round.request))?.last_index))
             .max();
         let index = index
-            .or_else(|| facts.of_winner(EventKind::Append)?.first_index)
+            .or_else(|| facts.winner_event(EventKind::Append)?.first_index)
             .unwrap_or(u64::MAX);
         facts.voters = roster
             .members(index)
@@ -189,14 +194,14 @@ impl<'a> ElectionFacts<'a> {
         let had_votes = all
             .iter()
             .any(|event| event.kind == EventKind::Vote && event.term + 1 == term);
-        facts.cause = facts.cause_after(roster.leader(term.saturating_sub(1)), had_votes);
+        facts.cause = facts.find_cause(roster.leader(term.saturating_sub(1)), had_votes);
         facts
     }
 
     /// Returns the rounds that the replay shows: the candidates' rounds, and at most one pre-vote round of another
     /// node. That round must have been refused, unless there is no other round to show. The remaining attempts had no
     /// effect.
-    fn rounds_of(&self, rpcs: &[Exchange<'a>]) -> Vec<VoteRound<'a>> {
+    fn rounds_of(&self, rpcs: &[RpcExchange<'a>]) -> Vec<VoteRound<'a>> {
         let askers: BTreeSet<&str> = rpcs.iter().map(|rpc| rpc.from).collect();
         let rounds = askers.into_iter().flat_map(|asker| {
             [RpcKind::PreVote, RpcKind::Vote].map(|kind| last_round(rpcs, asker, kind, &self.shifts))
@@ -214,11 +219,11 @@ impl<'a> ElectionFacts<'a> {
             .into_iter()
             .find(|round| shown.is_empty() || is_refused(round));
         shown.extend(other);
-        shown.sort_by_key(|round| self.shifts.time(round.request));
+        shown.sort_by_key(|round| self.shifts.corrected_time(round.request));
         shown
     }
 
-    fn cause_after(&self, old_leader: Option<&'a str>, had_votes: bool) -> Cause<'a> {
+    fn find_cause(&self, old_leader: Option<&'a str>, had_votes: bool) -> Cause<'a> {
         let is_gone = self
             .reason()
             .is_some_and(|(_, reason)| reason.ends_with("process is gone"));
@@ -257,35 +262,35 @@ impl<'a> ElectionFacts<'a> {
     /// Returns when the node that first asked for votes had last received a message from a leader.
     pub(super) fn last_heard_us(&self) -> Option<i64> {
         let request = self.rounds.first()?.request;
-        Some(self.shifts.time(request) - i64::try_from(request.ballot.as_ref()?.silence_us?).ok()?)
+        Some(self.shifts.corrected_time(request) - i64::try_from(request.ballot.as_ref()?.silence_us?).ok()?)
     }
 
     /// Returns the events of a kind that `node` recorded in this term.
-    pub(super) fn own(&self, node: &str, kind: EventKind) -> impl Iterator<Item = &'a TraceEvent> {
+    pub(super) fn events_of_node(&self, node: &str, kind: EventKind) -> impl Iterator<Item = &'a TraceEvent> {
         self.events
             .iter()
             .copied()
             .filter(move |event| event.node == node && event.kind == kind)
     }
 
-    pub(super) fn of_winner(&self, kind: EventKind) -> Option<&'a TraceEvent> {
-        self.own(self.winner?, kind).next()
+    pub(super) fn winner_event(&self, kind: EventKind) -> Option<&'a TraceEvent> {
+        self.events_of_node(self.winner?, kind).next()
     }
 
     pub(super) fn vote_of(&self, node: &str) -> Option<&'a str> {
-        self.own(node, EventKind::Vote).next()?.peer.as_deref()
+        self.events_of_node(node, EventKind::Vote).next()?.peer.as_deref()
     }
 
     /// Returns whether `node` voted before the winner began to lead. A vote can also come later: a frozen node votes
     /// when it is resumed.
     pub(super) fn took_part(&self, node: &str) -> bool {
-        self.own(node, EventKind::Vote)
-            .any(|vote| self.shifts.time(vote) <= self.end_us())
+        self.events_of_node(node, EventKind::Vote)
+            .any(|vote| self.shifts.corrected_time(vote) <= self.end_us())
     }
 
     /// Returns when the winner began to lead, or `i64::MAX`.
     pub(super) fn end_us(&self) -> i64 {
-        self.of_winner(EventKind::Append)
-            .map_or(i64::MAX, |event| self.shifts.time(event))
+        self.winner_event(EventKind::Append)
+            .map_or(i64::MAX, |event| self.shifts.corrected_time(event))
     }
 }

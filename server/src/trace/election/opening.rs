@@ -1,14 +1,14 @@
 //! The first steps of an election: why it began.
 
-use wiber_api::{election::ElectionRole as Role, words::lasting};
+use wiber_api::{election::ElectionRole as Role, words::duration_from_us};
 
 use super::{
-    draft::{Change, Draft},
+    draft::{Change, StepDraft},
     facts::{Cause, ElectionFacts},
 };
 
 /// Returns the opening steps of an election. `acted_us` is when the first node acted.
-pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
+pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<StepDraft> {
     let (node, before) = (
         facts.first_actor().unwrap_or_default(),
         facts.term.saturating_sub(1),
@@ -18,7 +18,7 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
         .map(|(node, reason)| format!(" {node} reports: {reason}."))
         .unwrap_or_default();
     let heard_us = facts.last_heard_us().unwrap_or(acted_us).min(acted_us);
-    let acts = |names, sentence, explanation| Draft::new(acted_us, names, sentence, explanation);
+    let acts = |names, sentence, explanation| StepDraft::new(acted_us, names, sentence, explanation);
     match facts.cause {
         Cause::First => vec![acts(
             ["new cluster", "bootstrap"],
@@ -36,7 +36,7 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
             format!("A node that hears no leader for a while tries to become the leader itself.{reason}"),
         )],
         Cause::Handover(old) => vec![
-            led(facts, old, acted_us),
+            old_leader_step(facts, old, acted_us),
             acts(
                 ["hands over", "leadership transfer"],
                 format!("{old} asks {node} to take over."),
@@ -44,9 +44,9 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
                  has to wait for a timeout, but the successor still needs a majority.".to_owned(),
             ).arrow([old, node], "Take over.", false),
         ],
-        Cause::Gone(old) | Cause::Silent(old) if facts.had_outage() => outage(facts, [old, node], heard_us, acted_us),
+        Cause::Gone(old) | Cause::Silent(old) if facts.had_outage() => outage_steps(facts, [old, node], heard_us, acted_us),
         Cause::Gone(old) => vec![
-            led(facts, old, heard_us).arrow([old, node], "I am here.", false),
+            old_leader_step(facts, old, heard_us).arrow([old, node], "I am here.", false),
             acts(
                 ["gone", "failure detection"],
                 format!("{old}’s process is gone."),
@@ -55,11 +55,11 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
             ).change(old, Change::Role(Role::Gone)),
         ],
         Cause::Silent(old) => vec![
-            led(facts, old, heard_us).arrow([old, node], "I am here.", false),
-            Draft::new(
+            old_leader_step(facts, old, heard_us).arrow([old, node], "I am here.", false),
+            StepDraft::new(
                 heard_us,
                 ["silence", "failure detection"],
-                format!("{node} hears nothing from {old} for {}.", lasting(acted_us - heard_us)),
+                format!("{node} hears nothing from {old} for {}.", duration_from_us(acted_us - heard_us)),
                 format!("{old} may be dead, frozen, cut off or only slow: nobody can tell. So {node} acts when its timeout \
                          passes, or when time probes fail, too.{reason}"),
             ).change(old, Change::Role(Role::Silent)),
@@ -67,9 +67,9 @@ pub(super) fn steps(facts: &ElectionFacts<'_>, acted_us: i64) -> Vec<Draft> {
     }
 }
 
-fn led(facts: &ElectionFacts<'_>, old: &str, at_us: i64) -> Draft {
+fn old_leader_step(facts: &ElectionFacts<'_>, old: &str, at_us: i64) -> StepDraft {
     let term = facts.term.saturating_sub(1);
-    Draft::new(
+    StepDraft::new(
         at_us,
         ["before", "term, heartbeat"],
         format!("{old} leads term {term}."),
@@ -81,13 +81,18 @@ fn led(facts: &ElectionFacts<'_>, old: &str, at_us: i64) -> Draft {
 }
 
 /// The steps of a cluster that has lost its leader and its majority.
-fn outage(facts: &ElectionFacts<'_>, [old, node]: [&str; 2], heard_us: i64, acted_us: i64) -> Vec<Draft> {
-    let waits = Draft::new(
+fn outage_steps(
+    facts: &ElectionFacts<'_>,
+    [old, node]: [&str; 2],
+    heard_us: i64,
+    acted_us: i64,
+) -> Vec<StepDraft> {
+    let waits = StepDraft::new(
         heard_us,
         ["no majority", "no quorum"],
         format!(
             "{node} loses {old}, and finds no majority for {}.",
-            lasting(acted_us - heard_us)
+            duration_from_us(acted_us - heard_us)
         ),
         format!(
             "A new leader needs {} of {} votes. So {node} keeps asking until enough nodes say yes. Meanwhile, it can get no message acknowledged.",
@@ -96,7 +101,7 @@ fn outage(facts: &ElectionFacts<'_>, [old, node]: [&str; 2], heard_us: i64, acte
         ),
     );
     let mut steps = vec![
-        led(facts, old, heard_us).arrow([old, node], "I am here.", false),
+        old_leader_step(facts, old, heard_us).arrow([old, node], "I am here.", false),
         waits.change(old, Change::Role(Role::Silent)),
     ];
     let mut starts: Vec<_> = facts
@@ -107,7 +112,7 @@ fn outage(facts: &ElectionFacts<'_>, [old, node]: [&str; 2], heard_us: i64, acte
         .collect();
     starts.sort_unstable();
     steps.extend(starts.into_iter().map(|(at_us, id)| {
-        Draft::new(
+        StepDraft::new(
             at_us,
             ["started", "crash recovery"],
             format!("{id} is started again."),

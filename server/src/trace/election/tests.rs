@@ -5,14 +5,14 @@ use wiber_protocol::event::{
 };
 
 use super::*;
-use crate::trace::script::Script;
+use crate::trace::script::TraceScript;
 
 const N2_WINS: &[(u64, &str)] = &[(1, "n1"), (2, "n2")];
 
 /// Adds a vote or pre-vote RPC. The candidate's log ends at index 7. The answer has the voter's decision, term and last
 /// index.
-fn ask(
-    script: &mut Script,
+fn add_vote_rpc(
+    script: &mut TraceScript,
     kind: RpcKind,
     nodes: [&str; 2],
     at_us: i64,
@@ -33,22 +33,22 @@ fn ask(
     }));
 }
 
-fn stand(script: &mut Script, node: &str) {
+fn add_candidacy(script: &mut TraceScript, node: &str) {
     script.add(node, 273_000, EventKind::Vote).peer = Some(node.into());
 }
 
-fn won() -> Script {
-    let mut script = Script::default();
-    ask(&mut script, PreVote, ["n2", "n3"], 272_000, (true, 1, 7));
-    stand(&mut script, "n2");
-    ask(&mut script, Vote, ["n2", "n3"], 274_000, (true, 2, 7));
+fn won_election_script() -> TraceScript {
+    let mut script = TraceScript::default();
+    add_vote_rpc(&mut script, PreVote, ["n2", "n3"], 272_000, (true, 1, 7));
+    add_candidacy(&mut script, "n2");
+    add_vote_rpc(&mut script, Vote, ["n2", "n3"], 274_000, (true, 2, 7));
     script.add("n2", 275_000, Append).first_index = Some(8);
     script.add("n3", 276_000, Append);
     script.add("n2", 281_000, Commit).first_index = Some(6);
     script
 }
 
-fn told(script: &Script, nodes: usize, leaders: &[(u64, &str)]) -> ElectionStory {
+fn election_story(script: &TraceScript, nodes: usize, leaders: &[(u64, &str)]) -> ElectionStory {
     script
         .excerpt(nodes, leaders)
         .election(None, false)
@@ -67,14 +67,14 @@ fn labels(story: &ElectionStory) -> String {
 
 #[test]
 fn a_frozen_leader_is_replaced_and_comes_back_whatever_a_voters_clock_says() {
-    let mut script = won();
-    ask(&mut script, PreVote, ["n1", "n2"], 1_900_000, (false, 2, 8));
+    let mut script = won_election_script();
+    add_vote_rpc(&mut script, PreVote, ["n1", "n2"], 1_900_000, (false, 2, 8));
     script.add("n1", 1_950_000, EventKind::Vote).peer = Some("n2".into());
     let discard = script.add("n1", 2_000_000, Fault);
     (discard.first_index, discard.log_index) = (Some(8), Some(10));
     script.add("n1", 2_001_000, Append);
     script.skew("n3", -5_000_000);
-    let story = told(&script, 3, N2_WINS);
+    let story = election_story(&script, 3, N2_WINS);
     assert_eq!(
         story.headline,
         "n2 won term 2 because n1 fell silent and n3 said yes"
@@ -94,27 +94,35 @@ fn a_frozen_leader_is_replaced_and_comes_back_whatever_a_voters_clock_says() {
 
 #[test]
 fn a_kill_and_a_handover_are_told_apart() {
-    let mut killed = won();
+    let mut killed = won_election_script();
     killed.add("n2", 273_100, Role).detail = Some("asks for votes in term 2: n1's process is gone".into());
-    assert!(told(&killed, 3, N2_WINS).headline.contains("n1’s process ended"));
-    let mut handed = won();
+    assert!(
+        election_story(&killed, 3, N2_WINS)
+            .headline
+            .contains("n1’s process ended")
+    );
+    let mut handed = won_election_script();
     handed.rpc(Transfer, ["n1", "n2"], &[271_000])[0].term = 1;
-    let story = told(&handed, 3, N2_WINS);
+    let story = election_story(&handed, 3, N2_WINS);
     assert!(story.headline.contains("n1 handed over") && story.silence_us == 0);
     handed.add("n2", 273_100, Role).detail =
         Some("asks for votes in term 2: n1 was silent for 272 ms".into());
-    assert!(told(&handed, 3, N2_WINS).headline.contains("n1 fell silent"));
+    assert!(
+        election_story(&handed, 3, N2_WINS)
+            .headline
+            .contains("n1 fell silent")
+    );
 }
 
 #[test]
 fn a_split_vote_says_why_each_node_refused() {
-    let mut script = Script::default();
+    let mut script = TraceScript::default();
     for nodes in [["n2", "n3"], ["n3", "n2"]] {
-        stand(&mut script, nodes[0]);
-        ask(&mut script, Vote, nodes, 274_000, (false, 2, 7));
+        add_candidacy(&mut script, nodes[0]);
+        add_vote_rpc(&mut script, Vote, nodes, 274_000, (false, 2, 7));
     }
-    ask(&mut script, Vote, ["n2", "n4"], 274_000, (false, 1, 9));
-    let story = told(&script, 5, &N2_WINS[..1]);
+    add_vote_rpc(&mut script, Vote, ["n2", "n4"], 274_000, (false, 1, 9));
+    let story = election_story(&script, 5, &N2_WINS[..1]);
     assert_eq!(story.headline, "Nobody won term 2: n2 and n3 split the vote");
     for sentence in [
         "n3 refuses n2: one vote in each term.",
@@ -130,12 +138,12 @@ fn a_split_vote_says_why_each_node_refused() {
 
 #[test]
 fn a_minority_that_keeps_asking_is_one_short_story() {
-    let mut script = Script::default();
+    let mut script = TraceScript::default();
     for round in 1..100 {
-        ask(&mut script, PreVote, ["n2", "n3"], round * 300_000, (true, 1, 7));
+        add_vote_rpc(&mut script, PreVote, ["n2", "n3"], round * 300_000, (true, 1, 7));
     }
     assert_eq!(
-        labels(&told(&script, 5, &N2_WINS[..1])),
+        labels(&election_story(&script, 5, &N2_WINS[..1])),
         "before, silence, would I win?, you would, no winner"
     );
     assert_eq!(script.excerpt(5, &N2_WINS[..1]).election(None, true).story, None);
@@ -143,22 +151,22 @@ fn a_minority_that_keeps_asking_is_one_short_story() {
 
 #[test]
 fn a_single_node_elects_itself() {
-    let mut script = Script::default();
-    stand(&mut script, "n1");
+    let mut script = TraceScript::default();
+    add_candidacy(&mut script, "n1");
     script.events[0].term = 1;
     assert_eq!(
-        told(&script, 1, &N2_WINS[..1]).headline,
+        election_story(&script, 1, &N2_WINS[..1]).headline,
         "n1 won term 1 because the cluster was new and it is the only voter"
     );
 }
 
 #[test]
 fn a_wait_for_a_majority_is_no_silence_and_a_dead_node_no_follower() {
-    let mut script = won();
+    let mut script = won_election_script();
     for event in script.events.iter_mut().filter(|event| event.node == "n3") {
         event.epoch = 200_000;
     }
-    let story = told(&script, 3, N2_WINS);
+    let story = election_story(&script, 3, N2_WINS);
     assert!(labels(&story).starts_with("before, no majority, started, would I win?"));
     assert_eq!(
         [1, 2].map(|step| story.steps[step].nodes[2].role),
@@ -169,10 +177,10 @@ fn a_wait_for_a_majority_is_no_silence_and_a_dead_node_no_follower() {
 #[test]
 fn a_voter_without_a_sign_of_life_does_not_hide_the_wait_for_a_majority() {
     // The old leader is started again and votes, while n1 stays dead.
-    let mut script = won();
+    let mut script = won_election_script();
     for event in script.events.iter_mut().filter(|event| event.node == "n3") {
         event.epoch = 200_000;
     }
-    let labels = labels(&told(&script, 3, &[(1, "n3"), (2, "n2")]));
+    let labels = labels(&election_story(&script, 3, &[(1, "n3"), (2, "n2")]));
     assert!(labels.starts_with("before, no majority, started"), "{labels}");
 }

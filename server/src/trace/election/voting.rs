@@ -4,43 +4,50 @@ use std::collections::BTreeMap;
 
 use wiber_api::{
     election::ElectionRole as Role,
-    words::{count_word, list},
+    words::{count_word, join_with_and},
 };
 use wiber_protocol::event::TraceEvent;
 
 use super::{
-    answers::Answer,
-    draft::{Change, Draft},
+    answers::VoteAnswer,
+    draft::{Change, StepDraft},
     facts::{ElectionFacts, VoteRound, ballot},
 };
-use crate::trace::exchange::Exchange;
+use crate::trace::exchange::RpcExchange;
 
-pub(super) fn steps(facts: &ElectionFacts<'_>) -> Vec<Draft> {
-    let mut drafts: Vec<Draft> = facts.candidacies.iter().map(|vote| stands(facts, vote)).collect();
+pub(super) fn steps(facts: &ElectionFacts<'_>) -> Vec<StepDraft> {
+    let mut drafts: Vec<StepDraft> = facts
+        .candidacies
+        .iter()
+        .map(|vote| candidacy_step(facts, vote))
+        .collect();
     for round in &facts.rounds {
-        drafts.push(asks(facts, round));
-        let mut alike: BTreeMap<Answer, Vec<Exchange<'_>>> = BTreeMap::new();
+        drafts.push(vote_request_step(facts, round));
+        let mut alike: BTreeMap<VoteAnswer, Vec<RpcExchange<'_>>> = BTreeMap::new();
         for rpc in round.rpcs.iter().filter(|rpc| answered_us(facts, rpc).is_some()) {
-            alike.entry(Answer::of(facts, round, rpc)).or_default().push(*rpc);
+            alike
+                .entry(VoteAnswer::from_rpc(facts, round, rpc))
+                .or_default()
+                .push(*rpc);
         }
         drafts.extend(
             alike
                 .into_iter()
-                .map(|(answer, rpcs)| answers(facts, round, answer, &rpcs)),
+                .map(|(answer, rpcs)| vote_answer_step(facts, round, answer, &rpcs)),
         );
     }
     drafts
 }
 
 /// Returns when a request was answered, unless the election was over by then.
-fn answered_us(facts: &ElectionFacts<'_>, rpc: &Exchange<'_>) -> Option<i64> {
-    Some(facts.shifts.time(rpc.response()?)).filter(|at_us| *at_us <= facts.end_us())
+fn answered_us(facts: &ElectionFacts<'_>, rpc: &RpcExchange<'_>) -> Option<i64> {
+    Some(facts.shifts.corrected_time(rpc.response()?)).filter(|at_us| *at_us <= facts.end_us())
 }
 
-fn stands(facts: &ElectionFacts<'_>, vote: &TraceEvent) -> Draft {
+fn candidacy_step(facts: &ElectionFacts<'_>, vote: &TraceEvent) -> StepDraft {
     let (node, term) = (&vote.node, facts.term);
-    Draft::new(
-        facts.shifts.time(vote),
+    StepDraft::new(
+        facts.shifts.corrected_time(vote),
         ["own vote", "candidate"],
         format!("{node} begins term {term} and votes for itself."),
         "Every election has a new term number, and each node has one vote in it. The vote is written to disk first, so that \
@@ -49,14 +56,18 @@ fn stands(facts: &ElectionFacts<'_>, vote: &TraceEvent) -> Draft {
     .change(node, Change::Role(Role::Candidate))
     .change(node, Change::Term(term))
     .change(node, Change::Vote(node.clone()))
-    .counting(node)
+    .with_vote_count(node)
 }
 
-fn asks(facts: &ElectionFacts<'_>, round: &VoteRound<'_>) -> Draft {
-    let (asker, at_us, voters) = (round.asker, facts.shifts.time(round.request), facts.voters.len());
+fn vote_request_step(facts: &ElectionFacts<'_>, round: &VoteRound<'_>) -> StepDraft {
+    let (asker, at_us, voters) = (
+        round.asker,
+        facts.shifts.corrected_time(round.request),
+        facts.voters.len(),
+    );
     let (draft, speech) = if round.is_trial {
         let again = if round.is_repeated { " again" } else { "" };
-        let draft = Draft::new(
+        let draft = StepDraft::new(
             at_us,
             ["would I win?", "pre-vote"],
             format!("{asker} asks{again} whether it would win."),
@@ -67,12 +78,12 @@ fn asks(facts: &ElectionFacts<'_>, round: &VoteRound<'_>) -> Draft {
         );
         (draft, "Would I win?")
     } else {
-        let draft = Draft::new(
+        let draft = StepDraft::new(
             at_us,
             ["vote?", "request vote"],
             format!(
                 "{asker} asks {} for a vote.",
-                list(&round.rpcs.iter().map(|rpc| rpc.to).collect::<Vec<_>>())
+                join_with_and(&round.rpcs.iter().map(|rpc| rpc.to).collect::<Vec<_>>())
             ),
             format!(
                 "{asker} needs a majority: {} of {} votes, with its own. The request says where its log, the list of all \
@@ -83,7 +94,7 @@ fn asks(facts: &ElectionFacts<'_>, round: &VoteRound<'_>) -> Draft {
         );
         (
             draft
-                .counting(asker)
+                .with_vote_count(asker)
                 .change(asker, Change::Vote(asker.to_owned())),
             "Vote for me.",
         )
@@ -97,11 +108,16 @@ fn asks(facts: &ElectionFacts<'_>, round: &VoteRound<'_>) -> Draft {
     })
 }
 
-fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpcs: &[Exchange<'_>]) -> Draft {
+fn vote_answer_step(
+    facts: &ElectionFacts<'_>,
+    round: &VoteRound<'_>,
+    answer: VoteAnswer,
+    rpcs: &[RpcExchange<'_>],
+) -> StepDraft {
     let (label, speech, result) = match answer {
-        Answer::Yes if round.is_trial => ("you would", "You would.", "granted"),
-        Answer::Yes => ("yes", "Yes.", "granted"),
-        Answer::Unknown => ("answer", "…", "response"),
+        VoteAnswer::Yes if round.is_trial => ("you would", "You would.", "granted"),
+        VoteAnswer::Yes => ("yes", "Yes.", "granted"),
+        VoteAnswer::Unknown => ("answer", "…", "response"),
         _ => ("no", "No.", "rejected"),
     };
     let jargon = format!("{} {result}", if round.is_trial { "pre-vote" } else { "vote" });
@@ -110,9 +126,9 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
         .filter_map(|rpc| answered_us(facts, rpc))
         .min()
         .unwrap_or(0);
-    let (sentence, explanation) = answer.told(facts, round, rpcs);
-    let mut draft = Draft::new(
-        first_us.max(facts.shifts.time(round.request)),
+    let (sentence, explanation) = answer.describe(facts, round, rpcs);
+    let mut draft = StepDraft::new(
+        first_us.max(facts.shifts.corrected_time(round.request)),
         [label, &jargon],
         sentence,
         explanation,
@@ -132,11 +148,12 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
         }
         // Show the voter as an active follower, unless it is the old leader and refuses the vote. It may then still be
         // the leader.
-        if answer == Answer::Yes || !matches!(facts.cause, super::facts::Cause::Silent(old) if old == rpc.to)
+        if answer == VoteAnswer::Yes
+            || !matches!(facts.cause, super::facts::Cause::Silent(old) if old == rpc.to)
         {
             draft = draft.change(rpc.to, Change::Heard);
         }
-        if answer == Answer::Yes && !round.is_trial {
+        if answer == VoteAnswer::Yes && !round.is_trial {
             draft = draft
                 .change(rpc.to, Change::Vote(round.asker.to_owned()))
                 .change(rpc.to, Change::Role(Role::Follower));
@@ -145,6 +162,6 @@ fn answers(facts: &ElectionFacts<'_>, round: &VoteRound<'_>, answer: Answer, rpc
     if round.is_trial {
         draft
     } else {
-        draft.counting(round.asker)
+        draft.with_vote_count(round.asker)
     }
 }

@@ -8,8 +8,8 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::Subject;
-use crate::trace::{exchange::Exchange, roster::Roster};
+use super::TracedMessage;
+use crate::trace::{exchange::RpcExchange, roster::Roster};
 
 /// Maximum number of deliveries that are shown. The earliest deliveries are chosen.
 const MAX_DELIVERIES: usize = 4;
@@ -19,7 +19,7 @@ pub(super) struct Replica<'a> {
     pub(super) node: &'a str,
     pub(super) is_voter: bool,
     /// The RPC that brought the entry.
-    pub(super) rpc: Option<Exchange<'a>>,
+    pub(super) rpc: Option<RpcExchange<'a>>,
     pub(super) append: Option<&'a TraceEvent>,
     pub(super) flush: Option<&'a TraceEvent>,
     pub(super) commit: Option<&'a TraceEvent>,
@@ -28,7 +28,7 @@ pub(super) struct Replica<'a> {
 pub(super) struct MessageFacts<'a> {
     /// The leader that created the entry.
     pub(super) leader: Option<&'a str>,
-    pub(super) forward: Option<Exchange<'a>>,
+    pub(super) forward: Option<RpcExchange<'a>>,
     pub(super) replicas: Vec<Replica<'a>>,
     /// The event in which a leader committed the entry. This may be a later leader than `leader`.
     pub(super) commit: Option<&'a TraceEvent>,
@@ -52,7 +52,7 @@ pub(super) fn is_acknowledgement(event: &TraceEvent) -> bool {
     event.kind == EventKind::Deliver && event.log_index.is_none()
 }
 
-fn delivers(event: &TraceEvent, subject: &Subject) -> bool {
+fn delivers(event: &TraceEvent, subject: &TracedMessage) -> bool {
     let (EventKind::Deliver, Some(topic), Some(_)) = (event.kind, &event.topic, event.log_index) else {
         return false;
     };
@@ -71,7 +71,7 @@ fn delivers(event: &TraceEvent, subject: &Subject) -> bool {
 }
 
 impl<'a> MessageFacts<'a> {
-    pub(super) fn find(events: &[&'a TraceEvent], roster: &'a Roster, subject: &'a Subject) -> Self {
+    pub(super) fn find(events: &[&'a TraceEvent], roster: &'a Roster, subject: &'a TracedMessage) -> Self {
         let is_about =
             |event: &TraceEvent| has_entry(event, subject.index) || has_record(event, subject.lamport);
         let about: Vec<&TraceEvent> = events.iter().copied().filter(|event| is_about(event)).collect();
@@ -84,7 +84,7 @@ impl<'a> MessageFacts<'a> {
             .map(|event| event.term)
             .max();
         let term = term.or_else(|| of_kind(EventKind::Commit).map(|event| event.term).min());
-        let rpcs = Exchange::find(events, |kind, event| {
+        let rpcs = RpcExchange::find(events, |kind, event| {
             is_about(event) && (kind == RpcKind::Forward || Some(event.term) >= term)
         });
         let forward = rpcs.iter().copied().find(|rpc| rpc.kind == RpcKind::Forward);
@@ -106,7 +106,7 @@ impl<'a> MessageFacts<'a> {
                 .iter()
                 .copied()
                 .filter(|rpc| rpc.kind == RpcKind::Append && rpc.to == node);
-            let arrival = |rpc: &Exchange<'_>| rpc.received.map(|event| event.lamport);
+            let arrival = |rpc: &RpcExchange<'_>| rpc.received.map(|event| event.lamport);
             let rpc = brought
                 .filter(|rpc| append.is_none_or(|append| arrival(rpc) < Some(append.lamport)))
                 .max_by_key(arrival);
@@ -162,7 +162,7 @@ impl<'a> MessageFacts<'a> {
     }
 
     /// Returns the node whose flush completed the majority, as the leader saw it.
-    pub(super) fn decisive(&self) -> Option<&Replica<'a>> {
+    pub(super) fn majority_completing_replica(&self) -> Option<&Replica<'a>> {
         let commit = self.commit?;
         let confirmed = self
             .replicas

@@ -2,29 +2,29 @@
 
 use wiber_api::{
     message::{MessageHop, MessageSpan, MessageStep as Step},
-    words::{count_word, counted},
+    words::{count_with_noun, count_word},
 };
 use wiber_protocol::event::TraceEvent;
 
-use super::{Subject, facts::MessageFacts};
+use super::{TracedMessage, facts::MessageFacts};
 use crate::trace::exchange::TimeCorrections;
 
 type Event<'a> = Option<&'a TraceEvent>;
 
 pub(super) struct Spans<'a> {
-    pub(super) subject: &'a Subject,
+    pub(super) subject: &'a TracedMessage,
     pub(super) facts: &'a MessageFacts<'a>,
     pub(super) shifts: &'a TimeCorrections<'a>,
 }
 
 impl Spans<'_> {
     pub(super) fn all(&self) -> Vec<MessageSpan> {
-        [self.intake(), self.copies(), self.outcome()].concat()
+        [self.intake_spans(), self.replication_spans(), self.commit_spans()].concat()
     }
 
     pub(super) fn time(&self, event: Event<'_>) -> Option<i64> {
-        let start_us = self.subject.received_us + self.shifts.of(&self.subject.node);
-        Some((self.shifts.time(event?) - start_us).max(0))
+        let start_us = self.subject.received_us + self.shifts.correction_us(&self.subject.node);
+        Some((self.shifts.corrected_time(event?) - start_us).max(0))
     }
 
     fn span(&self, step: Step, node: &str, [start, end]: [Event<'_>; 2], text: String) -> MessageSpan {
@@ -61,7 +61,7 @@ impl Spans<'_> {
     }
 
     /// Returns the steps from the publisher to the leader's log.
-    fn intake(&self) -> Vec<MessageSpan> {
+    fn intake_spans(&self) -> Vec<MessageSpan> {
         let (node, leader) = (self.subject.node.as_str(), self.facts.leader.unwrap_or_default());
         let mut spans = vec![MessageSpan {
             end_us: Some(0),
@@ -88,7 +88,7 @@ impl Spans<'_> {
         let text = match append.and_then(|event| event.records) {
             Some(records @ 2..) => format!(
                 "to {leader}’s log, with {}",
-                counted(u64::from(records) - 1, "other", "others")
+                count_with_noun(u64::from(records) - 1, "other", "others")
             ),
             _ => format!("to {leader}’s log"),
         };
@@ -101,8 +101,11 @@ impl Spans<'_> {
     }
 
     /// Returns the steps that run side by side on all nodes.
-    fn copies(&self) -> Vec<MessageSpan> {
-        let decisive = self.facts.decisive().map(|replica| replica.node);
+    fn replication_spans(&self) -> Vec<MessageSpan> {
+        let decisive = self
+            .facts
+            .majority_completing_replica()
+            .map(|replica| replica.node);
         let (mut replicated, mut flushed) = (Vec::new(), Vec::new());
         for replica in &self.facts.replicas {
             let (node, waited) = (replica.node, decisive == Some(replica.node));
@@ -136,7 +139,7 @@ impl Spans<'_> {
     }
 
     /// Returns the commit and the steps that follow from it.
-    fn outcome(&self) -> Vec<MessageSpan> {
+    fn commit_spans(&self) -> Vec<MessageSpan> {
         let MessageFacts {
             commit,
             acknowledgement,
@@ -153,7 +156,10 @@ impl Spans<'_> {
                 count_word(voters)
             ),
         };
-        let flush = self.facts.decisive().and_then(|replica| replica.flush);
+        let flush = self
+            .facts
+            .majority_completing_replica()
+            .and_then(|replica| replica.flush);
         let mut spans = vec![
             self.span(Step::Committed, leader, [flush, commit], text),
             MessageSpan {

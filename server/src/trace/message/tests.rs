@@ -4,10 +4,10 @@ use wiber_protocol::event::{
 };
 
 use super::*;
-use crate::trace::script::Script;
+use crate::trace::script::TraceScript;
 
-fn subject(node: &str) -> Subject {
-    Subject {
+fn subject(node: &str) -> TracedMessage {
+    TracedMessage {
         place: MessagePlace {
             topic: "t".into(),
             offset: 3,
@@ -20,8 +20,8 @@ fn subject(node: &str) -> Subject {
 }
 
 /// n1 leads and commits at 1,000 µs. `flushes` are the times at which the followers flush.
-fn published(at: &str, flushes: &[(&str, i64)]) -> Script {
-    let mut script = Script::default();
+fn publish_script(at: &str, flushes: &[(&str, i64)]) -> TraceScript {
+    let mut script = TraceScript::default();
     if at != "n1" {
         script.rpc(RpcKind::Forward, [at, "n1"], &[10, 60, 1_020, 1_070])[3].record_lamports = Some([70, 70]);
     }
@@ -39,22 +39,22 @@ fn published(at: &str, flushes: &[(&str, i64)]) -> Script {
     script
 }
 
-fn waited(way: &MessageWay) -> String {
+fn describe_waited_steps(way: &MessageWay) -> String {
     let spans = way.spans.iter().filter(|span| span.waited);
     let told =
         spans.filter_map(|span| Some(format!("{} {} {}", span.step.name(), span.node, span.took_us()?)));
     told.collect::<Vec<_>>().join(", ")
 }
 
-const VIA_N2: &str = "forwarded n1 60, appended n1 40, replicated n2 100, flushed n2 700, committed n1 100, acknowledged n2 100";
+const STEPS_VIA_N2: &str = "forwarded n1 60, appended n1 40, replicated n2 100, flushed n2 700, committed n1 100, acknowledged n2 100";
 
 #[test]
 fn a_message_waits_for_a_majority_and_not_for_a_slow_follower() {
-    let trace = published("n2", &[("n2", 900), ("n3", 50_000)]).excerpt(3, &[(2, "n1")]);
-    let (way, nearest) = trace.follow(&subject("n2"));
+    let trace = publish_script("n2", &[("n2", 900), ("n3", 50_000)]).excerpt(3, &[(2, "n1")]);
+    let (way, nearest) = trace.trace_message(&subject("n2"));
     assert_eq!(
-        (waited(&way).as_str(), way.safe_us, nearest),
-        (VIA_N2, Some(1_000), None)
+        (describe_waited_steps(&way).as_str(), way.safe_us, nearest),
+        (STEPS_VIA_N2, Some(1_000), None)
     );
     assert!(
         way.explanation
@@ -65,35 +65,37 @@ fn a_message_waits_for_a_majority_and_not_for_a_slow_follower() {
 
 #[test]
 fn one_node_needs_one_disk_and_five_need_three() {
-    let (one, _) = published("n1", &[])
+    let (one, _) = publish_script("n1", &[])
         .excerpt(1, &[(2, "n1")])
-        .follow(&subject("n1"));
+        .trace_message(&subject("n1"));
     assert_eq!(
-        waited(&one),
+        describe_waited_steps(&one),
         "appended n1 100, flushed n1 300, committed n1 600, acknowledged n1 100"
     );
-    let script = published("n1", &[("n2", 900), ("n3", 500), ("n4", 800)]);
-    let (five, _) = script.excerpt(5, &[(2, "n1")]).follow(&subject("n1"));
-    assert!(waited(&five).contains("flushed n4") && five.notes[0].starts_with("No copy on n5"));
+    let script = publish_script("n1", &[("n2", 900), ("n3", 500), ("n4", 800)]);
+    let (five, _) = script.excerpt(5, &[(2, "n1")]).trace_message(&subject("n1"));
+    assert!(
+        describe_waited_steps(&five).contains("flushed n4") && five.notes[0].starts_with("No copy on n5")
+    );
     assert!(one.missing.is_empty() && five.missing.is_empty());
 }
 
 #[test]
 fn a_clock_error_larger_than_a_hop_is_taken_out_and_said() {
-    let mut script = published("n2", &[("n2", 900), ("n3", 2_000)]);
+    let mut script = publish_script("n2", &[("n2", 900), ("n3", 2_000)]);
     script.skew("n2", 5_000);
-    let (way, _) = script.excerpt(3, &[(2, "n1")]).follow(&Subject {
+    let (way, _) = script.excerpt(3, &[(2, "n1")]).trace_message(&TracedMessage {
         received_us: 5_000,
         ..subject("n2")
     });
-    assert_eq!(waited(&way), VIA_N2);
+    assert_eq!(describe_waited_steps(&way), STEPS_VIA_N2);
     assert!(way.notes[0].ends_with("moved by 5.0 ms."));
 }
 
 #[test]
 fn the_events_of_a_later_entry_do_not_stand_in_for_missing_ones() {
-    let trace = published("n1", &[("n2", 900)]).excerpt(3, &[(2, "n1")]);
-    let (way, nearest) = trace.follow(&Subject {
+    let trace = publish_script("n1", &[("n2", 900)]).excerpt(3, &[(2, "n1")]);
+    let (way, nearest) = trace.trace_message(&TracedMessage {
         index: 6,
         lamport: 60,
         ..subject("n1")
@@ -106,11 +108,13 @@ fn the_events_of_a_later_entry_do_not_stand_in_for_missing_ones() {
 
 #[test]
 fn a_new_leader_commits_the_entry_that_it_inherited() {
-    let mut script = published("n1", &[("n2", 900)]);
+    let mut script = publish_script("n1", &[("n2", 900)]);
     script.events.retain(|event| event.corrected_us < 1_000);
     let commit = script.add("n2", 300_000, Commit);
     (commit.term, commit.first_index, commit.log_index) = (3, Some(7), Some(8));
-    let (way, _) = script.excerpt(3, &[(2, "n1"), (3, "n2")]).follow(&subject("n1"));
+    let (way, _) = script
+        .excerpt(3, &[(2, "n1"), (3, "n2")])
+        .trace_message(&subject("n1"));
     assert_eq!(
         (way.safe_us, way.missing),
         (Some(300_000), vec![Step::Acknowledged])

@@ -2,18 +2,18 @@
 
 use wiber_api::{
     message::{MessageStep as Step, MessageWay},
-    words::{count_word, lasting, list},
+    words::{count_word, duration_from_us, join_with_and},
 };
 
-use super::{Subject, facts::MessageFacts};
+use super::{TracedMessage, facts::MessageFacts};
 use crate::trace::exchange::TimeCorrections;
 
-const WHY_MISSING: &str = "Under load, only some messages are traced in every step. The gateway keeps ten minutes, and \
+const MISSING_STEPS_EXPLANATION: &str = "Under load, only some messages are traced in every step. The gateway keeps ten minutes, and \
     a killed node loses its last events.";
 
-pub(super) fn explanation(subject: &Subject, facts: &MessageFacts<'_>, way: &MessageWay) -> String {
+pub(super) fn explanation(subject: &TracedMessage, facts: &MessageFacts<'_>, way: &MessageWay) -> String {
     let (node, leader) = (&subject.node, facts.leader.unwrap_or_default());
-    let missing = list(&way.missing.iter().map(|step| step.name()).collect::<Vec<_>>());
+    let missing = join_with_and(&way.missing.iter().map(|step| step.name()).collect::<Vec<_>>());
     if let Some(commit) = facts.inherited_commit() {
         return format!(
             "The leader changed on the way. {leader} appended it, and {} had a copy and committed it in term {}. A \
@@ -22,7 +22,7 @@ pub(super) fn explanation(subject: &Subject, facts: &MessageFacts<'_>, way: &Mes
         );
     }
     if !way.missing.is_empty() {
-        return format!("Not recorded: {missing}. {WHY_MISSING}");
+        return format!("Not recorded: {missing}. {MISSING_STEPS_EXPLANATION}");
     }
     let intake = if node == leader {
         format!("The leader, {leader}, took it")
@@ -64,7 +64,7 @@ fn longest_wait(way: &MessageWay) -> Option<String> {
     let late = if late.is_empty() {
         String::new()
     } else {
-        format!("; nobody waited for {}", list(&late))
+        format!("; nobody waited for {}", join_with_and(&late))
     };
     Some(format!(
         " {}\u{a0}% of the time went to {what}{late}.",
@@ -81,13 +81,13 @@ pub(super) fn notes(facts: &MessageFacts<'_>, shifts: &TimeCorrections<'_>) -> V
     let absent = (!absent.is_empty()).then(|| {
         format!(
             "No copy on {} was recorded: down, behind or not traced.",
-            list(&absent)
+            join_with_and(&absent)
         )
     });
     let moved = shifts.0.iter().map(|(node, us)| {
         format!(
             "{node}’s clock was off by more than the network delay, so its times are moved by {}.",
-            lasting(us.abs())
+            duration_from_us(us.abs())
         )
     });
     absent.into_iter().chain(moved).collect()

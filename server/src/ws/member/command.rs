@@ -9,7 +9,7 @@ use wiber_protocol::{
     work::{MAX_DELAY_MS, receipt_offset},
 };
 
-use super::running::About;
+use super::running::AffectedRecords;
 use crate::{
     batch_message::BatchMessage,
     request::{ApiError, Params, from_params},
@@ -73,9 +73,9 @@ struct MemberMessage {
     result_type: Option<String>,
 }
 
-const TARGET: &str = "an offset or a receipt";
+const TARGET_DESCRIPTION: &str = "an offset or a receipt";
 
-fn target(value: &Value) -> Option<Target> {
+fn parse_target(value: &Value) -> Option<Target> {
     match value {
         // Refuse a number in quotes, so that an offset is never mistaken for a receipt.
         Value::String(text) if text.parse::<u64>().is_ok() => None,
@@ -85,13 +85,13 @@ fn target(value: &Value) -> Option<Target> {
 }
 
 from_params!(MemberMessage {
-    ack: parsed(TARGET, target),
+    ack: parsed(TARGET_DESCRIPTION, parse_target),
     through: number(),
-    nack: parsed(TARGET, target),
-    defer: parsed(TARGET, target),
+    nack: parsed(TARGET_DESCRIPTION, parse_target),
+    defer: parsed(TARGET_DESCRIPTION, parse_target),
     scope: defer_scope(),
-    extend: parsed(TARGET, target),
-    reject: parsed(TARGET, target),
+    extend: parsed(TARGET_DESCRIPTION, parse_target),
+    reject: parsed(TARGET_DESCRIPTION, parse_target),
     messages: optional_objects(),
     delay_ms: number_in(0..=MAX_DELAY_MS),
     error: text(),
@@ -104,8 +104,8 @@ from_params!(MemberMessage {
 });
 
 impl MemberCommand {
-    pub(super) fn about(&self) -> About {
-        About {
+    pub(super) fn affected_records(&self) -> AffectedRecords {
+        AffectedRecords {
             offsets: self.offsets(),
             is_plain_ack: matches!(self, Self::Ack { .. }),
         }
@@ -141,7 +141,7 @@ impl MemberCommand {
             result_base64,
             result_type,
         } = Params::read_json(text)?;
-        let value = worker::value(result, result_base64, result_type)?;
+        let value = worker::parse_job_result(result, result_base64, result_type)?;
         if value.is_some() && (ack.is_none() || through.is_some()) {
             return Err(ApiError::invalid("A result needs `ack`, without `through`."));
         }
@@ -149,7 +149,7 @@ impl MemberCommand {
             return Err(ApiError::invalid("`join` needs `nack` or `reject`."));
         }
         let error = error.or_else(|| error_kind.clone());
-        let failure = |error| worker::failure(error, error_kind.as_deref(), join.as_deref());
+        let failure = |error| worker::parse_job_failure(error, error_kind.as_deref(), join.as_deref());
         if defer.is_some() || scope.is_some() {
             return match (
                 defer,

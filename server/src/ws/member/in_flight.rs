@@ -19,7 +19,7 @@ struct Delivered {
 pub(super) struct InFlight(BTreeMap<u64, Delivered>);
 
 impl InFlight {
-    pub(super) fn delivered(&mut self, offset: u64, receipt: Option<String>) {
+    pub(super) fn record_delivery(&mut self, offset: u64, receipt: Option<String>) {
         self.0.insert(
             offset,
             Delivered {
@@ -43,7 +43,7 @@ impl InFlight {
 
     /// Marks the records at `offsets` as answered if they were delivered up to the time `sent`. A later delivery is a
     /// new attempt, and stays open.
-    pub(super) fn answered(&mut self, offsets: RangeInclusive<u64>, sent: Instant) {
+    pub(super) fn mark_answered(&mut self, offsets: RangeInclusive<u64>, sent: Instant) {
         if !offsets.is_empty() {
             for (_, delivered) in self.0.range_mut(offsets).filter(|(_, of)| of.at <= sent) {
                 delivered.is_open = false;
@@ -52,7 +52,7 @@ impl InFlight {
     }
 
     /// Marks the record as answered. Returns whether it was unanswered before.
-    pub(super) fn take(&mut self, offset: u64) -> bool {
+    pub(super) fn take_unanswered(&mut self, offset: u64) -> bool {
         self.0
             .get_mut(&offset)
             .is_some_and(|delivered| std::mem::take(&mut delivered.is_open))
@@ -76,12 +76,17 @@ mod tests {
     #[test]
     fn a_delivered_offset_can_be_nacked_once_and_answered_ones_are_dropped_first() {
         let mut in_flight = InFlight::default();
-        (1..=5).for_each(|offset| in_flight.delivered(offset, None));
-        in_flight.answered(2..=3, Instant::now());
-        assert!(in_flight.take(1) && !in_flight.take(1) && !in_flight.take(2) && in_flight.take(4));
+        (1..=5).for_each(|offset| in_flight.record_delivery(offset, None));
+        in_flight.mark_answered(2..=3, Instant::now());
+        assert!(
+            in_flight.take_unanswered(1)
+                && !in_flight.take_unanswered(1)
+                && !in_flight.take_unanswered(2)
+                && in_flight.take_unanswered(4)
+        );
         for offset in 10..10_000 {
-            in_flight.delivered(offset, None);
-            in_flight.take(offset);
+            in_flight.record_delivery(offset, None);
+            in_flight.take_unanswered(offset);
         }
         assert!(in_flight.0.len() <= MAX_REMEMBERED);
         assert_eq!(in_flight.highest_open(Instant::now()), Some(5));

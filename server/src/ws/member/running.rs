@@ -17,16 +17,16 @@ type Command<T> = BoxFuture<'static, (u64, T)>;
 
 /// The records that a command concerns.
 #[derive(Clone)]
-pub(super) struct About {
+pub(super) struct AffectedRecords {
     pub offsets: RangeInclusive<u64>,
     /// Acknowledgements by offset have the same effect in any order, so they do not wait for each other.
     pub is_plain_ack: bool,
 }
 
 /// The running commands. They are cancelled when it is dropped.
-pub(super) struct Running<T> {
+pub(super) struct RunningCommands<T> {
     /// What each command concerns, by its number.
-    about: BTreeMap<u64, About>,
+    about: BTreeMap<u64, AffectedRecords>,
     last_number: u64,
     /// `None` until the first command.
     task: Option<Task<T>>,
@@ -65,7 +65,7 @@ impl<T: Send + 'static> Task<T> {
     }
 }
 
-impl<T: Send + 'static> Running<T> {
+impl<T: Send + 'static> RunningCommands<T> {
     pub(super) fn new() -> Self {
         Self {
             about: BTreeMap::new(),
@@ -79,8 +79,8 @@ impl<T: Send + 'static> Running<T> {
     }
 
     /// Returns whether a command may start now.
-    pub(super) fn admits(&self, new: &About) -> bool {
-        let conflicts = |old: &About| {
+    pub(super) fn can_start(&self, new: &AffectedRecords) -> bool {
+        let conflicts = |old: &AffectedRecords| {
             old.offsets.start() <= new.offsets.end()
                 && new.offsets.start() <= old.offsets.end()
                 && !(old.is_plain_ack && new.is_plain_ack)
@@ -88,8 +88,12 @@ impl<T: Send + 'static> Running<T> {
         self.about.len() < MAX_CONCURRENT_COMMANDS && !self.about.values().any(conflicts)
     }
 
-    /// Starts a command that [`Self::admits`] allows.
-    pub(super) fn start(&mut self, about: About, command: impl Future<Output = T> + Send + 'static) {
+    /// Starts a command that [`Self::can_start`] allows.
+    pub(super) fn start(
+        &mut self,
+        about: AffectedRecords,
+        command: impl Future<Output = T> + Send + 'static,
+    ) {
         self.last_number += 1;
         let (number, task) = (self.last_number, self.task.get_or_insert_with(Task::spawn));
         self.about.insert(number, about);

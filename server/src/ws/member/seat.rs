@@ -14,7 +14,7 @@ use crate::ws::Sockets;
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A socket's membership in a consumer group. Dropping it leaves the group.
-pub(super) struct Seat {
+pub(super) struct MembershipGuard {
     /// `None` only during the drop.
     member: Option<Member>,
     /// The receipt of the last record that went to the worker.
@@ -23,7 +23,7 @@ pub(super) struct Seat {
     runtime: Handle,
 }
 
-impl Seat {
+impl MembershipGuard {
     pub(super) fn new(member: Member, sockets: Sockets) -> Self {
         Self {
             member: Some(member),
@@ -38,7 +38,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for MembershipGuard {
     fn drop(&mut self) {
         let Some(mut member) = self.member.take() else {
             return;

@@ -3,9 +3,9 @@
 use serde_json::json;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::rig::{DM, PATH, Rig, User, token};
+use super::rig::{CONVERSATION_TOPIC, PATH, Rig, User, token};
 use crate::{
-    home::Home,
+    home::TestGateway,
     socket::{Socket, upgrade},
 };
 
@@ -13,11 +13,14 @@ use crate::{
 fn a_user_has_one_allowance_over_all_sockets_and_reconnects() {
     let rig = Rig::new(&["--app-limit", "sockets=2,subscriptions=1,size=10,conversations=1"]);
     let [mut ada, mut phone, mut bob] = ["ada", "ada", "bob"].map(|name| rig.user(name, &json!({})));
-    assert_eq!(rig.stranger().connect(&token("ada", &json!({}))), Err(3013));
-    ada.subscribe(DM).unwrap();
+    assert_eq!(
+        rig.unauthenticated_socket().connect(&token("ada", &json!({}))),
+        Err(3013)
+    );
+    ada.subscribe(CONVERSATION_TOPIC).unwrap();
     assert_eq!(phone.subscribe("#ada"), Err(111));
-    assert_eq!(ada.send(DM, "1", "12345678901"), Err(106));
-    ada.send(DM, "1", "1234567890").unwrap();
+    assert_eq!(ada.send(CONVERSATION_TOPIC, "1", "12345678901"), Err(106));
+    ada.send(CONVERSATION_TOPIC, "1", "1234567890").unwrap();
     drop((ada, phone));
     wait_for("ada has left", TIMEOUT, || {
         (rig.metric("app_users") == 1 && rig.metric("app_subscriptions") == 0).then_some(())
@@ -25,7 +28,7 @@ fn a_user_has_one_allowance_over_all_sockets_and_reconnects() {
     let mut ada = rig.user("ada", &json!({}));
     ada.subscribe("#ada").unwrap();
     assert_eq!(ada.send("dm:ada:eve", "1", "hi"), Err(111));
-    ada.send(DM, "2", "hi").unwrap();
+    ada.send(CONVERSATION_TOPIC, "2", "hi").unwrap();
     bob.send("dm:bob:eve", "1", "hi").unwrap();
     assert_eq!(
         ["sockets", "subscriptions", "size", "conversations"].map(|cause| rig.refusals(cause)),
@@ -38,7 +41,7 @@ fn a_flood_is_refused_for_its_user_only() {
     let rig = Rig::new(&["--app-limit", "messages=1,reads=1"]);
     let [mut ada, mut bob] = ["ada", "bob"].map(|name| rig.user(name, &json!({})));
     for (command, cause) in [("publish", "messages"), ("history", "reads")] {
-        let asked = json!({"channel": DM, "data": 1});
+        let asked = json!({"channel": CONVERSATION_TOPIC, "data": 1});
         assert_eq!((0..30).find_map(|_| ada.ask(command, &asked).err()), Some(111));
         assert!(bob.ask(command, &asked).is_ok() && rig.refusals(cause) == 1);
     }
@@ -46,9 +49,9 @@ fn a_flood_is_refused_for_its_user_only() {
 
 #[test]
 fn all_users_together_leave_topics_and_connections_to_the_backend() {
-    let home = Home::without_gateway(1);
-    home.cluster.configure("limits:\n  max_topics: 20\n");
-    let rig = Rig::of(home, 256, &[]);
+    let home = TestGateway::without_gateway(1);
+    home.cluster.append_config("limits:\n  max_topics: 20\n");
+    let rig = Rig::from_home(home, 256, &[]);
     let mut users = Vec::new();
     while let (101, socket) = upgrade(rig.port, PATH, &[]) {
         let (mut user, name) = (
@@ -74,9 +77,9 @@ fn all_users_together_leave_topics_and_connections_to_the_backend() {
 
 #[test]
 fn strangers_give_way_to_users_and_a_silent_user_is_closed() {
-    let rig = Rig::of(Home::without_gateway(1), 256, &["--ping-interval", "1"]);
+    let rig = Rig::from_home(TestGateway::without_gateway(1), 256, &["--ping-interval", "1"]);
     let mut strangers: Vec<_> = (0..rig.metric("app_sockets_max") / 2)
-        .map(|_| rig.stranger())
+        .map(|_| rig.unauthenticated_socket())
         .collect();
     assert_eq!(strangers[0].socket.close_code(), 3013);
     let mut ada = rig.user("ada", &json!({}));

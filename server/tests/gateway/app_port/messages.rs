@@ -2,29 +2,34 @@
 
 use serde_json::{Value, json};
 
-use super::rig::{ALL, DM, Rig, caps};
+use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Rig, caps};
 
 #[test]
 fn a_message_is_stored_once_for_each_user_and_id_and_names_its_true_sender() {
     let rig = Rig::new(&[]);
     let [mut ada, mut phone, mut bob] = ["ada", "ada", "bob"].map(|name| rig.user(name, &json!({})));
     assert_eq!(
-        ada.send(DM, "m", "hi"),
+        ada.send(CONVERSATION_TOPIC, "m", "hi"),
         Ok(json!({"offset": 1, "duplicate": false}))
     );
     assert_eq!(
-        phone.send(DM, "m", "hi"),
+        phone.send(CONVERSATION_TOPIC, "m", "hi"),
         Ok(json!({"offset": 1, "duplicate": true}))
     );
-    assert_eq!(phone.send(DM, "m", "other"), Err(107));
-    ada.subscribe(DM).unwrap();
-    assert_eq!(bob.send(DM, "m", "ada: hi").unwrap()["offset"], 2);
-    let got = ada.push()["pub"].take();
+    assert_eq!(phone.send(CONVERSATION_TOPIC, "m", "other"), Err(107));
+    ada.subscribe(CONVERSATION_TOPIC).unwrap();
+    assert_eq!(bob.send(CONVERSATION_TOPIC, "m", "ada: hi").unwrap()["offset"], 2);
+    let got = ada.next_push()["pub"].take();
     assert_eq!(
         [&got["data"], &got["info"]["user"], &got["tags"]["id"]],
         ["ada: hi", "bob", "m"]
     );
-    let stored = rig.backend("GET", &format!("/api/topics/{DM}/records?from=2"), "")["records"][0].take();
+    let stored = rig.backend_request(
+        "GET",
+        &format!("/api/topics/{CONVERSATION_TOPIC}/records?from=2"),
+        "",
+    )["records"][0]
+        .take();
     assert_eq!(
         (&stored["text"], &stored["headers"]),
         (&json!("bob: ada: hi"), &json!({"sender": "bob"}))
@@ -33,13 +38,13 @@ fn a_message_is_stored_once_for_each_user_and_id_and_names_its_true_sender() {
     assert_eq!(
         bob.call(
             "send",
-            &json!({"channel": DM, "id": "h", "data": 1, "headers": {"sender": "ada"}})
+            &json!({"channel": CONVERSATION_TOPIC, "id": "h", "data": 1, "headers": {"sender": "ada"}})
         ),
         Err(107)
     );
     for (offset, unread) in [(1, 1), (99, 0)] {
         assert_eq!(
-            ada.call("read", &json!({"channel": DM, "offset": offset})),
+            ada.call("read", &json!({"channel": CONVERSATION_TOPIC, "offset": offset})),
             Ok(json!({"read": 2 - unread}))
         );
         let row = phone.call("conversations", &Value::Null).unwrap()["conversations"][0].take();
@@ -58,7 +63,7 @@ fn a_message_is_stored_once_for_each_user_and_id_and_names_its_true_sender() {
 #[test]
 fn any_data_comes_back_unchanged_and_on_one_line() {
     let (rig, name) = (Rig::new(&[]), "Mary Ann:é");
-    let mut mary = rig.user(name, &caps(&["room"], &ALL));
+    let mut mary = rig.user(name, &caps(&["room"], &ALL_RIGHTS));
     for channel in ["dm:Mary%20Ann%3Aé:bob", "room"] {
         mary.send(channel, "first", 0).unwrap();
         mary.subscribe(channel).unwrap();
@@ -68,7 +73,7 @@ fn any_data_comes_back_unchanged_and_on_one_line() {
         {
             mary.ask("publish", &json!({"channel": channel, "data": data}))
                 .unwrap();
-            let got = mary.push()["pub"].take();
+            let got = mary.next_push()["pub"].take();
             assert_eq!(
                 (got.get("data"), got["info"]["user"].as_str()),
                 (Some(data), Some(name))
@@ -87,7 +92,7 @@ fn any_data_comes_back_unchanged_and_on_one_line() {
         json!([{"pretty": 1}, null]),
         json!(["1e999", "text"]),
     ] {
-        let got = mary.push()["pub"].take();
+        let got = mary.next_push()["pub"].take();
         assert_eq!(json!([got["data"], got["tags"]["encoding"]]), expected);
     }
 }
@@ -95,11 +100,11 @@ fn any_data_comes_back_unchanged_and_on_one_line() {
 #[test]
 fn history_has_full_pages_in_both_directions_over_gaps() {
     let rig = Rig::new(&[]);
-    rig.backend("PUT", "/api/topics/room", r#"{"keep_per_key":1}"#);
+    rig.backend_request("PUT", "/api/topics/room", r#"{"keep_per_key":1}"#);
     for key in "xaxbxcx".chars() {
-        rig.backend("POST", &format!("/api/topics/room/records?key={key}"), "hi");
+        rig.backend_request("POST", &format!("/api/topics/room/records?key={key}"), "hi");
     }
-    let mut ada = rig.user("ada", &caps(&["room"], &ALL));
+    let mut ada = rig.user("ada", &caps(&["room"], &ALL_RIGHTS));
     let offsets = |page: &Value| -> Value {
         page["publications"]
             .as_array()
@@ -148,7 +153,10 @@ fn history_has_full_pages_in_both_directions_over_gaps() {
         );
     }
     assert_eq!(
-        offsets(&ada.call("history", &json!({"channel": DM, "after": 0})).unwrap()),
+        offsets(
+            &ada.call("history", &json!({"channel": CONVERSATION_TOPIC, "after": 0}))
+                .unwrap()
+        ),
         json!([])
     );
 }
@@ -160,22 +168,29 @@ fn presence_and_typing_reach_the_others_and_store_nothing() {
         rig.user("ada", &json!({})),
         rig.user("bob", &json!({"info": {"name": "Bob"}})),
     );
-    ada.ask("subscribe", &json!({"channel": DM, "join_leave": true}))
-        .unwrap();
-    assert_eq!(ada.push()["join"]["info"]["user"], "ada");
-    bob.subscribe(DM).unwrap();
-    assert_eq!(ada.push()["join"]["info"]["conn_info"]["name"], "Bob");
+    ada.ask(
+        "subscribe",
+        &json!({"channel": CONVERSATION_TOPIC, "join_leave": true}),
+    )
+    .unwrap();
+    assert_eq!(ada.next_push()["join"]["info"]["user"], "ada");
+    bob.subscribe(CONVERSATION_TOPIC).unwrap();
+    assert_eq!(ada.next_push()["join"]["info"]["conn_info"]["name"], "Bob");
     assert_eq!(
-        ada.ask("presence_stats", &json!({"channel": DM})),
+        ada.ask("presence_stats", &json!({"channel": CONVERSATION_TOPIC})),
         Ok(json!({"num_clients": 2, "num_users": 2}))
     );
-    ada.call("typing", &json!({"channel": DM})).unwrap();
-    let typing = bob.push()["pub"].take();
+    ada.call("typing", &json!({"channel": CONVERSATION_TOPIC}))
+        .unwrap();
+    let typing = bob.next_push()["pub"].take();
     assert_eq!(
         json!([typing["tags"]["event"], typing["info"]["user"], typing["offset"]]),
         json!(["typing", "ada", null])
     );
     drop(bob);
-    assert_eq!(ada.push()["leave"]["info"]["user"], "bob");
-    assert_eq!(rig.home.get(&format!("/api/topics/{DM}")).status, 404);
+    assert_eq!(ada.next_push()["leave"]["info"]["user"], "bob");
+    assert_eq!(
+        rig.home.get(&format!("/api/topics/{CONVERSATION_TOPIC}")).status,
+        404
+    );
 }

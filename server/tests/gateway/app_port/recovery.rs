@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::rig::{DM, Rig, User, token};
-use crate::home::Home;
+use super::rig::{CONVERSATION_TOPIC, Rig, User, token};
+use crate::home::TestGateway;
 
 /// Subscribes on a new socket. Returns `recovered`, `offset` and `end` of the answer.
 fn recover(rig: &Rig, offset: u64, epoch: &Value) -> (Value, User) {
@@ -11,7 +11,7 @@ fn recover(rig: &Rig, offset: u64, epoch: &Value) -> (Value, User) {
     let answer = ada
         .ask(
             "subscribe",
-            &json!({"channel": DM, "recover": true, "offset": offset, "epoch": epoch}),
+            &json!({"channel": CONVERSATION_TOPIC, "recover": true, "offset": offset, "epoch": epoch}),
         )
         .unwrap();
     assert!(ada.pushes.is_empty(), "a record has overtaken the answer");
@@ -25,80 +25,94 @@ fn recover(rig: &Rig, offset: u64, epoch: &Value) -> (Value, User) {
 fn a_recovery_answers_with_the_clients_offset_and_admits_each_loss() {
     let [rig, other] = [(); 2].map(|()| Rig::new(&[]));
     for _ in 0..5 {
-        rig.publish(DM, "hi");
-        other.publish(DM, "hi");
+        rig.publish(CONVERSATION_TOPIC, "hi");
+        other.publish(CONVERSATION_TOPIC, "hi");
     }
-    let epoch = rig.user("ada", &json!({})).subscribe(DM).unwrap()["epoch"].take();
+    let epoch = rig.user("ada", &json!({})).subscribe(CONVERSATION_TOPIC).unwrap()["epoch"].take();
     let (answer, mut ada) = recover(&rig, 2, &epoch);
     assert_eq!(answer, json!([true, 2, 5]));
-    rig.publish(DM, "hi");
-    assert_eq!([(); 4].map(|()| ada.push()["pub"]["offset"].take()), [3, 4, 5, 6]);
+    rig.publish(CONVERSATION_TOPIC, "hi");
+    assert_eq!(
+        [(); 4].map(|()| ada.next_push()["pub"]["offset"].take()),
+        [3, 4, 5, 6]
+    );
     assert_eq!(recover(&other, 2, &epoch).0, json!([false, 5, 5]));
-    rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":4}"#);
+    rig.backend_request(
+        "POST",
+        &format!("/api/topics/{CONVERSATION_TOPIC}/purge"),
+        r#"{"before":4}"#,
+    );
     assert_eq!(recover(&rig, 3, &epoch).0, json!([true, 3, 6]));
     assert_eq!(
-        rig.user("ada", &json!({})).subscribe(DM).unwrap()["data"]["start"],
+        rig.user("ada", &json!({})).subscribe(CONVERSATION_TOPIC).unwrap()["data"]["start"],
         4
     );
     for lost in [0, 2, 7, u64::MAX] {
         assert_eq!(recover(&rig, lost, &epoch).0, json!([false, 6, 6]));
     }
-    rig.backend("DELETE", &format!("/api/topics/{DM}"), "");
+    rig.backend_request("DELETE", &format!("/api/topics/{CONVERSATION_TOPIC}"), "");
     let (answer, mut ada) = recover(&rig, 5, &epoch);
     assert_eq!(answer[0], false);
-    rig.publish(DM, "again");
-    assert_eq!(ada.push()["pub"]["data"], "again");
+    rig.publish(CONVERSATION_TOPIC, "again");
+    assert_eq!(ada.next_push()["pub"]["data"], "again");
 }
 
 #[test]
 fn the_first_record_of_a_channel_comes_after_its_epoch() {
     let rig = Rig::new(&[]);
-    let claim = json!({"channels": [DM]});
+    let claim = json!({"channels": [CONVERSATION_TOPIC]});
     let (mut ada, mut bob) = (rig.user("ada", &json!({})), rig.user("bob", &claim));
-    let empty = ada.subscribe(DM).unwrap()["epoch"].take();
-    rig.publish(DM, "first");
-    assert_eq!(ada.push()["unsubscribe"]["code"], 2500);
+    let empty = ada.subscribe(CONVERSATION_TOPIC).unwrap()["epoch"].take();
+    rig.publish(CONVERSATION_TOPIC, "first");
+    assert_eq!(ada.next_push()["unsubscribe"]["code"], 2500);
     let again = ada
         .ask(
             "subscribe",
-            &json!({"channel": DM, "recover": true, "epoch": empty}),
+            &json!({"channel": CONVERSATION_TOPIC, "recover": true, "epoch": empty}),
         )
         .unwrap();
     assert_eq!(again["recovered"], true);
-    assert_eq!(bob.push()["subscribe"]["epoch"], again["epoch"]);
+    assert_eq!(bob.next_push()["subscribe"]["epoch"], again["epoch"]);
     assert_eq!(
-        [ada, bob].map(|mut user| user.push()["pub"]["data"].take()),
+        [ada, bob].map(|mut user| user.next_push()["pub"]["data"].take()),
         ["first"; 2]
     );
-    rig.publish(DM, "second");
+    rig.publish(CONVERSATION_TOPIC, "second");
     let (mut bob, subs) = (
-        rig.stranger(),
+        rig.unauthenticated_socket(),
         json!({"recover": true, "offset": 1, "epoch": again["epoch"]}),
     );
     let connected = bob
         .ask(
             "connect",
-            &json!({"token": token("bob", &claim), "subs": {DM: subs, "dm:ada:eve": subs}}),
+            &json!({"token": token("bob", &claim), "subs": {CONVERSATION_TOPIC: subs, "dm:ada:eve": subs}}),
         )
         .unwrap();
     assert_eq!(connected["subs"].as_object().unwrap().len(), 1);
-    assert_eq!(bob.push()["pub"]["data"], "second");
+    assert_eq!(bob.next_push()["pub"]["data"], "second");
 }
 
 #[test]
 fn a_deletion_that_overtakes_a_slow_reader_ends_its_subscription() {
     let rig = Rig::new(&["--send-timeout", "600", "--app-limit", "reads=10000"]);
     for _ in 0..12 {
-        rig.publish(DM, &"x".repeat(500_000));
+        rig.publish(CONVERSATION_TOPIC, &"x".repeat(500_000));
     }
     let mut ada = rig.user("ada", &json!({}));
     let epoch = ada
-        .ask("subscribe", &json!({"channel": DM, "recover": true}))
+        .ask(
+            "subscribe",
+            &json!({"channel": CONVERSATION_TOPIC, "recover": true}),
+        )
         .unwrap()["epoch"]
         .take();
-    rig.backend("POST", &format!("/api/topics/{DM}/purge"), r#"{"before":12}"#);
+    rig.backend_request(
+        "POST",
+        &format!("/api/topics/{CONVERSATION_TOPIC}/purge"),
+        r#"{"before":12}"#,
+    );
     for offset in 0..11 {
-        let push = ada.push();
+        let push = ada.next_push();
         if push["unsubscribe"]["code"] == 2500 {
             assert_eq!(recover(&rig, offset, &epoch).0, json!([false, 12, 12]));
             return;
@@ -110,14 +124,20 @@ fn a_deletion_that_overtakes_a_slow_reader_ends_its_subscription() {
 
 #[test]
 fn without_a_majority_nothing_is_final_and_no_loss_is_reported() {
-    let rig = Rig::of(Home::without_gateway(2), 4_096, &[]);
+    let rig = Rig::from_home(TestGateway::without_gateway(2), 4_096, &[]);
     let mut ada = rig.user("ada", &json!({}));
-    rig.backend("POST", "/api/nodes/n2/kill", "");
+    rig.backend_request("POST", "/api/nodes/n2/kill", "");
     ada.socket.send(
-        &json!({"id": 1, "subscribe": {"channel": DM, "recover": true, "offset": 1, "epoch": "e"}})
+        &json!({"id": 1, "subscribe": {"channel": CONVERSATION_TOPIC, "recover": true, "offset": 1, "epoch": "e"}})
             .to_string(),
     );
-    assert_eq!(rig.stranger().connect(&token("bob", &json!({}))), Err(3004));
+    assert_eq!(
+        rig.unauthenticated_socket().connect(&token("bob", &json!({}))),
+        Err(3004)
+    );
     assert_eq!(ada.answer("subscribe"), Err(100));
-    assert_eq!(crate::http::ask(rig.port, "GET", "/healthz", &[], "").status, 503);
+    assert_eq!(
+        crate::http::send_request(rig.port, "GET", "/healthz", &[], "").status,
+        503
+    );
 }

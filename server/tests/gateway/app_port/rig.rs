@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
-    home::Home,
-    http::ask,
+    home::TestGateway,
+    http::send_request,
     socket::{Frame, Socket},
 };
 
 pub(super) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 pub(super) const PATH: &str = "/connection/websocket";
-pub(super) const DM: &str = "dm:ada:bob";
-pub(super) const ALL: [&str; 4] = ["sub", "pub", "hst", "prs"];
+pub(super) const CONVERSATION_TOPIC: &str = "dm:ada:bob";
+pub(super) const ALL_RIGHTS: [&str; 4] = ["sub", "pub", "hst", "prs"];
 
 /// The result of a command, or the code of its error or of the close frame.
 pub(super) type Outcome = Result<Value, u64>;
@@ -60,16 +60,16 @@ pub(super) fn token(user: &str, changes: &Value) -> String {
 }
 
 pub(super) struct Rig {
-    pub home: Home,
+    pub home: TestGateway,
     pub port: u16,
 }
 
 impl Rig {
     pub(super) fn new(options: &[&str]) -> Self {
-        Self::of(Home::without_gateway(1), 4_096, options)
+        Self::from_home(TestGateway::without_gateway(1), 4_096, options)
     }
 
-    pub(super) fn of(mut home: Home, open_files: usize, options: &[&str]) -> Self {
+    pub(super) fn from_home(mut home: TestGateway, open_files: usize, options: &[&str]) -> Self {
         fs::write(home.path("secret"), SECRET).unwrap();
         home.use_real_nodes();
         let mut command = home.command();
@@ -98,7 +98,7 @@ impl Rig {
         rig
     }
 
-    pub(super) fn stranger(&self) -> User {
+    pub(super) fn unauthenticated_socket(&self) -> User {
         User {
             socket: Socket::open(self.port, PATH),
             pushes: VecDeque::new(),
@@ -107,20 +107,20 @@ impl Rig {
 
     /// Connects with a token that has these further claims.
     pub(super) fn user(&self, name: &str, more: &Value) -> User {
-        let mut user = self.stranger();
+        let mut user = self.unauthenticated_socket();
         user.connect(&token(name, more)).unwrap();
         user
     }
 
     /// Makes a request of the backend.
-    pub(super) fn backend(&self, method: &str, path: &str, body: &str) -> Value {
-        let answer = ask(self.home.port, method, path, &[], body);
+    pub(super) fn backend_request(&self, method: &str, path: &str, body: &str) -> Value {
+        let answer = send_request(self.home.port, method, path, &[], body);
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
         answer.json()
     }
 
     pub(super) fn publish(&self, topic: &str, body: &str) {
-        self.backend("POST", &format!("/api/topics/{topic}/records"), body);
+        self.backend_request("POST", &format!("/api/topics/{topic}/records"), body);
     }
 
     pub(super) fn metric(&self, name: &str) -> u64 {
@@ -196,7 +196,7 @@ impl User {
         )
     }
 
-    pub(super) fn push(&mut self) -> Value {
+    pub(super) fn next_push(&mut self) -> Value {
         wait_without_pause(|| {
             if self.pushes.is_empty() {
                 self.receive().unwrap();

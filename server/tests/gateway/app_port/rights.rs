@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::rig::{ALL, DM, Rig, User, caps, claims, jwt, now_s, signed_with, token};
+use super::rig::{ALL_RIGHTS, CONVERSATION_TOPIC, Rig, User, caps, claims, jwt, now_s, signed_with, token};
 
 const DOCUMENT: &str = include_str!("../../../../docs/app-port.md");
-const UNLIMITED: [&str; 2] = ["--app-limit", "messages=100000,reads=100000,sockets=1000"];
+const NO_LIMIT_OPTIONS: [&str; 2] = ["--app-limit", "messages=100000,reads=100000,sockets=1000"];
 
 /// Returns the head and the rows of the table whose first column has this name.
 fn table(name: &str) -> (Vec<String>, Vec<Vec<String>>) {
@@ -24,7 +24,7 @@ fn table(name: &str) -> (Vec<String>, Vec<Vec<String>>) {
 
 fn channels(column: &str) -> &'static [&'static str] {
     match column {
-        "own conversation" => &[DM],
+        "own conversation" => &[CONVERSATION_TOPIC],
         "another's conversation" => &["dm:bob:eve", "dm:bob:ada", "dm:ada:bob:eve", "dm:%61da:bob"],
         "granted channel" => &["room"],
         "pattern" => &[
@@ -64,7 +64,7 @@ fn command(request: &str, channel: &str) -> (String, Value) {
     }
 }
 
-fn may(user: &mut User, request: &str, channel: &str) -> bool {
+fn is_permitted(user: &mut User, request: &str, channel: &str) -> bool {
     let (name, arguments) = command(request, channel);
     match user.ask(&name, &arguments) {
         Ok(page) if request == "call conversations" => page["data"]["conversations"]
@@ -78,10 +78,10 @@ fn may(user: &mut User, request: &str, channel: &str) -> bool {
     }
 }
 
-fn filled() -> Rig {
-    let rig = Rig::new(&UNLIMITED);
-    rig.backend("PUT", "/api/queues/mail", "{}");
-    for topic in [DM, "dm:bob:eve", "dm:bob:ada", "room", "mail"] {
+fn rig_with_topics() -> Rig {
+    let rig = Rig::new(&NO_LIMIT_OPTIONS);
+    rig.backend_request("PUT", "/api/queues/mail", "{}");
+    for topic in [CONVERSATION_TOPIC, "dm:bob:eve", "dm:bob:ada", "room", "mail"] {
         rig.publish(topic, "hi");
     }
     rig
@@ -89,26 +89,33 @@ fn filled() -> Rig {
 
 #[test]
 fn every_request_on_every_kind_of_channel_follows_the_table() {
-    let (rig, (head, rows)) = (filled(), table("request"));
+    let (rig, (head, rows)) = (rig_with_topics(), table("request"));
     for (place, column) in head.iter().enumerate().skip(2) {
         let is_granted = !column.ends_with("conversation");
         for channel in channels(column) {
-            let mut ada = rig.user("ada", &if is_granted { caps(&["*"], &ALL) } else { json!({}) });
+            let mut ada = rig.user(
+                "ada",
+                &if is_granted {
+                    caps(&["*"], &ALL_RIGHTS)
+                } else {
+                    json!({})
+                },
+            );
             for row in &rows {
                 assert_eq!(
-                    may(&mut ada, &row[0], channel),
+                    is_permitted(&mut ada, &row[0], channel),
                     row[place] == "yes",
                     "{} on {channel:?}",
                     row[0]
                 );
             }
             if is_granted {
-                let asked = json!({"channel": channel, "token": token("ada", &json!({"channel": channel, "allow": ALL}))});
+                let asked = json!({"channel": channel, "token": token("ada", &json!({"channel": channel, "allow": ALL_RIGHTS}))});
                 let mut ada = rig.user("ada", &json!({}));
                 let [subscribed, refreshed] =
                     ["subscribe", "sub_refresh"].map(|name| ada.ask(name, &asked).is_ok());
                 let connected = rig
-                    .stranger()
+                    .unauthenticated_socket()
                     .connect(&token("ada", &json!({"channels": [channel]})))
                     .unwrap();
                 assert_eq!(
@@ -119,30 +126,39 @@ fn every_request_on_every_kind_of_channel_follows_the_table() {
             }
         }
     }
-    assert_eq!(rig.backend("GET", "/api/topics/mail", "")["high_watermark"], 1);
+    assert_eq!(
+        rig.backend_request("GET", "/api/topics/mail", "")["high_watermark"],
+        1
+    );
 }
 
 #[test]
 fn each_request_needs_exactly_its_right() {
-    let (rig, (_, mut rows)) = (filled(), table("request"));
+    let (rig, (_, mut rows)) = (rig_with_topics(), table("request"));
     rows.retain(|row| !row[1].is_empty());
-    for right in ALL {
-        let mut more = caps(&[DM], &[right]);
+    for right in ALL_RIGHTS {
+        let mut more = caps(&[CONVERSATION_TOPIC], &[right]);
         more["conversations"] = false.into();
         let mut by_caps = rig.user("ada", &more);
-        let mut by_claim = rig.user("ada", &json!({"conversations": false, "channels": [DM]}));
+        let mut by_claim = rig.user(
+            "ada",
+            &json!({"conversations": false, "channels": [CONVERSATION_TOPIC]}),
+        );
         let mut by_token = rig.user("ada", &json!({"conversations": false}));
-        let granting = token("ada", &json!({"channel": DM, "allow": [right]}));
+        let granting = token("ada", &json!({"channel": CONVERSATION_TOPIC, "allow": [right]}));
         assert_eq!(
             by_token.ask("subscribe", &json!({"channel": "room", "token": granting})),
             Err(103)
         );
         by_token
-            .ask("subscribe", &json!({"channel": DM, "token": granting}))
+            .ask(
+                "subscribe",
+                &json!({"channel": CONVERSATION_TOPIC, "token": granting}),
+            )
             .unwrap();
         for row in &rows {
             assert_eq!(
-                may(&mut by_caps, &row[0], DM),
+                is_permitted(&mut by_caps, &row[0], CONVERSATION_TOPIC),
                 row[1] == right,
                 "{} with {right}",
                 row[0]
@@ -150,21 +166,29 @@ fn each_request_needs_exactly_its_right() {
         }
         for row in &rows[1..] {
             assert_eq!(
-                may(&mut by_token, &row[0], DM),
+                is_permitted(&mut by_token, &row[0], CONVERSATION_TOPIC),
                 row[1] == right || row[1] == "sub",
                 "{}",
                 row[0]
             );
-            assert_eq!(may(&mut by_claim, &row[0], DM), row[1] == "sub", "{}", row[0]);
+            assert_eq!(
+                is_permitted(&mut by_claim, &row[0], CONVERSATION_TOPIC),
+                row[1] == "sub",
+                "{}",
+                row[0]
+            );
         }
-        assert!(may(&mut by_token, "unsubscribe", DM));
-        assert!(rows.iter().all(|row| !may(&mut by_token, &row[0], DM)));
+        assert!(is_permitted(&mut by_token, "unsubscribe", CONVERSATION_TOPIC));
+        assert!(
+            rows.iter()
+                .all(|row| !is_permitted(&mut by_token, &row[0], CONVERSATION_TOPIC))
+        );
     }
 }
 
 fn bad_token(kind: &str, is_for_channel: bool) -> String {
     let channel = (is_for_channel != (kind == "of the other kind")).then_some("room");
-    let mut changes = caps(&["*"], &ALL);
+    let mut changes = caps(&["*"], &ALL_RIGHTS);
     changes["channel"] = channel.into();
     match kind {
         "expired" => changes["exp"] = (now_s() - 1).into(),
@@ -180,18 +204,19 @@ fn bad_token(kind: &str, is_for_channel: bool) -> String {
 
 #[test]
 fn a_bad_token_gets_the_code_of_the_table_and_allows_no_request() {
-    let (rig, (head, rows), (columns, requests)) = (filled(), table("token"), table("request"));
+    let (rig, (head, rows), (columns, requests)) = (rig_with_topics(), table("token"), table("request"));
     let mut removed = rig.user("ada", &json!({}));
-    rig.backend("POST", "/api/users/remove", r#"{"user":"ada"}"#);
+    rig.backend_request("POST", "/api/users/remove", r#"{"user":"ada"}"#);
     assert_eq!(removed.socket.close_code(), 3503);
     assert_eq!(
-        rig.stranger().connect(&token("ada", &json!({"iat": null}))),
+        rig.unauthenticated_socket()
+            .connect(&token("ada", &json!({"iat": null}))),
         Err(3503)
     );
     for row in &rows {
         for (name, code) in head.iter().zip(row).skip(1).filter(|(_, code)| !code.is_empty()) {
             let mut user = if name == "connect" {
-                rig.stranger()
+                rig.unauthenticated_socket()
             } else {
                 rig.user("ada", &json!({}))
             };
@@ -214,8 +239,10 @@ fn a_bad_token_gets_the_code_of_the_table_and_allows_no_request() {
         let connect = json!({"id": 2, "connect": {"token": bad_token(&row[0], false)}});
         for request in &requests {
             for column in &columns[2..] {
-                let (mut user, (name, arguments)) =
-                    (rig.stranger(), command(&request[0], channels(column)[0]));
+                let (mut user, (name, arguments)) = (
+                    rig.unauthenticated_socket(),
+                    command(&request[0], channels(column)[0]),
+                );
                 user.socket
                     .send(&format!("{connect}\n{}", json!({"id": 1, &name: arguments})));
                 assert_eq!(
@@ -243,7 +270,7 @@ fn lists_and_news_name_no_conversation_that_is_not_granted() {
         rig.publish(&format!("dm:ada:{other}"), "secret");
     }
     assert_eq!(
-        [(); 2].map(|()| ada.push()["pub"]["data"]["channel"].take()),
+        [(); 2].map(|()| ada.next_push()["pub"]["data"]["channel"].take()),
         ["dm:ada:yes1", "dm:ada:yes2"]
     );
     let mut after = Value::Null;
@@ -263,10 +290,10 @@ fn lists_and_news_name_no_conversation_that_is_not_granted() {
 
 #[test]
 fn a_topic_that_becomes_a_queue_is_closed() {
-    let rig = filled();
-    let mut ada = rig.user("ada", &caps(&["*"], &ALL));
-    assert!(may(&mut ada, "publish", "room") && may(&mut ada, "subscribe", "room"));
-    rig.backend("PUT", "/api/queues/room", "{}");
-    assert_eq!(ada.push()["unsubscribe"]["code"], 2000);
-    assert!(!may(&mut ada, "publish", "room"));
+    let rig = rig_with_topics();
+    let mut ada = rig.user("ada", &caps(&["*"], &ALL_RIGHTS));
+    assert!(is_permitted(&mut ada, "publish", "room") && is_permitted(&mut ada, "subscribe", "room"));
+    rig.backend_request("PUT", "/api/queues/room", "{}");
+    assert_eq!(ada.next_push()["unsubscribe"]["code"], 2000);
+    assert!(!is_permitted(&mut ada, "publish", "room"));
 }

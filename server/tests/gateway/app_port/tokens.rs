@@ -6,12 +6,12 @@ use ring::{rand::SystemRandom, signature};
 use serde_json::json;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::rig::{DM, PATH, Rig, SECRET, caps, claims, jwt, now_s, signed_with, token};
+use super::rig::{CONVERSATION_TOPIC, PATH, Rig, SECRET, caps, claims, jwt, now_s, signed_with, token};
 use crate::{
-    home::Home,
-    http::ask,
+    home::TestGateway,
+    http::send_request,
     socket::upgrade,
-    tools::{is_installed, succeeds},
+    tools::{assert_succeeds, is_installed},
 };
 
 #[test]
@@ -22,7 +22,7 @@ fn keys_rotate_and_a_public_key_is_never_a_secret() {
     let (rig, ada, random) = (Rig::new(&[]), claims("ada", &json!({})), SystemRandom::new());
     let [ec, ed] = [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ED25519]
         .map(|kind| rcgen::KeyPair::generate_for(kind).unwrap());
-    succeeds(
+    assert_succeeds(
         Command::new("openssl")
             .args(["genpkey", "-algorithm", "RSA", "-out"])
             .arg(rig.home.path("rsa")),
@@ -33,7 +33,7 @@ fn keys_rotate_and_a_public_key_is_never_a_secret() {
         SECRET.to_uppercase(),
     );
     fs::write(rig.home.path("secret"), format!("{SECRET}2\n{public}{new}\n")).unwrap();
-    let connect = |token: String| rig.stranger().connect(&token).map(drop);
+    let connect = |token: String| rig.unauthenticated_socket().connect(&token).map(drop);
     wait_for("the new secret", TIMEOUT, || {
         connect(signed_with(&new, &ada)).ok()
     });
@@ -80,7 +80,7 @@ fn a_claim_that_cannot_be_honoured_makes_the_token_invalid() {
         ),
     ] {
         assert_eq!(
-            rig.stranger()
+            rig.unauthenticated_socket()
                 .connect(&token("ada", &json!({"aud": "chat", name: value}))),
             Err(3500),
             "{name}"
@@ -96,8 +96,8 @@ fn a_socket_ends_at_exp_unless_a_refresh_replaces_its_time_and_rights() {
         let (exp, mut more, mut idle, mut ada) = (
             now_s() + 3,
             caps(&["room"], &["sub"]),
-            rig.stranger(),
-            rig.stranger(),
+            rig.unauthenticated_socket(),
+            rig.unauthenticated_socket(),
         );
         more["exp"] = exp.into();
         assert!(idle.connect(&token("ada", &more)).ok()?["ttl"].as_u64() < Some(3));
@@ -121,7 +121,7 @@ fn a_socket_ends_at_exp_unless_a_refresh_replaces_its_time_and_rights() {
     assert_eq!(idle.socket.close_code(), 3005);
     assert!(now_s() >= exp);
     for (channel, code) in [("room", 2000), ("short", 2501)] {
-        let push = ada.push();
+        let push = ada.next_push();
         assert_eq!(
             (&push["channel"], &push["unsubscribe"]["code"]),
             (&json!(channel), &json!(code))
@@ -149,7 +149,10 @@ fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
         ada.socket.send(frame);
         assert_eq!(ada.socket.close_code(), 3501, "{frame}");
     }
-    assert_eq!(rig.stranger().subscribe(DM), Err(3501));
+    assert_eq!(
+        rig.unauthenticated_socket().subscribe(CONVERSATION_TOPIC),
+        Err(3501)
+    );
     let (_, mut binary) = upgrade(
         rig.port,
         PATH,
@@ -163,8 +166,8 @@ fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
         .write_all(&[0x82, 0x82, 0, 0, 0, 0, b'{', b'}'])
         .unwrap();
     assert_eq!(binary.close_code(), 3501);
-    let mut large = rig.stranger().socket;
-    large.announce(100_000);
+    let mut large = rig.unauthenticated_socket().socket;
+    large.send_frame_header(100_000);
     assert_eq!(large.close_code(), 1009);
     assert_eq!(rig.refusals("bad_request"), 8);
     for (path, status) in [
@@ -174,16 +177,20 @@ fn a_bad_frame_ends_only_its_socket_and_the_port_has_no_other_route() {
         ("/api/topics", 404),
         ("/live/records/room", 404),
     ] {
-        assert_eq!(ask(rig.port, "GET", path, &[], "").status, status, "{path}");
+        assert_eq!(
+            send_request(rig.port, "GET", path, &[], "").status,
+            status,
+            "{path}"
+        );
     }
-    bob.send(DM, "1", "still here").unwrap();
+    bob.send(CONVERSATION_TOPIC, "1", "still here").unwrap();
     assert!(rig.home.end_gateway(rustix::process::Signal::TERM).success());
     assert_eq!(bob.socket.close_code(), 3001);
 }
 
 #[test]
 fn wrong_flags_stop_the_start_with_a_way_out() {
-    let home = Home::without_gateway(1);
+    let home = TestGateway::without_gateway(1);
     fs::write(home.path("short"), "hunter2").unwrap();
     for (flags, hint) in [
         ("", "--app-secret-file"),

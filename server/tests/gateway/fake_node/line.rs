@@ -10,7 +10,7 @@ use super::Node;
 
 impl Node {
     /// Answers the commands of a connection until it ends.
-    pub(super) async fn line(self, stream: TcpStream) -> std::io::Result<()> {
+    pub(super) async fn serve_line_protocol(self, stream: TcpStream) -> std::io::Result<()> {
         let (mut stream, mut line) = (BufReader::new(stream), String::new());
         while stream.read_line(&mut line).await? > 0 {
             // Refuse `CHANNELS`, like a node of an earlier release.
@@ -44,13 +44,15 @@ impl Node {
 
     fn answer(&self, command: &Command<'_>) -> Vec<u8> {
         let reply = match command {
-            Command::Subscribe(_) if self.has("subscribed") => {
+            Command::Subscribe(_) if self.has_control_file("subscribed") => {
                 return std::fs::read(self.folder.join("subscribed")).unwrap();
             }
             Command::Ping => Reply::Pong,
             // Refuse the command, like a node of the first release.
             Command::Nodes => Reply::Refused { text: "unknown" },
-            Command::Pub { .. } | Command::Publish(_) if self.has("unheard") => Reply::TimeoutWaitingCommit,
+            Command::Pub { .. } | Command::Publish(_) if self.has_control_file("unheard") => {
+                Reply::TimeoutWaitingCommit
+            }
             Command::Pub { .. } | Command::Publish(_) => Reply::NotLeader,
             _ => Reply::Unavailable {
                 reason: "no majority answers",

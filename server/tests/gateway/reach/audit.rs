@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::{bearer, roles::table, token};
-use crate::{home::Home, http::ask, socket::upgrade};
+use crate::{home::TestGateway, http::send_request, socket::upgrade};
 
-fn start(format: &str) -> Home {
-    let mut home = Home::without_gateway(1);
+fn start(format: &str) -> TestGateway {
+    let mut home = TestGateway::without_gateway(1);
     home.use_real_nodes();
     let mut command = home.command();
     command.args(["--public-url", "http://wiber.example", "--log-format", format]);
@@ -17,7 +17,7 @@ fn start(format: &str) -> Home {
 }
 
 /// Waits for `count` lines, and returns their fields.
-fn lines(home: &Home, count: usize) -> Vec<Value> {
+fn lines(home: &TestGateway, count: usize) -> Vec<Value> {
     wait_for("the audit lines", TIMEOUT, || {
         let log = home.log();
         let all = log
@@ -48,14 +48,14 @@ fn every_request_for_operators_and_every_deletion_leaves_one_line() {
         let mut part = part.to_vec();
         part.sort_by_key(|(method, path, cells)| changes(method, path, cells));
         for (method, path, cells) in part {
-            ask(home.port, method, &path, &[("authorization", &look)], "");
+            send_request(home.port, method, &path, &[("authorization", &look)], "");
             let object = path
                 .replace("message_id", "…")
                 .replace("lanes/lane", "lanes/…")
                 .replace("jobs/n1", "jobs/…");
             expected.extend(changes(method, &path, &cells).then(|| json!([object, "look", "refused"])));
         }
-        ask(home.port, "DELETE", "/api/topics/last", &[], "");
+        send_request(home.port, "DELETE", "/api/topics/last", &[], "");
         expected.push(json!(["/api/topics/last", "-", "refused"]));
         let found = lines(&home, expected.len());
         let found = found
@@ -70,7 +70,7 @@ fn a_line_names_the_client_behind_a_proxy_and_the_arguments_but_no_secret() {
     let home = start("json");
     let operate = bearer(&home, "operate");
     let head = [("authorization", &*operate), ("x-forwarded-for", "192.0.2.7")];
-    let post = |path, body| ask(home.port, "POST", path, &head, body).status;
+    let post = |path, body| send_request(home.port, "POST", path, &head, body).status;
     assert_eq!(
         post("/api/fn/node_action", r#"{"node":"n1","action":"start"}"#),
         200
@@ -110,7 +110,10 @@ fn the_outcome_of_a_503_is_unknown() {
     let home = start("json");
     let operate = bearer(&home, "operate");
     let head = [("authorization", &*operate)];
-    assert_eq!(ask(home.port, "DELETE", "/api/topics/t", &head, "").status, 503);
+    assert_eq!(
+        send_request(home.port, "DELETE", "/api/topics/t", &head, "").status,
+        503
+    );
     assert_eq!(lines(&home, 1)[0]["outcome"], "unknown");
 }
 
@@ -118,7 +121,7 @@ fn the_outcome_of_a_503_is_unknown() {
 fn a_clients_text_stays_in_its_field() {
     let home = start("text");
     let body = r#"{"topic":"a\n\u001b[2J\" role=\"x"}"#;
-    ask(
+    send_request(
         home.port,
         "POST",
         "/api/fn/delete_topic",

@@ -2,9 +2,9 @@
 
 use std::{io::Write as _, process::Command};
 
-use super::{output_of, public, works};
+use super::{is_command_available, output_of, start_public_gateway};
 use crate::{
-    home::Home,
+    home::TestGateway,
     http::{connect, read_answer},
 };
 
@@ -26,10 +26,10 @@ fetch(url, { method: 'POST', body }).then(async (answer) => {
 
 #[test]
 fn python_and_node_get_413_for_a_large_body() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let address = format!("127.0.0.1:{}", home.port);
     for (program, option, script) in [("python3", "-c", PYTHON), ("node", "-e", NODE)] {
-        if works(&format!("{program} --version")) {
+        if is_command_available(&format!("{program} --version")) {
             assert_eq!(
                 output_of(Command::new(program).args([option, script, &address])),
                 "413\n413\n"
@@ -40,7 +40,7 @@ fn python_and_node_get_413_for_a_large_body() {
 
 #[test]
 fn a_large_body_without_a_token_gets_401() {
-    let home = public("http://wiber.example");
+    let home = start_public_gateway("http://wiber.example");
     let head = "POST /dm/t HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 30000000\r\n";
     for (expect, sent_bytes) in [("", 30_000_000), ("expect: 100-continue\r\n", 0)] {
         let mut stream = connect(home.port);

@@ -10,11 +10,11 @@ use wiber_testkit::{TIMEOUT, wait_for};
 
 use super::{ask_as, bearer, output_of, roles::table};
 use crate::{
-    home::Home,
+    home::TestGateway,
     http::Answer,
     recording::frames,
     socket::upgrade,
-    steps::Run,
+    steps::JobAttempt,
     topics::{batch, call},
 };
 
@@ -25,7 +25,7 @@ const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 
 /// Stores the marker in the [`TOPICS`]. The group `group` gets a dead letter, a parked key and a locked key. Returns the
 /// receipt of a pending job.
-fn plant(home: &Home) -> String {
+fn plant_marker(home: &TestGateway) -> String {
     plant_sleeper(home);
     plant_job(home);
     let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
@@ -111,9 +111,12 @@ fn plant(home: &Home) -> String {
 }
 
 /// Stores the marker in the steps, the progress and a signal of a sleeping job of the queue `queue`.
-fn plant_sleeper(home: &Home) {
+fn plant_sleeper(home: &TestGateway) {
     call(home, "POST /api/queues/queue/jobs", r#"{"id":"s"}"#, 200);
-    let (run, named) = (Run::pull(home, "queue"), json!({"name": MARKER, "text": MARKER}));
+    let (run, named) = (
+        JobAttempt::pull(home, "queue"),
+        json!({"name": MARKER, "text": MARKER}),
+    );
     call(
         home,
         "POST /api/queues/queue/jobs/s/signal",
@@ -130,7 +133,7 @@ fn plant_sleeper(home: &Home) {
 }
 
 /// Stores the marker in a failed job of the queue `queue`, and names it as an id in requests that are audited.
-fn plant_job(home: &Home) {
+fn plant_job(home: &TestGateway) {
     let job = json!({"id": "j", "name": "bill", "key": MARKER, "text": MARKER, "unique": MARKER});
     call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);
     let pulled = call(
@@ -163,7 +166,7 @@ fn plant_job(home: &Home) {
 }
 
 /// Sends a request with the arguments that lead to each of the [`TOPICS`]. A function refuses some of them.
-fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
+fn answers(home: &TestGateway, role: &str, method: &str, path: &str) -> Vec<Answer> {
     let mut requests = BTreeSet::new();
     // Also use the topic `open`, because a gateway's user can list only the jobs of a topic that it may read.
     for topic in TOPICS.into_iter().chain(["open"]) {
@@ -205,7 +208,7 @@ fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
 }
 
 /// Sends every request that the table allows to the role `look`. Each must work, and contain none of the `secrets`.
-fn search_answers(home: &Home, role: &str, secrets: &[&str]) {
+fn search_answers(home: &TestGateway, role: &str, secrets: &[&str]) {
     let check = |path: &str, text: &str| {
         let found = secrets.iter().find_map(|secret| text.find(secret));
         assert!(
@@ -226,7 +229,7 @@ fn search_answers(home: &Home, role: &str, secrets: &[&str]) {
         );
         for answer in answers {
             if let Ok(file) = Recording::open(answer.body.clone()) {
-                check(path, &format!("{:?} {:?}", file.about(), file.moments()));
+                check(path, &format!("{:?} {:?}", file.metadata(), file.moments()));
                 frames(&file).for_each(|frame| check(path, &format!("{frame:?}")));
             } else {
                 check(path, answer.text());
@@ -242,9 +245,9 @@ fn search_answers(home: &Home, role: &str, secrets: &[&str]) {
 
 #[test]
 fn the_role_look_gets_no_part_of_a_message() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_real_nodes(&[]);
-    let receipt = plant(&home);
+    let receipt = plant_marker(&home);
     call(
         &home,
         "POST /dm/dm:ada:bob",
@@ -270,7 +273,7 @@ fn the_role_look_gets_no_part_of_a_message() {
 
 #[test]
 fn a_gateway_shows_as_much_as_its_user_may_see() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let certs = |options: &[&str]| {
         let wiber = Path::new(env!("CARGO_BIN_EXE_wiber-gateway")).with_file_name("wiber");
         output_of(
@@ -283,15 +286,15 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     certs(&[]);
     let user = certs(&["--user", "watcher"]).replace("subscribe: []", "subscribe: [open]\n    monitor: true");
     home.cluster
-        .configure(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
+        .append_config(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
     // Without a user, a gateway on the node's machine has all rights.
     home.start_real_nodes(&[]);
     call(&home, "PUT /api/groups/open/group", "", 200);
     call(&home, "PUT /api/queues/open", "", 200);
     call(&home, "POST open/records", "hello", 200);
     let hidden_child = json!({"name": "all", "children": [{"queue": "parts", "name": MARKER}]});
-    Run::pull(&home, "open").send("join", hidden_child, 200);
-    let receipt = plant(&home);
+    JobAttempt::pull(&home, "open").send("join", hidden_child, 200);
+    let receipt = plant_marker(&home);
     // Publish again until the message is found, because the gateway tries only the five newest traced messages.
     wait_for("a readable message is traced", TIMEOUT, || {
         call(&home, "POST open/records", "hello", 200);

@@ -12,13 +12,13 @@ use tokio_rustls::rustls::{
 };
 use wiber_testkit::{TIMEOUT, wait_for, with_open_files};
 
-use super::{output_of, token, works};
-use crate::{home::Home, http::connect, start::start_error};
+use super::{is_command_available, output_of, token};
+use crate::{home::TestGateway, http::connect, start::start_error};
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
 fn the_gateway_listens_only_on_the_bind_address() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_gateway_with(&["--bind", "localhost"]);
     assert_eq!(home.get("/api/cluster").status, 200);
     assert!(TcpStream::connect(("127.0.0.2", home.port)).is_err());
@@ -26,7 +26,7 @@ fn the_gateway_listens_only_on_the_bind_address() {
 
 #[test]
 fn invalid_options_are_reported_before_anything_is_written() {
-    let home = Home::without_gateway(1);
+    let home = TestGateway::without_gateway(1);
     for (options, expected) in [
         ("--bind nowhere", "expected an IP address"),
         ("--public-url example.org", "https://"),
@@ -42,10 +42,10 @@ fn invalid_options_are_reported_before_anything_is_written() {
 
 #[test]
 fn https_has_a_secure_cookie_and_readable_refusals() {
-    if !works("curl --version") {
+    if !is_command_available("curl --version") {
         return;
     }
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let (cert, key) = (home.path("cert.pem"), home.path("key.pem"));
     fs::write(&cert, made.cert.pem()).unwrap();

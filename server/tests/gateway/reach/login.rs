@@ -2,19 +2,19 @@
 
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::{ask_as, bearer, public, token};
-use crate::{home::Home, http::ask};
+use super::{ask_as, bearer, start_public_gateway, token};
+use crate::{home::TestGateway, http::send_request};
 
 #[test]
 fn a_link_from_another_site_is_exchanged_for_a_cookie() {
-    let home = public("https://wiber.example/w");
+    let home = start_public_gateway("https://wiber.example/w");
     let token = token(&home, "look");
     let click = [
         ("sec-fetch-site", "cross-site"),
         ("sec-fetch-mode", "navigate"),
         ("sec-fetch-dest", "document"),
     ];
-    let answer = ask(
+    let answer = send_request(
         home.port,
         "GET",
         &format!("/w/timeline?token={token}&at=5"),
@@ -33,16 +33,16 @@ fn a_link_from_another_site_is_exchanged_for_a_cookie() {
     assert!(!session.contains(&token));
     let cookies = format!("other=\u{fc}; wiber-443=of-another-gateway; {session}");
     let lines = [("cookie", &*cookies), ("authorization", "Basic b2Y6cHJveHk=")];
-    let page = ask(home.port, "GET", "/w/timeline", &lines, "");
+    let page = send_request(home.port, "GET", "/w/timeline", &lines, "");
     assert!(page.text().contains("Your role is look") && !page.text().contains(&token));
 }
 
 #[test]
 fn each_port_of_a_host_has_its_own_cookie() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let link = format!("/?token={}", token(&home, "look"));
     for port in [9000, 9001] {
-        let answer = ask(
+        let answer = send_request(
             home.port,
             "GET",
             &link,
@@ -59,8 +59,8 @@ fn each_port_of_a_host_has_its_own_cookie() {
 
 #[test]
 fn the_login_form_takes_a_token_or_a_link_and_never_leads_to_another_site() {
-    let home = public("http://wiber.example");
-    let page = ask(
+    let home = start_public_gateway("http://wiber.example");
+    let page = send_request(
         home.port,
         "GET",
         "/time?token=wrong",
@@ -94,7 +94,7 @@ fn the_login_form_takes_a_token_or_a_link_and_never_leads_to_another_site() {
 
 #[test]
 fn every_address_has_the_prefix_whether_or_not_the_proxy_removes_it() {
-    let home = public("http://wiber.example/a/b");
+    let home = start_public_gateway("http://wiber.example/a/b");
     for prefix in ["/a/b", ""] {
         for path in ["/", "/timeline", "/time", "/terminals", "/dm/t", "/login"] {
             let page = ask_as(&home, "operate", "GET", &format!("{prefix}{path}"), "");
@@ -113,7 +113,7 @@ fn every_address_has_the_prefix_whether_or_not_the_proxy_removes_it() {
             ("accept", "text/html"),
         ];
         assert_eq!(
-            ask(home.port, "POST", &path, &form, "").header("location"),
+            send_request(home.port, "POST", &path, &form, "").header("location"),
             Some("/a/b/")
         );
     }
@@ -121,7 +121,7 @@ fn every_address_has_the_prefix_whether_or_not_the_proxy_removes_it() {
 
 #[test]
 fn a_session_outlives_a_restart_and_ends_alone() {
-    let mut home = public("http://wiber.example");
+    let mut home = start_public_gateway("http://wiber.example");
     let session = |answer: crate::http::Answer| {
         answer
             .header("set-cookie")
@@ -134,20 +134,20 @@ fn a_session_outlives_a_restart_and_ends_alone() {
     let first = session(home.get(&format!("/?token={}", token(&home, "look"))));
     // Earlier versions stored the token itself in the cookie.
     let old = format!("wiber-80={}", token(&home, "look"));
-    let second = session(ask(
+    let second = session(send_request(
         home.port,
         "GET",
         "/",
         &[("cookie", &old), ("accept", "text/html")],
         "",
     ));
-    let statuses = |home: &Home| {
+    let statuses = |home: &TestGateway| {
         [&first, &second]
-            .map(|cookie| ask(home.port, "GET", "/api/cluster", &[("cookie", cookie)], "").status)
+            .map(|cookie| send_request(home.port, "GET", "/api/cluster", &[("cookie", cookie)], "").status)
     };
     assert_eq!(statuses(&home), [200, 200]);
     assert_eq!(
-        ask(home.port, "POST", "/logout", &[("cookie", &first)], "").status,
+        send_request(home.port, "POST", "/logout", &[("cookie", &first)], "").status,
         303
     );
     assert_eq!(statuses(&home), [401, 200]);

@@ -9,8 +9,8 @@ use std::{
 
 use wiber_testkit::{Process, TIMEOUT, wait_for};
 
-use super::{bearer, output_of, token, works};
-use crate::home::Home;
+use super::{bearer, is_command_available, output_of, token};
+use crate::home::TestGateway;
 
 /// A process that keeps a network namespace alive.
 struct Machine(Process);
@@ -24,7 +24,7 @@ impl Machine {
         Self(process)
     }
 
-    fn enter(&self) -> Command {
+    fn namespace_command(&self) -> Command {
         let mut command = Command::new("nsenter");
         command
             .args(["--net", "--target", &self.0.child.id().to_string()])
@@ -33,12 +33,12 @@ impl Machine {
     }
 
     fn ip(&self, arguments: &str) {
-        output_of(self.enter().arg("ip").args(arguments.split(' ')));
+        output_of(self.namespace_command().arg("ip").args(arguments.split(' ')));
     }
 
     /// Returns a `curl` command that prints the head and the body of the gateway's answer.
     fn curl(&self, path: &str, headers: &[&str]) -> Command {
-        let mut command = self.enter();
+        let mut command = self.namespace_command();
         command.args("curl -sSiN --max-time 30 --noproxy * --resolve gateway.test:8080:10.0.0.1".split(' '));
         command.args(headers.iter().flat_map(|header| ["-H", header]));
         command.arg(format!("http://gateway.test:8080{path}"));
@@ -63,7 +63,7 @@ fn first_line(process: &mut Process) -> String {
 
 #[test]
 fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without() {
-    if !works("unshare --net ip link add type veth && curl --version") {
+    if !is_command_available("unshare --net ip link add type veth && curl --version") {
         return;
     }
     let (server, client) = (Machine::new(), Machine::new());
@@ -75,9 +75,9 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
         machine.ip(&format!("address add {address}/24 dev cable"));
         machine.ip("link set cable up");
     }
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.use_real_nodes();
-    let (gateway, mut command) = (home.command(), server.enter());
+    let (gateway, mut command) = (home.command(), server.namespace_command());
     command
         .arg(gateway.get_program())
         .args(gateway.get_args())
@@ -136,7 +136,12 @@ fn another_machine_uses_page_rest_and_sockets_with_a_token_and_nothing_without()
 
     // A stranger opens more connections than the gateway has.
     let script = "for _ in {1..600}; do exec {socket}<>/dev/tcp/10.0.0.1/8080; done; echo open; exec cat";
-    let mut stranger = Process::spawn(client.enter().args(["bash", "-c", script]).stdin(Stdio::piped()));
+    let mut stranger = Process::spawn(
+        client
+            .namespace_command()
+            .args(["bash", "-c", script])
+            .stdin(Stdio::piped()),
+    );
     assert_eq!(first_line(&mut stranger), "open");
     // Retry, because the gateway may still be closing the stranger's surplus connections. The wait is shorter than the
     // timeout of idle connections, so that timeout cannot make the test pass.

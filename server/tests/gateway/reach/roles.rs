@@ -2,15 +2,15 @@
 
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::{ask_as, bearer, public, token};
+use super::{ask_as, bearer, start_public_gateway, token};
 use crate::{
-    home::{Home, real_node},
-    http::ask,
+    home::{TestGateway, real_node},
+    http::send_request,
     socket::upgrade,
 };
 
 const DOCUMENT: &str = include_str!("../../../../docs/rights.md");
-const COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), Some("operate")];
+const ROLE_COLUMNS: [Option<&str>; 4] = [None, Some("look"), Some("publish"), Some("operate")];
 /// Valid arguments for every server function.
 const ARGUMENTS: &str = r#"{"convo":"t","message":"m","count":1,"node":"n1","id":"n1","action":"stop"}"#;
 
@@ -28,7 +28,7 @@ pub(super) fn table() -> Vec<(&'static str, String, Vec<bool>)> {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         for request in cells[2].split(", ") {
             let (method, path) = request.trim_matches('`').split_once(' ').unwrap();
-            let path = filled(path);
+            let path = fill_path_variables(path);
             requests.push((
                 method,
                 path,
@@ -40,27 +40,27 @@ pub(super) fn table() -> Vec<(&'static str, String, Vec<bool>)> {
 }
 
 /// Replaces the variables of a path with values.
-fn filled(path: &str) -> String {
+fn fill_path_variables(path: &str) -> String {
     path.replace("{id}", "n1")
         .replace("{action}", "stop")
         .replace(['{', '}'], "")
 }
 
-fn status_of(home: &Home, method: &str, path: &str, lines: &[(&str, &str)]) -> u16 {
+fn status_of(home: &TestGateway, method: &str, path: &str, lines: &[(&str, &str)]) -> u16 {
     match method {
         "WS" => upgrade(home.port, path, lines).0,
         // Use HEAD, because the body of an event stream never ends.
-        "GET" if path.starts_with("/api/events/") => ask(home.port, "HEAD", path, lines, "").status,
-        "POST" => ask(home.port, method, path, lines, ARGUMENTS).status,
-        _ => ask(home.port, method, path, lines, "").status,
+        "GET" if path.starts_with("/api/events/") => send_request(home.port, "HEAD", path, lines, "").status,
+        "POST" => send_request(home.port, method, path, lines, ARGUMENTS).status,
+        _ => send_request(home.port, method, path, lines, "").status,
     }
 }
 
 #[test]
 fn every_cell_of_the_table_is_true_for_bearer_and_cookie() {
-    let home = public("http://wiber.example");
+    let home = start_public_gateway("http://wiber.example");
     for (method, path, cells) in table() {
-        for (role, is_allowed) in COLUMNS.into_iter().zip(cells) {
+        for (role, is_allowed) in ROLE_COLUMNS.into_iter().zip(cells) {
             let token = role.map_or("0".repeat(32), |role| token(&home, role));
             let (bearer, cookie) = (format!("Bearer {token}"), format!("wiber-80={token}"));
             let mut ways = vec![vec![("authorization", &*bearer)], vec![("cookie", &*cookie)]];
@@ -85,7 +85,7 @@ fn every_cell_of_the_table_is_true_for_bearer_and_cookie() {
 
 #[test]
 fn the_openapi_document_has_the_prefix_and_the_roles_of_the_table() {
-    let home = public("https://wiber.example/wiber");
+    let home = start_public_gateway("https://wiber.example/wiber");
     assert_eq!(home.get("/wiber/api/openapi.json").json()["code"], "unauthorized");
     let document = ask_as(&home, "look", "GET", "/wiber/api/openapi.json", "").json();
     assert_eq!(document["servers"][0]["url"], "/wiber");
@@ -95,7 +95,7 @@ fn the_openapi_document_has_the_prefix_and_the_roles_of_the_table() {
     );
     let table = table();
     for (path, methods) in document["paths"].as_object().unwrap() {
-        let path = filled(&path.replace("{convo}", "topic").replace("{pattern}", "topic"));
+        let path = fill_path_variables(&path.replace("{convo}", "topic").replace("{pattern}", "topic"));
         for (method, operation) in methods.as_object().unwrap() {
             let Some(role) = operation["security"][0]["bearer"][0].as_str() else {
                 assert!(path == "/login" || path == "/logout", "{path}");
@@ -107,7 +107,7 @@ fn the_openapi_document_has_the_prefix_and_the_roles_of_the_table() {
             });
             let (.., cells) = row.unwrap_or_else(|| panic!("the table lacks {method} {path}"));
             assert_eq!(
-                COLUMNS[cells.iter().position(|yes| *yes).unwrap()],
+                ROLE_COLUMNS[cells.iter().position(|yes| *yes).unwrap()],
                 Some(role),
                 "{path}"
             );
@@ -131,7 +131,7 @@ fn the_table_names_every_server_function() {
 
 #[test]
 fn no_change_is_made_by_get_or_by_a_foreign_page_with_the_cookie() {
-    let home = public("http://wiber.example");
+    let home = start_public_gateway("http://wiber.example");
     let cookie = format!("wiber-80={}", token(&home, "operate"));
     let table = table();
     for (method, path, _) in table.iter().filter(|(method, ..)| *method != "GET") {
@@ -152,7 +152,7 @@ fn no_change_is_made_by_get_or_by_a_foreign_page_with_the_cookie() {
 
 #[test]
 fn the_role_look_gets_no_message_text_and_others_get_it_escaped() {
-    let home = public("http://wiber.example");
+    let home = start_public_gateway("http://wiber.example");
     home.use_real_nodes();
     ask_as(&home, "operate", "POST", "/cluster/start", "");
     let message = r#"{"message":"</script><img src=x>swordfish","message_id":"m"}"#;
@@ -185,7 +185,7 @@ fn the_role_publish_gives_settings_only_to_a_new_group() {
 
 #[test]
 fn text_in_an_address_never_becomes_markup() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     let text = "%22%3E%3C%2Ftitle%3E%3C%2Fscript%3E%3Cimg%3E";
     for path in [
         "/dm/",
@@ -196,7 +196,7 @@ fn text_in_an_address_never_becomes_markup() {
         "/terminals?node=",
         "/",
     ] {
-        let page = ask(
+        let page = send_request(
             home.port,
             "GET",
             &format!("{path}{text}"),

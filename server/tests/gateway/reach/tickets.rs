@@ -1,13 +1,13 @@
 //! Tests that a ticket reads what it was made for, and does nothing else.
 
 use super::ask_as;
-use crate::{home::Home, http::ask, socket::upgrade, topics::call};
+use crate::{home::TestGateway, http::send_request, socket::upgrade, topics::call};
 
 const ORIGIN: (&str, &str) = ("origin", "https://shop.example");
 
 #[test]
 fn a_ticket_reads_only_its_keys_and_joins_no_group() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_real_nodes(&["--allow-origin", ORIGIN.1]);
     let [all, ada, acme] = ["", "?key=ada", "?keys=acme.*"].map(|query| {
         let made = ask_as(
@@ -37,7 +37,8 @@ fn a_ticket_reads_only_its_keys_and_joins_no_group() {
         let target = format!("{target}&ticket={ticket}");
         for headers in [&[ORIGIN][..], &[]] {
             let socket = upgrade(home.port, &format!("/live/records/{target}"), headers).0;
-            let stream = ask(home.port, "HEAD", &format!("/api/events/{target}"), headers, "").status;
+            let stream =
+                send_request(home.port, "HEAD", &format!("/api/events/{target}"), headers, "").status;
             assert_eq!(
                 (socket, stream),
                 (refusal.unwrap_or(101), refusal.unwrap_or(200)),
@@ -52,14 +53,14 @@ fn a_ticket_reads_only_its_keys_and_joins_no_group() {
             "{path}"
         );
     }
-    ask(
+    send_request(
         home.port,
         "POST",
         &format!("/api/events/t/ticket?ticket={all}"),
         &[ORIGIN],
         "",
     )
-    .refusal(401);
+    .error_detail(401);
 
     let (_, mut socket) = upgrade(
         home.port,
@@ -76,7 +77,7 @@ fn a_ticket_reads_only_its_keys_and_joins_no_group() {
 
 #[test]
 fn a_limit_that_a_ticket_cannot_have_is_refused() {
-    let home = Home::new(1);
+    let home = TestGateway::new(1);
     for (target, body) in [
         ("t/ticket?from=5", ""),
         ("t/ticket?key=", ""),
@@ -84,6 +85,7 @@ fn a_limit_that_a_ticket_cannot_have_is_refused() {
         ("t.*/ticket?key=a", ""),
         ("t/ticket", r#"{"key":"a"}"#),
     ] {
-        home.post(&format!("/api/events/{target}"), body).refusal(422);
+        home.post(&format!("/api/events/{target}"), body)
+            .error_detail(422);
     }
 }

@@ -8,16 +8,16 @@ use std::{
 use rustix::process::Signal;
 use wiber_testkit::{TIMEOUT, wait_for};
 
-use super::{ask_as, bearer, output_of, public, token};
+use super::{ask_as, bearer, output_of, start_public_gateway, token};
 use crate::{
-    home::Home,
-    http::ask,
+    home::TestGateway,
+    http::send_request,
     socket::{Frame, upgrade},
     start::start_error,
 };
 
 /// Runs a gateway, sends it an accepted and a refused link, and returns its standard error.
-fn errors_of_a_run(home: &mut Home, is_journal: bool) -> String {
+fn errors_of_a_run(home: &mut TestGateway, is_journal: bool) -> String {
     let log = fs::File::create(home.path("log")).unwrap();
     let mut command = home.command();
     if is_journal {
@@ -29,7 +29,7 @@ fn errors_of_a_run(home: &mut Home, is_journal: bool) -> String {
     let link = format!("/?token={}", token(home, "look"));
     assert_eq!(home.get(&link).status, 303);
     assert_eq!(
-        ask(home.port, "GET", &link, &[("sec-fetch-site", "cross-site")], "").status,
+        send_request(home.port, "GET", &link, &[("sec-fetch-site", "cross-site")], "").status,
         403
     );
     home.end_gateway(Signal::TERM);
@@ -38,7 +38,7 @@ fn errors_of_a_run(home: &mut Home, is_journal: bool) -> String {
 
 #[test]
 fn tokens_are_private_and_printed_only_at_the_first_start_or_on_request() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let (first, second) = (
         errors_of_a_run(&mut home, false),
         errors_of_a_run(&mut home, false),
@@ -69,7 +69,7 @@ fn tokens_are_private_and_printed_only_at_the_first_start_or_on_request() {
 
 #[test]
 fn the_journal_gets_no_token() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     let log = errors_of_a_run(&mut home, true);
     assert!(
         log.contains("--show-tokens") && !log.contains(&token(&home, "look")),
@@ -79,7 +79,7 @@ fn the_journal_gets_no_token() {
 
 #[test]
 fn a_replaced_token_stops_working_and_its_sockets_close() {
-    let home = public("http://wiber.example");
+    let home = start_public_gateway("http://wiber.example");
     let (old, other) = (bearer(&home, "look"), token(&home, "operate"));
     let lines = [("authorization", &*old)];
     let (_, mut socket) = upgrade(home.port, "/live/cluster", &lines);
@@ -88,16 +88,19 @@ fn a_replaced_token_stops_working_and_its_sockets_close() {
     wait_for("the socket closes", TIMEOUT, || {
         (socket.frame() == Frame::Close(1008)).then_some(())
     });
-    assert_eq!(ask(home.port, "GET", "/api/cluster", &lines, "").status, 401);
+    assert_eq!(
+        send_request(home.port, "GET", "/api/cluster", &lines, "").status,
+        401
+    );
     assert_eq!(ask_as(&home, "look", "GET", "/api/cluster", "").status, 200);
     assert_eq!(token(&home, "operate"), other);
 }
 
 #[test]
 fn a_read_error_of_a_token_file_neither_drops_nor_replaces_the_token() {
-    let home = public("http://wiber.example");
+    let home = start_public_gateway("http://wiber.example");
     let old = bearer(&home, "look");
-    let status = || ask(home.port, "GET", "/api/cluster", &[("authorization", &old)], "").status;
+    let status = || send_request(home.port, "GET", "/api/cluster", &[("authorization", &old)], "").status;
     // Make the token file unreadable by replacing it with a link to a directory, which even root cannot read as a file.
     // Use a rename, so that the file is never missing.
     let (link, file) = (home.path("data/link"), home.path("data/look.token"));
@@ -119,7 +122,7 @@ fn a_read_error_of_a_token_file_neither_drops_nor_replaces_the_token() {
 
 #[test]
 fn replacing_a_token_in_the_wrong_folder_is_an_error() {
-    let text = start_error(&Home::without_gateway(1), |command| {
+    let text = start_error(&TestGateway::without_gateway(1), |command| {
         command.args(["--replace-token", "all"]);
     });
     assert!(text.contains("check --data-root"), "{text}");
@@ -127,7 +130,7 @@ fn replacing_a_token_in_the_wrong_folder_is_an_error() {
 
 #[test]
 fn an_empty_token_file_admits_nobody_and_leaves_local_use_working() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     fs::create_dir(home.path("data")).unwrap();
     fs::write(home.path("data/operate.token"), "\n").unwrap();
     home.start_gateway();
@@ -143,7 +146,7 @@ fn an_empty_token_file_admits_nobody_and_leaves_local_use_working() {
 
 #[test]
 fn another_origin_needs_a_token_or_the_ticket_of_its_stream() {
-    let mut home = Home::without_gateway(1);
+    let mut home = TestGateway::without_gateway(1);
     home.start_gateway_with(&["--allow-origin", "https://Shop.example/"]);
     let cookie = format!("wiber-{}={}", home.port, token(&home, "operate"));
     let made = ask_as(&home, "publish", "POST", "/api/events/a.%2A/ticket", "").json();
@@ -154,7 +157,7 @@ fn another_origin_needs_a_token_or_the_ticket_of_its_stream() {
         ("events/a.*", &format!("9{ticket}"), 401),
         ("topics/a.*/records", ticket, 401),
     ] {
-        let answer = ask(
+        let answer = send_request(
             home.port,
             "HEAD",
             &format!("/api/{path}?ticket={ticket}"),

@@ -5,7 +5,7 @@ use leptos::prelude::*;
 use super::{Feed, Tail};
 use crate::{
     reactive::memo,
-    topic::{list::request::Request, place::Place},
+    topic::{list::request::Request, place::TopicPageQuery},
 };
 
 /// The minimum time between two checks for deleted messages within the window, in seconds.
@@ -15,8 +15,8 @@ const RECHECK_SEARCH_S: u32 = 10;
 
 pub(super) fn watch(feed: Feed) {
     follow_url(feed);
-    follow_ends(feed);
-    follow_news(feed);
+    follow_offset_range(feed);
+    follow_new_messages(feed);
     follow_deletions(feed);
     Effect::new(move |_| {
         feed.topic.live.seconds_shown();
@@ -29,26 +29,26 @@ pub(super) fn watch(feed: Feed) {
 }
 
 fn follow_url(feed: Feed) {
-    Effect::new(move |old: Option<Place>| {
+    Effect::new(move |old: Option<TopicPageQuery>| {
         let place = feed.topic.place.get();
         let Some(old) = old else { return place };
         let is_loaded = feed.running.get_untracked() != Some(Request::Open)
             && place
                 .offset
                 .is_none_or(|offset| feed.window.read_untracked().loaded.contains(&offset));
-        if !is_loaded || old.selecting(None) != feed.topic.listed.get_untracked() {
-            feed.tail.set(if place.follows() {
+        if !is_loaded || old.with_selection(None) != feed.topic.listed.get_untracked() {
+            feed.tail.set(if place.follows_topic() {
                 Tail::Following
             } else {
                 Tail::Paused
             });
             feed.send(Request::Open);
         } else if let Some(offset) = place.offset {
-            feed.hold(Tail::Selecting);
+            feed.stop_following(Tail::Selecting);
             feed.scroller.reveal(offset);
             // If the selected message is at an end of the list, load the next page, because the links "previous" and
             // "next" need the neighbours' offsets.
-            match untrack(|| feed.shown()).filter(|_| place.search.is_empty()) {
+            match untrack(|| feed.shown_offsets()).filter(|_| place.search.is_empty()) {
                 Some((first, _)) if offset <= first => feed.extend(Request::Older),
                 Some((_, last)) if offset >= last => feed.extend(Request::Newer),
                 _ => {}
@@ -61,7 +61,7 @@ fn follow_url(feed: Feed) {
 }
 
 /// Drops the messages below the topic's start. Starts anew if the topic was deleted or has begun at offset 1 again.
-fn follow_ends(feed: Feed) {
+fn follow_offset_range(feed: Feed) {
     let ends = memo(move || {
         feed.topic
             .details
@@ -84,7 +84,7 @@ fn follow_ends(feed: Feed) {
     });
 }
 
-fn follow_news(feed: Feed) {
+fn follow_new_messages(feed: Feed) {
     let live = feed.topic.live;
     let committed = memo(move || live.commit_index());
     Effect::new(move |_| {

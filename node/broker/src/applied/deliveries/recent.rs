@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use wiber_state::{Delivery, Grant};
+use wiber_state::{Delivery, DeliveryGrant};
 
 use super::mailbox_of;
 
@@ -23,13 +23,13 @@ pub(super) struct RecentResults {
     /// mailbox waits for only one result at a time.
     newest: BTreeMap<u64, u64>,
     /// The remembered results, oldest first, each as `(time in milliseconds, receiver, grants)`.
-    by_age: BTreeMap<u64, (u64, u64, Vec<Grant>)>,
+    by_age: BTreeMap<u64, (u64, u64, Vec<DeliveryGrant>)>,
     added: u64,
     weight: usize,
 }
 
-/// Estimates the memory that a request's result takes, in multiples of the size of one `Grant`.
-fn weight(grants: &[Grant]) -> usize {
+/// Estimates the memory that a request's result takes, in multiples of the size of one `DeliveryGrant`.
+fn weight(grants: &[DeliveryGrant]) -> usize {
     grants.len() + 8
 }
 
@@ -53,7 +53,7 @@ impl RecentResults {
         }
     }
 
-    pub(super) fn grants(&self, receiver: u64) -> Option<&[Grant]> {
+    pub(super) fn grants(&self, receiver: u64) -> Option<&[DeliveryGrant]> {
         let (_, known, grants) = self.by_age.get(self.newest.get(&mailbox_of(receiver))?)?;
         (*known == receiver).then_some(grants)
     }
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn only_the_newest_result_of_a_task_is_kept_and_the_oldest_tasks_are_forgotten() {
         let mut recent = RecentResults::default();
-        let grant = Grant {
+        let grant = DeliveryGrant {
             offset: 1,
             attempt: 1,
             sequence: 1,

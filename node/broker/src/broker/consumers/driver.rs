@@ -19,7 +19,7 @@ use wiber_protocol::{
     record::Record,
     stream_op::{AckPolicy, DeliveryRequest},
 };
-use wiber_state::{ChoiceLimits, Grant, Selector};
+use wiber_state::{ChoiceLimits, DeliveryGrant, Selector};
 
 use super::{
     NatsConsumer, PullDemand, PullEndReason, ReceiverDemand,
@@ -59,7 +59,7 @@ struct DeliveryRound {
     forecast: DeliveryForecast,
     revision: u64,
     /// The messages that this node expects to be granted if it requests the planned messages.
-    grants: Vec<Grant>,
+    grants: Vec<DeliveryGrant>,
     /// This node's place in the rotation of nodes that request messages: `(number of nodes ahead of this node, number
     /// of nodes that want messages)`.
     turns: (usize, usize),
@@ -84,7 +84,7 @@ impl DeliveryRound {
 }
 
 /// The state of the task that delivers one NATS consumer's messages.
-struct Driver<'a> {
+struct DeliveryDriver<'a> {
     served: &'a NatsConsumer,
     grants: Grants<'a>,
     advance: Option<advance::OpenAdvanceRequest<'a>>,
@@ -111,7 +111,7 @@ struct Driver<'a> {
 impl NatsConsumer {
     /// Runs until the consumer is deleted.
     pub(super) async fn deliver(&self) {
-        let mut driver = Driver {
+        let mut driver = DeliveryDriver {
             served: self,
             grants: Grants::new(self),
             advance: None,
@@ -153,13 +153,13 @@ impl NatsConsumer {
 
     /// Returns whether later messages may overtake a message that this node cannot read. That needs explicit
     /// acknowledgements, because with any other policy the skipped message would be lost.
-    fn passes_unreadable(&self) -> bool {
+    fn may_skip_unreadable(&self) -> bool {
         let is_explicit = self.with_state(|consumer| consumer.definition.ack_policy == AckPolicy::Explicit);
-        is_explicit == Some(true) && !self.is_local && self.replica.can_put_off()
+        is_explicit == Some(true) && !self.is_local && self.replica.can_defer_unreadable()
     }
 
     /// Reads the messages at `offsets` from the log. Deleted messages are left out.
-    async fn load(&self, mut offsets: Vec<u64>) -> Result<Records, DeliveryError> {
+    async fn load_messages(&self, mut offsets: Vec<u64>) -> Result<Records, DeliveryError> {
         offsets.sort_unstable();
         let (mut records, mut unread) = (Records::new(), &offsets[..]);
         while !unread.is_empty() {
@@ -169,7 +169,7 @@ impl NatsConsumer {
             for (&offset, loaded) in read.iter().zip(page) {
                 match loaded {
                     Ok(found) => records.extend(found.map(|found| (offset, Some(found.record)))),
-                    Err(_) if self.passes_unreadable() => _ = records.insert(offset, None),
+                    Err(_) if self.may_skip_unreadable() => _ = records.insert(offset, None),
                     Err(error) => return Err(FetchError::Io(error).into()),
                 }
             }
@@ -178,12 +178,12 @@ impl NatsConsumer {
     }
 }
 
-impl Driver<'_> {
+impl DeliveryDriver<'_> {
     /// Runs one round of deliveries, or waits until a round may be possible.
     async fn step(&mut self) -> Result<(), DeliveryError> {
-        self.advance.take_if(|_| !self.grants.has_advance());
+        self.advance.take_if(|_| !self.grants.has_advance_request());
         if self.grants.is_unsettled() {
-            let granted = self.grants.settle().await?;
+            let granted = self.grants.finish_outstanding().await?;
             return self.send(granted, Records::new()).await;
         }
         let served = self.served;
@@ -191,7 +191,7 @@ impl Driver<'_> {
         let (config, revision) = served.config_and_revision().ok_or(DeliveryError::Deleted)?;
         let mut wants = match served.receivers.demand(served, &config) {
             ReceiverDemand::Messages(wants) => wants,
-            _ if self.advance.is_some() => return self.withdraw().await,
+            _ if self.advance.is_some() => return self.withdraw_advance_request().await,
             ReceiverDemand::Congested => return self.wait(sleep(CONGESTION_PAUSE)).await,
             ReceiverDemand::Unbound(subscribed) => {
                 self.wait(subscribed).await?;
@@ -202,7 +202,7 @@ impl Driver<'_> {
                     served.receivers.demand(served, &config),
                     ReceiverDemand::Unbound(_)
                 );
-                let (pushing, _) = served.replica.state.read().consumers.pushing().size_hint();
+                let (pushing, _) = served.replica.state.read().consumers.push_consumers().size_hint();
                 let pause = RETRY_PAUSE * u32::try_from(1 + pushing / CHECKS_PER_PAUSE).unwrap_or(1);
                 return self.wait(sleep(pause * u32::from(is_unbound))).await;
             }
@@ -212,19 +212,19 @@ impl Driver<'_> {
         let round = self
             .plan(wants, &config, revision)
             .ok_or(DeliveryError::Deleted)?;
-        let (has_work, advance_lasts) = (round.forecast.has_work(), self.advance_lasts(&round));
+        let (has_work, advance_lasts) = (round.forecast.has_work(), self.advance_time_left(&round));
         if self.advance.is_some() && (has_work || advance_lasts.is_zero()) {
-            return self.withdraw().await;
+            return self.withdraw_advance_request().await;
         }
         if has_work {
-            return self.carry_out(round).await;
+            return self.execute_round(round).await;
         }
         self.has_waited_turn = false;
         if round.forecast.plan.is_unfinished {
             yield_now().await;
         } else if wants.has_impatient {
             if !served.receivers.end_empty(wants.added, self.current_for) {
-                Box::pin(served.broker.current(Instant::now() + LEADER_TIMEOUT)).await?;
+                Box::pin(served.broker.up_to_date_replica(Instant::now() + LEADER_TIMEOUT)).await?;
                 self.current_for = wants.added;
             }
         } else if !self.ask_in_advance(&round).await {
@@ -239,7 +239,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn withdraw(&mut self) -> Result<(), DeliveryError> {
+    async fn withdraw_advance_request(&mut self) -> Result<(), DeliveryError> {
         let granted = Box::pin(self.grants.withdraw()).await;
         self.send(granted, Records::new()).await
     }
@@ -262,7 +262,7 @@ impl Driver<'_> {
         let (pause, node) = (config.pause_left(served.now_us()), served.broker.stamper.node());
         let mut own = served.own.lock();
         let mut searched = own.searched;
-        let round = served.look(&own, |consumer, state| {
+        let round = served.with_consumer_and_state(&own, |consumer, state| {
             let mut forecast = DeliveryForecast {
                 due_in: pause,
                 ..DeliveryForecast::default()
@@ -273,21 +273,22 @@ impl Driver<'_> {
                 let mut known = if self.searched.0 == revision {
                     self.searched.1
                 } else {
-                    own.searched(consumer)
+                    own.searched_offset(consumer)
                 };
                 let filters = &consumer.definition.filters;
                 if !filters.is_empty()
                     && consumer.pending_count() == 0
                     && let Some(topic) = state.topics.get(&key.topic)
                 {
-                    known = Selector::of(&key.topic, filters).leap(topic, known.max(consumer.next_offset()));
+                    known = Selector::for_subjects(&key.topic, filters)
+                        .skip_unwanted(topic, known.max(consumer.next_offset()));
                 }
-                forecast = DeliveryForecast::of(
+                forecast = DeliveryForecast::compute(
                     &served.replica,
                     state,
                     key,
                     consumer,
-                    ChoiceLimits::records(wants.messages, known),
+                    ChoiceLimits::for_record_count(wants.messages, known),
                 );
                 let plan = &forecast.plan;
                 self.searched = (revision, plan.skip_to);
@@ -304,22 +305,26 @@ impl Driver<'_> {
             }
             let grants = (consumer.progress.delivered.0 + 1..)
                 .zip(&forecast.plan.offsets)
-                .map(|(sequence, &offset)| Grant {
+                .map(|(sequence, &offset)| DeliveryGrant {
                     offset,
                     attempt: consumer.attempts(offset) + 1,
                     sequence,
                 });
             let turns = (
-                consumer.nats.turns.ahead_of(node),
-                consumer.nats.turns.count_with(node),
+                consumer.nats.turns.nodes_ahead_of(node),
+                consumer.nats.turns.count_including(node),
             );
             DeliveryRound {
                 wants,
                 revision: consumer.revision,
                 grants: grants.collect(),
                 turns,
-                may_advance: forecast.plan.is_at_end && turns.0 == 0 && served.may_advance(consumer),
-                replays_until_us: config.replays().then_some(consumer.nats.created_us),
+                may_advance: forecast.plan.is_at_end
+                    && turns.0 == 0
+                    && served.may_request_in_advance(consumer),
+                replays_until_us: config
+                    .replays_at_original_pace()
+                    .then_some(consumer.nats.created_us),
                 forecast,
             }
         });
@@ -327,7 +332,7 @@ impl Driver<'_> {
         round
     }
 
-    async fn carry_out(&mut self, mut round: DeliveryRound) -> Result<(), DeliveryError> {
+    async fn execute_round(&mut self, mut round: DeliveryRound) -> Result<(), DeliveryError> {
         let (served, wants, (ahead, nodes)) = (self.served, round.wants, round.turns);
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());
@@ -349,16 +354,15 @@ impl Driver<'_> {
         // times decide how many to request, or if a read has just failed.
         if !(needs_sizes || round.replays_until_us.is_some() || self.reads_first) {
             let request = round.request(round.grants.len());
-            let (granted, records) =
-                tokio::join!(biased; self.grants.request(request, wants.added), served.load(offsets));
+            let (granted, records) = tokio::join!(biased; self.grants.request(request, wants.added), served.load_messages(offsets));
             self.reads_first = records.is_err();
             // Ignore a failed read here: `send` reads the missing records again, and reports the error.
             return self.send(granted?, records.unwrap_or_default()).await;
         }
-        let records = served.load(offsets).await?;
+        let records = served.load_messages(offsets).await?;
         self.reads_first = false;
         round.grants.retain(|grant| records.contains_key(&grant.offset));
-        let is_readable = |grant: &&Grant| records[&grant.offset].is_some();
+        let is_readable = |grant: &&DeliveryGrant| records[&grant.offset].is_some();
         let unreadable = round
             .grants
             .iter()
@@ -381,7 +385,7 @@ impl Driver<'_> {
                 .grants
                 .iter()
                 .filter_map(|grant| Some(records[&grant.offset].as_ref()?.corrected_us));
-            match self.pace.take(times, created_us, Instant::now()) {
+            match self.pace.take_due(times, created_us, Instant::now()) {
                 Ok(count) => round.grants.truncate(count),
                 Err(pause) => return self.wait(sleep(pause)).await,
             }
@@ -389,11 +393,11 @@ impl Driver<'_> {
         let ends = round.grants.iter().map(|grant| grant.offset + 1);
         let next = ends.fold(round.forecast.plan.skip_to, u64::max);
         let remaining = if needs_sizes {
-            self.remaining(next, round.grants.len()).await?
+            self.count_remaining(next, round.grants.len()).await?
         } else {
             0
         };
-        let offers = sending::planned(&round.grants, &records, remaining);
+        let offers = sending::planned_offers(&round.grants, &records, remaining);
         if served.is_local {
             served.send_local(&round, offers);
             return Ok(());

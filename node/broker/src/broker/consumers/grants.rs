@@ -16,7 +16,7 @@ use wiber_protocol::{
     stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp},
 };
 use wiber_state::{
-    Advisory, AdvisoryKind, Delivery, Grant,
+    Advisory, AdvisoryKind, Delivery, DeliveryGrant,
     mutant::{self, Mutant},
 };
 
@@ -89,7 +89,7 @@ impl<'a> Grants<'a> {
     pub(super) fn new(served: &'a NatsConsumer) -> Self {
         Self {
             served,
-            mailbox: served.replica.deliveries.mailbox(),
+            mailbox: served.replica.deliveries.open_mailbox(),
             open: None,
             advanced_to: None,
             fetched: None,
@@ -98,14 +98,14 @@ impl<'a> Grants<'a> {
         }
     }
 
-    /// Returns whether [`Self::settle`] has work: grants to give back, or a request whose result is outstanding.
+    /// Returns whether [`Self::finish_outstanding`] has work: grants to give back, or a request whose result is outstanding.
     pub(super) fn is_unsettled(&self) -> bool {
-        (self.open.is_some() && !self.has_advance()) || !self.unsent.is_empty()
+        (self.open.is_some() && !self.has_advance_request()) || !self.unsent.is_empty()
     }
 
     /// Gives back the grants that this node did not send, by committing `unsent`. If there are none, waits for the
     /// result of the open request instead.
-    pub(super) async fn settle(&mut self) -> Result<Option<Granted>, DeliveryError> {
+    pub(super) async fn finish_outstanding(&mut self) -> Result<Option<Granted>, DeliveryError> {
         if self.unsent.is_empty() {
             return self.await_result().await;
         }
@@ -144,7 +144,7 @@ impl<'a> Grants<'a> {
         request: DeliveryRequest,
         added: u64,
     ) -> Result<Option<Granted>, DeliveryError> {
-        let (served, receiver) = (self.served, self.mailbox.next_receiver());
+        let (served, receiver) = (self.served, self.mailbox.next_request_id());
         self.open = Some(OpenRequest { receiver, added });
         let op = ConsumerOp::Deliver(DeliveryRequest { receiver, ..request });
         let committed = tokio::select! {
@@ -159,7 +159,7 @@ impl<'a> Grants<'a> {
         self.await_result().await
     }
 
-    pub(super) fn give_back(&mut self, grants: impl IntoIterator<Item = Grant>) {
+    pub(super) fn give_back(&mut self, grants: impl IntoIterator<Item = DeliveryGrant>) {
         let unsent = grants
             .into_iter()
             .map(|grant| (grant.offset, Ack::Unsent(grant.attempt)));
@@ -168,7 +168,7 @@ impl<'a> Grants<'a> {
 
     /// Queues acknowledgements for messages that this node has sent. Used for consumers whose clients send no
     /// acknowledgements themselves. See [`Delivery::awaits_sending`].
-    pub(super) fn confirm(&mut self, grants: impl Iterator<Item = Grant>) {
+    pub(super) fn queue_acks(&mut self, grants: impl Iterator<Item = DeliveryGrant>) {
         self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
 
@@ -208,13 +208,13 @@ impl<'a> Grants<'a> {
         let Some(OpenRequest { receiver, .. }) = self.open else {
             return Ok(None);
         };
-        let (replica, patience) = (&self.served.replica, self.patience());
+        let (replica, patience) = (&self.served.replica, self.apply_timeout());
         let overdue = async {
             sleep(patience).await;
             if mutant::is_broken(Mutant::BehindNodePulls) {
                 return Ok(None);
             }
-            match replica.leaders_grants(receiver).await {
+            match replica.fetch_grants_from_leader(receiver).await {
                 Some(grants) => Ok(Some(grants)),
                 // The leader knows of no grants for the request, so catch up with the log. If the request was
                 // committed, applying it delivers the result. If no result arrives even then, the request was lost, or
@@ -243,7 +243,7 @@ impl<'a> Grants<'a> {
     /// If the consumer limits delivery attempts, this is half the acknowledgement timeout. The other half is left for
     /// giving back the grants, so that a message's last attempt does not expire unsent. The result is kept between the
     /// heartbeat interval and the read index timeout.
-    fn patience(&self) -> Duration {
+    fn apply_timeout(&self) -> Duration {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;
             definition
@@ -257,7 +257,7 @@ impl<'a> Grants<'a> {
 }
 
 impl NatsConsumer {
-    fn record(&self, op: ConsumerOp) -> Record {
+    fn build_op_record(&self, op: ConsumerOp) -> Record {
         let op = StreamOp::Consumer(self.key.name.to_string(), op);
         self.broker.stamper.stream_op(&self.key.topic, op)
     }
@@ -268,7 +268,7 @@ impl NatsConsumer {
         op: ConsumerOp,
     ) -> Result<(), DeliveryError> {
         let route = route(Instant::now() + LEADER_TIMEOUT);
-        match self.broker.commit(vec![self.record(op)], route).await {
+        match self.broker.commit(vec![self.build_op_record(op)], route).await {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => match outcomes[..] {
                 [PublishOutcome::NoSuchGroup | PublishOutcome::NoSuchTopic] => Err(DeliveryError::Deleted),
                 [PublishOutcome::TopicChanged { .. }] => Ok(()),
@@ -287,26 +287,26 @@ impl NatsConsumer {
             kind: AdvisoryKind::MaxDeliveries,
             serial: self.id,
             consumer: self.key.clone(),
-            grant: Grant {
+            grant: DeliveryGrant {
                 offset,
                 attempt,
                 sequence: 0,
             },
             reason: String::new(),
         };
-        self.broker.advise(&*self.port, &advisory);
+        self.broker.send_advisory(&*self.port, &advisory);
     }
 }
 
 impl Replica {
     /// Asks the leader which messages it granted to the delivery request `receiver`. Returns `(offset, attempt)` for
     /// each, or `None` if the leader does not know.
-    async fn leaders_grants(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
-        let Leader::Other { id, member, .. } = self.followed() else {
+    async fn fetch_grants_from_leader(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
+        let Leader::Other { id, member, .. } = self.followed_leader() else {
             return None;
         };
         let link = self.links.get(&member)?;
-        if link.connected()?.frames() < GRANTS_FRAMES {
+        if link.connected()?.max_frame_version() < GRANTS_FRAMES {
             return None;
         }
         match link

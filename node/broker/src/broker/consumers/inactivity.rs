@@ -13,15 +13,15 @@ use super::NatsConsumer;
 use crate::{broker::Route, platform::runtime};
 
 /// How many times per `inactive_threshold` the node checks whether the consumer is in use.
-const CHECKS: u32 = 4;
-const SHORTEST_CHECK: Duration = Duration::from_millis(10);
+const CHECKS_PER_THRESHOLD: u32 = 4;
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl NatsConsumer {
     /// Runs until the consumer is deleted or, if it is local, unused for too long.
-    pub(super) async fn watch_use(self: &Arc<Self>) {
+    pub(super) async fn watch_inactivity(self: &Arc<Self>) {
         let mut used_at = Instant::now();
         while let Some(config) = self.config() {
-            let Some(inactive) = config.inactive_time() else {
+            let Some(inactive) = config.inactivity_timeout() else {
                 self.redefined.notified().await;
                 continue;
             };
@@ -45,7 +45,13 @@ impl NatsConsumer {
                 }
             }
             // Wake early if the consumer is redefined, because the new threshold may be shorter.
-            drop(timeout((inactive / CHECKS).max(SHORTEST_CHECK), self.redefined.notified()).await);
+            drop(
+                timeout(
+                    (inactive / CHECKS_PER_THRESHOLD).max(MIN_CHECK_INTERVAL),
+                    self.redefined.notified(),
+                )
+                .await,
+            );
         }
     }
 

@@ -9,14 +9,14 @@ use wiber_state::{Advisory, StreamEvent};
 use super::{Broker, NatsPort};
 use crate::{
     jetstream::{advisory, headers},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     replica::{Replica, leader::Leader},
 };
 
 impl Broker {
     /// Sends the advisories and republished messages of each applied entry that this node has written as the leader.
     /// Runs forever.
-    pub(super) async fn spread_news(&self, replica: &Replica, port: &dyn NatsPort) {
+    pub(super) async fn publish_stream_events(&self, replica: &Replica, port: &dyn NatsPort) {
         // Skip the entries that were in the log at startup. A restarted leader can continue its term, and would
         // otherwise send the advisories and republished messages of those entries again.
         let replayed = replica.log.last().map_or(0, |last| last.index);
@@ -25,27 +25,27 @@ impl Broker {
             let is_own = entry.index > replayed && replica.leader() == Leader::Own { term: entry.term };
             for news in all.iter().filter(|_| is_own) {
                 match news {
-                    StreamEvent::Advisory(advisory) => self.advise(port, advisory),
+                    StreamEvent::Advisory(advisory) => self.send_advisory(port, advisory),
                     StreamEvent::Stored {
                         record,
                         offset,
                         previous,
                     } => self.republish(port, record, *offset, *previous),
                 }
-                share_thread().await;
+                yield_if_slice_used().await;
             }
         }
     }
 
     /// Sends an advisory to its core NATS subscribers. Storing the advisory in a stream is a separate leader task.
-    pub(super) fn advise(&self, port: &dyn NatsPort, advisory: &Advisory) {
+    pub(super) fn send_advisory(&self, port: &dyn NatsPort, advisory: &Advisory) {
         let body = advisory::json(advisory, self.stamper.moment().corrected_us);
         port.advise(&advisory.subject(), body.as_bytes());
     }
 
     fn republish(&self, port: &dyn NatsPort, record: &Record, offset: u64, previous: u64) {
         let routes = self.routes();
-        let Some(target) = routes.named(&record.topic) else {
+        let Some(target) = routes.stream_by_name(&record.topic) else {
             return;
         };
         let subject = target
@@ -55,10 +55,10 @@ impl Broker {
         let Some(subject) = subject.filter(|subject| target.check_size(subject, 0, 0).is_ok()) else {
             return;
         };
-        let mut body = headers::with_place(record, offset, &[("Nats-Last-Sequence", &previous)]);
+        let mut body = headers::with_stream_position(record, offset, &[("Nats-Last-Sequence", &previous)]);
         let mut header_bytes = body.len();
         if target.config.republishes_headers_only() {
-            body = headers::with(body, &[("Nats-Msg-Size", &record.body.len())]);
+            body = headers::with_headers(body, &[("Nats-Msg-Size", &record.body.len())]);
             header_bytes = body.len();
         } else {
             body.extend_from_slice(&record.body);

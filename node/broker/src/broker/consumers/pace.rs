@@ -15,7 +15,7 @@ pub(super) struct ReplayPace(Option<(i64, Instant)>);
 impl ReplayPace {
     /// Returns how many of the next messages are due, given their publish times `times_us`. If none is due, the error
     /// is the time to wait. Messages published after `until_us` are always due.
-    pub(super) fn take(
+    pub(super) fn take_due(
         &mut self,
         times_us: impl Iterator<Item = i64>,
         until_us: i64,
@@ -45,7 +45,7 @@ mod tests {
     fn old_messages_keep_their_distances_and_new_ones_do_not_wait() {
         let (mut pace, start, seconds) = (ReplayPace::default(), Instant::now(), Duration::from_secs);
         let mut take = |times: &[i64], at| {
-            pace.take(
+            pace.take_due(
                 times.iter().map(|s| s * 1_000_000),
                 50_000_000,
                 start + seconds(at),

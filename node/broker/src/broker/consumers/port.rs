@@ -9,7 +9,7 @@ use std::{any::Any, sync::Arc};
 use futures_util::future::BoxFuture;
 use tokio::{sync::futures::Notified, time::Instant};
 use wiber_protocol::record::Record;
-use wiber_state::Grant;
+use wiber_state::DeliveryGrant;
 
 use super::NatsConsumer;
 use crate::jetstream::config::ConsumerConfig;
@@ -122,7 +122,7 @@ pub struct FirstPull {
 #[derive(Clone, Copy)]
 pub struct OfferedMessage<'a> {
     pub record: &'a Record,
-    pub grant: Grant,
+    pub grant: DeliveryGrant,
     /// The id that the consumer's receipts carry, see [`wiber_state::Consumer::receipt_id`].
     pub receipt_id: u64,
     /// The number of new messages after this one.

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Broker, NatsPort, spawn_until};
 use crate::{
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     replica::{Replica, leader::Leader},
 };
 
@@ -37,8 +37,8 @@ impl Broker {
         let attached = PortGuard(self.clone());
         spawn_until(stop, async move {
             let broker = &attached.0;
-            let replica = broker.loaded().await;
-            tokio::join!(biased; broker.review_at_changes(&replica, &*port), broker.spread_news(&replica, &*port));
+            let replica = broker.await_replica().await;
+            tokio::join!(biased; broker.review_on_each_change(&replica, &*port), broker.publish_stream_events(&replica, &*port));
         });
     }
 
@@ -48,30 +48,32 @@ impl Broker {
         for served in self.consumers.all() {
             match served.with_state(|consumer| consumer.revision) {
                 None => served.end(),
-                Some(revision) if served.reviewed.swap(revision, Relaxed) != revision => served.note_change(),
+                Some(revision) if served.reviewed.swap(revision, Relaxed) != revision => {
+                    served.notify_redefined()
+                }
                 Some(_) => {}
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
-        let pushing: Vec<_> = replica.state.read().consumers.pushing().cloned().collect();
+        let pushing: Vec<_> = replica.state.read().consumers.push_consumers().cloned().collect();
         for key in pushing {
             self.consumer(&key.topic, &key.name);
-            share_thread().await;
+            yield_if_slice_used().await;
         }
     }
 
-    async fn review_at_changes(self: &Arc<Self>, replica: &Replica, port: &dyn NatsPort) {
+    async fn review_on_each_change(self: &Arc<Self>, replica: &Replica, port: &dyn NatsPort) {
         let (mut applied, mut reviewed) = (replica.watermarks.background_work(), [0; 2]);
         loop {
             let (revisions, has_push) = {
                 let state = replica.state.read();
                 (
                     [state.streams.streams_revision, state.streams.consumers_revision],
-                    state.consumers.pushing().next().is_some(),
+                    state.consumers.push_consumers().next().is_some(),
                 )
             };
             if has_push {
-                port.set_leading(matches!(replica.followed(), Leader::Own { .. }));
+                port.set_leading(matches!(replica.followed_leader(), Leader::Own { .. }));
             }
             if std::mem::replace(&mut reviewed, revisions) != revisions {
                 port.streams_changed();

@@ -54,7 +54,7 @@ pub(super) struct LocalState {
 }
 
 impl LocalState {
-    pub(super) fn searched(&self, consumer: &Consumer) -> u64 {
+    pub(super) fn searched_offset(&self, consumer: &Consumer) -> u64 {
         if self.searched.0 == consumer.nats.resets {
             self.searched.1
         } else {
@@ -114,7 +114,7 @@ impl NatsConsumer {
     }
 
     /// Tells the consumer's tasks that a client's pull request has arrived.
-    pub fn note_pull(&self) {
+    pub fn notify_pull(&self) {
         self.pulled.notify_one();
         self.has_demand.notify_one();
     }
@@ -130,7 +130,7 @@ impl NatsConsumer {
         let is_behind = |consumer: &Consumer, state: &State| {
             consumer.next_offset() <= state.topics.high_watermark(&self.key.topic)
         };
-        !self.is_local && self.look(&self.own.lock(), is_behind) == Some(true)
+        !self.is_local && self.with_consumer_and_state(&self.own.lock(), is_behind) == Some(true)
     }
 
     /// Returns `(number of deliveries, last delivered offset)` for a heartbeat. Returns `None` if the clients may have
@@ -138,7 +138,7 @@ impl NatsConsumer {
     ///
     /// A local consumer also gets no heartbeat while its deliveries fail. A replicated consumer still gets one, because
     /// other nodes can deliver its messages.
-    pub fn heartbeat(&self, is_current: bool) -> Option<(u64, u64)> {
+    pub fn heartbeat_position(&self, is_current: bool) -> Option<(u64, u64)> {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))
             && !(self.is_local && self.is_failing.load(Relaxed));
@@ -151,7 +151,7 @@ impl NatsConsumer {
             biased;
             () = self.ended.cancelled() => {}
             () = self.receivers.run(&self) => {}
-            () = self.watch_use() => {}
+            () = self.watch_inactivity() => {}
             () = Box::pin(self.deliver()) => {}
         }
         self.end();
@@ -173,10 +173,10 @@ impl NatsConsumer {
         if let Some(local) = &mut self.own.lock().local {
             change(local);
         }
-        self.note_change();
+        self.notify_redefined();
     }
 
-    pub(super) fn note_change(&self) {
+    pub(super) fn notify_redefined(&self) {
         self.has_demand.notify_one();
         self.redefined.notify_one();
     }
@@ -185,17 +185,21 @@ impl NatsConsumer {
         self.with_state(|_| ()).is_some()
     }
 
-    pub(super) fn searched(&self) -> Option<u64> {
+    pub(super) fn searched_offset(&self) -> Option<u64> {
         let own = self.own.lock();
-        self.look(&own, |consumer, _| own.searched(consumer))
+        self.with_consumer_and_state(&own, |consumer, _| own.searched_offset(consumer))
     }
 
     /// Calls `look` with the consumer's state. Returns `None` if the consumer is deleted.
     pub(crate) fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
-        self.look(&self.own.lock(), |consumer, _| look(consumer))
+        self.with_consumer_and_state(&self.own.lock(), |consumer, _| look(consumer))
     }
 
-    pub(super) fn look<T>(&self, own: &LocalState, look: impl FnOnce(&Consumer, &State) -> T) -> Option<T> {
+    pub(super) fn with_consumer_and_state<T>(
+        &self,
+        own: &LocalState,
+        look: impl FnOnce(&Consumer, &State) -> T,
+    ) -> Option<T> {
         let state = self.replica.state.read();
         let stream = state
             .streams
@@ -213,11 +217,11 @@ impl NatsConsumer {
 
     pub(super) fn config_and_revision(&self) -> Option<(Arc<ConsumerConfig>, u64)> {
         let mut own = self.own.lock();
-        let (revision, definition) = self.look(&own, |consumer, _| {
+        let (revision, definition) = self.with_consumer_and_state(&own, |consumer, _| {
             (consumer.revision, consumer.definition.clone())
         })?;
         if revision != own.config.1 {
-            own.config = (Arc::new(ConsumerConfig::stored(&definition)), revision);
+            own.config = (Arc::new(ConsumerConfig::from_definition(&definition)), revision);
         }
         Some(own.config.clone())
     }

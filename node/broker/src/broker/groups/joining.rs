@@ -10,10 +10,10 @@ use wiber_protocol::{
 };
 use wiber_state::Key;
 
-use super::{GroupRefusal, Requests, Route, effect, has_settings, start_of_new};
+use super::{GroupRefusal, GroupRequests, Route, has_settings, new_group_start_offset, require_effect};
 use crate::{
     delivery::{
-        Feed, Membership,
+        DeliveryFeed, Membership,
         compat::{self, MemberHandle, MemberLimits, NewGroup},
     },
     read::own_writes::OwnWrites,
@@ -33,7 +33,7 @@ pub struct Joining {
 }
 
 impl Joining {
-    fn changes(&self) -> GroupChanges {
+    fn group_changes(&self) -> GroupChanges {
         let mut changes = GroupChanges::default();
         changes.ack_timeout_ms = self
             .settings
@@ -45,13 +45,13 @@ impl Joining {
 }
 
 /// A new member.
-pub(crate) enum Joined {
-    Member(Membership, Feed),
+pub(crate) enum JoinedMember {
+    Member(Membership, DeliveryFeed),
     /// A member that the leader's coordinator serves. Used before log format 3.
     Coordinated(compat::Membership, MemberHandle),
 }
 
-impl Requests<'_> {
+impl GroupRequests<'_> {
     /// Creates the group or changes its settings, and joins it. Calls `on_change` before it changes an existing group.
     pub(crate) async fn join(
         &self,
@@ -59,14 +59,14 @@ impl Requests<'_> {
         joining: Joining,
         own: &OwnWrites,
         on_change: impl FnOnce(&GroupChanges),
-    ) -> Result<Joined, GroupRefusal> {
+    ) -> Result<JoinedMember, GroupRefusal> {
         if replica.leader() == Leader::Unknown {
             return Err(GroupRefusal::NotLeader);
         }
         // Catch up with the leader first, because the checks below must see every earlier change of the group and of
         // the log's format.
         replica.await_read_index().await?;
-        let changes = joining.changes();
+        let changes = joining.group_changes();
         if has_settings(replica, &joining.key, &changes) == Some(false) {
             on_change(&changes);
         }
@@ -90,10 +90,10 @@ impl Requests<'_> {
         replica: &Arc<Replica>,
         joining: &Joining,
         own: &OwnWrites,
-    ) -> Result<Joined, GroupRefusal> {
-        let (key, changes) = (&joining.key, joining.changes());
+    ) -> Result<JoinedMember, GroupRefusal> {
+        let (key, changes) = (&joining.key, joining.group_changes());
         let start = match joining.start {
-            Some(start) => start_of_new(replica, key, start, own).await?,
+            Some(start) => new_group_start_offset(replica, key, start, own).await?,
             None => None,
         };
         let mut membership = Membership::new(replica, key.clone());
@@ -106,11 +106,12 @@ impl Requests<'_> {
         };
         let records = [WorkAction::Define { start, changes }, WorkAction::Join(member)]
             .map(|action| self.work_op(key, action));
-        let outcomes = GroupRefusal::unless_committed(self.broker.commit(records.into(), Route::Known).await);
+        let outcomes =
+            GroupRefusal::committed_outcomes(self.broker.commit(records.into(), Route::Known).await);
         let result = outcomes.and_then(|outcomes| {
             outcomes
                 .into_iter()
-                .try_for_each(|outcome| effect(outcome).map(drop))
+                .try_for_each(|outcome| require_effect(outcome).map(drop))
         });
         membership.may_be_known = matches!(result, Ok(()) | Err(GroupRefusal::Unknown));
         result?;
@@ -118,7 +119,7 @@ impl Requests<'_> {
             replica.await_read_index().await?;
         }
         let feed = membership.feed().ok_or(GroupRefusal::NotLeader)?;
-        Ok(Joined::Member(membership, feed))
+        Ok(JoinedMember::Member(membership, feed))
     }
 
     /// Joins the group through the coordinator on the leader, which manages groups before log format 3. Returns `None`
@@ -128,7 +129,7 @@ impl Requests<'_> {
         replica: &Arc<Replica>,
         joining: &Joining,
         own: &OwnWrites,
-    ) -> Result<Option<Joined>, GroupRefusal> {
+    ) -> Result<Option<JoinedMember>, GroupRefusal> {
         let term = match replica.leader() {
             Leader::Own { term } => term,
             Leader::Other { member, .. } => return Err(GroupRefusal::Elsewhere(member)),
@@ -139,11 +140,12 @@ impl Requests<'_> {
             &self.broker.stamper,
             &self.broker.coordinators,
         );
-        let start = start_of_new(replica, &joining.key, joining.start.unwrap_or_default(), own).await?;
+        let start =
+            new_group_start_offset(replica, &joining.key, joining.start.unwrap_or_default(), own).await?;
         if start.is_some() {
             coordinators.forget_history(names.0, names.1);
         }
-        compat::open(
+        compat::create_or_update_group(
             replica,
             stamper,
             term,
@@ -158,6 +160,6 @@ impl Requests<'_> {
         let (membership, handle) = coordinators
             .join(replica, stamper, term, names, joining.limits, joining.address)
             .await?;
-        Ok(Some(Joined::Coordinated(membership, handle)))
+        Ok(Some(JoinedMember::Coordinated(membership, handle)))
     }
 }

@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::work_op::{WorkAction, WorkOutcome};
 use wiber_state::Key;
 
-use super::{GroupRefusal, Requests, effect, only_outcome};
+use super::{GroupRefusal, GroupRequests, only_outcome, require_effect};
 use crate::{
-    broker::{Pending, Route, Write},
-    delivery::{Pulled, forecast::DeliveryForecast},
+    broker::{PendingWrite, Route, Write},
+    delivery::{PulledJobs, forecast::DeliveryForecast},
     replica::Replica,
 };
 
@@ -25,8 +25,8 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 /// do not count.
 pub struct BegunPull {
     pub max: u64,
-    pulled: Pulled,
-    pending: Pending,
+    pulled: PulledJobs,
+    pending: PendingWrite,
 }
 
 impl BegunPull {
@@ -35,22 +35,22 @@ impl BegunPull {
     }
 
     /// Waits for the commit, and reads the jobs. Returns `None` if there are none.
-    pub(crate) async fn end(mut self) -> Result<Option<Pulled>, GroupRefusal> {
-        let outcome = only_outcome(self.pending.result().await.0).and_then(effect);
+    pub(crate) async fn await_jobs(mut self) -> Result<Option<PulledJobs>, GroupRefusal> {
+        let outcome = only_outcome(self.pending.result().await.0).and_then(require_effect);
         self.pulled.may_hold = matches!(outcome, Ok(WorkOutcome::Done(1..)) | Err(GroupRefusal::Unknown));
         let has_jobs = outcome? != WorkOutcome::Done(0) && self.pulled.read().await?;
         Ok(has_jobs.then_some(self.pulled))
     }
 }
 
-impl Requests<'_> {
-    fn knows_steps(&self) -> bool {
+impl GroupRequests<'_> {
+    fn worker_supports_steps(&self) -> bool {
         self.worker
             .is_some_and(|worker| worker.lock().as_ref().is_some_and(|worker| worker.knows_steps))
     }
 
     pub(crate) async fn begin_pull(&self, replica: &Arc<Replica>, key: &Key, max: u64) -> BegunPull {
-        let pulled = Pulled::new(replica, key);
+        let pulled = PulledJobs::new(replica, key);
         let token = pulled.token;
         let write = Write {
             records: vec![self.work_op(key, WorkAction::Pull { token, max })],
@@ -67,9 +67,9 @@ impl Requests<'_> {
         key: &Key,
         max: u64,
         give_up: impl Future<Output = ()>,
-    ) -> Result<Option<Pulled>, GroupRefusal> {
+    ) -> Result<Option<PulledJobs>, GroupRefusal> {
         let mut give_up = pin!(give_up);
-        if !matches!(replica.pull_obstacle(key, self.knows_steps()), Ok(None)) {
+        if !matches!(replica.pull_obstacle(key, self.worker_supports_steps()), Ok(None)) {
             // Catch up with the leader first, so that a node that is behind does not wrongly answer that there are no
             // jobs.
             replica.await_read_index().await?;
@@ -77,7 +77,7 @@ impl Requests<'_> {
         if let Ok(pulled) = self.try_pull(replica, key, max).await? {
             return Ok(Some(pulled));
         }
-        let turns = self.broker.pull_turns.of(key);
+        let turns = self.broker.pull_turns.for_group(key);
         let _turn = tokio::select! {
             biased;
             () = &mut give_up => return Ok(None),
@@ -104,13 +104,13 @@ impl Requests<'_> {
         replica: &Arc<Replica>,
         key: &Key,
         max: u64,
-    ) -> Result<Result<Pulled, DeliveryForecast>, GroupRefusal> {
+    ) -> Result<Result<PulledJobs, DeliveryForecast>, GroupRefusal> {
         let until = Instant::now() + SEARCH_TIME;
         while Instant::now() < until {
-            if let Some(forecast) = replica.pull_obstacle(key, self.knows_steps())? {
+            if let Some(forecast) = replica.pull_obstacle(key, self.worker_supports_steps())? {
                 return Ok(Err(forecast));
             }
-            if let Some(pulled) = self.begin_pull(replica, key, max).await.end().await? {
+            if let Some(pulled) = self.begin_pull(replica, key, max).await.await_jobs().await? {
                 return Ok(Ok(pulled));
             }
             sleep(EMPTY_PAUSE).await;

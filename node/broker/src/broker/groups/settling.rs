@@ -10,9 +10,9 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Kind};
 
-use super::{GroupRefusal, Requests, exists};
+use super::{GroupRefusal, GroupRequests, exists};
 use crate::{
-    delivery::redrive::{FoundDeadLetter, STEP_LETTERS},
+    delivery::redrive::{FoundDeadLetter, LETTERS_PER_STEP},
     replica::Replica,
 };
 
@@ -22,7 +22,7 @@ const REQUEST_TIME: Duration = Duration::from_millis(500);
 
 /// The state of one request to redrive or drop dead letters.
 struct DeadLetterRequest<'a> {
-    requests: Requests<'a>,
+    requests: GroupRequests<'a>,
     replica: &'a Replica,
     key: Key,
     redrives: bool,
@@ -30,10 +30,10 @@ struct DeadLetterRequest<'a> {
     result: Settled,
 }
 
-impl Requests<'_> {
+impl GroupRequests<'_> {
     /// Redrives or drops the selected dead letters whose offsets are in the range `within`. If no group has the name in
     /// `key`, the NATS consumer of that name is used.
-    pub(crate) async fn settle(
+    pub(crate) async fn redrive_or_drop(
         &self,
         replica: &Replica,
         mut key: Key,
@@ -84,10 +84,10 @@ impl Requests<'_> {
             .is_none_or(|consumer| consumer.definition.rules.has_dead_letters);
         let settled = match letters {
             Letters::Offsets(offsets) if !keeps_letters && scope == 0 => {
-                request.given_up(Some(&offsets)).await
+                request.process_given_up(Some(&offsets)).await
             }
-            Letters::Offsets(offsets) => request.named(offsets, within).await,
-            _ => request.all(within).await,
+            Letters::Offsets(offsets) => request.process_offsets(offsets, within).await,
+            _ => request.process_all(within).await,
         };
         match settled {
             // Earlier commits of this request have taken effect. Report an unknown result, because a refusal would tell
@@ -100,7 +100,11 @@ impl Requests<'_> {
 
 impl DeadLetterRequest<'_> {
     /// Redrives or drops the dead letters at `offsets`. Validates all offsets before changing anything.
-    async fn named(&mut self, mut offsets: Vec<u64>, mut within: Range<u64>) -> Result<(), GroupRefusal> {
+    async fn process_offsets(
+        &mut self,
+        mut offsets: Vec<u64>,
+        mut within: Range<u64>,
+    ) -> Result<(), GroupRefusal> {
         offsets.sort_unstable();
         offsets.dedup();
         let mut found = Vec::new();
@@ -120,14 +124,14 @@ impl DeadLetterRequest<'_> {
                 Some(_) => {}
             }
         }
-        for step in found.chunks(STEP_LETTERS) {
+        for step in found.chunks(LETTERS_PER_STEP) {
             self.commit(step.iter().map(|found| found.letter).collect())
                 .await?;
         }
         Ok(())
     }
 
-    async fn all(&mut self, mut within: Range<u64>) -> Result<(), GroupRefusal> {
+    async fn process_all(&mut self, mut within: Range<u64>) -> Result<(), GroupRefusal> {
         let until = Instant::now() + REQUEST_TIME;
         while !self.result.is_full {
             if Instant::now() >= until {
@@ -136,13 +140,13 @@ impl DeadLetterRequest<'_> {
             }
             if within.is_empty() {
                 let parked = self.replica.parked_without_letter(&self.key);
-                let is_last = parked.len() < STEP_LETTERS;
+                let is_last = parked.len() < LETTERS_PER_STEP;
                 self.commit(parked).await?;
                 if is_last {
                     // Messages that a NATS consumer has given up can be redriven or dropped only from log format 4 on.
                     // Skip them in an older format, so that this request does not switch the log's format.
                     if self.replica.log_format.current() >= 4 {
-                        self.given_up(None).await?;
+                        self.process_given_up(None).await?;
                     }
                     break;
                 }
@@ -160,7 +164,7 @@ impl DeadLetterRequest<'_> {
 
     /// Redrives or drops the messages that a NATS consumer has given up without writing a dead letter. `named` selects
     /// offsets, and `None` means all such messages.
-    async fn given_up(&mut self, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
+    async fn process_given_up(&mut self, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
         let all: Vec<_> = self
             .replica
             .state
@@ -168,13 +172,13 @@ impl DeadLetterRequest<'_> {
             .consumers
             .get(&self.key)
             .iter()
-            .flat_map(|of| of.given_up(0))
+            .flat_map(|of| of.given_up_offsets(0))
             .collect();
         let offsets = named.unwrap_or(&all);
         if let Some(other) = offsets.iter().find(|offset| all.binary_search(offset).is_err()) {
             return Err(GroupRefusal::NoDeadLetter(*other));
         }
-        for step in offsets.chunks(STEP_LETTERS) {
+        for step in offsets.chunks(LETTERS_PER_STEP) {
             self.commit(step.iter().copied().map(Letter::given_up).collect())
                 .await?;
         }

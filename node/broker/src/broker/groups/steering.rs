@@ -9,11 +9,11 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Kind};
 
-use super::{GroupRefusal, Requests, exists};
-use crate::{delivery::redrive::STEP_LETTERS, replica::Replica};
+use super::{GroupRefusal, GroupRequests, exists};
+use crate::{delivery::redrive::LETTERS_PER_STEP, replica::Replica};
 
 /// Maximum number of jobs that one commit changes. A larger request takes several commits.
-const STEP_JOBS: usize = 4_096;
+const MAX_JOBS_PER_COMMIT: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 impl Replica {
@@ -21,14 +21,14 @@ impl Replica {
     ///
     /// Apart from its settings, a queue remembers the values that the application last declared. `has_news` is true if
     /// this declaration would change those remembered values.
-    pub(crate) fn declared(
+    pub(crate) fn matching_declared_queue(
         &self,
         name: &str,
         changes: &QueueChanges,
         by: Option<Declarer>,
     ) -> Option<(Queue, bool)> {
         let state = self.state.read();
-        let (queue, code) = (self.queue(&state, name)?, state.jobs.code_of(name));
+        let (queue, code) = (self.queue(&state, name)?, state.jobs.settings_from_code(name));
         let applied = by
             .unwrap_or(Declarer::Declare)
             .applies(changes, code.unwrap_or(&QueueChanges::default()));
@@ -37,7 +37,7 @@ impl Replica {
     }
 }
 
-impl Requests<'_> {
+impl GroupRequests<'_> {
     pub(crate) async fn declare(
         &self,
         replica: &Replica,
@@ -88,7 +88,7 @@ impl Requests<'_> {
         let key = self.find_consumer(replica, key).await?;
         if let JobsToRun::Offsets(offsets) = jobs {
             let mut count = 0;
-            self.steer(
+            self.commit_step(
                 &key,
                 WorkAction::Run {
                     offsets,
@@ -111,9 +111,9 @@ impl Requests<'_> {
                     .consumers
                     .get(&key)
                     .ok_or(NO_GROUP)?
-                    .retrying_in(first..end, STEP_JOBS)
+                    .retrying_in(first..end, MAX_JOBS_PER_COMMIT)
             };
-            self.steer(
+            self.commit_step(
                 &key,
                 WorkAction::Run {
                     offsets,
@@ -140,18 +140,21 @@ impl Requests<'_> {
             JobsToCancel::Key(of_key) => {
                 let state = replica.state.read();
                 let consumer = state.consumers.get(&key).ok_or(NO_GROUP)?;
-                let offsets = consumer.open_of_key(&key, &state.topics, &of_key);
+                let offsets = consumer.open_offsets_of_key(&key, &state.topics, &of_key);
                 let offsets = offsets.ok_or(GroupRefusal::Refused(PublishOutcome::Work(
                     WorkOutcome::TooManyCancelled,
                 )))?;
                 named.extend(
                     consumer
-                        .parked()
+                        .parked_jobs()
                         .filter(|(_, key)| *key == of_key)
                         .map(|(letter, _)| letter.offset),
                 );
                 // Cancel the newest jobs first, so that the key's lock never passes to a job that is about to be cancelled.
-                offsets.rchunks(STEP_JOBS).map(<[u64]>::to_vec).collect()
+                offsets
+                    .rchunks(MAX_JOBS_PER_COMMIT)
+                    .map(<[u64]>::to_vec)
+                    .collect()
             }
             JobsToCancel::Offsets(offsets) => {
                 named.clone_from(&offsets);
@@ -160,7 +163,7 @@ impl Requests<'_> {
             _ => Vec::new(),
         };
         for offsets in steps {
-            self.steer(&key, WorkAction::Cancel { offsets }, &mut count)
+            self.commit_step(&key, WorkAction::Cancel { offsets }, &mut count)
                 .await?;
         }
         let dead = replica
@@ -170,8 +173,8 @@ impl Requests<'_> {
             .get(&key)
             .map(|of| of.letters_of(&named));
         let (letters, scope) = dead.unwrap_or_default();
-        for letters in letters.chunks(STEP_LETTERS).map(<[_]>::to_vec) {
-            self.steer(
+        for letters in letters.chunks(LETTERS_PER_STEP).map(<[_]>::to_vec) {
+            self.commit_step(
                 &key,
                 WorkAction::Settle {
                     redrives: false,
@@ -186,14 +189,14 @@ impl Requests<'_> {
     }
 
     /// Sets which of a group's warnings (`harms`) are dismissed. Returns how many are dismissed.
-    pub(crate) async fn dismiss(
+    pub(crate) async fn dismiss_warnings(
         &self,
         replica: &Replica,
         key: Key,
         harms: Vec<Harm>,
     ) -> Result<u64, GroupRefusal> {
         let (key, mut count) = (self.find_consumer(replica, key).await?, 0);
-        self.steer(&key, WorkAction::Dismiss { harms }, &mut count)
+        self.commit_step(&key, WorkAction::Dismiss { harms }, &mut count)
             .await?;
         Ok(count)
     }
@@ -225,7 +228,7 @@ impl Requests<'_> {
     }
 
     /// Commits one step of a request, and adds the number of affected jobs to `count`.
-    async fn steer(&self, key: &Key, action: WorkAction, count: &mut u64) -> Result<(), GroupRefusal> {
+    async fn commit_step(&self, key: &Key, action: WorkAction, count: &mut u64) -> Result<(), GroupRefusal> {
         match self.change_group(key, action).await {
             Ok(WorkOutcome::Done(more)) => *count += more,
             Ok(_) => {}

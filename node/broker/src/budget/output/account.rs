@@ -20,10 +20,10 @@ use crate::observe::counters::Counters;
 /// from that record.
 pub(super) const READ_BYTES: usize = 2 << 20;
 /// A connection stops reading pages ahead from the log while it has this many bytes of unsent output.
-const AHEAD_BYTES: usize = 8 << 20;
+const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
 /// While the output of all clients exceeds this size, a connection reads a page only after its client has received all
 /// earlier pages.
-const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
+const MEMORY_PRESSURE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// If a client's last output was below this size, its next page counts as small and need not queue behind large reads.
 const SMALL_BYTES: usize = 256 << 10;
 /// The extra time that a client gets, while the node is not writing to it, before it is disconnected as too slow. The
@@ -31,7 +31,7 @@ const SMALL_BYTES: usize = 256 << 10;
 ///
 /// The extra time must be finite to avoid a deadlock. The node may be delaying the write because it is preparing an
 /// answer, and that answer may need the memory that the unwritten output holds.
-const BUSY_PATIENCE: Duration = Duration::from_secs(30);
+const BUSY_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 pub struct Account {
     budget: Arc<OutputBudget>,
@@ -115,9 +115,9 @@ impl Account {
 
     /// Waits until a subscription may read its next page. That requires a client that keeps up with its output, and
     /// free space in the node's output budget.
-    pub async fn room_for_page(self: &Arc<Self>) -> PageReservation {
+    pub async fn reserve_page(self: &Arc<Self>) -> PageReservation {
         if self.turn.available_permits() > 0 && self.may_read_ahead() {
-            return self.room_for_answer(0).await;
+            return self.reserve_answer_page(0).await;
         }
         // Box the wait, so that it does not enlarge the future of every subscription.
         Box::pin(async {
@@ -125,14 +125,14 @@ impl Account {
             while !self.may_read_ahead() {
                 self.released.notified().await;
             }
-            self.room_for_answer(0).await
+            self.reserve_answer_page(0).await
         })
         .await
     }
 
     /// Waits until the budget has room for reading one page of an answer, plus `kept_bytes`. Does not wait for the
     /// connection's other output to drain, because that output is written only after the answer.
-    pub async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> PageReservation {
+    pub async fn reserve_answer_page(self: &Arc<Self>, kept_bytes: usize) -> PageReservation {
         let bytes = self.budget.read_bytes.load(Relaxed) + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;
         if !self.budget.try_reserve(bytes, is_small) {
@@ -159,7 +159,7 @@ impl Account {
 
     /// Records that the node begins to write the next part of its output to the client. The client has read all earlier
     /// parts.
-    pub fn writing(&self) {
+    pub fn mark_writing(&self) {
         let mut held = self.held.lock();
         held.is_writing = true;
         if held.bytes > 0 {
@@ -168,7 +168,7 @@ impl Account {
     }
 
     /// Records that all buffered output has been written to the client. `bytes` is the size of that output.
-    pub fn written(&self, bytes: usize) {
+    pub fn mark_written(&self, bytes: usize) {
         let mut held = self.held.lock();
         (held.is_writing, held.reads_small_pages) = (false, bytes < SMALL_BYTES);
         if held.bytes > 0 {
@@ -184,7 +184,7 @@ impl Account {
     fn may_read_ahead(&self) -> bool {
         let held = self.held.lock();
         let held_bytes = held.bytes + held.reads * self.budget.read_bytes.load(Relaxed);
-        held_bytes == 0 || (held_bytes < AHEAD_BYTES && self.budget.bytes() < SCARCE_BYTES)
+        held_bytes == 0 || (held_bytes < MAX_READ_AHEAD_BYTES && self.budget.bytes() < MEMORY_PRESSURE_BYTES)
     }
 
     fn wake(&self) {
@@ -200,7 +200,7 @@ impl Holder for Account {
         let more = if held.is_writing {
             Duration::ZERO
         } else {
-            BUSY_PATIENCE
+            BUSY_GRACE_PERIOD
         };
         (held.bytes > 0).then(|| (held.bytes, held.since + more))
     }

@@ -28,9 +28,9 @@ impl TestDisk {
     }
 
     /// Delays writes to this disk until the returned guard is dropped, which also happens when the test fails.
-    fn hold(&self) -> Held<'_> {
+    fn block_writes(&self) -> BlockedWrites<'_> {
         self.set(|state| state.held = true);
-        Held(self)
+        BlockedWrites(self)
     }
 
     fn wait_for_attempts(&self, attempts: u32) {
@@ -50,9 +50,9 @@ impl TestDisk {
     }
 }
 
-struct Held<'a>(&'a TestDisk);
+struct BlockedWrites<'a>(&'a TestDisk);
 
-impl Drop for Held<'_> {
+impl Drop for BlockedWrites<'_> {
     fn drop(&mut self) {
         self.0.set(|state| state.held = false);
     }
@@ -99,7 +99,7 @@ fn a_restarted_clock_continues_above_every_returned_value() {
         let clock = Lamport::open(&path, OsFiles).unwrap();
         let first = clock.tick();
         assert!(first > last, "{first} after {last}");
-        last = clock.observe(first + BLOCK * 3);
+        last = clock.observe(first + VALUES_PER_BLOCK * 3);
     }
 }
 
@@ -107,15 +107,15 @@ fn a_restarted_clock_continues_above_every_returned_value() {
 fn without_a_thread_the_caller_writes_the_ceiling() {
     let disk = TestDisk::default();
     let clock = Lamport::open_threadless(Path::new("lamport"), disk.clone()).unwrap();
-    let value = clock.observe(10 * BLOCK);
-    assert_eq!(value, 10 * BLOCK + 1);
+    let value = clock.observe(10 * VALUES_PER_BLOCK);
+    assert_eq!(value, 10 * VALUES_PER_BLOCK + 1);
     let next = Lamport::open_threadless(Path::new("lamport"), disk.crashed())
         .unwrap()
         .tick();
     assert!(next > value, "{next} after {value}");
     // The clock cannot write to the disk. It must report a failure instead of blocking.
     disk.set(|state| state.failing = true);
-    clock.observe(30 * BLOCK);
+    clock.observe(30 * VALUES_PER_BLOCK);
     assert!(clock.shared.failure.borrow().is_some());
 }
 
@@ -149,11 +149,11 @@ fn threads_never_share_a_value() {
 fn the_next_ceiling_is_written_before_a_caller_must_wait() {
     let disk = TestDisk::default();
     let clock = open(&disk);
-    let held = disk.hold();
-    clock.observe(BLOCK / 2 + 1);
+    let held = disk.block_writes();
+    clock.observe(VALUES_PER_BLOCK / 2 + 1);
     disk.wait_for_attempts(2);
     // Writes to the disk are blocked, but the clock can still return values up to `BLOCK`.
-    assert_eq!(clock.observe(BLOCK - 1), BLOCK);
+    assert_eq!(clock.observe(VALUES_PER_BLOCK - 1), VALUES_PER_BLOCK);
     drop(held);
 }
 
@@ -162,31 +162,34 @@ fn a_crash_before_the_ceiling_is_durable_repeats_no_value() {
     let disk = TestDisk::default();
     let clock = open(&disk);
     std::thread::scope(|scope| {
-        let held = disk.hold();
-        let leap = scope.spawn(|| clock.observe(BLOCK * 5));
+        let held = disk.block_writes();
+        let leap = scope.spawn(|| clock.observe(VALUES_PER_BLOCK * 5));
         disk.wait_for_attempts(2);
         assert!(!leap.is_finished(), "returned a value above the ceiling on disk");
-        assert!(clock.now() <= BLOCK);
+        assert!(clock.now() <= VALUES_PER_BLOCK);
         let restarted = open(&disk.crashed());
         assert!(restarted.tick() > clock.now());
         drop(held);
-        assert_eq!(leap.join().unwrap(), BLOCK * 5 + 1);
+        assert_eq!(leap.join().unwrap(), VALUES_PER_BLOCK * 5 + 1);
     });
-    assert!(open(&disk.crashed()).tick() > BLOCK * 5 + 1);
+    assert!(open(&disk.crashed()).tick() > VALUES_PER_BLOCK * 5 + 1);
 }
 
 #[test]
 fn wrong_values_of_one_peer_cannot_exhaust_the_clock() {
     let clock = open(&TestDisk::default());
     assert_eq!(clock.observe(u64::MAX), 1);
-    assert_eq!(clock.observe(TRUSTED + MAX_LEAP), 2);
-    assert_eq!(clock.refused(), 2);
-    assert_eq!(clock.observe(TRUSTED), TRUSTED + 1);
+    assert_eq!(clock.observe(MAX_TRUSTED_VALUE + MAX_LEAP), 2);
+    assert_eq!(clock.refused_count(), 2);
+    assert_eq!(clock.observe(MAX_TRUSTED_VALUE), MAX_TRUSTED_VALUE + 1);
     // Above `TRUSTED`, a peer's value is accepted only if it is at most `MAX_LEAP` ahead of this clock. Values above
-    // `MAX_FOLLOWED` are always rejected.
-    assert_eq!(clock.observe(TRUSTED + MAX_LEAP), TRUSTED + MAX_LEAP + 1);
-    assert!(!clock.is_plausible(MAX_FOLLOWED));
-    assert_eq!(clock.refused(), 2);
+    // `MAX_PEER_VALUE` are always rejected.
+    assert_eq!(
+        clock.observe(MAX_TRUSTED_VALUE + MAX_LEAP),
+        MAX_TRUSTED_VALUE + MAX_LEAP + 1
+    );
+    assert!(!clock.is_plausible(MAX_PEER_VALUE));
+    assert_eq!(clock.refused_count(), 2);
 }
 
 #[tokio::test]
@@ -194,10 +197,10 @@ async fn the_clock_stops_and_reports_a_failure_when_the_ceiling_cannot_be_writte
     let disk = TestDisk::default();
     let clock = open(&disk);
     disk.set(|state| state.failing = true);
-    assert_eq!(clock.observe(BLOCK * 2), BLOCK);
-    assert_eq!(clock.tick(), BLOCK);
+    assert_eq!(clock.observe(VALUES_PER_BLOCK * 2), VALUES_PER_BLOCK);
+    assert_eq!(clock.tick(), VALUES_PER_BLOCK);
     assert_eq!(clock.failed().await, "no space left");
-    assert!(open(&disk.crashed()).tick() > BLOCK);
+    assert!(open(&disk.crashed()).tick() > VALUES_PER_BLOCK);
 }
 
 #[test]
@@ -205,11 +208,11 @@ fn a_failed_write_of_the_ceiling_is_repeated_while_values_are_left() {
     let disk = TestDisk::default();
     let clock = open(&disk);
     disk.set(|state| state.failing = true);
-    clock.observe(BLOCK / 2 + 1);
+    clock.observe(VALUES_PER_BLOCK / 2 + 1);
     disk.wait_for_attempts(2);
     disk.set(|state| state.failing = false);
     disk.wait_for_attempts(3);
-    assert_eq!(clock.observe(BLOCK + 5), BLOCK + 6);
+    assert_eq!(clock.observe(VALUES_PER_BLOCK + 5), VALUES_PER_BLOCK + 6);
 }
 
 #[test]
@@ -219,8 +222,8 @@ fn the_error_about_a_damaged_file_names_the_file() {
         "12",
         "12 00000000\n",
         "x 00000000\n",
-        &line(12)[..5],
-        &format!("{}1", line(12)),
+        &format_ceiling_line(12)[..5],
+        &format!("{}1", format_ceiling_line(12)),
     ] {
         let disk = TestDisk::default();
         disk.set(|state| state.stored = Some(text.as_bytes().to_vec()));
@@ -234,7 +237,7 @@ fn the_error_about_a_damaged_file_names_the_file() {
             "{error}"
         );
     }
-    assert_eq!(parse(line(12).as_bytes()), Ok(12));
+    assert_eq!(parse(format_ceiling_line(12).as_bytes()), Ok(12));
 }
 
 /// Regression test: a peer's restart made every thread of a node with a hung disk wait for the ceiling.
@@ -242,12 +245,12 @@ fn the_error_about_a_damaged_file_names_the_file() {
 fn a_ceiling_that_hangs_does_not_block_callers_for_ever() {
     let disk = TestDisk::default();
     let clock = open(&disk);
-    let held = disk.hold();
-    assert_eq!(clock.observe(BLOCK * 5), BLOCK);
-    assert!(clock.is_late() && clock.tick() == BLOCK);
+    let held = disk.block_writes();
+    assert_eq!(clock.observe(VALUES_PER_BLOCK * 5), VALUES_PER_BLOCK);
+    assert!(clock.is_late() && clock.tick() == VALUES_PER_BLOCK);
     drop(held);
     while clock.is_late() {
         std::thread::yield_now();
     }
-    assert!(clock.tick() > BLOCK * 5);
+    assert!(clock.tick() > VALUES_PER_BLOCK * 5);
 }

@@ -29,22 +29,22 @@ pub(crate) async fn check_append(
     if let Some(reason) = histories.refusal(from) {
         return Err(Response::Refused(reason));
     }
-    let index = match contradicted(&replica.log, append).await {
+    let index = match first_contradicted_index(&replica.log, append).await {
         Some(index) => index,
         None if is_second_leader(replica, append.vote) => match can_compare_with(replica, from) {
             // The sender is a second leader of this term, but its log agrees with this node's. Answer with a higher
             // vote, so that it steps down and a new term begins.
-            Some(true) => return Err(Response::Append(AppendReply::HigherVote(next_term(replica)))),
+            Some(true) => return Err(Response::Append(AppendReply::HigherVote(next_term_vote(replica)))),
             Some(false) => replica.log.first_of_term(append.vote.term),
             None => return Err(Response::Refused("the logs are not compared yet".to_owned())),
         },
         None => {
-            histories.note_committed(append.leader_commit, from);
+            histories.record_leader_commit(append.leader_commit, from);
             return Ok(());
         }
     };
-    if histories.note_conflict(from, index) {
-        let leader = histories.names.of(from);
+    if histories.record_conflict(from, index) {
+        let leader = histories.names.name_of(from);
         tracing::error!(target: "raft", "refused an append of {leader}: it would replace the committed entry {index}");
     }
     Err(Response::Refused(format!(
@@ -61,7 +61,7 @@ fn is_second_leader(replica: &Replica, vote: Vote) -> bool {
 }
 
 /// Returns a vote in the next term. A leader of the current term steps down when it sees this vote.
-fn next_term(replica: &Replica) -> Vote {
+fn next_term_vote(replica: &Replica) -> Vote {
     Vote {
         term: replica.raft.state(|state| state.vote().term) + 1,
         voted_for: replica.own,
@@ -72,7 +72,7 @@ fn next_term(replica: &Replica) -> Vote {
 /// Returns whether the member `id` can compare histories. `None` if this node is not connected to it.
 fn can_compare_with(replica: &Replica, id: RaftId) -> Option<bool> {
     let member = replica.raft.state(|state| state.member(id).cloned())?;
-    let connected = replica.links.to(&member).connected()?;
+    let connected = replica.links.link_to(&member).connected()?;
     Some(can_compare(&connected))
 }
 
@@ -92,10 +92,10 @@ pub(crate) async fn check_snapshot(
         return Err(Refusal::SecondLeader);
     }
     if committed.is_some_and(|committed| contradicts(&replica.log, committed, last)) {
-        replica.histories.note_conflict(from, last.index);
+        replica.histories.record_conflict(from, last.index);
         return Err(Refusal::OtherEntry(last.index));
     }
-    if let Some(mark) = monitor::mark_of(replica, from, last).await {
+    if let Some(mark) = monitor::fetch_mark(replica, from, last).await {
         replica.log.log().continue_chain(mark);
     }
     replica.histories.deleted.forget();
@@ -104,7 +104,7 @@ pub(crate) async fn check_snapshot(
 
 /// Returns the index of the first committed entry in `log` that `append` contradicts, if any. An append from an earlier
 /// term is not checked, because the Raft engine refuses it anyway.
-async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
+async fn first_contradicted_index(log: &LogStore, append: &AppendRequest) -> Option<u64> {
     let committed = log.committed()?;
     let is_outdated = append.vote.term < log.voted_term().max(committed.term);
     if is_outdated || mutant::is_broken(Mutant::HistoriesNotCompared) {
@@ -118,7 +118,7 @@ async fn contradicted(log: &LogStore, append: &AppendRequest) -> Option<u64> {
     let mut next = first.max(log.log().purged().map_or(0, |(_, purged)| purged + 1));
     while next < end {
         // If the stored entries cannot be read, they cannot be compared, so report no conflict.
-        let stored = log.stored(next, end, APPEND_BYTES).await.ok()?;
+        let stored = log.read_stored(next, end, APPEND_BYTES).await.ok()?;
         // The read returns nothing if retention has deleted the entries in the meantime. Report no conflict then.
         next = stored.last()?.index + 1;
         for entry in stored {
@@ -179,10 +179,10 @@ mod tests {
         log.append(entries.collect(), Box::new(|_| {}))
             .expect("an open log");
         let lamport = Lamport::open_threadless(Path::new("/lamport"), DiskFiles(disk)).expect("a clock");
-        let clock = ClusterClock::alone(Arc::new(SystemClock::new()));
+        let clock = ClusterClock::standalone(Arc::new(SystemClock::new()));
         let trace = Trace::new("n1".into(), 0, clock, Arc::new(lamport), 1);
         let store = LogStore::new(log, &recovered, Arc::default(), trace).expect("a store");
-        store.note_applied(Some(COMMITTED));
+        store.raise_commit_index(Some(COMMITTED));
         store
     }
 
@@ -214,7 +214,11 @@ mod tests {
             // No conflict is reported for an append from a former leader, because the Raft engine refuses it anyway.
             (append(1, Some((1, 2)), &other), None),
         ] {
-            assert_eq!(contradicted(&log, &request).await, expected, "{request:?}");
+            assert_eq!(
+                first_contradicted_index(&log, &request).await,
+                expected,
+                "{request:?}"
+            );
         }
     }
 }

@@ -17,11 +17,11 @@ use wiber_storage::Mark;
 use super::report;
 use crate::{
     history::{
-        Agreement, Comparison, Conclusion, Histories, can_compare,
-        compare::{NO_HASH, between, from_message, is_same},
-        standing::{MajorityVerdict, standing},
+        Comparison, ConflictOutcome, Histories, LogAgreement, can_compare,
+        compare::{NO_HASH, from_message, indexes_between, is_same},
+        standing::{MajorityVerdict, majority_verdict},
     },
-    replica::{Replica, leader::REPLACED},
+    replica::{Replica, leader::CANNOT_STEP_DOWN_MESSAGE},
     rpc::link::Link,
 };
 
@@ -42,7 +42,11 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         replica
             .histories
             .forget_all_but(|id| members.iter().any(|(member, _)| *member == id));
-        let watching = join_all(members.iter().map(|(id, member)| watch(&replica, *id, member)));
+        let watching = join_all(
+            members
+                .iter()
+                .map(|(id, member)| watch_member(&replica, *id, member)),
+        );
         let changed = async {
             while leadership.changed().await.is_ok() {
                 if replica.other_members() != members {
@@ -54,15 +58,15 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         tokio::select! {
             biased;
             goes_on = changed => if !goes_on { return },
-            () = judge(&replica) => {}
+            () = watch_verdict(&replica) => {}
             _ = watching, if !members.is_empty() => {}
         }
     }
 }
 
 /// Compares the logs whenever a new connection to the member is open, and regularly after that.
-async fn watch(replica: &Replica, id: RaftId, member: &Member) {
-    let link = replica.links.to(member);
+async fn watch_member(replica: &Replica, id: RaftId, member: &Member) {
+    let link = replica.links.link_to(member);
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
@@ -75,11 +79,12 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
                 .and_then(|connected| Some(connected.hello.as_ref()?.raft_id));
             found.is_some_and(|found| found != id)
         };
-        let pause = if look(replica, &link, id).await.is_ok() || link.disk_hangs() || is_replaced() {
-            INTERVAL
-        } else {
-            RETRY_PAUSE
-        };
+        let pause =
+            if compare_and_record(replica, &link, id).await.is_ok() || link.disk_hangs() || is_replaced() {
+                INTERVAL
+            } else {
+                RETRY_PAUSE
+            };
         // Wait until the next comparison. Wake early if the connection changes, so that a new connection is checked at
         // once.
         drop(tokio::time::timeout(pause, presence.changed()).await);
@@ -97,7 +102,7 @@ enum CompareError {
 
 /// Compares the logs and stores the result. Raft messages are sent on a connection only after such a comparison. Does
 /// nothing if the member is not connected.
-async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareError> {
+async fn compare_and_record(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareError> {
     let Some(connected) = link.connected() else {
         return Ok(());
     };
@@ -105,10 +110,12 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
     let (committed, agreement) = if can_compare(&connected) {
         compare(replica, link, id).await?
     } else {
-        let unknown = Agreement::Same { up_to: None };
+        let unknown = LogAgreement::Same { up_to: None };
         (None, histories.agreement(id).unwrap_or(unknown))
     };
-    if histories.connection(id) != Some(connected.number) && replica.raft.state(|state| state.is_leader()) {
+    if histories.last_compared_connection(id) != Some(connected.number)
+        && replica.raft.state(|state| state.is_leader())
+    {
         // Let the engine accept that the member's log has shrunk: it may have restarted with an older data folder.
         replica.raft.allow_lost_entries(id).await?;
     }
@@ -120,8 +127,8 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
     histories.compared.send_modify(|compared| {
         compared.insert(id, comparison);
     });
-    if matches!(agreement, Agreement::Same { .. }) {
-        give_way(replica, id, committed).await;
+    if matches!(agreement, LogAgreement::Same { .. }) {
+        hand_over_if_behind(replica, id, committed).await;
     }
     Ok(())
 }
@@ -131,7 +138,7 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareE
 ///
 /// A current leader can lack committed entries only after a data folder was restored. The other case is a leader of an
 /// earlier term that has not stepped down yet.
-async fn give_way(replica: &Replica, id: RaftId, committed: Option<LogId>) {
+async fn hand_over_if_behind(replica: &Replica, id: RaftId, committed: Option<LogId>) {
     let Some(missing) = committed.filter(|committed| !replica.log.has(*committed)) else {
         return;
     };
@@ -146,10 +153,10 @@ async fn give_way(replica: &Replica, id: RaftId, committed: Option<LogId>) {
         && !mutant::is_broken(Mutant::FullLeaderStays)
     {
         if replica.disk.replaced_term.swap(term, Relaxed) != term {
-            tracing::warn!(target: "raft", "{REPLACED}");
+            tracing::warn!(target: "raft", "{CANNOT_STEP_DOWN_MESSAGE}");
         }
     } else {
-        let lacks = replica.histories.lacks(missing, id);
+        let lacks = replica.histories.missing_entry_text(missing, id);
         tracing::warn!(target: "raft", "{lacks}: handing leadership over");
         // An error only means that the engine has stopped.
         drop(replica.raft.transfer_leadership(id).await);
@@ -161,23 +168,23 @@ async fn compare(
     replica: &Replica,
     link: &Link,
     id: RaftId,
-) -> Result<(Option<LogId>, Agreement), CompareError> {
+) -> Result<(Option<LogId>, LogAgreement), CompareError> {
     let own = replica.log.durable_committed().unwrap_or(0);
-    let mut answer = ask(replica, link, id, vec![own]).await?;
+    let mut answer = compare_entries(replica, link, id, vec![own]).await?;
     let committed = answer.committed;
     if !answer.covers_all {
         let last = committed.map_or(0, |committed| committed.index.min(own));
-        answer = ask(replica, link, id, replica.histories.comparable(last)).await?;
+        answer = compare_entries(replica, link, id, replica.histories.comparable_indexes(last)).await?;
     }
     let Some(differs) = answer.first_difference() else {
         let up_to = answer.compared.iter().map(|compared| compared.index).max();
-        return Ok((committed, Agreement::Same { up_to }));
+        return Ok((committed, LogAgreement::Same { up_to }));
     };
     let from = match replica.histories.agreement(id) {
-        Some(Agreement::Differs { from }) => from.min(differs),
+        Some(LogAgreement::Differs { from }) => from.min(differs),
         _ => first_difference(replica, link, id, differs).await?,
     };
-    Ok((committed, Agreement::Differs { from }))
+    Ok((committed, LogAgreement::Differs { from }))
 }
 
 /// Finds the first entry at which the two logs differ. `differs` is an entry that is already known to differ.
@@ -189,11 +196,11 @@ async fn first_difference(
 ) -> Result<u64, CompareError> {
     let mut same = None;
     for _ in 0..MAX_ROUNDS {
-        let asked = between(same, differs);
+        let asked = indexes_between(same, differs);
         if asked.is_empty() {
             break;
         }
-        let answer = ask(replica, link, id, asked.clone()).await?;
+        let answer = compare_entries(replica, link, id, asked.clone()).await?;
         let first = answer.first_difference();
         // An entry that either node has deleted cannot be compared, so treat it as equal in both logs.
         same = asked
@@ -206,29 +213,34 @@ async fn first_difference(
 }
 
 /// An entry that both nodes have committed.
-struct Compared {
+struct ComparedEntry {
     index: u64,
     is_same: bool,
 }
 
-struct Answer {
+struct ComparisonResult {
     committed: Option<LogId>,
     /// The log entries for which both nodes' fingerprints were available, so that they could be compared.
-    compared: Vec<Compared>,
+    compared: Vec<ComparedEntry>,
     /// Whether the comparison also vouches for all earlier entries. It does if both nodes' running hashes start at the
     /// same entry.
     covers_all: bool,
 }
 
-impl Answer {
+impl ComparisonResult {
     fn first_difference(&self) -> Option<u64> {
         let differing = self.compared.iter().filter(|compared| !compared.is_same);
         differing.map(|compared| compared.index).min()
     }
 }
 
-async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result<Answer, CompareError> {
-    let reply = request(replica, link, id, at).await?;
+async fn compare_entries(
+    replica: &Replica,
+    link: &Link,
+    id: RaftId,
+    at: Vec<u64>,
+) -> Result<ComparisonResult, CompareError> {
+    let reply = request_marks(replica, link, id, at).await?;
     let theirs: Vec<_> = reply.marks.into_iter().flatten().collect();
     let indexes = theirs.iter().map(|mark| mark.log_id.index).collect();
     let own = replica.histories.marks(indexes).await?;
@@ -237,11 +249,11 @@ async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result
         let Some(own) = own else { continue };
         if let Some(is_same) = is_same(own, theirs) {
             let index = own.index;
-            compared.push(Compared { index, is_same });
+            compared.push(ComparedEntry { index, is_same });
         }
         covers_all &= own.from == theirs.from;
     }
-    Ok(Answer {
+    Ok(ComparisonResult {
         committed: reply.committed,
         covers_all: covers_all && !compared.is_empty(),
         compared,
@@ -249,7 +261,7 @@ async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result
 }
 
 /// Asks the member `id` for the marks (term, checksum and running hash) of its committed entries at the indexes `at`.
-async fn request(
+async fn request_marks(
     replica: &Replica,
     link: &Link,
     id: RaftId,
@@ -259,46 +271,46 @@ async fn request(
     let answered = link.call(request, Some(id), replica.timings.comparison).await;
     match answered? {
         Response::History(reply) => Ok(reply),
-        _ => Err(link.mismatch().into()),
+        _ => Err(link.mismatch_error().into()),
     }
 }
 
 /// Asks the member `id` for the mark of its committed entry `at`. Returns `None` if it does not answer or no longer has
 /// the mark.
-pub(super) async fn mark_of(replica: &Replica, id: RaftId, at: LogId) -> Option<Mark> {
+pub(super) async fn fetch_mark(replica: &Replica, id: RaftId, at: LogId) -> Option<Mark> {
     let member = replica.raft.state(|state| state.member(id).cloned())?;
-    let link = replica.links.to(&member);
+    let link = replica.links.link_to(&member);
     link.connected().filter(|connected| can_compare(connected))?;
-    let reply = request(replica, &link, id, vec![at.index]).await.ok()?;
+    let reply = request_marks(replica, &link, id, vec![at.index]).await.ok()?;
     let marks = reply.marks.iter().flatten();
     let mut complete = marks.filter(|mark| mark.log_id == at && mark.from != NO_HASH);
     complete.next().map(from_message)
 }
 
 /// Decides whether this node stays in service, each time the comparisons change. Never returns.
-async fn judge(replica: &Replica) {
+async fn watch_verdict(replica: &Replica) {
     let histories = &replica.histories;
     let mut compared = histories.compared.subscribe();
     let mut known = None;
     loop {
-        let mut now = judged(replica);
+        let mut now = current_verdict(replica);
         if matches!(now, MajorityVerdict::Undecided(_)) {
             // No verdict is possible yet. Compare with all members again, because the stored results may be from before
             // the conflict.
             let members = replica.other_members();
-            let looks = members
-                .iter()
-                .map(async |(id, member)| look(replica, &replica.links.to(member), *id).await);
+            let looks = members.iter().map(async |(id, member)| {
+                compare_and_record(replica, &replica.links.link_to(member), *id).await
+            });
             join_all(looks).await;
             compared.mark_unchanged();
-            now = judged(replica);
+            now = current_verdict(replica);
         }
         let pause = match now {
             MajorityVerdict::Undecided(_) => UNDECIDED_PAUSE,
             _ => Duration::MAX,
         };
         if known.as_ref() != Some(&now) {
-            conclude(replica, &now).await;
+            apply_verdict(replica, &now).await;
             known = Some(now);
         }
         // The sender lives as long as the replica, so the wait cannot fail.
@@ -307,7 +319,7 @@ async fn judge(replica: &Replica) {
 }
 
 /// Puts this node in or out of service according to `standing`, and logs why.
-async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
+async fn apply_verdict(replica: &Replica, standing: &MajorityVerdict) {
     let histories = &replica.histories;
     let set = |text: Option<String>| {
         let is_out = matches!(
@@ -315,7 +327,7 @@ async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
             MajorityVerdict::Outvoted(_) | MajorityVerdict::Undecided(_)
         );
         let out_of_service = text.clone().filter(|_| is_out);
-        *histories.conclusion.write() = text.map(|text| Conclusion {
+        *histories.conclusion.write() = text.map(|text| ConflictOutcome {
             standing: standing.clone(),
             text,
         });
@@ -332,18 +344,18 @@ async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
             tracing::info!(target: "raft", "the committed logs of the members no longer differ");
         }
         MajorityVerdict::Supported(conflict) => {
-            let text = report::of_majority(histories, conflict);
+            let text = report::majority_node_report(histories, conflict);
             tracing::warn!(target: "raft", "{text}");
             set(Some(text));
         }
         MajorityVerdict::Outvoted(conflict) | MajorityVerdict::Undecided(conflict) => {
-            let describe = |messages: &str| report::of_lone_node(histories, standing, conflict, messages);
+            let describe = |messages: &str| report::lone_node_report(histories, standing, conflict, messages);
             // Take the node out of service before counting the affected messages for the report, because counting can
             // take long.
             set(Some(describe(
                 "This node is counting the messages that only it has",
             )));
-            let text = describe(&report::own_messages(replica, conflict.from).await);
+            let text = describe(&report::describe_own_messages(replica, conflict.from).await);
             tracing::error!(target: "raft", "out of service: {text}");
             set(Some(text));
         }
@@ -353,18 +365,18 @@ async fn conclude(replica: &Replica, standing: &MajorityVerdict) {
     histories.reported.lock().take();
 }
 
-fn judged(replica: &Replica) -> MajorityVerdict {
+fn current_verdict(replica: &Replica) -> MajorityVerdict {
     let sets = replica.raft.state(|state| state.membership().voter_sets);
-    standing(replica.own, &sets, &replica.histories.compared.borrow())
+    majority_verdict(replica.own, &sets, &replica.histories.compared.borrow())
 }
 
 impl Histories {
     /// Returns the number of the connection on which the logs were compared last.
-    fn connection(&self, id: RaftId) -> Option<u64> {
+    fn last_compared_connection(&self, id: RaftId) -> Option<u64> {
         self.compared.borrow().get(&id).map(|found| found.connection)
     }
 
-    fn agreement(&self, id: RaftId) -> Option<Agreement> {
+    fn agreement(&self, id: RaftId) -> Option<LogAgreement> {
         self.compared.borrow().get(&id).map(|found| found.agreement)
     }
 

@@ -14,31 +14,31 @@ use crate::{
 /// Maximum number of topics in a report. Further topics are only counted.
 const MAX_TOPICS: usize = 10;
 
-const WAYS_OUT: &str = "To make this node's history the cluster's: stop all nodes, start this one with \
+const RECOVERY_ADVICE: &str = "To make this node's history the cluster's: stop all nodes, start this one with \
     --force-new-cluster, and the others with --rebuild. To give up the entries that only this node has: start it with \
     --rebuild, which sets its folder aside and deletes nothing";
 
 impl Histories {
     /// If this node lacks an entry that another member has committed, returns that member and a description.
-    pub(crate) fn lacks_entry_of(&self) -> Option<(RaftId, String)> {
+    pub(crate) fn describe_missing_entry(&self) -> Option<(RaftId, String)> {
         let (entry, member) = self.known_committed()?;
-        (!self.log.has(entry)).then(|| (member, self.lacks(entry, member)))
+        (!self.log.has(entry)).then(|| (member, self.missing_entry_text(entry, member)))
     }
 }
 
 /// Describes a conflict from the view of a node whose committed log agrees with a majority.
-pub(super) fn of_majority(histories: &Histories, conflict: &Conflict) -> String {
+pub(super) fn majority_node_report(histories: &Histories, conflict: &Conflict) -> String {
     format!(
         "{} committed other entries than this node and a majority, from entry {} on: nothing is sent to or accepted \
          from there. Its own /status shows what only it has, and the ways out",
-        others(histories, conflict),
+        describe_other_nodes(histories, conflict),
         conflict.from
     )
 }
 
 /// Returns the report for a node that goes out of service because of a conflict. `messages` is a sentence about the
 /// messages that only this node has.
-pub(super) fn of_lone_node(
+pub(super) fn lone_node_report(
     histories: &Histories,
     standing: &MajorityVerdict,
     conflict: &Conflict,
@@ -51,14 +51,14 @@ pub(super) fn of_lone_node(
         }
     };
     format!(
-        "{} committed other entries than this node, from entry {} on, and {why}. {messages}. {WAYS_OUT}",
-        others(histories, conflict),
+        "{} committed other entries than this node, from entry {} on, and {why}. {messages}. {RECOVERY_ADVICE}",
+        describe_other_nodes(histories, conflict),
         conflict.from
     )
 }
 
-fn others(histories: &Histories, conflict: &Conflict) -> String {
-    let names = conflict.others.iter().map(|id| histories.names.of(*id));
+fn describe_other_nodes(histories: &Histories, conflict: &Conflict) -> String {
+    let names = conflict.others.iter().map(|id| histories.names.name_of(*id));
     let mut names: Vec<String> = names.collect();
     names.sort();
     names.join(" and ")
@@ -67,7 +67,7 @@ fn others(histories: &Histories, conflict: &Conflict) -> String {
 /// Describes the messages that this node has from the log entry `from` on. Also says how many log entries follow this
 /// node's commit index. Those entries may have been acknowledged too: the node may have been killed before it learnt
 /// that they were committed.
-pub(super) async fn own_messages(replica: &Replica, from: u64) -> String {
+pub(super) async fn describe_own_messages(replica: &Replica, from: u64) -> String {
     let committed = replica.log.durable_committed().unwrap_or(0);
     // Wait until all committed entries are applied, which is not yet the case right after the node's start.
     replica.await_applied(committed).await;
@@ -77,10 +77,10 @@ pub(super) async fn own_messages(replica: &Replica, from: u64) -> String {
         1 => ". One later log entry may have been acknowledged, too".to_owned(),
         count => format!(". {count} later log entries may have been acknowledged, too"),
     };
-    committed_messages(replica, from).await + &later
+    describe_committed_messages(replica, from).await + &later
 }
 
-async fn committed_messages(replica: &Replica, from: u64) -> String {
+async fn describe_committed_messages(replica: &Replica, from: u64) -> String {
     let mut topics: Vec<(String, u64)> = {
         let state = replica.state.read();
         let touched = state
@@ -97,7 +97,9 @@ async fn committed_messages(replica: &Replica, from: u64) -> String {
     for (at, (topic, last)) in topics.into_iter().enumerate() {
         // If the log cannot be read, count the topic from offset 1. The report should overstate the affected messages
         // rather than understate them.
-        let first = replica.first_above(&topic, 0, from.saturating_sub(1)).await;
+        let first = replica
+            .first_offset_after_index(&topic, 0, from.saturating_sub(1))
+            .await;
         let first = first.unwrap_or(1).min(last + 1);
         count += replica
             .state

@@ -63,7 +63,7 @@ impl HangDetector {
 
     /// Updates `hangs` and `stalled`. If it returns true, the caller must run a probe and then call
     /// [`Self::probe_ended`].
-    pub(super) fn look(&mut self, look: &DiskSample, now: Duration) -> bool {
+    pub(super) fn update(&mut self, look: &DiskSample, now: Duration) -> bool {
         if std::mem::replace(&mut self.last_flush, look.last_flush) != look.last_flush {
             self.flushed_at = now;
         }
@@ -106,7 +106,7 @@ mod tests {
 
     /// Simulates an idle log for a minute. `ends` maps the second in which a probe begins to the second in which it
     /// ends. Returns the seconds in which the disk's verdict (hung or working) changes.
-    fn changes(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> DiskSample) -> Vec<u64> {
+    fn verdict_change_times(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> DiskSample) -> Vec<u64> {
         let mut judge = HangDetector::new(Duration::from_secs(6), Duration::ZERO);
         let (mut end, mut changes) = (None, Vec::new());
         for second in 1..60 {
@@ -114,7 +114,7 @@ mod tests {
             if end.take_if(|end| *end <= second).is_some() {
                 judge.probe_ended(now);
             }
-            if judge.look(&look(second), now) {
+            if judge.update(&look(second), now) {
                 end = Some(ends(second));
             }
             changes.extend((judge.hangs != hung).then_some(second));
@@ -124,13 +124,22 @@ mod tests {
 
     #[test]
     fn an_idle_disk_hangs_until_a_flush_is_quick_again() {
-        assert_eq!(changes(|began| began.max(20), |_| DiskSample::default()), [8, 21]);
+        assert_eq!(
+            verdict_change_times(|began| began.max(20), |_| DiskSample::default()),
+            [8, 21]
+        );
     }
 
     #[test]
     fn a_slow_disk_does_not_come_and_go() {
-        assert_eq!(changes(|began| began + 5, |_| DiskSample::default()), [0; 0]);
-        assert_eq!(changes(|began| began + 8, |_| DiskSample::default()), [8]);
+        assert_eq!(
+            verdict_change_times(|began| began + 5, |_| DiskSample::default()),
+            [0; 0]
+        );
+        assert_eq!(
+            verdict_change_times(|began| began + 8, |_| DiskSample::default()),
+            [8]
+        );
     }
 
     #[test]
@@ -140,7 +149,7 @@ mod tests {
             has_unflushed: true,
             ..DiskSample::default()
         };
-        assert_eq!(changes(|_| 99, full), [0; 0]);
+        assert_eq!(verdict_change_times(|_| 99, full), [0; 0]);
     }
 
     #[test]
@@ -151,7 +160,7 @@ mod tests {
                 ..DiskSample::default()
             }
         };
-        assert_eq!(changes(|began| began, until_30(0)), [13, 30]);
-        assert_eq!(changes(|began| began, until_30(1 << 30)), [0; 0]);
+        assert_eq!(verdict_change_times(|began| began, until_30(0)), [13, 30]);
+        assert_eq!(verdict_change_times(|began| began, until_30(1 << 30)), [0; 0]);
     }
 }

@@ -10,24 +10,24 @@
 
 use std::sync::Arc;
 
-use crate::{clock::BEAT, replica::Replica};
+use crate::{clock::BEAT_INTERVAL, replica::Replica};
 
 /// Once per `BEAT`, records that this process is running, and allows or forbids elections in the Raft engine. Never
 /// returns.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut were_allowed = true;
     loop {
-        replica.await_period(BEAT).await;
+        replica.await_period(BEAT_INTERVAL).await;
         let now_us = replica.clock.monotonic_us();
         replica.running.beat(now_us);
-        let are_allowed = may_elect(&replica, now_us);
+        let are_allowed = may_start_election(&replica, now_us);
         if std::mem::replace(&mut were_allowed, are_allowed) != are_allowed {
             replica.raft.allow_elections(are_allowed);
         }
     }
 }
 
-fn may_elect(replica: &Replica, now_us: u64) -> bool {
+fn may_start_election(replica: &Replica, now_us: u64) -> bool {
     if replica.out_of_service.borrow().not_a_member.is_some()
         || replica.disk_hangs()
         || !replica.histories.may_lead()
@@ -46,7 +46,7 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
     }
     let silent = match replica.leader_silence() {
         Some(silence) => silence.ran,
-        None => std::time::Duration::from_micros(replica.running.at(now_us)),
+        None => std::time::Duration::from_micros(replica.running.running_us_at(now_us)),
     };
     // Allow elections once the leader has been silent for the duration of its lease. Waiting that long delays no
     // election, because the engine's election timeout is longer than the lease.

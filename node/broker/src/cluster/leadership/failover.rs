@@ -21,7 +21,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    observe::counters::{Counters, count},
+    observe::counters::{Counters, increment},
     raft::{ElectionCause, PeerCheck as _, RaftState},
     replica::{
         Replica,
@@ -31,9 +31,9 @@ use crate::{
 };
 
 /// The pause after the first failed [`campaign`] for leadership. The pause doubles with each further failure, up to
-/// [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// [`MAX_CAMPAIGN_BACKOFF`].
+const FIRST_CAMPAIGN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_CAMPAIGN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Maximum number of consecutive elections in one [`campaign`].
 const MAX_ELECTIONS: u64 = 3;
@@ -50,9 +50,9 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<
     let mut leadership = replica.raft.watch_leadership();
     let mut last: Option<LastLeader> = None;
     let mut reported = None;
-    let mut pause = FIRST_PAUSE;
+    let mut pause = FIRST_CAMPAIGN_BACKOFF;
     loop {
-        match replica.followed() {
+        match replica.followed_leader() {
             Leader::Own { .. } => last = None,
             Leader::Other { id, member, term } => last = Some(LastLeader { id, member, term }),
             // No leader is known now, so keep watching the last known leader until there is a new one.
@@ -72,35 +72,35 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, counters: Arc<
                 }
                 continue;
             }
-            loss = replica.await_loss(leader.id, &leader.member) => match loss {
+            loss = replica.await_leader_loss(leader.id, &leader.member) => match loss {
                 Some(loss) => loss,
                 None => return,
             },
         };
         if reported.replace((leader.id, leader.term)) != Some((leader.id, leader.term)) {
-            let name = names.of(leader.id);
+            let name = names.name_of(leader.id);
             match loss {
                 LeaderLoss::Process => {
                     tracing::info!(target: "raft", "the process of leader {name} has ended: starting failover");
                 }
                 LeaderLoss::Silent { suspicion } => {
-                    count(&counters.leaders_suspected);
+                    increment(&counters.leaders_suspected);
                     tracing::info!(
                         target: "raft",
                         "leader {name} is suspected to have failed (phi {suspicion:.1}): starting failover"
                     );
                 }
             }
-            pause = FIRST_PAUSE;
+            pause = FIRST_CAMPAIGN_BACKOFF;
         }
-        if !campaign(&replica, leader, cause(&replica, leader.id, loss)).await {
+        if !campaign(&replica, leader, election_cause(&replica, leader.id, loss)).await {
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_CAMPAIGN_BACKOFF);
         }
     }
 }
 
-fn cause(replica: &Replica, leader: RaftId, loss: LeaderLoss) -> ElectionCause {
+fn election_cause(replica: &Replica, leader: RaftId, loss: LeaderLoss) -> ElectionCause {
     match (loss, replica.leader_silence()) {
         (LeaderLoss::Process, _) => ElectionCause::ProcessGone { leader },
         (LeaderLoss::Silent { suspicion }, Some(silence)) => ElectionCause::Silent {
@@ -129,7 +129,7 @@ async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) 
     // This node has voted for another candidate. Wait first, because that candidate may win.
     if !vote.committed
         && vote.voted_for != replica.own
-        && another_leads(replica, vote.term.saturating_sub(1)).await
+        && await_new_leader(replica, vote.term.saturating_sub(1)).await
     {
         return true;
     }
@@ -148,7 +148,7 @@ async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) 
         .iter()
         .filter(|(id, _)| **id != replica.own && **id != leader.id && is_voter(&membership, **id));
     let began = Instant::now();
-    let asked = others.map(|(id, member)| ask(replica, *id, member, request.clone()));
+    let asked = others.map(|(id, member)| ask_if_leader_lost(replica, *id, member, request.clone()));
     let mut agreed = BTreeSet::from([replica.own]);
     let mut has_longest_log = true;
     let mut newest_term = vote.term;
@@ -163,7 +163,7 @@ async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) 
     if !is_majority(&membership, &agreed) {
         return false;
     }
-    if !has_longest_log && another_leads(replica, newest_term).await {
+    if !has_longest_log && await_new_leader(replica, newest_term).await {
         return true;
     }
     // Give up if the suspected leader has sent a message since this campaign began.
@@ -174,8 +174,8 @@ async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) 
         return false;
     }
     for _ in 0..MAX_ELECTIONS {
-        replica.candidacy.note_cause(vote.term + 1, cause);
-        if !elect(replica, vote, last).await {
+        replica.candidacy.record_cause(vote.term + 1, cause);
+        if !start_election(replica, vote, last).await {
             return false;
         }
         vote = Vote {
@@ -187,23 +187,23 @@ async fn campaign(replica: &Replica, leader: &LastLeader, cause: ElectionCause) 
             break;
         }
     }
-    another_leads(replica, vote.term.saturating_sub(1)).await
+    await_new_leader(replica, vote.term.saturating_sub(1)).await
 }
 
 /// Starts an election in the term after `vote.term`. Returns `false` if this node has changed its vote in the meantime,
 /// or if the new term does not begin within [`crate::timings::Timings::election`].
-async fn elect(replica: &Replica, vote: Vote, last: Option<LogId>) -> bool {
+async fn start_election(replica: &Replica, vote: Vote, last: Option<LogId>) -> bool {
     replica.raft.campaign(replica.own, vote, last).await
-        && comes_true(replica, |state| state.term() > vote.term).await
+        && await_condition(replica, |state| state.term() > vote.term).await
 }
 
-async fn ask(
+async fn ask_if_leader_lost(
     replica: &Replica,
     id: RaftId,
     member: &Member,
     request: VoteRequest,
 ) -> (RaftId, Option<VoteReply>) {
-    let link = replica.links.to(member);
+    let link = replica.links.link_to(member);
     let longest = replica.timings.loss_answer;
     let answer = replica
         .histories
@@ -216,12 +216,12 @@ async fn ask(
 }
 
 /// Waits up to [`crate::timings::Timings::election`] for a leader of a term after `term`.
-async fn another_leads(replica: &Replica, term: u64) -> bool {
-    comes_true(replica, |state| state.term() > term && state.leader().is_some()).await
+async fn await_new_leader(replica: &Replica, term: u64) -> bool {
+    await_condition(replica, |state| state.term() > term && state.leader().is_some()).await
 }
 
 /// Returns whether `condition` becomes true within [`crate::timings::Timings::election`].
-async fn comes_true(replica: &Replica, condition: impl Fn(RaftState<'_>) -> bool) -> bool {
+async fn await_condition(replica: &Replica, condition: impl Fn(RaftState<'_>) -> bool) -> bool {
     let mut state = replica.raft.watch();
     let met = state.wait_for(|state| condition(state).then_some(()));
     matches!(
@@ -232,12 +232,15 @@ async fn comes_true(replica: &Replica, condition: impl Fn(RaftState<'_>) -> bool
 
 /// Answers another voter that asks whether the leader is lost. Agrees if this node has lost the leader too, and if the
 /// asking voter's log is at least as new as this node's. Logs are compared by last term, then by last index.
-pub(crate) async fn answer(replica: &Replica, request: &VoteRequest) -> VoteReply {
-    let is_leader_lost = match replica.followed() {
+pub(crate) async fn answer_leader_lost_query(replica: &Replica, request: &VoteRequest) -> VoteReply {
+    let is_leader_lost = match replica.followed_leader() {
         Leader::Own { .. } => false,
         Leader::Unknown => true,
         Leader::Other { id, member, .. } => {
-            let loss = tokio::time::timeout(replica.timings.loss_detection, replica.await_loss(id, &member));
+            let loss = tokio::time::timeout(
+                replica.timings.loss_detection,
+                replica.await_leader_loss(id, &member),
+            );
             loss.await.is_ok_and(|loss| loss.is_some())
         }
     };

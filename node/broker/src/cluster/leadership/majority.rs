@@ -17,14 +17,14 @@ use wiber_protocol::ids::RaftId;
 use crate::{replica::Replica, rpc::names::Names};
 
 /// A leader reports that it has lost the majority once its lease has been expired for this many heartbeat intervals.
-const REPORTED_AFTER_HEARTBEATS: u32 = 2;
+const MAJORITY_LOSS_HEARTBEATS: u32 = 2;
 /// How long the leader pauses its heartbeats, as a multiple of the maximum election timeout. The pause must cover the
 /// leader's lease, an election timeout and the election itself. It also allows for one failed election, started by a
 /// voter whose log is too short.
-const PAUSE_TIMEOUTS: u32 = 4;
+const PAUSE_IN_ELECTION_TIMEOUTS: u32 = 4;
 
 /// Which voters have answered this leader within its lease.
-struct Answers {
+struct VoterResponses {
     is_majority: bool,
     /// The other voters that have answered.
     heard: Vec<RaftId>,
@@ -37,7 +37,7 @@ struct Answers {
 pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>) {
     let mut leadership = replica.raft.watch_leadership();
     loop {
-        lead(&replica, &names).await;
+        send_heartbeats_while_leading(&replica, &names).await;
         replica.majority_lost.store(false, Ordering::Relaxed);
         if leadership.changed().await.is_err() {
             return;
@@ -46,9 +46,9 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>) {
 }
 
 /// Sends heartbeats and watches the majority until this node no longer leads.
-async fn lead(replica: &Replica, names: &Names) {
+async fn send_heartbeats_while_leading(replica: &Replica, names: &Names) {
     let timings = replica.timings;
-    let ran = || Duration::from_micros(replica.running.at(replica.clock.monotonic_us()));
+    let ran = || Duration::from_micros(replica.running.running_us_at(replica.clock.monotonic_us()));
     let mut confirmed = ran();
     let mut lost_since = None;
     while replica.raft.state(|state| state.is_leader()) {
@@ -60,7 +60,7 @@ async fn lead(replica: &Replica, names: &Names) {
             confirmed = ran();
             continue;
         }
-        let answers = answers(replica);
+        let answers = voter_responses(replica);
         if answers.is_majority {
             confirmed = ran();
             if let Some(since) = lost_since.take() {
@@ -71,10 +71,10 @@ async fn lead(replica: &Replica, names: &Names) {
             continue;
         }
         let without = ran().saturating_sub(confirmed);
-        if lost_since.is_none() && without >= timings.heartbeat * REPORTED_AFTER_HEARTBEATS {
+        if lost_since.is_none() && without >= timings.heartbeat * MAJORITY_LOSS_HEARTBEATS {
             lost_since = Some(confirmed);
             replica.majority_lost.store(true, Ordering::Relaxed);
-            let silent: Vec<String> = answers.silent.iter().map(|id| names.of(*id)).collect();
+            let silent: Vec<String> = answers.silent.iter().map(|id| names.name_of(*id)).collect();
             tracing::warn!(
                 target: "raft",
                 "no majority answers this leader, so it accepts no messages; no answer from {}",
@@ -88,13 +88,13 @@ async fn lead(replica: &Replica, names: &Names) {
     }
 }
 
-fn answers(replica: &Replica) -> Answers {
+fn voter_responses(replica: &Replica) -> VoterResponses {
     let lease = replica.timings.lease();
     replica.raft.state(|state| {
         let others = state.voters().filter(|id| *id != replica.own);
         let (heard, silent): (Vec<_>, Vec<_>) =
             others.partition(|id| state.since_ack(*id).is_some_and(|age| age < lease));
-        Answers {
+        VoterResponses {
             is_majority: state.since_quorum_ack().is_some_and(|age| age < lease),
             heard,
             silent,
@@ -109,6 +109,12 @@ async fn pause_heartbeats(replica: &Replica) {
     let mut state = replica.raft.watch();
     let lost = state.wait_for(|state| (!state.is_leader()).then_some(()));
     // An error only means that the engine has stopped.
-    drop(tokio::time::timeout(replica.timings.election_timeout_max * PAUSE_TIMEOUTS, lost).await);
+    drop(
+        tokio::time::timeout(
+            replica.timings.election_timeout_max * PAUSE_IN_ELECTION_TIMEOUTS,
+            lost,
+        )
+        .await,
+    );
     replica.heartbeats_paused.store(false, Ordering::Relaxed);
 }

@@ -23,7 +23,7 @@ pub(super) async fn hand_over_among(replica: &Replica, names: &Names, is_fit: im
         next.filter(|id| state.is_leader() && state.match_index(*id) >= state.commit_index())
     });
     let Some(next) = next else { return };
-    tracing::info!(target: "raft", "handing leadership over to {}", names.of(next));
+    tracing::info!(target: "raft", "handing leadership over to {}", names.name_of(next));
     if replica.raft.transfer_leadership(next).await.is_err() {
         return;
     }

@@ -138,7 +138,7 @@ mod tests {
         decide(&join, &known, requested, is_awaited)
     }
 
-    fn requested(change: Change, host: Option<&str>) -> RequestedChange {
+    fn requested_change(change: Change, host: Option<&str>) -> RequestedChange {
         RequestedChange {
             change,
             host: host.map(str::to_owned),
@@ -158,7 +158,7 @@ mod tests {
     fn a_new_name_joins_only_if_it_is_requested_or_awaited() {
         assert_refused(&decide_for("n4", "n4", None, false), "`wiber members add n4`");
         assert_eq!(decide_for("n4", "n4", None, true), Admission::Admit);
-        let add = |host| requested(Change::Add { id: "n4".into() }, host);
+        let add = |host| requested_change(Change::Add { id: "n4".into() }, host);
         assert_eq!(decide_for("n4", "n4", Some(&add(None)), false), Admission::Admit);
         assert_refused(
             &decide_for("n5", "n5", Some(&add(None)), false),
@@ -173,14 +173,14 @@ mod tests {
             with: "n4".into(),
         };
         assert_eq!(
-            decide_for("n4", "n4", Some(&requested(replace, None)), false),
+            decide_for("n4", "n4", Some(&requested_change(replace, None)), false),
             Admission::Admit
         );
     }
 
     #[test]
     fn a_member_that_is_being_removed_does_not_join_again() {
-        let remove = requested(Change::Remove { id: "n3".into() }, None);
+        let remove = requested_change(Change::Remove { id: "n3".into() }, None);
         assert_refused(
             &decide_for_id(3, "n3", "n3", Some(&remove), true),
             "is being removed",

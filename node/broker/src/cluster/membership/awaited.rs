@@ -23,13 +23,13 @@ pub(crate) async fn run(replica: Arc<Replica>, identity: SharedIdentity) {
         let Ok(name) = state.wait_for(joined).await else {
             return;
         };
-        if let Err(error) = note(identity.clone(), name).await {
+        if let Err(error) = record_join(identity.clone(), name).await {
             tracing::warn!(target: "node", "cannot store which nodes have joined, trying again later: {error}");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-async fn note(identity: SharedIdentity, name: String) -> Result<(), IdentityError> {
+async fn record_join(identity: SharedIdentity, name: String) -> Result<(), IdentityError> {
     runtime::blocking(move || identity.note_joined(&name)).await?
 }

@@ -12,7 +12,7 @@ use wiber_protocol::{
 use crate::replica::Replica;
 
 /// The pause between two checks whether a member's engine is ready.
-const READY_PAUSE: Duration = Duration::from_millis(10);
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Starts or awaits the first election of a new cluster. Returns when that election has begun, or when the time in
 /// which only the founder may be a candidate is over.
@@ -28,7 +28,7 @@ pub(crate) async fn bootstrap(replica: &Replica, own: &Member, formed: &FormedCl
         drop(
             tokio::time::timeout(
                 replica.timings.founder_wait,
-                others_ready(replica, own, &formed.founding),
+                await_others_ready(replica, own, &formed.founding),
             )
             .await,
         );
@@ -44,16 +44,16 @@ pub(crate) async fn bootstrap(replica: &Replica, own: &Member, formed: &FormedCl
 }
 
 /// Waits until the Raft engine of every other founding member answers requests.
-async fn others_ready(replica: &Replica, own: &Member, founding: &Membership) {
+async fn await_others_ready(replica: &Replica, own: &Member, founding: &Membership) {
     let others = founding.members.iter().filter(|(_, member)| *member != own);
     join_all(others.map(|(id, member)| async move {
-        let link = replica.links.to(member);
+        let link = replica.links.link_to(member);
         while link
             .call(Request::ReadIndex, Some(*id), replica.timings.founder_wait)
             .await
             .is_err()
         {
-            tokio::time::sleep(READY_PAUSE).await;
+            tokio::time::sleep(READINESS_POLL_INTERVAL).await;
         }
     }))
     .await;

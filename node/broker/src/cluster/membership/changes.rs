@@ -11,17 +11,17 @@ use wiber_protocol::ids::RaftId;
 use crate::{raft::MembershipId, replica::Replica};
 
 /// Completes unfinished membership changes whenever this node leads. Runs until the engine stops.
-pub(crate) async fn end(replica: Arc<Replica>) {
+pub(crate) async fn complete_unfinished_changes(replica: Arc<Replica>) {
     let mut leadership = replica.raft.watch_leadership();
     loop {
-        let Some(change) = unfinished(&replica) else {
+        let Some(change) = unfinished_change(&replica) else {
             if leadership.changed().await.is_err() {
                 return;
             }
             continue;
         };
         tokio::time::sleep(replica.timings.membership_change).await;
-        if unfinished(&replica).as_ref() != Some(&change) {
+        if unfinished_change(&replica).as_ref() != Some(&change) {
             continue;
         }
         let (voters, known) = change;
@@ -34,7 +34,7 @@ pub(crate) async fn end(replica: Arc<Replica>) {
 
 /// Returns the new voters of an unfinished membership change. `None` if there is no such change or this node does not
 /// lead.
-fn unfinished(replica: &Replica) -> Option<(BTreeSet<RaftId>, MembershipId)> {
+fn unfinished_change(replica: &Replica) -> Option<(BTreeSet<RaftId>, MembershipId)> {
     replica.raft.state(|state| {
         let voters = state.next_voters().filter(|_| state.is_leader())?;
         Some((voters, state.membership_id()))

@@ -114,7 +114,7 @@ impl Discovery {
     pub(crate) async fn run(&self, changed: impl Fn()) -> Result<(), IdentityError> {
         let mut reported = None;
         let mut pause = Duration::ZERO;
-        while self.identity.formed().is_none() {
+        while self.identity.formed_cluster().is_none() {
             let round = async {
                 tokio::time::sleep(pause).await;
                 let answers = self.probe_all(&self.configured).await;
@@ -126,7 +126,7 @@ impl Discovery {
             };
             let (mut step, answers) = tokio::select! {
                 biased;
-                formed = self.identity.announced() => (DiscoveryAction::Adopt(formed), Vec::new()),
+                formed = self.identity.await_announcement() => (DiscoveryAction::Adopt(formed), Vec::new()),
                 decided = round => decided,
             };
             if self.join_only
@@ -162,7 +162,7 @@ impl Discovery {
                 }
                 DiscoveryAction::Adopt(formed) => return self.adopt(formed).await,
                 DiscoveryAction::Join { .. } => {
-                    if let JoinAnswer::Accepted(formed) = self.ask_each(answers, |_| true).await {
+                    if let JoinAnswer::Accepted(formed) = self.ask_each_to_join(answers, |_| true).await {
                         tracing::info!(target: "node", "joining cluster {}", formed.cluster_id);
                         return self.adopt(formed).await;
                     }
@@ -183,10 +183,10 @@ impl Discovery {
         let members = formed.founding.members.values();
         let others = members.filter(|member| member.name != self.own.name);
         join_all(others.map(|member| async move {
-            let link = self.links.to(member);
+            let link = self.links.link_to(member);
             let is_understood = link
                 .connected()
-                .is_some_and(|connected| connected.frames() >= FOUND_FRAMES);
+                .is_some_and(|connected| connected.max_frame_version() >= FOUND_FRAMES);
             if is_understood
                 && !mutant::is_broken(Mutant::ClusterNotAnnounced)
                 && let Err(error) = link
@@ -202,7 +202,7 @@ impl Discovery {
     async fn adopt(&self, formed: FormedCluster) -> Result<(), IdentityError> {
         self.names.learn_all(&formed.founding);
         let identity = self.identity.clone();
-        runtime::blocking(move || identity.adopt(formed)).await?
+        runtime::blocking(move || identity.adopt_cluster(formed)).await?
     }
 
     /// Asks each of `members`, except this node, whether it has a cluster.
@@ -213,7 +213,7 @@ impl Discovery {
                 name: self.own.name.clone(),
                 configured: self.configured.clone(),
             });
-            let reply = match self.links.to(member).call(probe, None, CALL_TIMEOUT).await {
+            let reply = match self.links.link_to(member).call(probe, None, CALL_TIMEOUT).await {
                 Ok(Response::Probe(reply)) => Some(reply),
                 Ok(_) | Err(_) => None,
             };
@@ -232,7 +232,7 @@ impl Discovery {
         for _ in 0..2 {
             match self
                 .links
-                .to(&asked)
+                .link_to(&asked)
                 .call(self.join_request(), None, CALL_TIMEOUT)
                 .await
             {
@@ -241,7 +241,7 @@ impl Discovery {
                     return JoinAnswer::Accepted(formed);
                 }
                 Ok(Response::Join(JoinReply::NotLeader(Some(leader)))) if leader.name != self.own.name => {
-                    self.links.addresses.hint(leader.clone());
+                    self.links.addresses.record_leader_hint(leader.clone());
                     asked = leader;
                 }
                 Ok(Response::Join(JoinReply::Refused(reason))) => {
@@ -259,7 +259,7 @@ impl Discovery {
 
     /// Sends a join request to each node in `answers` whose cluster passes `wanted`, until a leader answers. Asking a
     /// single node is not enough: that node may know no leader, for example because it was removed from the cluster.
-    async fn ask_each(
+    async fn ask_each_to_join(
         &self,
         answers: Vec<(Member, Option<ProbeReply>)>,
         wanted: impl Fn(ClusterId) -> bool,
@@ -281,12 +281,13 @@ impl Discovery {
     ///
     /// Besides the nodes in `cluster.yaml`, it tries `members`, the last known membership. That matters after all nodes
     /// were replaced, when the file may list no current member.
-    pub(crate) async fn ask_again(&self, mut members: Vec<Member>) -> JoinAnswer {
+    pub(crate) async fn ask_to_become_voter(&self, mut members: Vec<Member>) -> JoinAnswer {
         members.retain(|member| self.configured.iter().all(|known| known.name != member.name));
         members.extend(self.configured.iter().cloned());
-        let own = self.identity.formed().map(|formed| formed.cluster_id);
+        let own = self.identity.formed_cluster().map(|formed| formed.cluster_id);
         let answers = self.probe_all(&members).await;
-        self.ask_each(answers, |cluster| Some(cluster) == own).await
+        self.ask_each_to_join(answers, |cluster| Some(cluster) == own)
+            .await
     }
 
     fn join_request(&self) -> Request {

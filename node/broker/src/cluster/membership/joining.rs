@@ -32,7 +32,7 @@ use crate::{
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handler of join requests. One node joins at a time.
-pub(crate) struct Joining {
+pub(crate) struct JoinHandler {
     pub identity: SharedIdentity,
     pub replica: ReplicaCell,
     pub names: Arc<Names>,
@@ -53,9 +53,9 @@ struct JoinInProgress {
 }
 
 /// Marks a join as in progress. Dropping it allows the next join.
-struct Slot(CurrentJoin);
+struct JoinGuard(CurrentJoin);
 
-impl Drop for Slot {
+impl Drop for JoinGuard {
     fn drop(&mut self) {
         *self.0.0.lock() = None;
     }
@@ -64,7 +64,7 @@ impl Drop for Slot {
 impl CurrentJoin {
     /// Marks a join of the node `id` as in progress. Returns `None` while any join is in progress, including an earlier
     /// join of the same node.
-    fn begin(&self, id: RaftId, name: &str) -> Option<Slot> {
+    fn begin(&self, id: RaftId, name: &str) -> Option<JoinGuard> {
         let mut current = self.0.lock();
         let Some(other) = current.as_mut() else {
             *current = Some(JoinInProgress {
@@ -72,7 +72,7 @@ impl CurrentJoin {
                 name: name.to_owned(),
                 waiting: BTreeSet::new(),
             });
-            return Some(Slot(self.clone()));
+            return Some(JoinGuard(self.clone()));
         };
         if other.id != id && other.waiting.insert(id) {
             tracing::info!(target: "raft", "{name} waits to join: {} is joining", other.name);
@@ -81,11 +81,11 @@ impl CurrentJoin {
     }
 }
 
-impl Joining {
+impl JoinHandler {
     /// Answers a join request at once. The join itself continues in the background. If the join fails, the node sends
     /// its request again.
     pub(crate) fn handle(&self, join: JoinRequest) -> JoinReply {
-        let (Some(replica), Some(formed)) = (self.replica.get(), self.identity.introduction()) else {
+        let (Some(replica), Some(formed)) = (self.replica.get(), self.identity.cluster_description()) else {
             return JoinReply::NotLeader(None);
         };
         match replica.leader() {
@@ -102,7 +102,7 @@ impl Joining {
             Some(Admission::Admit) => {}
             Some(Admission::Voter) => return JoinReply::Accepted(formed),
             Some(Admission::Refuse(reason)) => {
-                self.dismiss(replica, &join);
+                self.remove_refused_learner(replica, &join);
                 return JoinReply::Refused(reason);
             }
             None => return JoinReply::NotLeader(None),
@@ -135,7 +135,7 @@ impl Joining {
 
     /// Removes a node from the membership after its join was refused, if the node is a learner and a voter has the same
     /// name. Such a learner would never become a voter, and would otherwise stay a member forever.
-    fn dismiss(&self, replica: Arc<Replica>, join: &JoinRequest) {
+    fn remove_refused_learner(&self, replica: Arc<Replica>, join: &JoinRequest) {
         let (id, name) = (join.raft_id, join.member.name.clone());
         let known = replica.raft.state(|state| {
             let mut voters = state.voters().filter_map(|voter| state.member(voter));
@@ -181,7 +181,7 @@ impl Joining {
         let has_majority = |within| state.since_quorum_ack().is_some_and(|age| age <= within);
         let is_possible = match &admission {
             Admission::Voter => true,
-            Admission::Admit => has_majority(timings.cut_off()),
+            Admission::Admit => has_majority(timings.isolation_timeout()),
             Admission::Refuse(_) => has_majority(timings.member_silence) && state.is_membership_committed(),
         };
         is_possible.then_some(admission)
@@ -223,11 +223,16 @@ async fn admit(replica: &Replica, join: JoinRequest, requested: &CurrentRequest)
 /// Tells a joining node which kinds of backup the cluster lacks. After a restore, only the first node has this
 /// information. The alert about missing backups must continue even if that node is lost.
 async fn tell_missing_backups(replica: &Replica, id: RaftId, member: &Member) -> anyhow::Result<()> {
-    const LOST: &str = "the connection to it was lost";
-    let [continuous, file] = replica.backups.missing();
+    const CONNECTION_LOST_TEXT: &str = "the connection to it was lost";
+    let [continuous, file] = replica.backups.missing_kinds();
     if continuous || file {
-        let link = replica.links.get(member).context(LOST)?;
-        if link.connected().context(LOST)?.frames() >= MISSING_BACKUPS_FRAMES {
+        let link = replica.links.get(member).context(CONNECTION_LOST_TEXT)?;
+        if link
+            .connected()
+            .context(CONNECTION_LOST_TEXT)?
+            .max_frame_version()
+            >= MISSING_BACKUPS_FRAMES
+        {
             link.call(
                 Request::MissingBackups { continuous, file },
                 Some(id),

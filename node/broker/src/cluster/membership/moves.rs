@@ -17,7 +17,7 @@ use wiber_protocol::{ids::RaftId, membership::Member};
 use crate::{raft::MembershipId, replica::Replica};
 
 /// The pause between two comparisons of the addresses.
-const PAUSE: Duration = Duration::from_secs(1);
+const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Compares the members' addresses with the stored ones. While this node leads, stores the addresses that have changed.
 /// Runs until it is dropped.
@@ -27,39 +27,42 @@ pub(crate) async fn run(replica: Arc<Replica>, own: Member) {
             let members = state.membership().members;
             (members, state.membership_id(), state.is_leader())
         });
-        check_own(&replica, &own);
-        replica.links.addresses.admit(|id| members.contains_key(&id));
+        check_own_address(&replica, &own);
+        replica
+            .links
+            .addresses
+            .promote_new_members(|id| members.contains_key(&id));
         // Close the links to non-members, but only while there is a leader. Without one, this node may need links to
         // nodes that are missing from its copy of the membership.
         if leads || replica.hears_leader() {
             let is_member = |name: &str| members.values().any(|member| member.name == name);
-            replica.links.keep(is_member);
+            replica.links.close_unneeded(is_member);
         }
         if leads {
             let found = members.into_iter().map(|(id, stored)| {
                 let found = address_of(&replica, &own, id, &stored);
                 (id, stored, found)
             });
-            let changed = changed(found.collect());
+            let changed = changed_addresses(found.collect());
             if !changed.is_empty() {
-                store(&replica, &changed, &known).await;
+                store_addresses(&replica, &changed, &known).await;
             }
         }
-        replica.await_period(PAUSE).await;
+        replica.await_period(ADDRESS_CHECK_INTERVAL).await;
     }
 }
 
 /// Compares this node's address with the one in the membership. Must be called before the node connects to others.
-pub(crate) fn check_own(replica: &Replica, own: &Member) {
+pub(crate) fn check_own_address(replica: &Replica, own: &Member) {
     let stored = replica.raft.state(|state| state.member(replica.own).cloned());
     if let Some(stored) = stored {
-        replica.links.addresses.check_own(own, &stored);
+        replica.links.addresses.check_own_address(own, &stored);
     }
 }
 
 /// Returns the members whose stored address must be replaced. Input and result are `(id, stored address, actual
 /// address)`. The actual address is `None` if the member was not found.
-fn changed(members: Vec<(RaftId, Member, Option<Member>)>) -> Vec<(RaftId, Member, Member)> {
+fn changed_addresses(members: Vec<(RaftId, Member, Option<Member>)>) -> Vec<(RaftId, Member, Member)> {
     let are_all_found = members.iter().all(|(_, _, found)| found.is_some());
     let mut found = members
         .iter()
@@ -86,7 +89,7 @@ fn address_of(replica: &Replica, own: &Member, id: RaftId, stored: &Member) -> O
 }
 
 /// Stores the new addresses of members. Each item of `changed` is `(id, stored address, new address)`.
-async fn store(replica: &Replica, changed: &[(RaftId, Member, Member)], known: &MembershipId) {
+async fn store_addresses(replica: &Replica, changed: &[(RaftId, Member, Member)], known: &MembershipId) {
     let found = changed.iter().map(|(id, _, found)| (*id, found.clone()));
     if let Err(error) = replica.raft.set_addresses(found.collect(), known).await {
         // The change fails if another membership change is in progress, or if this node no longer leads. The next
@@ -106,7 +109,7 @@ mod tests {
 
     /// Returns how many addresses would be replaced. Each member is given as `(stored port, port at which it was
     /// found)`.
-    fn count(members: &[(u16, Option<u16>)]) -> usize {
+    fn count_replaced_addresses(members: &[(u16, Option<u16>)]) -> usize {
         let at = |port: u16| Member {
             name: "n".into(),
             host: "127.0.0.1".into(),
@@ -114,15 +117,24 @@ mod tests {
         };
         let members = members.iter().zip(1..);
         let members = members.map(|((stored, found), id)| (RaftId(id), at(*stored), found.map(at)));
-        changed(members.collect()).len()
+        changed_addresses(members.collect()).len()
     }
 
     #[test]
     fn a_possible_copy_stores_no_address_until_it_knows_all() {
-        assert_eq!(count(&[(1, Some(11)), (2, Some(12)), (3, None)]), 0);
-        assert_eq!(count(&[(1, Some(11)), (2, Some(12)), (3, Some(13))]), 3);
+        assert_eq!(
+            count_replaced_addresses(&[(1, Some(11)), (2, Some(12)), (3, None)]),
+            0
+        );
+        assert_eq!(
+            count_replaced_addresses(&[(1, Some(11)), (2, Some(12)), (3, Some(13))]),
+            3
+        );
         // One member is still at its stored address. That proves this is the original cluster and not a copy, so the
         // moved member's new address is stored.
-        assert_eq!(count(&[(1, Some(11)), (2, Some(2)), (3, None)]), 1);
+        assert_eq!(
+            count_replaced_addresses(&[(1, Some(11)), (2, Some(2)), (3, None)]),
+            1
+        );
     }
 }

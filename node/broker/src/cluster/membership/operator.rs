@@ -38,12 +38,12 @@ use crate::{
 const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a membership change waits for its new node to ask to join. After this time, another requested change may
 /// replace the waiting change.
-const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
+const REPLACEABLE_AFTER: Duration = Duration::from_secs(30);
 /// How long a request waits for an obstacle to clear: another change that is not complete, or members that do not
 /// answer.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const UNFINISHED: &str = "a change of the members is not complete: it needs a majority of the old and of the new voters; start \
+const UNFINISHED_CHANGE_TEXT: &str = "a change of the members is not complete: it needs a majority of the old and of the new voters; start \
                           those that do not answer, and free space on full disks";
 
 /// Why a change of the members was not done.
@@ -91,7 +91,7 @@ impl CurrentRequest {
     ///
     /// Only one change can be open at a time. But a change that waits for a new node can be replaced in two cases: at
     /// once by a request that removes that node, and by any request if the node has not asked to join for
-    /// [`GIVE_WAY_AFTER`].
+    /// [`REPLACEABLE_AFTER`].
     ///
     /// The callback `has_joined` tells whether the named node is a member or is copying the log.
     fn open(
@@ -107,7 +107,7 @@ impl CurrentRequest {
                 return Ok(other);
             }
             let awaited = change.adds().filter(|name| !has_joined(name));
-            let rest = GIVE_WAY_AFTER.saturating_sub(other.since.elapsed());
+            let rest = REPLACEABLE_AFTER.saturating_sub(other.since.elapsed());
             cancels_wait =
                 matches!(&requested.change, Change::Remove { id } if change.adds() == Some(id.as_str()));
             if !cancels_wait && (awaited.is_none() || !rest.is_zero()) {
@@ -153,7 +153,7 @@ impl Operator {
         let Leader::Other { member, .. } = replica.leader() else {
             return None;
         };
-        let Member { name: id, host, port } = replica.links.current(&member).unwrap_or(member);
+        let Member { name: id, host, port } = replica.links.current_address(&member).unwrap_or(member);
         Some(NodeSpec { id, host, port })
     }
 
@@ -192,24 +192,24 @@ impl Operator {
             (leader, state.membership_index(), members)
         });
         Members {
-            leader: leader.map(|id| self.names.of(id)),
+            leader: leader.map(|id| self.names.name_of(id)),
             membership_index,
             members,
             change: self.requested.get().map(|requested| requested.change.to_string()),
         }
     }
 
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         let replica = self.replica.get();
         replica.is_some_and(|replica| matches!(replica.leader(), Leader::Own { .. }))
     }
 
     /// Changes the members as the leader. Returns when the change is complete. If the caller stops waiting, a step that
     /// has begun is still completed.
-    pub async fn change(&self, request: &ChangeRequest) -> Result<(), ChangeError> {
+    pub async fn change_members(&self, request: &ChangeRequest) -> Result<(), ChangeError> {
         let change = request.change().map_err(ChangeError::Invalid)?;
         let replica = self.replica.get().ok_or(ChangeError::NotLeader)?;
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(ChangeError::NotLeader);
         }
         let is_member = |name: &str| {
@@ -231,14 +231,15 @@ impl Operator {
                 let reason = format!("the cluster is no longer {change}: {other} was requested");
                 return Err(ChangeError::Refused(reason));
             }
-            let (obstacle, patience) = match self.advance(&replica, &change, last, &mut is_begun).await? {
-                Progress::Done => return Ok(()),
-                Progress::Step => {
-                    blocked = None;
-                    continue;
-                }
-                Progress::Blocked(obstacle, patience) => (obstacle, patience),
-            };
+            let (obstacle, patience) =
+                match self.run_next_step(&replica, &change, last, &mut is_begun).await? {
+                    Progress::Done => return Ok(()),
+                    Progress::Step => {
+                        blocked = None;
+                        continue;
+                    }
+                    Progress::Blocked(obstacle, patience) => (obstacle, patience),
+                };
             let (_, since) = blocked
                 .filter(|(before, _)| *before == patience)
                 .unwrap_or_else(|| (patience, Instant::now()));
@@ -253,7 +254,7 @@ impl Operator {
     }
 
     /// Does the next step of a change. `last` is the index of the last log entry when the change was requested.
-    async fn advance(
+    async fn run_next_step(
         &self,
         replica: &Replica,
         change: &Change,
@@ -264,10 +265,10 @@ impl Operator {
         let look = |state: RaftState<'_>| {
             let is_cut_off = state
                 .since_quorum_ack()
-                .is_some_and(|age| age > timings.cut_off());
+                .is_some_and(|age| age > timings.isolation_timeout());
             state.is_leader().then(|| {
                 let is_joint = state.next_voters().is_some();
-                let situation = situation(state, last, timings);
+                let situation = leader_view(state, last, timings);
                 (situation, state.membership_id(), is_joint, is_cut_off)
             })
         };
@@ -282,7 +283,10 @@ impl Operator {
             return Err(ChangeError::NotLeader);
         }
         if is_joint {
-            return Ok(Progress::Blocked(UNFINISHED.to_owned(), OBSTACLE_TIMEOUT));
+            return Ok(Progress::Blocked(
+                UNFINISHED_CHANGE_TEXT.to_owned(),
+                OBSTACLE_TIMEOUT,
+            ));
         }
         situation.known = self.names.all();
         situation
@@ -335,7 +339,7 @@ enum Progress {
     Blocked(String, Duration),
 }
 
-fn situation(state: RaftState<'_>, last: u64, timings: &Timings) -> LeaderView {
+fn leader_view(state: RaftState<'_>, last: u64, timings: &Timings) -> LeaderView {
     let with_vote: BTreeSet<RaftId> = state.voters().collect();
     let members = state.members().map(|(id, member)| (id, member.name.clone()));
     let (voters, learners) = members.partition(|(id, _)| with_vote.contains(id));
@@ -374,7 +378,7 @@ async fn commit(replica: &Replica, known: MembershipId, step: MembershipAction) 
 mod tests {
     use super::*;
 
-    fn requested(change: Change) -> RequestedChange {
+    fn requested_change(change: Change) -> RequestedChange {
         RequestedChange {
             change,
             host: None,
@@ -383,16 +387,16 @@ mod tests {
     }
 
     fn add(id: &str) -> RequestedChange {
-        requested(Change::Add { id: id.to_owned() })
+        requested_change(Change::Add { id: id.to_owned() })
     }
 
     fn remove(id: &str) -> RequestedChange {
-        requested(Change::Remove { id: id.to_owned() })
+        requested_change(Change::Remove { id: id.to_owned() })
     }
 
     #[test]
     fn a_wait_for_a_node_gives_way_when_it_has_lasted_long() {
-        let long_ago = Instant::now().checked_sub(GIVE_WAY_AFTER);
+        let long_ago = Instant::now().checked_sub(REPLACEABLE_AFTER);
         for (since, has_joined, gives_way) in [
             (long_ago, false, true),
             (long_ago, true, false),

@@ -15,13 +15,13 @@ use wiber_protocol::{ids::ClusterId, membership::Member};
 use crate::{
     replica::{Replica, leader::Leader},
     rpc::{
-        link::{Link, Presence},
+        link::{Link, PeerProcessState},
         shared_identity::SharedIdentity,
     },
 };
 
 /// The pause between two checks of the other nodes.
-const PAUSE: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct OtherClusters {
     pub(crate) replica: Arc<Replica>,
@@ -36,37 +36,37 @@ impl OtherClusters {
         let mut links = Vec::new();
         loop {
             // Keep the links from one check to the next, so that their connections stay open.
-            links = self.look(links).await;
-            tokio::time::sleep(PAUSE).await;
+            links = self.check_other_nodes(links).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
     /// Runs the first check, before this node serves clients. Skips the check if most of the nodes in `cluster.yaml`
     /// are members of this node's cluster.
-    pub(crate) async fn first_look(&self) {
-        if !self.is_most_of_config() {
-            self.look(Vec::new()).await;
+    pub(crate) async fn check_at_startup(&self) {
+        if !self.has_most_configured_nodes() {
+            self.check_other_nodes(Vec::new()).await;
         }
     }
 
     /// Checks which clusters the other nodes belong to, and puts this node in or out of service. Reuses the `open`
     /// links, and returns the links for the next round.
-    async fn look(&self, open: Vec<Link>) -> Vec<Link> {
+    async fn check_other_nodes(&self, open: Vec<Link>) -> Vec<Link> {
         let links = self.links();
         drop(open);
         join_all(links.iter().map(async |link| {
             let mut presence = link.presence();
-            let is_untried = *presence.borrow_and_update() == Presence::Unknown;
+            let is_untried = *presence.borrow_and_update() == PeerProcessState::Unknown;
             if is_untried {
                 drop(tokio::time::timeout(self.replica.timings.comparison, presence.changed()).await);
             }
         }))
         .await;
-        self.judge(&links);
+        self.update_service_state(&links);
         links
     }
 
-    fn is_most_of_config(&self) -> bool {
+    fn has_most_configured_nodes(&self) -> bool {
         let covered = self.replica.raft.state(|state| {
             let is_member = |node: &&Member| state.members().any(|(_, member)| member.name == node.name);
             self.configured.iter().filter(is_member).count()
@@ -78,15 +78,15 @@ impl OtherClusters {
     /// contains most of the configured nodes, because no check is needed then.
     fn links(&self) -> Vec<Link> {
         let is_led = || self.replica.hears_leader() || matches!(self.replica.leader(), Leader::Own { .. });
-        if self.is_most_of_config() && is_led() {
+        if self.has_most_configured_nodes() && is_led() {
             return Vec::new();
         }
         let others = self.configured.iter().filter(|node| node.name != self.own.name);
-        others.map(|node| self.replica.links.to(node)).collect()
+        others.map(|node| self.replica.links.link_to(node)).collect()
     }
 
-    fn judge(&self, links: &[Link]) {
-        let Some(formed) = self.identity.formed() else {
+    fn update_service_state(&self, links: &[Link]) {
+        let Some(formed) = self.identity.formed_cluster() else {
             return;
         };
         let found = links.iter().filter_map(|link| {
@@ -105,7 +105,7 @@ impl OtherClusters {
             };
             Some((connected.address.name.clone(), cluster))
         });
-        let reason = objection(formed.cluster_id, found.collect());
+        let reason = out_of_service_reason(formed.cluster_id, found.collect());
         self.replica.out_of_service.send_if_modified(|out| {
             let is_new = out.other_cluster != reason;
             if is_new {
@@ -123,7 +123,7 @@ impl OtherClusters {
 
 /// Returns a reason to take this node out of service if another cluster has at least as many nodes as this node's
 /// cluster, `own`. `found` lists `(name, cluster)` for each other node in `cluster.yaml` that has answered.
-fn objection(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> {
+fn out_of_service_reason(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> {
     let mut names: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
     for (name, cluster) in found {
         names.entry(cluster).or_default().push(name);
@@ -144,21 +144,21 @@ fn objection(own: ClusterId, found: Vec<(String, ClusterId)>) -> Option<String> 
 mod tests {
     use super::*;
 
-    fn is_out(others: &[u128]) -> bool {
+    fn goes_out_of_service(others: &[u128]) -> bool {
         let found = others.iter().zip(2..);
         let found = found.map(|(cluster, number)| (format!("n{number}"), ClusterId(*cluster)));
-        objection(ClusterId(1), found.collect()).is_some()
+        out_of_service_reason(ClusterId(1), found.collect()).is_some()
     }
 
     #[test]
     fn the_cluster_with_most_running_nodes_goes_on() {
-        assert!(!is_out(&[]));
-        assert!(!is_out(&[1, 2]));
-        assert!(is_out(&[2]));
-        assert!(is_out(&[2, 2]));
-        assert!(!is_out(&[1, 1, 2, 2]));
+        assert!(!goes_out_of_service(&[]));
+        assert!(!goes_out_of_service(&[1, 2]));
+        assert!(goes_out_of_service(&[2]));
+        assert!(goes_out_of_service(&[2, 2]));
+        assert!(!goes_out_of_service(&[1, 1, 2, 2]));
         // Each of the three nodes was restored from its own backup and has its own cluster. No cluster is the largest,
         // so this node goes out of service.
-        assert!(is_out(&[2, 3]));
+        assert!(goes_out_of_service(&[2, 3]));
     }
 }

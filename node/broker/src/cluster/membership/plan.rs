@@ -96,11 +96,11 @@ pub(crate) fn next_step(
     match change {
         Change::Add { id } if is_voter(id) => Ok(MembershipAction::Done),
         Change::Add { id } => now.check_name(id).map(|()| MembershipAction::AwaitJoin),
-        Change::Remove { id } => remove(id, is_begun, now),
+        Change::Remove { id } => plan_removal(id, is_begun, now),
         // The new member has joined, which normally removes the old member too. But if the old member was the leader,
         // it must still be removed here.
-        Change::Replace { id, with } if is_voter(with) && is_begun => remove(id, true, now),
-        Change::Replace { id, with } if is_voter(with) => match remove(id, false, now) {
+        Change::Replace { id, with } if is_voter(with) && is_begun => plan_removal(id, true, now),
+        Change::Replace { id, with } if is_voter(with) => match plan_removal(id, false, now) {
             // The member to remove is a former member, so the request repeats a change that is already complete.
             Err(Refusal::NoSuchMember(_)) if now.known.contains(id) => Ok(MembershipAction::Done),
             Err(Refusal::NoSuchMember(reason)) => Err(Refusal::NoSuchMember(reason)),
@@ -109,7 +109,7 @@ pub(crate) fn next_step(
                  remove {id}`"
             ))),
         },
-        Change::Replace { id, with } => match remove(id, false, now) {
+        Change::Replace { id, with } => match plan_removal(id, false, now) {
             Err(Refusal::NoSuchMember(reason)) => Err(Refusal::NoSuchMember(reason)),
             step => {
                 now.check_name(with)?;
@@ -124,7 +124,7 @@ pub(crate) fn next_step(
     }
 }
 
-fn remove(name: &str, is_begun: bool, now: &LeaderView) -> Result<MembershipAction, Refusal> {
+fn plan_removal(name: &str, is_begun: bool, now: &LeaderView) -> Result<MembershipAction, Refusal> {
     let named = |members: &BTreeMap<RaftId, String>| -> BTreeSet<RaftId> {
         let named = members.iter().filter(|(_, member)| *member == name);
         named.map(|(id, _)| *id).collect()
@@ -135,7 +135,7 @@ fn remove(name: &str, is_begun: bool, now: &LeaderView) -> Result<MembershipActi
             false => Ok(MembershipAction::RemoveLearners(learners)),
             true if is_begun => Ok(MembershipAction::Done),
             true => {
-                let members = names(now.members());
+                let members = join_sorted_names(now.members());
                 let reason = format!("{name} is not a member; the members are {members}");
                 Err(Refusal::NoSuchMember(reason))
             }
@@ -170,7 +170,7 @@ fn check_majority(name: &str, rest: &BTreeSet<RaftId>, now: &LeaderView) -> Resu
     if ready.len() >= majority {
         return Ok(());
     }
-    let named = |ids: &[RaftId]| names(ids.iter().filter_map(|id| now.voters.get(id)));
+    let named = |ids: &[RaftId]| join_sorted_names(ids.iter().filter_map(|id| now.voters.get(id)));
     let reason = if live.len() < majority {
         format!(
             "{} of {} voters would answer, and {majority} are needed; {} does not answer: start it, or remove it first",
@@ -190,7 +190,7 @@ fn check_majority(name: &str, rest: &BTreeSet<RaftId>, now: &LeaderView) -> Resu
     Err(Refusal::Unsafe(format!("without {name}, {reason}")))
 }
 
-fn names<'a>(names: impl Iterator<Item = &'a String>) -> String {
+fn join_sorted_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
     let mut names: Vec<&str> = names.map(String::as_str).collect();
     names.sort_unstable();
     names.join(", ")
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     /// Creates a situation in which n1 leads. Voters with a `!` after their name do not answer.
-    fn voters(of: &[&str]) -> LeaderView {
+    fn view_with_voters(of: &[&str]) -> LeaderView {
         let mut now = LeaderView {
             own: RaftId(1),
             ..LeaderView::default()
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(change: &Change, now: &LeaderView, expected: &MembershipAction) {
+    fn assert_next_step(change: &Change, now: &LeaderView, expected: &MembershipAction) {
         assert_eq!(next_step(change, false, now).as_ref(), Ok(expected));
     }
 
@@ -245,67 +245,75 @@ mod tests {
     #[test]
     fn a_member_is_added_by_its_own_request_to_join() {
         let add = Change::Add { id: "n4".to_owned() };
-        check(&add, &voters(&["n1", "n2", "n3"]), &MembershipAction::AwaitJoin);
-        check(&add, &voters(&["n1", "n2", "n3", "n4!"]), &MembershipAction::Done);
+        assert_next_step(
+            &add,
+            &view_with_voters(&["n1", "n2", "n3"]),
+            &MembershipAction::AwaitJoin,
+        );
+        assert_next_step(
+            &add,
+            &view_with_voters(&["n1", "n2", "n3", "n4!"]),
+            &MembershipAction::Done,
+        );
     }
 
     #[test]
     fn a_mistyped_name_is_refused_with_the_right_one() {
-        let mut now = voters(&["n1", "n2", "n3"]);
+        let mut now = view_with_voters(&["n1", "n2", "n3"]);
         let add = |id: &str| Change::Add { id: id.to_owned() };
         let similar = "N1 is unknown; did you mean n1, which already is a member?";
         assert_eq!(refusal(&add("N1"), &now), similar);
         assert_eq!(refusal(&replace("n3", "N1"), &now), similar);
-        check(&add("N4"), &now, &MembershipAction::AwaitJoin);
+        assert_next_step(&add("N4"), &now, &MembershipAction::AwaitJoin);
         now.known = ["n4".to_owned()].into();
         assert_eq!(refusal(&add("N4"), &now), "N4 is unknown; did you mean n4?");
         // A name that differs from another only in case is accepted if nodes with both names exist.
         now.known = ["n4", "N4"].map(str::to_owned).into();
-        check(&add("N4"), &now, &MembershipAction::AwaitJoin);
+        assert_next_step(&add("N4"), &now, &MembershipAction::AwaitJoin);
     }
 
     #[test]
     fn a_voter_is_removed_whether_it_answers_or_not() {
-        check(
+        assert_next_step(
             &remove("n3"),
-            &voters(&["n1", "n2", "n3"]),
+            &view_with_voters(&["n1", "n2", "n3"]),
             &MembershipAction::SetVoters(ids(&[1, 2])),
         );
-        check(
+        assert_next_step(
             &remove("n3"),
-            &voters(&["n1", "n2", "n3!"]),
+            &view_with_voters(&["n1", "n2", "n3!"]),
             &MembershipAction::SetVoters(ids(&[1, 2])),
         );
     }
 
     #[test]
     fn the_leader_hands_leadership_over_before_it_is_removed() {
-        check(
+        assert_next_step(
             &remove("n1"),
-            &voters(&["n1", "n2", "n3"]),
+            &view_with_voters(&["n1", "n2", "n3"]),
             &MembershipAction::HandOver,
         );
-        check(
+        assert_next_step(
             &replace("n1", "n4"),
-            &voters(&["n1", "n2", "n3"]),
+            &view_with_voters(&["n1", "n2", "n3"]),
             &MembershipAction::HandOver,
         );
-        assert!(refusal(&remove("n1"), &voters(&["n1", "n2", "n3!"])).contains("remove it first"));
+        assert!(refusal(&remove("n1"), &view_with_voters(&["n1", "n2", "n3!"])).contains("remove it first"));
     }
 
     #[test]
     fn a_removal_is_refused_if_no_majority_of_the_rest_answers() {
-        let reason = refusal(&remove("n2"), &voters(&["n1", "n2", "n3!"]));
+        let reason = refusal(&remove("n2"), &view_with_voters(&["n1", "n2", "n3!"]));
         assert_eq!(
             reason,
             "without n2, 1 of 2 voters would answer, and 2 are needed; n3 does not answer: start it, or remove it first"
         );
-        check(
+        assert_next_step(
             &remove("n2"),
-            &voters(&["n1", "n2", "n3", "n4!"]),
+            &view_with_voters(&["n1", "n2", "n3", "n4!"]),
             &MembershipAction::SetVoters(ids(&[1, 3, 4])),
         );
-        let only = refusal(&remove("n1"), &voters(&["n1"]));
+        let only = refusal(&remove("n1"), &view_with_voters(&["n1"]));
         assert!(only.starts_with("n1 is the only voter"), "{only}");
     }
 
@@ -313,20 +321,20 @@ mod tests {
     /// cluster accepted no messages.
     #[test]
     fn a_removal_is_refused_if_no_majority_of_the_rest_has_the_log() {
-        let mut now = voters(&["n1", "n2", "n3"]);
+        let mut now = view_with_voters(&["n1", "n2", "n3"]);
         now.lagging = ids(&[3]);
         let reason = refusal(&remove("n2"), &now);
         let expected = "without n2, 1 of 2 voters would have the whole log, and 2 are needed; n3 lacks the newest entries";
         assert!(reason.starts_with(expected), "{reason}");
-        check(&remove("n3"), &now, &MembershipAction::SetVoters(ids(&[1, 2])));
-        let mut now = voters(&["n1", "n2", "n3", "n4"]);
+        assert_next_step(&remove("n3"), &now, &MembershipAction::SetVoters(ids(&[1, 2])));
+        let mut now = view_with_voters(&["n1", "n2", "n3", "n4"]);
         now.lagging = ids(&[3]);
-        check(&remove("n2"), &now, &MembershipAction::SetVoters(ids(&[1, 3, 4])));
+        assert_next_step(&remove("n2"), &now, &MembershipAction::SetVoters(ids(&[1, 3, 4])));
     }
 
     #[test]
     fn an_unknown_member_is_an_error_only_at_the_first_attempt() {
-        let now = voters(&["n1", "n2"]);
+        let now = view_with_voters(&["n1", "n2"]);
         let reason = refusal(&remove("n9"), &now);
         assert_eq!(reason, "n9 is not a member; the members are n1, n2");
         assert_eq!(next_step(&remove("n9"), true, &now), Ok(MembershipAction::Done));
@@ -335,37 +343,37 @@ mod tests {
 
     #[test]
     fn a_member_without_a_vote_is_removed_at_once() {
-        let mut now = voters(&["n1", "n2!"]);
+        let mut now = view_with_voters(&["n1", "n2!"]);
         now.learners.insert(RaftId(4), "n4".to_owned());
-        check(&remove("n4"), &now, &MembershipAction::RemoveLearners(ids(&[4])));
+        assert_next_step(&remove("n4"), &now, &MembershipAction::RemoveLearners(ids(&[4])));
     }
 
     #[test]
     fn a_replaced_member_goes_when_the_new_one_votes() {
-        let dead = voters(&["n1", "n2", "n3!"]);
-        check(&replace("n3", "n4"), &dead, &MembershipAction::AwaitJoin);
+        let dead = view_with_voters(&["n1", "n2", "n3!"]);
+        assert_next_step(&replace("n3", "n4"), &dead, &MembershipAction::AwaitJoin);
         // The new member has joined, but the old one is still there, for example because the leader failed in between.
-        let both = voters(&["n1", "n2", "n3!", "n4"]);
+        let both = view_with_voters(&["n1", "n2", "n3!", "n4"]);
         let next = |change: &Change, now: &LeaderView| next_step(change, true, now);
         let set = MembershipAction::SetVoters(ids(&[1, 2, 4]));
         assert_eq!(next(&replace("n3", "n4"), &both), Ok(set));
-        let replaced = voters(&["n1", "n2", "n4"]);
+        let replaced = view_with_voters(&["n1", "n2", "n4"]);
         assert_eq!(next(&replace("n3", "n4"), &replaced), Ok(MembershipAction::Done));
         // The only voter has no other voter to hand leadership over to, so the new member must join as a second voter
         // first.
-        check(
+        assert_next_step(
             &replace("n1", "n4"),
-            &voters(&["n1"]),
+            &view_with_voters(&["n1"]),
             &MembershipAction::AwaitJoin,
         );
-        let both = voters(&["n1", "n4"]);
+        let both = view_with_voters(&["n1", "n4"]);
         assert_eq!(next(&replace("n1", "n4"), &both), Ok(MembershipAction::HandOver));
     }
 
     /// Regression: a mistyped name removed a voter without a replacement.
     #[test]
     fn a_member_cannot_take_the_place_of_another_one() {
-        let mut now = voters(&["n1", "n2", "n3", "n4", "n5"]);
+        let mut now = view_with_voters(&["n1", "n2", "n3", "n4", "n5"]);
         now.known = ["n2", "n3", "n8"].map(str::to_owned).into();
         let reason = refusal(&replace("n3", "n2"), &now);
         assert!(
@@ -374,6 +382,6 @@ mod tests {
         );
         assert!(refusal(&replace("n9", "n2"), &now).starts_with("n9 is not a member"));
         // n8 is a former member, so the request counts as a repeat of a replacement that is already done.
-        check(&replace("n8", "n2"), &now, &MembershipAction::Done);
+        assert_next_step(&replace("n8", "n2"), &now, &MembershipAction::Done);
     }
 }

@@ -14,10 +14,10 @@ use crate::{
 };
 
 /// The pause between two join requests.
-const PAUSE: Duration = Duration::from_millis(500);
+const JOIN_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader that has had no majority for this long sends a join request, to find out whether it is still a member. A
 /// removed leader has no other way to find out: no node contacts it, so it never learns of the newer term.
-const DESERTED_AFTER: Duration = Duration::from_secs(5);
+const MEMBERSHIP_CHECK_AFTER: Duration = Duration::from_secs(5);
 
 /// Asks to join whenever this node is not a voter or hears no leader. Ends only when the engine stops, and then returns
 /// an error.
@@ -27,8 +27,11 @@ pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow
     let mut refused_us = None;
     loop {
         let is_voter = state.read(|state| state.voters().any(|id| id == replica.own));
-        let is_deserted =
-            state.read(|state| state.since_quorum_ack().is_some_and(|age| age > DESERTED_AFTER));
+        let is_deserted = state.read(|state| {
+            state
+                .since_quorum_ack()
+                .is_some_and(|age| age > MEMBERSHIP_CHECK_AFTER)
+        });
         let is_led = match replica.leader() {
             Leader::Own { .. } => !is_deserted,
             _ => replica.hears_leader(),
@@ -40,11 +43,11 @@ pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow
         }
         if (!is_voter || !is_led) && !replica.disk_hangs() {
             let members = state.read(|state| state.members().map(|(_, member)| member.clone()).collect());
-            if let JoinAnswer::Refused(reason) = discovery.ask_again(members).await {
+            if let JoinAnswer::Refused(reason) = discovery.ask_to_become_voter(members).await {
                 refused_us = Some(leave_service(replica, reason));
             }
         }
-        if let Ok(Err(stopped)) = timeout(PAUSE, leadership.changed()).await {
+        if let Ok(Err(stopped)) = timeout(JOIN_REQUEST_INTERVAL, leadership.changed()).await {
             match state.read(|state| state.failure()) {
                 Some(reason) => anyhow::bail!(reason),
                 None => return Err(stopped.into()),

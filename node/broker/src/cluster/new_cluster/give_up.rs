@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use wiber_folder::data_dir::DataDir;
-use wiber_net::admin::statuses;
+use wiber_net::admin::fetch_statuses;
 use wiber_protocol::{config::NodeSpec, ids::LogId};
 use wiber_state::StateLimits;
 use wiber_storage::{Damage, Log, LogOptions, NoObserver, OpenError, RealDisk};
@@ -14,7 +14,7 @@ use crate::index;
 
 /// Truncates a damaged log at the entry `given_up`, and returns whether the log was damaged. Fails if the damage is
 /// elsewhere. Also fails if a node in `others` is running, because that node may have an intact copy.
-pub(super) fn damaged(
+pub(super) fn truncate_damaged_log(
     folder: &DataDir,
     options: &LogOptions,
     given_up: Option<u64>,
@@ -41,8 +41,8 @@ pub(super) fn damaged(
              intact copy is left, add --give-up-entry {from}, which deletes this log entry and all later ones"
         );
     }
-    if let Some(running) = statuses(others)?.into_iter().flatten().next() {
-        return Err(still_runs(&running.id));
+    if let Some(running) = fetch_statuses(others)?.into_iter().flatten().next() {
+        return Err(still_running_error(&running.id));
     }
     tracing::warn!(target: "storage", "{error}: deleting the log from entry {from} on, as --give-up-entry says");
     damage.cut(&dir, options, &*disk)?;
@@ -51,7 +51,12 @@ pub(super) fn damaged(
 
 /// Cuts an intact log at the entry `from`, and first logs what the deleted entries contain. Applies no entry. Fails if
 /// the state before that entry cannot be built. `last` is the log's last entry.
-pub(super) fn intact(folder: &DataDir, options: &LogOptions, from: u64, last: LogId) -> anyhow::Result<()> {
+pub(super) fn truncate_intact_log(
+    folder: &DataDir,
+    options: &LogOptions,
+    from: u64,
+    last: LogId,
+) -> anyhow::Result<()> {
     let LogId { term, index: last } = last;
     if from > last + 1 {
         bail!(
@@ -82,10 +87,11 @@ pub(super) fn intact(folder: &DataDir, options: &LogOptions, from: u64, last: Lo
     for line in losses.lines() {
         tracing::warn!(target: "storage", "given up: {line}");
     }
-    Damage::declared(&dir, options.stamp, &*disk, from, (term, last))?.cut(&dir, options, &*disk)?;
+    Damage::declare_entry_damaged(&dir, options.stamp, &*disk, from, (term, last))?
+        .cut(&dir, options, &*disk)?;
     Ok(())
 }
 
-pub(super) fn still_runs(id: &str) -> anyhow::Error {
+pub(super) fn still_running_error(id: &str) -> anyhow::Error {
     anyhow::anyhow!("--give-up-entry: {id} still runs. Stop all other nodes first")
 }

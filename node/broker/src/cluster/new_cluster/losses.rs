@@ -12,9 +12,9 @@ use wiber_storage::Log;
 use crate::raft::APPEND_BYTES;
 
 /// Maximum number of topics that get a line each. The others are only counted.
-const LISTED_TOPICS: usize = 100;
+const MAX_LISTED_TOPICS: usize = 100;
 /// Maximum number of message ids in a topic's line.
-const LISTED_IDS: usize = 10;
+const MAX_LISTED_IDS: usize = 10;
 
 #[derive(Default)]
 pub(super) struct Losses {
@@ -62,7 +62,7 @@ impl Losses {
             return;
         }
         topic.messages += 1;
-        if topic.first_ids.len() < LISTED_IDS {
+        if topic.first_ids.len() < MAX_LISTED_IDS {
             topic.first_ids.push(record.id);
         }
     }
@@ -79,12 +79,15 @@ impl Losses {
             ),
             None => "no readable request of a client".to_owned(),
         }];
-        lines.extend(self.topics.iter().take(LISTED_TOPICS).map(|(name, topic)| {
+        lines.extend(self.topics.iter().take(MAX_LISTED_TOPICS).map(|(name, topic)| {
             let TopicLosses { messages, first_ids, changes } = topic;
             format!("in topic {name:?}, messages and jobs: {messages}; first ids: {first_ids:?}; other changes: {changes}")
         }));
-        if self.topics.len() > LISTED_TOPICS {
-            lines.push(format!("further topics: {}", self.topics.len() - LISTED_TOPICS));
+        if self.topics.len() > MAX_LISTED_TOPICS {
+            lines.push(format!(
+                "further topics: {}",
+                self.topics.len() - MAX_LISTED_TOPICS
+            ));
         }
         if self.unreadable_entries > 0 {
             lines.push(format!(

@@ -15,9 +15,9 @@ pub(super) struct Answer {
 
 /// The queue for the answers of one connection. Clones share the queue.
 #[derive(Clone)]
-pub(super) struct Answers(pub mpsc::Sender<Answer>);
+pub(super) struct AnswerQueue(pub mpsc::Sender<Answer>);
 
-impl Answers {
+impl AnswerQueue {
     /// Queues the answer to one request, and waits while the queue is full. Returns `None` when the connection is
     /// over.
     pub(super) async fn send(&self, request: Header, kind: RpcKind, response: Response) -> Option<()> {

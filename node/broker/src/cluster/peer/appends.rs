@@ -14,7 +14,7 @@ use wiber_protocol::{
 };
 use wiber_storage::{Log, UNFLUSHED_BYTES};
 
-use super::{answers::Answers, full_disk};
+use super::{answers::AnswerQueue, full_disk};
 use crate::{
     cluster::divergence::conflict,
     raft::{DecodedAppend, EngineStopped},
@@ -22,10 +22,10 @@ use crate::{
     rpc::APPEND_WINDOW,
 };
 
-pub(super) type Queue = mpsc::Sender<(Header, AppendRequest)>;
+pub(super) type AppendQueue = mpsc::Sender<(Header, AppendRequest)>;
 
 /// Starts the task that handles the appends of one connection. The task ends when the returned sender is dropped.
-pub(super) fn start(replica: ReplicaCell, answers: Answers) -> Queue {
+pub(super) fn start(replica: ReplicaCell, answers: AnswerQueue) -> AppendQueue {
     let (sender, mut queue) = mpsc::channel(APPEND_WINDOW);
     crate::platform::runtime::spawn(async move {
         let Some(replica) = replica.get() else { return };
@@ -43,7 +43,7 @@ async fn run_stream(
     replica: &Replica,
     first: (Header, AppendRequest),
     queue: &mut mpsc::Receiver<(Header, AppendRequest)>,
-    answers: &Answers,
+    answers: &AnswerQueue,
 ) -> Option<()> {
     let (feed, input) = mpsc::channel(APPEND_WINDOW);
     let mut replies = std::pin::pin!(replica.raft.append_stream(ReceiverStream::new(input)));
@@ -55,7 +55,7 @@ async fn run_stream(
         if let Some((header, mut append)) = next.take() {
             if let Err(answer) = conflict::check_append(replica, &append, header.from).await {
                 waiting.push_back(header);
-                refuse(waiting, answers, &answer).await?;
+                refuse_all_waiting(waiting, answers, &answer).await?;
                 return Some(());
             }
             let accepted = accepted_entries(replica, &append);
@@ -65,11 +65,13 @@ async fn run_stream(
             let is_probe = || {
                 waiting.is_empty()
                     && append.prev.map(|prev| prev.index) > replica.log.log().last().map(|(_, index)| index)
-                    && replica.disk_space.gives_up_log_for(append.vote.voted_for)
+                    && replica
+                        .disk_space
+                        .accepts_snapshot_replacing_log(append.vote.voted_for)
             };
             if accepted == 0 && !append.entries.is_empty() && !is_probe() {
                 waiting.push_back(header);
-                refuse(waiting, answers, &refused("the disk is full")).await?;
+                refuse_all_waiting(waiting, answers, &refusal_response("the disk is full")).await?;
                 return Some(());
             }
             append.entries.truncate(accepted);
@@ -90,7 +92,7 @@ async fn run_stream(
         let reply = tokio::select! {
             biased;
             reply = replies.next(), if !waiting.is_empty() => reply,
-            more = queue.recv(), if takes_another(replica.log.log(), &sizes) => {
+            more = queue.recv(), if can_accept_append(replica.log.log(), &sizes) => {
                 next = Some(more?);
                 continue;
             }
@@ -99,15 +101,15 @@ async fn run_stream(
             Some(Ok(stored @ AppendReply::Stored(_))) => {
                 replica.heard_from_leader();
                 sizes.pop_front();
-                answer(&mut waiting, answers, stored).await?;
+                answer_oldest_append(&mut waiting, answers, stored).await?;
                 continue;
             }
             Some(Ok(refused)) => refused,
             Some(Err(EngineStopped)) | None => return None,
         };
-        answer(&mut waiting, answers, ended).await?;
-        let answer = refused("an append before this one was refused");
-        refuse(waiting, answers, &answer).await?;
+        answer_oldest_append(&mut waiting, answers, ended).await?;
+        let answer = refusal_response("an append before this one was refused");
+        refuse_all_waiting(waiting, answers, &answer).await?;
         return Some(());
     }
 }
@@ -115,7 +117,7 @@ async fn run_stream(
 /// Returns whether the engine may get another append while appends of these `sizes` are unanswered. On a full disk, the
 /// engine gets one append at a time. The reason is that an unanswered append may not have reached the log yet, so the
 /// log would report more spare space than is really left.
-fn takes_another(log: &Log, sizes: &VecDeque<u64>) -> bool {
+fn can_accept_append(log: &Log, sizes: &VecDeque<u64>) -> bool {
     sizes.is_empty()
         || (sizes.len() < APPEND_WINDOW
             && sizes.iter().sum::<u64>() <= UNFLUSHED_BYTES.min(log.reserve_bytes() / 4)
@@ -129,7 +131,9 @@ fn size_bytes(append: &AppendRequest) -> u64 {
 /// Returns how many entries of `append` this node accepts, counted from the first one.
 fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
     let log = replica.log.log();
-    if log.has_disk_space() || size_bytes(append) <= replica.disk_space.budget_of(append.vote.voted_for) {
+    if log.has_disk_space()
+        || size_bytes(append) <= replica.disk_space.replication_budget_bytes(append.vote.voted_for)
+    {
         return append.entries.len();
     }
     full_disk::accepted_entries(append, log.spare_bytes(), |id| {
@@ -137,19 +141,27 @@ fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
     })
 }
 
-fn refused(reason: &str) -> Response {
+fn refusal_response(reason: &str) -> Response {
     Response::Refused(reason.to_owned())
 }
 
 /// Sends the same answer to all waiting requests.
-async fn refuse(waiting: VecDeque<Header>, answers: &Answers, answer: &Response) -> Option<()> {
+async fn refuse_all_waiting(
+    waiting: VecDeque<Header>,
+    answers: &AnswerQueue,
+    answer: &Response,
+) -> Option<()> {
     for request in waiting {
         answers.send(request, RpcKind::Append, answer.clone()).await?;
     }
     Some(())
 }
 
-async fn answer(waiting: &mut VecDeque<Header>, answers: &Answers, reply: AppendReply) -> Option<()> {
+async fn answer_oldest_append(
+    waiting: &mut VecDeque<Header>,
+    answers: &AnswerQueue,
+    reply: AppendReply,
+) -> Option<()> {
     let request = waiting.pop_front()?;
     answers
         .send(request, RpcKind::Append, Response::Append(reply))

@@ -77,7 +77,7 @@ mod tests {
 
     /// Returns how many entries a follower accepts when the leader of term 5, which has committed entry 10, sends
     /// `entries` from the index `first` on. Each entry is `(term, size of its records)`.
-    fn accepted(spare_mib: u64, first: u64, entries: &[(u64, usize)]) -> usize {
+    fn accepted_count(spare_mib: u64, first: u64, entries: &[(u64, usize)]) -> usize {
         let entry = |(&(term, size), index)| {
             let kind = if size == 0 {
                 EntryKind::Blank
@@ -117,16 +117,16 @@ mod tests {
 
     #[test]
     fn the_first_entry_of_a_leader_is_accepted_without_reserved_space() {
-        assert_eq!(accepted(0, 11, &[(5, 0), (5, 10)]), 1);
-        assert_eq!(accepted(0, 11, &[(4, 1000), (5, 0)]), 0);
+        assert_eq!(accepted_count(0, 11, &[(5, 0), (5, 10)]), 1);
+        assert_eq!(accepted_count(0, 11, &[(4, 1000), (5, 0)]), 0);
     }
 
     #[test]
     fn records_are_accepted_only_on_the_way_to_the_first_entry_of_a_leader() {
-        assert_eq!(accepted(1, 10, &[(4, 1000), (5, 0), (5, 10)]), 2);
-        assert_eq!(accepted(15, 11, &[(4, MIB)]), 1);
-        assert_eq!(accepted(7, 11, &[(4, MIB)]), 0, "the reserve is low");
-        assert_eq!(accepted(15, 10, &[(4, MIB)]), 0, "a majority has the entry");
-        assert_eq!(accepted(15, 11, &[(5, 10)]), 0, "new records");
+        assert_eq!(accepted_count(1, 10, &[(4, 1000), (5, 0), (5, 10)]), 2);
+        assert_eq!(accepted_count(15, 11, &[(4, MIB)]), 1);
+        assert_eq!(accepted_count(7, 11, &[(4, MIB)]), 0, "the reserve is low");
+        assert_eq!(accepted_count(15, 10, &[(4, MIB)]), 0, "a majority has the entry");
+        assert_eq!(accepted_count(15, 11, &[(5, 10)]), 0, "new records");
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use wiber_folder::{atomic_file::is_full, data_dir::REBUILD};
+use wiber_folder::{atomic_file::is_disk_full, data_dir::REBUILD_ADVICE};
 use wiber_protocol::{
     ids::{RaftId, Vote},
     membership::Member,
@@ -25,7 +25,7 @@ use crate::{
     cluster::{
         divergence::conflict,
         leadership::failover,
-        membership::joining::Joining,
+        membership::joining::JoinHandler,
         refusal::Refusal,
         repair::copies::{self, ClosedLog},
     },
@@ -37,7 +37,7 @@ use crate::{
     write::{PublishResult, Submission},
 };
 
-pub(crate) use incoming::Incoming;
+pub(crate) use incoming::IncomingSnapshot;
 
 /// If two processes claim the same Raft id, this node asks the earlier process whether it still runs. This is the
 /// timeout for the answer.
@@ -49,8 +49,8 @@ pub(crate) struct Handlers {
     pub links: Arc<Links>,
     pub configured: Vec<Member>,
     pub replica: ReplicaCell,
-    pub joining: Arc<Joining>,
-    pub incoming: Mutex<Incoming>,
+    pub joining: Arc<JoinHandler>,
+    pub incoming: Mutex<IncomingSnapshot>,
     pub closed_log: ClosedLog,
 }
 
@@ -65,8 +65,8 @@ impl Handlers {
                 self.probe_reply()
             }
             Request::Join(join) => Response::Join(self.joining.handle(join)),
-            Request::Hello(hello) => self.introduce(hello).await,
-            Request::Configuration { known } => self.local.agreement.answer(known),
+            Request::Hello(hello) => self.answer_hello(hello).await,
+            Request::Configuration { known } => self.local.agreement.answer_config_request(known),
             Request::Entries { from, to } => match self.replica.get() {
                 Some(replica) => copies::answer(&replica, from..to).await,
                 None => {
@@ -85,7 +85,7 @@ impl Handlers {
             }
             request => match self.replica.get() {
                 Some(replica) => self
-                    .member_request(&replica, request, from)
+                    .answer_member_request(&replica, request, from)
                     .await
                     .unwrap_or_else(Response::from),
                 None => Refusal::Starting.into(),
@@ -97,27 +97,31 @@ impl Handlers {
         Response::Probe(ProbeReply {
             name: self.local.member.name.clone(),
             raft_id: self.local.identity.raft_id(),
-            formed: self.local.identity.introduction(),
+            formed: self.local.identity.cluster_description(),
             configured: self.configured.clone(),
         })
     }
 
     /// Answers a node that introduces itself on a new connection. Remembers the address of a member.
-    async fn introduce(&self, hello: Hello) -> Response {
+    async fn answer_hello(&self, hello: Hello) -> Response {
         let own_cluster = self.local.identity.ids().0;
         let Some(replica) = self.replica.get() else {
             // This node is still starting and does not know the members yet. Remember the address anyway, because a
             // peer sends it only once per connection.
             if own_cluster.is_none() || hello.cluster.is_none() || hello.cluster == own_cluster {
-                self.links.addresses.note(hello.raft_id, hello.member);
+                self.links
+                    .addresses
+                    .record_non_member(hello.raft_id, hello.member);
             }
             return Response::Hello(self.local.hello());
         };
         let is_member = replica.raft.state(|state| state.member(hello.raft_id).is_some());
         if !is_member {
-            self.links.addresses.note(hello.raft_id, hello.member);
+            self.links
+                .addresses
+                .record_non_member(hello.raft_id, hello.member);
         } else if hello.cluster == own_cluster {
-            if let Some(other) = other_process(&replica, &hello).await {
+            if let Some(other) = find_duplicate_process(&replica, &hello).await {
                 let Member { name, host, port } = &hello.member;
                 tracing::error!(
                     target: "rpc",
@@ -127,7 +131,7 @@ impl Handlers {
                 return Response::Refused(format!(
                     "this data folder is a copy: {name} already runs with the same identity at {}:{}. If the \
                      whole cluster was copied, change the addresses of all nodes in the copy's cluster.yaml. Otherwise, stop \
-                     that process, or {REBUILD}",
+                     that process, or {REBUILD_ADVICE}",
                     other.host, other.port
                 ));
             }
@@ -136,7 +140,7 @@ impl Handlers {
         Response::Hello(self.local.hello())
     }
 
-    async fn member_request(
+    async fn answer_member_request(
         &self,
         replica: &Replica,
         request: Request,
@@ -146,7 +150,7 @@ impl Handlers {
             return Err(Refusal::Stopping);
         }
         let own_vote = replica.raft.state(|state| state.vote());
-        self.incoming.lock().forget_before(own_vote.term);
+        self.incoming.lock().discard_before_term(own_vote.term);
         if !matches!(request, Request::History(_))
             && let Some(reason) = replica.histories.refusal(from)
         {
@@ -156,16 +160,16 @@ impl Handlers {
             Request::Heartbeat(append) => heartbeat(replica, append, from).await,
             // Deny the vote if the candidate lacks an entry that is known to be committed, even if this node lacks it
             // too.
-            Request::Vote(vote) if replica.histories.outranks(vote.last) => {
-                Ok(Response::Vote(denied(replica, own_vote)))
+            Request::Vote(vote) if replica.histories.should_deny_vote(vote.last) => {
+                Ok(Response::Vote(vote_denial(replica, own_vote)))
             }
-            Request::PreVote(vote) if replica.histories.outranks(vote.last) => {
-                Ok(Response::PreVote(denied(replica, own_vote)))
+            Request::PreVote(vote) if replica.histories.should_deny_vote(vote.last) => {
+                Ok(Response::PreVote(vote_denial(replica, own_vote)))
             }
             Request::Vote(vote) => Ok(Response::Vote(replica.raft.vote(&vote).await?)),
-            Request::PreVote(vote) if vote.leadership_transfer => {
-                Ok(Response::PreVote(failover::answer(replica, &vote).await))
-            }
+            Request::PreVote(vote) if vote.leadership_transfer => Ok(Response::PreVote(
+                failover::answer_leader_lost_query(replica, &vote).await,
+            )),
             Request::PreVote(vote) => Ok(Response::PreVote(replica.raft.pre_vote(&vote).await?)),
             Request::Transfer(_) if !replica.histories.may_lead() => Err(Refusal::LacksEntry),
             Request::Transfer(transfer) => {
@@ -174,36 +178,38 @@ impl Handlers {
                     let leader = transfer.from_leader.voted_for;
                     replica
                         .candidacy
-                        .note_cause(term, crate::raft::ElectionCause::Handover { leader });
+                        .record_cause(term, crate::raft::ElectionCause::Handover { leader });
                 }
                 Ok(Response::Transfer(replica.raft.accept_transfer(&transfer).await?))
             }
             Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
-            Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
+            Request::Snapshot(chunk) => self.receive_snapshot_chunk(replica, chunk, from).await,
             Request::Advance(request) => Ok(Response::Advance(
-                keep_advance(replica, request, from).unwrap_or(false),
+                store_advance_request(replica, request, from).unwrap_or(false),
             )),
             Request::Withdraw { receiver } => Ok(Response::Advance(replica.advances.withdraw(receiver))),
             Request::Grants { receiver } => Ok(Response::Grants(replica.deliveries.grants(receiver))),
-            Request::FollowersRead { term } if let Some(at) = replica.confirmed_by(from, term) => {
+            Request::FollowersRead { term } if let Some(at) = replica.read_index_confirmed_by(from, term) => {
                 Ok(Response::ReadIndex(ReadIndexReply::Ready(at)))
             }
             Request::ReadIndex | Request::FollowersRead { .. } => {
                 Ok(Response::ReadIndex(read_index(replica).await))
             }
             Request::DiskSpace { refuses_records } => {
-                let report = replica.disk_space.answer(from, refuses_records, replica.timings);
+                let report = replica
+                    .disk_space
+                    .answer_disk_poll(from, refuses_records, replica.timings);
                 Ok(Response::DiskSpace {
                     spare_bytes: report.spare_bytes,
                 })
             }
-            Request::DiskReport { spends_reserve } => Ok(Response::DiskReport(replica.disk_space.answer(
-                from,
-                spends_reserve,
-                replica.timings,
-            ))),
+            Request::DiskReport { spends_reserve } => Ok(Response::DiskReport(
+                replica
+                    .disk_space
+                    .answer_disk_poll(from, spends_reserve, replica.timings),
+            )),
             Request::MissingBackups { continuous, file } => {
-                replica.backups.note_missing(continuous, file);
+                replica.backups.mark_missing(continuous, file);
                 Ok(Response::MissingBackups)
             }
             Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
@@ -219,21 +225,21 @@ impl Handlers {
         }
     }
 
-    async fn snapshot(
+    async fn receive_snapshot_chunk(
         &self,
         replica: &Replica,
         chunk: SnapshotChunk,
         from: RaftId,
     ) -> Result<Response, Refusal> {
-        let gives_up_log = replica.disk_space.gives_up_log_for(from);
+        let gives_up_log = replica.disk_space.accepts_snapshot_replacing_log(from);
         if !replica.log.log().has_disk_space() && !gives_up_log {
             return Err(Refusal::DiskFull);
         }
-        let whole = self.incoming.lock().take(from, &chunk)?;
+        let whole = self.incoming.lock().add_chunk(from, &chunk)?;
         let Some(whole) = whole else {
             if chunk.offset == 0 {
                 // Refuse early, so that the leader does not send a large snapshot again and again.
-                make_room(replica, chunk.total_bytes, gives_up_log).await?;
+                reserve_snapshot_space(replica, chunk.total_bytes, gives_up_log).await?;
             }
             return Ok(Response::Snapshot(chunk.vote));
         };
@@ -247,7 +253,7 @@ impl Handlers {
             .await?
             .map_err(Refusal::DamagedSnapshot)?;
         conflict::check_snapshot(replica, &chunk, from).await?;
-        make_room(replica, chunk.total_bytes, gives_up_log).await?;
+        reserve_snapshot_space(replica, chunk.total_bytes, gives_up_log).await?;
         Ok(Response::Snapshot(
             replica.raft.install_snapshot(&chunk, whole).await?,
         ))
@@ -256,11 +262,11 @@ impl Handlers {
 
 /// Reserves disk space for a snapshot. Fails only if the disk is full. Any other error is reported later, when the
 /// snapshot is installed.
-async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Result<(), Refusal> {
+async fn reserve_snapshot_space(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Result<(), Refusal> {
     let reserve = || async {
         let index = replica.index.clone();
-        match runtime::blocking(move || index.make_room(size_bytes)).await {
-            Ok(Err(error)) if is_full(&error) => Err(Refusal::DiskFull),
+        match runtime::blocking(move || index.reserve_for_install(size_bytes)).await {
+            Ok(Err(error)) if is_disk_full(&error) => Err(Refusal::DiskFull),
             _ => Ok(()),
         }
     };
@@ -272,12 +278,12 @@ async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Resu
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;
     }
-    let _loan = replica.index.borrow_room(Some(size_bytes)).await;
+    let _loan = replica.index.borrow_from_reserve(Some(size_bytes)).await;
     reserve().await
 }
 
 /// Returns the address of another running process with the Raft id of `hello`, if there is one.
-async fn other_process(replica: &Replica, hello: &Hello) -> Option<Member> {
+async fn find_duplicate_process(replica: &Replica, hello: &Hello) -> Option<Member> {
     let link = replica.links.get(&hello.member)?;
     let connected = link.connected()?;
     let known = connected.hello.as_ref()?;
@@ -294,7 +300,7 @@ async fn other_process(replica: &Replica, hello: &Hello) -> Option<Member> {
 
 /// Queues records that a follower has forwarded to this leader. The records are queued before this function returns.
 /// The returned future only waits for the result.
-pub(crate) fn forward(
+pub(crate) fn queue_forwarded_records(
     replica: &ReplicaCell,
     lamport: &Lamport,
     forward: ForwardRequest,
@@ -334,20 +340,20 @@ pub(crate) fn forward(
 
 /// Stores an advance request from the member `from`: a request for a NATS consumer's next messages before they exist
 /// (see `write/advances.rs`). Returns whether it was stored, or `None` if it is invalid or `from` is not a member.
-fn keep_advance(replica: &Replica, request: ForwardRequest, from: RaftId) -> Option<bool> {
+fn store_advance_request(replica: &Replica, request: ForwardRequest, from: RaftId) -> Option<bool> {
     let record = Batch::decode(request.records).ok()?.records.pop()?;
     let link = replica
         .links
         .get(&replica.raft.state(|state| state.member(from).cloned())?)?;
-    let until = tokio::time::Instant::now() + replica.timings.advance();
+    let until = tokio::time::Instant::now() + replica.timings.advance_request_lifetime();
     Some(
         replica
             .advances
-            .keep(&replica.state.read(), record, request.term, until, Some(link)),
+            .store_request(&replica.state.read(), record, request.term, until, Some(link)),
     )
 }
 
-fn denied(replica: &Replica, vote: Vote) -> VoteReply {
+fn vote_denial(replica: &Replica, vote: Vote) -> VoteReply {
     VoteReply {
         vote,
         last: replica.log.last(),

@@ -18,7 +18,7 @@ use wiber_protocol::{
 use wiber_state::mutant::{self, Mutant};
 
 use super::{
-    answers::{Answer, Answers},
+    answers::{Answer, AnswerQueue},
     appends,
 };
 use crate::{
@@ -27,8 +27,8 @@ use crate::{
     replica::ReplicaCell,
     rpc::{
         frames,
-        inbound::{Inbound, InboundConnection},
-        link::{ARRIVING, DISK_HANGS},
+        inbound::{InboundConnection, InboundConnections},
+        link::{DISK_HANGS_REFUSAL, REQUEST_ARRIVING_NOTICE},
         local_node::LocalNode,
         names::Names,
     },
@@ -45,7 +45,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 64;
 pub(crate) struct Server {
     pub local: Arc<LocalNode>,
     pub names: Arc<Names>,
-    pub inbound: Inbound,
+    pub inbound: InboundConnections,
     pub replica: ReplicaCell,
     pub handlers: handlers::Handlers,
 }
@@ -54,12 +54,12 @@ pub(crate) struct Server {
 pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>) -> String {
     let (answers, queue) = mpsc::channel(QUEUED_ANSWERS);
     let writer = write_answers(connection.frames_out, queue, server.clone());
-    let (answers, first) = (Answers(answers), OnceLock::new());
+    let (answers, first) = (AnswerQueue(answers), OnceLock::new());
     let reader = read_requests(connection.frames_in, answers.clone(), server.clone(), &first);
     tokio::select! {
         biased;
         reason = reader => reason,
-        reason = report_arrivals(&connection.arriving, &first, &answers, &server) => reason,
+        reason = report_receive_progress(&connection.arriving, &first, &answers, &server) => reason,
         reason = writer => reason,
     }
 }
@@ -68,10 +68,10 @@ pub(crate) async fn serve_connection(connection: Connection, server: Arc<Server>
 /// notice is a response that matches no request. Every release treats such a response as a sign of life.
 ///
 /// `first` is the header of the peer's first request.
-async fn report_arrivals(
+async fn report_receive_progress(
     arriving: &Notify,
     first: &OnceLock<Header>,
-    answers: &Answers,
+    answers: &AnswerQueue,
     server: &Server,
 ) -> String {
     loop {
@@ -94,7 +94,7 @@ async fn report_arrivals(
             traced: false,
             ..*first
         };
-        let notice = Response::Refused(ARRIVING.to_owned());
+        let notice = Response::Refused(REQUEST_ARRIVING_NOTICE.to_owned());
         if answers.send(no_request, RpcKind::Append, notice).await.is_none() {
             return "answers can no longer be sent".to_owned();
         }
@@ -104,7 +104,7 @@ async fn report_arrivals(
 
 async fn read_requests(
     mut input: FramesIn,
-    answers: Answers,
+    answers: AnswerQueue,
     server: Arc<Server>,
     first: &OnceLock<Header>,
 ) -> String {
@@ -131,7 +131,7 @@ async fn read_requests(
         let header = frame.header;
         let kind = request.kind();
         if let Some(reason) = refusal(&header, &request, &server) {
-            crate::observe::counters::count(&server.local.counters.rpc_refused);
+            crate::observe::counters::increment(&server.local.counters.rpc_refused);
             let refused = Response::Refused(reason);
             if answers.send(header, kind, refused).await.is_none() {
                 return "answers can no longer be sent".to_owned();
@@ -145,7 +145,7 @@ async fn read_requests(
             registered = Some(server.inbound.register(header.from));
             first.get_or_init(|| header);
         }
-        note(&header, &request, &server);
+        record_request(&header, &request, &server);
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
         }
@@ -153,15 +153,15 @@ async fn read_requests(
         // request. Recording it once is not enough: after broken connections, this node may wrongly conclude that the
         // peer runs an older version.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
-            server.local.peer_formats.note(header.from, max);
+            server.local.peer_formats.record_max_format(header.from, max);
         }
         match request {
             request if is_for_hung_disk(&request, &server) => {
                 let response = match request {
                     // This request needs no disk, so it is answered although the disk hangs. Answer it inline, because
                     // requests that wait for the disk may have used up the limit on concurrent requests.
-                    Request::Configuration { known } => server.local.agreement.answer(known),
-                    _ => Response::Refused(DISK_HANGS.to_owned()),
+                    Request::Configuration { known } => server.local.agreement.answer_config_request(known),
+                    _ => Response::Refused(DISK_HANGS_REFUSAL.to_owned()),
                 };
                 if answers.send(header, kind, response).await.is_none() {
                     return "answers can no longer be sent".to_owned();
@@ -177,7 +177,12 @@ async fn read_requests(
             Request::Forward(forward) => {
                 // Queue the records here, so that they stay in order. Only the wait for the result runs in a task of
                 // its own.
-                let wait = handlers::forward(&server.replica, &server.local.lamport, forward, header.traced);
+                let wait = handlers::queue_forwarded_records(
+                    &server.replica,
+                    &server.local.lamport,
+                    forward,
+                    header.traced,
+                );
                 let answers = answers.clone();
                 crate::platform::runtime::spawn(async move {
                     let response = Response::Forward(wait.await);
@@ -247,21 +252,21 @@ fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
 }
 
 /// Counts and traces an accepted request, and updates the Lamport clock.
-fn note(header: &Header, request: &Request, server: &Server) {
+fn record_request(header: &Header, request: &Request, server: &Server) {
     let local = &server.local;
-    crate::observe::counters::count(&local.counters.rpc_received);
+    crate::observe::counters::increment(&local.counters.rpc_received);
     match request {
         Request::Probe(probe) => server.names.learn(header.from, &probe.name),
         Request::Join(join) => server.names.learn(header.from, &join.member.name),
         Request::Hello(hello) => server.names.learn(header.from, &hello.member.name),
-        Request::Append(_) | Request::Heartbeat(_) => local.trace.heard_leader(),
+        Request::Append(_) | Request::Heartbeat(_) => local.trace.record_leader_contact(),
         _ => {}
     }
     let lamport = local.lamport.observe(header.lamport);
     if header.traced {
-        let rpc = frames::message(request.kind(), header.rpc_id, Leg::Request);
-        let peer = server.names.of(header.from);
-        local.trace.message(
+        let rpc = frames::traced_message(request.kind(), header.rpc_id, Leg::Request);
+        let peer = server.names.name_of(header.from);
+        local.trace.record_rpc_event(
             EventKind::Receive,
             lamport,
             &peer,
@@ -278,7 +283,7 @@ async fn write_answers(mut out: FramesOut, mut queue: mpsc::Receiver<Answer>, se
     while let Some(answer) = queue.recv().await {
         let mut next = Some(answer);
         while let Some(answer) = next {
-            if let Err(error) = out.feed(prepare(answer, &server).encode()).await {
+            if let Err(error) = out.feed(answer_frame(answer, &server).encode()).await {
                 return error.to_string();
             }
             next = queue.try_recv().ok();
@@ -290,7 +295,7 @@ async fn write_answers(mut out: FramesOut, mut queue: mpsc::Receiver<Answer>, se
     "the connection is over".to_owned()
 }
 
-fn prepare(answer: Answer, server: &Server) -> Frame {
+fn answer_frame(answer: Answer, server: &Server) -> Frame {
     let Answer {
         request,
         kind,
@@ -299,11 +304,11 @@ fn prepare(answer: Answer, server: &Server) -> Frame {
     let local = &server.local;
     let header = local.header(Some(request.from), request.rpc_id, request.traced);
     if request.traced && !matches!(response, Response::Refused(_)) {
-        let rpc = frames::message(kind, request.rpc_id, Leg::Response);
-        let peer = server.names.of(request.from);
+        let rpc = frames::traced_message(kind, request.rpc_id, Leg::Response);
+        let peer = server.names.name_of(request.from);
         local
             .trace
-            .message(EventKind::Send, header.lamport, &peer, rpc, 0, |event| {
+            .record_rpc_event(EventKind::Send, header.lamport, &peer, rpc, 0, |event| {
                 frames::describe_response(&response, event);
             });
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use tokio::time::sleep;
-use wiber_folder::data_dir::REBUILD;
+use wiber_folder::data_dir::REBUILD_ADVICE;
 use wiber_protocol::{ids::LogId, membership::Member};
 use wiber_storage::{Damage, LogOptions};
 
@@ -18,12 +18,12 @@ use super::{
 use crate::{platform::runtime, rpc::links::Links, timings::Timings};
 
 /// The pause between two rounds of requests to the other nodes.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of initial rounds in which a missing answer from the other nodes is not reported, because connecting to
 /// them takes a moment.
-const QUIET_ROUNDS: u32 = 5;
+const ROUNDS_BEFORE_WARNING: u32 = 5;
 /// After the other nodes' logs have grown, this node assumes for this many rounds of requests that they have a leader.
-const WORKING_ROUNDS: u32 = 100;
+const ROUNDS_ASSUMING_LEADER: u32 = 100;
 
 /// The inputs for repairing the log while the node starts.
 pub(crate) struct StartupRepair<'a> {
@@ -41,44 +41,45 @@ impl StartupRepair<'_> {
     /// node that might have the entries has not answered.
     pub(crate) async fn repair(&self, damage: Damage, text: &str) -> anyhow::Result<()> {
         let (gap, from) = (damage.gap.as_ref(), damage.lost.from);
-        self.links.addresses.try_noted();
+        self.links.addresses.enable_non_member_fallback();
         let mut others = PeerLogGrowth::default();
         for round in 0.. {
             let found = match gap.and_then(|gap| gap.patch(&[])) {
                 Some(header) => Ok((header, "the rest of the log".to_owned())),
-                None => copies::find(self.links, &self.others, gap, self.timings).await,
+                None => copies::find_intact_copy(self.links, &self.others, gap, self.timings).await,
             };
             match (found, gap) {
                 (Ok((patch, source)), Some(gap)) => {
                     let disk = self.log.disk.clone();
                     runtime::blocking(move || patch.write_closed(&*disk)).await??;
-                    self.repairs.repaired(gap, &source);
+                    self.repairs.report_repaired_gap(gap, &source);
                     break;
                 }
                 (Err(answers), _) if !may_cut(&damage, &answers) => {
                     others.observe(&answers);
-                    let give_up = last_resort(from, &answers);
+                    let give_up = last_resort_advice(from, &answers);
                     if answers.silent.is_empty() {
                         let rebuild = if self.others.is_empty() {
                             String::new()
                         } else {
-                            format!("; {REBUILD}")
+                            format!("; {REBUILD_ADVICE}")
                         };
                         bail!("{text}, and no other node can send a copy{rebuild}. {give_up}");
                     }
-                    if round >= QUIET_ROUNDS {
+                    if round >= ROUNDS_BEFORE_WARNING {
                         let silent = answers.silent.join(" or ");
-                        let way_out = if others.are_working() {
+                        let way_out = if others.had_leader_recently() {
                             format!(
-                                "The cluster works without this node. Let it reach the leader, or {REBUILD}"
+                                "The cluster works without this node. Let it reach the leader, or {REBUILD_ADVICE}"
                             )
                         } else {
                             give_up
                         };
-                        self.repairs
-                            .wait(&format!("{text}; waiting for a copy from {silent}. {way_out}"));
+                        self.repairs.report_unrepaired(&format!(
+                            "{text}; waiting for a copy from {silent}. {way_out}"
+                        ));
                     }
-                    sleep(PAUSE).await;
+                    sleep(RETRY_PAUSE).await;
                 }
                 _ => {
                     tracing::warn!(target: "storage", "{text}: deleting the log from entry {from} on");
@@ -89,7 +90,7 @@ impl StartupRepair<'_> {
                 }
             }
         }
-        self.repairs.end_wait();
+        self.repairs.clear_damage_report();
         Ok(())
     }
 }
@@ -107,7 +108,7 @@ impl PeerLogGrowth {
     fn observe(&mut self, answers: &Answers) {
         let longest = answers.longest.clone().zip(answers.last);
         self.rounds_left = match (&self.longest, &longest) {
-            (Some(before), Some(now)) if before.0 == now.0 && before.1 < now.1 => WORKING_ROUNDS,
+            (Some(before), Some(now)) if before.0 == now.0 && before.1 < now.1 => ROUNDS_ASSUMING_LEADER,
             _ => self.rounds_left.saturating_sub(1),
         };
         self.longest = longest;
@@ -115,14 +116,14 @@ impl PeerLogGrowth {
 
     /// Returns whether the other nodes had a leader a moment ago. The operator must then not be advised to force a new
     /// cluster.
-    fn are_working(&self) -> bool {
+    fn had_leader_recently(&self) -> bool {
         self.rounds_left > 0
     }
 }
 
 /// Returns advice for the operator in case the log entry at index `from` cannot be recovered: how to continue with the
 /// least loss of data.
-fn last_resort(from: u64, answers: &Answers) -> String {
+fn last_resort_advice(from: u64, answers: &Answers) -> String {
     let longer = answers.last.zip(answers.longest.as_ref());
     match longer.filter(|(last, _)| last.index >= from) {
         Some((last, node)) => format!(
@@ -158,12 +159,12 @@ mod tests {
                 last: longest.map(|(_, index)| LogId { term: 1, index }),
                 ..Answers::default()
             });
-            others.are_working()
+            others.had_leader_recently()
         };
         assert!(!observe(Some(("n2", 5))));
         assert!(!observe(Some(("n3", 9))), "another node has started");
         assert!(observe(Some(("n3", 10))));
-        assert!((1..WORKING_ROUNDS).all(|_| observe(Some(("n3", 10)))));
+        assert!((1..ROUNDS_ASSUMING_LEADER).all(|_| observe(Some(("n3", 10)))));
         assert!(!observe(Some(("n3", 10))), "the leader may be lost");
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Answers {
 
 impl Answers {
     /// Returns advice for the operator of a running node that has found no copy of its damaged entries.
-    pub(super) fn way_out(&self) -> String {
+    pub(super) fn recovery_advice(&self) -> String {
         if self.silent.is_empty() {
             return "no other node can send a copy. Restart this node, which then says how to go on"
                 .to_owned();
@@ -60,14 +60,14 @@ enum CopyAnswer {
 
 /// Asks all `members` for the damaged entries of `gap`. Returns the first copy that fits the gap, and the name of the
 /// node that sent it.
-pub(super) async fn find(
+pub(super) async fn find_intact_copy(
     links: &Links,
     members: &[Member],
     gap: Option<&Gap>,
     timings: &Timings,
 ) -> Result<(Patch, String), Answers> {
     let asked = members.iter().map(|member| async move {
-        let offer = ask(&links.to(member), gap, timings).await;
+        let offer = request_copy(&links.link_to(member), gap, timings).await;
         (member.name.clone(), offer)
     });
     let (mut offers, mut answers) = (asked.collect::<FuturesUnordered<_>>(), Answers::default());
@@ -88,7 +88,7 @@ pub(super) async fn find(
     Err(answers)
 }
 
-async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> CopyAnswer {
+async fn request_copy(link: &Link, gap: Option<&Gap>, timings: &Timings) -> CopyAnswer {
     let Some(connected) = link.connected() else {
         return CopyAnswer::Silent;
     };
@@ -135,7 +135,7 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> CopyAnswer {
                 let Some(Some(mark)) = history.marks.first() else {
                     return CopyAnswer::Lacks(reply);
                 };
-                gap = gap.after_hash(mark.hash);
+                gap = gap.with_hash_before(mark.hash);
             }
             return match runtime::blocking(move || gap.patch(&entries)).await {
                 Ok(Some(patch)) => CopyAnswer::Patch(Box::new(patch)),
@@ -148,13 +148,16 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> CopyAnswer {
 
 /// Answers [`Request::Entries`] from an open log. Fails if this node has the first entry and cannot read it.
 pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Response, Refusal> {
-    let read = replica.log.stored(wanted.start, wanted.end, APPEND_BYTES).await;
+    let read = replica
+        .log
+        .read_stored(wanted.start, wanted.end, APPEND_BYTES)
+        .await;
     // If the read fails, try the first entry alone: the damage may be in a later entry.
     let read = match read {
         Err(_) => {
             replica
                 .log
-                .stored(wanted.start, wanted.start.saturating_add(1), 1)
+                .read_stored(wanted.start, wanted.start.saturating_add(1), 1)
                 .await
         }
         read => read,

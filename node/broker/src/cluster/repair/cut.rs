@@ -6,7 +6,7 @@ use std::{io, path::PathBuf, time::Duration};
 use anyhow::bail;
 use bytes::{Bytes, BytesMut};
 use tokio::time::sleep;
-use wiber_folder::data_dir::{CUT, REBUILD};
+use wiber_folder::data_dir::{CUT_SNAPSHOT_FILE, REBUILD_ADVICE};
 use wiber_protocol::{
     ids::{LogId, RaftId},
     membership::Member,
@@ -23,11 +23,11 @@ use crate::{
 
 /// The first pause before a starting node asks the other nodes for a snapshot again. The pause doubles each time,
 /// because every attempt may download snapshots.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(50);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// The verified snapshot of another node.
-struct Fetched {
+struct FetchedSnapshot {
     last: LogId,
     checkpoint: Checkpoint,
     bytes: Bytes,
@@ -35,8 +35,8 @@ struct Fetched {
 
 /// Downloads and verifies the member's snapshot. Returns `None` if the member does not answer, runs a version too old
 /// for this request, or has no intact snapshot.
-async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Option<Fetched> {
-    let link = links.to(member);
+async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Option<FetchedSnapshot> {
+    let link = links.link_to(member);
     let target = link
         .connected()?
         .hello
@@ -57,7 +57,7 @@ async fn fetch_snapshot(links: &Links, member: &Member, timings: &Timings) -> Op
     let verify = move || {
         let bytes = bytes.freeze();
         let checkpoint = Snapshot::checkpoint_of(&bytes).ok()?;
-        Some(Fetched {
+        Some(FetchedSnapshot {
             last: checkpoint.applied?,
             checkpoint,
             bytes,
@@ -73,7 +73,7 @@ pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<b
         // A snapshot replaces the log up to an entry, called the *cut*. Accept the other node's snapshot only if this
         // node has already reached that cut. A later cut would delete entries that this node still reads. It could also
         // delete records that log cleaning has copied to later entries which are not on this disk yet.
-        let fits = |copy: &Fetched| {
+        let fits = |copy: &FetchedSnapshot| {
             let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
             let is_flushed =
                 copy.checkpoint.cut_entry.max(Some(copy.last.index)) <= replica.log.log().flushed_index();
@@ -87,7 +87,7 @@ pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<b
         };
         let index = replica.index.clone();
         if runtime::blocking(move || index.replace_lost_cut(copy.bytes, copy.last.index)).await?? {
-            repairs.repaired_file(&replica.index.cut_path(), &member.name);
+            repairs.report_repaired_file(&replica.index.cut_path(), &member.name);
             return Ok(true);
         }
     }
@@ -103,14 +103,14 @@ impl StartupRepair<'_> {
         text: &str,
     ) -> anyhow::Result<()> {
         if self.others.is_empty() {
-            bail!("{text}; {REBUILD}");
+            bail!("{text}; {REBUILD_ADVICE}");
         }
-        self.links.addresses.try_noted();
-        let (purged, mut pause) = (opened.1.purged.map(|(_, index)| index), FIRST_PAUSE);
+        self.links.addresses.enable_non_member_fallback();
+        let (purged, mut pause) = (opened.1.purged.map(|(_, index)| index), FIRST_RETRY_PAUSE);
         loop {
             for member in &self.others {
                 let found = fetch_snapshot(self.links, member, self.timings).await;
-                let Some(Fetched {
+                let Some(FetchedSnapshot {
                     last,
                     checkpoint,
                     bytes,
@@ -120,36 +120,38 @@ impl StartupRepair<'_> {
                 };
                 let ClosedLog { index_dir, disk, .. } = self.log.clone();
                 let save = async {
-                    runtime::blocking(move || index::replace_closed_cut(&index_dir, &*disk, &bytes)).await?
+                    runtime::blocking(move || index::replace_closed_snapshot(&index_dir, &*disk, &bytes))
+                        .await?
                 };
                 if let Err(error) =
                     adopt_snapshot(opened, own, (last, checkpoint.snapshot_format()), save).await
                 {
                     bail!(
-                        "{text}, and the copy from {} cannot be used: {error}; {REBUILD}",
+                        "{text}, and the copy from {} cannot be used: {error}; {REBUILD_ADVICE}",
                         member.name
                     );
                 }
-                self.repairs.repaired_file(&self.log.cut_path(), &member.name);
-                self.repairs.end_wait();
+                self.repairs
+                    .report_repaired_file(&self.log.cut_path(), &member.name);
+                self.repairs.clear_damage_report();
                 return Ok(());
             }
             // Do not report the first rounds, because connecting takes a moment.
-            if pause > 8 * FIRST_PAUSE {
-                self.repairs.wait(&format!(
-                    "{text}; waiting for a copy from another node. Start the other nodes. If they run an older version, {REBUILD}. \
+            if pause > 8 * FIRST_RETRY_PAUSE {
+                self.repairs.report_unrepaired(&format!(
+                    "{text}; waiting for a copy from another node. Start the other nodes. If they run an older version, {REBUILD_ADVICE}. \
                      If all report this damage, restore a backup"
                 ));
             }
             sleep(pause).await;
-            pause = LONGEST_PAUSE.min(2 * pause);
+            pause = MAX_RETRY_PAUSE.min(2 * pause);
         }
     }
 }
 
 impl ClosedLog {
     fn cut_path(&self) -> PathBuf {
-        self.index_dir.join(CUT)
+        self.index_dir.join(CUT_SNAPSHOT_FILE)
     }
 
     /// Answers [`Request::Cut`], in which another node asks for this node's snapshot. Also works during startup, while

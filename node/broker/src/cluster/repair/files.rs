@@ -6,24 +6,24 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{sync::mpsc, time::timeout};
-use wiber_folder::{atomic_file::is_full, repair::KeptFiles};
+use wiber_folder::{atomic_file::is_disk_full, repair::RepairableFiles};
 use wiber_state::mutant::{self, Mutant};
 use wiber_storage::FileDamage;
 
 use super::{Repairs, cut};
-use crate::{index::is_lost_cut, platform::runtime, replica::Replica, rpc::local_node::LocalNode};
+use crate::{index::is_lost_snapshot, platform::runtime, replica::Replica, rpc::local_node::LocalNode};
 
 /// The small files are checked this often even if a pass of the scrubber takes hours.
 const SMALL_FILES_PERIOD: Duration = Duration::from_mins(1);
 /// The pause before a failed repair is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-const MEMORY: &str = "this node's memory";
+const MEMORY_SOURCE_NAME: &str = "this node's memory";
 
 /// A file or group of files that the scrubber checks in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
+pub(super) enum ScrubTarget {
     /// The small files. They store the vote, the log's start, the commit position, the node's identity and the upper
-    /// bound of its Lamport clock. The files in [`Files::kept`] belong here too.
+    /// bound of its Lamport clock. The files in [`FileRepairer::kept`] belong here too.
     Small,
     Cut,
     /// The index segment that begins at this entry.
@@ -33,16 +33,16 @@ pub(super) enum Part {
 }
 
 /// The parts of the node that are needed to check and repair its files.
-pub(crate) struct Files {
+pub(crate) struct FileRepairer {
     pub replica: Arc<Replica>,
     pub local: Arc<LocalNode>,
-    pub kept: Arc<KeptFiles>,
+    pub kept: Arc<RepairableFiles>,
     pub repairs: Arc<Repairs>,
     /// Reports a fatal error: a repair has failed because the disk cannot be written.
     pub fatal: mpsc::Sender<String>,
 }
 
-impl Files {
+impl FileRepairer {
     /// Runs forever. Reports the index files that were repaired during reads, retries failed repairs, and checks the
     /// small files regularly.
     pub(crate) async fn run(self: Arc<Self>) {
@@ -54,10 +54,11 @@ impl Files {
                 RETRY_PAUSE
             };
             let is_due = timeout(pause, index.await_damage()).await.is_err();
-            self.report_index();
-            let mut parts = std::collections::BTreeSet::from_iter(index.is_cut_lost().then_some(Part::Cut));
+            self.report_index_repairs();
+            let mut parts =
+                std::collections::BTreeSet::from_iter(index.is_cut_lost().then_some(ScrubTarget::Cut));
             if is_due {
-                parts.extend(self.repairs.files.lock().keys().chain([&Part::Small]));
+                parts.extend(self.repairs.files.lock().keys().chain([&ScrubTarget::Small]));
             }
             for part in parts {
                 self.scrub(part).await;
@@ -67,18 +68,18 @@ impl Files {
 
     /// Lists the parts to check: the small files, the snapshot, each saved index segment and each log segment's
     /// summary.
-    pub(super) fn parts(&self) -> Vec<Part> {
+    pub(super) fn parts(&self) -> Vec<ScrubTarget> {
         let summaries = self
             .replica
             .log
             .log()
             .segments()
             .into_iter()
-            .map(|(base, _)| Part::Summary(base));
+            .map(|(base, _)| ScrubTarget::Summary(base));
         let state = self.replica.state.read();
         let unsaved: Vec<u64> = state
             .index
-            .unsaved()
+            .unsaved_segments()
             .map(|segment| segment.meta.first_index)
             .collect();
         let saved = state
@@ -86,45 +87,45 @@ impl Files {
             .segments()
             .map(|meta| meta.first_index)
             .filter(|first| !unsaved.contains(first));
-        [Part::Small, Part::Cut]
+        [ScrubTarget::Small, ScrubTarget::Cut]
             .into_iter()
-            .chain(saved.map(Part::IndexSegment))
+            .chain(saved.map(ScrubTarget::IndexSegment))
             .chain(summaries)
             .collect()
     }
 
     /// Checks and repairs `part`. Returns the number of index bytes that were read.
-    pub(super) async fn scrub(&self, part: Part) -> u64 {
+    pub(super) async fn scrub(&self, part: ScrubTarget) -> u64 {
         if mutant::is_broken(Mutant::FilesNotScrubbed) {
             return 0;
         }
         let index = self.replica.index.clone();
         let scrubbed = match part {
-            Part::Small => self.scrub_small().await.map(|()| 0),
-            Part::Summary(base_index) => self.scrub_beside_segments(Some(base_index)).await.map(|()| 0),
-            Part::IndexSegment(first) => runtime::blocking(move || index.scrub_segment(first))
+            ScrubTarget::Small => self.scrub_small_files().await.map(|()| 0),
+            ScrubTarget::Summary(base_index) => self.scrub_log_metadata(Some(base_index)).await.map(|()| 0),
+            ScrubTarget::IndexSegment(first) => runtime::blocking(move || index.scrub_segment(first))
                 .await
                 .flatten(),
-            Part::Cut => match runtime::blocking(move || index.scrub_cut()).await.flatten() {
-                Err(error) if is_lost_cut(&error) => {
+            ScrubTarget::Cut => match runtime::blocking(move || index.scrub_cut()).await.flatten() {
+                Err(error) if is_lost_snapshot(&error) => {
                     let repaired = cut::repair(&self.replica, &self.repairs).await;
                     repaired.and_then(|is_repaired| if is_repaired { Ok(0) } else { Err(error) })
                 }
                 scrubbed => scrubbed,
             },
         };
-        self.report_index();
+        self.report_index_repairs();
         match scrubbed {
             Ok(bytes) => {
                 self.repairs.files.lock().remove(&part);
                 return bytes;
             }
-            Err(error) if is_lost_cut(&error) => self.wait(
+            Err(error) if is_lost_snapshot(&error) => self.report_unrepaired(
                 part,
                 format!("{error}; waiting for a copy from another node. Without one, this node cannot start again: export the topics"),
             ),
-            Err(error) if is_full(&error) || wiber_storage::is_damage(&error) || error.kind() == io::ErrorKind::NotFound => {
-                self.wait(part, format!("a damaged file is not repaired yet: {error}"));
+            Err(error) if is_disk_full(&error) || wiber_storage::is_damage(&error) || error.kind() == io::ErrorKind::NotFound => {
+                self.report_unrepaired(part, format!("a damaged file is not repaired yet: {error}"));
             }
             // Ignore the error if the log has failed, because the log reports that itself.
             Err(_) if self.replica.log.log().failed().is_some() => {}
@@ -133,7 +134,7 @@ impl Files {
         0
     }
 
-    fn wait(&self, part: Part, text: String) {
+    fn report_unrepaired(&self, part: ScrubTarget, text: String) {
         let mut waiting = self.repairs.files.lock();
         if waiting.get(&part) != Some(&text) {
             tracing::error!(target: "storage", "{text}");
@@ -141,23 +142,23 @@ impl Files {
         }
     }
 
-    fn report_index(&self) {
+    fn report_index_repairs(&self) {
         for (path, source) in self.replica.index.take_repairs() {
-            self.repairs.repaired_file(&path, source);
+            self.repairs.report_repaired_file(&path, source);
         }
     }
 
-    async fn scrub_small(&self) -> io::Result<()> {
+    async fn scrub_small_files(&self) -> io::Result<()> {
         // Check the log's small files first, and stop on any error except a full disk. The error may mean that the data
         // folder was emptied or unmounted. The next step would then rewrite the identity file there, and a folder with
         // an identity but no log blocks the node's next start.
-        let in_log = match self.scrub_beside_segments(None).await {
-            Err(error) if !is_full(&error) => return Err(error),
+        let in_log = match self.scrub_log_metadata(None).await {
+            Err(error) if !is_disk_full(&error) => return Err(error),
             in_log => in_log,
         };
         let (local, kept) = (self.local.clone(), self.kept.clone());
         let scrub = move || {
-            let own = [local.identity.scrub(), local.lamport.scrub()];
+            let own = [local.identity.repair_identity_file(), local.lamport.scrub()];
             own.into_iter()
                 .filter_map(Result::transpose)
                 .chain(kept.scrub())
@@ -166,7 +167,7 @@ impl Files {
         in_log.and(self.report(runtime::blocking(scrub).await?))
     }
 
-    async fn scrub_beside_segments(&self, summary: Option<u64>) -> io::Result<()> {
+    async fn scrub_log_metadata(&self, summary: Option<u64>) -> io::Result<()> {
         let found = self.replica.log.scrub_small_files(summary).await?;
         self.report(found.into_iter().map(|damage| match damage {
             FileDamage::Repaired(path) => Ok(path),
@@ -182,7 +183,7 @@ impl Files {
         let mut outcome = Ok(());
         for rewritten in damaged {
             match rewritten {
-                Ok(path) => self.repairs.repaired_file(&path, MEMORY),
+                Ok(path) => self.repairs.report_repaired_file(&path, MEMORY_SOURCE_NAME),
                 Err(error) => outcome = Err(error),
             }
         }

@@ -22,16 +22,16 @@ use super::Repairs;
 use crate::replica::Replica;
 
 /// The pause before this node asks the other members for their last entries again.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The node logs a warning if, after this many rounds of asking the members, it still cannot rule out that its lost
 /// entries were acknowledged.
-const QUIET_ROUNDS: u32 = 20;
+const ROUNDS_BEFORE_WARNING: u32 = 20;
 
 /// Resolves the loss of entries at the end of the log. Asks the other members repeatedly, until the *bound* (the
 /// highest log id that a lost entry can have had) is no longer above this node's last entry. Then marks the lost tail
 /// as settled. `given_up` is the value of `--give-up-entry`: if it is the first lost index, the bound is dropped.
 pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: LostTail, given_up: Option<u64>) {
-    let (bound, from) = (replica.log.bound(), lost.from);
+    let (bound, from) = (replica.log.lost_entries_bound(), lost.from);
     if given_up == Some(from) {
         tracing::warn!(target: "storage", "gave up the log entries from {from} on, as --give-up-entry says; remove the option");
         bound.lower_to(None);
@@ -42,12 +42,12 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
         if !bound.is_above(replica.log.last()) {
             break;
         }
-        let text = waiting(from, &silent);
-        if round == QUIET_ROUNDS {
+        let text = waiting_message(from, &silent);
+        if round == ROUNDS_BEFORE_WARNING {
             tracing::warn!(target: "storage", "{text}");
         }
         repairs.status.lock().lost_tail = Some(text);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     bound.lower_to(None);
     // An error needs no handling here: it means that the log has failed, and that stops the node.
@@ -58,7 +58,7 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
 }
 
 /// Warns if `--give-up-entry` has no effect. The node still starts, because the option may be left over from a repair.
-pub(crate) fn report_unused(given_up: Option<u64>, lost: Option<LostTail>) {
+pub(crate) fn warn_if_give_up_unused(given_up: Option<u64>, lost: Option<LostTail>) {
     if let Some(index) = given_up.filter(|index| lost.is_none_or(|lost| lost.from != *index)) {
         tracing::warn!(
             target: "storage",
@@ -68,7 +68,7 @@ pub(crate) fn report_unused(given_up: Option<u64>, lost: Option<LostTail>) {
     }
 }
 
-fn waiting(from: u64, silent: &[String]) -> String {
+fn waiting_message(from: u64, silent: &[String]) -> String {
     let cause = format!(
         "this node's log was damaged or incomplete from entry {from} on, which may have been acknowledged"
     );
@@ -85,10 +85,10 @@ fn waiting(from: u64, silent: &[String]) -> String {
 /// Asks each other member for its last log id, and stores the answers in `ends`. Then lowers the bound by the two rules
 /// in this module's header. Returns the names of the members that have not answered in any round so far.
 async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId>>) -> Vec<String> {
-    let (bound, members) = (replica.log.bound(), replica.other_members());
+    let (bound, members) = (replica.log.lost_entries_bound(), replica.other_members());
     let asked = members.iter().map(|(id, member)| async move {
-        let reply = last_of(replica, *id, member).await?;
-        if leads(replica, *id, member, reply.vote).await {
+        let reply = fetch_last_log_id(replica, *id, member).await?;
+        if is_still_leader(replica, *id, member, reply.vote).await {
             bound.lower_to(reply.last);
         }
         Some((*id, reply.last))
@@ -107,7 +107,7 @@ async fn ask_members(replica: &Replica, ends: &mut BTreeMap<RaftId, Option<LogId
 
 /// Asks a member for its last log entry. The question is sent as a pre-vote request that can never be granted, because
 /// every version of Wiber answers pre-votes, and the reply names the last entry.
-async fn last_of(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteReply> {
+async fn fetch_last_log_id(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteReply> {
     let request = Request::PreVote(VoteRequest {
         vote: Vote {
             voted_for: replica.own,
@@ -118,7 +118,7 @@ async fn last_of(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteR
     });
     match replica
         .links
-        .to(member)
+        .link_to(member)
         .call(request, Some(id), replica.timings.comparison)
         .await
     {
@@ -129,11 +129,11 @@ async fn last_of(replica: &Replica, id: RaftId, member: &Member) -> Option<VoteR
 
 /// Returns whether the member that answered with `vote` still leads in that term. The vote alone does not show it: a
 /// former leader keeps its vote over a restart, and may have lost entries itself.
-async fn leads(replica: &Replica, id: RaftId, member: &Member, vote: Vote) -> bool {
+async fn is_still_leader(replica: &Replica, id: RaftId, member: &Member, vote: Vote) -> bool {
     if !vote.committed || vote.voted_for != id || vote.term < replica.log.voted_term() {
         return false;
     }
-    let link = replica.links.to(member);
+    let link = replica.links.link_to(member);
     let answer = link
         .call(Request::ReadIndex, Some(id), replica.timings.read_index)
         .await;

@@ -6,20 +6,20 @@ use std::{sync::Arc, time::Duration};
 use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
 
-use super::files::Files;
+use super::files::FileRepairer;
 use crate::platform::runtime;
 
 /// The scrubber reads `STEP_BYTES` at a time, and pauses for `STEP_PAUSE` after each read of that size. That makes 8
 /// MiB a second.
 const STEP_BYTES: u32 = 1 << 20;
 const STEP_PAUSE: Duration = Duration::from_millis(125);
-/// After a pass over all files, the scrubber pauses for `REST_PER_PASS` × the duration of that pass, but at least for
+/// After a pass over all files, the scrubber pauses for `REST_FACTOR` × the duration of that pass, but at least for
 /// [`SHORTEST_REST`].
-const REST_PER_PASS: u32 = 3;
+const REST_FACTOR: u32 = 3;
 const SHORTEST_REST: Duration = Duration::from_secs(10);
 
 /// Checks all files and then the log, rests, and repeats forever.
-pub(crate) async fn run(files: Arc<Files>) {
+pub(crate) async fn run(files: Arc<FileRepairer>) {
     let (log, repairs) = (files.replica.log.log(), &files.repairs);
     let mut rest = SHORTEST_REST;
     loop {
@@ -51,7 +51,7 @@ pub(crate) async fn run(files: Arc<Files>) {
             }
         }
         repairs.status.lock().scrubs += 1;
-        rest = SHORTEST_REST.max(began.elapsed() * REST_PER_PASS);
+        rest = SHORTEST_REST.max(began.elapsed() * REST_FACTOR);
     }
 }
 

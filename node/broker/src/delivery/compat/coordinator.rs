@@ -38,7 +38,7 @@ const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(1);
 
 /// The replicated state of a group and its topic at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View<'a> {
+pub(crate) struct GroupView<'a> {
     pub group: &'a GroupState,
     pub topic: Offsets<'a>,
 }
@@ -69,7 +69,7 @@ impl Plan {
     }
 
     /// Returns the offsets whose delivery attempt the log has yet to count, as ranges.
-    pub(crate) fn ranges(&self) -> Vec<RangeInclusive<u64>> {
+    pub(crate) fn uncounted_ranges(&self) -> Vec<RangeInclusive<u64>> {
         let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
         let offsets = self.deliver.iter().map(|(_, record)| &record.offset);
         for offset in offsets.filter(|offset| !self.counted.contains(offset)) {
@@ -207,9 +207,9 @@ impl Coordinator {
     }
 
     /// Notes that an acknowledgement of `offsets` was submitted. It will precede the next plan in the log.
-    pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: View<'_>) {
+    pub(crate) fn expect_ack(&mut self, offsets: RangeInclusive<u64>, view: GroupView<'_>) {
         // Ignore a range that extends beyond the delivered records, because `apply` will refuse that acknowledgement.
-        if !offsets.is_empty() && *offsets.end() <= view.group.highest() {
+        if !offsets.is_empty() && *offsets.end() <= view.group.highest_reached_offset() {
             for (_, pending_ack) in self.pending_acks.range_mut(offsets) {
                 pending_ack.is_acking = true;
             }
@@ -217,7 +217,7 @@ impl Coordinator {
     }
 
     /// Lets a member receive one more record, in place of one that was deleted before it was sent.
-    pub(crate) fn refund(&mut self, member: MemberId) {
+    pub(crate) fn refund_delivery(&mut self, member: MemberId) {
         if let Some(member) = self.members.get_mut(&member) {
             member.remaining = member.remaining.saturating_add(1);
         }
@@ -231,12 +231,12 @@ impl Coordinator {
 
     /// Returns how many records a member holds.
     #[cfg(test)]
-    pub(super) fn held(&self, member: MemberId) -> usize {
+    pub(super) fn held_count(&self, member: MemberId) -> usize {
         self.members.get(&member).map_or(0, |member| member.held)
     }
 
     /// Ends the deliveries that were acknowledged or have timed out.
-    pub(crate) fn observe(&mut self, now: Duration, view: View<'_>) {
+    pub(crate) fn end_finished_deliveries(&mut self, now: Duration, view: GroupView<'_>) {
         self.earlier_leaders_expire_at = ack_timeout(view.group).saturating_sub(self.led_before_start);
         let end: Vec<(u64, PendingAck)> = self
             .pending_acks
@@ -250,7 +250,7 @@ impl Coordinator {
             if pending_ack.deadline <= now && view.group.deliveries(offset) == pending_ack.delivery {
                 let member = Some(pending_ack.member);
                 self.history
-                    .note(now, GroupEventKind::TimedOut, member, None, offset);
+                    .record_event(now, GroupEventKind::TimedOut, member, None, offset);
             }
             // Count this attempt even if the record is not sent yet, because a slow connection may still send it.
             let delivery = pending_ack.delivery;
@@ -263,10 +263,10 @@ impl Coordinator {
         // Forget the failed deliveries of records that were acknowledged meanwhile, or whose group was moved to another
         // offset. The delivery count of these records is 0.
         self.failed.retain(|offset, _| view.group.deliveries(*offset) > 0);
-        self.history.unsent.keep_current(view.group);
+        self.history.unsent.remove_outdated(view.group);
     }
 
-    /// Returns when the next timeout ends. The caller must then call [`Self::observe`] and [`Self::plan`] again.
+    /// Returns when the next timeout ends. The caller must then call [`Self::end_finished_deliveries`] and [`Self::plan`] again.
     pub(crate) fn next_deadline(&self, now: Duration) -> Option<Duration> {
         let pending_acks = self.pending_acks.values().map(|pending_ack| pending_ack.deadline);
         let dead_letters = [self.no_dead_letters_before, self.earlier_leaders_expire_at];
@@ -280,7 +280,7 @@ impl Coordinator {
     pub(crate) fn plan(
         &mut self,
         now: Duration,
-        view: View<'_>,
+        view: GroupView<'_>,
         is_ready: impl Fn(MemberId) -> bool,
     ) -> Plan {
         // If retention has deleted the group's next records, the group must skip them. The members must learn of the
@@ -294,7 +294,7 @@ impl Coordinator {
                 *acking.entry(pending_ack.member).or_default() += 1;
             }
         }
-        let plan = self.plan_for(now, view, self.capacities(&is_ready, &acking));
+        let plan = self.plan_with_capacities(now, view, self.capacities(&is_ready, &acking));
         // The plan uses capacity that pending acknowledgements will free. But a member may leave as soon as its
         // acknowledgement is confirmed, without processing the record that is planned for it. If that delivery is the
         // record's last attempt, the record would become a dead letter. If the plan has such a record, plan again
@@ -303,17 +303,22 @@ impl Coordinator {
             record.delivery >= view.group.settings.max_deliveries && acking.contains_key(member)
         };
         if plan.deliver.iter().any(is_at_risk) {
-            return self.plan_for(now, view, self.capacities(&is_ready, &BTreeMap::new()));
+            return self.plan_with_capacities(now, view, self.capacities(&is_ready, &BTreeMap::new()));
         }
         plan
     }
 
-    fn plan_for(&self, now: Duration, view: View<'_>, mut capacities: VecDeque<(MemberId, usize)>) -> Plan {
+    fn plan_with_capacities(
+        &self,
+        now: Duration,
+        view: GroupView<'_>,
+        mut capacities: VecDeque<(MemberId, usize)>,
+    ) -> Plan {
         let (group, next) = (view.group, view.group.next_offset());
         let is_abandoned =
             |offset: &u64| view.topic.is_gap(*offset) && !self.pending_acks.contains_key(offset);
         let mut plan = Plan {
-            skip: self.skip(view),
+            skip: self.range_to_skip(view),
             abandoned: group
                 .delivered()
                 .filter(is_abandoned)
@@ -323,7 +328,7 @@ impl Coordinator {
         };
         let may_dead_letter = now >= self.no_dead_letters_before;
         let earlier_leaders_expired = now >= self.earlier_leaders_expire_at;
-        let (window_end, highest) = (view.topic.window_end(next), group.highest());
+        let (window_end, highest) = (view.topic.window_end(next), group.highest_reached_offset());
         for offset in view
             .topic
             .stored_from(next)
@@ -361,7 +366,7 @@ impl Coordinator {
 
     /// Returns the first and last offset that the group must skip, because retention deleted these records. The range
     /// ends before the first record that a member still holds.
-    fn skip(&self, view: View<'_>) -> Option<(u64, u64)> {
+    fn range_to_skip(&self, view: GroupView<'_>) -> Option<(u64, u64)> {
         let next = view.group.next_offset();
         let held = self.pending_acks.keys().next().copied().unwrap_or(u64::MAX);
         let end = view.topic.log_start_offset.min(held);
@@ -389,7 +394,7 @@ impl Coordinator {
     pub(crate) fn deliver(
         &mut self,
         now: Duration,
-        view: View<'_>,
+        view: GroupView<'_>,
         deliver: &[(MemberId, DeliveredRecord)],
     ) -> BTreeMap<MemberId, Vec<DeliveredRecord>> {
         let deadline = now + ack_timeout(view.group);
@@ -417,7 +422,8 @@ impl Coordinator {
             self.pending_acks.insert(delivered.offset, pending_ack);
             let failure = self.failed.remove(&delivered.offset);
             if delivered.delivery > 1 {
-                self.history.note_redelivery(now, *id, delivered.offset, failure);
+                self.history
+                    .record_redelivery(now, *id, delivered.offset, failure);
             }
             self.last_served = *id;
             assignments.entry(*id).or_default().push(*delivered);

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use wiber_protocol::{group_events::Events, group_report::GroupEventKind as Kind};
 use wiber_state::{Failure as DeliveryFailure, GROUP_WINDOW};
 
-use super::{ids::MemberId, unsent::Unsent};
+use super::{ids::MemberId, unsent::UnsentDeliveries};
 
 /// The member that held a record last, and why that delivery failed.
 type Failure = (MemberId, DeliveryFailure);
@@ -21,7 +21,7 @@ pub(super) struct History {
     pub last_member: MemberId,
     /// The group's events, with times relative to the start of the history.
     pub events: Events,
-    pub unsent: Unsent,
+    pub unsent: UnsentDeliveries,
     /// The failed deliveries of earlier coordinators, by offset. At most [`GROUP_WINDOW`].
     inherited: BTreeMap<u64, Failure>,
 }
@@ -33,7 +33,7 @@ impl History {
     }
 
     /// Adds an event for a member that has joined or left. `held` lists the offsets that a leaving member still held.
-    pub(super) fn note_member(
+    pub(super) fn record_member_event(
         &mut self,
         now: Duration,
         kind: Kind,
@@ -46,7 +46,7 @@ impl History {
     }
 
     /// Adds an event about one record to the group's history.
-    pub(super) fn note(
+    pub(super) fn record_event(
         &mut self,
         now: Duration,
         kind: Kind,
@@ -57,7 +57,7 @@ impl History {
         self.events.note(self.at_ms(now), kind, member, from, offset);
     }
 
-    pub(super) fn note_redelivery(
+    pub(super) fn record_redelivery(
         &mut self,
         now: Duration,
         member: MemberId,
@@ -69,11 +69,11 @@ impl History {
             Some((_, DeliveryFailure::MemberLeft)) => Kind::TookOver,
             _ => Kind::Redelivered,
         };
-        self.note(now, kind, Some(member), failure.map(|(from, _)| from), offset);
+        self.record_event(now, kind, Some(member), failure.map(|(from, _)| from), offset);
     }
 
     /// Takes over the failed deliveries of a coordinator that is stopping, so that the next coordinator knows them.
-    pub(super) fn inherit(&mut self, failed: BTreeMap<u64, Failure>) {
+    pub(super) fn inherit_failures(&mut self, failed: BTreeMap<u64, Failure>) {
         self.inherited.extend(failed);
         while self.inherited.len() as u64 > GROUP_WINDOW {
             self.inherited.pop_first();

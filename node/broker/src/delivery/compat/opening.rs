@@ -17,7 +17,7 @@ use crate::{
 
 /// Maximum number of attempts that a member makes to set a group's settings while other members change them too. After the
 /// last attempt, the member accepts the current settings.
-const MAX_CHANGES: usize = 3;
+const MAX_SETTINGS_ATTEMPTS: usize = 3;
 
 /// The settings that a member requests for a group. `None` keeps the current setting, or the default in a new group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl NewGroup {
 
 /// Creates a group that starts at `next_offset`. If the group exists, changes its settings to `requested` instead. This
 /// node must be the leader of `term`.
-pub(crate) async fn open(
+pub(crate) async fn create_or_update_group(
     replica: &Replica,
     stamper: &Stamper,
     term: u64,
@@ -46,7 +46,7 @@ pub(crate) async fn open(
     next_offset: u64,
     requested: NewGroup,
 ) -> Result<(), GroupRefusal> {
-    for _ in 0..MAX_CHANGES {
+    for _ in 0..MAX_SETTINGS_ATTEMPTS {
         let found = replica
             .state
             .read()
@@ -69,7 +69,7 @@ pub(crate) async fn open(
         };
         let record = stamper.group_op(&stamper.moment(), Arc::from(topic), op);
         let result = timeout(COMMIT_TIMEOUT, replica.publisher.commit(term, vec![record])).await;
-        let outcomes = GroupRefusal::unless_committed(result.unwrap_or(PublishResult::Unknown))?;
+        let outcomes = GroupRefusal::committed_outcomes(result.unwrap_or(PublishResult::Unknown))?;
         if outcomes == [PublishOutcome::TooManyGroups] {
             return Err(GroupRefusal::Refused(PublishOutcome::TooManyGroups));
         }

@@ -6,11 +6,11 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::Record,
 };
-use wiber_state::{DueLetter, State, Topic};
+use wiber_state::{DueDeadLetter, State, Topic};
 
 use super::{
     Key,
-    coordinator::{Plan, View},
+    coordinator::{GroupView, Plan},
 };
 use crate::{
     delivery::letter::dead_letter,
@@ -33,7 +33,7 @@ pub(super) struct Proposer {
 }
 
 /// A submitted plan and its result.
-pub(super) struct Proposed {
+pub(super) struct SubmittedPlan {
     pub plan: Plan,
     pub result: PublishResult,
     /// For each dead letter in the submission, the offset of its original record. The dead letters come last in the
@@ -56,33 +56,33 @@ impl Proposer {
     }
 
     /// Returns the replicated state of the group and its topic. `None` if the group was deleted.
-    pub(super) fn view<'a>(&self, state: &'a State) -> Option<View<'a>> {
+    pub(super) fn view<'a>(&self, state: &'a State) -> Option<GroupView<'a>> {
         let (topic, group) = &self.key;
         let group = state
             .groups
             .get(topic, group)
             .filter(|_| !self.is_outdated(state))?;
-        Some(View {
+        Some(GroupView {
             group,
             topic: state.topics.offsets(topic),
         })
     }
 
-    pub(super) async fn propose(self, plan: Plan) -> Proposed {
+    pub(super) async fn propose(self, plan: Plan) -> SubmittedPlan {
         let mut records = Vec::new();
         if let Some((_, last)) = plan.skip {
             let next_offset = last + 1;
-            records.push(self.op(GroupAction::Skip { next_offset }));
+            records.push(self.build_op_record(GroupAction::Skip { next_offset }));
         }
         if !plan.abandoned.is_empty() {
             let offsets = plan.abandoned.iter().map(|offset| *offset..=*offset).collect();
-            records.push(self.op(GroupAction::Ack { offsets }));
+            records.push(self.build_op_record(GroupAction::Ack { offsets }));
         }
         if !plan.deliver.is_empty() {
             // Add the `Deliver` action even if `offsets` is empty, which happens when the log has already counted all
             // these attempts. The commit still proves that this node is the leader before the records are sent.
-            let offsets = plan.ranges();
-            records.push(self.op(GroupAction::Deliver { offsets }));
+            let offsets = plan.uncounted_ranges();
+            records.push(self.build_op_record(GroupAction::Deliver { offsets }));
         }
         let is_missing_dead_letters = self.add_dead_letters(&plan, &mut records).await;
         let dead_letters = records
@@ -97,7 +97,7 @@ impl Proposer {
         } else {
             self.replica.publisher.commit(self.term, records).await
         };
-        Proposed {
+        SubmittedPlan {
             plan,
             result,
             dead_letters,
@@ -105,7 +105,7 @@ impl Proposer {
         }
     }
 
-    fn op(&self, action: GroupAction) -> Record {
+    fn build_op_record(&self, action: GroupAction) -> Record {
         let op = GroupOp {
             group: self.key.1.to_string(),
             action,
@@ -133,7 +133,7 @@ impl Proposer {
                 continue;
             };
             bytes += original.record.body.len();
-            let due_letter = DueLetter {
+            let due_letter = DueDeadLetter {
                 offset: delivered.offset,
                 attempts: delivered.delivery.into(),
                 failure: *failure,

@@ -11,9 +11,9 @@ use crate::replica::{Replica, leader::Leader};
 
 /// The histories of the groups without a coordinator. Beyond [`MAX_GROUPS`], the oldest history is dropped.
 #[derive(Default)]
-pub(super) struct IdleHistories(BTreeMap<Key, Idle>);
+pub(super) struct IdleHistories(BTreeMap<Key, IdleHistory>);
 
-struct Idle {
+struct IdleHistory {
     term: u64,
     began: Instant,
     history: History,
@@ -22,9 +22,9 @@ struct Idle {
 impl IdleHistories {
     /// Stores the history of a group whose coordinator has stopped. `started` is the time at which that coordinator
     /// began.
-    pub(super) fn keep(&mut self, key: Key, term: u64, started: Instant, history: History) {
+    pub(super) fn store_history(&mut self, key: Key, term: u64, started: Instant, history: History) {
         let began = started - history.coordinator_start;
-        self.0.insert(key, Idle { term, began, history });
+        self.0.insert(key, IdleHistory { term, began, history });
         if self.0.len() > MAX_GROUPS {
             let oldest = self.0.values().map(|idle| idle.began).min();
             self.0.retain(|_, idle| Some(idle.began) != oldest);
@@ -88,7 +88,7 @@ pub(super) fn describe(
     let group = state.groups.get(topic, name)?;
     Some(GroupReport {
         summary: state.group_line(topic, name, group).into(),
-        undelivered_from: group.highest() + 1,
+        undelivered_from: group.highest_reached_offset() + 1,
         pending: core.pending(now, group),
         events: core.history.events.0.clone(),
         dead_topic: dead_letter_topic(topic, name),

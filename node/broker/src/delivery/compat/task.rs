@@ -24,10 +24,10 @@ use wiber_protocol::{group_report::GroupEventKind, rpc::PublishOutcome, work_op:
 
 use super::{
     Assignment, Coordinators, GroupRefusal, Key, MAX_MEMBERS, MemberChannel, MemberId, MembershipEnd,
-    Request, Running,
+    Request, RunningCoordinator,
     coordinator::{Coordinator, Plan},
     dead_letter_topic,
-    proposal::{Proposed, Proposer, generation},
+    proposal::{Proposer, SubmittedPlan, generation},
 };
 use crate::{
     replica::{Replica, leader::Leader},
@@ -44,12 +44,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum time between two checks of the log, and maximum time that a new task waits for its first member.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-type InFlight = Pin<Box<dyn Future<Output = Proposed> + Send>>;
+type InFlightPlan = Pin<Box<dyn Future<Output = SubmittedPlan> + Send>>;
 
-pub(super) struct Task {
+pub(super) struct CoordinatorTask {
     coordinators: Arc<Coordinators>,
     proposer: Proposer,
-    running: Running,
+    running: RunningCoordinator,
     core: Coordinator,
     members: BTreeMap<MemberId, MemberSlot>,
     began: Instant,
@@ -79,18 +79,18 @@ impl MemberSlot {
 }
 
 /// The result of a check of the replicated state.
-enum Checked {
+enum CheckOutcome {
     NoSuchGroup,
     Plan(Plan),
 }
 
-impl Task {
+impl CoordinatorTask {
     pub(super) fn new(
         coordinators: Arc<Coordinators>,
         replica: Arc<Replica>,
         stamper: Arc<Stamper>,
         key: Key,
-        running: Running,
+        running: RunningCoordinator,
     ) -> Self {
         let generation = generation(&replica.state.read(), &key.0);
         let proposer = Proposer {
@@ -100,7 +100,7 @@ impl Task {
             term: running.term,
             key,
         };
-        let mut core = Coordinator::new(coordinators.led_for(running.term));
+        let mut core = Coordinator::new(coordinators.time_as_leader(running.term));
         core.history = coordinators.idle.lock().take(&proposer.key, running.term);
         Self {
             coordinators,
@@ -119,7 +119,7 @@ impl Task {
         if end.is_none() {
             let (key, history) = (self.proposer.key.clone(), self.core.into_history());
             let mut idle = self.coordinators.idle.lock();
-            idle.keep(key, self.running.term, self.began, history);
+            idle.store_history(key, self.running.term, self.began, history);
         }
         // Drop the join requests that still wait. Their senders try again, which starts a new coordinator.
         drop(requests);
@@ -136,13 +136,13 @@ impl Task {
     /// Coordinates the group until all members have left. If the task must stop earlier, returns the reason.
     async fn coordinate(&mut self, requests: &mut mpsc::Receiver<Request>) -> Option<MembershipEnd> {
         let replica = self.proposer.replica.clone();
-        let mut applied = replica.watermarks.applied();
+        let mut applied = replica.watermarks.watch_applied();
         let mut leadership = replica.raft.watch_leadership();
-        let mut in_flight: Option<InFlight> = None;
+        let mut in_flight: Option<InFlightPlan> = None;
         loop {
             // Only log entries that are applied from now on wake this task.
             applied.mark_unchanged();
-            if !self.leads() {
+            if !self.is_leader() {
                 return Some(MembershipEnd::NotLeader);
             }
             self.remove_members_that_left();
@@ -154,27 +154,27 @@ impl Task {
             match self.check(in_flight.is_none()) {
                 // The switch to log format 3 has moved the group out of this coordinator's control, so the members must
                 // join again.
-                Checked::NoSuchGroup if replica.log_format.current() >= 3 => {
+                CheckOutcome::NoSuchGroup if replica.log_format.current() >= 3 => {
                     return Some(MembershipEnd::NotLeader);
                 }
-                Checked::NoSuchGroup => return Some(MembershipEnd::NoSuchGroup),
-                Checked::Plan(plan) if plan.is_empty() => {}
-                Checked::Plan(plan) => in_flight = Some(Box::pin(self.proposer.clone().propose(plan))),
+                CheckOutcome::NoSuchGroup => return Some(MembershipEnd::NoSuchGroup),
+                CheckOutcome::Plan(plan) if plan.is_empty() => {}
+                CheckOutcome::Plan(plan) => in_flight = Some(Box::pin(self.proposer.clone().propose(plan))),
             }
             if in_flight.is_none() {
                 self.report_skips();
             }
-            let (pause, deadline, wake) = (self.pause(), self.deadline(), self.running.wake.clone());
+            let (pause, deadline, wake) = (self.check_interval(), self.deadline(), self.running.wake.clone());
             let applied_entry = async {
                 sleep(pause).await;
                 applied.changed().await.is_ok()
             };
             let continues = tokio::select! {
                 biased;
-                request = requests.recv() => request.map(|request| self.answer(request)).is_some(),
-                proposed = finished(&mut in_flight) => {
+                request = requests.recv() => request.map(|request| self.handle_request(request)).is_some(),
+                proposed = await_plan_result(&mut in_flight) => {
                     in_flight = None;
-                    self.carry_out(&proposed);
+                    self.handle_plan_result(&proposed);
                     true
                 }
                 changed = leadership.changed() => changed.is_ok(),
@@ -188,17 +188,17 @@ impl Task {
         }
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         let term = self.proposer.term;
         self.proposer.replica.leader() == Leader::Own { term }
     }
 
     /// Returns the time since the task started.
-    fn now(&self) -> Duration {
+    fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    fn pause(&self) -> Duration {
+    fn check_interval(&self) -> Duration {
         let coordinators = u32::try_from(self.coordinators.len()).unwrap_or(u32::MAX);
         PAUSE_PER_COORDINATOR
             .saturating_mul(coordinators)
@@ -207,7 +207,7 @@ impl Task {
 
     /// Returns the time of the next check if nothing else happens.
     fn deadline(&self) -> Instant {
-        let now = self.now();
+        let now = self.elapsed();
         let retry = (self.retry_at > now).then_some(self.retry_at);
         let deadlines = self.core.next_deadline(now).into_iter().chain(retry);
         self.began + deadlines.fold(now + MAX_CHECK_INTERVAL, Duration::min)
@@ -215,7 +215,7 @@ impl Task {
 
     /// Returns `true` if all members have left, or if the first member did not join in time.
     fn is_unused(&self) -> bool {
-        self.members.is_empty() && (self.had_members || self.now() >= MAX_CHECK_INTERVAL)
+        self.members.is_empty() && (self.had_members || self.elapsed() >= MAX_CHECK_INTERVAL)
     }
 
     fn remove_members_that_left(&mut self) {
@@ -223,7 +223,7 @@ impl Task {
         self.members.retain(|id, slot| {
             let has_left = slot.has_left();
             if has_left {
-                reporting::note_leaving(core, &self.proposer, self.began.elapsed(), *id, slot);
+                reporting::record_leave(core, &self.proposer, self.began.elapsed(), *id, slot);
                 core.leave(*id);
             }
             !has_left
@@ -232,31 +232,31 @@ impl Task {
     }
 
     /// Updates the coordinator from the replicated state. Makes a plan if `may_plan` is set.
-    fn check(&mut self, may_plan: bool) -> Checked {
+    fn check(&mut self, may_plan: bool) -> CheckOutcome {
         let now = self.began.elapsed();
         let state = self.proposer.replica.state.read();
         let Some(view) = self.proposer.view(&state) else {
-            return Checked::NoSuchGroup;
+            return CheckOutcome::NoSuchGroup;
         };
         // Refresh the saved generation, which counts how often a topic of this name was deleted. The count returns to 0
         // when the state forgets the deleted topic, so the saved value can be stale.
         self.proposer.generation = generation(&state, &self.proposer.key.0);
-        self.core.observe(now, view);
+        self.core.end_finished_deliveries(now, view);
         if !may_plan || now < self.retry_at {
-            return Checked::Plan(Plan::default());
+            return CheckOutcome::Plan(Plan::default());
         }
         let is_ready = |id| self.members.get(&id).is_some_and(MemberSlot::is_ready);
-        Checked::Plan(self.core.plan(now, view, is_ready))
+        CheckOutcome::Plan(self.core.plan(now, view, is_ready))
     }
 
-    fn answer(&mut self, request: Request) {
+    fn handle_request(&mut self, request: Request) {
         match request {
             // The topic was deleted, so this task is about to end. Drop the request: the member then tries again, and
             // joins the new topic's group.
             Request::Join { .. } if self.proposer.is_outdated(&self.proposer.replica.state.read()) => {}
             Request::Deleted { member, offset } => {
                 self.core.take_back(member, offset);
-                self.core.refund(member);
+                self.core.refund_delivery(member);
             }
             Request::Join { reply, .. } if self.members.len() >= MAX_MEMBERS => {
                 let full = PublishOutcome::Work(WorkOutcome::TooManyMembers);
@@ -271,11 +271,15 @@ impl Task {
                 let slot = MemberSlot {
                     member,
                     skipped: None,
-                    joined: self.now(),
+                    joined: self.elapsed(),
                 };
-                self.core
-                    .history
-                    .note_member(slot.joined, GroupEventKind::Joined, id, slot.address(), &[]);
+                self.core.history.record_member_event(
+                    slot.joined,
+                    GroupEventKind::Joined,
+                    id,
+                    slot.address(),
+                    &[],
+                );
                 self.members.insert(id, slot);
                 self.had_members = true;
                 self.running.members.store(self.members.len(), Relaxed);
@@ -291,9 +295,13 @@ impl Task {
                 self.check(false);
                 let was_held = self.core.nack(member, offset);
                 if was_held {
-                    self.core
-                        .history
-                        .note(self.now(), GroupEventKind::Nacked, Some(member), None, offset);
+                    self.core.history.record_event(
+                        self.elapsed(),
+                        GroupEventKind::Nacked,
+                        Some(member),
+                        None,
+                        offset,
+                    );
                 }
                 let _ = reply.send(was_held);
             }
@@ -309,13 +317,13 @@ impl Task {
     }
 
     /// Delivers the records of a plan that was committed. If the plan was not committed, delays the next plan.
-    fn carry_out(&mut self, proposed: &Proposed) {
-        let now = self.now();
+    fn handle_plan_result(&mut self, proposed: &SubmittedPlan) {
+        let now = self.elapsed();
         let PublishResult::Committed(outcomes) = &proposed.result else {
             self.retry_at = now + RETRY_DELAY;
             return;
         };
-        self.note_dead_letters(now, &proposed.dead_letters, outcomes);
+        self.record_dead_letters(now, &proposed.dead_letters, outcomes);
         let dead_letters = outcomes.iter().rev().take(proposed.dead_letters.len());
         let refused = dead_letters.filter(|outcome| {
             matches!(
@@ -378,7 +386,7 @@ impl Task {
 }
 
 /// Waits for the result of the current plan. If there is no plan, waits forever.
-async fn finished(in_flight: &mut Option<InFlight>) -> Proposed {
+async fn await_plan_result(in_flight: &mut Option<InFlightPlan>) -> SubmittedPlan {
     match in_flight {
         Some(in_flight) => in_flight.await,
         None => std::future::pending().await,

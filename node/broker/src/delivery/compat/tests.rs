@@ -18,7 +18,7 @@ use wiber_protocol::{
 use wiber_state::{Change, GroupState, State};
 
 use super::{
-    coordinator::{Coordinator, DeliveryFailure, Plan, View},
+    coordinator::{Coordinator, DeliveryFailure, GroupView, Plan},
     ids::{DeliveredRecord, MemberId},
 };
 
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_DELIVERIES: u32 = 3;
 
 /// A group with its replicated state and its coordinator.
-struct Case {
+struct GroupFixture {
     state: State,
     index: u64,
     log_start_offset: u64,
@@ -34,8 +34,8 @@ struct Case {
     now: Duration,
 }
 
-impl Case {
-    fn of(records: u64) -> Self {
+impl GroupFixture {
+    fn with_records(records: u64) -> Self {
         let mut case = Self {
             state: State::default(),
             index: 0,
@@ -106,10 +106,10 @@ impl Case {
         self.state.groups.get("t", "g").expect("the group")
     }
 
-    fn view(state: &State, log_start_offset: u64) -> View<'_> {
+    fn view(state: &State, log_start_offset: u64) -> GroupView<'_> {
         let mut topic = state.topics.offsets("t");
         topic.log_start_offset = log_start_offset;
-        View {
+        GroupView {
             group: state.groups.get("t", "g").expect("the group"),
             topic,
         }
@@ -117,7 +117,7 @@ impl Case {
 
     fn plan(&mut self) -> Plan {
         let view = Self::view(&self.state, self.log_start_offset);
-        self.core.observe(self.now, view);
+        self.core.end_finished_deliveries(self.now, view);
         self.core.plan(self.now, view, |_| true)
     }
 
@@ -132,7 +132,7 @@ impl Case {
             self.ack(*offset);
         }
         if !plan.deliver.is_empty() {
-            let offsets = plan.ranges();
+            let offsets = plan.uncounted_ranges();
             let outcome = self.change(GroupAction::Deliver { offsets });
             assert_eq!(outcome, PublishOutcome::GroupChanged);
         }
@@ -159,7 +159,7 @@ impl Case {
     }
 
     /// Runs one round of deliveries. Returns the offset and the delivery attempt of each record that a member received.
-    fn round(&mut self) -> BTreeMap<MemberId, Vec<(u64, u32)>> {
+    fn run_delivery_round(&mut self) -> BTreeMap<MemberId, Vec<(u64, u32)>> {
         let plan = self.plan();
         self.commit(&plan);
         let assignments = self.deliver(&plan);

@@ -14,9 +14,9 @@ use super::DeliveredRecord;
 /// Maps the offset of each unsent record to its attempt number. The group's coordinator shares this map with the
 /// members' connections.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Unsent(Arc<Mutex<BTreeMap<u64, u32>>>);
+pub(super) struct UnsentDeliveries(Arc<Mutex<BTreeMap<u64, u32>>>);
 
-impl Unsent {
+impl UnsentDeliveries {
     pub(super) fn add(&self, record: DeliveredRecord) {
         self.0.lock().insert(record.offset, record.delivery);
     }
@@ -33,7 +33,7 @@ impl Unsent {
     }
 
     /// Removes the outdated deliveries: the record was acknowledged, or the group was moved to another offset.
-    pub(super) fn keep_current(&self, group: &GroupState) {
+    pub(super) fn remove_outdated(&self, group: &GroupState) {
         let mut unsent = self.0.lock();
         unsent.retain(|offset, delivery| group.deliveries(*offset) == *delivery);
     }

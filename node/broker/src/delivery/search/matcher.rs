@@ -28,10 +28,10 @@ impl<'a> Matcher<'a> {
 
     pub(super) fn matches(&mut self, job: &LoadedJob) -> bool {
         self.matches_fields(job)
-            && self
-                .needle
-                .as_mut()
-                .is_none_or(|needle| job.texts().any(|(_, text)| needle.find(text).is_some()))
+            && self.needle.as_mut().is_none_or(|needle| {
+                job.searchable_texts()
+                    .any(|(_, text)| needle.find(text).is_some())
+            })
     }
 
     /// Checks all conditions of the filter except its search text.
@@ -61,7 +61,7 @@ impl<'a> Matcher<'a> {
     /// all matches are inside numbers, returns the first match.
     pub(super) fn best_match(&mut self, job: &LoadedJob) -> Option<JobMatch> {
         let (needle, mut first) = (self.needle.as_mut()?, None);
-        for (field, text) in job.texts() {
+        for (field, text) in job.searchable_texts() {
             let splits_number = |at: usize| {
                 at > 0
                     && text

@@ -4,7 +4,7 @@
 use tokio::time::Instant;
 use wiber_protocol::job::{JobFilter, JobPage, JobRecord, JobRef, JobScan, ScanPlace};
 
-use super::{Matcher, REQUEST_TIME, text_of};
+use super::{Matcher, REQUEST_TIME_BUDGET, format_position};
 use crate::{
     delivery::job_details::{DetailLevel, LoadedJob},
     read::fetch::FetchError,
@@ -30,8 +30,11 @@ impl Replica {
         visits: u64,
     ) -> Result<JobPage, FetchError> {
         let lane_parts = self.state.read().lane_parts(queue);
-        let (until, mut matcher) = (Instant::now() + REQUEST_TIME, Matcher::new(filter, lane_parts));
-        let (start, stored) = self.complete_state().await?.start_of_search(queue);
+        let (until, mut matcher) = (
+            Instant::now() + REQUEST_TIME_BUDGET,
+            Matcher::new(filter, lane_parts),
+        );
+        let (start, stored) = self.await_complete_state().await?.start_of_search(queue);
         let (mut page, mut scan) = (
             JobPage::default(),
             JobScan {
@@ -43,13 +46,13 @@ impl Replica {
         if filter.next.is_none() {
             next = Some(start);
             if let Some(id) = &filter.find {
-                scan.exact = self.exact_job(queue, id, &matcher).await?;
+                scan.exact = self.find_job_by_exact_id(queue, id, &matcher).await?;
             }
         }
         while let Some(mut before) = next {
             let most = usize::try_from(visits - scan.looked).unwrap_or(usize::MAX);
             let found;
-            (found, next) = self.sifting_step(queue, filter, (before, most)).await?;
+            (found, next) = self.two_pass_search_step(queue, filter, (before, most)).await?;
             for ((at_ms, job), behind) in found {
                 scan.reached_ms = at_ms.or(scan.reached_ms);
                 if let Some(job) = job.filter(|job| matcher.matches(job)) {
@@ -59,7 +62,7 @@ impl Replica {
                     }
                     scan.places.push(ScanPlace {
                         at_ms: scan.reached_ms.unwrap_or(0),
-                        from: text_of(before),
+                        from: format_position(before),
                         looked: scan.looked,
                         matched: matcher.best_match(&job),
                     });
@@ -72,18 +75,18 @@ impl Replica {
                 break;
             }
         }
-        (page.next, page.scan) = (next.map(text_of), Some(scan));
+        (page.next, page.scan) = (next.map(format_position), Some(scan));
         Ok(page)
     }
 
-    async fn exact_job(
+    async fn find_job_by_exact_id(
         &self,
         queue: &str,
         id: &str,
         matcher: &Matcher<'_>,
     ) -> Result<Option<Box<(i64, JobRecord)>>, FetchError> {
         let view = {
-            let (state, id) = (self.complete_state().await?, id.to_owned());
+            let (state, id) = (self.await_complete_state().await?, id.to_owned());
             state.job(
                 queue,
                 &JobRef { id, serial: None },

@@ -7,19 +7,19 @@ use wiber_state::{SearchCandidate, SearchPosition, SearchStep};
 use super::STEP_BYTES;
 use crate::{
     delivery::job_details::{DetailLevel, LoadedJob},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::fetch::{FetchError, Needle},
     replica::Replica,
 };
 
 /// A step ends when it has this many jobs to load.
-const STEP_SUSPECTS: usize = 256;
+const MAX_SUSPECTS_PER_STEP: usize = 256;
 
 /// `(arrival time in milliseconds, loaded job)` for a visited job. The job is `None` if it cannot match.
 pub(super) type VisitedJob = (Option<i64>, Option<Box<LoadedJob>>);
 
 /// Truncates a step after the first job for which `is_last` returns true. The next step resumes there.
-fn shorten<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) -> bool) {
+fn truncate_step<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) -> bool) {
     if let Some(last) = jobs.iter_mut().position(|(job, _)| is_last(job)) {
         jobs.truncate(last + 1);
         *next = Some(jobs[last].1);
@@ -27,7 +27,7 @@ fn shorten<T>((jobs, next): &mut SearchStep<T>, mut is_last: impl FnMut(&mut T) 
 }
 
 impl Replica {
-    pub(super) async fn sifting_step(
+    pub(super) async fn two_pass_search_step(
         &self,
         queue: &str,
         filter: &JobFilter,
@@ -36,9 +36,9 @@ impl Replica {
         let mut step = self.find_suspects(queue, filter, range).await?;
         let (mut views, mut bytes) = (Vec::new(), 0);
         {
-            let state = self.complete_state().await?;
+            let state = self.await_complete_state().await?;
             let now_ms = self.deliveries.clock_ms(state.clock_ms);
-            shorten(&mut step, |job| {
+            truncate_step(&mut step, |job| {
                 let view = job
                     .is_suspect
                     .then(|| state.job_at(queue, job.serial, now_ms))
@@ -46,7 +46,7 @@ impl Replica {
                 job.is_suspect = view.is_some();
                 bytes += view.as_ref().map_or(0, |view| view.data_bytes + view.note_bytes);
                 views.extend(view);
-                bytes >= STEP_BYTES || views.len() == STEP_SUSPECTS
+                bytes >= STEP_BYTES || views.len() == MAX_SUSPECTS_PER_STEP
             });
         }
         let mut loaded = self
@@ -69,12 +69,12 @@ impl Replica {
         filter: &JobFilter,
         range: (SearchPosition, usize),
     ) -> Result<SearchStep<SearchCandidate>, FetchError> {
-        share_thread().await;
+        yield_if_slice_used().await;
         let (mut needle, mut bytes) = (Needle::new(filter.find.as_deref().unwrap_or_default()), 0);
-        let mut step = (self.complete_state().await?).preselect_jobs(queue, filter, range, |text| {
+        let mut step = (self.await_complete_state().await?).preselect_jobs(queue, filter, range, |text| {
             needle.find(text.as_bytes()).is_some()
         });
-        shorten(&mut step, |job| {
+        truncate_step(&mut step, |job| {
             bytes += job.bytes;
             bytes >= STEP_BYTES
         });
@@ -85,7 +85,7 @@ impl Replica {
         for (topic, offsets) in SearchCandidate::topics(queue).iter().zip(&mut offsets) {
             offsets.sort_unstable();
             offsets.dedup();
-            *offsets = Box::pin(self.sift(topic, offsets, &needle)).await?;
+            *offsets = Box::pin(self.offsets_containing_text(topic, offsets, &needle)).await?;
         }
         for (job, _) in &mut step.0 {
             job.is_suspect |= job

@@ -21,7 +21,7 @@ use wiber_protocol::{
 };
 use wiber_storage::{DiskFile, FramePosition};
 
-use crate::index::{Damage, file::checksum};
+use crate::index::{Damage, file::checksum_mismatch};
 
 const VERSION: u64 = 1;
 const PREFIX_BYTES: u32 = 8;
@@ -46,7 +46,7 @@ impl TopicHash {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "it is a hash")]
-    fn of_block(self, offset: u64) -> u32 {
+    fn block_hash(self, offset: u64) -> u32 {
         self.bucket.wrapping_add((offset / BLOCK_OFFSETS) as u32)
     }
 }
@@ -133,7 +133,7 @@ impl Locator {
         offset: u64,
     ) -> Result<Vec<Row>, Damage> {
         let slot_at = |bucket: u32| u64::from(PREFIX_BYTES + self.head_bytes + bucket * SLOT_BYTES);
-        let bucket = topic.of_block(offset) % self.buckets;
+        let bucket = topic.block_hash(offset) % self.buckets;
         let mut slot = read_part(file, self.file_bytes, slot_at(bucket), SLOT_BYTES)?;
         let start = slot_at(self.buckets) + u64::from(slot.get_u32_le());
         let bytes = read_part(file, self.file_bytes, start, slot.get_u32_le())?;
@@ -180,7 +180,7 @@ impl Locator {
 }
 
 /// A locator file that is being built in memory. It takes about 45 bytes for each row.
-pub(crate) struct Draft {
+pub(crate) struct LocatorDraft {
     pub locator: Locator,
     encoded: BytesMut,
     rows: Vec<EncodedRow>,
@@ -192,7 +192,7 @@ struct EncodedRow {
     bytes: Range<u32>,
 }
 
-impl Draft {
+impl LocatorDraft {
     pub(crate) fn new(first_index: u64, last: FramePosition, log_hash: u64) -> Self {
         Self {
             locator: Locator {
@@ -207,7 +207,7 @@ impl Draft {
     }
 
     /// Returns the value of [`Row::node`] for a name.
-    pub(crate) fn node(&mut self, name: &Arc<str>) -> usize {
+    pub(crate) fn node_number(&mut self, name: &Arc<str>) -> usize {
         let nodes = &mut self.locator.nodes;
         nodes.iter().position(|known| known == name).unwrap_or_else(|| {
             nodes.push(name.clone());
@@ -216,7 +216,7 @@ impl Draft {
     }
 
     pub(crate) fn add(&mut self, topic: TopicHash, row: &Row) {
-        let (start, out) = (length(self.encoded.len()), &mut self.encoded);
+        let (start, out) = (length_as_u32(self.encoded.len()), &mut self.encoded);
         out.put_u32_le(row.checksum);
         let numbers = [
             row.offset,
@@ -232,13 +232,13 @@ impl Draft {
         put_varints(out, &numbers);
         self.rows.push(EncodedRow {
             tag: topic.tag,
-            bucket: topic.of_block(row.offset),
-            bytes: start..length(out.len()),
+            bucket: topic.block_hash(row.offset),
+            bytes: start..length_as_u32(out.len()),
         });
     }
 
     /// Removes the rows of the topics with these tags, which must be sorted.
-    pub(crate) fn leave_out(&mut self, tags: &[u32]) {
+    pub(crate) fn remove_topics(&mut self, tags: &[u32]) {
         self.rows.retain(|row| tags.binary_search(&row.tag).is_err());
     }
 
@@ -249,13 +249,13 @@ impl Draft {
             encoded,
             mut rows,
         } = self;
-        locator.buckets = length(rows.len().div_ceil(BUCKET_ROWS));
+        locator.buckets = length_as_u32(rows.len().div_ceil(BUCKET_ROWS));
         for row in &mut rows {
             row.bucket %= locator.buckets;
         }
         rows.sort_unstable_by_key(|row| row.bucket);
         let head = encode_head(&locator);
-        locator.head_bytes = length(head.len());
+        locator.head_bytes = length_as_u32(head.len());
         let slots_start = PREFIX_BYTES as usize + head.len();
         let slots_end = slots_start + (locator.buckets * SLOT_BYTES) as usize;
         let mut out = BytesMut::with_capacity(slots_end + encoded.len() + rows.len() * size_of::<u32>());
@@ -272,7 +272,7 @@ impl Draft {
             }
             let (len, checksum) = (out.len() - start, locator.bucket_checksum(bucket, &out[start..]));
             let mut slot = &mut out[slots_start + (bucket * SLOT_BYTES) as usize..];
-            for word in [length(start - slots_end), length(len), checksum] {
+            for word in [length_as_u32(start - slots_end), length_as_u32(len), checksum] {
                 slot.put_u32_le(word);
             }
         }
@@ -301,7 +301,7 @@ fn encode_head(locator: &Locator) -> BytesMut {
     head
 }
 
-fn length(len: usize) -> u32 {
+fn length_as_u32(len: usize) -> u32 {
     u32::try_from(len).expect("a locator covers one index segment at most, which is far below 4 GiB")
 }
 
@@ -320,6 +320,6 @@ fn verify(what: &'static str, expected: u32, found: u32) -> Result<(), Damage> {
     if expected == found {
         Ok(())
     } else {
-        Err(checksum(what, expected, found))
+        Err(checksum_mismatch(what, expected, found))
     }
 }

@@ -8,7 +8,7 @@ use wiber_protocol::{
     topic_op::{Discard, Setting, TopicOp},
     upkeep::{ClusterLimits, Copied, Upkeep},
 };
-use wiber_state::{DELETED_TOPIC_MS, UsageSurvey};
+use wiber_state::{DELETED_TOPIC_TTL_MS, UsageSurvey};
 
 use super::*;
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-struct Case {
+struct CleaningFixture {
     rng: StdRng,
     node: Node,
     /// The state of a node that never restarts.
@@ -29,7 +29,7 @@ struct Case {
     clock_ms: u64,
 }
 
-impl Case {
+impl CleaningFixture {
     fn commit(&mut self, kind: EntryKind, payload: &[u8]) -> Vec<PublishOutcome> {
         let entry = self.model.entry(kind, payload);
         self.node.commit(&entry);
@@ -40,7 +40,7 @@ impl Case {
             .outcomes
     }
 
-    fn upkeep(&mut self, step: Upkeep) {
+    fn commit_upkeep(&mut self, step: Upkeep) {
         self.commit(EntryKind::Upkeep, &step.encode());
     }
 
@@ -63,19 +63,22 @@ impl Case {
         }
     }
 
-    fn sometimes(&mut self, one_in: u32, most: u64) -> Option<u64> {
+    fn maybe_random_number(&mut self, one_in: u32, most: u64) -> Option<u64> {
         self.rng
             .random_ratio(1, one_in)
             .then(|| self.rng.random_range(1..=most))
     }
 
-    fn topic_op(&mut self) -> TopicOp {
+    fn random_topic_op(&mut self) -> TopicOp {
         let setting = match self.rng.random_range(0..5) {
-            0 => Setting::MaxAgeMs(self.sometimes(2, 3_000)),
-            1 => Setting::MaxBytes(self.sometimes(2, 900)),
-            2 => Setting::MaxRecords(self.sometimes(2, 30)),
-            3 => Setting::KeepPerKey(self.sometimes(1, 2)),
-            _ => Setting::Discard(self.sometimes(2, 1).map_or(Discard::Old, |_| Discard::New)),
+            0 => Setting::MaxAgeMs(self.maybe_random_number(2, 3_000)),
+            1 => Setting::MaxBytes(self.maybe_random_number(2, 900)),
+            2 => Setting::MaxRecords(self.maybe_random_number(2, 30)),
+            3 => Setting::KeepPerKey(self.maybe_random_number(1, 2)),
+            _ => Setting::Discard(
+                self.maybe_random_number(2, 1)
+                    .map_or(Discard::Old, |_| Discard::New),
+            ),
         };
         match self.rng.random_range(0..10) {
             0 | 1 => TopicOp::Delete,
@@ -84,14 +87,14 @@ impl Case {
                 from_one: true,
             },
             5 => TopicOp::Purge {
-                before: self.sometimes(2, 60),
-                key: self.sometimes(2, 4).map(|key| key.to_string()),
+                before: self.maybe_random_number(2, 60),
+                key: self.maybe_random_number(2, 4).map(|key| key.to_string()),
             },
             _ => TopicOp::Set(vec![setting]),
         }
     }
 
-    fn record(&mut self) -> Record {
+    fn random_record(&mut self) -> Record {
         let topic = ["a", "b", "dm:c", "plain"][self.rng.random_range(0..4)];
         let extras = if topic == "plain" || !self.model.state.is_format_2() {
             Extras::default()
@@ -99,16 +102,16 @@ impl Case {
             streams::random_extras(&mut self.rng, &self.model.state, topic)
         } else if self.rng.random_ratio(1, 8) {
             Extras {
-                topic_op: Some(self.topic_op().into()),
+                topic_op: Some(self.random_topic_op().into()),
                 ..Extras::default()
             }
         } else {
-            let key = self.sometimes(2, 4).map(|key| key.to_string());
+            let key = self.maybe_random_number(2, 4).map(|key| key.to_string());
             Extras {
                 ends_key: key.is_some() && self.rng.random_ratio(1, 8),
                 key,
-                ttl_ms: self.sometimes(4, 500),
-                delay: self.sometimes(10, 4_000).map(Delay::ForMs),
+                ttl_ms: self.maybe_random_number(4, 500),
+                delay: self.maybe_random_number(10, 4_000).map(Delay::ForMs),
                 with_next: self.rng.random_ratio(1, 8),
                 ..Extras::default()
             }
@@ -147,17 +150,17 @@ impl Case {
                     .unwrap(),
             ),
         };
-        let record = self.record();
+        let record = self.random_record();
         self.publish(vec![record]);
-        self.upkeep(step);
+        self.commit_upkeep(step);
     }
 
-    fn retain(&mut self) {
+    fn run_retention(&mut self) {
         let Some(last_index) = self.node.state.upkeep.ages.kept.front().map(|age| age.last_index) else {
             return;
         };
         if self.node.state.is_format_2() {
-            self.upkeep(Upkeep::Expire { last_index });
+            self.commit_upkeep(Upkeep::Expire { last_index });
         } else {
             self.commit(
                 EntryKind::Cut,
@@ -193,7 +196,7 @@ impl Case {
 
     fn check(&self) {
         let (state, model) = (&self.node.state, &self.model.state);
-        assert!(state.is_complete());
+        assert!(state.is_readable());
         // Compare the states only after saving each as a snapshot and restoring it. This removes a harmless difference:
         // a running node remembers until the next cut where cleaning had copied records that are now deleted, while a
         // restarted node does not.
@@ -208,16 +211,23 @@ impl Case {
         let [found, expected] = [&state.consumers, &model.consumers]
             .map(|all| all.starting_at(std::ops::Bound::Unbounded).collect::<Vec<_>>());
         assert_eq!(found, expected);
-        assert_eq!((state.usage(), state.due_ms()), (model.usage(), model.due_ms()));
+        assert_eq!(
+            (state.usage(), state.next_work_ms()),
+            (model.usage(), model.next_work_ms())
+        );
         let reader = self.reader();
         let mut live: Vec<Copied> = state
             .upkeep
             .chunks
-            .starting_at(0)
-            .flat_map(|place| reader.in_chunk(place).unwrap())
+            .chunks_from(0)
+            .flat_map(|place| reader.live_records_in_chunk(place).unwrap())
             .collect();
         for log_index in state.upkeep.chunks.uncleaned..state.next_index() {
-            live.extend(reader.in_entry(&reader.entry(log_index).unwrap()).unwrap());
+            live.extend(
+                reader
+                    .live_records_in_entry(&reader.entry(log_index).unwrap())
+                    .unwrap(),
+            );
         }
         let stored: u64 = model.topics.iter().map(|(_, topic)| topic.records()).sum();
         assert_eq!(live.len() as u64, stored + model.delayed.count());
@@ -232,7 +242,7 @@ impl Case {
         {
             assert_eq!(
                 state.chunk_of(&record.topic, offset),
-                state.upkeep.chunks.covering(origin.log_index)
+                state.upkeep.chunks.chunk_covering(origin.log_index)
             );
             assert_eq!(
                 self.published[&(record.topic.clone(), offset)],
@@ -241,16 +251,20 @@ impl Case {
         }
     }
 
-    fn step(mut self) -> Self {
-        self.clock_ms += self.sometimes(150, 1).map_or(20, |_| DELETED_TOPIC_MS);
+    fn run_random_step(mut self) -> Self {
+        self.clock_ms += self
+            .maybe_random_number(150, 1)
+            .map_or(20, |_| DELETED_TOPIC_TTL_MS);
         match self.rng.random_range(0..100) {
-            0..3 if !self.model.state.is_format_2() => self.upkeep(Upkeep::Limits(ClusterLimits::default())),
+            0..3 if !self.model.state.is_format_2() => {
+                self.commit_upkeep(Upkeep::Limits(ClusterLimits::default()))
+            }
             3..35 if self.model.state.is_format_2() => self.clean(),
-            35..38 => self.retain(),
+            35..38 => self.run_retention(),
             38..50 => self.node.do_jobs(2),
             50..53 => {
                 let due = timers::due_records(&self.node.state, self.clock_ms, None, u64::MAX);
-                let copies = crate::read::delayed::copies(&self.reader(), &due).unwrap();
+                let copies = crate::read::delayed::read_release_copies(&self.reader(), &due).unwrap();
                 assert_eq!(copies.len(), due.len());
                 self.publish(copies);
             }
@@ -272,7 +286,9 @@ impl Case {
                 )
                 .unwrap(),
             _ => {
-                let records = (0..self.rng.random_range(1..6)).map(|_| self.record()).collect();
+                let records = (0..self.rng.random_range(1..6))
+                    .map(|_| self.random_record())
+                    .collect();
                 self.publish(records);
             }
         }
@@ -286,14 +302,14 @@ fn restarts_and_snapshots_at_every_step_of_cleaning_change_nothing() {
     let mut cleaned = 0;
     for seed in 0..seeds {
         println!("seed {seed}");
-        let case = Case {
+        let case = CleaningFixture {
             rng: StdRng::seed_from_u64(seed),
             node: Node::open(MemoryDisk::new()),
             model: Model::new(),
             published: BTreeMap::new(),
             clock_ms: 0,
         };
-        let case = (0..400).fold(case, |case, _| case.step());
+        let case = (0..400).fold(case, |case, _| case.run_random_step());
         case.check();
         cleaned +=
             u64::from(case.node.state.upkeep.copied_bytes > 0 && case.node.state.upkeep.cut_entry.is_some());

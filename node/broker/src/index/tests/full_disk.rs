@@ -21,7 +21,7 @@ async fn a_full_disk_raises_the_limit_of_unsaved_segments() {
         writer: _writer,
     } = node;
     assert!(
-        !index.may_go_on(&state),
+        !index.may_apply_more(&state),
         "applying waits while the disk is only slow"
     );
     let state = Arc::new(RwLock::new(state));
@@ -45,7 +45,7 @@ async fn a_full_disk_raises_the_limit_of_unsaved_segments() {
             moved.await;
         }
     };
-    until(&|state| index.may_go_on(state)).await;
+    until(&|state| index.may_apply_more(state)).await;
     assert_eq!(state.read().index.jobs().0, 8);
 
     disk.set_free_bytes(None);
@@ -82,9 +82,9 @@ fn retention_works_on_a_full_disk() {
     );
     node.disk.set_free_bytes(None);
     node.do_jobs(usize::MAX);
-    check(&node, &model);
+    assert_matches_model(&node, &model);
     let node = node.restart();
-    check(&node, &model);
+    assert_matches_model(&node, &model);
 }
 
 /// Regression test: the snapshot had grown after the disk was full, so retention could not write it and never freed any
@@ -93,7 +93,7 @@ fn retention_works_on_a_full_disk() {
 fn retention_works_if_the_disk_filled_up_before_the_last_segments_were_sealed() {
     let (mut node, mut model) = with_saved_segments(1);
     add_unsaved_segments(&mut node, &mut model, 4);
-    node.index.expect(&node.state);
+    node.index.request_snapshot_space(&node.state);
     node.index.reserve_expected().expect("enough disk space");
     add_unsaved_segments(&mut node, &mut model, 5);
     let entry = model.cut(4).expect("enough segments");
@@ -111,27 +111,30 @@ fn a_restart_reserves_disk_space_for_the_next_snapshot() {
     node.commit(&entry);
     node.disk.set_free_bytes(Some(0));
     node.do_jobs(usize::MAX);
-    check(&node, &model);
+    assert_matches_model(&node, &model);
 }
 
 #[test]
 fn a_failed_write_does_not_change_the_files() {
     let (mut node, mut model) = with_saved_segments(1);
     add_unsaved_segments(&mut node, &mut model, 2);
-    let Some(Job::Save(segment)) = node.state.index.jobs().1.cloned() else {
+    let Some(IndexFileJob::Save(segment)) = node.state.index.jobs().1.cloned() else {
         panic!("the second segment should be unsaved");
     };
-    node.index.make_room(4_096).expect("enough disk space");
+    node.index.reserve_for_install(4_096).expect("enough disk space");
     node.disk.set_free_bytes(Some(100));
     let before = node.disk.contents();
     let error = node.index.save(&segment).expect_err("the disk is full");
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     assert_eq!(node.disk.contents(), before);
-    let error = node.index.make_room(1 << 20).expect_err("the disk is full");
+    let error = node
+        .index
+        .reserve_for_install(1 << 20)
+        .expect_err("the disk is full");
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     assert_eq!(node.disk.contents(), before);
     node.disk.set_free_bytes(Some(0));
     node.index
-        .make_room(4_096)
+        .reserve_for_install(4_096)
         .expect("the space is reserved already");
 }

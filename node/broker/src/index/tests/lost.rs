@@ -26,7 +26,7 @@ fn a_missing_segment_is_rebuilt_for_a_reader() {
     for missing in [&firsts[..1], &firsts[2..3], &firsts[1..3], &firsts[..]] {
         let before: Vec<Vec<u8>> = missing.iter().map(|first| remove(&node, *first)).collect();
         clear_cache(&node);
-        check(&node, &model);
+        assert_matches_model(&node, &model);
         for (first, before) in missing.iter().zip(before) {
             assert_eq!(
                 node.disk.contents()[&Path::new("/index").join(segment_file_name(*first))],
@@ -52,9 +52,9 @@ fn a_missing_segment_is_rebuilt_for_a_snapshot() {
         remove(&node, first);
         node.commit(&model.cut(2).expect("three segments to delete"));
         node.do_jobs(usize::MAX);
-        check(&node, &model);
+        assert_matches_model(&node, &model);
         let node = node.restart();
-        check(&node, &model);
+        assert_matches_model(&node, &model);
     }
 }
 
@@ -95,7 +95,7 @@ fn a_segment_file_with_a_wrong_name_is_rebuilt() {
     node.disk
         .put(&Path::new("/index").join(segment_file_name(firsts[2])), other);
     clear_cache(&node);
-    check(&node, &model);
+    assert_matches_model(&node, &model);
     let node = node.restart();
-    check(&node, &model);
+    assert_matches_model(&node, &model);
 }

@@ -14,7 +14,7 @@ fn with_outdated_segment() -> (Node, Model, Arc<SealedSegment>) {
         node.commit(&Entry::decode(stored.bytes).expect("a valid entry"));
     }
     node.do_jobs(1);
-    let Some(Job::Save(held)) = node.state.index.jobs().1.cloned() else {
+    let Some(IndexFileJob::Save(held)) = node.state.index.jobs().1.cloned() else {
         panic!("the second segment should be unsaved");
     };
     // `ahead` publishes so many messages that it forgets the ids in both segments. Only then does it take the snapshot.
@@ -56,9 +56,9 @@ fn check_ids_after_a_cut(mut node: Node, mut model: Model) {
     }
     node.commit(&model.cut(0).expect("a segment"));
     node.do_jobs(usize::MAX);
-    check(&node, &model);
+    assert_matches_model(&node, &model);
     let node = node.restart();
-    check(&node, &model);
+    assert_matches_model(&node, &model);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 
 /// Returns a node with a snapshot and two saved segments. `max_spare_bytes` decides whether the snapshot's spare copy
 /// is in memory or in a file.
-fn with_cut(max_spare_bytes: usize) -> (Node, Model) {
+fn node_with_snapshot(max_spare_bytes: usize) -> (Node, Model) {
     let (mut node, mut model) = with_saved_segments(4);
     Arc::get_mut(&mut node.index)
         .expect("the only handle")
@@ -37,7 +37,7 @@ fn scrub(node: &Node) -> Vec<PathBuf> {
 #[test]
 fn every_damage_of_every_file_is_repaired_and_reported() {
     for (max_spare_bytes, count) in [(usize::MAX, 3), (0, 4)] {
-        let (node, model) = with_cut(max_spare_bytes);
+        let (node, model) = node_with_snapshot(max_spare_bytes);
         assert_eq!((index_files(&node).len(), scrub(&node)), (count, Vec::new()));
         for path in index_files(&node).into_keys() {
             for way in 0..5 {
@@ -50,46 +50,46 @@ fn every_damage_of_every_file_is_repaired_and_reported() {
                 assert_eq!((scrub(&node), scrub(&node)), (vec![path.clone()], Vec::new()));
             }
         }
-        check(&node.restart(), &model);
+        assert_matches_model(&node.restart(), &model);
     }
 }
 
 #[test]
 fn a_cut_that_meets_damage_first_succeeds() {
     for max_spare_bytes in [usize::MAX, 0] {
-        let (mut node, mut model) = with_cut(max_spare_bytes);
+        let (mut node, mut model) = node_with_snapshot(max_spare_bytes);
         for path in index_files(&node)
             .into_keys()
-            .filter(|path| !path.ends_with(cut_file::SPARE))
+            .filter(|path| !path.ends_with(cut_file::SPARE_FILE_NAME))
         {
             node.disk.flip_byte(&path, 20);
         }
         node.commit(&model.cut(1).expect("two segments to delete"));
         node.do_jobs(usize::MAX);
-        check(&node.restart(), &model);
+        assert_matches_model(&node.restart(), &model);
     }
 }
 
 #[test]
 fn a_start_uses_the_spare_file() {
-    let (node, model) = with_cut(0);
+    let (node, model) = node_with_snapshot(0);
     node.disk.remove(&node.index.cut_path());
     let node = node.restart();
-    check(&node, &model);
+    assert_matches_model(&node, &model);
     assert_eq!(scrub(&node), [node.index.cut_path()]);
 }
 
 #[test]
 fn without_an_intact_copy_nothing_is_sent_until_another_node_helps() {
-    let (node, model) = with_cut(0);
+    let (node, model) = node_with_snapshot(0);
     let (checkpoint, intact) = node.index.snapshot_file().unwrap().expect("a snapshot");
-    for name in [CUT, cut_file::SPARE] {
+    for name in [CUT_SNAPSHOT_FILE, cut_file::SPARE_FILE_NAME] {
         node.disk.flip_byte(&Path::new("/index").join(name), 20);
     }
-    assert!(is_lost_cut(&node.index.snapshot_file().unwrap_err()) && node.index.is_cut_lost());
-    assert!(is_lost_cut(&node.index.scrub_cut().unwrap_err()));
+    assert!(is_lost_snapshot(&node.index.snapshot_file().unwrap_err()) && node.index.is_cut_lost());
+    assert!(is_lost_snapshot(&node.index.scrub_cut().unwrap_err()));
     let last = checkpoint.applied.expect("a position").index;
     assert!(!node.index.replace_lost_cut(intact.clone(), last - 1).unwrap());
     assert!(node.index.replace_lost_cut(intact, last).unwrap() && !node.index.is_cut_lost());
-    check(&node.restart(), &model);
+    assert_matches_model(&node.restart(), &model);
 }

@@ -34,7 +34,7 @@ fn random_op(rng: &mut StdRng, state: &State, name: &str) -> StreamOp {
     let stream_revision = state.streams.get(name).map_or(0, |stream| stream.revision);
     let revision = state
         .consumers
-        .nats(name, "c")
+        .nats_consumer(name, "c")
         .map_or(0, |consumer| consumer.revision);
     let offset = state
         .topics

@@ -15,7 +15,7 @@ fn a_snapshot_that_a_start_has_read_survives_a_power_loss() {
         // Leave the segments unsaved. Otherwise, the restarted node would sync the directory, which would hide the bug.
         add_unsaved_segments(&mut node, &mut model, 3);
         node.commit(&model.cut(1).expect("two segments to delete"));
-        let Some(Job::Cut {
+        let Some(IndexFileJob::Cut {
             at,
             cut_entry,
             unsaved,
@@ -25,7 +25,7 @@ fn a_snapshot_that_a_start_has_read_survives_a_power_loss() {
         };
         node.disk.fail_next(DiskOp::DirSync);
         node.index
-            .cut(at, cut_entry, &unsaved)
+            .cut_at(at, cut_entry, &unsaved)
             .expect_err("the sync of the directory fails");
         node.disk.end_process();
         let mut node = node.restart();
@@ -33,6 +33,6 @@ fn a_snapshot_that_a_start_has_read_survives_a_power_loss() {
         node.do_jobs(1);
         assert_eq!(node.log.purged(), Some((at.term, at.index)));
         node.disk.crash(power_loss);
-        check(&node.restart(), &model);
+        assert_matches_model(&node.restart(), &model);
     }
 }

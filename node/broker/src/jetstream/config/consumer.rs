@@ -13,13 +13,13 @@ use wiber_protocol::{
     work::{OnExhausted, Order},
 };
 
-use super::{is_default, limit, millis, pattern};
+use super::{is_default, parse_pattern, positive_limit, positive_ns_to_ms};
 use crate::jetstream::{
     error::{ApiError, require},
     times::Time,
 };
 
-const INVALID: (u16, u16) = (400, 10012);
+const INVALID_CONFIG_CODES: (u16, u16) = (400, 10012);
 /// The `max_ack_pending` of a consumer without a limit of its own.
 const MAX_ACK_PENDING: u64 = 65_536;
 
@@ -90,12 +90,12 @@ fn lane_setting(key: &str) -> Option<&'static Field> {
 }
 
 impl ConsumerConfig {
-    pub fn stored(definition: &ConsumerDefinition) -> Self {
-        super::stored(&definition.config)
+    pub fn from_definition(definition: &ConsumerDefinition) -> Self {
+        super::parse_stored(&definition.config)
     }
 
     /// Returns the configuration without the fields that have no value, as `nats-server` shows it.
-    pub fn shown(&self) -> Value {
+    pub fn to_client_json(&self) -> Value {
         let Value::Object(fields) = json!(self) else {
             unreachable!("a struct becomes an object");
         };
@@ -123,16 +123,16 @@ impl ConsumerConfig {
 
     /// Returns whether the messages from before the consumer's creation are delivered at the pace at which they were
     /// published.
-    pub fn replays(&self) -> bool {
+    pub fn replays_at_original_pace(&self) -> bool {
         self.replay_policy == ReplayPolicy::Original
     }
 
     pub fn heartbeat(&self) -> Option<Duration> {
-        limit(self.idle_heartbeat).map(Duration::from_nanos)
+        positive_limit(self.idle_heartbeat).map(Duration::from_nanos)
     }
 
-    pub fn inactive_time(&self) -> Option<Duration> {
-        limit(self.inactive_threshold).map(Duration::from_nanos)
+    pub fn inactivity_timeout(&self) -> Option<Duration> {
+        positive_limit(self.inactive_threshold).map(Duration::from_nanos)
     }
 
     /// Returns `opt_start_time` in microseconds since the Unix epoch.
@@ -142,7 +142,7 @@ impl ConsumerConfig {
 
     /// Returns how long the consumer stays paused after the cluster time `now_us`.
     pub fn pause_left(&self, now_us: i64) -> Option<Duration> {
-        limit(self.pause_until.as_ref()?.us.saturating_sub(now_us)).map(Duration::from_micros)
+        positive_limit(self.pause_until.as_ref()?.us.saturating_sub(now_us)).map(Duration::from_micros)
     }
 
     /// Returns the settings that Wiber reads from the metadata, and whether the consumer has dead letters.
@@ -162,8 +162,8 @@ impl ConsumerConfig {
                         .filter(|value| field.kind.accepts(value));
                     let refusal = || {
                         ApiError::new(
-                            INVALID.0,
-                            INVALID.1,
+                            INVALID_CONFIG_CODES.0,
+                            INVALID_CONFIG_CODES.1,
                             format!("invalid metadata {key}: {text}; {}", field.error),
                         )
                     };
@@ -173,39 +173,43 @@ impl ConsumerConfig {
                     let known = "wiber.order (key, none), wiber.dead_letters (true, false), wiber.on_exhausted (dead_letter, hold), \
                                  wiber.lanes, wiber.max_running, wiber.rate, wiber.lane_max_running and wiber.lane_rate";
                     return Err(ApiError::new(
-                        INVALID.0,
-                        INVALID.1,
+                        INVALID_CONFIG_CODES.0,
+                        INVALID_CONFIG_CODES.1,
                         format!("invalid metadata {key}: {value}; Wiber knows {known}"),
                     ));
                 }
             }
         }
         let text = "wiber.on_exhausted needs dead letters: remove wiber.dead_letters, or set it to true";
-        require(!(needs_letters && dead_letters == Some(false)), INVALID, text)?;
+        require(
+            !(needs_letters && dead_letters == Some(false)),
+            INVALID_CONFIG_CODES,
+            text,
+        )?;
         let has_dead_letters = needs_letters || dead_letters == Some(true);
         require(
             settings.order == Order::Key || settings.on_exhausted != OnExhausted::Hold,
-            INVALID,
+            INVALID_CONFIG_CODES,
             "wiber.on_exhausted hold needs wiber.order key",
         )?;
         let is_explicit =
             self.ack_policy == AckPolicy::Explicit || (settings.order == Order::None && !has_dead_letters);
         require(
             is_explicit,
-            INVALID,
+            INVALID_CONFIG_CODES,
             "order by key and dead letters need the ack policy explicit",
         )?;
         let has_limits = settings.max_running.is_some() || settings.rate.is_some();
         let text = "lanes and limits need the ack policy explicit";
         require(
             self.ack_policy == AckPolicy::Explicit || !(has_limits || settings.lanes > 0),
-            INVALID,
+            INVALID_CONFIG_CODES,
             text,
         )?;
         let text = "wiber.lane_max_running and wiber.lane_rate need wiber.lanes";
         require(
             settings.lanes > 0 || (settings.lane_max_running.is_none() && settings.lane_rate.is_none()),
-            INVALID,
+            INVALID_CONFIG_CODES,
             text,
         )?;
         Ok((settings, has_dead_letters))
@@ -236,25 +240,25 @@ impl ConsumerConfig {
         let filters = self
             .subjects()
             .filter(|subject| *subject != ">")
-            .filter_map(pattern);
-        let mut timeouts_ms = timeouts.iter().map(|ns| millis(*ns).unwrap_or(1));
+            .filter_map(parse_pattern);
+        let mut timeouts_ms = timeouts.iter().map(|ns| positive_ns_to_ms(*ns).unwrap_or(1));
         let (mut settings, has_dead_letters) = self.rules().unwrap_or_default();
         settings.ack_timeout_ms = timeouts_ms.next().unwrap_or(1);
-        settings.max_deliveries = limit(self.max_deliver).unwrap_or(0);
+        settings.max_deliveries = positive_limit(self.max_deliver).unwrap_or(0);
         ConsumerDefinition {
             settings,
             filters: filters.collect::<Vec<Pattern>>(),
             ack_policy: self.ack_policy,
             later_timeouts_ms: timeouts_ms.collect(),
-            max_pending: limit(self.max_ack_pending).unwrap_or(MAX_ACK_PENDING),
-            inactive_ms: millis(self.inactive_threshold),
+            max_pending: positive_limit(self.max_ack_pending).unwrap_or(MAX_ACK_PENDING),
+            inactive_ms: positive_ns_to_ms(self.inactive_threshold),
             is_push: self.is_push(),
             rules: WorkRules {
                 pause_ms,
                 sample_percent: self.sample_percent().unwrap_or(0).min(100),
                 has_dead_letters,
             },
-            config: self.shown().to_string(),
+            config: self.to_client_json().to_string(),
         }
     }
 }

@@ -13,11 +13,11 @@ use wiber_protocol::{
 };
 use wiber_state::WindowLimits;
 
-use super::{SECOND, is_default, limit, millis, pattern, transform::Transform};
+use super::{SECOND_NS, is_default, parse_pattern, positive_limit, positive_ns_to_ms, transform::Transform};
 
 /// A metadata key. Setting it to `cluster` makes a stream from an earlier release measure its messages' ages by cluster
 /// time.
-const CLOCK: &str = "wiber.clock";
+const CLOCK_METADATA_KEY: &str = "wiber.clock";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -124,8 +124,8 @@ pub struct StreamConfig {
 }
 
 impl StreamConfig {
-    pub(crate) fn stored(definition: &StreamDefinition) -> Self {
-        super::stored(&definition.config)
+    pub(crate) fn from_definition(definition: &StreamDefinition) -> Self {
+        super::parse_stored(&definition.config)
     }
 
     /// Returns this stream configuration, updated from the current `settings` of its topic. The two can differ, because
@@ -133,7 +133,7 @@ impl StreamConfig {
     pub(crate) fn with_settings(self, settings: &TopicSettings) -> Self {
         let number = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
         let max_age = match settings.max_age_ms {
-            same if same == millis(self.max_age) => self.max_age,
+            same if same == positive_ns_to_ms(self.max_age) => self.max_age,
             other => number(other).max(0).saturating_mul(1_000_000),
         };
         Self {
@@ -152,14 +152,14 @@ impl StreamConfig {
     }
 
     /// Returns the configuration as `nats-server` shows it.
-    pub fn shown(&self) -> Value {
+    pub fn to_client_json(&self) -> Value {
         let mut shown = json!(self);
         shown["allow_msg_ttl"] = json!(self.allow_msg_ttl);
         shown
     }
 
-    pub(crate) fn marker_seconds(&self) -> Option<u64> {
-        limit(self.subject_delete_marker_ttl / SECOND)
+    pub(crate) fn delete_marker_ttl_seconds(&self) -> Option<u64> {
+        positive_limit(self.subject_delete_marker_ttl / SECOND_NS)
     }
 
     pub(crate) fn transform(&self) -> Option<Transform> {
@@ -181,12 +181,13 @@ impl StreamConfig {
     }
 
     fn rules(&self, may_begin_ages: bool) -> StreamRules {
-        let has_long_window = millis(self.duplicate_window) > Some(WindowLimits::DEFAULT.age_ms);
+        let has_long_window = positive_ns_to_ms(self.duplicate_window) > Some(WindowLimits::DEFAULT.age_ms);
         let has_advisories = self.subjects.iter().any(|subject| subject.starts_with("$JS."));
         StreamRules {
             by_interest: self.retention == Retention::Interest,
-            by_cluster_time: self.metadata.contains_key(CLOCK) || (may_begin_ages && self.max_age > 0),
-            has_markers: self.marker_seconds().is_some(),
+            by_cluster_time: self.metadata.contains_key(CLOCK_METADATA_KEY)
+                || (may_begin_ages && self.max_age > 0),
+            has_markers: self.delete_marker_ttl_seconds().is_some(),
             republishes: self.republish.is_some(),
             is_extended: self.allow_msg_ttl
                 || self.allow_atomic
@@ -200,20 +201,20 @@ impl StreamConfig {
     pub(super) fn patterns(&self) -> Vec<Pattern> {
         self.subjects
             .iter()
-            .filter_map(|subject| pattern(subject))
+            .filter_map(|subject| parse_pattern(subject))
             .collect()
     }
 
     /// Builds the operation that stores this configuration. `replaces` is the stream's current revision, or 0 for a new
     /// stream. `is_open` says whether log format 3 may be used. If so, a new stream with `max_age` measures ages by
     /// cluster time.
-    pub(crate) fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
+    pub(crate) fn define_op(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {
             definition: StreamDefinition {
                 subjects: self.patterns(),
-                duplicate_window_ms: millis(self.duplicate_window).unwrap_or(0),
-                max_consumers: limit(self.max_consumers),
+                duplicate_window_ms: positive_ns_to_ms(self.duplicate_window).unwrap_or(0),
+                max_consumers: positive_limit(self.max_consumers),
                 refuses_full_subjects: self.discard_new_per_subject,
                 is_sealed: self.sealed,
                 is_work_queue: self.retention == Retention::WorkQueue,
@@ -221,11 +222,11 @@ impl StreamConfig {
                 config: json!(self).to_string(),
             },
             settings: TopicSettings {
-                max_age_ms: millis(self.max_age),
-                max_bytes: limit(self.max_bytes),
-                max_records: limit(self.max_msgs),
+                max_age_ms: positive_ns_to_ms(self.max_age),
+                max_bytes: positive_limit(self.max_bytes),
+                max_records: positive_limit(self.max_msgs),
                 discard: self.discard,
-                keep_per_key: limit(self.max_msgs_per_subject),
+                keep_per_key: positive_limit(self.max_msgs_per_subject),
                 deny_delete: false,
                 description: description.to_owned(),
             },

@@ -7,11 +7,11 @@ use super::*;
 
 fn stream(mut fields: Value) -> Result<StreamConfig, ApiError> {
     fields["name"] = json!("S");
-    parse::<StreamConfig>(fields.to_string().as_bytes())?.complete("S")
+    parse::<StreamConfig>(fields.to_string().as_bytes())?.validate_and_complete("S")
 }
 
 fn consumer(fields: &Value) -> Result<ConsumerConfig, ApiError> {
-    parse::<ConsumerConfig>(fields.to_string().as_bytes())?.complete(&stream(json!({}))?, false)
+    parse::<ConsumerConfig>(fields.to_string().as_bytes())?.validate_and_complete(&stream(json!({}))?, false)
 }
 
 #[test]
@@ -51,17 +51,20 @@ fn a_stored_configuration_equals_the_same_request_until_the_topic_changes() {
     let config = stream(json!({"max_age": 1_000_000_001, "max_msgs": 5, "metadata": {"empty": ""}})).unwrap();
     let StreamOp::Define {
         definition, settings, ..
-    } = config.define(0, true)
+    } = config.define_op(0, true)
     else {
         panic!("no definition");
     };
-    assert_eq!(StreamConfig::stored(&definition).with_settings(&settings), config);
-    let changed = StreamConfig::stored(&definition).with_settings(&TopicSettings::default());
+    assert_eq!(
+        StreamConfig::from_definition(&definition).with_settings(&settings),
+        config
+    );
+    let changed = StreamConfig::from_definition(&definition).with_settings(&TopicSettings::default());
     assert_eq!([&json!(changed)["max_age"], &json!(changed)["max_msgs"]], [0, -1]);
 
     let config =
         consumer(&json!({"durable_name": "c", "ack_policy": "explicit", "backoff": [5, 7]})).unwrap();
-    assert_eq!(ConsumerConfig::stored(&config.definition(0)), config);
+    assert_eq!(ConsumerConfig::from_definition(&config.definition(0)), config);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use rand::RngExt as _;
 use wiber_protocol::pattern::Pattern;
 
-use super::pattern;
+use super::parse_pattern;
 use crate::platform::runtime;
 
 /// Maximum number of dot-separated parts in a destination. This bounds the length of the transformed subject, because
@@ -46,7 +46,7 @@ enum SplitFunction {
 impl Transform {
     /// Parses a transform. An empty `source` means all subjects. The error says what is invalid.
     pub(crate) fn new(source: &str, destination: &str) -> Result<Self, String> {
-        let source = pattern(if source.is_empty() { ">" } else { source }).ok_or("invalid subject")?;
+        let source = parse_pattern(if source.is_empty() { ">" } else { source }).ok_or("invalid subject")?;
         let positions = |wanted| {
             source
                 .as_str()
@@ -81,7 +81,7 @@ impl Transform {
     }
 
     /// Returns a pattern that matches every subject that this transform can produce.
-    pub(crate) fn results(&self) -> Pattern {
+    pub(crate) fn output_pattern(&self) -> Pattern {
         let mut parts = Vec::new();
         for part in &self.parts {
             match part {
@@ -124,7 +124,8 @@ impl Transform {
                 .collect::<Vec<_>>()
                 .join("."),
             Part::Cut(at, cut, bytes) => {
-                String::from_utf8_lossy(&cut.pieces(words[*at].as_bytes(), *bytes).join(&b'.')).into_owned()
+                String::from_utf8_lossy(&cut.split_word(words[*at].as_bytes(), *bytes).join(&b'.'))
+                    .into_owned()
             }
         });
         Some(parts.collect::<Vec<_>>().join("."))
@@ -150,7 +151,7 @@ impl Part {
             return position(word).map(Self::Wildcard);
         }
         let Some(call) = text.strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}")) else {
-            return pattern(text)
+            return parse_pattern(text)
                 .map(|_| Self::Text(text.to_owned()))
                 .ok_or_else(|| "invalid transform".to_owned());
         };
@@ -183,7 +184,7 @@ impl Part {
 }
 
 impl SplitFunction {
-    fn pieces(self, word: &[u8], bytes: usize) -> Vec<&[u8]> {
+    fn split_word(self, word: &[u8], bytes: usize) -> Vec<&[u8]> {
         let rest = word.len().saturating_sub(bytes);
         match self {
             _ if bytes == 0 || rest == 0 => vec![word],
@@ -218,7 +219,7 @@ mod tests {
             let transform = Transform::new("in.*.*.>", &format!("$KV.{function}.>")).unwrap();
             let result = transform.apply("in.12-45.a.x.y").unwrap();
             assert_eq!(result, format!("$KV.{expected}.x.y"));
-            assert!(transform.results().matches(&result) && transform.apply("in.x").is_none());
+            assert!(transform.output_pattern().matches(&result) && transform.apply("in.x").is_none());
         }
         for destination in [
             "a",

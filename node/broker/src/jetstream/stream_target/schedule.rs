@@ -2,11 +2,11 @@
 
 use wiber_protocol::{record::Record, stream_op::Rollup};
 
-use super::{Draft, Target, parse_ttl};
+use super::{MessageDraft, StreamTarget, parse_ttl};
 use crate::{
     cron::{self, Cron, Dialect},
     jetstream::{
-        config::pattern,
+        config::parse_pattern,
         error::{ApiError, require},
         headers,
         times::{Time, parse_duration, time_text},
@@ -25,7 +25,7 @@ enum Schedule {
 }
 
 impl Schedule {
-    fn of(draft: &Draft<'_>) -> Result<Self, ApiError> {
+    fn from_draft(draft: &MessageDraft<'_>) -> Result<Self, ApiError> {
         let (text, named) = (
             draft.header("Nats-Schedule").unwrap_or_default(),
             draft.header("Nats-Schedule-Time-Zone"),
@@ -58,10 +58,10 @@ impl Schedule {
 }
 
 /// If the message defines a schedule, sets the time of its first run. The message must already be checked.
-pub(crate) fn begin(draft: &mut Draft<'_>, now_us: i64) {
+pub(crate) fn set_first_run(draft: &mut MessageDraft<'_>, now_us: i64) {
     if draft.rules.rollup.is_some()
         && draft.header("Nats-Schedule").is_some()
-        && let Ok(schedule) = Schedule::of(draft)
+        && let Ok(schedule) = Schedule::from_draft(draft)
     {
         draft.timing().due_us = if let Schedule::At(us) = schedule {
             Some(us)
@@ -71,9 +71,13 @@ pub(crate) fn begin(draft: &mut Draft<'_>, now_us: i64) {
     }
 }
 
-impl Target {
+impl StreamTarget {
     /// Validates the headers with which a message creates or cancels a schedule.
-    pub(crate) fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
+    pub(crate) fn read_schedule(
+        &self,
+        draft: &mut MessageDraft<'_>,
+        rights: &Rights,
+    ) -> Result<(), ApiError> {
         let is_enabled = || {
             require(
                 self.config.allow_msg_schedules,
@@ -88,7 +92,7 @@ impl Target {
         };
         if draft.header("Nats-Schedule").is_some() {
             is_enabled()?;
-            Schedule::of(draft)?;
+            Schedule::from_draft(draft)?;
             if let Some(ttl) = draft.header("Nats-Schedule-TTL") {
                 require(
                     parse_ttl(&ttl).is_some(),
@@ -99,14 +103,14 @@ impl Target {
             }
             let target = draft.header("Nats-Schedule-Target").unwrap_or_default();
             require(
-                self.has_other(&target, draft),
+                self.is_other_stream_subject(&target, draft),
                 (400, 10190),
                 "message schedules target is invalid",
             )?;
             may_publish(&target)?;
             if let Some(source) = draft.header("Nats-Schedule-Source") {
                 require(
-                    self.has_other(&source, draft) && source != target,
+                    self.is_other_stream_subject(&source, draft) && source != target,
                     (400, 10203),
                     "message schedules source is invalid",
                 )?;
@@ -128,7 +132,7 @@ impl Target {
             draft.header("Nats-Schedule-Next").as_deref(),
         ) {
             (None, None) => {}
-            (Some(subject), Some("purge")) if self.has_other(&subject, draft) => {
+            (Some(subject), Some("purge")) if self.is_other_stream_subject(&subject, draft) => {
                 is_enabled().and(may_publish(&subject))?;
                 draft.timing().ends_schedule = Some(subject);
             }
@@ -138,8 +142,8 @@ impl Target {
     }
 
     /// Returns whether `subject` has no wildcard, belongs to this stream, and differs from the subject of `draft`.
-    fn has_other(&self, subject: &str, draft: &Draft<'_>) -> bool {
-        let is_single = pattern(subject).is_some_and(|subject| subject.is_literal())
+    fn is_other_stream_subject(&self, subject: &str, draft: &MessageDraft<'_>) -> bool {
+        let is_single = parse_pattern(subject).is_some_and(|subject| subject.is_literal())
             && self.check_size(subject, 0, 0).is_ok();
         is_single && subject != draft.subject && self.subjects.iter().any(|stored| stored.matches(subject))
     }
@@ -147,12 +151,12 @@ impl Target {
 
 /// Builds the message for the run of `schedule` that was due at `due_us`. The body and the ordinary headers come from
 /// `content`.
-pub(crate) fn fire(
-    schedule: &Draft<'_>,
+pub(crate) fn build_scheduled_message(
+    schedule: &MessageDraft<'_>,
     content: &Record,
     due_us: i64,
     now_us: i64,
-) -> Result<Draft<'static>, ApiError> {
+) -> Result<MessageDraft<'static>, ApiError> {
     let requests = [
         "Nats-Schedule",
         "Nats-Expected-",
@@ -161,16 +165,16 @@ pub(crate) fn fire(
         "Nats-Rollup",
         "Nats-Batch-",
     ];
-    let block = headers::without(&headers::of_record(content, &[]), |name| {
+    let block = headers::without_headers(&headers::block_of_record(content, &[]), |name| {
         requests.iter().any(|start| name.starts_with(start.as_bytes()))
     });
-    let mut draft = Draft::new(
+    let mut draft = MessageDraft::new(
         schedule.header("Nats-Schedule-Target").unwrap_or_default(),
         block,
         content.body.to_vec().into(),
     );
     draft.add_header("Nats-Scheduler", &schedule.subject);
-    if let Some(next_us) = Schedule::of(schedule)?.next(due_us, now_us) {
+    if let Some(next_us) = Schedule::from_draft(schedule)?.next(due_us, now_us) {
         draft.add_header("Nats-Schedule-Next", &time_text(Some(next_us)));
         draft.timing().due_us = Some(next_us);
     } else {

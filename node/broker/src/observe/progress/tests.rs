@@ -6,7 +6,7 @@ use super::*;
 /// `second` updates the group's sample in each second.
 fn harms_after(seconds: u64, second: impl Fn(u64, &mut GroupSample)) -> Vec<Harm> {
     let start = Instant::now();
-    let (mut pace, mut harms) = (RatesAndTimers::new(start, Attempts::default()), Vec::new());
+    let (mut pace, mut harms) = (RatesAndTimers::new(start, AttemptTotals::default()), Vec::new());
     let mut facts = GroupSample {
         has_worker: Some(true),
         ..GroupSample::default()
@@ -14,14 +14,14 @@ fn harms_after(seconds: u64, second: impl Fn(u64, &mut GroupSample)) -> Vec<Harm
     for at in 1..=seconds {
         second(at, &mut facts);
         harms = pace
-            .next(&facts, facts.counts.lost, start + Duration::from_secs(at))
+            .add_sample(&facts, facts.counts.lost, start + Duration::from_secs(at))
             .harms;
     }
     harms
 }
 
 /// Adds finished attempts to the sample, each with a run time of 100 ms.
-fn work(facts: &mut GroupSample, done: u64, first_failed: u64, failed_again: u64) {
+fn add_attempts(facts: &mut GroupSample, done: u64, first_failed: u64, failed_again: u64) {
     let (of, all) = (&mut facts.signs.attempts, done + first_failed + failed_again);
     (of.started, of.timed, of.timed_ms) = (of.started + all, of.timed + all, of.timed_ms + 100 * all);
     (of.done, of.failed, of.first_failed) = (
@@ -35,7 +35,7 @@ fn work(facts: &mut GroupSample, done: u64, first_failed: u64, failed_again: u64
 fn a_short_queue_in_which_every_job_fails_is_harmed_after_half_a_minute_and_not_while_paused() {
     let fail = |at, facts: &mut GroupSample| {
         facts.counts.retrying = 3;
-        work(facts, 0, if at == 1 { 3 } else { 0 }, 0);
+        add_attempts(facts, 0, if at == 1 { 3 } else { 0 }, 0);
     };
     assert_eq!(
         (harms_after(25, fail), harms_after(35, fail)),
@@ -48,7 +48,7 @@ fn a_short_queue_in_which_every_job_fails_is_harmed_after_half_a_minute_and_not_
     assert_eq!(paused, []);
     let recovered = harms_after(36, |at, facts| {
         fail(at, facts);
-        work(facts, (at == 36).into(), 0, 0);
+        add_attempts(facts, (at == 36).into(), 0, 0);
     });
     assert_eq!(recovered, []);
 }
@@ -58,15 +58,15 @@ fn one_bad_job_is_told_from_many_with_and_without_other_work() {
     for done in [0, 1, 100] {
         let harms = harms_after(90, |at, facts| {
             (facts.counts.retrying, facts.signs.most_failed) = (1, Some((7, at)));
-            work(facts, done, (at == 1).into(), (at > 1).into());
+            add_attempts(facts, done, (at == 1).into(), (at > 1).into());
         });
         assert_eq!(harms, [Harm::Poison], "{done}");
     }
     assert_eq!(
-        harms_after(20, |_, facts| work(facts, 6, 4, 0)),
+        harms_after(20, |_, facts| add_attempts(facts, 6, 4, 0)),
         [Harm::Unreliable]
     );
-    assert_eq!(harms_after(20, |_, facts| work(facts, 96, 4, 0)), []);
+    assert_eq!(harms_after(20, |_, facts| add_attempts(facts, 96, 4, 0)), []);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
         move |at, facts: &mut GroupSample| {
             (facts.counts.waiting, facts.oldest, facts.oldest_ms) = (waiting, at, Some(1_000 * at));
             facts.held_by = Some(LaneWait::MaxRunning);
-            work(facts, rate, 0, 0);
+            add_attempts(facts, rate, 0, 0);
         }
     };
     assert_eq!(harms_after(50, backlog(500, 1)), []);
@@ -112,7 +112,7 @@ fn a_rate_limit_is_harmless_unless_the_backlog_grows() {
         move |at: u64, facts: &mut GroupSample| {
             facts.counts.waiting = 500 + new_per_s * at - at;
             facts.held_by = (at % 2 == 1).then_some(LaneWait::Rate);
-            work(facts, 1, 0, 0);
+            add_attempts(facts, 1, 0, 0);
         }
     };
     assert_eq!(harms_after(200, limited(0)), []);
@@ -151,7 +151,7 @@ fn a_run_that_ends_in_a_sleep_is_a_success() {
             facts.counts.retrying,
             facts.signs.attempts.slept,
         ) = (50, 20, 100 * at);
-        work(facts, 0, 1, 0);
+        add_attempts(facts, 0, 1, 0);
     });
     assert_eq!(harms, []);
 }
@@ -170,11 +170,11 @@ fn failures_are_over_when_their_jobs_have_succeeded_or_many_others_do() {
         harms_after(10, move |at, facts| match at {
             1 => {
                 facts.counts.retrying = 15;
-                work(facts, 0, 15, 13);
+                add_attempts(facts, 0, 15, 13);
             }
             5 => {
                 facts.counts.retrying = retrying;
-                work(facts, done, 0, 0);
+                add_attempts(facts, done, 0, 0);
             }
             _ => {}
         })
@@ -190,7 +190,7 @@ fn failures_and_timeouts_of_cancelled_jobs_are_not_blamed_on_the_next_job() {
         let harms = harms_after(50, |at, facts| {
             (facts.counts.retrying, facts.counts.running) = if at < 40 { (5, 0) } else { (0, 1) };
             facts.signs.attempts.timed_out = timed_out;
-            work(facts, 0, if at == 1 { 5 } else { 0 }, 0);
+            add_attempts(facts, 0, if at == 1 { 5 } else { 0 }, 0);
         });
         assert_eq!(harms, [], "{timed_out}");
     }
@@ -199,10 +199,10 @@ fn failures_and_timeouts_of_cancelled_jobs_are_not_blamed_on_the_next_job() {
 #[test]
 fn steady_failures_show_between_two_of_them_and_soon_after_a_lucky_run() {
     let seldom = harms_after(119, |at, facts| {
-        work(facts, (at % 5 == 1).into(), (at % 10 == 0).into(), 0);
+        add_attempts(facts, (at % 5 == 1).into(), (at % 10 == 0).into(), 0);
     });
     let lucky = harms_after(230, |at, facts| {
-        work(facts, 3, (!(190..198).contains(&at)).into(), 0);
+        add_attempts(facts, 3, (!(190..198).contains(&at)).into(), 0);
     });
     assert_eq!([seldom, lucky], [[Harm::Unreliable]; 2]);
 }

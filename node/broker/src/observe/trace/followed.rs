@@ -19,7 +19,7 @@ const FOLLOWED_ENTRIES: usize = 256;
 impl Trace {
     /// Decides whether the next submission of a client is sampled for tracing ("followed").
     pub fn follow_submission(&self) -> bool {
-        self.0.permits.follow(self.monotonic_us())
+        self.0.permits.allow_following(self.monotonic_us())
     }
 
     /// Remembers that the log entry at `index` is sampled for tracing. Forgets all higher indexes, because appending at
@@ -35,32 +35,33 @@ impl Trace {
     }
 
     /// Returns whether any log entry in `entries` is sampled for tracing.
-    pub fn follows(&self, entries: &RangeInclusive<u64>) -> bool {
+    pub fn is_any_entry_followed(&self, entries: &RangeInclusive<u64>) -> bool {
         let followed = self.0.followed.lock();
         let newest = followed.iter().rfind(|index| *index <= entries.end());
         newest.is_some_and(|index| index >= entries.start())
     }
 
-    /// Like [`Self::allow_local`], but an event of a publish that is sampled for tracing has priority.
+    /// Like [`Self::allow_local_event`], but an event of a publish that is sampled for tracing has priority.
     pub fn allow_step(&self, kind: EventKind, is_followed: bool) -> bool {
-        (is_followed && self.0.permits.followed_local(kind, self.monotonic_us())) || self.allow_local(kind)
+        (is_followed && self.0.permits.allow_followed_local(kind, self.monotonic_us()))
+            || self.allow_local_event(kind)
     }
 
     /// Like [`Self::sample_rpc`], but an RPC for a publish that is sampled for tracing has priority.
     pub(crate) fn sample_step(&self, kind: RpcKind, is_followed: bool) -> bool {
-        (is_followed && self.0.permits.followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)
+        (is_followed && self.0.permits.allow_followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)
     }
 
     /// Records an event about log entries, unless sampling omits it.
-    pub fn entries(
+    pub fn record_entries_event(
         &self,
         kind: EventKind,
         term: u64,
         entries: RangeInclusive<u64>,
         fill: impl FnOnce(&mut TraceEvent),
     ) {
-        if !entries.is_empty() && self.allow_step(kind, self.follows(&entries)) {
-            self.local(kind, term, |event| {
+        if !entries.is_empty() && self.allow_step(kind, self.is_any_entry_followed(&entries)) {
+            self.record_local_event(kind, term, |event| {
                 (event.first_index, event.log_index) = (Some(*entries.start()), Some(*entries.end()));
                 fill(event);
             });
@@ -69,7 +70,7 @@ impl Trace {
 }
 
 /// Returns the Lamport times of the first and the last record that was stored.
-pub fn record_lamports(outcomes: &[PublishOutcome]) -> Option<[u64; 2]> {
+pub fn lamport_range(outcomes: &[PublishOutcome]) -> Option<[u64; 2]> {
     let mut stored = outcomes.iter().filter_map(|outcome| match outcome {
         PublishOutcome::Published { lamport, .. } => Some(*lamport),
         _ => None,

@@ -13,7 +13,7 @@ const RPCS_PER_S: u64 = 200;
 const HEARTBEATS_PER_S: u64 = 10;
 /// Maximum number of flushes that a node traces a second. The same limit applies separately to appends, commits,
 /// applies, publishes and deliveries.
-const LOCALS_PER_S: u64 = 100;
+const LOCAL_EVENTS_PER_S: u64 = 100;
 /// Maximum number of submissions per second that a node *follows*, which means tracing their every step. Unused permits
 /// accumulate for up to [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
@@ -24,25 +24,25 @@ const FOLLOWED_BURST_US: u64 = 10_000_000;
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
-pub(super) struct Permits {
-    followed: Rate,
-    rpcs: Rate,
-    heartbeats: Rate,
-    append: Rate,
-    flush: Rate,
-    commit: Rate,
-    apply: Rate,
-    publish: Rate,
-    deliver: Rate,
+pub(super) struct TraceRateLimits {
+    followed: RateLimiter,
+    rpcs: RateLimiter,
+    heartbeats: RateLimiter,
+    append: RateLimiter,
+    flush: RateLimiter,
+    commit: RateLimiter,
+    apply: RateLimiter,
+    publish: RateLimiter,
+    deliver: RateLimiter,
 }
 
-impl Permits {
+impl TraceRateLimits {
     pub(super) fn new() -> Self {
-        let local = || Rate::per_second(LOCALS_PER_S);
+        let local = || RateLimiter::per_second(LOCAL_EVENTS_PER_S);
         Self {
-            followed: Rate::per_second(FOLLOWED_PER_S),
-            rpcs: Rate::per_second(RPCS_PER_S),
-            heartbeats: Rate::per_second(HEARTBEATS_PER_S),
+            followed: RateLimiter::per_second(FOLLOWED_PER_S),
+            rpcs: RateLimiter::per_second(RPCS_PER_S),
+            heartbeats: RateLimiter::per_second(HEARTBEATS_PER_S),
             append: local(),
             flush: local(),
             commit: local(),
@@ -52,7 +52,7 @@ impl Permits {
         }
     }
 
-    pub(super) fn rpc(&self, kind: RpcKind, now_us: u64) -> bool {
+    pub(super) fn allow_rpc(&self, kind: RpcKind, now_us: u64) -> bool {
         match kind {
             // The RPCs of elections are always traced. They are rare, and they are needed to investigate a failure.
             RpcKind::Vote | RpcKind::PreVote | RpcKind::Transfer => true,
@@ -67,24 +67,24 @@ impl Permits {
         }
     }
 
-    pub(super) fn follow(&self, now_us: u64) -> bool {
+    pub(super) fn allow_following(&self, now_us: u64) -> bool {
         self.followed.take_within(now_us, FOLLOWED_BURST_US)
     }
 
-    pub(super) fn followed_rpc(&self, now_us: u64) -> bool {
+    pub(super) fn allow_followed_rpc(&self, now_us: u64) -> bool {
         self.rpcs.take_within(now_us, PRIORITY_BURST_US)
     }
 
-    pub(super) fn followed_local(&self, kind: EventKind, now_us: u64) -> bool {
+    pub(super) fn allow_followed_local(&self, kind: EventKind, now_us: u64) -> bool {
         self.rate_of(kind)
             .is_none_or(|rate| rate.take_within(now_us, PRIORITY_BURST_US))
     }
 
-    pub(super) fn local(&self, kind: EventKind, now_us: u64) -> bool {
+    pub(super) fn allow_local(&self, kind: EventKind, now_us: u64) -> bool {
         self.rate_of(kind).is_none_or(|rate| rate.take(now_us))
     }
 
-    fn rate_of(&self, kind: EventKind) -> Option<&Rate> {
+    fn rate_of(&self, kind: EventKind) -> Option<&RateLimiter> {
         match kind {
             EventKind::Append => Some(&self.append),
             EventKind::Flush => Some(&self.flush),
@@ -103,17 +103,17 @@ impl Permits {
 
 /// Limits the number of events a second. After a second without events, accepts a whole second's events at once.
 #[derive(Debug)]
-struct Rate {
+struct RateLimiter {
     interval_us: u64,
     /// The time until which the rate limit is used up. Each accepted event adds `interval_us`. An event is rejected if
     /// this time would then be further in the future than the burst allowance.
     next_us: AtomicU64,
 }
 
-/// How far `Rate::next_us` may be ahead of the clock, in microseconds.
+/// How far `RateLimiter::next_us` may be ahead of the clock, in microseconds.
 const BURST_US: u64 = 1_000_000;
 
-impl Rate {
+impl RateLimiter {
     fn per_second(permits: u64) -> Self {
         Self {
             interval_us: 1_000_000 / permits,
@@ -138,37 +138,48 @@ impl Rate {
 mod tests {
     use super::*;
 
-    fn given(permits: &Permits, kind: RpcKind, now_us: u64, requested: u32) -> u32 {
-        (0..requested).map(|_| u32::from(permits.rpc(kind, now_us))).sum()
+    fn count_granted_permits(permits: &TraceRateLimits, kind: RpcKind, now_us: u64, requested: u32) -> u32 {
+        (0..requested)
+            .map(|_| u32::from(permits.allow_rpc(kind, now_us)))
+            .sum()
     }
 
     #[test]
     fn a_quiet_second_allows_one_second_of_permits_at_once() {
-        let permits = Permits::new();
-        assert_eq!(given(&permits, RpcKind::Append, 5_000_000, 1_000), 200);
-        assert_eq!(given(&permits, RpcKind::Append, 5_100_000, 1_000), 20);
-        assert_eq!(given(&permits, RpcKind::Append, 60_000_000, 1_000), 200);
+        let permits = TraceRateLimits::new();
+        assert_eq!(
+            count_granted_permits(&permits, RpcKind::Append, 5_000_000, 1_000),
+            200
+        );
+        assert_eq!(
+            count_granted_permits(&permits, RpcKind::Append, 5_100_000, 1_000),
+            20
+        );
+        assert_eq!(
+            count_granted_permits(&permits, RpcKind::Append, 60_000_000, 1_000),
+            200
+        );
     }
 
     #[test]
     fn heartbeats_do_not_use_the_permits_of_other_rpcs() {
-        let permits = Permits::new();
-        assert_eq!(given(&permits, RpcKind::Heartbeat, 0, 1_000), 10);
-        assert_eq!(given(&permits, RpcKind::Append, 0, 1_000), 200);
+        let permits = TraceRateLimits::new();
+        assert_eq!(count_granted_permits(&permits, RpcKind::Heartbeat, 0, 1_000), 10);
+        assert_eq!(count_granted_permits(&permits, RpcKind::Append, 0, 1_000), 200);
     }
 
     #[test]
     fn elections_are_always_traced() {
-        let permits = Permits::new();
+        let permits = TraceRateLimits::new();
         for kind in [RpcKind::Vote, RpcKind::PreVote, RpcKind::Transfer] {
-            assert_eq!(given(&permits, kind, 0, 1_000), 1_000);
+            assert_eq!(count_granted_permits(&permits, kind, 0, 1_000), 1_000);
         }
     }
 
     #[test]
     fn each_frequent_local_kind_has_its_own_rate_and_rare_kinds_have_none() {
-        let permits = Permits::new();
-        let given = |kind| (0..500).filter(|_| permits.local(kind, 0)).count();
+        let permits = TraceRateLimits::new();
+        let given = |kind| (0..500).filter(|_| permits.allow_local(kind, 0)).count();
         assert_eq!((given(EventKind::Append), given(EventKind::Flush)), (100, 100));
         assert_eq!(
             (

@@ -15,7 +15,7 @@ fn trace() -> (tempfile::TempDir, Arc<ManualClock>, Trace) {
     let trace = Trace::new(
         "n1".into(),
         17,
-        ClusterClock::alone(Arc::clone(&clock) as Arc<dyn Clock>),
+        ClusterClock::standalone(Arc::clone(&clock) as Arc<dyn Clock>),
         lamport,
         u64::MAX,
     );
@@ -24,7 +24,7 @@ fn trace() -> (tempfile::TempDir, Arc<ManualClock>, Trace) {
 
 fn record(trace: &Trace, count: u64) {
     for n in 0..count {
-        trace.local(EventKind::Append, 2, |event| event.log_index = Some(n));
+        trace.record_local_event(EventKind::Append, 2, |event| event.log_index = Some(n));
     }
 }
 
@@ -48,11 +48,11 @@ async fn an_event_contains_its_node_its_time_and_its_details() {
         id: "00000000000000ff".into(),
         leg: Leg::Request,
     };
-    trace.local(EventKind::Role, 3, |event| {
+    trace.record_local_event(EventKind::Role, 3, |event| {
         event.detail = Some("candidate".into());
     });
     clock.advance_us(5);
-    trace.message(EventKind::Send, 40, "n2", rpc.clone(), 3, |event| {
+    trace.record_rpc_event(EventKind::Send, 40, "n2", rpc.clone(), 3, |event| {
         event.records = Some(1);
     });
     let events = read(&mut trace.subscribe(), 2).await.events;
@@ -125,7 +125,9 @@ async fn events_that_sampling_omits_are_counted() {
     let (_folder, _, trace) = trace();
     let sampled = (0..1_000).filter(|_| trace.sample_rpc(RpcKind::Append)).count() as u64;
     assert!((1..1_000).contains(&sampled));
-    let allowed = (0..1_000).filter(|_| trace.allow_local(EventKind::Apply)).count() as u64;
+    let allowed = (0..1_000)
+        .filter(|_| trace.allow_local_event(EventKind::Apply))
+        .count() as u64;
     record(&trace, 1);
     let batch = read(&mut trace.subscribe(), 1).await;
     assert_eq!(batch.rpcs_left_out, 1_000 - sampled);
@@ -144,11 +146,11 @@ fn rpc_ids_wrap_around_after_the_largest() {
 #[tokio::test]
 async fn a_followed_entry_is_traced_when_the_permits_are_used_up() {
     let (_folder, _, trace) = trace();
-    while trace.allow_local(EventKind::Flush) {}
+    while trace.allow_local_event(EventKind::Flush) {}
     trace.follow_entry(9);
     trace.follow_entry(5);
     for entries in [1..=3, 4..=6, 7..=9] {
-        trace.entries(EventKind::Flush, 0, entries, |_| {});
+        trace.record_entries_event(EventKind::Flush, 0, entries, |_| {});
     }
     let events = read(&mut trace.subscribe(), 1).await.events;
     assert_eq!(

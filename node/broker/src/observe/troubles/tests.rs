@@ -18,7 +18,7 @@ fn sample(group: &str, change: impl FnOnce(&mut GroupLine)) -> Sample {
     }
 }
 
-fn troubled<'a>(found: &'a Findings, label: &str) -> &'a Troubled {
+fn troubled<'a>(found: &'a Findings, label: &str) -> &'a TroubledGroups {
     found.troubles.iter().find(|of| of.label == label).unwrap()
 }
 
@@ -29,12 +29,12 @@ fn names<'a>(found: &'a Findings, label: &str) -> Vec<&'a str> {
 
 #[test]
 fn only_a_new_dead_letter_is_trouble_and_only_for_a_while() {
-    let (mut watch, start) = (Watch::default(), Instant::now());
+    let (mut watch, start) = (TroubleDetector::default(), Instant::now());
     let [old, new] = ["old", "new"].map(|name| sample(name, |line| line.dead_letters = 1));
-    let found = watch.next(std::slice::from_ref(&old), start);
+    let found = watch.evaluate_round(std::slice::from_ref(&old), start);
     assert_eq!(names(&found, "dead_letters"), [""; 0]);
     for (minutes, expected) in [(1, &["new"][..]), (10, &["new"]), (11, &[])] {
-        let found = watch.next(&[old.clone(), new.clone()], start + Duration::from_mins(minutes));
+        let found = watch.evaluate_round(&[old.clone(), new.clone()], start + Duration::from_mins(minutes));
         assert_eq!(names(&found, "dead_letters"), expected);
     }
 }
@@ -46,14 +46,14 @@ fn a_dead_letter_between_the_start_and_the_first_round_is_new() {
         sample.facts.last_dead_ms = Some(date_ms);
         sample
     });
-    let found = Watch::new(Losses::new(), 1_000).next(&samples, Instant::now());
+    let found = TroubleDetector::new(Losses::new(), 1_000).evaluate_round(&samples, Instant::now());
     assert_eq!(names(&found, "dead_letters"), ["new"]);
 }
 
 #[test]
 fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
     let earlier = Losses::from([((String::new(), "g".to_owned()), 5)]);
-    let (mut watch, start) = (Watch::new(earlier, 0), Instant::now());
+    let (mut watch, start) = (TroubleDetector::new(earlier, 0), Instant::now());
     for (hours, lost, newly_lost) in [
         (0, 7, 2),
         (20, 8, 3),
@@ -64,7 +64,7 @@ fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
     ] {
         let mut samples = [sample("g", |_| {})];
         samples[0].facts.counts.lost = lost;
-        let found = watch.next(&samples, start + Duration::from_hours(hours));
+        let found = watch.evaluate_round(&samples, start + Duration::from_hours(hours));
         assert_eq!(
             found.progress(&samples[0].line).unwrap().counts.lost,
             newly_lost,
@@ -76,11 +76,11 @@ fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
 
 #[test]
 fn the_longest_trouble_stays_named_among_many_worse_ones() {
-    let (mut watch, start) = (Watch::default(), Instant::now());
+    let (mut watch, start) = (TroubleDetector::default(), Instant::now());
     let first = sample("first", |line| line.lag = HIGH_LAG + 1);
-    watch.next(std::slice::from_ref(&first), start);
+    watch.evaluate_round(std::slice::from_ref(&first), start);
     let others = (0..500).map(|number| sample(&number.to_string(), |line| line.lag = 9 * HIGH_LAG));
-    let found = watch.next(
+    let found = watch.evaluate_round(
         &others.chain([first]).collect::<Vec<_>>(),
         start + Duration::from_secs(1),
     );
@@ -107,9 +107,9 @@ fn sleepers_are_no_trouble_and_hide_none() {
             queue("alone", 0, 5, 0),
         ]
     };
-    let mut watch = Watch::default();
-    watch.next(&round(0), Instant::now());
-    let found = watch.next(&round(1), Instant::now());
+    let mut watch = TroubleDetector::default();
+    watch.evaluate_round(&round(0), Instant::now());
+    let found = watch.evaluate_round(&round(1), Instant::now());
     assert_eq!(
         ["stuck", "no_member", "lag"].map(|trouble| names(&found, trouble).concat()),
         ["stuck", "alone", ""]
@@ -145,9 +145,9 @@ fn a_group_is_stuck_only_if_records_wait_and_nothing_moves() {
             },
         ]
     };
-    let mut watch = Watch::default();
-    watch.next(&round(0), Instant::now());
-    let found = watch.next(&round(1), Instant::now());
+    let mut watch = TroubleDetector::default();
+    watch.evaluate_round(&round(0), Instant::now());
+    let found = watch.evaluate_round(&round(1), Instant::now());
     assert_eq!(
         ["stuck", "no_member", "parked_keys", "paused"].map(|trouble| names(&found, trouble)),
         [["stuck"], ["alone"], ["parked"], ["paused"]]

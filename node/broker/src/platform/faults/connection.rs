@@ -31,7 +31,7 @@ use crate::platform::{
 const WINDOW_FRAMES: usize = 4_096;
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
 /// The shortest retransmission timeout of Linux. It doubles with each further loss of the same frame.
-const RETRANSMISSION: Duration = Duration::from_millis(200);
+const MIN_RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 /// A frame is lost at most this many times.
 const MAX_LOSSES: u32 = 6;
 
@@ -54,7 +54,9 @@ impl Transport for FaultyTransport {
             // While the link is cut, the attempt to connect hangs, as in a network partition.
             self.faults.await_arrival(peer, Instant::now()).await;
             let mut connection = self.inner.connect(member).await?;
-            connection.frames_out = self.faults.queued(connection.frames_out, Arc::new(peer.into()));
+            connection.frames_out = self
+                .faults
+                .with_delay_queue(connection.frames_out, Arc::new(peer.into()));
             Ok(connection)
         })
     }
@@ -80,7 +82,7 @@ impl Sink<Bytes> for FaultlessSender {
                 &mut self.out,
                 Box::pin(sink::drain().sink_map_err(io::Error::other)),
             );
-            self.out = faults.queued(direct, peer);
+            self.out = faults.with_delay_queue(direct, peer);
         }
         self.out.as_mut().poll_ready(context)
     }
@@ -101,7 +103,7 @@ impl Sink<Bytes> for FaultlessSender {
 impl Faults {
     /// Wraps an accepted connection, so that the faults affect its outgoing frames. `sender` extracts the peer's name
     /// from a received frame.
-    pub(crate) fn accepted(
+    pub(crate) fn wrap_accepted(
         &self,
         connection: Connection,
         sender: impl Fn(&Bytes) -> Option<String> + Send + 'static,
@@ -109,7 +111,7 @@ impl Faults {
         let peer = Arc::new(OnceLock::new());
         Connection {
             arriving: connection.arriving,
-            frames_out: self.queued(connection.frames_out, peer.clone()),
+            frames_out: self.with_delay_queue(connection.frames_out, peer.clone()),
             frames_in: Box::pin(connection.frames_in.inspect_ok(move |frame| {
                 if peer.get().is_none()
                     && let Some(name) = sender(frame)
@@ -122,7 +124,7 @@ impl Faults {
 
     /// Wraps `out` in a queue that delays frames according to the faults. Dropping the wrapper closes `out` and
     /// discards the queued frames.
-    pub(super) fn queued(&self, out: FramesOut, peer: Arc<OnceLock<Peer>>) -> FramesOut {
+    pub(super) fn with_delay_queue(&self, out: FramesOut, peer: Arc<OnceLock<Peer>>) -> FramesOut {
         if !self.are_allowed() {
             return Box::pin(FaultlessSender {
                 out,
@@ -180,7 +182,10 @@ impl Faults {
     async fn await_arrival(&self, peer: Peer, sent: Instant) {
         let link = self.link(peer);
         let losses = (0..MAX_LOSSES).take_while(|_| link.loses_packet());
-        let last_sent = sent + losses.map(|loss| RETRANSMISSION * (1 << loss)).sum::<Duration>();
+        let last_sent = sent
+            + losses
+                .map(|loss| MIN_RETRANSMISSION_TIMEOUT * (1 << loss))
+                .sum::<Duration>();
         self.wait(peer, |link| {
             let sent = if link.loss_percent > 0 { last_sent } else { sent };
             (!link.is_cut).then_some(sent + link.delay)

@@ -41,7 +41,7 @@ pub(super) struct SlowFlushing<T: ?Sized> {
 }
 
 impl SlowFlushing<dyn Disk> {
-    fn slow(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    fn wrap_file(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         Arc::new(SlowFlushing {
             inner,
             delay: self.delay.clone(),
@@ -51,15 +51,15 @@ impl SlowFlushing<dyn Disk> {
 
 impl Disk for SlowFlushing<dyn Disk> {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.inner.create(path).map(|file| self.slow(file))
+        self.inner.create(path).map(|file| self.wrap_file(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.inner.open(path).map(|file| self.slow(file))
+        self.inner.open(path).map(|file| self.wrap_file(file))
     }
 
     fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
-        self.inner.open_direct(path).map(|file| self.slow(file))
+        self.inner.open_direct(path).map(|file| self.wrap_file(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

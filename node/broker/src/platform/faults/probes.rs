@@ -19,7 +19,7 @@ use wiber_protocol::{
 
 use super::{Faults, Peer};
 use crate::platform::{
-    probe_socket::{ProbeSocket, Received},
+    probe_socket::{ProbeSocket, ReceivedDatagram},
     runtime,
 };
 
@@ -46,7 +46,7 @@ impl FaultyProbes {
         }
     }
 
-    fn pass(&self, peer: Peer, send: impl FnOnce(&dyn ProbeSocket) + Send + 'static) {
+    fn send_with_faults(&self, peer: Peer, send: impl FnOnce(&dyn ProbeSocket) + Send + 'static) {
         let link = self.faults.link(peer);
         if link.is_cut || link.loses_packet() {
             return;
@@ -69,18 +69,18 @@ impl FaultyProbes {
 impl ProbeSocket for FaultyProbes {
     fn ask(&self, member: &Member, datagram: Bytes) {
         let member = member.clone();
-        self.pass(name_crc(&member.name), move |socket| {
+        self.send_with_faults(name_crc(&member.name), move |socket| {
             socket.ask(&member, datagram);
         });
     }
 
     fn answer(&self, to: SocketAddr, datagram: Bytes) {
-        self.pass(self.asker.load(Ordering::Relaxed), move |socket| {
+        self.send_with_faults(self.asker.load(Ordering::Relaxed), move |socket| {
             socket.answer(to, datagram);
         });
     }
 
-    fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
+    fn receive(&self) -> Pin<Box<dyn Future<Output = ReceivedDatagram> + Send + '_>> {
         Box::pin(async move {
             let received = self.socket.receive().await;
             if let Ok(Probe::Request(head)) = Probe::decode(&received.bytes) {

@@ -9,7 +9,7 @@ use crate::platform::transport::FramesOut;
 const SHORT: Duration = Duration::from_millis(50);
 const LONG: Duration = Duration::from_secs(4);
 
-fn to_n2(kind: FaultKind, amount: i32) -> Fault {
+fn fault_towards_n2(kind: FaultKind, amount: i32) -> Fault {
     Fault::new(kind, "n1", Some("n2"), amount)
 }
 
@@ -19,7 +19,7 @@ fn connect(peer: &str, fault: Fault) -> (Faults, FramesOut, mpsc::Receiver<Bytes
     faults.set(fault).unwrap();
     let (sender, arrived) = mpsc::channel(1);
     let out = PollSender::new(sender).sink_map_err(std::io::Error::other);
-    let out = faults.queued(Box::pin(out), Arc::new(name_crc(peer).into()));
+    let out = faults.with_delay_queue(Box::pin(out), Arc::new(name_crc(peer).into()));
     (faults, out, arrived)
 }
 
@@ -41,7 +41,7 @@ async fn expect_all(arrived: &mut mpsc::Receiver<Bytes>) {
 
 #[tokio::test]
 async fn the_delays_of_frames_overlap() {
-    let (_, mut out, mut arrived) = connect("n2", to_n2(FaultKind::Delay, 100));
+    let (_, mut out, mut arrived) = connect("n2", fault_towards_n2(FaultKind::Delay, 100));
     let began = Instant::now();
     send_all(&mut out).await;
     expect_all(&mut arrived).await;
@@ -51,9 +51,9 @@ async fn the_delays_of_frames_overlap() {
 #[tokio::test]
 async fn healing_delivers_the_held_frames_at_once_and_in_order() {
     for fault in [
-        to_n2(FaultKind::Cut, 1),
-        to_n2(FaultKind::Delay, 5_000),
-        to_n2(FaultKind::Loss, 90),
+        fault_towards_n2(FaultKind::Cut, 1),
+        fault_towards_n2(FaultKind::Delay, 5_000),
+        fault_towards_n2(FaultKind::Loss, 90),
     ] {
         let (faults, mut out, mut arrived) = connect("n2", fault.clone());
         send_all(&mut out).await;
@@ -66,14 +66,14 @@ async fn healing_delivers_the_held_frames_at_once_and_in_order() {
 
 #[tokio::test]
 async fn a_cut_leaves_other_links_alone() {
-    let (_, mut out, mut arrived) = connect("n3", to_n2(FaultKind::Cut, 1));
+    let (_, mut out, mut arrived) = connect("n3", fault_towards_n2(FaultKind::Cut, 1));
     send_all(&mut out).await;
     expect_all(&mut arrived).await;
 }
 
 #[tokio::test]
 async fn a_cut_holds_one_window_until_the_connection_is_closed() {
-    let (_, mut out, mut arrived) = connect("n2", to_n2(FaultKind::Cut, 1));
+    let (_, mut out, mut arrived) = connect("n2", fault_towards_n2(FaultKind::Cut, 1));
     out.send(vec![0; WINDOW_BYTES as usize + 1].into()).await.unwrap();
     assert!(timeout(SHORT, out.send(vec![0].into())).await.is_err());
     drop(out);

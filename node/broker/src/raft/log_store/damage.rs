@@ -15,19 +15,19 @@ use wiber_protocol::ids::LogId;
 use wiber_state::mutant::{self, Mutant};
 use wiber_storage::{FileDamage, LostTail, Patch, StoredEntry};
 
-use super::{LogEntry, LogStore, decode, done, flushed};
+use super::{LogEntry, LogStore, await_flush, completion_channel, decode};
 use crate::platform::runtime;
 
 /// How long a read that has found damage waits for the repair, and how often it checks meanwhile.
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
-const REPAIR_LOOK: Duration = Duration::from_millis(5);
+const REPAIR_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An upper bound for the log ids of the entries that recovery removed from the log's damaged end. `repair::lost_tail`
 /// lowers the bound.
-pub(crate) struct LostBound(Mutex<Option<LogId>>);
+pub(crate) struct LostEntriesBound(Mutex<Option<LogId>>);
 
-impl LostBound {
-    pub(crate) fn of(lost: Option<LostTail>) -> Self {
+impl LostEntriesBound {
+    pub(crate) fn from_lost_tail(lost: Option<LostTail>) -> Self {
         let lost = lost.filter(|_| !mutant::is_broken(Mutant::LostTailForgotten));
         Self(Mutex::new(lost.map(
             |LostTail {
@@ -49,39 +49,43 @@ impl LostBound {
 
 impl LogStore {
     /// Returns an upper bound on the ids of the entries that were lost when recovery truncated the log.
-    pub(crate) fn bound(&self) -> &LostBound {
+    pub(crate) fn lost_entries_bound(&self) -> &LostEntriesBound {
         &self.shared.bound
     }
 
     /// Returns the index of the first entry that recovery truncated from the log. Returns `None` once it is certain
     /// that the log lacks no entry which this node had acknowledged.
-    pub(crate) fn tail_in_doubt(&self) -> Option<u64> {
+    pub(crate) fn first_possibly_lost_index(&self) -> Option<u64> {
         self.shared
             .lost_from
-            .filter(|_| self.bound().is_above(self.last()))
+            .filter(|_| self.lost_entries_bound().is_above(self.last()))
     }
 
     /// Marks the entries that recovery truncated from the log's damaged end as accounted for. See
     /// [`Log::settle_lost_tail`].
     pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
-        let (done, wait) = done();
+        let (done, wait) = completion_channel();
         self.log.settle_lost_tail(done);
-        flushed(wait).await
+        await_flush(wait).await
     }
 
     /// Writes `patch` to the log and waits for the flush. Returns whether it was written, see [`Log::patch`].
     pub(crate) async fn patch(&self, patch: Patch) -> io::Result<bool> {
-        let ((done, wait), is_written) = (done(), Arc::<AtomicBool>::default());
+        let ((done, wait), is_written) = (completion_channel(), Arc::<AtomicBool>::default());
         self.log.patch(patch, Arc::clone(&is_written), done);
-        flushed(wait).await.map(|()| is_written.load(Ordering::SeqCst))
+        await_flush(wait)
+            .await
+            .map(|()| is_written.load(Ordering::SeqCst))
     }
 
     /// Checks and repairs the log's files other than its segments. See [`Log::scrub_small_files`].
     pub(crate) async fn scrub_small_files(&self, summary: Option<u64>) -> io::Result<Vec<FileDamage>> {
-        let ((done, wait), found) = (done(), Arc::<Mutex<_>>::default());
+        let ((done, wait), found) = (completion_channel(), Arc::<Mutex<_>>::default());
         let (log, finding) = (self.log.clone(), found.clone());
         runtime::blocking(move || log.scrub_small_files(summary, finding, done)).await?;
-        flushed(wait).await.map(|()| std::mem::take(&mut *found.lock()))
+        await_flush(wait)
+            .await
+            .map(|()| std::mem::take(&mut *found.lock()))
     }
 
     /// Waits for the log to be repaired if a read failed with an `error` that indicates damage. Returns true if the
@@ -92,7 +96,7 @@ impl LogStore {
         }
         let repaired = async {
             loop {
-                tokio::time::sleep(REPAIR_LOOK).await;
+                tokio::time::sleep(REPAIR_POLL_INTERVAL).await;
                 if self.log.damage().is_none() {
                     return;
                 }
@@ -104,15 +108,15 @@ impl LogStore {
             .is_ok()
     }
 
-    /// Like [`Self::stored`], but waits a moment for the repair of damaged entries.
-    pub(crate) async fn repaired(
+    /// Like [`Self::read_stored`], but waits a moment for the repair of damaged entries.
+    pub(crate) async fn read_awaiting_repair(
         &self,
         from: u64,
         to: u64,
         max_bytes: usize,
     ) -> io::Result<Vec<StoredEntry>> {
         loop {
-            match self.stored(from, to, max_bytes).await {
+            match self.read_stored(from, to, max_bytes).await {
                 Err(error) if self.await_repair(&error).await => {}
                 read => return read,
             }
@@ -126,7 +130,7 @@ impl LogStore {
         to: u64,
         max_bytes: usize,
     ) -> io::Result<Option<Vec<LogEntry>>> {
-        match self.repaired(from, to, max_bytes).await {
+        match self.read_awaiting_repair(from, to, max_bytes).await {
             Err(error) if wiber_storage::is_damage(&error) => Ok(None),
             read => read?.into_iter().map(decode).collect::<io::Result<_>>().map(Some),
         }

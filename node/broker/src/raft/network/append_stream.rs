@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::rpc::Response;
 use wiber_state::mutant::{self, Mutant};
 
-use super::{Peer, PeerCheck, Rpc, failed, overlap};
+use super::{Peer, PeerCheck, Rpc, overlap, to_rpc_error};
 use crate::{
     platform::runtime,
     raft::{
@@ -45,8 +45,8 @@ pub(super) fn without_replaced_notices(
             let Some(append) = next else { break };
             waiting = None;
             if !append.entries.is_empty() {
-                notices.append(Instant::now());
-            } else if let Some(until) = notices.notice(Instant::now()) {
+                notices.register_append(Instant::now());
+            } else if let Some(until) = notices.register_notice(Instant::now()) {
                 wait.as_mut().reset(until);
                 waiting = Some(append);
                 continue;
@@ -64,7 +64,7 @@ pub(super) fn without_replaced_notices(
 }
 
 /// Sends `appends` and returns the answers in order. Ends after the first error or refusal.
-pub(super) fn answers<C: PeerCheck>(
+pub(super) fn send_appends<C: PeerCheck>(
     peer: &Peer<C>,
     appends: impl Stream<Item = Append>,
     max_wait: Duration,
@@ -84,7 +84,7 @@ pub(super) fn answers<C: PeerCheck>(
                         continue;
                     };
                     if may_overlap {
-                        let skipped = overlap::skip(peer, &mut request, max_wait).await;
+                        let skipped = overlap::skip_stored_entries(peer, &mut request, max_wait).await;
                         if let ControlFlow::Break(result) = skipped {
                             let goes_on = matches!(result, Ok(Ok(_)));
                             yield result;
@@ -101,7 +101,7 @@ pub(super) fn answers<C: PeerCheck>(
                     }
                     let last = request.entries.last().map(|entry| entry.log_id);
                     let bytes = overlap::size_bytes(&request);
-                    let reply = link.send(peer.append(request), Some(peer.target)).await;
+                    let reply = link.send(peer.append_request(request), Some(peer.target)).await;
                     if last.is_some() && mutant::is_broken(Mutant::AckBeforeQuorum) {
                         runtime::spawn(reply);
                         yield Ok(Ok(last));
@@ -122,7 +122,7 @@ pub(super) fn answers<C: PeerCheck>(
                     if stored < last {
                         // The follower stored only some of the entries. Return an error, after which the engine waits
                         // and then sends the rest again.
-                        link.stored_partially()
+                        link.partial_append_error()
                     } else if holds_purge && !mutant::is_broken(Mutant::SlowFollowerHoldsPurge) {
                         // End the stream with a timeout, because this slow follower is holding up a purge. The engine
                         // deletes no entries while it sends them to a follower, so this node's disk could fill up.
@@ -132,10 +132,10 @@ pub(super) fn answers<C: PeerCheck>(
                         continue;
                     }
                 }
-                Ok(_) => link.mismatch(),
+                Ok(_) => link.mismatch_error(),
                 Err(error) => error,
             };
-            yield Err(failed(&error));
+            yield Err(to_rpc_error(&error));
             return;
         }
     }

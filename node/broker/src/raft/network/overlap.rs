@@ -33,7 +33,7 @@ pub(super) fn size_bytes(append: &Append) -> usize {
 
 /// Removes from `append` the entries that the peer already has. Returns `Break` with the answer if nothing needs to be sent.
 /// No other append may be in flight.
-pub(super) async fn skip<C: PeerCheck>(
+pub(super) async fn skip_stored_entries<C: PeerCheck>(
     peer: &Peer<C>,
     append: &mut Append,
     max_wait: Duration,
@@ -41,7 +41,7 @@ pub(super) async fn skip<C: PeerCheck>(
     if size_bytes(append) < MIN_BYTES || mutant::is_broken(Mutant::ProbesCarryEntries) {
         return ControlFlow::Continue(());
     }
-    match ask(peer, append, append.prev_log_id, max_wait).await {
+    match probe_for_entry(peer, append, append.prev_log_id, max_wait).await {
         Ok(Ok(_)) => {}
         refused => return ControlFlow::Break(refused),
     }
@@ -55,7 +55,7 @@ pub(super) async fn skip<C: PeerCheck>(
             _ if lacked == count => count - 1,
             _ => usize::midpoint(held, lacked),
         };
-        match ask(peer, append, Some(append.entries[at].log_id), max_wait).await {
+        match probe_for_entry(peer, append, Some(append.entries[at].log_id), max_wait).await {
             Ok(Ok(_)) => held = at + 1,
             Ok(Err(AppendError::Conflict { .. })) => lacked = at,
             failed => return ControlFlow::Break(failed),
@@ -71,15 +71,20 @@ pub(super) async fn skip<C: PeerCheck>(
 }
 
 /// Asks whether the peer has the entry `at`.
-async fn ask<C: PeerCheck>(peer: &Peer<C>, append: &Append, at: Option<LogId>, max_wait: Duration) -> Answer {
-    let question = peer.append(Append {
+async fn probe_for_entry<C: PeerCheck>(
+    peer: &Peer<C>,
+    append: &Append,
+    at: Option<LogId>,
+    max_wait: Duration,
+) -> Answer {
+    let question = peer.append_request(Append {
         vote: append.vote,
         prev_log_id: at,
         leader_commit: append.leader_commit,
         entries: Vec::new(),
     });
-    match peer.transfer(question, max_wait).await? {
+    match peer.call_while_progressing(question, max_wait).await? {
         Response::Append(reply) => Ok(convert::append_result(&reply)),
-        _ => peer.mismatch(),
+        _ => peer.unexpected_response(),
     }
 }

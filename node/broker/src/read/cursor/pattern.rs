@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 
 use wiber_protocol::pattern::Pattern;
-use wiber_state::{Committed, Matched, State, Topic};
+use wiber_state::{Committed, MatchedEntry, State, Topic};
 
 use super::PAGE_RECORDS;
 use crate::{
     applied::patterns::{PatternWatch, Scope},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     read::{
         fetch::{FetchError, LogPlace},
         render::{Lines, PAGE_BYTES, Page, Renderer},
@@ -20,19 +20,19 @@ use crate::{
 };
 
 /// Maximum number of log entries that one index lookup returns. A lookup is slow, so one lookup serves several pages.
-const ENTRIES: usize = 256;
+const MAX_LOOKUP_ENTRIES: usize = 256;
 /// Maximum number of matching topics that one index lookup returns, about 100 KiB. A single large log entry may exceed
 /// this limit.
-const PLACES: usize = 4_096;
+const MAX_LOOKUP_TOPICS: usize = 4_096;
 /// Maximum number of log entries that are read from disk for one page.
-const COLD_ENTRIES: usize = 32;
+const MAX_DISK_ENTRIES: usize = 32;
 
 /// The position of a subscription to a pattern.
 pub(in crate::read) struct PatternCursor {
     pattern: Pattern,
     place: LogPlace,
     /// The log entries that the last lookup found and that are not delivered yet.
-    found: VecDeque<Matched>,
+    found: VecDeque<MatchedEntry>,
     /// The log index at which the next lookup begins.
     found_up_to: u64,
     /// Whether the last lookup reached the end of the log.
@@ -54,7 +54,7 @@ impl PatternCursor {
         Self {
             watch: replica
                 .watermarks
-                .patterns(vec![(Scope::Topics, pattern.to_string())]),
+                .watch_patterns(vec![(Scope::Topics, pattern.to_string())]),
             pattern,
             place,
             found: VecDeque::new(),
@@ -76,7 +76,7 @@ impl PatternCursor {
         let unchecked = self.unchecked_index.as_mut()?;
         let place = std::mem::replace(&mut self.checked_place, self.place);
         // Box this future, so that it does not enlarge the future of an idle subscription.
-        Box::pin(replica.misses_deleted(&self.pattern, place, unchecked))
+        Box::pin(replica.may_miss_deleted_records(&self.pattern, place, unchecked))
             .await
             .then_some(place.lamport)
     }
@@ -87,7 +87,7 @@ impl PatternCursor {
     }
 
     /// Estimates how many matching records are still to be delivered.
-    pub(super) fn behind(&self, replica: &Replica) -> u64 {
+    pub(super) fn unread_count(&self, replica: &Replica) -> u64 {
         let (state, next) = (replica.state.read(), self.place.next_index);
         match (state.matching_records(&self.pattern, next), self.progress) {
             (Some(records), _) => records.saturating_sub(self.delivered as u64),
@@ -100,14 +100,14 @@ impl PatternCursor {
         }
     }
 
-    pub(super) fn place(&self) -> String {
+    pub(super) fn describe_position(&self) -> String {
         format!("{} up to entry {}", self.pattern.as_str(), self.place.next_index)
     }
 
     /// Returns the next records and moves the cursor past them. Returns no records at the end of the log.
     pub(super) async fn records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         loop {
-            let mut records = self.look_up(replica).await?;
+            let mut records = self.refill_found_entries(replica).await?;
             if self.found.is_empty() {
                 return Ok(records);
             }
@@ -125,12 +125,12 @@ impl PatternCursor {
         renderer: &Renderer,
     ) -> Result<Option<Page>, FetchError> {
         let page = loop {
-            let records = self.look_up(replica).await?;
+            let records = self.refill_found_entries(replica).await?;
             if self.found.is_empty() {
-                break Page::of(&records, renderer);
+                break Page::from_records(&records, renderer);
             }
-            let page = match self.hot_page(replica, renderer)? {
-                None => Page::of(&self.read_found(replica).await?, renderer),
+            let page = match self.page_from_memory(replica, renderer)? {
+                None => Page::from_records(&self.read_found(replica).await?, renderer),
                 hot => hot,
             };
             if page.is_some() {
@@ -148,16 +148,16 @@ impl PatternCursor {
     /// The returned list is usually empty. It has records only if the matches are in a chunk (copied by cleaning) or
     /// are not indexed. Such records bypass `found`, and the cursor moves past them. If both `found` and the returned
     /// list are empty, the cursor is at the end of the log.
-    async fn look_up(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
-        share_thread().await;
+    async fn refill_found_entries(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
+        yield_if_slice_used().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
         // Read `applied` first, and the watch's first match second. A matching entry notifies the watch before
         // `applied` advances. So with this order, the watch has seen every match up to `applied`, and the jump below
         // cannot skip a match.
-        let applied = *replica.watermarks.applied().borrow();
-        let first_match = self.watch.take_first();
+        let applied = *replica.watermarks.watch_applied().borrow();
+        let first_match = self.watch.take_first_match();
         if std::mem::take(&mut self.is_end) {
             // The cursor was waiting at the end of the log. Jump over the new entries that do not match. Otherwise, if
             // retention has already deleted those entries, the lookup could wrongly report lost records.
@@ -167,19 +167,21 @@ impl PatternCursor {
                 self.checked_place = self.place;
             }
         }
-        let matches = replica.matching(&self.pattern, &mut self.place, ENTRIES).await?;
+        let matches = replica
+            .find_matches(&self.pattern, &mut self.place, MAX_LOOKUP_ENTRIES)
+            .await?;
         self.is_end = matches.is_end;
         self.found_up_to = matches.next;
         self.found = matches.entries.into();
         let Some(first) = self.found.front() else {
             let mut page = PageRecords::default();
-            self.is_end &= self.take(&mut page, matches.records);
+            self.is_end &= self.add_until_full(&mut page, matches.records);
             return Ok(page.records);
         };
         let mut places = first.topics.len();
         let others = self.found.iter().skip(1).take_while(|matched| {
             places += matched.topics.len();
-            places <= PLACES
+            places <= MAX_LOOKUP_TOPICS
         });
         let kept = 1 + others.count();
         if let Some(beyond) = self.found.get(kept) {
@@ -192,19 +194,23 @@ impl PatternCursor {
 
     /// Builds a page from the next entries of `found` without reading the disk. Stops at the first entry that is not in
     /// memory. Returns `None` if the page would be empty.
-    fn hot_page(&mut self, replica: &Replica, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
+    fn page_from_memory(
+        &mut self,
+        replica: &Replica,
+        renderer: &Renderer,
+    ) -> Result<Option<Page>, FetchError> {
         let mut page = Page::default();
         while !page.is_full
             && let Some(matched) = self.found.front()
             && let Some(lines) = renderer.lines(matched.note.log_index, self.pattern.as_str(), || {
-                replica.hot_matched(matched)
+                replica.matches_in_memory(matched)
             })?
         {
             let state = replica.state.read();
             if self.place.is_checked(&state) {
                 self.add_lines(&mut page, &lines, &state);
             } else {
-                self.forget_found();
+                self.discard_found_entries();
             }
         }
         Ok((page.count > 0).then_some(page))
@@ -213,7 +219,7 @@ impl PatternCursor {
     /// Adds the lines of the first entry in `found` to `page`, skipping deleted records. Lines that do not fit are left
     /// for the next page.
     fn add_lines(&mut self, page: &mut Page, lines: &Lines, state: &State) {
-        let mut is_stored = state.stored_in(lines.log_id.index);
+        let mut is_stored = state.stored_record_predicate(lines.log_id.index);
         let mut at = lines
             .records
             .partition_point(|record| record.lamport <= self.place.lamport);
@@ -231,27 +237,27 @@ impl PatternCursor {
             } else {
                 let added = page.add(lines, at..at + stored);
                 at += added;
-                self.note_delivery(lines.log_id.index, lines.records[at - 1].lamport, added);
+                self.advance_past_records(lines.log_id.index, lines.records[at - 1].lamport, added);
             }
         }
-        self.pass_entry();
+        self.advance_to_next_entry();
     }
 
     /// Returns the stored records of the next entries of `found`.
     async fn read_found(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         let mut page = PageRecords::default();
         while let Some(matched) = self.found.front()
-            && let Some(records) = replica.hot_matched(matched)?
-            && self.take_stored(replica, &mut page, records)
+            && let Some(records) = replica.matches_in_memory(matched)?
+            && self.add_undelivered_records(replica, &mut page, records)
         {}
         if page.records.is_empty() && !self.found.is_empty() {
-            let cold = self.found.iter().take(COLD_ENTRIES).cloned().collect();
-            let read = replica.cold_matched(cold, PAGE_BYTES).await?;
+            let cold = self.found.iter().take(MAX_DISK_ENTRIES).cloned().collect();
+            let read = replica.read_matches_from_disk(cold, PAGE_BYTES).await?;
             if read.is_empty() {
-                self.forget_found();
+                self.discard_found_entries();
             }
             for records in read {
-                if !self.take_stored(replica, &mut page, records) {
+                if !self.add_undelivered_records(replica, &mut page, records) {
                     break;
                 }
             }
@@ -259,9 +265,9 @@ impl PatternCursor {
         Ok(page.records)
     }
 
-    /// Adds `records`, which belong to the first entry in `found`, to `page`. Works like [`Self::take`], but skips
+    /// Adds `records`, which belong to the first entry in `found`, to `page`. Works like [`Self::add_until_full`], but skips
     /// records that are deleted or already delivered.
-    fn take_stored(
+    fn add_undelivered_records(
         &mut self,
         replica: &Replica,
         page: &mut PageRecords,
@@ -269,35 +275,35 @@ impl PatternCursor {
     ) -> bool {
         let state = replica.state.read();
         if !self.place.is_checked(&state) {
-            self.forget_found();
+            self.discard_found_entries();
             return false;
         }
         records.retain(|committed| {
-            let holds = |topic: &Topic| topic.holds(committed.offset, committed.log_id.index);
+            let holds = |topic: &Topic| topic.is_stored(committed.offset, committed.log_id.index);
             committed.lamport > self.place.lamport
                 && state.topics.get(&committed.record.topic).is_some_and(holds)
         });
         drop(state);
-        self.take(page, records)
+        self.add_until_full(page, records)
     }
 
     /// Adds `records` to `page` until it is full, and returns whether all were added. The remaining records are not
     /// cached for the next page but read again, because they may be deleted in the meantime.
-    fn take(&mut self, page: &mut PageRecords, records: Vec<Committed>) -> bool {
+    fn add_until_full(&mut self, page: &mut PageRecords, records: Vec<Committed>) -> bool {
         for committed in records {
             if page.records.len() >= PAGE_RECORDS || page.bytes >= PAGE_BYTES {
                 return false;
             }
-            self.note_delivery(committed.log_id.index, committed.lamport, 1);
+            self.advance_past_records(committed.log_id.index, committed.lamport, 1);
             page.bytes += committed.record.size_bytes();
             page.records.push(committed);
         }
-        self.pass_entry();
+        self.advance_to_next_entry();
         true
     }
 
     /// Moves the cursor past `count` records at `address`. The last one has the Lamport time `lamport`.
-    fn note_delivery(&mut self, address: u64, lamport: u64, count: usize) {
+    fn advance_past_records(&mut self, address: u64, lamport: u64, count: usize) {
         if address != self.place.next_index {
             self.delivered = 0;
         }
@@ -309,7 +315,7 @@ impl PatternCursor {
 
     /// Removes the first entry from `found`, and moves the cursor to the next one. If none is left, moves the cursor to
     /// the log index at which the last lookup ended.
-    fn pass_entry(&mut self) {
+    fn advance_to_next_entry(&mut self) {
         self.found.pop_front();
         self.delivered = 0;
         self.place.next_index = self
@@ -320,7 +326,7 @@ impl PatternCursor {
 
     /// Discards the entries in `found`, after retention or cleaning has deleted them from the log. The next lookup
     /// either finds the copies that cleaning made, or reports that the records are lost.
-    fn forget_found(&mut self) {
+    fn discard_found_entries(&mut self) {
         self.found.clear();
         self.is_end = false;
     }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How many log entries are looked up in the index at once.
-const HOT_ENTRIES: usize = 32;
+const MAX_LOOKUP_ENTRIES: usize = 32;
 
 /// The position of a subscription to a topic.
 pub(in crate::read) struct TopicCursor {
@@ -43,7 +43,7 @@ impl TopicCursor {
         let keys = keys.map(|keys| Box::new(FollowedKeys::new(replica, &topic, keys)));
         let changed = match &keys {
             Some(keys) => keys.watch.changed.clone(),
-            None => replica.watermarks.topic(&topic),
+            None => replica.watermarks.watch_topic(&topic),
         };
         let state = replica.state.read();
         let known = state.topics.get(&topic).filter(|_| state.has_all_records());
@@ -60,11 +60,11 @@ impl TopicCursor {
 
     /// Lets the first read skip to the oldest stored record if the record at the cursor has been deleted. Otherwise
     /// that read would fail.
-    pub(in crate::read) fn follow_start(&mut self) {
+    pub(in crate::read) fn allow_skip_to_oldest(&mut self) {
         self.follows_start = true;
     }
 
-    pub(super) fn next(&self) -> NextRead {
+    pub(super) fn next_read(&self) -> NextRead {
         let table = self.table.as_ref();
         table.map_or(NextRead::Offset(self.next), |table| NextRead::Table {
             first: table.first,
@@ -73,7 +73,7 @@ impl TopicCursor {
     }
 
     /// Returns the number of records from the cursor to the end of the topic.
-    pub(super) fn behind(&self, replica: &Replica) -> u64 {
+    pub(super) fn unread_count(&self, replica: &Replica) -> u64 {
         if self.keys.as_ref().is_some_and(|keys| keys.is_at_end) {
             return 0;
         }
@@ -84,7 +84,7 @@ impl TopicCursor {
             .map_or(0, |topic| topic.count(self.next..u64::MAX))
     }
 
-    pub(super) fn place(&self) -> String {
+    pub(super) fn describe_position(&self) -> String {
         format!("{} up to offset {}", self.topic, self.next - 1)
     }
 
@@ -106,13 +106,19 @@ impl TopicCursor {
     ) -> Result<Option<Page>, FetchError> {
         if self.table.is_some() {
             // Box this future, so that it does not enlarge the future of every subscription.
-            return Ok(Page::of(&Box::pin(self.table_records(replica)).await?, renderer));
+            return Ok(Page::from_records(
+                &Box::pin(self.table_records(replica)).await?,
+                renderer,
+            ));
         }
         if self.keys.is_some() {
-            return Ok(Page::of(&Box::pin(self.keyed_records(replica)).await?, renderer));
+            return Ok(Page::from_records(
+                &Box::pin(self.keyed_records(replica)).await?,
+                renderer,
+            ));
         }
         let applied = Some(replica.state.read())
-            .filter(|state| state.is_complete())
+            .filter(|state| state.is_readable())
             .and_then(|state| state.applied);
         let place = (applied, self.next, self.created_index);
         let can_share = applied.is_some() && !self.follows_start;
@@ -125,7 +131,7 @@ impl TopicCursor {
             self.next = shared.next;
             return Ok(Some(shared.page.clone()));
         }
-        if let Some(page) = self.hot_page(replica, renderer)? {
+        if let Some(page) = self.page_from_memory(replica, renderer)? {
             if can_share && self.created_index == place.2 {
                 *renderer.newest.lock() = Some(SharedPage {
                     topic: self.topic.clone(),
@@ -137,7 +143,7 @@ impl TopicCursor {
             return Ok(Some(page));
         }
         let records = self.records(replica).await?;
-        Ok(Page::of(&records, renderer))
+        Ok(Page::from_records(&records, renderer))
     }
 
     /// Returns the query for the next page.
@@ -173,13 +179,17 @@ impl TopicCursor {
     }
 
     /// Returns the next lines and moves the cursor past them. Returns `None` if their records are not in memory.
-    fn hot_page(&mut self, replica: &Replica, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
+    fn page_from_memory(
+        &mut self,
+        replica: &Replica,
+        renderer: &Renderer,
+    ) -> Result<Option<Page>, FetchError> {
         let Some((mut unread, positions)) = self.next_entries(replica) else {
             return Ok(None);
         };
         let mut page = Page::default();
         for position in positions {
-            let read = || replica.hot_records(&position, &self.topic);
+            let read = || replica.records_in_memory(&position, &self.topic);
             let Some(lines) = renderer.lines(position.note.log_index, &self.topic, read)? else {
                 break;
             };
@@ -208,10 +218,10 @@ impl TopicCursor {
     fn next_entries(&self, replica: &Replica) -> Option<(Selection, Vec<Position>)> {
         let state = replica.state.read();
         let unread = state.select(&self.query()).filter(|unread| !unread.is_empty())?;
-        if !state.is_complete() || state.chunk_of_next(&self.topic, &unread).is_some() {
+        if !state.is_readable() || state.chunk_of_next(&self.topic, &unread).is_some() {
             return None;
         }
-        match state.find_selected(&self.topic, &unread, HOT_ENTRIES) {
+        match state.find_selected(&self.topic, &unread, MAX_LOOKUP_ENTRIES) {
             FoundEntries::Positions(positions) => Some((unread, positions)),
             FoundEntries::InFile(_) => None,
         }

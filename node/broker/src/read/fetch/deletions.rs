@@ -13,12 +13,12 @@ use crate::replica::Replica;
 
 /// Maximum number of topics that are checked for missed records. Each check reads one record. If more topics need a check, a
 /// loss is reported without reading.
-const MAX_SUSPECTS: usize = 16;
+const MAX_CHECKED_TOPICS: usize = 16;
 
 impl Replica {
     /// Returns whether matching records after `place` may have been deleted by a log entry at or after the index
     /// `*unchecked`. Then moves `unchecked` to the end of the log.
-    pub(in crate::read) async fn misses_deleted(
+    pub(in crate::read) async fn may_miss_deleted_records(
         &self,
         pattern: &Pattern,
         place: LogPlace,
@@ -33,7 +33,7 @@ impl Replica {
         let is_listed = {
             let state = self.state.read();
             // If an entry is only partly applied, stop before that entry, so that the next call checks it again.
-            let end = state.next_index() - u64::from(state.is_walking());
+            let end = state.next_index() - u64::from(state.has_entry_steps_left());
             let from = std::mem::replace(unchecked, end).max(place.next_index);
             if place.lamport >= state.lamport {
                 return false;
@@ -51,16 +51,20 @@ impl Replica {
         if !is_listed {
             let visit = |state: &State, name: &Arc<str>, topic: &Topic| {
                 suspects.extend(is_suspect(state, name, Some(topic)).then(|| name.clone()));
-                suspects.len() > MAX_SUSPECTS
+                suspects.len() > MAX_CHECKED_TOPICS
             };
             self.find_topic(pattern.prefix(), None, visit).await;
         }
-        if suspects.len() > MAX_SUSPECTS {
+        if suspects.len() > MAX_CHECKED_TOPICS {
             return true;
         }
         for topic in suspects {
             // Treat a failed read as a loss of records, because a loss cannot be ruled out.
-            if !self.begins_by(&topic, place.lamport).await.unwrap_or(false) {
+            if !self
+                .has_record_up_to(&topic, place.lamport)
+                .await
+                .unwrap_or(false)
+            {
                 return true;
             }
         }
@@ -68,7 +72,7 @@ impl Replica {
     }
 
     /// Returns whether `topic` still has a record of the Lamport time `lamport` or earlier.
-    async fn begins_by(&self, topic: &str, lamport: u64) -> Result<bool, FetchError> {
+    async fn has_record_up_to(&self, topic: &str, lamport: u64) -> Result<bool, FetchError> {
         let start = self.state.read().topics.log_start_offset(topic);
         let oldest = self.fetch(topic, start, 1, 1).await?;
         Ok(oldest.first().is_some_and(|record| record.lamport <= lamport))

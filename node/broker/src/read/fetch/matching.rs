@@ -4,11 +4,11 @@ use std::{io, sync::Arc};
 
 use wiber_protocol::{entry::Entry, pattern::Pattern, upkeep::Copied};
 use wiber_state::{
-    Age, Directory, Matched, Matching, State,
+    MatchedEntry, MatchingLookup, RetentionStep, State, TopicDirectory,
     mutant::{self, Mutant},
 };
 
-use super::{Committed, FetchError, damaged, expand_each, hot};
+use super::{Committed, FetchError, decode_accepted_records, entry_in_memory, invalid_data_error};
 use crate::{read::live::LiveReader, replica::Replica};
 
 /// The number of bytes that one step of a log scan reads. The log is scanned where the index cannot find the matches.
@@ -24,7 +24,7 @@ pub struct LogPlace {
     pub next_index: u64,
     pub lamport: u64,
     /// The last retention step that was checked. Up to that step, retention deleted nothing that the reader needs.
-    pub(super) checked: Option<Age>,
+    pub(super) checked: Option<RetentionStep>,
 }
 
 /// The result of one search for records of matching topics. It lists either log `entries` that must still be read, or
@@ -32,7 +32,7 @@ pub struct LogPlace {
 #[derive(Default)]
 pub(crate) struct Matches {
     /// Log entries in order. Some of their records may be deleted.
-    pub entries: Vec<Matched>,
+    pub entries: Vec<MatchedEntry>,
     /// Stored records in order, from a chunk or from a scan of the log.
     pub records: Vec<Committed>,
     /// The address at which the next search starts.
@@ -43,9 +43,9 @@ pub(crate) struct Matches {
 
 impl LogPlace {
     /// Returns whether this position has been checked against the latest retention step in `state`. If not, retention
-    /// may have deleted records that the reader needs, and the reader must call [`Replica::matching`] first.
+    /// may have deleted records that the reader needs, and the reader must call [`Replica::find_matches`] first.
     pub(crate) fn is_checked(&self, state: &State) -> bool {
-        self.checked == state.upkeep.ages.expired && state.is_complete()
+        self.checked == state.upkeep.ages.expired && state.is_readable()
     }
 }
 
@@ -56,7 +56,7 @@ impl Replica {
     /// # Errors
     /// Returns [`FetchError::OutOfRange`] if retention may have deleted records that the reader needs. The error's
     /// bounds are Lamport times, not offsets.
-    pub(crate) async fn matching(
+    pub(crate) async fn find_matches(
         &self,
         pattern: &Pattern,
         place: &mut LogPlace,
@@ -75,7 +75,7 @@ impl Replica {
                 if !place.is_checked(&state) {
                     continue;
                 }
-                state.drop_dead(&mut found.entries);
+                state.drop_deleted_entries(&mut found.entries);
                 if !found.entries.is_empty() || !found.records.is_empty() {
                     return Ok(found);
                 }
@@ -97,7 +97,7 @@ impl Replica {
         limit: usize,
     ) -> Result<Option<Matches>, FetchError> {
         let (found, first_index, uncleaned, end) = {
-            let state = self.complete_state().await?;
+            let state = self.await_complete_state().await?;
             let found = state.find_matching(pattern, from, limit);
             (
                 found,
@@ -113,27 +113,29 @@ impl Replica {
             records: Vec::new(),
         };
         let of_records = move |live: Vec<Copied>, next| Matches {
-            records: live.into_iter().filter_map(Committed::of_copy).collect(),
+            records: live.into_iter().filter_map(Committed::from_copy).collect(),
             ..of_entries((Vec::new(), next))
         };
-        let is_in_memory = matches!(found, Matching::Here { .. });
+        let is_in_memory = matches!(found, MatchingLookup::Here { .. });
         let read = move |reader: &LiveReader| {
             Ok(match found {
-                Matching::Here { entries, next } => of_entries((entries, next)),
-                Matching::InSegment {
+                MatchingLookup::Here { entries, next } => of_entries((entries, next)),
+                MatchingLookup::InSegment {
                     tables,
                     segment_ranges,
-                } => of_entries(reader.index.tables_of(tables)?.matching(
+                } => of_entries(reader.index.tables_of(tables)?.find_matching_entries(
                     &segment_ranges,
                     from.max(uncleaned),
                     limit,
                 )),
-                Matching::InChunk(chunk) => of_records(reader.in_chunk(chunk)?, chunk.last_index + 1),
-                Matching::Unindexed { first, last } => {
+                MatchingLookup::InChunk(chunk) => {
+                    of_records(reader.live_records_in_chunk(chunk)?, chunk.last_index + 1)
+                }
+                MatchingLookup::Unindexed { first, last } => {
                     let (entries, mut live) = (reader.entries(first, last, SCAN_BYTES)?, Vec::new());
                     let mut next = first;
                     for entry in &entries {
-                        live.extend(reader.in_entry(entry)?);
+                        live.extend(reader.live_records_in_entry(entry)?);
                         next += 1;
                         if live.len() >= SCAN_RECORDS {
                             break;
@@ -150,31 +152,37 @@ impl Replica {
     }
 
     /// Returns the matching records of a log entry, or `None` if the entry is not in memory.
-    pub(crate) fn hot_matched(&self, matched: &Matched) -> Result<Option<Vec<Committed>>, FetchError> {
-        let Some(bytes) = hot(self.log.log(), matched.note.log_index) else {
+    pub(crate) fn matches_in_memory(
+        &self,
+        matched: &MatchedEntry,
+    ) -> Result<Option<Vec<Committed>>, FetchError> {
+        let Some(bytes) = entry_in_memory(self.log.log(), matched.note.log_index) else {
             return Ok(None);
         };
-        let entry = Entry::decode_stored(bytes).map_err(damaged)?;
-        if matched.topics.len() < Directory::MANY_TOPICS
-            && let Some(directory) = self.outlines.directory(&entry, &matched.note).map_err(damaged)?
+        let entry = Entry::decode_stored(bytes).map_err(invalid_data_error)?;
+        if matched.topics.len() < TopicDirectory::MIN_TOPICS
+            && let Some(directory) = self
+                .outlines
+                .directory(&entry, &matched.note)
+                .map_err(invalid_data_error)?
         {
             let topics = matched.topics.iter().map(|(topic, base)| (&**topic, *base));
-            return Ok(Some(directory.records(topics).map_err(damaged)?));
+            return Ok(Some(directory.records(topics).map_err(invalid_data_error)?));
         }
         Ok(Some(expand_matched(&entry, matched)?))
     }
 
     /// Reads log entries from files and returns the matching records of each entry. Stops when the entries reach
     /// `max_bytes`, but reads at least one. Returns an empty list if a cut has deleted the entries in the meantime.
-    pub(crate) async fn cold_matched(
+    pub(crate) async fn read_matches_from_disk(
         &self,
-        entries: Vec<Matched>,
+        entries: Vec<MatchedEntry>,
         max_bytes: usize,
     ) -> Result<Vec<Vec<Committed>>, FetchError> {
         let first = entries.first().map_or(0, |matched| matched.note.log_index);
         let read = move |reader: &LiveReader| {
             let indexes: Vec<u64> = entries.iter().map(|matched| matched.note.log_index).collect();
-            let read = reader.listed(&indexes, max_bytes)?;
+            let read = reader.entries_at(&indexes, max_bytes)?;
             read.iter()
                 .zip(&entries)
                 .map(|(entry, matched)| expand_matched(entry, matched))
@@ -184,7 +192,7 @@ impl Replica {
     }
 }
 
-fn expand_matched(entry: &Entry, matched: &Matched) -> io::Result<Vec<Committed>> {
+fn expand_matched(entry: &Entry, matched: &MatchedEntry) -> io::Result<Vec<Committed>> {
     let mut next: Vec<u64> = matched.topics.iter().map(|(_, base)| *base).collect();
     // Cache the last lookup as `(topic, index in matched.topics)`, because consecutive records often share a topic.
     let mut last: Option<(Arc<str>, usize)> = None;
@@ -203,5 +211,5 @@ fn expand_matched(entry: &Entry, matched: &Matched) -> io::Result<Vec<Committed>
         next[at] += 1;
         Some(next[at] - 1)
     };
-    expand_each(entry, &matched.note, offset).map_err(damaged)
+    decode_accepted_records(entry, &matched.note, offset).map_err(invalid_data_error)
 }

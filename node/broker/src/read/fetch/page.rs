@@ -14,9 +14,12 @@ use wiber_protocol::{
 use wiber_state::{ChunkPlace, FoundEntries, Outline, Piece, Position, Selection, State};
 use wiber_storage::Log;
 
-use super::{Committed, POSITIONS, READ_BYTES, collector::MatchCollector, damaged, hot};
+use super::{
+    Committed, MAX_SEARCH_POSITIONS, READ_BYTES, collector::MatchCollector, entry_in_memory,
+    invalid_data_error,
+};
 use crate::{
-    applied::outlines::{Key, Outlines},
+    applied::outlines::{EntryCache, Key},
     index::Index,
     read::live::LiveReader,
 };
@@ -33,7 +36,7 @@ pub(super) enum Source {
 /// A page of records that is being filled.
 pub(super) struct Page {
     topic: Arc<str>,
-    outlines: Arc<Outlines>,
+    outlines: Arc<EntryCache>,
     pub unread: Selection,
     left_bytes: usize,
     pub records: Vec<Committed>,
@@ -45,7 +48,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    pub(super) fn new(topic: &str, unread: Selection, max_bytes: usize, outlines: Arc<Outlines>) -> Self {
+    pub(super) fn new(topic: &str, unread: Selection, max_bytes: usize, outlines: Arc<EntryCache>) -> Self {
         Self {
             topic: topic.into(),
             outlines,
@@ -63,10 +66,13 @@ impl Page {
 
     /// Guesses whether other readers will soon want the other records in `source`. The guess is yes if both conditions
     /// hold: this page needs at most `FEW_RECORDS` more records, and `source` is a chunk or lies near a cached entry.
-    pub(super) fn has_neighbours(&self, source: &Source) -> bool {
+    pub(super) fn expects_nearby_reads(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
             && (matches!(source, Source::Chunk(_))
-                || self.outlines.around(&self.topic, &self.unread).is_some())
+                || self
+                    .outlines
+                    .cached_entry_for(&self.topic, &self.unread)
+                    .is_some())
     }
 
     /// Returns where in the log the next unread record is. Returns `None` if the topic is gone or was recreated.
@@ -76,42 +82,48 @@ impl Page {
         }
         Some(match state.chunk_of_next(&self.topic, &self.unread) {
             Some(chunk) => Source::Chunk(chunk),
-            None => Source::Entries(state.find_selected(&self.topic, &self.unread, POSITIONS)),
+            None => Source::Entries(state.find_selected(&self.topic, &self.unread, MAX_SEARCH_POSITIONS)),
         })
     }
 
     /// Returns whether the next record is still stored.
     pub(super) fn is_next_stored(&self, state: &State) -> bool {
         let topic = state.topics.get(&self.topic).zip(self.unread.created_index);
-        topic.is_some_and(|(topic, created_index)| topic.holds(self.unread.next_offset(), created_index))
+        topic.is_some_and(|(topic, created_index)| topic.is_stored(self.unread.next_offset(), created_index))
     }
 
     /// Adds the records of log entries that are in memory. Returns the part of `source` that must be read from files.
-    pub(super) fn add_hot(&mut self, log: &Log, source: Source) -> io::Result<Option<Source>> {
+    pub(super) fn add_from_memory(&mut self, log: &Log, source: Source) -> io::Result<Option<Source>> {
         let mut positions = match source {
             Source::Entries(FoundEntries::Positions(positions)) => positions,
-            source => return Ok((self.add_kept(&source)? == 0).then_some(source)),
+            source => return Ok((self.add_from_cache(&source)? == 0).then_some(source)),
         };
         for (taken, position) in positions.iter().enumerate() {
             if self.is_full() {
                 break;
             }
             let index = position.note.log_index;
-            if self.add_known(position, &|range| {
-                hot(log, index)?.get(range).map(Bytes::copy_from_slice)
+            if self.add_by_cached_layout(position, &|range| {
+                entry_in_memory(log, index)?
+                    .get(range)
+                    .map(Bytes::copy_from_slice)
             })? {
                 continue;
             }
-            let entry = hot(log, index)
+            let entry = entry_in_memory(log, index)
                 .map(Entry::decode_stored)
                 .transpose()
-                .map_err(damaged)?;
+                .map_err(invalid_data_error)?;
             let Some(entry) = entry.filter(|entry| !self.prefers_locator(entry)) else {
                 return Ok(Some(Source::Entries(FoundEntries::Positions(
                     positions.split_off(taken),
                 ))));
             };
-            if let Some(directory) = self.outlines.directory(&entry, &position.note).map_err(damaged)? {
+            if let Some(directory) = self
+                .outlines
+                .directory(&entry, &position.note)
+                .map_err(invalid_data_error)?
+            {
                 let topic = self.topic.clone();
                 self.add_each(|offset| directory.record(&topic, position.base_offset, offset))?;
             } else {
@@ -131,12 +143,12 @@ impl Page {
     }
 
     /// Adds records from a cached entry or chunk. Returns how many records were added.
-    fn add_kept(&mut self, source: &Source) -> io::Result<usize> {
+    fn add_from_cache(&mut self, source: &Source) -> io::Result<usize> {
         if let Source::Chunk(place) = source {
             let kept = self.outlines.chunks.get(&(place.entry, self.topic.clone(), None));
             kept.map_or(Ok(0), |chunk| self.add_chunk(&chunk))
         } else {
-            let kept = self.outlines.around(&self.topic, &self.unread);
+            let kept = self.outlines.cached_entry_for(&self.topic, &self.unread);
             kept.map_or(Ok(0), |outline| self.add_outline(&outline))
         }
     }
@@ -149,19 +161,20 @@ impl Page {
                 .iter()
                 .take_while(|copy| copy.offset == offset);
             let copy = copies.find(|copy| Some(copy.origin.log_index) >= created_index)?;
-            chunk.record(copy).map(Committed::of_copy).transpose()
+            chunk.record(copy).map(Committed::from_copy).transpose()
         })
     }
 
     /// Reads records from disk into the page, blocking the thread. Fails with `NotFound` if a cut has deleted that part
     /// of the log in the meantime.
-    pub(super) fn add_cold(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
+    pub(super) fn add_from_disk(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
         if self.add_located(reader) {
             return Ok(());
         }
         match source {
             Source::Chunk(place) => {
-                let chunk = SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic).map_err(damaged)?;
+                let chunk = SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic)
+                    .map_err(invalid_data_error)?;
                 if self.add_chunk(&chunk)? < chunk.places_from(1).len() {
                     self.outlines
                         .put_chunk((place.entry, self.topic.clone(), None), chunk);
@@ -171,10 +184,10 @@ impl Page {
             Source::Entries(FoundEntries::Positions(positions)) => self.add_entries(reader, &positions),
             Source::Entries(FoundEntries::InFile(range)) => {
                 let tables = reader.index.tables(range.segment)?;
-                let limit = self.unread.max_entries().min(POSITIONS);
+                let limit = self.unread.max_entries().min(MAX_SEARCH_POSITIONS);
                 let positions =
                     tables.positions(range.runs, range.base_offset, self.unread.next_offset(), limit);
-                self.add_entries(reader, &self.unread.narrow(positions))
+                self.add_entries(reader, &self.unread.retain_selected_positions(positions))
             }
         }
     }
@@ -183,16 +196,16 @@ impl Page {
         while let [first, rest @ ..] = positions
             && !self.is_full()
         {
-            if self.add_known(first, &|range| {
+            if self.add_by_cached_layout(first, &|range| {
                 reader.log.read_unchecked(first.note.log_index, range)
             })? {
                 positions = rest;
                 continue;
             }
             let indexes: Vec<u64> = positions.iter().map(|position| position.note.log_index).collect();
-            let entries = reader.listed(&indexes, self.left_bytes.saturating_mul(2).min(READ_BYTES))?;
+            let entries = reader.entries_at(&indexes, self.left_bytes.saturating_mul(2).min(READ_BYTES))?;
             for (at, (entry, position)) in entries.iter().zip(positions).enumerate() {
-                if !self.pass_over(entry, positions.get(at + 1)) {
+                if !self.skip_entry_without_match(entry, positions.get(at + 1)) {
                     self.add_entry(entry, position)?;
                 }
             }
@@ -206,7 +219,7 @@ impl Page {
     ///
     /// `next` is the position of the following entry, and gives the offset to skip to. If `next` is `None`, nothing is
     /// skipped.
-    fn pass_over(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
+    fn skip_entry_without_match(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
         let Some((collector, next)) = self.collector.as_mut().zip(next) else {
             return false;
         };
@@ -225,28 +238,29 @@ impl Page {
 
     fn add_entry(&mut self, entry: &Entry, position: &Position) -> io::Result<()> {
         if !self.is_full() {
-            let outline = Outline::of(entry, position, &self.topic).map_err(damaged)?;
+            let outline = Outline::from_entry(entry, position, &self.topic).map_err(invalid_data_error)?;
             if self.add_outline(&outline)? < outline.count() {
                 let start = (&self.unread, position.base_offset);
-                self.outlines.put_entry(self.key(position, None), start, outline);
+                self.outlines
+                    .put_entry(self.cache_key(position, None), start, outline);
             }
         }
         Ok(())
     }
 
-    fn key(&self, position: &Position, piece: Option<u64>) -> Key {
+    fn cache_key(&self, position: &Position, piece: Option<u64>) -> Key {
         (position.note.log_index, self.topic.clone(), piece)
     }
 
     /// Adds records from an entry whose layout is cached. `read` returns a byte range of the entry. Returns false if
     /// the caller must read the whole entry. An unreadable or damaged piece also returns false, because the full read
     /// reports the cause and starts the repair.
-    fn add_known(
+    fn add_by_cached_layout(
         &mut self,
         position: &Position,
         read: &dyn Fn(Range<usize>) -> Option<Bytes>,
     ) -> io::Result<bool> {
-        let whole = self.key(position, None);
+        let whole = self.cache_key(position, None);
         if let Some(outline) = self.outlines.records.get(&whole) {
             return self.add_outline(&outline).map(|_| true);
         }
@@ -262,7 +276,7 @@ impl Page {
         while !self.is_full()
             && let Some(piece) = pieces.find(self.unread.next_offset())
         {
-            let key = self.key(position, Some(piece.base_offset));
+            let key = self.cache_key(position, Some(piece.base_offset));
             if let Some(outline) = self.outlines.records.get(&key) {
                 self.add_outline(&outline)?;
                 continue;
@@ -273,7 +287,7 @@ impl Page {
             let is_kept = |piece: &Piece| {
                 self.outlines
                     .records
-                    .get(&self.key(position, Some(piece.base_offset)))
+                    .get(&self.cache_key(position, Some(piece.base_offset)))
                     .is_some()
             };
             if has_read || pieces.find(self.unread.next_offset() - 1).is_some_and(is_kept) {
@@ -303,7 +317,7 @@ impl Page {
         while !self.is_full()
             && let Some(record) = record_at(self.unread.next_offset())
         {
-            self.add(record.map_err(damaged)?);
+            self.add(record.map_err(invalid_data_error)?);
             count += 1;
         }
         Ok(count)

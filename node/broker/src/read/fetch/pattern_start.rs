@@ -3,13 +3,13 @@
 use wiber_protocol::pattern::Pattern;
 use wiber_state::Topic;
 
-use super::{Committed, FetchError, LogPlace, damaged, expand_each};
+use super::{Committed, FetchError, LogPlace, decode_accepted_records, invalid_data_error};
 use crate::{read::live::LiveReader, replica::Replica};
 
 impl Replica {
     /// Returns the position just before the oldest stored record whose topic matches `pattern`.
     pub(crate) async fn place_of_start(&self, pattern: &Pattern) -> Result<LogPlace, FetchError> {
-        let checked = self.complete_state().await?.upkeep.ages.expired;
+        let checked = self.await_complete_state().await?.upkeep.ages.expired;
         let mut place = LogPlace {
             checked,
             ..LogPlace::default()
@@ -27,7 +27,7 @@ impl Replica {
 
     /// Returns the position before the log entry `log_index`, or before the first remaining entry if that one is deleted.
     pub(crate) async fn place_before(&self, log_index: u64) -> Result<LogPlace, FetchError> {
-        let next_index = log_index.max(self.first_kept());
+        let next_index = log_index.max(self.first_retained_index());
         let lamport = self.lamport_before(next_index).await?;
         Ok(LogPlace {
             next_index,
@@ -52,7 +52,7 @@ impl Replica {
 
     /// Returns the position from which to read the records that are newer than the Lamport time `lamport`. Unlike
     /// `place_after`, does not fail if retention has deleted some of them, but starts at the oldest remaining one.
-    pub(crate) async fn place_of_kept(
+    pub(crate) async fn place_after_or_oldest(
         &self,
         pattern: &Pattern,
         lamport: u64,
@@ -91,9 +91,9 @@ impl Replica {
     pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
         let is_older = |record: &Committed| record.record.arrived_us() < corrected_us;
         let older = loop {
-            let first_index = self.complete_state().await?.index.first_index();
+            let first_index = self.await_complete_state().await?.index.first_index();
             match self.last_in_entries(first_index, is_older).await? {
-                _ if self.first_kept() > first_index => {}
+                _ if self.first_retained_index() > first_index => {}
                 None => break self.last_in_chunks(is_older).await?,
                 older => break older,
             }
@@ -135,7 +135,7 @@ impl Replica {
         let (mut first, mut beyond, mut last) = (0, self.state.read().upkeep.chunks.uncleaned, None);
         while first < beyond {
             let middle = u64::midpoint(first, beyond);
-            let records = self.first_copies(middle).await?;
+            let records = self.first_chunk_records(middle).await?;
             match records.into_iter().take_while(&is_older).last() {
                 Some(older) => (first, last) = (older.log_id.index + 1, Some(older)),
                 None => beyond = middle,
@@ -145,12 +145,12 @@ impl Replica {
     }
 
     /// Finds the first chunk that has records at or after the address `from`, and returns those records.
-    async fn first_copies(&self, mut from: u64) -> Result<Vec<Committed>, FetchError> {
+    async fn first_chunk_records(&self, mut from: u64) -> Result<Vec<Committed>, FetchError> {
         loop {
             let (chunk, first_index) = {
-                let state = self.complete_state().await?;
+                let state = self.await_complete_state().await?;
                 (
-                    state.upkeep.chunks.starting_at(from).next(),
+                    state.upkeep.chunks.chunks_from(from).next(),
                     state.index.first_index(),
                 )
             };
@@ -174,12 +174,14 @@ impl Replica {
             if index >= end {
                 break;
             }
-            let Ok(note) = self.note(index).await? else { break };
+            let Ok(note) = self.entry_note(index).await? else {
+                break;
+            };
             if note.log_index != index {
                 continue;
             }
             let read = move |reader: &LiveReader| {
-                expand_each(&reader.entry(index)?, &note, |_| Some(0)).map_err(damaged)
+                decode_accepted_records(&reader.entry(index)?, &note, |_| Some(0)).map_err(invalid_data_error)
             };
             if let Some(records) = self
                 .read_files(index, read)

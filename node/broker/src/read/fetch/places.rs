@@ -2,14 +2,14 @@
 
 use std::io;
 
-use wiber_state::{EntryAt, EntryNote, NoteAt, SegmentTables};
+use wiber_state::{EntryLookup, EntryNote, EntryNoteLookup, SegmentTables};
 
 use crate::{index::Index, platform::runtime, replica::Replica};
 
 impl Replica {
     /// Waits until this node has applied a record with the Lamport time `lamport` or a later one.
     pub(crate) async fn await_lamport(&self, lamport: u64) {
-        let mut applied = self.watermarks.applied();
+        let mut applied = self.watermarks.watch_applied();
         // The wait cannot fail, because the sender lives as long as the replica.
         drop(applied.wait_for(|_| self.state.read().lamport >= lamport).await);
     }
@@ -22,7 +22,7 @@ impl Replica {
     /// Returns the Lamport time of the last record before the log entry `log_index`. If retention deleted this entry,
     /// the oldest remaining entry is used instead.
     pub(crate) async fn lamport_before(&self, log_index: u64) -> io::Result<u64> {
-        match self.note(log_index).await? {
+        match self.entry_note(log_index).await? {
             Ok(note) => Ok(note.lamport_before),
             Err(lamport) => Ok(lamport),
         }
@@ -31,24 +31,27 @@ impl Replica {
     /// Returns the [`EntryNote`] of the log entry `log_index`. If retention deleted that entry, returns the note of the
     /// oldest remaining entry. If the entry does not exist yet, returns `Ok(Err(lamport))` with the newest record's
     /// Lamport time.
-    pub(super) async fn note(&self, log_index: u64) -> io::Result<Result<EntryNote, u64>> {
+    pub(super) async fn entry_note(&self, log_index: u64) -> io::Result<Result<EntryNote, u64>> {
         loop {
             let (found, first) = {
                 let state = self.state.read();
-                (state.note(log_index), state.index.first_index())
+                (state.entry_note(log_index), state.index.first_index())
             };
             let tables = match found {
-                NoteAt::Here(note) => return Ok(Ok(note)),
-                NoteAt::Beyond { lamport } => return Ok(Err(lamport)),
-                NoteAt::IndexSegment(tables) => tables,
+                EntryNoteLookup::Here(note) => return Ok(Ok(note)),
+                EntryNoteLookup::Beyond { lamport } => return Ok(Err(lamport)),
+                EntryNoteLookup::IndexSegment(tables) => tables,
             };
             let index = self.index.clone();
             let note = runtime::blocking(move || {
                 let tables = index.tables_of(tables)?;
-                tables.note(log_index.max(first)).ok_or_else(not_covered)
+                tables
+                    .entry_note(log_index.max(first))
+                    .ok_or_else(entry_not_covered_error)
             });
             match note.await? {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && self.first_kept() > first => {}
+                Err(error)
+                    if error.kind() == io::ErrorKind::NotFound && self.first_retained_index() > first => {}
                 note => return note.map(Ok),
             }
         }
@@ -63,12 +66,13 @@ impl Replica {
                 (state.index.entry_after(lamport), state.index.first_index())
             };
             let segments = match found {
-                EntryAt::Here(index) => return Ok(index),
-                EntryAt::Segments(segments) => segments,
+                EntryLookup::Here(index) => return Ok(index),
+                EntryLookup::Segments(segments) => segments,
             };
             let index = self.index.clone();
-            match runtime::blocking(move || entry_in(segments, &index, lamport)).await? {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && self.first_kept() > first => {}
+            match runtime::blocking(move || find_entry_after_lamport(segments, &index, lamport)).await? {
+                Err(error)
+                    if error.kind() == io::ErrorKind::NotFound && self.first_retained_index() > first => {}
                 found => return found,
             }
         }
@@ -78,8 +82,8 @@ impl Replica {
     /// is no such entry.
     pub(super) async fn entry_with_records(&self, from: u64) -> io::Result<u64> {
         let lamport = self.lamport_before(from).await?;
-        let found = self.state.read().note(from);
-        if let NoteAt::IndexSegment(tables) = found {
+        let found = self.state.read().entry_note(from);
+        if let EntryNoteLookup::IndexSegment(tables) = found {
             let index = self.index.clone();
             let within = move || {
                 let tables = index.tables_of(tables)?;
@@ -87,7 +91,7 @@ impl Replica {
                 // If no record in the segment is newer than `lamport`, `entry_after` returns the segment's last entry,
                 // which may have no records. So return `None` for the last entry. The function then falls back to
                 // searching all segments.
-                Ok::<_, io::Error>(tables.note(entry + 1).map(|_| entry))
+                Ok::<_, io::Error>(tables.entry_note(entry + 1).map(|_| entry))
             };
             if let Ok(Some(entry)) = runtime::blocking(within).await? {
                 return Ok(entry);
@@ -96,14 +100,18 @@ impl Replica {
         self.entry_after(lamport).await
     }
 
-    pub(super) fn first_kept(&self) -> u64 {
+    pub(super) fn first_retained_index(&self) -> u64 {
         self.state.read().index.first_index()
     }
 }
 
 /// Finds the log entry with the first record after the Lamport time `lamport`, by a binary search in `segments`.
 /// Blocks: each step may read the tables of one segment from its file.
-fn entry_in(mut segments: Vec<SegmentTables>, index: &Index, lamport: u64) -> io::Result<u64> {
+fn find_entry_after_lamport(
+    mut segments: Vec<SegmentTables>,
+    index: &Index,
+    lamport: u64,
+) -> io::Result<u64> {
     let (mut first, mut beyond) = (0, segments.len());
     while first + 1 < beyond {
         let middle = first.midpoint(beyond);
@@ -118,7 +126,7 @@ fn entry_in(mut segments: Vec<SegmentTables>, index: &Index, lamport: u64) -> io
     Ok(tables.entry_after(lamport))
 }
 
-fn not_covered() -> io::Error {
+fn entry_not_covered_error() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         "the index segment does not cover the requested log entry",

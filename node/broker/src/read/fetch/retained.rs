@@ -5,14 +5,14 @@
 //! topics.
 
 use wiber_protocol::pattern::Pattern;
-use wiber_state::{Age, Topic};
+use wiber_state::{RetentionStep, Topic};
 
 use super::{FetchError, LogPlace};
 use crate::replica::Replica;
 
 /// Returns whether the cluster's retention may have deleted records of `topic`. `expired` is the newest range of log
 /// entries whose records retention has deleted.
-pub(crate) fn may_have_expired(topic: &Topic, expired: Age) -> bool {
+pub(crate) fn may_have_expired(topic: &Topic, expired: RetentionStep) -> bool {
     topic.log_start_offset > 1
         && topic.exists()
         && topic.settings().is_none()
@@ -27,7 +27,7 @@ impl Replica {
         pattern: &Pattern,
         place: &mut LogPlace,
     ) -> Result<(), FetchError> {
-        let expired = self.complete_state().await?.upkeep.ages.expired;
+        let expired = self.await_complete_state().await?.upkeep.ages.expired;
         if let Some(age) = expired
             && expired != place.checked
             && place.next_index <= age.last_index

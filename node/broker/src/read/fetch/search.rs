@@ -12,7 +12,7 @@ use crate::replica::Replica;
 impl Replica {
     /// Searches the records at `offsets` for `needle`, in the body, key, unique name and headers. Returns the offsets
     /// that match. `offsets` must be sorted, and the caller must limit the total size of the records.
-    pub(crate) async fn sift(
+    pub(crate) async fn offsets_containing_text(
         &self,
         topic: &str,
         mut offsets: &[u64],

@@ -7,7 +7,7 @@ use crate::replica::Replica;
 impl Replica {
     /// Returns the first offset of `topic` whose record is in a log entry after `log_index`. Ignores offsets before
     /// `from`. Returns the topic's next offset if there is no such record yet.
-    pub(crate) async fn first_above(
+    pub(crate) async fn first_offset_after_index(
         &self,
         topic: &str,
         from: u64,
@@ -19,7 +19,11 @@ impl Replica {
 
     /// Returns the offset of the first stored record of `topic` with a Lamport time after `lamport`. Returns the
     /// topic's next offset if there is no such record yet.
-    pub(crate) async fn first_after(&self, topic: &str, lamport: u64) -> Result<u64, FetchError> {
+    pub(crate) async fn first_offset_after_lamport(
+        &self,
+        topic: &str,
+        lamport: u64,
+    ) -> Result<u64, FetchError> {
         self.first_where(topic, 0, |record| record.lamport > lamport)
             .await
     }
@@ -28,14 +32,14 @@ impl Replica {
     /// Returns the topic's next offset if there is no such record yet.
     ///
     /// The result is approximate, because the records are not strictly sorted by cluster time.
-    pub async fn first_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
+    pub async fn first_offset_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
         self.first_where(topic, 0, |record| record.record.corrected_us >= corrected_us)
             .await
     }
 
-    /// Like [`Self::first_since`], but skips deleted records.
+    /// Like [`Self::first_offset_since`], but skips deleted records.
     pub(crate) async fn first_stored_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
-        let first = self.first_since(topic, corrected_us).await?;
+        let first = self.first_offset_since(topic, corrected_us).await?;
         let state = self.state();
         let stored = state.topics.get(topic).and_then(|topic| topic.next_stored(first));
         Ok(stored.unwrap_or_else(|| state.topics.next_offset(topic)))
@@ -50,7 +54,7 @@ impl Replica {
         condition: impl Fn(&Committed) -> bool,
     ) -> Result<u64, FetchError> {
         let (mut first, mut beyond) = {
-            let state = self.complete_state().await?;
+            let state = self.await_complete_state().await?;
             let start = state.topics.log_start_offset(topic);
             (from.max(start), state.topics.next_offset(topic))
         };

@@ -10,7 +10,7 @@ use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::N
 const OUTAGE_TIMEOUTS: u32 = 3;
 
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
-pub(super) fn cause(
+pub(super) fn election_cause(
     replica: &Replica,
     names: &Names,
     term: u64,
@@ -39,16 +39,16 @@ pub(super) fn cause(
                 silence,
                 suspicion: replica
                     .cluster_clock
-                    .suspicion(&names.of(leader), silence.starved),
+                    .suspicion(&names.name_of(leader), silence.starved),
             }
         }
         _ => ElectionCause::Timeout,
     }
 }
 
-pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
+pub(super) fn describe_vote_request(term: u64, cause: ElectionCause, names: &Names) -> String {
     let why = match cause {
-        ElectionCause::ProcessGone { leader } => format!("{}'s process is gone", names.of(leader)),
+        ElectionCause::ProcessGone { leader } => format!("{}'s process is gone", names.name_of(leader)),
         ElectionCause::Silent {
             leader,
             silence,
@@ -59,14 +59,14 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
             let phi = suspicion
                 .filter(|phi| *phi >= 1.0)
                 .map_or_else(String::new, |phi| format!(", φ {phi:.0}"));
-            format!("{} was {}{phi}", names.of(leader), silent_for(silence))
+            format!("{} was {}{phi}", names.name_of(leader), describe_silence(silence))
         }
         ElectionCause::Outage { leader, silence } => format!(
             "{} was {}, and until now it found no majority",
-            names.of(leader),
-            silent_for(silence)
+            names.name_of(leader),
+            describe_silence(silence)
         ),
-        ElectionCause::Handover { leader } => format!("{} handed leadership over", names.of(leader)),
+        ElectionCause::Handover { leader } => format!("{} handed leadership over", names.name_of(leader)),
         ElectionCause::First => "the first election of a new cluster".to_owned(),
         ElectionCause::NoLeaderSinceStart => "it has heard no leader since it started".to_owned(),
         ElectionCause::NoWinner { term } => format!("it heard of no winner in term {term}"),
@@ -75,7 +75,7 @@ pub(super) fn asks(term: u64, cause: ElectionCause, names: &Names) -> String {
     format!("asks for votes in term {term}: {why}")
 }
 
-pub(super) fn silent_for(Elapsed { ran, starved }: Elapsed) -> String {
+pub(super) fn describe_silence(Elapsed { ran, starved }: Elapsed) -> String {
     let stalled = match starved.as_millis() {
         0 => String::new(),
         ms => format!(" (the waiting node was stalled for {ms} ms)"),
@@ -85,7 +85,7 @@ pub(super) fn silent_for(Elapsed { ran, starved }: Elapsed) -> String {
 
 /// Describes a won election. `others` names the other nodes that voted for this node. `voters` counts all nodes that
 /// may vote.
-pub(super) fn leads(term: u64, mut others: Vec<String>, voters: usize) -> String {
+pub(super) fn describe_election_win(term: u64, mut others: Vec<String>, voters: usize) -> String {
     others.sort();
     let won = others.len() + 1;
     match &others[..] {
@@ -113,7 +113,7 @@ mod tests {
                 ran: Duration::from_millis(312),
                 starved: Duration::ZERO,
             };
-            asks(
+            describe_vote_request(
                 3,
                 ElectionCause::Silent {
                     leader: RaftId(1),
@@ -133,9 +133,12 @@ mod tests {
     #[test]
     fn a_winner_names_its_votes() {
         assert_eq!(
-            leads(3, vec!["n4".into(), "n2".into()], 5),
+            describe_election_win(3, vec!["n4".into(), "n2".into()], 5),
             "leads term 3: 3 of 5 votes, from n2, n4 and itself"
         );
-        assert_eq!(leads(1, Vec::new(), 1), "leads term 1: it is the only voter");
+        assert_eq!(
+            describe_election_win(1, Vec::new(), 1),
+            "leads term 1: it is the only voter"
+        );
     }
 }

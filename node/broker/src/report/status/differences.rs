@@ -8,7 +8,7 @@ use crate::raft::RaftState;
 impl StatusBoard {
     /// Returns a warning for each node that is in `cluster.yaml` but not in the Raft membership, or the reverse.
     /// Returns nothing until this node is a voter, because a learner sees outdated memberships while it copies the log.
-    pub(crate) fn differences(&self, state: RaftState<'_>) -> Vec<String> {
+    pub(crate) fn membership_warnings(&self, state: RaftState<'_>) -> Vec<String> {
         let own = self.local.identity.raft_id();
         if state.voters().all(|id| id != own) {
             return Vec::new();
@@ -36,9 +36,9 @@ impl StatusBoard {
     }
 
     /// Returns a warning for each other node whose current address differs from its address in `cluster.yaml`.
-    pub(crate) fn moved(&self) -> Vec<String> {
+    pub(crate) fn moved_address_warnings(&self) -> Vec<String> {
         let moved = |configured: &Member| {
-            let now = self.links.current(configured)?;
+            let now = self.links.current_address(configured)?;
             (now != *configured).then(|| {
                 format!(
                     "{} is at {}:{}, but cluster.yaml said {}:{} when this node started; bring the file up to date on this \

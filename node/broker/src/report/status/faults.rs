@@ -10,7 +10,7 @@ impl StatusBoard {
         if let Some(faults) = &self.faults {
             faults.allow();
             self.local.cluster_clock.allow_faults();
-            self.touch();
+            self.notify_changed();
         }
     }
 
@@ -20,7 +20,7 @@ impl StatusBoard {
                 .faults
                 .as_ref()
                 .filter(|faults| faults.are_allowed())?
-                .injected(),
+                .injected_faults(),
             heartbeat_ms: millis(self.local.timings.heartbeat),
         })
     }
@@ -53,7 +53,7 @@ impl StatusBoard {
         } else {
             tracing::warn!(target: "node", ?kind, to, amount, "injected a fault");
         }
-        self.touch();
-        Ok(faults.injected())
+        self.notify_changed();
+        Ok(faults.injected_faults())
     }
 }

@@ -4,7 +4,7 @@ use wiber_protocol::status::{STATUS_TERMS, TermRun};
 
 /// Returns the newest runs of a log that ends at `last_index`. A *run* is a series of entries with the same term. `starts`
 /// lists `(first index, term)` for each run.
-pub(super) fn newest(starts: &[(u64, u64)], last_index: u64) -> Vec<TermRun> {
+pub(super) fn newest_term_runs(starts: &[(u64, u64)], last_index: u64) -> Vec<TermRun> {
     let starts = &starts[starts.len().saturating_sub(STATUS_TERMS)..];
     let ends = starts
         .iter()

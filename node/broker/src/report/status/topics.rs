@@ -17,16 +17,22 @@ pub(super) fn recent_topics(state: &State) -> Vec<TopicStatus> {
     let others = others
         .filter(|(_, topic)| topic.exists())
         .map(|(name, topic)| (&**name, topic));
-    listed(state.topics.latest().chain(others), STATUS_TOPICS)
+    take_and_sort_topics(state.topics.recently_written().chain(others), STATUS_TOPICS)
 }
 
 /// Returns up to [`ALL_TOPICS`] topics. Recently written topics are chosen first, and the rest in order of their names.
 pub(super) fn all_topics(state: &State) -> Vec<TopicStatus> {
-    listed(state.topics.latest().chain(state.topics.iter()), ALL_TOPICS)
+    take_and_sort_topics(
+        state.topics.recently_written().chain(state.topics.iter()),
+        ALL_TOPICS,
+    )
 }
 
 /// Takes the first `limit` distinct topics from `candidates`, and sorts them by their last write, newest first.
-fn listed<'a>(mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>, limit: usize) -> Vec<TopicStatus> {
+fn take_and_sort_topics<'a>(
+    mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>,
+    limit: usize,
+) -> Vec<TopicStatus> {
     let mut topics = BTreeMap::new();
     while topics.len() < limit
         && let Some((name, topic)) = candidates.next()

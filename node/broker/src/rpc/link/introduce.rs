@@ -32,7 +32,9 @@ pub(super) async fn connect(
     for _ in 0..UNANSWERED_HELLOS {
         let mut connection = open(transport, address, local).await?;
         if let Some(hello) = say_hello(&mut connection, address, local).await? {
-            local.peer_formats.note(hello.raft_id, hello.max_format);
+            local
+                .peer_formats
+                .record_max_format(hello.raft_id, hello.max_format);
             return Ok((connection, Some(hello)));
         }
     }

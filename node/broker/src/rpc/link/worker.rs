@@ -11,7 +11,10 @@ use wiber_protocol::{
     rpc::{Body, Frame, Response},
 };
 
-use super::{ARRIVING, Connected, LinkError, Outgoing, Pending, Presence, Shared, introduce};
+use super::{
+    Connected, LinkError, LinkState, PeerProcessState, QueuedRequest, REQUEST_ARRIVING_NOTICE,
+    UnansweredRequest, introduce,
+};
 use crate::{
     platform::{
         runtime,
@@ -29,11 +32,11 @@ const SILENCE_CHECK: Duration = Duration::from_millis(500);
 
 /// The task that owns the connection to a peer. It ends when the node stops or the last handle of the link is dropped.
 pub(super) struct Worker {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LinkState>,
     pub(super) local: Arc<LocalNode>,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) addresses: Arc<Addresses>,
-    pub(super) queue: mpsc::Receiver<Outgoing>,
+    pub(super) queue: mpsc::Receiver<QueuedRequest>,
     /// The number of connections so far.
     pub(super) connections: u64,
 }
@@ -49,11 +52,11 @@ impl Worker {
                     tracing::info!(target: "rpc", "connected to {name} at {host}:{port}");
                     pause = FIRST_PAUSE;
                     *self.shared.connected.lock() = Some(Arc::new(connected));
-                    self.shared.presence.send_replace(Presence::Connected);
+                    self.shared.presence.send_replace(PeerProcessState::Connected);
                     let since_us = self.local.clock.monotonic_us();
                     let reason = self.serve(connection).await;
                     self.shared.connected.lock().take();
-                    self.shared.presence.send_replace(Presence::Unknown);
+                    self.shared.presence.send_replace(PeerProcessState::Unknown);
                     self.fail_pending(&name);
                     if self.queue.is_closed() {
                         tracing::info!(target: "rpc", "closed the connection to {name}, which is no longer a member");
@@ -73,7 +76,7 @@ impl Worker {
                     tracing::debug!(target: "rpc", "cannot connect to {name}, trying again: {error}");
                 }
             }
-            self.refuse_for(jittered(pause)).await;
+            self.fail_requests_for(jittered(pause)).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
             if self.queue.is_closed() && self.queue.is_empty() {
                 return;
@@ -82,11 +85,11 @@ impl Worker {
     }
 
     /// Tries the peer's possible addresses, the most likely one first, and returns the first connection that succeeds.
-    /// A failed attempt updates the peer's [`Presence`] only if it used the first address.
+    /// A failed attempt updates the peer's [`PeerProcessState`] only if it used the first address.
     async fn connect(&mut self) -> io::Result<(Connection, Connected)> {
         let stored = self.shared.stored.lock().clone();
         let mut failed = None;
-        for address in self.addresses.of(&stored) {
+        for address in self.addresses.candidates_for(&stored) {
             match introduce::connect(&*self.transport, &address, &self.local).await {
                 Ok((connection, hello)) => {
                     self.connections += 1;
@@ -99,8 +102,8 @@ impl Worker {
                 }
                 Err(error) if failed.is_none() => {
                     let presence = match error.kind() {
-                        io::ErrorKind::ConnectionRefused => Presence::Refused,
-                        _ => Presence::Unknown,
+                        io::ErrorKind::ConnectionRefused => PeerProcessState::Refused,
+                        _ => PeerProcessState::Unknown,
                     };
                     self.shared.presence.send_replace(presence);
                     failed = Some(error);
@@ -113,7 +116,7 @@ impl Worker {
     }
 
     /// Waits for the duration `pause` before the next attempt to connect. Meanwhile all requests fail.
-    async fn refuse_for(&mut self, pause: Duration) {
+    async fn fail_requests_for(&mut self, pause: Duration) {
         let deadline = tokio::time::sleep(pause);
         tokio::pin!(deadline);
         loop {
@@ -154,7 +157,7 @@ impl Worker {
                 biased;
                 reason = &mut reader => return reason,
                 reason = &mut writer => return reason,
-                () = connection.arriving.notified() => self.shared.note_movement(),
+                () = connection.arriving.notified() => self.shared.record_transfer_progress(),
             }
         }
     }
@@ -162,14 +165,14 @@ impl Worker {
 
 async fn write_requests(
     mut out: FramesOut,
-    queue: &mut mpsc::Receiver<Outgoing>,
-    shared: Arc<Shared>,
+    queue: &mut mpsc::Receiver<QueuedRequest>,
+    shared: Arc<LinkState>,
     local: Arc<LocalNode>,
 ) -> String {
     while let Some(outgoing) = queue.recv().await {
         let mut next = Some(outgoing);
         while let Some(outgoing) = next {
-            if let Some(frame) = prepare(outgoing, &shared, &local)
+            if let Some(frame) = register_and_frame_request(outgoing, &shared, &local)
                 && let Err(error) = out.feed(frame.encode()).await
             {
                 return error.to_string();
@@ -185,8 +188,12 @@ async fn write_requests(
 
 /// Builds the frame of a request and registers the request, so that its answer finds the caller. Returns `None` if the
 /// caller no longer waits or too many requests are unanswered.
-fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Frame> {
-    let Outgoing {
+fn register_and_frame_request(
+    outgoing: QueuedRequest,
+    shared: &LinkState,
+    local: &LocalNode,
+) -> Option<Frame> {
+    let QueuedRequest {
         is_followed,
         request,
         target,
@@ -196,8 +203,8 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Fra
         return None;
     }
     let kind = request.kind();
-    let is_followed =
-        is_followed || frames::entries_of(&request).is_some_and(|entries| local.trace.follows(&entries));
+    let is_followed = is_followed
+        || frames::entries_of(&request).is_some_and(|entries| local.trace.is_any_entry_followed(&entries));
     let traced = local.trace.sample_step(kind, is_followed);
     let rpc_id = local.trace.next_rpc_id();
     let peer = shared.name.as_str();
@@ -213,7 +220,7 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Fra
         }
         pending.insert(
             rpc_id,
-            Pending {
+            UnansweredRequest {
                 kind,
                 traced,
                 sent_us: local.clock.monotonic_us(),
@@ -224,11 +231,11 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Fra
     let header = local.header(target, rpc_id, traced);
     if traced {
         let term = frames::term_of(&request);
-        local.trace.message(
+        local.trace.record_rpc_event(
             EventKind::Send,
             header.lamport,
             peer,
-            frames::message(kind, rpc_id, Leg::Request),
+            frames::traced_message(kind, rpc_id, Leg::Request),
             term,
             |event| {
                 frames::describe_request(&request, &local.trace, event);
@@ -241,7 +248,7 @@ fn prepare(outgoing: Outgoing, shared: &Shared, local: &LocalNode) -> Option<Fra
     })
 }
 
-async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<LocalNode>) -> String {
+async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<LocalNode>) -> String {
     let mut heard_us = local.clock.monotonic_us();
     // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. Only in the first case
     // will it answer requests. So record the peer as an old version only after its first answer.
@@ -263,13 +270,15 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
         };
         heard_us = local.clock.monotonic_us();
         if let Some(connected) = without_hello.take() {
-            local.peer_formats.note(frame.header.from, connected.max_format());
+            local
+                .peer_formats
+                .record_max_format(frame.header.from, connected.max_format());
         }
         let Body::Response(response) = frame.body else {
             return "the peer sent a request instead of an answer".to_owned();
         };
-        if matches!(&response, Response::Refused(text) if text == ARRIVING) {
-            shared.note_movement();
+        if matches!(&response, Response::Refused(text) if text == REQUEST_ARRIVING_NOTICE) {
+            shared.record_transfer_progress();
             continue;
         }
         let Some(pending) = shared.pending.lock().remove(&frame.header.rpc_id) else {
@@ -277,10 +286,10 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
         };
         let lamport = local.lamport.observe(frame.header.lamport);
         if pending.traced {
-            let rpc = frames::message(pending.kind, frame.header.rpc_id, Leg::Response);
+            let rpc = frames::traced_message(pending.kind, frame.header.rpc_id, Leg::Response);
             local
                 .trace
-                .message(EventKind::Receive, lamport, &shared.name, rpc, 0, |event| {
+                .record_rpc_event(EventKind::Receive, lamport, &shared.name, rpc, 0, |event| {
                     frames::describe_response(&response, event);
                 });
         }
@@ -290,14 +299,14 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
         ) {
             shared.note_rtt(local.clock.monotonic_us().saturating_sub(pending.sent_us));
         }
-        shared.note_disk(&response);
+        shared.update_disk_hangs(&response);
         drop(pending.reply.send(Ok(response)));
     }
 }
 
 /// Returns whether a request has waited for a long time ([`crate::timings::Timings::silence`]) and the peer has sent
 /// nothing in this time.
-fn is_silent(shared: &Shared, local: &LocalNode, heard_us: u64) -> bool {
+fn is_silent(shared: &LinkState, local: &LocalNode, heard_us: u64) -> bool {
     let oldest_us = shared
         .pending
         .lock()

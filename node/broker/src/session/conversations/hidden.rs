@@ -22,7 +22,7 @@ use crate::{
 
 /// Maximum number of attempts for a write that conflicts with other writes of the same key. After the last attempt, the
 /// client is told to try again.
-pub(super) const ATTEMPTS: usize = 16;
+pub(super) const MAX_WRITE_ATTEMPTS: usize = 16;
 
 /// Why a read marker or the removal of a user was not stored.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ pub(super) struct KeyWrite {
 impl HiddenTopic {
     /// Returns the change that creates or updates the topic with its limit of keys. Returns `None` if the topic already has
     /// the right settings.
-    fn budget_change(&self, state: &State) -> Option<TopicAction> {
+    fn key_limit_change(&self, state: &State) -> Option<TopicAction> {
         let mut settings = TopicPolicy::DEFAULT;
         (settings.keep_per_key, settings.discard) = (Some(1), self.discard);
         settings.max_records = Some(
@@ -106,7 +106,7 @@ impl Session {
             return Err(NotStored::Refused(self.format_refusal(MARKERS_FORMAT)));
         }
         let stamper = self.broker.stamper();
-        let (change, moment) = (topic.budget_change(&replica.state.read()), stamper.moment());
+        let (change, moment) = (topic.key_limit_change(&replica.state.read()), stamper.moment());
         let record = |write: KeyWrite| {
             let extras = Extras {
                 key: Some(write.key),

@@ -11,10 +11,10 @@ use wiber_protocol::{
 
 use super::{
     ConversationExtent,
-    hidden::{ATTEMPTS, HiddenTopic, KeyWrite, NotStored},
+    hidden::{HiddenTopic, KeyWrite, MAX_WRITE_ATTEMPTS, NotStored},
 };
 use crate::{
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     session::{ReadError, Session},
 };
 
@@ -43,11 +43,11 @@ impl Session {
             let highest = offsets.entry((&mark.topic, &mark.person)).or_insert(0);
             *highest = mark.offset.max(*highest);
         }
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let replica = self.strong_replica().await.map_err(ReadError::from)?;
             let mut writes = Vec::new();
             for ((topic, person), offset) in &mut offsets {
-                share_thread().await;
+                yield_if_slice_used().await;
                 let found = ConversationExtent::with_markers(&replica, topic)
                     .await
                     .map_err(ReadError::from)?;

@@ -18,7 +18,7 @@ use crate::{
 
 /// How long a request waits for changes before it returns none. Each new request checks again that this node has caught
 /// up with the leader.
-const WAIT: Duration = Duration::from_secs(1);
+const MAX_NEWS_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
     /// Returns the news that follow the position `after`, and waits a short time if there is none. If `after` is `None`,
@@ -41,7 +41,7 @@ impl Session {
         let mut changes = replica.watermarks.conversations.changed.subscribe();
         let found = page(&replica, after).await?;
         let is_empty = found.news.is_empty() && found.removals.is_empty() && !found.lost;
-        if is_empty && timeout(WAIT, changes.changed()).await.is_ok() {
+        if is_empty && timeout(MAX_NEWS_WAIT, changes.changed()).await.is_ok() {
             return Ok(page(&replica, after).await?);
         }
         Ok(found)
@@ -52,11 +52,14 @@ async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchE
     // Use the index that was last announced to watchers. The state's applied index can already include an entry whose
     // news are not recorded yet, and the page would then skip those news. Use the state's index only until this process
     // has announced its first entry.
-    let (loaded, announced) = (replica.applied_index(), *replica.watermarks.applied().borrow());
+    let (loaded, announced) = (
+        replica.applied_index(),
+        *replica.watermarks.watch_applied().borrow(),
+    );
     let applied = if announced == 0 { loaded } else { announced };
     let mut page = replica.watermarks.conversations.page(after.log_index, applied);
     let keys: Vec<_> = {
-        let state = replica.complete_state().await?;
+        let state = replica.await_complete_state().await?;
         let table = state.topics.get(REMOVALS_TOPIC).and_then(|topic| topic.table());
         let rows = table
             .into_iter()

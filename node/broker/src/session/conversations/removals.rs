@@ -7,7 +7,7 @@ use wiber_protocol::{
 };
 use wiber_telemetry::audit::Outcome;
 
-use super::hidden::{ATTEMPTS, HiddenTopic, KeyWrite, NotStored};
+use super::hidden::{HiddenTopic, KeyWrite, MAX_WRITE_ATTEMPTS, NotStored};
 use crate::{
     read::fetch::FetchError,
     replica::Replica,
@@ -31,8 +31,8 @@ fn key_of(person: &str) -> String {
 pub(super) async fn load(replica: &Replica, key: String) -> Result<(Removal, Option<u64>), FetchError> {
     let mut missed = None;
     loop {
-        let found = (replica.complete_state().await?.topics.get(REMOVALS_TOPIC))
-            .and_then(|topic| Some(topic.table()?.value(&key)?.offset));
+        let found = (replica.await_complete_state().await?.topics.get(REMOVALS_TOPIC))
+            .and_then(|topic| Some(topic.table()?.current_value(&key)?.offset));
         let Some(offset) = found else {
             return Ok((Removal { key, at_ms: 0 }, None));
         };
@@ -78,7 +78,7 @@ impl Session {
         self.rights
             .check_cluster(ClusterRight::Operate)
             .map_err(ReadError::from)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let replica = self.strong_replica().await.map_err(ReadError::from)?;
             let (mut removal, replaces) = load(&replica, key_of(person)).await.map_err(ReadError::from)?;
             removal.at_ms = (self.now_us() / 1_000).max(removal.at_ms + 1);

@@ -37,7 +37,7 @@ impl Assignments {
         }
     }
 
-    pub(super) async fn news(&mut self) -> Result<MemberOutput, MembershipEnd> {
+    pub(super) async fn next_output(&mut self) -> Result<MemberOutput, MembershipEnd> {
         for offset in std::mem::take(&mut self.deleted) {
             self.handle.report_deleted(offset).await;
         }

@@ -11,15 +11,15 @@ use super::{
 };
 use crate::{
     budget::output::Account,
-    delivery::{Feed, Job, MemberOutput, MembershipEnd, OnSend},
-    observe::counters::count_many,
-    platform::pauses::share_thread,
+    delivery::{DeliveryFeed, Job, MemberOutput, MembershipEnd, OnSend},
+    observe::counters::increment_by,
+    platform::pauses::yield_if_slice_used,
     read::fetch::FetchError,
     session::{ReadError, Session},
 };
 
 /// The typical overhead of a job's `RECORD` line, in bytes: the line's size minus the record's size.
-const LINE_BYTES: usize = 384;
+const LINE_OVERHEAD_BYTES: usize = 384;
 
 /// The next output for a member's client.
 pub enum MemberNews {
@@ -39,12 +39,12 @@ pub enum FeedError {
 pub struct MemberFeed {
     pub(super) session: Session,
     pub(super) key: Key,
-    pub(super) source: Source,
+    pub(super) source: FeedSource,
     pub(super) has_redelivered: bool,
 }
 
-pub(super) enum Source {
-    Member(Feed),
+pub(super) enum FeedSource {
+    Member(DeliveryFeed),
     Coordinated(Assignments),
 }
 
@@ -54,14 +54,14 @@ impl MemberFeed {
     pub async fn next(&mut self, account: &Arc<Account>) -> Result<MemberNews, FeedError> {
         loop {
             let news = match &mut self.source {
-                Source::Member(feed) => feed.news().await,
-                Source::Coordinated(assignments) => assignments.news().await,
+                FeedSource::Member(feed) => feed.next_output().await,
+                FeedSource::Coordinated(assignments) => assignments.next_output().await,
             };
             if let MemberOutput::Skipped(first, last) = news.map_err(FeedError::Ended)? {
                 return Ok(MemberNews::Skipped(first, last));
             }
-            share_thread().await;
-            let _room = account.room_for_page().await;
+            yield_if_slice_used().await;
+            let _room = account.reserve_page().await;
             let (records, lines, on_send) = match self.read().await {
                 Ok(page) => page,
                 Err(FetchError::Incomplete) => continue,
@@ -70,7 +70,7 @@ impl MemberFeed {
             let allowed = self.session.check_keys(&self.key.topic, None);
             allowed.map_err(|error| FeedError::Read(error.into()))?;
             if let Some((first, last)) = records.first().zip(records.last()) {
-                self.note(first, last, records.len());
+                self.count_and_trace_delivery(first, last, records.len());
                 return Ok(MemberNews::Jobs(lines, on_send));
             }
         }
@@ -83,15 +83,15 @@ impl MemberFeed {
 
     async fn read(&mut self) -> Result<JobPage, FetchError> {
         let feed = match &mut self.source {
-            Source::Member(feed) => feed,
-            Source::Coordinated(assignments) => {
+            FeedSource::Member(feed) => feed,
+            FeedSource::Coordinated(assignments) => {
                 self.has_redelivered = assignments.has_redelivery();
                 return assignments.read(&self.key).await;
             }
         };
         let (jobs, on_send) = feed.read(PAGE_BYTES).await?;
         self.has_redelivered = jobs.iter().any(|job| job.attempt > 1);
-        let bytes = |job: &Job| job.committed.record.size_bytes() + LINE_BYTES;
+        let bytes = |job: &Job| job.committed.record.size_bytes() + LINE_OVERHEAD_BYTES;
         let mut lines = Vec::with_capacity(jobs.iter().map(bytes).sum());
         for job in &jobs {
             job.write(&self.key.name, &mut lines);
@@ -100,12 +100,12 @@ impl MemberFeed {
         Ok((records, lines, on_send))
     }
 
-    fn note(&self, first: &Committed, last: &Committed, count: usize) {
+    fn count_and_trace_delivery(&self, first: &Committed, last: &Committed, count: usize) {
         let (Key { topic, name, .. }, trace) = (&self.key, self.session.trace());
-        count_many(&self.session.counters().delivered, count);
-        let is_followed = trace.follows(&(first.log_id.index..=last.log_id.index));
+        increment_by(&self.session.counters().delivered, count);
+        let is_followed = trace.is_any_entry_followed(&(first.log_id.index..=last.log_id.index));
         if trace.allow_step(EventKind::Deliver, is_followed) {
-            trace.local(EventKind::Deliver, last.log_id.term, |event| {
+            trace.record_local_event(EventKind::Deliver, last.log_id.term, |event| {
                 event.log_index = Some(last.log_id.index);
                 event.topic = Some(topic.to_string());
                 event.offset = Some(last.offset);

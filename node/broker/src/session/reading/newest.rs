@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use wiber_state::{Filter, Query, Start, selection_steps};
+use wiber_state::{Filter, Query, Start, max_selection_steps};
 
 use super::ReadEnd;
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
-const BACK_STEP: u64 = 1_024;
+const BACKWARD_STEP_RECORDS: u64 = 1_024;
 
 /// Pages of formatted lines that wait to be sent. Each page is charged to the output budget while it waits.
 pub(super) type Pages = VecDeque<(Vec<u8>, MemoryCharge)>;
@@ -24,21 +24,21 @@ pub(super) type Pages = VecDeque<(Vec<u8>, MemoryCharge)>;
 /// state's lock is released between them.
 pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
-    while count > selection_steps() {
+    while count > max_selection_steps() {
         match replica.state.read().topics.get(topic) {
             Some(topic) if count < topic.records() => {
-                before = topic.offset_back(before, selection_steps(), Filter::All);
+                before = topic.offset_back(before, max_selection_steps(), Filter::All);
             }
             _ => return Start::AtLeast(1),
         }
-        count -= selection_steps();
+        count -= max_selection_steps();
         tokio::task::yield_now().await;
     }
     Start::Back { before, count }
 }
 
 /// Reads backwards until it reaches `max_bytes`, the query's limit or the topic's start. Returns the lines, oldest first.
-pub(super) async fn pages(
+pub(super) async fn read_newest_pages(
     replica: &Replica,
     account: &Arc<Account>,
     query: Query<'_>,
@@ -50,7 +50,7 @@ pub(super) async fn pages(
     // hold some memory while they wait for more.
     let mut kept_bytes = 0;
     loop {
-        let _room = account.room_for_answer(kept_bytes).await;
+        let _room = account.reserve_answer_page(kept_bytes).await;
         let room_bytes = kept_bytes.max(PAGE_BYTES);
         if let Some((pages, end)) = read_back(replica, query, max_bytes, room_bytes, write).await? {
             let charged = pages.into_iter().map(|page| {
@@ -72,7 +72,7 @@ async fn read_back(
     write: WriteRecord,
 ) -> Result<Option<(VecDeque<Vec<u8>>, ReadEnd)>, FetchError> {
     let (mut pages, mut shown) = (VecDeque::new(), None);
-    let (mut left_bytes, mut step) = (max_bytes, BACK_STEP);
+    let (mut left_bytes, mut step) = (max_bytes, BACKWARD_STEP_RECORDS);
     loop {
         let count = step.min(query.limit);
         query.start = Start::Back {
@@ -91,7 +91,7 @@ async fn read_back(
             starts.push(lines.len());
             write(committed, &mut lines);
         }
-        let kept_from = newest_that_fit(&starts, lines.len(), left_bytes, pages.is_empty());
+        let kept_from = start_of_fitting_lines(&starts, lines.len(), left_bytes, pages.is_empty());
         left_bytes -= (lines.len() - kept_from).min(left_bytes);
         lines.drain(..kept_from);
         pages.push_front(lines);
@@ -103,13 +103,13 @@ async fn read_back(
             return Ok(None);
         }
         (query.end, query.created_index) = (page[0].offset, unread.created_index);
-        step = (step * 2).min(BACK_STEP);
+        step = (step * 2).min(BACKWARD_STEP_RECORDS);
     }
 }
 
 /// Returns the byte position from which a text's last whole lines fit into `max_bytes`. `starts` has the start of each
 /// line, and `end` is the text's length. With `needs_one`, the last line is included even if it is too long.
-fn newest_that_fit(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
+fn start_of_fitting_lines(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
     let fits = starts.partition_point(|start| end - start > max_bytes);
     match starts.get(fits) {
         Some(start) => *start,
@@ -120,7 +120,7 @@ fn newest_that_fit(starts: &[usize], end: usize, max_bytes: usize, needs_one: bo
 
 #[cfg(test)]
 mod tests {
-    use super::newest_that_fit;
+    use super::start_of_fitting_lines;
 
     #[test]
     fn the_newest_lines_within_the_limit_are_kept_and_at_least_one_if_needed() {
@@ -137,11 +137,11 @@ mod tests {
             (0, true, 40),
         ] {
             assert_eq!(
-                newest_that_fit(&starts, end, max_bytes, needs_one),
+                start_of_fitting_lines(&starts, end, max_bytes, needs_one),
                 kept_from,
                 "{max_bytes} {needs_one}"
             );
         }
-        assert_eq!(newest_that_fit(&[], 0, 0, true), 0);
+        assert_eq!(start_of_fitting_lines(&[], 0, 0, true), 0);
     }
 }

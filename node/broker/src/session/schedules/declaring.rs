@@ -6,12 +6,12 @@ use wiber_protocol::{
     jobs::QUEUE_GROUP,
     schedule::{MOVING_DAYS_FORMAT, Schedule, ScheduleAction, ScheduleDetails, Times},
 };
-use wiber_state::{Key, ScheduleOwner, Scheduled, State};
+use wiber_state::{Key, ScheduleOwner, ScheduleState, State};
 use wiber_telemetry::audit::Entry;
 
 use super::{
     super::Session,
-    error::{ScheduleError, audited},
+    error::{ScheduleError, audit_outcome},
 };
 use crate::{cron, replica::Replica, upkeep::schedules::plan};
 
@@ -23,7 +23,8 @@ impl Session {
         name: &str,
         schedule: Schedule,
     ) -> Result<ScheduleDetails, ScheduleError> {
-        self.set_schedule_of(ScheduleOwner::Cluster, name, schedule).await
+        self.set_schedule_with_owner(ScheduleOwner::Cluster, name, schedule)
+            .await
     }
 
     /// Like [`Self::set_schedule`], but the schedule belongs to its queue.
@@ -38,10 +39,10 @@ impl Session {
         } else {
             ScheduleOwner::Queue
         };
-        self.set_schedule_of(owner, name, schedule).await
+        self.set_schedule_with_owner(owner, name, schedule).await
     }
 
-    async fn set_schedule_of(
+    async fn set_schedule_with_owner(
         &self,
         owner: ScheduleOwner,
         name: &str,
@@ -55,7 +56,7 @@ impl Session {
         let (topic, overlap) = (&schedule.topic, schedule.overlap.word());
         entry.describe(&format!("topic={topic} {times} overlap={overlap}"));
         let result = self.declare_schedule(owner, name, schedule, &mut entry).await;
-        entry.end(audited(&result));
+        entry.end(audit_outcome(&result));
         result
     }
 
@@ -66,13 +67,13 @@ impl Session {
         mut schedule: Schedule,
         entry: &mut Entry,
     ) -> Result<ScheduleDetails, ScheduleError> {
-        self.may_manage(&schedule).await?;
-        self.may_publish_runs(&schedule).await?;
+        self.check_may_manage(&schedule).await?;
+        self.check_may_publish_runs(&schedule).await?;
         let topic = schedule.topic.clone();
         let queue = (owner != ScheduleOwner::Cluster).then_some(&*topic);
         let replica = self.replica_for_schedules(queue).await?;
-        make_readable(&replica, &mut schedule.times)?;
-        let (name, old) = replaced(&replica.state.read(), owner, &topic, name)?;
+        rewrite_for_older_releases(&replica, &mut schedule.times)?;
+        let (name, old) = find_replaced_schedule(&replica.state.read(), owner, &topic, name)?;
         let schedule = Arc::new(schedule);
         if let Some(old) = &old {
             let keeps_owner = old.owner == owner || (queue.is_none() && old.owner == ScheduleOwner::Queue);
@@ -80,7 +81,7 @@ impl Session {
                 entry.mark_routine();
                 return Ok(self.schedule_details(&replica, queue, name, old));
             }
-            self.may_manage(&old.schedule).await?;
+            self.check_may_manage(&old.schedule).await?;
         }
         let now_ms = self.synchronised_ms().await?;
         let plan = plan(&schedule.times, now_ms, now_ms)?;
@@ -106,12 +107,12 @@ impl Session {
 
 /// Finds the schedule that a declaration of `name` replaces. Returns `(name within the topic, old schedule if any)`. A
 /// schedule of another queue is never replaced.
-fn replaced<'a>(
+fn find_replaced_schedule<'a>(
     state: &State,
     owner: ScheduleOwner,
     topic: &str,
     name: &'a str,
-) -> Result<(&'a str, Option<Scheduled>), ScheduleError> {
+) -> Result<(&'a str, Option<ScheduleState>), ScheduleError> {
     let all = &state.schedules;
     let same = all.in_topic(topic, name);
     if owner != ScheduleOwner::Cluster {
@@ -120,7 +121,7 @@ fn replaced<'a>(
             None => Err(ScheduleError::NoQueue(topic.to_owned())),
         };
     }
-    Ok(match all.listed_as(name) {
+    Ok(match all.find_by_listed_name(name) {
         Some((name, old)) if same.is_none() && (old.schedule.topic == topic || !old.belongs_to_queue()) => {
             (name, Some(old.clone()))
         }
@@ -129,7 +130,7 @@ fn replaced<'a>(
 }
 
 /// Rewrites `times` in a form that every possible leader can parse, even after a downgrade to an earlier release.
-fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
+fn rewrite_for_older_releases(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
     let Times::Cron { expression, zone } = times else {
         return Ok(());
     };
@@ -139,8 +140,8 @@ fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleErr
         return Ok(());
     }
     let way_out = match (
-        cron::for_older_nodes(expression),
-        format.obstacle(MOVING_DAYS_FORMAT),
+        cron::rewrite_for_older_nodes(expression),
+        format.blocking_member(MOVING_DAYS_FORMAT),
     ) {
         // In a new cluster, the expression need not be rewritten for older nodes: the cluster switches to the newest
         // log format when it stores its first record.

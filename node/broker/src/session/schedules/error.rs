@@ -39,7 +39,7 @@ pub enum ScheduleError {
     Unknown,
 }
 
-pub(super) fn audited<T>(result: &Result<T, ScheduleError>) -> Outcome {
+pub(super) fn audit_outcome<T>(result: &Result<T, ScheduleError>) -> Outcome {
     match result {
         Ok(_) => Outcome::Done(None),
         Err(ScheduleError::Unknown) => Outcome::Unknown,

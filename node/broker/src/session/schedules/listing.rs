@@ -10,14 +10,14 @@ use wiber_protocol::{
     jobs::QUEUE_GROUP,
     schedule::{ScheduleDetails, SchedulePage, ScheduleRun, Times, run_id},
 };
-use wiber_state::{Key, PastRun, ScheduleOwner, Scheduled, State};
+use wiber_state::{Key, PastRun, ScheduleOwner, ScheduleState, State};
 
 use super::{super::Session, error::ScheduleError};
 use crate::{
     cron,
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     replica::Replica,
-    upkeep::schedules::{refusal, resumed},
+    upkeep::schedules::{plan_after_resume, refusal},
 };
 
 /// The size limit of a page of schedules, in bytes. No further schedule is added once the page has reached this size.
@@ -31,7 +31,7 @@ impl Session {
     pub async fn schedule(&self, queue: Option<&str>, name: &str) -> Result<SchedulePage, ScheduleError> {
         let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
         if let Some((name, known)) = find(&replica, queue, name)
-            && self.rights.lists(&known.schedule.topic)
+            && self.rights.may_list(&known.schedule.topic)
         {
             page.schedules
                 .push(self.schedule_details(&replica, queue, name, &known));
@@ -47,7 +47,7 @@ impl Session {
         limit: u64,
     ) -> Result<SchedulePage, ScheduleError> {
         let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
-        let (mut found, mut bytes) = (Vec::<(String, String, Scheduled)>::new(), 0);
+        let (mut found, mut bytes) = (Vec::<(String, String, ScheduleState)>::new(), 0);
         for (listed, name, known) in self.visible_schedules(&replica.state.read(), queue, after)? {
             // Never end a page between two schedules with the same listed name, because the next page would skip the
             // second. Names can collide: a schedule named `a/b` is listed like the schedule `b` of the queue `a`.
@@ -64,7 +64,7 @@ impl Session {
             let mut details = self.schedule_details(&replica, queue, &name, &known);
             details.name = listed;
             page.schedules.push(details);
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         Ok(page)
     }
@@ -87,12 +87,12 @@ impl Session {
                 .map(|(name, known)| (all.listed_name(name, known), name, known))
                 .collect(),
         };
-        if let Some(queue) = queue.filter(|queue| found.is_empty() && self.rights.lists(queue))
+        if let Some(queue) = queue.filter(|queue| found.is_empty() && self.rights.may_list(queue))
             && state.consumers.get(&Key::group(queue, QUEUE_GROUP)).is_none()
         {
             return Err(ScheduleError::NoQueue(queue.to_owned()));
         }
-        found.retain(|(listed, _, known)| **listed > *after && self.rights.lists(&known.schedule.topic));
+        found.retain(|(listed, _, known)| **listed > *after && self.rights.may_list(&known.schedule.topic));
         found.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(found)
     }
@@ -103,7 +103,7 @@ impl Session {
         replica: &Replica,
         queue: Option<&str>,
         name: &str,
-        known: &Scheduled,
+        known: &ScheduleState,
     ) -> ScheduleDetails {
         let (schedule, mut details) = (&*known.schedule, ScheduleDetails::default());
         details.topic.clone_from(&schedule.topic);
@@ -111,7 +111,7 @@ impl Session {
             Times::Cron { expression, zone } => (details.cron, details.zone) = (Some(expression), Some(zone)),
             Times::EveryMs(ms) => details.every_ms = Some(ms),
         }
-        details.warning = details.cron.as_deref().and_then(cron::misreading);
+        details.warning = details.cron.as_deref().and_then(cron::likely_mistake_warning);
         if self.rights.check_read(&schedule.topic).is_ok()
             && self.check_keys(&schedule.topic, schedule.key.as_deref()).is_ok()
         {
@@ -129,7 +129,7 @@ impl Session {
         // For a paused schedule, show the next run as if it were resumed now. If this node cannot compute that run,
         // because it does not know the time zone, the stored time is shown.
         if known.is_paused
-            && let Ok(plan) = resumed(known, self.now_us() / 1_000)
+            && let Ok(plan) = plan_after_resume(known, self.now_us() / 1_000)
         {
             details.next_run_ms = plan.next_ms;
         }
@@ -146,18 +146,18 @@ impl Session {
 }
 
 /// `(listed name, declared name, schedule)`.
-type ListedSchedule<'a> = (Cow<'a, str>, &'a str, &'a Scheduled);
+type ListedSchedule<'a> = (Cow<'a, str>, &'a str, &'a ScheduleState);
 
 /// Looks up the schedule `name`. Returns `(declared name, schedule)`.
 pub(super) fn find<'a>(
     replica: &Replica,
     queue: Option<&str>,
     name: &'a str,
-) -> Option<(&'a str, Scheduled)> {
+) -> Option<(&'a str, ScheduleState)> {
     let state = replica.state.read();
     let (name, known) = match queue {
         Some(queue) => (name, state.schedules.in_topic(queue, name)?),
-        None => state.schedules.listed_as(name)?,
+        None => state.schedules.find_by_listed_name(name)?,
     };
     Some((name, known.clone()))
 }

@@ -9,17 +9,17 @@ use wiber_protocol::{
     rpc::PublishOutcome,
     schedule::{ScheduleAction, ScheduleDetails, ScheduleOp},
 };
-use wiber_state::Scheduled;
+use wiber_state::ScheduleState;
 
 use super::{
     super::Session,
-    error::{ScheduleError, audited},
+    error::{ScheduleError, audit_outcome},
     listing::find,
 };
 use crate::{
     replica::Replica,
     rights::SubjectUse,
-    upkeep::schedules::{record, refusal, resumed},
+    upkeep::schedules::{plan_after_resume, record, refusal},
 };
 
 impl Session {
@@ -45,13 +45,13 @@ impl Session {
             let replica = self.replica_for_schedules(Some(queue)).await?;
             let (_, mut known) = self.managed_schedule(&replica, Some(queue), name).await?;
             if !pauses {
-                self.may_publish_runs(&known.schedule).await?;
+                self.check_may_publish_runs(&known.schedule).await?;
             }
             if known.is_paused != pauses {
                 let action = if pauses {
                     ScheduleAction::Pause
                 } else {
-                    known.plan = resumed(&known, self.synchronised_ms().await?)?;
+                    known.plan = plan_after_resume(&known, self.synchronised_ms().await?)?;
                     ScheduleAction::Resume {
                         revision: known.revision,
                         plan: known.plan,
@@ -81,7 +81,7 @@ impl Session {
         let run = async {
             let replica = self.replica_for_schedules(Some(queue)).await?;
             let (_, known) = self.managed_schedule(&replica, Some(queue), name).await?;
-            self.may_publish_runs(&known.schedule).await?;
+            self.check_may_publish_runs(&known.schedule).await?;
             let token = token.unwrap_or_else(|| self.now_us().cast_unsigned());
             let op = ScheduleOp {
                 name: name.into(),
@@ -113,10 +113,10 @@ impl Session {
         replica: &Replica,
         queue: Option<&str>,
         name: &'a str,
-    ) -> Result<(&'a str, Scheduled), ScheduleError> {
+    ) -> Result<(&'a str, ScheduleState), ScheduleError> {
         let found = find(replica, queue, name);
         if let Some((_, known)) = &found {
-            self.may_manage(&known.schedule).await?;
+            self.check_may_manage(&known.schedule).await?;
         } else if let Some(queue) = queue {
             self.authorize(SubjectUse::manage(queue, None)).await?;
         } else if replica
@@ -143,7 +143,7 @@ impl Session {
             entry.describe(&format!("topic={queue}"));
         }
         let result = request.await;
-        entry.end(audited(&result));
+        entry.end(audit_outcome(&result));
         result
     }
 }

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use wiber_telemetry::audit::{Entry, Outcome, listed};
+use wiber_telemetry::audit::{Entry, Outcome, format_fields};
 
-use super::{Action, PurgeRequest, StreamInfo, Streams, consumers::ManagedConsumer};
+use super::{CreateOrUpdate, PurgeRequest, StreamInfo, Streams, consumers::ManagedConsumer};
 use crate::jetstream::{
     config::{ConsumerConfig, StreamConfig},
     error::ApiError,
@@ -16,46 +16,59 @@ use crate::jetstream::{
 
 /// A consumer counts as temporary if it has no durable name and its inactivity timeout is at most this long. NATS
 /// libraries create such a consumer for every watch of a key-value bucket.
-const TEMPORARY: Duration = Duration::from_hours(1);
+const TEMPORARY_MAX_INACTIVITY: Duration = Duration::from_hours(1);
 
 fn is_temporary(config: &ConsumerConfig) -> bool {
-    config.durable_name.is_empty() && config.inactive_time().is_none_or(|time| time <= TEMPORARY)
+    config.durable_name.is_empty()
+        && config
+            .inactivity_timeout()
+            .is_none_or(|time| time <= TEMPORARY_MAX_INACTIVITY)
 }
 
 impl Streams {
     /// Creates a stream, unless it exists with this configuration.
     pub async fn create_stream(&self, name: &str, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let mut entry = self.session.audit("create stream", name);
-        entry.describe(&changed(&StreamConfig::default().shown(), &config.shown()));
-        if self.unchecked(name).config().is_ok() {
+        entry.describe(&list_changed_settings(
+            &StreamConfig::default().to_client_json(),
+            &config.to_client_json(),
+        ));
+        if self.open_unchecked(name).config().is_ok() {
             entry.mark_routine();
         }
-        end(entry, async { self.managed(name)?.create(config).await }.await)
+        end_audit(
+            entry,
+            async { self.open_managed(name)?.create(config).await }.await,
+        )
     }
 
     pub async fn update_stream(&self, name: &str, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (mut entry, before) = (
             self.session.audit("update stream", name),
-            self.unchecked(name).config(),
+            self.open_unchecked(name).config(),
         );
-        let result = async { self.managed(name)?.update(config).await }.await;
+        let result = async { self.open_managed(name)?.update(config).await }.await;
         if let (Ok((before, _)), Ok(info)) = (before, &result) {
-            describe_change(&mut entry, &before.shown(), &info.config.shown());
+            describe_change(
+                &mut entry,
+                &before.to_client_json(),
+                &info.config.to_client_json(),
+            );
         }
-        end(entry, result)
+        end_audit(entry, result)
     }
 
     pub async fn delete_stream(&self, name: &str) -> Result<(), ApiError> {
         let entry = self.session.audit("delete stream", name);
-        end(entry, async { self.managed(name)?.delete().await }.await)
+        end_audit(entry, async { self.open_managed(name)?.delete().await }.await)
     }
 
     pub async fn delete_message(&self, name: &str, offset: u64) -> Result<(), ApiError> {
         let mut entry = self.session.audit("delete message", name);
         entry.describe(&format!("seq={offset}"));
-        end(
+        end_audit(
             entry,
-            async { self.managed(name)?.delete_message(offset).await }.await,
+            async { self.open_managed(name)?.delete_message(offset).await }.await,
         )
     }
 
@@ -68,8 +81,8 @@ impl Streams {
             (!request.filter.is_empty()).then(|| "filter=…".to_owned()),
         ];
         entry.describe(&parts.into_iter().flatten().collect::<Vec<_>>().join(" "));
-        let result = async { self.managed(name)?.purge(request).await }.await;
-        entry.end(outcome(result.as_ref().map(|purged| Some(*purged))));
+        let result = async { self.open_managed(name)?.purge(request).await }.await;
+        entry.end(audit_outcome(result.as_ref().map(|purged| Some(*purged))));
         result
     }
 
@@ -79,11 +92,11 @@ impl Streams {
         &self,
         stream: &str,
         config: ConsumerConfig,
-        action: Action,
+        action: CreateOrUpdate,
         is_pedantic: bool,
         is_bound: impl FnOnce(&ConsumerConfig) -> bool,
     ) -> Result<String, ApiError> {
-        let opened = self.unchecked(stream);
+        let opened = self.open_unchecked(stream);
         let config_of = |name: &str| opened.consumer_config(name).ok().map(|(config, _)| config);
         let before = config_of(&config.name);
         let entry = (!(is_temporary(&config) && before.as_ref().is_none_or(is_temporary))).then(|| {
@@ -99,14 +112,18 @@ impl Streams {
             .await;
         let Some(mut entry) = entry else { return result };
         if let Some(after) = result.as_deref().ok().and_then(config_of) {
-            describe_change(&mut entry, &before.unwrap_or_default().shown(), &after.shown());
+            describe_change(
+                &mut entry,
+                &before.unwrap_or_default().to_client_json(),
+                &after.to_client_json(),
+            );
         }
-        end(entry, result)
+        end_audit(entry, result)
     }
 
     pub async fn delete_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
         let (entry, consumer) = self.open_consumer("delete consumer", stream, name)?;
-        end(entry, consumer.delete().await)
+        end_audit(entry, consumer.delete().await)
     }
 
     /// Pauses a consumer until the time `until`, or resumes it if `until` is `None`. Returns the new configuration.
@@ -117,8 +134,8 @@ impl Streams {
         until: Option<Time>,
     ) -> Result<ConsumerConfig, ApiError> {
         let (mut entry, consumer) = self.open_consumer("pause consumer", stream, name)?;
-        entry.describe(&listed([("until", &serde_json::json!(until))]));
-        end(entry, consumer.pause(until).await)
+        entry.describe(&format_fields([("until", &serde_json::json!(until))]));
+        end_audit(entry, consumer.pause(until).await)
     }
 
     /// Restarts a consumer at `sequence`, or at its first unacknowledged message if `sequence` is `None`. Returns the
@@ -134,7 +151,7 @@ impl Streams {
         if let Some(sequence) = result.as_ref().ok().copied().or(sequence) {
             entry.describe(&format!("seq={sequence}"));
         }
-        end(entry, result)
+        end_audit(entry, result)
     }
 
     fn open_consumer<'a>(
@@ -144,7 +161,7 @@ impl Streams {
         name: &'a str,
     ) -> Result<(Entry, ManagedConsumer<'a>), ApiError> {
         let mut entry = self.session.audit(action, &format!("{stream} {name}"));
-        let visible = self.visible(stream).map_err(ApiError::from);
+        let visible = self.open_visible(stream).map_err(ApiError::from);
         match visible.and_then(|stream| stream.managed_consumer(name)) {
             Ok(consumer) => {
                 if is_temporary(&consumer.config) {
@@ -158,17 +175,17 @@ impl Streams {
                 entry.end(Outcome::Void);
                 Err(error)
             }
-            Err(error) => end(entry, Err(error)),
+            Err(error) => end_audit(entry, Err(error)),
         }
     }
 }
 
-fn end<T>(entry: Entry, result: Result<T, ApiError>) -> Result<T, ApiError> {
-    entry.end(outcome(result.as_ref().map(|_| None)));
+fn end_audit<T>(entry: Entry, result: Result<T, ApiError>) -> Result<T, ApiError> {
+    entry.end(audit_outcome(result.as_ref().map(|_| None)));
     result
 }
 
-fn outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
+fn audit_outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
     match result {
         Ok(messages) => Outcome::Done(messages),
         // Write no audit line for this attempt. The port repeats a request that fails with `OUTDATED`, and the
@@ -182,18 +199,18 @@ fn outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
 }
 
 fn describe_change(entry: &mut Entry, before: &Value, after: &Value) {
-    entry.describe(&changed(before, after));
+    entry.describe(&list_changed_settings(before, after));
     if before == after {
         entry.mark_routine();
     }
 }
 
 /// Lists the new values of the settings that differ between two configurations.
-fn changed(before: &Value, after: &Value) -> String {
+fn list_changed_settings(before: &Value, after: &Value) -> String {
     let keys = [after, before].map(|config| config.as_object().into_iter().flatten());
     let [kept, old] = keys.map(|entries| entries.map(|(name, _)| name.as_str()));
     let names = kept.chain(old.filter(|name| after.get(name).is_none()));
-    listed(
+    format_fields(
         names
             .filter(|name| before[name] != after[name])
             .map(|name| (name, &after[name])),

@@ -30,12 +30,12 @@ pub struct PurgeRequest {
 impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
-        let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
+        let (Stream { replica, name, .. }, mut config) = (self.0, self.complete_and_check_config(config)?);
         // While the cluster keeps an older log format, turn `allow_msg_ttl` off for a key-value bucket that uses no
         // delete markers. The client nats.py turns the setting on for every bucket. That would switch the log to a
         // newer format, and make a downgrade impossible.
         if replica.keeps_older_format() && name.starts_with("KV_") {
-            config.allow_msg_ttl = config.marker_seconds().is_some();
+            config.allow_msg_ttl = config.delete_marker_ttl_seconds().is_some();
         }
         require(
             !config.sealed,
@@ -51,13 +51,15 @@ impl ManagedStream<'_> {
             let text = "stream name already in use with a different configuration";
             require(old == config, (400, 10058), text)?;
         } else {
-            self.0.change(config.define(0, replica.can_use_format(3))).await?;
+            self.0
+                .change(config.define_op(0, replica.can_use_format(3)))
+                .await?;
         }
         self.0.info().await
     }
 
     pub(super) async fn update(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
-        let (stream, config) = (&self.0, self.checked(config)?);
+        let (stream, config) = (&self.0, self.complete_and_check_config(config)?);
         let (old, revision) = stream.config()?;
         stream.require_manage(None)?;
         // An update needs the right to read all of the stream's subjects. Otherwise a user could narrow the stream to
@@ -68,16 +70,16 @@ impl ManagedStream<'_> {
             .rights
             .check_subjects(read, &stream.replica.state().streams)?;
         config.check_update(&old)?;
-        stream.change(config.define(revision, false)).await?;
+        stream.change(config.define_op(revision, false)).await?;
         stream.info().await
     }
 
     /// Fills in the defaults of a configuration. Fails if the user lacks a right that the configuration needs, or if
     /// the cluster has fewer nodes than `num_replicas`.
-    pub(super) fn checked(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
+    pub(super) fn complete_and_check_config(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
         let (session, rights) = (self.0.session, &self.0.session.rights);
-        let config = config.complete(self.0.name)?;
-        if let Some(results) = config.republisher().map(|transform| transform.results()) {
+        let config = config.validate_and_complete(self.0.name)?;
+        if let Some(results) = config.republisher().map(|transform| transform.output_pattern()) {
             self.0.require(TopicRight::Subscribe)?;
             rights.check_topic(TopicRight::Publish, results.as_str())?;
             for other in session.broker.routes().all() {
@@ -154,7 +156,7 @@ impl ManagedStream<'_> {
         )?;
         let subjects = Some(filter.as_str()).filter(|filter| !filter.is_empty());
         self.0.require_manage(subjects)?;
-        let filter = subjects.map(|filter| config::pattern(filter).ok_or(ApiError::BAD_REQUEST));
+        let filter = subjects.map(|filter| config::parse_pattern(filter).ok_or(ApiError::BAD_REQUEST));
         let op = StreamOp::Purge {
             filter: filter.transpose()?.filter(|filter| filter.as_str() != ">"),
             before: if seq == 0 { u64::MAX } else { seq },

@@ -19,7 +19,7 @@ use crate::{
 /// Whether a request may only create a consumer, only update an existing one, or do either.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Action {
+pub enum CreateOrUpdate {
     #[default]
     Either,
     Create,
@@ -48,7 +48,7 @@ impl<'a> Stream<'a> {
         state.streams.get(self.name).ok_or(ApiError::NO_STREAM)?;
         state
             .consumers
-            .nats(self.name, name)
+            .nats_consumer(self.name, name)
             .map(look)
             .ok_or(ApiError::NO_CONSUMER)
     }
@@ -56,12 +56,15 @@ impl<'a> Stream<'a> {
     /// Returns a consumer's configuration and its revision.
     pub(super) fn consumer_config(&self, name: &str) -> Result<(ConsumerConfig, u64), ApiError> {
         self.with_consumer(name, |consumer| {
-            (ConsumerConfig::stored(&consumer.definition), consumer.revision)
+            (
+                ConsumerConfig::from_definition(&consumer.definition),
+                consumer.revision,
+            )
         })
     }
 
     /// Fails unless the user may manage all subjects of a durable consumer.
-    fn require_durable(&self, config: &ConsumerConfig) -> Result<(), Forbidden> {
+    fn require_manage_durable(&self, config: &ConsumerConfig) -> Result<(), Forbidden> {
         let mut subjects = config.subjects();
         self.require_manage(subjects.next())?;
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
@@ -72,7 +75,7 @@ impl<'a> Stream<'a> {
     /// filters.
     pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
         self.session.check_consumer(self.name, name).is_ok()
-            || (!config.durable_name.is_empty() && self.require_durable(config).is_ok())
+            || (!config.durable_name.is_empty() && self.require_manage_durable(config).is_ok())
     }
 
     pub(super) fn managed_consumer(self, name: &'a str) -> Result<ManagedConsumer<'a>, ApiError> {
@@ -82,7 +85,7 @@ impl<'a> Stream<'a> {
         if config.durable_name.is_empty() {
             self.session.check_consumer(self.name, name)?;
         } else {
-            self.require_durable(&config)?;
+            self.require_manage_durable(&config)?;
         }
         Ok(ManagedConsumer {
             stream: self,
@@ -95,14 +98,14 @@ impl<'a> Stream<'a> {
     pub(super) async fn define_consumer(
         &self,
         config: ConsumerConfig,
-        action: Action,
+        action: CreateOrUpdate,
         is_pedantic: bool,
         is_bound: impl FnOnce(&ConsumerConfig) -> bool,
     ) -> Result<String, ApiError> {
         let session = self.session;
         self.require(TopicRight::Subscribe)?;
         let (stream_config, stream_revision) = self.config()?;
-        let mut config = config.complete(&stream_config, is_pedantic)?;
+        let mut config = config.validate_and_complete(&stream_config, is_pedantic)?;
         if config.is_push() {
             session.check_destination(&config.deliver_subject)?;
         }
@@ -120,33 +123,41 @@ impl<'a> Stream<'a> {
         if let Some((old, revision)) = old {
             session.check_consumer(self.name, &name)?;
             if old != config {
-                require(action != Action::Create, (400, 10148), "consumer already exists")?;
+                require(
+                    action != CreateOrUpdate::Create,
+                    (400, 10148),
+                    "consumer already exists",
+                )?;
                 config.check_update(&old, is_bound(&old))?;
                 if !old.durable_name.is_empty() && may_lose_messages(&old, &config) {
-                    self.require_durable(&old)?;
+                    self.require_manage_durable(&old)?;
                 }
                 config.check_work_queue(&stream_config)?;
                 self.redefine(&name, definition, revision).await?;
             }
             return Ok(name);
         }
-        require(action != Action::Update, (400, 10149), "consumer does not exist")?;
+        require(
+            action != CreateOrUpdate::Update,
+            (400, 10149),
+            "consumer does not exist",
+        )?;
         config.check_work_queue(&stream_config)?;
         let is_shared = stream_config.retention == Retention::WorkQueue
-            && self.replica.state().consumers.count_in(self.name) > 0;
+            && self.replica.state().consumers.nats_consumer_count(self.name) > 0;
         let text = "multiple non-filtered consumers not allowed on workqueue stream";
         require(
             !is_shared || config.subjects().next().is_some(),
             (400, 10099),
             text,
         )?;
-        let start = self.start(&config, &definition).await?;
+        let start = self.consumer_start(&config, &definition).await?;
         // With interest retention, every consumer must be replicated, because the stream keeps messages only for
         // consumers in the replicated state.
         if config.is_local() && stream_config.retention != Retention::Interest {
             session
                 .broker
-                .define_local(self.replica, (self.name, &name), definition, start)?;
+                .create_local_consumer(self.replica, (self.name, &name), definition, start)?;
         } else {
             let op = ConsumerOp::Define {
                 definition,
@@ -178,7 +189,7 @@ impl<'a> Stream<'a> {
             return Ok(());
         }
         let start = ConsumerStart {
-            offset: consumers.searched(self.name, name),
+            offset: consumers.searched_offset(self.name, name),
             newest_below: 0,
         };
         let op = ConsumerOp::Define {
@@ -191,7 +202,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns where a new consumer begins.
-    async fn start(
+    async fn consumer_start(
         &self,
         config: &ConsumerConfig,
         definition: &ConsumerDefinition,
@@ -203,18 +214,27 @@ impl<'a> Stream<'a> {
             let end = topic.high_watermark + 1;
             (topic.next_stored(0).unwrap_or(end), end)
         };
-        let selector = Selector::of(name, &definition.filters);
+        let selector = Selector::for_subjects(name, &definition.filters);
         let (mut offset, mut newest_below) = (end, 0);
         match config.deliver_policy {
             DeliverPolicy::All => offset = first,
             DeliverPolicy::New => {}
-            DeliverPolicy::Last => offset = replica.last_wanted(selector).await.unwrap_or(end).min(end),
+            DeliverPolicy::Last => {
+                offset = replica
+                    .last_matching_offset(selector)
+                    .await
+                    .unwrap_or(end)
+                    .min(end)
+            }
             DeliverPolicy::ByStartSequence => offset = config.opt_start_seq.min(u64::MAX / 2).max(first),
             DeliverPolicy::ByStartTime => {
                 offset = replica
                     .first_stored_since(name, config.start_us().unwrap_or(0))
                     .await?;
-                offset = replica.next_wanted(selector, offset).await.unwrap_or(offset);
+                offset = replica
+                    .next_matching_offset(selector, offset)
+                    .await
+                    .unwrap_or(offset);
             }
             DeliverPolicy::LastPerSubject => {
                 newest_below = end;
@@ -232,7 +252,7 @@ impl<'a> Stream<'a> {
 /// changed filter would skip messages, and changed rules could reorder or drop messages.
 fn may_lose_messages(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
     new.durable_name != old.durable_name
-        || new.inactive_time() != old.inactive_time()
+        || new.inactivity_timeout() != old.inactivity_timeout()
         || new.subjects().ne(old.subjects())
         || new.rules().ok() != old.rules().ok()
 }
@@ -271,7 +291,7 @@ impl ManagedConsumer<'_> {
                     (sequence >= config.opt_start_seq, "invalid reset: below start seq")
                 }
                 (_, Some(us)) => (
-                    sequence >= stream.replica.first_since(stream.name, us).await?,
+                    sequence >= stream.replica.first_offset_since(stream.name, us).await?,
                     "invalid reset: below start time",
                 ),
                 _ => (false, "invalid reset: not allowed"),

@@ -12,7 +12,7 @@ use crate::{
         headers,
         times::Time,
     },
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     rights::TopicRight,
 };
 
@@ -20,7 +20,7 @@ use crate::{
 const MAX_BATCH_BYTES: usize = 16 << 20;
 const MAX_BATCH_MESSAGES: usize = 65_536;
 /// Maximum number of subjects for `multi_last`. More are refused.
-const MAX_LAST: usize = 1_024;
+const MAX_MULTI_LAST_SUBJECTS: usize = 1_024;
 /// This many messages of a batch are read at once.
 const READ_AT_ONCE: usize = 32;
 
@@ -85,14 +85,21 @@ impl GetRequest {
 }
 
 /// Returns `asked`, or `max` if `asked` is 0 or larger than `max`.
-fn at_most(asked: usize, max: usize) -> usize {
+fn requested_or_max(asked: usize, max: usize) -> usize {
     if asked == 0 { max } else { asked.min(max) }
 }
 
 impl Stream<'_> {
     /// Returns whether the stream answers direct requests for messages, or `None` if it does not exist.
     pub fn allows_direct(&self) -> Option<bool> {
-        Some(self.session.broker.routes().named(self.name)?.config.allow_direct)
+        Some(
+            self.session
+                .broker
+                .routes()
+                .stream_by_name(self.name)?
+                .config
+                .allow_direct,
+        )
     }
 
     /// Returns the subjects and the first offset of a request, if the user may read them.
@@ -103,10 +110,10 @@ impl Stream<'_> {
             .try_for_each(|subject| self.require_read(Some(subject)))?;
         let filters: Option<_> = request
             .subjects()
-            .map(|subject| config::pattern(subject))
+            .map(|subject| config::parse_pattern(subject))
             .collect();
         let from = match &request.start_time {
-            Some(time) => self.replica.first_since(self.name, time.us).await?,
+            Some(time) => self.replica.first_offset_since(self.name, time.us).await?,
             None => request.seq,
         };
         Ok((filters.ok_or(ApiError::NO_MESSAGE)?, from))
@@ -115,13 +122,13 @@ impl Stream<'_> {
     /// Returns one message and its sequence.
     pub async fn get(&self, request: &GetRequest) -> Result<(u64, Record), ApiError> {
         let (filters, from) = self.selection(request).await?;
-        let selector = Selector::of(self.name, &filters);
+        let selector = Selector::for_subjects(self.name, &filters);
         let is_exact = filters.is_empty() && request.seq > 0;
         loop {
             let offset = if request.last_by_subj.is_empty() {
-                self.replica.next_wanted(selector, from).await
+                self.replica.next_matching_offset(selector, from).await
             } else {
-                self.replica.last_wanted(selector).await
+                self.replica.last_matching_offset(selector).await
             };
             let offset = offset
                 .filter(|offset| !is_exact || *offset == from)
@@ -141,15 +148,19 @@ impl Stream<'_> {
         request: &GetRequest,
         mut send: impl FnMut(u64, &Record, Progress),
     ) -> Result<Progress, ApiError> {
-        require(request.multi_last.len() <= MAX_LAST, (413, 0), "Too Many Results")?;
+        require(
+            request.multi_last.len() <= MAX_MULTI_LAST_SUBJECTS,
+            (413, 0),
+            "Too Many Results",
+        )?;
         let (filters, from) = self.selection(request).await?;
         let (selector, most) = (
-            Selector::of(self.name, &filters),
-            at_most(request.batch, MAX_BATCH_MESSAGES),
+            Selector::for_subjects(self.name, &filters),
+            requested_or_max(request.batch, MAX_BATCH_MESSAGES),
         );
         let (mut offsets, remaining, up_to) = if request.multi_last.is_empty() {
             let offsets = self.next_offsets(selector, from, most).await?;
-            (offsets, self.replica.count_wanted(selector, from).await.0, None)
+            (offsets, self.replica.count_matching(selector, from).await.0, None)
         } else {
             let (offsets, up_to) = self.last_offsets(selector, request).await?;
             let count = offsets.len() as u64;
@@ -161,7 +172,7 @@ impl Stream<'_> {
             last: 0,
             up_to,
         };
-        let mut room = at_most(request.max_bytes, MAX_BATCH_BYTES);
+        let mut room = requested_or_max(request.max_bytes, MAX_BATCH_BYTES);
         for part in offsets.chunks(READ_AT_ONCE) {
             let records = self.replica.read_offsets(self.name, part.to_vec()).await?;
             // Fail a `multi_last` request if a selected message was just replaced, because its subject would be missing
@@ -177,13 +188,13 @@ impl Stream<'_> {
                 self.require_read(Some(&subject))?;
                 at.remaining = at.remaining.saturating_sub(1);
                 send(offset, &record, at);
-                let bytes = subject.len() + headers::of_record(&record, &[]).len() + record.body.len();
+                let bytes = subject.len() + headers::block_of_record(&record, &[]).len() + record.body.len();
                 (at.last, room) = (offset, room.saturating_sub(bytes));
                 if room == 0 {
                     return Ok(at);
                 }
             }
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         Ok(at)
     }
@@ -196,11 +207,11 @@ impl Stream<'_> {
     ) -> Result<Vec<u64>, ApiError> {
         let mut offsets = Vec::new();
         while offsets.len() < most
-            && let Some(offset) = self.replica.next_wanted(selector, from).await
+            && let Some(offset) = self.replica.next_matching_offset(selector, from).await
         {
             offsets.push(offset);
             from = offset + 1;
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         Some(offsets)
             .filter(|offsets| !offsets.is_empty())
@@ -222,10 +233,14 @@ impl Stream<'_> {
         let mut offsets = Vec::new();
         let found = self.replica.visit_subjects(selector, |_, versions| {
             let last = versions.within(0..up_to.saturating_add(1)).next_back();
-            offsets.extend(last.filter(|_| offsets.len() <= MAX_LAST));
+            offsets.extend(last.filter(|_| offsets.len() <= MAX_MULTI_LAST_SUBJECTS));
         });
         found.await;
-        require(offsets.len() <= MAX_LAST, (413, 0), "Too Many Results")?;
+        require(
+            offsets.len() <= MAX_MULTI_LAST_SUBJECTS,
+            (413, 0),
+            "Too Many Results",
+        )?;
         require(!offsets.is_empty() && up_to <= newest(), (404, 0), "No Results")?;
         offsets.retain(|offset| *offset >= request.seq);
         offsets.sort_unstable();

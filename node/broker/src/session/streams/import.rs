@@ -44,7 +44,7 @@ impl Streams {
             entry.mark_routine();
         }
         let result = async {
-            let ManagedStream(stream) = self.managed(&name)?;
+            let ManagedStream(stream) = self.open_managed(&name)?;
             stream.require_manage(None)?;
             stream.require_read(None)?;
             stream.require_subjects(SubjectUse::publish(&name, Some(">")))?;
@@ -66,8 +66,8 @@ impl Import<'_> {
     /// Carries out one step. Returns remarks for the user, such as obstacles and warnings.
     async fn step(&self, step: Step) -> Result<Vec<String>, ApiError> {
         let managed = ManagedStream(self.stream);
-        if let (Some(obstacle), false) = (self.obstacle(), matches!(step, Step::Check { .. })) {
-            return Err(refused(obstacle));
+        if let (Some(obstacle), false) = (self.name_conflict(), matches!(step, Step::Check { .. })) {
+            return Err(permanent_error(obstacle));
         }
         match step {
             Step::Check { config, consumers } => return Ok(self.check(&config, &consumers)),
@@ -75,18 +75,18 @@ impl Import<'_> {
             Step::Discard => managed.delete().await?,
             Step::Begin { config } => {
                 if self.stream.config().is_err() {
-                    let config = managed.checked(config::parse(config.as_bytes())?)?;
-                    self.stream.change(config.define(0, true)).await?;
+                    let config = managed.complete_and_check_config(config::parse(config.as_bytes())?)?;
+                    self.stream.change(config.define_op(0, true)).await?;
                 }
                 let created_us = self.created_us;
                 self.commit_ops([ImportOp::Begin { created_us }]).await?;
             }
             Step::Delete { ranges } => self.delete(&ranges).await?,
             Step::Configure { config } => {
-                let config = managed.checked(config::parse(config.as_bytes())?)?;
+                let config = managed.complete_and_check_config(config::parse(config.as_bytes())?)?;
                 let (old, revision) = self.stream.config()?;
                 if old != config {
-                    self.stream.change(config.define(revision, false)).await?;
+                    self.stream.change(config.define_op(revision, false)).await?;
                 }
             }
             Step::Append {
@@ -94,7 +94,7 @@ impl Import<'_> {
                 messages,
                 last,
             } => self.append(after, messages, last).await?,
-            Step::Consumers { consumers } => return self.place_consumers(consumers).await,
+            Step::Consumers { consumers } => return self.import_consumers(consumers).await,
             Step::End { .. } if self.has_ended() => {}
             Step::End { consumers, last_us } => {
                 self.delete_other_consumers(consumers).await?;
@@ -105,7 +105,7 @@ impl Import<'_> {
     }
 
     fn has_ended(&self) -> bool {
-        let copy = self.stream.replica.state().streams.copy(self.stream.name);
+        let copy = self.stream.replica.state().streams.import_state(self.stream.name);
         copy.is_some_and(|copy| !copy.is_open)
     }
 
@@ -121,20 +121,23 @@ impl Import<'_> {
         Answer {
             last,
             messages: topic.map_or(0, Topic::records),
-            can_continue: state.streams.copy(name).is_none_or(|copy| copy.last == last),
+            can_continue: state
+                .streams
+                .import_state(name)
+                .is_none_or(|copy| copy.last == last),
             max_message_bytes: session.max_message_bytes() as u64,
             remarks,
             applied_index: state.applied.map(|at| at.index),
         }
     }
 
-    fn record_of(&self, op: ImportOp) -> Record {
+    fn import_record(&self, op: ImportOp) -> Record {
         let stamper = self.stream.session.broker.stamper();
         stamper.stream_op(self.stream.name, StreamOp::Import(op))
     }
 
     async fn commit_ops(&self, ops: impl IntoIterator<Item = ImportOp>) -> Result<(), ApiError> {
-        self.commit(ops.into_iter().map(|op| self.record_of(op)).collect())
+        self.commit(ops.into_iter().map(|op| self.import_record(op)).collect())
             .await
     }
 
@@ -142,27 +145,30 @@ impl Import<'_> {
     async fn commit(&self, records: Vec<Record>) -> Result<(), ApiError> {
         let Stream { session, name, .. } = self.stream;
         let _memory = (session
-            .input()
-            .for_publishes(records.iter().map(Record::size_bytes).sum()))
+            .input_budget()
+            .reserve_for_publishes(records.iter().map(Record::size_bytes).sum()))
         .await;
         let route = Route::Working(Instant::now() + LEADER_TIMEOUT);
-        for outcome in ApiError::unless_committed(session.commit(records, route).await)? {
+        for outcome in ApiError::require_committed(session.commit(records, route).await)? {
             match outcome {
                 PublishOutcome::Published { .. } | PublishOutcome::TopicChanged { .. } => {}
                 // An earlier attempt of this request was committed meanwhile, so this attempt's offsets are outdated.
                 PublishOutcome::OffsetMismatch { .. } => return Err(ApiError::OUTDATED),
                 refusal @ PublishOutcome::TooManyTracked => {
-                    return Err(refused(session.refusal(name, refusal).description.into()));
+                    return Err(permanent_error(session.refusal(name, refusal).description.into()));
                 }
                 refusal => return Err(session.refusal(name, refusal)),
             }
         }
-        session.broker.current(Instant::now() + LEADER_TIMEOUT).await?;
+        session
+            .broker
+            .up_to_date_replica(Instant::now() + LEADER_TIMEOUT)
+            .await?;
         Ok(())
     }
 }
 
 /// Returns a permanent error, one that a retry cannot fix.
-fn refused(reason: String) -> ApiError {
+fn permanent_error(reason: String) -> ApiError {
     ApiError::new(409, 10003, reason)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use wiber_protocol::pattern::Pattern;
-use wiber_state::{Key, Selector, Table};
+use wiber_state::{Key, RowTable, Selector};
 
 use super::Stream;
 use crate::{
@@ -64,10 +64,13 @@ impl Session {
         };
         let state = replica.state();
         (totals.max_streams, totals.max_consumers) = (state.max_streams(), state.max_consumers());
-        let listed = state.streams.iter().filter(|(name, _)| self.rights.lists(name));
+        let listed = state
+            .streams
+            .iter()
+            .filter(|(name, _)| self.rights.may_list(name));
         for (name, topic) in listed.filter_map(|(name, _)| Some((name, state.topics.get(name)?))) {
             totals.streams += 1;
-            totals.consumers += state.consumers.count_in(name);
+            totals.consumers += state.consumers.nats_consumer_count(name);
             totals.messages += topic.records();
             totals.bytes += topic.bytes();
         }
@@ -89,8 +92,8 @@ impl Stream<'_> {
                 created_us: stream.created_us,
                 messages: topic.records(),
                 bytes: topic.bytes(),
-                subjects: topic.table().map_or(0, Table::key_count),
-                consumers: state.consumers.count_in(self.name) + local_consumers,
+                subjects: topic.table().map_or(0, RowTable::key_count),
+                consumers: state.consumers.nats_consumer_count(self.name) + local_consumers,
                 first: (topic.next_stored(0).unwrap_or(last + u64::from(last > 0)), None),
                 last: (last, stream.last_us),
                 is_replicated,
@@ -108,7 +111,7 @@ impl Stream<'_> {
         // Listing subjects needs the right to read, because a subject is a record's key and so part of its content.
         self.require_read(Some(filter.as_str()))?;
         let filters = [filter];
-        let selector = Selector::of(self.name, &filters);
+        let selector = Selector::for_subjects(self.name, &filters);
         self.replica
             .visit_subjects(selector, |subject, versions| visit(subject, versions.count()))
             .await;
@@ -117,7 +120,7 @@ impl Stream<'_> {
 
     /// Returns the sequence numbers of deleted messages. `searched` limits how many sequence numbers are checked,
     /// starting at the oldest stored message.
-    pub fn deleted(&self, searched: usize) -> Option<Vec<u64>> {
+    pub fn deleted_sequences(&self, searched: usize) -> Option<Vec<u64>> {
         let state = self.replica.state();
         let topic = state.topics.get(self.name)?;
         let sequences = topic
@@ -141,13 +144,16 @@ impl Stream<'_> {
     pub async fn consumer_info(&self, name: &str) -> Result<ConsumerInfo, ApiError> {
         let consumers = &self.session.broker.consumers;
         let (searched, waiting_pulls) = (
-            consumers.searched(self.name, name),
+            consumers.searched_offset(self.name, name),
             consumers.waiting_pulls(self.name, name),
         );
-        let passed = self.replica.state().passed_count(&Key::nats(self.name, name));
+        let passed = self
+            .replica
+            .state()
+            .skipped_waiting_count(&Key::nats(self.name, name));
         let (mut info, definition, newest_below, next) = self.with_consumer(name, |consumer| {
             let info = ConsumerInfo {
-                config: ConsumerConfig::stored(&consumer.definition),
+                config: ConsumerConfig::from_definition(&consumer.definition),
                 created_us: consumer.nats.created_us,
                 delivered: (consumer.progress.delivered, consumer.nats.delivered_us),
                 ack_floor: (consumer.progress.ack_floor, consumer.nats.acknowledged_us),
@@ -168,9 +174,9 @@ impl Stream<'_> {
         }
         let selector = Selector {
             newest_below,
-            ..Selector::of(self.name, &definition.filters)
+            ..Selector::for_subjects(self.name, &definition.filters)
         };
-        info.undelivered += self.replica.count_wanted(selector, next.max(searched)).await.0;
+        info.undelivered += self.replica.count_matching(selector, next.max(searched)).await.0;
         Ok(info)
     }
 }

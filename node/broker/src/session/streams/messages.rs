@@ -25,14 +25,14 @@ pub struct Message<'a> {
 
 /// A message that has passed the rights check, so its user may send it.
 #[derive(Clone, Copy)]
-pub struct Allowed<'a> {
+pub struct AllowedMessage<'a> {
     message: Message<'a>,
     is_public: bool,
 }
 
 /// Which subject of a message the user has no right to use: the destination or the reply subject.
 #[derive(Clone, Copy, Debug)]
-pub enum Denied {
+pub enum DeniedSubject {
     Subject,
     Reply,
 }
@@ -56,7 +56,7 @@ impl<'a> Message<'a> {
     }
 }
 
-impl<'a> Allowed<'a> {
+impl<'a> AllowedMessage<'a> {
     /// Returns whether subscribers and streams may receive the message. That is the case if the user has the right to
     /// publish to the message's subject. A request to the `JetStream` API is accepted even without that right, but is
     /// then not public.
@@ -71,7 +71,7 @@ impl<'a> Allowed<'a> {
     }
 }
 
-impl<'a> Deref for Allowed<'a> {
+impl<'a> Deref for AllowedMessage<'a> {
     type Target = Message<'a>;
 
     fn deref(&self) -> &Self::Target {
@@ -101,16 +101,16 @@ impl Session {
     /// Checks the rights for a message's subject and reply subject. The `Publisher` later checks the rights for the
     /// stream that stores the message.
     #[inline]
-    pub fn allow_message<'a>(&self, message: Message<'a>) -> Result<Allowed<'a>, Denied> {
+    pub fn allow_message<'a>(&self, message: Message<'a>) -> Result<AllowedMessage<'a>, DeniedSubject> {
         let is_public = self.rights.may_publish(message.subject);
         let mut of_jetstream = ["$JS.API.", "$JS.ACK.", "$JS.FC."].iter();
         if !is_public && !of_jetstream.any(|start| message.subject.starts_with(start)) {
-            return Err(Denied::Subject);
+            return Err(DeniedSubject::Subject);
         }
         if !message.reply.is_empty() && self.check_destination(message.reply).is_err() {
-            return Err(Denied::Reply);
+            return Err(DeniedSubject::Reply);
         }
-        Ok(Allowed { message, is_public })
+        Ok(AllowedMessage { message, is_public })
     }
 
     /// Fails unless the user may read everything that `pattern` matches.
@@ -132,7 +132,7 @@ impl Session {
         }
         rights.check_topic(TopicRight::Publish, subject)?;
         let routes = self.broker.routes();
-        routes.storing(subject).map_or(Ok(()), |stream| {
+        routes.stream_for_subject(subject).map_or(Ok(()), |stream| {
             rights.check_topic(TopicRight::Publish, &stream.name)
         })
     }

@@ -48,15 +48,15 @@ impl NatsNode {
     }
 
     /// Puts the address of the port into the node's status.
-    pub fn show_address(&self, address: Option<String>) {
+    pub fn set_status_address(&self, address: Option<String>) {
         *self.broker.board.nats.lock() = address;
-        self.broker.board.touch();
+        self.broker.board.notify_changed();
     }
 
     /// Records that the node is about to stop. From now on, the node reports itself as not ready.
     pub fn begin_lame_duck(&self) {
         self.broker.board.is_lame_duck.store(true, Relaxed);
-        self.show_address(None);
+        self.set_status_address(None);
     }
 
     /// Starts the broker's tasks that deliver through `port`. They run until `stop` is cancelled.
@@ -74,13 +74,13 @@ impl NatsNode {
 
     /// Returns the id of this node, and all other voters and learners. Waits until the node has opened its log.
     pub async fn members(&self) -> (RaftId, Vec<(RaftId, Member)>) {
-        let replica = self.broker.loaded().await;
-        (replica.own(), replica.other_members())
+        let replica = self.broker.await_replica().await;
+        (replica.own_id(), replica.other_members())
     }
 
     /// Waits until the other members differ from `known`. Returns `None` when the node stops.
     pub async fn await_other_members(&self, known: &[(RaftId, Member)]) -> Option<Vec<(RaftId, Member)>> {
-        self.broker.loaded().await.await_other_members(known).await
+        self.broker.await_replica().await.await_other_members(known).await
     }
 
     /// Returns whether the cluster has formed.
@@ -98,8 +98,10 @@ impl NatsNode {
 
     /// Keeps checking whether this node keeps up with the leader, and stores the result in [`Self::standing`]. Runs
     /// forever. `has_port(name)` says whether the node `name` serves NATS clients.
-    pub async fn keep_standing(&self, has_port: impl Fn(&str) -> bool) {
-        self.standing.keep(&*self.broker.loaded().await, has_port).await;
+    pub async fn monitor_freshness(&self, has_port: impl Fn(&str) -> bool) {
+        self.standing
+            .keep_checking(&*self.broker.await_replica().await, has_port)
+            .await;
     }
 
     /// If the streams have changed since `revision`, updates `revision` and returns the subjects of all streams.
@@ -118,6 +120,6 @@ impl NatsNode {
     /// republished message. No rights are checked here, because the session that chose the subject has already checked
     /// them.
     pub fn store(&self, publisher: &mut Publisher, to: &str, message: &Message<'_>) {
-        publisher.copy(to, message);
+        publisher.store_own_message(to, message);
     }
 }

@@ -15,7 +15,7 @@ use wiber_telemetry::audit::{Entry, Outcome};
 
 pub use self::batch::{Answer, Batch, Submitted};
 use self::{batch::Request, commit::Commit};
-use super::{Allowed, Message};
+use super::{AllowedMessage, Message};
 use crate::{
     clock::Moment,
     jetstream::{
@@ -23,12 +23,12 @@ use crate::{
         error::{ApiError, require},
         headers,
         routes::Routes,
-        stream_target::{Draft, Target},
+        stream_target::{MessageDraft, StreamTarget},
     },
-    observe::counters::count,
+    observe::counters::increment,
     rights::TopicRight,
     session::Session,
-    write::weight,
+    write::apply_weight,
 };
 
 /// A batch is full when it reaches this number of messages or bytes.
@@ -40,9 +40,9 @@ const FINISH_HEADER: &str = "Wiber-Ack";
 
 /// Copies small bodies into shared blocks of memory, which saves an allocation for each.
 #[derive(Default)]
-struct Bodies(BytesMut);
+struct BodyArena(BytesMut);
 
-impl Bodies {
+impl BodyArena {
     const BLOCK_BYTES: usize = 32 << 10;
 
     fn copy(&mut self, body: &[u8]) -> Bytes {
@@ -68,7 +68,7 @@ pub struct Publisher {
     batch: Batch,
     /// A complete atomic batch that waits to be appended after the records in `batch`.
     commit: Option<Box<Commit>>,
-    bodies: Bodies,
+    bodies: BodyArena,
     /// The number of messages in `batch`. This can exceed the number of records, because several acknowledgements share
     /// one record.
     messages: usize,
@@ -78,11 +78,11 @@ impl Session {
     pub fn stream_publisher(&self) -> Publisher {
         Publisher {
             session: self.clone(),
-            id: self.broker.atomic_batches.lock().new_owner(),
+            id: self.broker.atomic_batches.lock().next_connection_id(),
             current: None,
             batch: Batch::default(),
             commit: None,
-            bodies: Bodies::default(),
+            bodies: BodyArena::default(),
             messages: 0,
         }
     }
@@ -94,7 +94,7 @@ impl Publisher {
     }
 
     /// Handles a published message if a stream stores its subject. Returns whether the message was handled.
-    pub fn publish(&mut self, message: &Allowed<'_>, answer: impl FnOnce(&str, Answer<'_>)) -> bool {
+    pub fn publish(&mut self, message: &AllowedMessage<'_>, answer: impl FnOnce(&str, Answer<'_>)) -> bool {
         let Some((target, moment)) = self.target(message.subject).filter(|_| message.is_public()) else {
             return false;
         };
@@ -111,7 +111,7 @@ impl Publisher {
             (None, _) => {}
         }
         match added {
-            Ok(Some(request)) => self.batch.answer_last(reply, request),
+            Ok(Some(request)) => self.batch.register_last_request(reply, request),
             Ok(None) if self.commit.is_some() => {}
             Ok(None) => answer(reply, Answer::Accepted),
             Err(error) => answer(reply, Answer::Stored(&target.quoted_name, Err(error))),
@@ -146,7 +146,7 @@ impl Publisher {
                     for record in records {
                         self.add(record);
                     }
-                    self.batch.answer_last(&commit.reply, request);
+                    self.batch.register_last_request(&commit.reply, request);
                 }
                 Err(error) => {
                     for (_, entry) in purges {
@@ -161,32 +161,36 @@ impl Publisher {
         }
         (self.current, self.messages) = (None, 0);
         let mut batch = Some(std::mem::take(&mut self.batch)).filter(|batch| !batch.records.is_empty())?;
-        batch.memory = self.session.input().for_publishes(batch.bytes).await;
+        batch.memory = self
+            .session
+            .input_budget()
+            .reserve_for_publishes(batch.bytes)
+            .await;
         Some(batch)
     }
 
     /// Returns the stream that stores `subject`, and the timestamp to give the message. All messages of a batch get the
     /// same timestamp.
-    fn target(&mut self, subject: &str) -> Option<(Arc<Target>, Moment)> {
+    fn target(&mut self, subject: &str) -> Option<(Arc<StreamTarget>, Moment)> {
         let broker = &self.session.broker;
         let (routes, moment) = self.current.get_or_insert_with(|| (broker.routes(), None));
-        let target = routes.storing(subject)?.clone();
+        let target = routes.stream_for_subject(subject)?.clone();
         Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
     }
 
     /// Begins an audit line if the message's headers (`block`) request a rollup that purges a key or deletes the
     /// messages of other subjects. Other rollups only replace a value, and are not audited.
-    fn audit_purge(&self, target: &Target, subject: &str, block: &[u8]) -> Option<Entry> {
+    fn audit_purge(&self, target: &StreamTarget, subject: &str, block: &[u8]) -> Option<Entry> {
         if block.is_empty() {
             return None;
         }
-        let rollup = headers::value(block, "Nats-Rollup")?;
+        let rollup = headers::header_value(block, "Nats-Rollup")?;
         let action = if rollup.eq_ignore_ascii_case(b"all")
             || !Pattern::new(subject).is_ok_and(|own| own.is_literal())
         {
             "roll up stream"
         } else {
-            headers::value(block, "KV-Operation").map(|_| "purge key")?
+            headers::header_value(block, "KV-Operation").map(|_| "purge key")?
         };
         Some(self.session.audit(action, &target.name))
     }
@@ -194,7 +198,7 @@ impl Publisher {
     /// Adds the records for a message. Returns `None` if it belongs to an atomic batch.
     fn add_records(
         &mut self,
-        target: &Arc<Target>,
+        target: &Arc<StreamTarget>,
         moment: &Moment,
         message: &Message<'_>,
         reply: &str,
@@ -205,16 +209,16 @@ impl Publisher {
             "batch publish is disabled",
         )?;
         let (block, body) = message.body.split_at(message.header_bytes);
-        let finish = headers::take(block, FINISH_HEADER);
+        let finish = headers::take_header(block, FINISH_HEADER);
         let block = finish.as_ref().map_or(block, |(_, rest)| rest);
-        let draft = Draft::new(message.subject, block, self.bodies.copy(body));
+        let draft = MessageDraft::new(message.subject, block, self.bodies.copy(body));
         let Session { broker, rights, .. } = &self.session;
         let Some(id) = draft.header("Nats-Batch-Id") else {
             let ack = finish
                 .as_ref()
                 .map(|(subject, _)| self.finish_record(subject))
                 .transpose()?;
-            let record = target.record(target.check(draft, rights)?, broker.stamper(), moment);
+            let record = target.build_record(target.check(draft, rights)?, broker.stamper(), moment);
             let request = if ack.is_some() {
                 Request::Finish
             } else {
@@ -250,18 +254,18 @@ impl Publisher {
 
     fn add(&mut self, record: Record) {
         self.batch.bytes += record.size_bytes();
-        self.messages += weight(&record);
+        self.messages += apply_weight(&record);
         self.batch.records.push(record);
     }
 
     /// Stores a message that the node itself has sent to the subject `to`. The message's headers were meant for another
     /// stream, so only the id and the time to live take effect.
-    pub(super) fn copy(&mut self, to: &str, message: &Message<'_>) {
+    pub(super) fn store_own_message(&mut self, to: &str, message: &Message<'_>) {
         let Some((target, moment)) = self.target(to) else {
             return;
         };
         let (block, body) = message.body.split_at(message.header_bytes);
-        let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
+        let mut draft = MessageDraft::new(message.subject, block, self.bodies.copy(body));
         // Drop a consumer's delivery if the target is the stream that it came from, or a stream that stores its
         // subject. A delivery keeps the original message's subject, so copying it there could cause a loop, or bypass
         // the rights check for that subject.
@@ -275,16 +279,20 @@ impl Publisher {
         let size = target.check_size(&draft.subject, block.len(), message.body.len());
         let fits = size.is_ok() && message.body.len() <= self.session.max_message_bytes().max(MAX_BODY_BYTES);
         if is_foreign && has_valid_ttl && fits {
-            self.add(target.record(draft, self.session.broker.stamper(), &moment));
-            self.batch.answer_last("", Request::Store(target));
+            self.add(target.build_record(draft, self.session.broker.stamper(), &moment));
+            self.batch.register_last_request("", Request::Store(target));
         } else {
-            count(&self.session.counters().nats_dropped);
+            increment(&self.session.counters().nats_dropped);
         }
     }
 }
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        self.session.broker.atomic_batches.lock().forget(self.id);
+        self.session
+            .broker
+            .atomic_batches
+            .lock()
+            .forget_connection(self.id);
     }
 }

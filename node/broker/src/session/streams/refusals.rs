@@ -6,7 +6,7 @@ use wiber_protocol::{
 use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
 use crate::{
-    jetstream::error::{ApiError, fixed},
+    jetstream::error::{ApiError, static_error},
     session::Session,
 };
 
@@ -23,14 +23,14 @@ impl Session {
                 ApiError::new(400, 10071, format!("wrong last sequence: {last}"))
             }
             PublishOutcome::DeleteDenied => {
-                fixed(500, 10110, "the stream's topic has the setting deny_delete")
+                static_error(500, 10110, "the stream's topic has the setting deny_delete")
             }
-            PublishOutcome::TooManyTopics => fixed(
+            PublishOutcome::TooManyTopics => static_error(
                 400,
                 10027,
                 "maximum number of topics reached: raise limits.max_topics in cluster.yaml",
             ),
-            PublishOutcome::TooManyTracked => fixed(
+            PublishOutcome::TooManyTracked => static_error(
                 503,
                 10077,
                 "maximum messages of the cluster exceeded: use fewer subjects, delete some, or raise limits.max_tracked_records in cluster.yaml",
@@ -55,7 +55,9 @@ fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -
     });
     match refusal {
         StreamRefusal::Outdated => ApiError::OUTDATED,
-        StreamRefusal::SubjectsOverlap => fixed(400, 10065, "subjects overlap with an existing stream"),
+        StreamRefusal::SubjectsOverlap => {
+            static_error(400, 10065, "subjects overlap with an existing stream")
+        }
         StreamRefusal::TooManyStreams => ApiError::new(
             400,
             10027,
@@ -65,25 +67,25 @@ fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -
         ),
         StreamRefusal::TooManyConsumers => ApiError::TOO_MANY_CONSUMERS,
         StreamRefusal::FiltersOverlap => {
-            fixed(400, 10100, "filtered consumer not unique on workqueue stream")
+            static_error(400, 10100, "filtered consumer not unique on workqueue stream")
         }
         StreamRefusal::NoSuchMessage => ApiError::NO_SEQUENCE,
-        StreamRefusal::MessageHasNoKey => fixed(
+        StreamRefusal::MessageHasNoKey => static_error(
             500,
             10057,
             "a record without a key can only be deleted from the start of its stream",
         ),
-        StreamRefusal::WideWildcard => fixed(
+        StreamRefusal::WideWildcard => static_error(
             400,
             10003,
             "the wildcard of an expectation or a rollup covers more than 1024 subjects",
         ),
-        StreamRefusal::WorkQueueNeedsKeys => fixed(
+        StreamRefusal::WorkQueueNeedsKeys => static_error(
             500,
             10052,
             "a work queue cannot take over a topic that has records without a key",
         ),
-        StreamRefusal::TopicHasOtherLimits => fixed(
+        StreamRefusal::TopicHasOtherLimits => static_error(
             400,
             10058,
             "a topic of this name has records and other limits: give the stream the same limits, or another name",
@@ -94,8 +96,10 @@ fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -
             10070,
             format!("wrong last msg ID: {}", last_id().unwrap_or_default()),
         ),
-        StreamRefusal::MaxMessages => fixed(503, 10077, "maximum messages exceeded"),
-        StreamRefusal::MaxBytes => fixed(503, 10077, "maximum bytes exceeded"),
-        StreamRefusal::MaxMessagesOfSubject => fixed(503, 10077, "maximum messages per subject exceeded"),
+        StreamRefusal::MaxMessages => static_error(503, 10077, "maximum messages exceeded"),
+        StreamRefusal::MaxBytes => static_error(503, 10077, "maximum bytes exceeded"),
+        StreamRefusal::MaxMessagesOfSubject => {
+            static_error(503, 10077, "maximum messages per subject exceeded")
+        }
     }
 }

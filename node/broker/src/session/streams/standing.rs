@@ -15,7 +15,7 @@ use crate::{read::standing::FreshnessCheck, replica::Replica};
 
 /// How long a successful check stays valid, as a multiple of [`crate::Timings::read_index`]. If all checks fail for the
 /// same period, the node sends its clients away.
-const READ_INDEX_TIMEOUTS: u32 = 2;
+const VALIDITY_IN_TIMEOUTS: u32 = 2;
 
 #[derive(Default)]
 struct LastCheck {
@@ -62,19 +62,19 @@ impl NodeFreshness {
     }
 
     /// Returns a receiver that says whether the last check failed to confirm that this node is current.
-    pub fn watch_unfit(&self) -> watch::Receiver<bool> {
+    pub fn watch_check_failure(&self) -> watch::Receiver<bool> {
         self.is_unfit.subscribe()
     }
 
-    pub(super) async fn keep(&self, replica: &Replica, has_port: impl Fn(&str) -> bool) {
+    pub(super) async fn keep_checking(&self, replica: &Replica, has_port: impl Fn(&str) -> bool) {
         let timings = replica.timings;
-        let valid = timings.read_index * READ_INDEX_TIMEOUTS;
+        let valid = timings.read_index * VALIDITY_IN_TIMEOUTS;
         loop {
             if self.refusal.receiver_count() == 0 && !self.is_behind() {
                 self.has_client.notified().await;
             }
             let began = Instant::now();
-            let finding = replica.check_standing().await;
+            let finding = replica.check_freshness().await;
             let is_unfit = !matches!(finding, FreshnessCheck::Current);
             self.is_unfit
                 .send_if_modified(|old| std::mem::replace(old, is_unfit) != is_unfit);

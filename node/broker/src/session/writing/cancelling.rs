@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// A user's rights to cancel the delayed messages of one topic. Pass this value to [`Writer::cancel`].
-pub struct Cancelling<'a> {
+pub struct CancelPermission<'a> {
     change: &'a TopicCommand<'a>,
     id: &'a str,
     /// Whether the user may cancel the jobs of other users.
@@ -30,7 +30,7 @@ pub struct Cancelling<'a> {
     reads: Result<bool, AccessError>,
 }
 
-impl Cancelling<'_> {
+impl CancelPermission<'_> {
     /// Returns whether [`Writer::cancel`] reads the message to check the user's right. If so, the caller must first
     /// wait for the results of its earlier publishes.
     pub fn reads_message(&self) -> bool {
@@ -40,8 +40,8 @@ impl Cancelling<'_> {
 
 impl Session {
     /// Returns the condition under which `apply` may cancel the message, or `None` if no condition applies.
-    async fn check_cancel(&self, request: Cancelling<'_>) -> Result<Option<Cancellable>, WriteError> {
-        let Cancelling {
+    async fn check_cancel(&self, request: CancelPermission<'_>) -> Result<Option<Cancellable>, WriteError> {
+        let CancelPermission {
             change,
             id,
             for_others,
@@ -51,7 +51,7 @@ impl Session {
         if !reads? {
             return Ok(for_others.is_err().then_some(own));
         }
-        let replica = self.confirmed_anew().await?;
+        let replica = self.freshly_confirmed_replica().await?;
         let delayed = replica.delayed_record(topic, id).await?;
         let stamper = self.broker.stamper();
         let record = stamper.topic_op(&stamper.moment(), topic.into(), change.id, change.op.clone());
@@ -74,7 +74,7 @@ impl Session {
 
     /// Returns which jobs of other users a job with the name `unique` may replace. If `only_own` is set, the delayed jobs of
     /// other users are not replaced.
-    pub(super) async fn may_replace(
+    pub(super) async fn replaceable_jobs(
         &self,
         queue: &str,
         unique: &str,
@@ -90,7 +90,7 @@ impl Session {
         if self.checks_at_commit() {
             return Ok(Replaceable::Undelayed);
         }
-        let replica = self.confirmed_anew().await?;
+        let replica = self.freshly_confirmed_replica().await?;
         Ok(match replica.state.read().user_of_delayed_name(queue, unique) {
             Some(owner) if Some(owner) != self.user() => Replaceable::None,
             _ => Replaceable::All,
@@ -99,7 +99,7 @@ impl Session {
 
     fn checks_at_commit(&self) -> bool {
         self.broker
-            .serving()
+            .serving_replica()
             .is_ok_and(|replica| replica.log_format.current() >= FLOWS_FORMAT)
     }
 }
@@ -107,12 +107,12 @@ impl Session {
 impl Writer {
     /// Prepares `change`, which cancels the delayed message `id`. With `only_own`, another user's job is refused even if this
     /// user may manage the queue.
-    pub async fn cancelling<'a>(
+    pub async fn prepare_cancel<'a>(
         &self,
         change: &'a TopicCommand<'a>,
         id: &'a str,
         only_own: bool,
-    ) -> Cancelling<'a> {
+    ) -> CancelPermission<'a> {
         let (session, topic) = (&self.session, change.topic);
         let for_others = match session.rights.check_name(TopicRight::Manage, topic) {
             Ok(()) if only_own => Err(Forbidden::JobOfOther),
@@ -126,7 +126,7 @@ impl Writer {
             }
             checked => checked.map(|()| false),
         };
-        Cancelling {
+        CancelPermission {
             change,
             id,
             for_others,
@@ -135,7 +135,7 @@ impl Writer {
     }
 
     /// Adds the cancellation of a delayed message.
-    pub async fn cancel(&mut self, request: Cancelling<'_>) -> Result<(), WriteError> {
+    pub async fn cancel(&mut self, request: CancelPermission<'_>) -> Result<(), WriteError> {
         let (change, id, mut condition) = (request.change, request.id.to_owned(), None);
         let allowed = self
             .session

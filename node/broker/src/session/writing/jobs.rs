@@ -22,7 +22,9 @@ use wiber_state::Key;
 
 use super::{Finish, Message, WriteError, Writer};
 use crate::{
-    delivery::released_results::{Address, JSON, NOTHING, to_released},
+    delivery::released_results::{
+        EMPTY_RESULT_BODY, JSON_CONTENT_TYPE, ResultOwner, convert_to_result_message,
+    },
     refusal::AccessError,
     session::Session,
 };
@@ -36,7 +38,7 @@ pub struct JobResult {
     header: Option<(&'static str, String)>,
     /// Where to store the result in the topic `results.<queue>`. Set only if the job's producer expects the result
     /// there.
-    address: Option<Address>,
+    address: Option<ResultOwner>,
     /// Whether this result is a copy for a parent job, made from a message that the worker sent to `results.<queue>`.
     /// Such a copy is stored even if it is empty.
     is_copy: bool,
@@ -48,11 +50,11 @@ impl JobResult {
         matches!(self.header, Some((HEADER_RESULT_ERROR, _)))
     }
 
-    fn is_nothing(&self) -> bool {
+    fn is_absent(&self) -> bool {
         self.header
             .as_ref()
             .map_or(self.body.is_empty(), |(_, content_type)| {
-                content_type == JSON && self.body == NOTHING
+                content_type == JSON_CONTENT_TYPE && self.body == EMPTY_RESULT_BODY
             })
     }
 
@@ -65,7 +67,7 @@ impl JobResult {
     }
 
     /// Discards the result, and stores `cause` as the reason. The job still ends as done.
-    pub fn give_up(&mut self, mut cause: String) {
+    pub fn discard_with_cause(&mut self, mut cause: String) {
         cause.truncate(cause.floor_char_boundary(MAX_CAUSE_BYTES));
         (self.body, self.header) = (Bytes::new(), Some((HEADER_RESULT_ERROR, cause)));
     }
@@ -81,8 +83,15 @@ impl Session {
 
     /// Returns where to store the result in `results.<queue>`, if the job's producer expects it in that topic. Returns
     /// `None` if the result belongs with the job itself.
-    async fn released_address(&self, key: &Key, receipt: Receipt) -> Result<Option<Address>, WriteError> {
-        let (replica, offset) = (self.broker.serving().map_err(AccessError::from)?, receipt.offset);
+    async fn results_topic_address(
+        &self,
+        key: &Key,
+        receipt: Receipt,
+    ) -> Result<Option<ResultOwner>, WriteError> {
+        let (replica, offset) = (
+            self.broker.serving_replica().map_err(AccessError::from)?,
+            receipt.offset,
+        );
         if RESULTS_PREFIX.len() + key.topic.len() > MAX_TOPIC_BYTES
             || key.topic.starts_with("dead.")
             || replica.state.read().is_enqueued(&key.topic, offset)
@@ -112,7 +121,7 @@ impl Session {
                     (job.record.id, keep_result_ms(&job.record.headers).unwrap_or(0))
                 }
             };
-            Ok((keep_ms > 0 && id.len() <= MAX_KEY_BYTES).then_some(Address { id, offset, keep_ms }))
+            Ok((keep_ms > 0 && id.len() <= MAX_KEY_BYTES).then_some(ResultOwner { id, offset, keep_ms }))
         })
         .await
     }
@@ -120,7 +129,7 @@ impl Session {
 
 impl Writer {
     /// Validates a new job and builds its message. Pass the message to [`Self::publish`] or [`Self::publish_all`].
-    pub async fn job(
+    pub async fn build_job_message(
         &self,
         mut command: PublishCommand<'_>,
         options: JobOptions,
@@ -148,10 +157,10 @@ impl Writer {
             command.topic,
             options.on_duplicate == OnDuplicate::Replace,
         );
-        let message = self.message(command).await?;
+        let message = self.check_message(command).await?;
         session.check_job_format().await?;
         let may_replace = match options.unique.as_deref().filter(|_| replaces) {
-            Some(unique) => Box::pin(session.may_replace(queue, unique, options.only_own)).await?,
+            Some(unique) => Box::pin(session.replaceable_jobs(queue, unique, options.only_own)).await?,
             None => Replaceable::None,
         };
         let terms = Terms {
@@ -174,9 +183,9 @@ impl Writer {
 
     /// Validates a worker's report that a job is done, and builds the `Finish` that carries the job's result. Pass the
     /// `Finish` to [`Self::acknowledge`] or [`Self::publish_all`].
-    pub async fn done(&mut self, command: DoneCommand) -> Result<Finish, WriteError> {
+    pub async fn build_done_finish(&mut self, command: DoneCommand) -> Result<Finish, WriteError> {
         let mut finish = self
-            .finish((&command.queue, QUEUE_GROUP), command.receipt)
+            .check_finish((&command.queue, QUEUE_GROUP), command.receipt)
             .await?;
         self.session.check_job_format().await?;
         let result = finish.result.insert(JobResult {
@@ -184,7 +193,10 @@ impl Writer {
             header: command
                 .content_type
                 .map(|content_type| (HEADER_CONTENT_TYPE, content_type)),
-            address: self.session.released_address(&finish.key, finish.receipt).await?,
+            address: self
+                .session
+                .results_topic_address(&finish.key, finish.receipt)
+                .await?,
             is_copy: false,
         });
         let (bytes, max_bytes) = (command.result_bytes, self.session.max_message_bytes() as u64);
@@ -192,7 +204,7 @@ impl Writer {
             format!("it is too large: it has {bytes} bytes, and limits.max_message allows {max_bytes}")
         });
         if let Some(cause) = command.missing.or(too_large) {
-            result.give_up(cause);
+            result.discard_with_cause(cause);
         }
         Ok(finish)
     }
@@ -202,7 +214,7 @@ impl Writer {
     /// A worker with an older library sends the result as a message to `results.<queue>`. There the result could expire
     /// before the parent wakes. The copy is kept as long as the parent needs it.
     pub(super) fn result_for_parent(&self, finish: &Finish, messages: &[Message]) -> Option<JobResult> {
-        let (queue, replica) = (&*finish.key.topic, self.session.broker.serving().ok()?);
+        let (queue, replica) = (&*finish.key.topic, self.session.broker.serving_replica().ok()?);
         let is_own = |id: &str| {
             replica
                 .state
@@ -237,7 +249,7 @@ impl Writer {
     /// Adds the records for a failed attempt to this writer: the worker's answer, and a note with the error.
     pub async fn fail(&mut self, command: FailCommand, join: Option<String>) -> Result<(), WriteError> {
         let (key, receipt) = self
-            .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
+            .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
         // Attach the join's name to the error only from `FLOWS_FORMAT` on. A leader of an older release would count the
@@ -260,7 +272,7 @@ impl Writer {
             key, receipt, result, ..
         }: Finish,
     ) {
-        if let Some(result) = result.filter(|of| !of.is_nothing() || of.address.is_some() || of.is_copy) {
+        if let Some(result) = result.filter(|of| !of.is_absent() || of.address.is_some() || of.is_copy) {
             self.add_note(&key.topic, receipt, result);
         }
     }
@@ -306,7 +318,7 @@ impl Writer {
                 ..stamper.stamped(moment, NOTES.clone())
             };
             if let Some(address) = note.address {
-                to_released(&mut record, &queue, address);
+                convert_to_result_message(&mut record, &queue, address);
             }
             record
         });

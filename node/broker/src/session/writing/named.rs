@@ -60,7 +60,7 @@ impl From<&TopicAction> for Request {
 }
 
 impl RecordNames {
-    pub(super) fn of(records: &[Record]) -> Self {
+    pub(super) fn from_records(records: &[Record]) -> Self {
         let mut named = Self {
             topics: Vec::new(),
             ids: String::with_capacity(records.iter().map(|record| record.id.len()).sum()),
@@ -78,7 +78,7 @@ impl RecordNames {
                     .take_while(|record| record.extras().with_next)
                     .count()
             };
-            let request = match Command::of(record) {
+            let request = match Command::classify(record) {
                 Command::Group(op) => Some(Request::Group(op.clone())),
                 Command::Work(op) if record.extras().with_next => {
                     Some(Request::Finish(op.group.clone(), tied()))
@@ -165,7 +165,7 @@ mod tests {
                 ..Record::default()
             })
             .collect();
-        let named = RecordNames::of(&records);
+        let named = RecordNames::from_records(&records);
         assert_eq!(named.len(), pairs.len());
         assert_eq!(named.iter().collect::<Vec<_>>(), pairs);
         assert_eq!(RecordNames::default().iter().count(), 0);

@@ -16,7 +16,7 @@ use wiber_state::{
 
 use super::{Message, WriteError, Writer};
 use crate::{
-    delivery::released_results::{JSON, NOTHING},
+    delivery::released_results::{EMPTY_RESULT_BODY, JSON_CONTENT_TYPE},
     refusal::AccessError,
 };
 
@@ -42,11 +42,12 @@ pub(in crate::session) fn step_record(
     value: (Bytes, Option<String>),
     with_next: bool,
 ) -> Record {
-    let (body, content_type) = if value.0 == NOTHING && value.1.as_deref() == Some(JSON) {
-        Default::default()
-    } else {
-        value
-    };
+    let (body, content_type) =
+        if value.0 == EMPTY_RESULT_BODY && value.1.as_deref() == Some(JSON_CONTENT_TYPE) {
+            Default::default()
+        } else {
+            value
+        };
     Record {
         headers: Vec::from_iter(
             content_type.map(|content_type| (HEADER_CONTENT_TYPE.to_owned(), content_type)),
@@ -65,15 +66,19 @@ pub(in crate::session) fn step_record(
 impl Writer {
     /// Validates a step command, and prepares the write for [`Self::add_step`]. Returns `None` for a progress report
     /// that follows the previous report too soon.
-    pub async fn step(&mut self, command: StepCommand, stays: bool) -> Result<Option<StepWrite>, WriteError> {
+    pub async fn prepare_step(
+        &mut self,
+        command: StepCommand,
+        stays: bool,
+    ) -> Result<Option<StepWrite>, WriteError> {
         command.check().map_err(WriteError::Invalid)?;
         let (key, receipt) = self
-            .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
+            .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
         self.check_size(command.value_bytes.try_into().unwrap_or(usize::MAX))?;
         let (replica, serial) = (
-            self.session.broker.serving().map_err(AccessError::from)?,
+            self.session.broker.serving_replica().map_err(AccessError::from)?,
             serial_at(receipt.offset),
         );
         let listed = match command.action {
@@ -84,7 +89,7 @@ impl Writer {
                 if state
                     .consumers
                     .get(&key)
-                    .is_some_and(|group| group.check(receipt).is_ok())
+                    .is_some_and(|group| group.check_receipt(receipt).is_ok())
                     && state.has_fresh_progress(
                         &key.topic,
                         serial,
@@ -103,10 +108,10 @@ impl Writer {
                 let group = state
                     .consumers
                     .get(&key)
-                    .filter(|group| group.check(receipt).is_ok());
+                    .filter(|group| group.check_receipt(receipt).is_ok());
                 group.map_or(0, |_| {
                     state
-                        .listed_children(&key.topic, serial, &command.name)
+                        .stored_child_count(&key.topic, serial, &command.name)
                         .saturating_sub(piece.from)
                 })
             }

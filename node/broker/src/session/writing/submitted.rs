@@ -9,12 +9,12 @@ use wiber_protocol::{
 
 use super::{RecordNames, Session};
 use crate::{
-    broker::Pending,
+    broker::PendingWrite,
     observe::{
-        counters::{count, count_many},
-        trace::record_lamports,
+        counters::{increment, increment_by},
+        trace::lamport_range,
     },
-    session::audit::{self, Audited},
+    session::audit::{self, PendingAudit},
     write::PublishResult,
 };
 
@@ -24,8 +24,8 @@ const ID_TAKEN: PublishOutcome = PublishOutcome::Job(JobOutcome::StepRefused(Ste
 /// stored.
 pub struct Submitted {
     pub(super) named: RecordNames,
-    pub(super) pending: Pending,
-    pub(super) audited: Vec<Audited>,
+    pub(super) pending: PendingWrite,
+    pub(super) audited: Vec<PendingAudit>,
     pub(super) is_followed: bool,
 }
 
@@ -42,13 +42,15 @@ impl Session {
         {
             Box::pin(self.find_duplicates(&named, outcomes)).await;
         }
-        for Audited { at, entry, .. } in submitted.audited {
-            entry.end(audit::of_record(&result, at));
+        for PendingAudit { at, entry, .. } in submitted.audited {
+            entry.end(audit::record_audit_outcome(&result, at));
         }
         match &result {
-            PublishResult::Committed(outcomes) => self.note(&named, outcomes, submitted.is_followed),
+            PublishResult::Committed(outcomes) => {
+                self.count_and_trace_outcomes(&named, outcomes, submitted.is_followed)
+            }
             PublishResult::Forwarded(outcomes) => {
-                count_many(&counters.forwarded, named.len());
+                increment_by(&counters.forwarded, named.len());
                 let topics = named.iter().map(|(topic, _)| topic);
                 self.memory.own_writes.remember(topics.zip(outcomes));
                 // If a job was dropped as a duplicate, the answer needs the id of the existing job. If this node does
@@ -57,9 +59,9 @@ impl Session {
                 if lacks_kept && let Some(replica) = self.broker.replica() {
                     Box::pin(self.memory.own_writes.await_changes(&replica)).await;
                 }
-                self.note(&named, outcomes, submitted.is_followed);
+                self.count_and_trace_outcomes(&named, outcomes, submitted.is_followed);
             }
-            PublishResult::Unknown => count_many(&counters.timeouts, named.len()),
+            PublishResult::Unknown => increment_by(&counters.timeouts, named.len()),
             // Do not record the latency of a refusal. Refusals are fast, and would make an outage look like low
             // latency.
             _ => return (named, result),
@@ -83,28 +85,28 @@ impl Session {
         }
     }
 
-    fn note(&self, named: &RecordNames, outcomes: &[PublishOutcome], is_followed: bool) {
+    fn count_and_trace_outcomes(&self, named: &RecordNames, outcomes: &[PublishOutcome], is_followed: bool) {
         let (counters, trace) = (self.counters(), self.trace());
         for ((topic, _), outcome) in named.iter().zip(outcomes) {
             match outcome {
                 _ if topic == NOTES_TOPIC => {}
                 PublishOutcome::Published { .. }
                 | PublishOutcome::Delayed
-                | PublishOutcome::Job(JobOutcome::Delayed { .. }) => count(&counters.publishes),
+                | PublishOutcome::Job(JobOutcome::Delayed { .. }) => increment(&counters.publishes),
                 PublishOutcome::Duplicate { .. }
                 | PublishOutcome::Job(JobOutcome::Repeated { .. } | JobOutcome::Kept { .. }) => {
-                    count(&counters.duplicates);
+                    increment(&counters.duplicates);
                 }
-                PublishOutcome::Conflict => count(&counters.conflicts),
+                PublishOutcome::Conflict => increment(&counters.conflicts),
                 _ => {}
             }
         }
         // A followed publish (one whose every step is traced) bypasses the trace's rate limit. Such publishes are rare,
         // and deliveries to many subscribers could otherwise use up the limit.
-        if is_followed || trace.allow_local(EventKind::Deliver) {
-            trace.local(EventKind::Deliver, 0, |event| {
+        if is_followed || trace.allow_local_event(EventKind::Deliver) {
+            trace.record_local_event(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();
-                event.record_lamports = record_lamports(outcomes);
+                event.record_lamports = lamport_range(outcomes);
                 let stored = named
                     .iter()
                     .zip(outcomes)

@@ -57,7 +57,7 @@ impl CleaningRound {
     fn copy_chunks(&mut self) -> io::Result<Option<Chunk>> {
         let places: Vec<_> = {
             let state = self.reader.state.read();
-            let places = state.upkeep.chunks.starting_at(self.next_address);
+            let places = state.upkeep.chunks.chunks_from(self.next_address);
             places
                 .skip_while(|place| place.entry > self.last_index)
                 .take(READS_PER_CHUNK)
@@ -72,7 +72,7 @@ impl CleaningRound {
             ..Chunk::default()
         };
         for place in places {
-            chunk.records.extend(self.reader.in_chunk(place)?);
+            chunk.records.extend(self.reader.live_records_in_chunk(place)?);
             chunk.last_index = place.last_index;
             if size_bytes(&chunk.records) >= self.chunk_bytes / 2 {
                 break;
@@ -90,7 +90,7 @@ impl CleaningRound {
             && read_bytes < READS_PER_CHUNK * self.chunk_bytes
         {
             for entry in self.reader.entries(next, self.last_index, self.chunk_bytes)? {
-                let live = self.reader.in_entry(&entry)?;
+                let live = self.reader.live_records_in_entry(&entry)?;
                 next += 1;
                 read_bytes += entry.bytes().len();
                 bytes += size_bytes(&live);
@@ -109,9 +109,9 @@ impl CleaningRound {
 }
 
 fn size_bytes(records: &[Copied]) -> usize {
-    const NUMBERS_BYTES: usize = 32;
+    const RECORD_OVERHEAD_BYTES: usize = 32;
     records
         .iter()
-        .map(|copied| copied.record.size_bytes() + NUMBERS_BYTES)
+        .map(|copied| copied.record.size_bytes() + RECORD_OVERHEAD_BYTES)
         .sum()
 }

@@ -43,7 +43,7 @@ pub enum Cancelled {
 impl Replica {
     fn leading_term(&self) -> Result<u64, EraseError> {
         match self.leader() {
-            Leader::Own { term } if self.log_format.has_applied(term) => Ok(term),
+            Leader::Own { term } if self.log_format.has_applied_own_term(term) => Ok(term),
             _ => Err(EraseError::NotLeading),
         }
     }
@@ -51,7 +51,7 @@ impl Replica {
     /// Fails if this node does not lead, or if a member reports a full disk.
     pub(crate) async fn check_room_to_erase(&self) -> Result<(), EraseError> {
         self.leading_term()?;
-        let full = members::full(self).await;
+        let full = members::members_with_full_disks(self).await;
         if full.is_empty() {
             Ok(())
         } else {
@@ -66,7 +66,7 @@ impl Replica {
         if self.log_format.current() < 3 {
             return Err(EraseError::OldFormat);
         }
-        if self.state.read().due_ms() == Some(0) {
+        if self.state.read().next_work_ms() == Some(0) {
             return Err(EraseError::Deleting);
         }
         let attempt = async {
@@ -81,7 +81,7 @@ impl Replica {
     /// Cancels the running erasure. The erasure stops after its current round of copying.
     pub async fn cancel_erasure(&self) -> Result<Cancelled, EraseError> {
         let term = self.leading_term()?;
-        let Some(index) = self.state.read().upkeep.unerased() else {
+        let Some(index) = self.state.read().upkeep.unfinished_erase_index() else {
             return Ok(Cancelled::Nothing);
         };
         if self.log_format.current() < 4 {
@@ -95,16 +95,16 @@ impl Replica {
     }
 
     /// Returns the log index up to which the running erasure deletes the log, or `None` if no erasure runs.
-    pub(super) fn unerased(&self) -> Option<u64> {
-        let unerased = self.state.read().upkeep.unerased();
+    pub(super) fn running_erasure_end(&self) -> Option<u64> {
+        let unerased = self.state.read().upkeep.unfinished_erase_index();
         unerased.filter(|index| *index != self.cleaner.cancelled.load(Relaxed))
     }
 
     /// Returns the log index up to which the running erasure deletes the log. If no erasure runs, returns the index of
     /// the last cut, or 0 if there was none.
-    pub(crate) fn erases_up_to(&self) -> u64 {
+    pub(crate) fn erasure_end_index(&self) -> u64 {
         let cut = || Some(self.state.read().upkeep.cut?.index);
-        self.unerased().or_else(cut).unwrap_or(0)
+        self.running_erasure_end().or_else(cut).unwrap_or(0)
     }
 
     /// Returns the index of the oldest entry that may still have data in this node's files.
@@ -113,6 +113,6 @@ impl Replica {
         // Check only the log's files. The index files need no check, because their old parts are always deleted before
         // those of the log.
         let purged = log.purged().map_or(0, |(_, index)| index);
-        Ok(purged.min(runtime::blocking(move || log.first_in_files()).await??))
+        Ok(purged.min(runtime::blocking(move || log.first_index_in_files()).await??))
     }
 }

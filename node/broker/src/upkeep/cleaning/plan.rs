@@ -1,13 +1,13 @@
 //! Decides how much of the log to clean. The log can only be deleted from its start, so the choice is among prefixes.
 //! The benefit of a prefix is its dead bytes. The cost is its live bytes, which are copied, and one snapshot.
 
-use wiber_state::Usage;
+use wiber_state::LogUsage;
 
 /// Cleaning copies at most this many live bytes for each dead byte that it frees. So a prefix of the log is worth
 /// cleaning once a third of its bytes are dead.
 const COPIES_PER_DEAD_BYTE: u64 = 2;
 /// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
-const LAST_RESORT_COPIES: u64 = 100;
+const EMERGENCY_COPIES_PER_DEAD_BYTE: u64 = 100;
 /// A cleaning round covers at least `ROUND_PER_SNAPSHOT` × the snapshot's size, if that much of the log is worth
 /// cleaning. Every round ends by writing a snapshot, so smaller rounds would cost too much.
 const ROUND_PER_SNAPSHOT: u64 = 4;
@@ -23,7 +23,7 @@ pub(crate) enum Plan {
 
 /// Returns the next step, or `None` if no prefix is worth cleaning. `segments` has the last log index and the usage of each
 /// sealed segment, oldest first.
-pub(crate) fn decide(segments: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
+pub(crate) fn decide(segments: &[(u64, LogUsage)], snapshot_bytes: u64) -> Option<Plan> {
     let dead = &segments[..segments
         .iter()
         .take_while(|(_, usage)| usage.live_bytes == 0)
@@ -45,8 +45,8 @@ pub(crate) fn decide(segments: &[(u64, Usage)], snapshot_bytes: u64) -> Option<P
 }
 
 /// Returns whether a part of the log is worth cleaning on a disk that is nearly full.
-pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
-    usage.dead_bytes >= least_bytes.max(usage.live_bytes / LAST_RESORT_COPIES)
+pub(crate) fn is_worth_emergency_cleaning(usage: LogUsage, least_bytes: u64) -> bool {
+    usage.dead_bytes >= least_bytes.max(usage.live_bytes / EMERGENCY_COPIES_PER_DEAD_BYTE)
 }
 
 /// Chooses what to clean on a nearly full disk. Returns the last index of the shortest prefix that `is_worth` accepts.
@@ -55,11 +55,11 @@ pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
 /// `purged_bytes` is the space that entries from before the last cut still occupy in the first file. This space counts
 /// as freed only if the prefix ends at a file boundary or covers all segments. A cut in the middle of a file would
 /// again leave deleted entries on disk, at the start of that file.
-pub(crate) fn last_resort(
-    segments: &[(u64, Usage)],
+pub(crate) fn plan_emergency_cleaning(
+    segments: &[(u64, LogUsage)],
     files: &[(u64, u64)],
     purged_bytes: u64,
-    is_worth: impl Fn(Usage) -> bool,
+    is_worth: impl Fn(LogUsage) -> bool,
 ) -> Option<u64> {
     let (newest, _) = segments.last()?;
     let (mut live_bytes, mut dead_bytes) = (0, 0);
@@ -74,7 +74,7 @@ pub(crate) fn last_resort(
         } else {
             0
         };
-        let gain = Usage {
+        let gain = LogUsage {
             live_bytes,
             dead_bytes: dead_bytes + freed_bytes,
         };
@@ -85,7 +85,11 @@ pub(crate) fn last_resort(
 
 /// Shortens the cleaning round that ends at `last_index`, so that the live records to copy fit into `room_bytes`. If
 /// not even one segment fits, the error is the number of missing bytes.
-pub(crate) fn fit(segments: &[(u64, Usage)], last_index: u64, room_bytes: u64) -> Result<Plan, u64> {
+pub(crate) fn shorten_round_to_fit(
+    segments: &[(u64, LogUsage)],
+    last_index: u64,
+    room_bytes: u64,
+) -> Result<Plan, u64> {
     let (mut live_bytes, mut plan) = (0, None);
     for (last, usage) in segments.iter().take_while(|(last, _)| *last <= last_index) {
         live_bytes += usage.live_bytes;
@@ -102,7 +106,11 @@ pub(crate) fn fit(segments: &[(u64, Usage)], last_index: u64, room_bytes: u64) -
 }
 
 /// Like [`decide`], but ignores the cost: the log must be deleted through the segment that contains the entry `index`.
-pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, index: u64) -> Option<Plan> {
+pub(crate) fn plan_forced_cleaning(
+    segments: &[(u64, LogUsage)],
+    snapshot_bytes: u64,
+    index: u64,
+) -> Option<Plan> {
     let segments = segments.get(..=segments.partition_point(|(last, _)| *last < index))?;
     match segments
         .iter()
@@ -116,7 +124,7 @@ pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, index: u64) 
 
 /// Plans the first round of copying for `prefix`. The originals stay on disk until a round ends, so a long prefix is
 /// cleaned in several rounds.
-fn first_round(prefix: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
+fn first_round(prefix: &[(u64, LogUsage)], snapshot_bytes: u64) -> Option<Plan> {
     let mut bytes = 0;
     let end = prefix.iter().find(|(_, usage)| {
         bytes += usage.live_bytes + usage.dead_bytes;
@@ -129,25 +137,25 @@ fn first_round(prefix: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
 mod tests {
     use super::*;
 
-    fn segments(live: &[u64]) -> Vec<(u64, Usage)> {
-        let usage = live.iter().map(|live| Usage {
+    fn segments(live: &[u64]) -> Vec<(u64, LogUsage)> {
+        let usage = live.iter().map(|live| LogUsage {
             live_bytes: *live,
             dead_bytes: 100 - live,
         });
         (0..).zip(usage).collect()
     }
 
-    fn at_least(bytes: u64) -> impl Fn(Usage) -> bool {
-        move |usage| is_last_resort(usage, bytes)
+    fn gains_at_least(bytes: u64) -> impl Fn(LogUsage) -> bool {
+        move |usage| is_worth_emergency_cleaning(usage, bytes)
     }
 
     #[test]
     fn a_round_is_as_short_as_the_room_demands() {
         let segments = segments(&[0, 60, 60, 60]);
-        assert_eq!(fit(&segments, 2, 1_000), Ok(Plan::Copy(2)));
-        assert_eq!(fit(&segments, 3, 119), Ok(Plan::Copy(1)));
-        assert_eq!(fit(&segments, 3, 59), Ok(Plan::Cut(0)));
-        assert_eq!(fit(&segments[1..], 3, 50), Err(10));
+        assert_eq!(shorten_round_to_fit(&segments, 2, 1_000), Ok(Plan::Copy(2)));
+        assert_eq!(shorten_round_to_fit(&segments, 3, 119), Ok(Plan::Copy(1)));
+        assert_eq!(shorten_round_to_fit(&segments, 3, 59), Ok(Plan::Cut(0)));
+        assert_eq!(shorten_round_to_fit(&segments[1..], 3, 50), Err(10));
     }
 
     #[test]
@@ -155,24 +163,39 @@ mod tests {
         let segments = segments(&[100, 100, 99, 97, 100]);
         assert_eq!(decide(&segments, 0), None);
         let files = [(0, 100), (1, 400)];
-        assert_eq!(last_resort(&segments, &files, 0, at_least(1)), Some(3));
-        assert_eq!(last_resort(&segments, &files, 0, at_least(5)), None);
-        assert_eq!(last_resort(&segments, &files, 5, at_least(5)), Some(0));
+        assert_eq!(
+            plan_emergency_cleaning(&segments, &files, 0, gains_at_least(1)),
+            Some(3)
+        );
+        assert_eq!(
+            plan_emergency_cleaning(&segments, &files, 0, gains_at_least(5)),
+            None
+        );
+        assert_eq!(
+            plan_emergency_cleaning(&segments, &files, 5, gains_at_least(5)),
+            Some(0)
+        );
     }
 
     #[test]
     fn the_purged_start_of_a_file_must_pay_for_all_copies_up_to_the_end_of_a_file() {
         let segments = segments(&[100; 10]);
-        assert_eq!(last_resort(&segments, &[(0, 1_000)], 5, at_least(1)), None);
         assert_eq!(
-            last_resort(&segments, &[(0, 800), (8, 200)], 5, at_least(1)),
+            plan_emergency_cleaning(&segments, &[(0, 1_000)], 5, gains_at_least(1)),
             None
         );
         assert_eq!(
-            last_resort(&segments, &[(0, 300), (3, 700)], 5, at_least(1)),
+            plan_emergency_cleaning(&segments, &[(0, 800), (8, 200)], 5, gains_at_least(1)),
+            None
+        );
+        assert_eq!(
+            plan_emergency_cleaning(&segments, &[(0, 300), (3, 700)], 5, gains_at_least(1)),
             Some(2)
         );
-        assert_eq!(last_resort(&segments, &[(0, 1_000)], 10, at_least(1)), Some(9));
+        assert_eq!(
+            plan_emergency_cleaning(&segments, &[(0, 1_000)], 10, gains_at_least(1)),
+            Some(9)
+        );
     }
 
     #[test]

@@ -9,13 +9,13 @@ use std::{collections::VecDeque, time::Duration};
 pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 /// The forecast looks for steady growth in several windows of recent samples, called *stretches*. These are their
 /// lengths in samples, from half a minute to an hour.
-const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
+const WINDOW_SAMPLE_COUNTS: [usize; 5] = [6, 24, 120, 360, 720];
 /// How far ahead a forecast may look, as a multiple of the time that its samples cover. So an hour of samples can warn
 /// a day ahead.
-const REACH: u64 = 24;
+const LOOKAHEAD_FACTOR: u64 = 24;
 /// The forecast counts the disk use of other programs only over periods of at least this many samples (ten minutes).
-const OF_OTHERS: usize = 120;
-/// The most nodes that are assumed to share one disk. In windows of fewer than `OF_OTHERS` samples, the disk's growth
+const FOREIGN_USE_MIN_SAMPLES: usize = 120;
+/// The most nodes that are assumed to share one disk. In windows of fewer than `FOREIGN_USE_MIN_SAMPLES` samples, the disk's growth
 /// is capped at this multiple of the node's own growth.
 const NODES_ON_DISK: u64 = 7;
 /// A disk counts as nearly full if its free space is below both this size and a tenth of the disk. This rule applies
@@ -47,21 +47,21 @@ impl History {
 
     /// Adds the sample `now`, and returns the updated forecast. `size_bytes` is the size of the file system.
     pub(super) fn add(&mut self, now: Sample, size_bytes: u64) -> Forecast {
-        if self.0.len() == STRETCHES[STRETCHES.len() - 1] {
+        if self.0.len() == WINDOW_SAMPLE_COUNTS[WINDOW_SAMPLE_COUNTS.len() - 1] {
             self.0.pop_front();
         }
         self.0.push_back(now);
         let samples = &*self.0.make_contiguous();
-        let stretches = STRETCHES.into_iter().filter_map(|len| {
-            let seconds = time_left(samples, len)?;
-            (seconds <= REACH * len as u64 * PERIOD.as_secs()).then_some(seconds)
+        let stretches = WINDOW_SAMPLE_COUNTS.into_iter().filter_map(|len| {
+            let seconds = seconds_until_full(samples, len)?;
+            (seconds <= LOOKAHEAD_FACTOR * len as u64 * PERIOD.as_secs()).then_some(seconds)
         });
-        let soon = stretches.min().or_else(|| mostly_used(samples));
+        let soon = stretches.min().or_else(|| seconds_left_if_mostly_used(samples));
         let is_low = now.room_bytes < now.live_bytes / 19
             || (now.live_bytes < size_bytes / 2 && now.room_bytes < LOW_BYTES.min(size_bytes / 10));
         Forecast {
             is_filling: soon.is_some() || is_low,
-            full_in_s: soon.or_else(|| time_left(samples, samples.len())),
+            full_in_s: soon.or_else(|| seconds_until_full(samples, samples.len())),
         }
     }
 }
@@ -71,8 +71,8 @@ fn peak(samples: &[Sample], of: fn(&Sample) -> u64) -> u64 {
 }
 
 /// Returns the seconds until the disk is full, if the last `len` samples show steady growth.
-fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
-    let third = (len >= STRETCHES[0]).then_some(len / 3)?;
+fn seconds_until_full(samples: &[Sample], len: usize) -> Option<u64> {
+    let third = (len >= WINDOW_SAMPLE_COUNTS[0]).then_some(len / 3)?;
     let (earlier, stretch) = samples.split_at(samples.len().checked_sub(3 * third)?);
     let peaks = |of| [0, 1, 2].map(|part| peak(&stretch[part * third..][..third], of));
     let rise =
@@ -85,7 +85,7 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
     let mut room = peaks(|sample| sample.room_bytes);
     room.reverse();
     let is_lowest = earlier.iter().all(|sample| sample.room_bytes > room[1]);
-    let of_all = if len >= OF_OTHERS && is_lowest {
+    let of_all = if len >= FOREIGN_USE_MIN_SAMPLES && is_lowest {
         rise(room)
     } else {
         rise(room).min(own * NODES_ON_DISK)
@@ -100,7 +100,7 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
 
 /// Returns the seconds until the disk is full, at the average growth rate. Returns `None` if messages fill at most
 /// three quarters of their available space, or if deletions keep up with new messages.
-fn mostly_used(samples: &[Sample]) -> Option<u64> {
+fn seconds_left_if_mostly_used(samples: &[Sample]) -> Option<u64> {
     let (first, now) = (samples.first()?, samples.last()?);
     let older = &samples[..samples.len() / 2];
     let is_level = now.live_bytes <= peak(older, |sample| sample.live_bytes) / 100 * 101;

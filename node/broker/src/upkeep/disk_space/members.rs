@@ -26,8 +26,8 @@ use crate::{
 
 /// How often the leader asks for disk reports while disk space is scarce. Applies only while the log changes and no
 /// disk is full.
-const SCARCE_PAUSE: Duration = Duration::from_secs(1);
-const PLENTY_PAUSE: Duration = Duration::from_secs(10);
+const SCARCE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const AMPLE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a member with a full disk needs in order to free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ enum SpaceRemedy {
 
 /// How urgently the members need cleaning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pressure {
+pub(crate) struct CleaningPressure {
     /// Whether a disk is nearly full, so that cleaning is worth almost any cost.
     pub is_high: bool,
     /// Whether a queue is blocked because the disk reserve is used up. Cleaning is then worth any cost.
@@ -53,8 +53,11 @@ pub(crate) struct Pressure {
 
 /// Returns what `member` needs in order to free space. Returns `None` if its disk is not full, or if the live records
 /// alone would fill that disk.
-fn help_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemedy> {
-    let (log, step) = (&replica.disk_space.log, replica.disk_space.smallest_step());
+fn space_remedy_for(replica: &Replica, member: &DiskReport) -> Option<SpaceRemedy> {
+    let (log, step) = (
+        &replica.disk_space.log,
+        replica.disk_space.min_cleaning_step_bytes(),
+    );
     if !member.is_full() || member.log_bytes < step {
         return None;
     }
@@ -102,7 +105,7 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
     let spare_bytes = if member.is_full() && is_needed {
-        member.spare_bytes + replica.index.expect(&replica.state.read())
+        member.spare_bytes + replica.index.request_snapshot_space(&replica.state.read())
     } else if member.is_full() {
         member.spare_bytes + space.promised_bytes.load(Relaxed)
     } else {
@@ -113,21 +116,21 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 }
 
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
-pub(crate) fn pressure(replica: &Replica) -> Pressure {
+pub(crate) fn pressure(replica: &Replica) -> CleaningPressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
         // This mutant (a deliberate bug for the simulation) reports no pressure, to imitate a large log. In a large
         // log, the reserve is less than 1% of the log's size, so filling the reserve would not trigger cleaning.
-        return Pressure::default();
+        return CleaningPressure::default();
     }
     let space = &replica.disk_space;
     let others = space.of_members.lock().clone();
-    let mut pressure = Pressure {
+    let mut pressure = CleaningPressure {
         is_high: space.is_full(),
         is_starved: space.is_starved() && !mutant::is_broken(Mutant::StarvedQueueIgnored),
         cut: None,
     };
     for report in others.iter().map(|(_, report)| report).chain([&space.report()]) {
-        let help = help_for(replica, report);
+        let help = space_remedy_for(replica, report);
         let is_nearly_full = !report.is_full()
             && space.is_scarce(report.room_bytes())
             && report.room_bytes() < report.capacity_bytes / 16;
@@ -143,8 +146,8 @@ pub(crate) fn pressure(replica: &Replica) -> Pressure {
 /// disk. Once full disks have stopped publishing, the limit is instead the part of the reserve that copies may use.
 pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
     let space = &replica.disk_space;
-    if space.is_full() || space.step_bytes().is_some() {
-        ask_all(replica, false).await;
+    if space.is_full() || space.log_file_size_limit().is_some() {
+        request_all_disk_reports(replica, false).await;
     }
     if space.is_full() {
         return space.budget(WritePurpose::Copies);
@@ -160,8 +163,8 @@ pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
 }
 
 /// Returns the names of the members whose disks are full.
-pub(crate) async fn full(replica: &Replica) -> Vec<String> {
-    ask_all(replica, false).await;
+pub(crate) async fn members_with_full_disks(replica: &Replica) -> Vec<String> {
+    request_all_disk_reports(replica, false).await;
     let mut reports = replica.disk_space.of_members.lock().clone();
     reports.push((replica.own, replica.disk_space.report()));
     let full = reports.iter().filter(|(_, report)| report.is_full());
@@ -175,12 +178,12 @@ pub(crate) async fn full(replica: &Replica) -> Vec<String> {
 
 /// Returns the members that should take over from this leader, whose disk is full. These are the members with free
 /// space. If all disks are full, they are the members with clearly more reserve.
-pub(crate) async fn with_more_space(replica: &Replica) -> Vec<RaftId> {
-    ask_all(replica, false).await;
+pub(crate) async fn members_with_more_space(replica: &Replica) -> Vec<RaftId> {
+    request_all_disk_reports(replica, false).await;
     let space = &replica.disk_space;
     let (own, reports) = (space.report(), space.of_members.lock());
     let least_bytes = if reports.iter().all(|(_, report)| report.is_full()) {
-        own.spare_bytes.saturating_add(space.smallest_step())
+        own.spare_bytes.saturating_add(space.min_cleaning_step_bytes())
     } else {
         UNLIMITED
     };
@@ -191,7 +194,7 @@ pub(crate) async fn with_more_space(replica: &Replica) -> Vec<RaftId> {
 }
 
 /// Regularly asks the members for their disk reports while this node leads. Runs forever.
-pub(super) async fn watch(replica: &Replica) {
+pub(super) async fn poll_disk_reports(replica: &Replica) {
     let space = &replica.disk_space;
     let (mut earlier_last, mut was_full) = (None, false);
     // When the members were last asked, and where the log ended then.
@@ -216,15 +219,17 @@ pub(super) async fn watch(replica: &Replica) {
             let is_stalled = committed < earlier_last;
             let has_full_member = space.of_members.lock().iter().any(|(_, report)| report.is_full());
             let is_due = asked.is_none_or(|(at, end)| {
-                let pause = space.step_bytes().map_or(PLENTY_PAUSE, |_| SCARCE_PAUSE);
+                let pause = space
+                    .log_file_size_limit()
+                    .map_or(AMPLE_SPACE_POLL_INTERVAL, |_| SCARCE_SPACE_POLL_INTERVAL);
                 (has_laggard || end != last) && at.elapsed() >= pause
             });
             if is_due || is_full || was_full || is_stalled || has_full_member {
-                ask_all(replica, is_stalled).await;
+                request_all_disk_reports(replica, is_stalled).await;
                 asked = Some((Instant::now(), last));
             }
         } else {
-            space.note_majority(UNLIMITED, space.spent_bytes());
+            space.set_majority_spare_bytes(UNLIMITED, space.spent_bytes());
             space.of_members.lock().clear();
             asked = None;
         }
@@ -232,7 +237,7 @@ pub(super) async fn watch(replica: &Replica) {
     }
 }
 
-async fn ask_all(replica: &Replica, is_stalled: bool) {
+async fn request_all_disk_reports(replica: &Replica, is_stalled: bool) {
     let space = &replica.disk_space;
     let (membership, is_full) = (replica.raft.state(|state| state.membership()), space.is_full());
     let (earlier, spent_before) = (space.of_members.lock().clone(), space.spent_bytes());
@@ -241,17 +246,22 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let asked = others.map(|(id, member)| {
         let known = earlier.iter().find(|(of, _)| of == id);
         let spends_reserve = match known {
-            Some((_, report)) if help_for(replica, report) == Some(SpaceRemedy::Permission) => true,
+            Some((_, report)) if space_remedy_for(replica, report) == Some(SpaceRemedy::Permission) => true,
             Some((_, report)) => is_full && !is_too_far_behind(replica, report, lacks_member),
             None => {
                 let end_index = replica
                     .raft
                     .state(|state| state.match_index(*id))
                     .map_or(0, |index| index + 1);
-                is_full && committed_bytes_from(replica, end_index) <= space.smallest_step()
+                is_full && committed_bytes_from(replica, end_index) <= space.min_cleaning_step_bytes()
             }
         };
-        async move { Some((*id, ask(replica, *id, member, spends_reserve).await?)) }
+        async move {
+            Some((
+                *id,
+                request_disk_report(replica, *id, member, spends_reserve).await?,
+            ))
+        }
     });
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let spare_of = |id: &RaftId| {
@@ -271,12 +281,17 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     // The member that did not answer may be the one that has space.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
-        space.note_majority(spare_bytes, spent_before);
+        space.set_majority_spare_bytes(spare_bytes, spent_before);
     }
     *space.of_members.lock() = answers;
 }
 
-async fn ask(replica: &Replica, id: RaftId, member: &Member, spends_reserve: bool) -> Option<DiskReport> {
+async fn request_disk_report(
+    replica: &Replica,
+    id: RaftId,
+    member: &Member,
+    spends_reserve: bool,
+) -> Option<DiskReport> {
     let of_older_version = |spare_bytes| DiskReport {
         spare_bytes,
         log_bytes: 0,
@@ -285,7 +300,7 @@ async fn ask(replica: &Replica, id: RaftId, member: &Member, spends_reserve: boo
         end_index: 0,
     };
     let link = replica.links.get(member)?;
-    let request = match link.connected()?.frames() {
+    let request = match link.connected()?.max_frame_version() {
         DISK_REPORT_FRAMES.. => Request::DiskReport { spends_reserve },
         FORMAT_2_FRAMES.. => Request::DiskSpace {
             refuses_records: spends_reserve,

@@ -7,7 +7,7 @@ use wiber_state::{State, Topic};
 use wiber_storage::DiskSize;
 
 use super::forecast::{Forecast, History, Sample};
-use crate::{platform::pauses::share_thread, replica::Replica};
+use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
 const LARGEST_TOPICS: usize = 3;
 /// The number of topics that are compared under one lock of the state.
@@ -22,7 +22,7 @@ pub(crate) struct DiskMeasurement {
     pub filling: Option<Filling>,
 }
 
-pub(crate) async fn judge(
+pub(crate) async fn assess_disk(
     replica: Option<&Replica>,
     size: DiskSize,
     history: &mut History,
@@ -93,7 +93,7 @@ async fn largest_topics(replica: &Replica) -> Vec<TopicSize> {
         };
         largest.sort_unstable();
         largest.truncate(LARGEST_TOPICS);
-        share_thread().await;
+        yield_if_slice_used().await;
     }
     let sizes = largest.into_iter().map(|(Reverse(bytes), name)| TopicSize {
         name: name.to_string(),
@@ -112,7 +112,7 @@ fn size_of(state: &State, name: &str, topic: &Topic) -> u64 {
 }
 
 /// Returns the warning about a disk that is filling or full.
-pub(crate) fn sentence(measured: &DiskMeasurement, is_full: bool) -> Option<String> {
+pub(crate) fn warning_text(measured: &DiskMeasurement, is_full: bool) -> Option<String> {
     let topics = measured
         .filling
         .iter()

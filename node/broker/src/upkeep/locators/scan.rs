@@ -12,8 +12,8 @@ use wiber_state::{State, Tables, Topic, next_lamport};
 use wiber_storage::FramePosition;
 
 use crate::{
-    index::{Draft, Row, TopicHash},
-    read::live::{LiveReader, deleted, invalid},
+    index::{LocatorDraft, Row, TopicHash},
+    read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
 /// A topic is *dense* if it has more than this many bytes in the entries that a locator covers. The locator has no rows for
@@ -26,7 +26,7 @@ pub(super) struct Scan {
     next_index: u64,
     /// The tables of the entries' index segment, once it is sealed.
     tables: Option<Tables>,
-    draft: Draft,
+    draft: LocatorDraft,
     /// The number of bytes scanned so far for each topic, keyed by the topic's tag.
     topic_bytes: HashMap<u32, usize>,
     dense_tags: Vec<u32>,
@@ -42,7 +42,7 @@ struct EntryBatch {
 
 /// Returns the topic `name`, or `None` if it is a queue. A queue needs no locator, because its deliveries load whole
 /// entries.
-fn listed<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
+fn non_queue_topic<'a>(state: &'a State, name: &str) -> Option<&'a Topic> {
     state.topics.get(name).filter(|topic| !topic.deletes_done())
 }
 
@@ -52,9 +52,9 @@ impl Scan {
     pub(super) fn new(reader: LiveReader, entries: RangeInclusive<u64>) -> io::Result<Self> {
         let (first, last) = entries.into_inner();
         let place = reader.log.places_of(&reader.log.read(last, last + 1, 0)?)?.pop();
-        let last = place.ok_or_else(|| deleted(last))?;
+        let last = place.ok_or_else(|| entry_deleted_error(last))?;
         Ok(Self {
-            draft: Draft::new(first, last, reader.log.hash_at(last)?),
+            draft: LocatorDraft::new(first, last, reader.log.hash_at(last)?),
             reader,
             next_index: first,
             tables: None,
@@ -68,17 +68,20 @@ impl Scan {
         let end = self.draft.locator.last.index + 1;
         let stored = self.reader.log.read(self.next_index, end, STEP_BYTES)?;
         if stored.first().is_none_or(|first| first.index != self.next_index) {
-            return Err(deleted(self.next_index));
+            return Err(entry_deleted_error(self.next_index));
         }
         for (place, stored) in self.reader.log.places_of(&stored)?.into_iter().zip(stored) {
-            self.add_entry(&Entry::decode_stored(stored.bytes).map_err(invalid)?, place)?;
+            self.add_entry(
+                &Entry::decode_stored(stored.bytes).map_err(invalid_data_error)?,
+                place,
+            )?;
             self.next_index += 1;
         }
         if self.next_index < end {
             return Ok(Some(self));
         }
         self.dense_tags.sort_unstable();
-        self.draft.leave_out(&self.dense_tags);
+        self.draft.remove_topics(&self.dense_tags);
         self.reader.index.save_locator(self.draft).map(|()| None)
     }
 
@@ -86,13 +89,13 @@ impl Scan {
         let (copies, bytes) = match entry.kind {
             EntryKind::Records => (None, entry.payload()),
             EntryKind::Upkeep if Upkeep::is_chunk(&entry.payload()) => {
-                let (copies, bytes) = CopyPlace::of_chunk(entry).map_err(invalid)?;
+                let (copies, bytes) = CopyPlace::of_chunk(entry).map_err(invalid_data_error)?;
                 (Some(copies), bytes)
             }
             _ => return Ok(()),
         };
         let start = entry.bytes().len() - bytes.len();
-        let (batch, records) = Skimmed::with_records(bytes).map_err(invalid)?;
+        let (batch, records) = Skimmed::with_records(bytes).map_err(invalid_data_error)?;
         let placed = EntryBatch { place, batch, start };
         match copies {
             Some(copies) => self.add_copies(&placed, &records, &copies),
@@ -106,7 +109,7 @@ impl Scan {
         for (record, copy) in records.iter().zip(copies).filter(|(_, copy)| copy.offset > 0) {
             let topic = topics[record.topic].get_or_insert_with(|| {
                 let name = &placed.batch.names()[record.topic];
-                let created_index = listed(&self.reader.state.read(), name)?.created_index;
+                let created_index = non_queue_topic(&self.reader.state.read(), name)?.created_index;
                 Some((self.draft.locator.hash(name, created_index), created_index))
             });
             let origin = LogId {
@@ -121,14 +124,14 @@ impl Scan {
 
     /// Computes the records' offsets and Lamport times in the same way as `apply`.
     fn add_originals(&mut self, placed: &EntryBatch, records: &[Undecoded], origin: LogId) -> io::Result<()> {
-        let (state, note) = self.reader.note(origin.index, &mut self.tables)?;
+        let (state, note) = self.reader.entry_note(origin.index, &mut self.tables)?;
         let mut accepted = (0_u32..).zip(records).collect::<Vec<_>>();
         accepted.retain(|(ordinal, _)| note.rejected.binary_search(ordinal).is_err());
         let mut topics = vec![None; placed.batch.names().len()];
         for (_, record) in &accepted {
             topics[record.topic].get_or_insert_with(|| {
                 let name = &placed.batch.names()[record.topic];
-                let topic = listed(&state, name)?;
+                let topic = non_queue_topic(&state, name)?;
                 let offset = topic.base_offset(origin.index, self.tables.as_ref())?;
                 Some((self.draft.locator.hash(name, topic.created_index), offset))
             });
@@ -169,7 +172,7 @@ impl Scan {
             checksum: topic.checksum(&placed.batch.bytes()[record.bytes.clone()]),
             lamport_gain: lamport.wrapping_sub(record.lamport),
             origin,
-            node: self.draft.node(&placed.batch.names()[record.node]),
+            node: self.draft.node_number(&placed.batch.names()[record.node]),
         };
         self.draft.add(topic, &row);
     }

@@ -14,11 +14,11 @@ use wiber_state::Topics;
 use crate::raft::BATCHES_IN_FLIGHT;
 
 /// A log in format 1 switches to format 2 before it exceeds this number of topics.
-const SWITCH_TOPICS: u64 = ClusterLimits::FORMAT_1.topics * 4 / 5;
+const FORMAT_2_TOPIC_THRESHOLD: u64 = ClusterLimits::FORMAT_1.topics * 4 / 5;
 
 /// Why the log switches its format.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Cause {
+pub(crate) enum SwitchCause {
     #[error("the founding of the cluster")]
     Founding,
     #[error("`limits` in cluster.yaml")]
@@ -29,7 +29,7 @@ pub(crate) enum Cause {
     Request(String),
 }
 
-impl From<&Record> for Cause {
+impl From<&Record> for SwitchCause {
     fn from(record: &Record) -> Self {
         let extras = record.extras();
         let request = match (&extras.work_op, extras.stream_op.as_deref()) {
@@ -52,9 +52,9 @@ pub(crate) enum FormatRequirement {
     None,
     /// Format 1 can store the batch, but format 2 is better. Either the batch writes to a conversation (a `dm:` topic),
     /// which format 1 cannot exempt from retention, or the cluster is near format 1's topic limit.
-    Preferred(Cause),
+    Preferred(SwitchCause),
     /// Format 1 cannot store some of the records.
-    Required(Cause),
+    Required(SwitchCause),
 }
 
 /// The topics that each of the latest batches creates. These batches may not be applied yet.
@@ -63,7 +63,7 @@ pub(crate) struct NewTopics(VecDeque<Vec<Arc<str>>>);
 
 impl NewTopics {
     /// Returns whether the next batch, `records`, requires or prefers log format 2.
-    pub(crate) fn demand(&mut self, records: &[Record], topics: &Topics) -> FormatRequirement {
+    pub(crate) fn format_requirement(&mut self, records: &[Record], topics: &Topics) -> FormatRequirement {
         if let Some(record) = records.iter().find(|record| record.extras.is_some()) {
             return FormatRequirement::Required(record.into());
         }
@@ -87,9 +87,9 @@ impl NewTopics {
         );
         let new: BTreeSet<_> = self.0.iter().flatten().filter(is_new).collect();
         match new.last() {
-            Some(name) if (topics.len() + new.len()) as u64 > SWITCH_TOPICS => {
-                FormatRequirement::Preferred(Cause::Request(format!(
-                    "the new topic {name}, because there are more than {SWITCH_TOPICS}"
+            Some(name) if (topics.len() + new.len()) as u64 > FORMAT_2_TOPIC_THRESHOLD => {
+                FormatRequirement::Preferred(SwitchCause::Request(format!(
+                    "the new topic {name}, because there are more than {FORMAT_2_TOPIC_THRESHOLD}"
                 )))
             }
             _ => FormatRequirement::None,
@@ -109,7 +109,7 @@ mod tests {
                 topic: format!("t{number}").into(),
                 ..Record::default()
             });
-            new_topics.demand(&records.collect::<Vec<_>>(), &Topics::default())
+            new_topics.format_requirement(&records.collect::<Vec<_>>(), &Topics::default())
         };
         assert_eq!(demand(0..4_000), FormatRequirement::None);
         assert_eq!(demand(0..4_000), FormatRequirement::None);

@@ -12,10 +12,10 @@ impl LogFormat {
     /// Returns the limits that apply to publishers, and their usage. If the log has format 1 and no member prevents a
     /// switch to format 2, returns the limits that will apply after the switch.
     pub(crate) fn limits(&self) -> LimitsStatus {
-        let would_switch = !self.is_format_2() && self.obstacle(2).is_none();
+        let would_switch = !self.is_format_2() && self.blocking_member(2).is_none();
         let state = self.state.read();
         let max = if would_switch {
-            self.configured()
+            self.configured_limits()
         } else {
             state.cluster_limits()
         };
@@ -37,7 +37,7 @@ impl LogFormat {
     pub(crate) fn ended_jobs(&self) -> Option<LimitUse> {
         let state = self.state.read();
         (state.log_format() >= JOBS_FORMAT).then(|| LimitUse {
-            used: state.ended_jobs(),
+            used: state.ended_job_count(),
             max: state.max_ended_jobs(),
         })
     }
@@ -58,7 +58,7 @@ impl LogFormat {
             .chain(limits.fixed())
             .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
             .map(|(name, LimitUse { used, max })| {
-                let way_out = match self.obstacle(2).filter(|_| !self.is_format_2()) {
+                let way_out = match self.blocking_member(2).filter(|_| !self.is_format_2()) {
                     Some(obstacle) => format!("more need log format 2, but {obstacle}"),
                     None if limits.fixed().any(|(fixed, _)| fixed == name) => {
                         "let jobs end, or cancel open and dead ones".to_owned()

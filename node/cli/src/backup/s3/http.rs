@@ -22,7 +22,7 @@ use crate::{
     runtime,
 };
 
-pub(super) const CHECKSUM: &str = "content-md5";
+pub(super) const CHECKSUM_HEADER: &str = "content-md5";
 /// A request may take this long, and a second more for each [`SLOWEST_BYTES_PER_S`] of its bodies.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SLOWEST_BYTES_PER_S: u64 = 256 << 10;
@@ -34,7 +34,7 @@ const MAX_IDLE: Duration = Duration::from_secs(15);
 
 type Connection = http1::SendRequest<Full<Bytes>>;
 
-/// The body of a request, with the value of [`CHECKSUM`].
+/// The body of a request, with the value of [`CHECKSUM_HEADER`].
 pub(super) type Upload<'a> = Option<(&'a Bytes, &'a str)>;
 
 pub(super) struct Http {
@@ -50,12 +50,12 @@ impl Http {
             tls,
             proxy,
             idle: Mutex::default(),
-            runtime: runtime::shared()?,
+            runtime: runtime::shared_runtime()?,
         })
     }
 
     /// Describes the sender of an answer. Without a tunnel, the answer can come from the proxy instead of the server.
-    pub(super) fn answerer(&self) -> String {
+    pub(super) fn responder_name(&self) -> String {
         match (&self.proxy, &self.tls) {
             (Some(proxy), None) => format!("the proxy {} or the server behind it", proxy.address()),
             _ => "the server".to_owned(),
@@ -81,7 +81,7 @@ impl Http {
             }
         }
         if let Some((_, checksum)) = upload {
-            request = request.header(CHECKSUM, checksum);
+            request = request.header(CHECKSUM_HEADER, checksum);
         }
         let body = upload.map(|(body, _)| body.clone()).unwrap_or_default();
         self.runtime.block_on(self.exchange(url, request.body(body)?))
@@ -132,7 +132,7 @@ impl Http {
             None => outside::connect(machine, port).await?,
         };
         let socket: Box<dyn Socket> = match &self.tls {
-            Some(tls) => outside::secure(socket, host, tls).await?,
+            Some(tls) => outside::tls_handshake(socket, host, tls).await?,
             None => Box::new(socket),
         };
         let (connection, driver) = http1::handshake(TokioIo::new(socket)).await?;

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use rusty_s3::Credentials;
 use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
 
-use super::profile::{Profile, variable};
-use crate::{backup::troubles::Troubles, runtime};
+use super::profile::{Profile, first_env_value};
+use crate::{backup::troubles::RecurringErrorReporter, runtime};
 
 /// How often a credentials file is read again. Also the pause before a failed source of credentials is retried.
 const FILE_PERIOD: Duration = Duration::from_secs(10);
@@ -28,27 +28,27 @@ const MAX_OUTPUT_BYTES: u64 = 64 << 10;
 
 pub(super) enum Keys {
     Environment(Credentials),
-    Profile(Arc<Renewed>),
+    Profile(Arc<RenewableCredentials>),
 }
 
-pub(super) struct Renewed {
+pub(super) struct RenewableCredentials {
     /// `(credentials, time at which to reload them)`.
     current: Mutex<(Credentials, Instant)>,
     /// When the last renewal ended. Locked during a renewal.
-    renewal: Mutex<(Option<Instant>, Troubles)>,
+    renewal: Mutex<(Option<Instant>, RecurringErrorReporter)>,
 }
 
 impl Keys {
     pub(super) fn find() -> anyhow::Result<Self> {
         let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
-        let values = names.map(|name| variable(&[name]));
+        let values = names.map(|name| first_env_value(&[name]));
         if values[..2].iter().any(Option::is_some) {
             let both = credentials(values)
                 .context("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, not only one of them");
             return both.map(Self::Environment);
         }
         let (current, renewal) = (Mutex::new(read()?), Mutex::default());
-        Ok(Self::Profile(Arc::new(Renewed { current, renewal })))
+        Ok(Self::Profile(Arc::new(RenewableCredentials { current, renewal })))
     }
 
     pub(super) fn current(&self) -> Credentials {
@@ -77,7 +77,7 @@ impl Keys {
     }
 }
 
-impl Renewed {
+impl RenewableCredentials {
     /// Reloads the credentials. If that fails, keeps the old credentials, because they may still be valid.
     fn renew(&self) {
         let (ended, troubles) = &mut *self.renewal.lock();
@@ -89,7 +89,7 @@ impl Renewed {
             self.current.lock().1 = Instant::now() + FILE_PERIOD;
         }
         *ended = Some(Instant::now());
-        troubles.note(
+        troubles.report_result(
             &renewed.context("cannot renew the credentials"),
             "the credentials are renewed",
         );
@@ -122,7 +122,7 @@ fn read() -> anyhow::Result<(Credentials, Instant)> {
         )
     })?;
     let output = runtime::block_on(async {
-        let ended = timeout(PROCESS_TIMEOUT, run(&command)).await;
+        let ended = timeout(PROCESS_TIMEOUT, run_credential_process(&command)).await;
         ended.ok().context("it has not ended within a minute")?
     });
     let parsed = output.and_then(|output| parse(&output, Utc::now()));
@@ -131,8 +131,8 @@ fn read() -> anyhow::Result<(Credentials, Instant)> {
     Ok((found, Instant::now() + period))
 }
 
-async fn run(line: &str) -> anyhow::Result<Vec<u8>> {
-    let words = words(line).context("a quotation mark is not closed")?;
+async fn run_credential_process(line: &str) -> anyhow::Result<Vec<u8>> {
+    let words = split_command_line(line).context("a quotation mark is not closed")?;
     let (program, arguments) = words.split_first().context("it is empty")?;
     let mut command = Command::new(program);
     command
@@ -149,7 +149,7 @@ async fn run(line: &str) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Splits a command line at the spaces outside quotes. No shell runs it, because a container may have none.
-fn words(line: &str) -> Option<Vec<String>> {
+fn split_command_line(line: &str) -> Option<Vec<String>> {
     let (mut words, mut word, mut quote, mut letters) =
         (Vec::new(), None::<String>, None, line.chars().peekable());
     while let Some(letter) = letters.next() {
@@ -199,10 +199,10 @@ mod tests {
     fn quotes_keep_a_word_together() {
         let line = r#""/my keys/get"  --as='a "b"' "" c\ d "\n\"""#;
         assert_eq!(
-            words(line).unwrap(),
+            split_command_line(line).unwrap(),
             ["/my keys/get", "--as=a \"b\"", "", "c d", "\\n\""]
         );
-        assert_eq!(words("get 'a"), None);
+        assert_eq!(split_command_line("get 'a"), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, env, fs, io::ErrorKind, path::PathBuf};
 use anyhow::Context as _;
 
 /// Returns the first of these environment variables that has a value.
-pub(super) fn variable(names: &[&str]) -> Option<String> {
+pub(super) fn first_env_value(names: &[&str]) -> Option<String> {
     names
         .iter()
         .find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
@@ -17,7 +17,7 @@ pub(super) struct Profile(BTreeMap<String, String>);
 
 impl Profile {
     pub(super) fn name() -> String {
-        variable(&["AWS_PROFILE"]).unwrap_or_else(|| "default".to_owned())
+        first_env_value(&["AWS_PROFILE"]).unwrap_or_else(|| "default".to_owned())
     }
 
     pub(super) fn read() -> anyhow::Result<Self> {
@@ -72,7 +72,7 @@ impl Profile {
 /// Reads the file whose path is in the environment variable `named_by`, or else the file `in_home` in the home folder. A
 /// missing file counts as empty.
 fn read_file(named_by: &str, in_home: &str) -> anyhow::Result<String> {
-    let named = variable(&[named_by]).map(PathBuf::from);
+    let named = first_env_value(&[named_by]).map(PathBuf::from);
     let Some(path) = named.clone().or_else(|| Some(env::home_dir()?.join(in_home))) else {
         return Ok(String::new());
     };

@@ -12,7 +12,7 @@ use tokio::{
 };
 use url::Url;
 
-use super::profile::variable;
+use super::profile::first_env_value;
 use crate::{backup::troubles::PermanentError, outside};
 
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,16 +36,16 @@ pub(super) struct Proxy {
 }
 
 /// Returns a hint to add to the error of a direct request, if the environment configures a proxy for other programs.
-pub(super) fn unused_hint() -> Option<String> {
+pub(super) fn unused_proxy_hint() -> Option<String> {
     let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
-    let name = names.find(|name| variable(&[name]).is_some())?;
+    let name = names.find(|name| first_env_value(&[name]).is_some())?;
     Some(format!(
         " ({name} is set, but a proxy is used only with --proxy or WIBER_S3_PROXY)"
     ))
 }
 
 impl Proxy {
-    pub(super) fn of(options: &ProxyOptions) -> anyhow::Result<Option<Self>> {
+    pub(super) fn from_options(options: &ProxyOptions) -> anyhow::Result<Option<Self>> {
         let text = options.proxy.as_deref().filter(|text| !text.is_empty());
         // Do not repeat the option's value in the error, because it may contain a password.
         let expected = "--proxy must look like http://proxy:3128, also for a server with HTTPS; percent-encode a password";

@@ -8,7 +8,7 @@ use hyper::{Response, header::RETRY_AFTER};
 use super::proxy::LOGIN_HINT;
 
 /// The error codes of transient failures, which are retried although some servers send them with a status below 500.
-const PASSING: [&str; 12] = [
+const TRANSIENT_CODES: [&str; 12] = [
     "BadDigest",
     "BandwidthLimitExceeded",
     "ConditionalRequestConflict",
@@ -47,14 +47,14 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn of(answer: &Response<Bytes>, answerer: &str, is_deletion: bool) -> Self {
+    pub(super) fn from_response(answer: &Response<Bytes>, answerer: &str, is_deletion: bool) -> Self {
         let (status, text) = (answer.status().as_u16(), String::from_utf8_lossy(answer.body()));
         let field = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
         let [code, message] = ["Code", "Message"].map(|name| field(name).unwrap_or_default());
         let cause = match status {
             404 if code == "NoSuchKey" || (code.is_empty() && is_deletion) => Cause::Missing,
             408 | 429 | 500 | 502.. => Cause::Passing,
-            _ if PASSING.iter().any(|passing| code.contains(passing)) => Cause::Passing,
+            _ if TRANSIENT_CODES.iter().any(|passing| code.contains(passing)) => Cause::Passing,
             _ if code.contains("Token") || matches!(code, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => {
                 Cause::Credentials
             }
@@ -110,7 +110,7 @@ mod tests {
                 .status(status)
                 .body(format!("<Code>{code}</Code>").into());
             assert_eq!(
-                Refusal::of(&answer.unwrap(), "the server", false).cause,
+                Refusal::from_response(&answer.unwrap(), "the server", false).cause,
                 cause,
                 "{status} {code}"
             );

@@ -16,7 +16,7 @@ use crate::{
 /// Longer input is refused. This is enough for the largest batch with JSON escapes in UTF-16.
 const MAX_INPUT_BYTES: u64 = 128 << 20;
 /// The fields that the cluster assigns. They are ignored, so that the output of `wiber history --json` is a batch.
-const ASSIGNED: [&str; 13] = [
+const CLUSTER_ASSIGNED_FIELDS: [&str; 13] = [
     "header_block",
     "more_headers",
     "offset",
@@ -56,16 +56,16 @@ struct Fields {
     end_key: bool,
     expect_key: Option<u64>,
     ttl: Option<String>,
-    #[serde(default, deserialize_with = "millis")]
+    #[serde(default, deserialize_with = "deserialize_millis")]
     ttl_ms: Option<u64>,
     delay: Option<String>,
-    #[serde(default, deserialize_with = "millis")]
+    #[serde(default, deserialize_with = "deserialize_millis")]
     delay_ms: Option<u64>,
     at: Option<String>,
 }
 
 /// Reads milliseconds. A fraction is rounded up.
-fn millis<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+fn deserialize_millis<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let read = |value| {
         wiber_protocol::quantity::json_rounded_up(&value)
             .ok_or_else(|| serde::de::Error::custom(format!("expected milliseconds from 0 up, not {value}")))
@@ -86,7 +86,7 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
         bytes.len() as u64 <= MAX_INPUT_BYTES,
         "a batch has at most 2 MiB of messages, unless limits.max_message is raised; split the input, or use `wiber import`"
     );
-    let text = String::from_utf8(PlainText::of_json().convert(&bytes, true)?)
+    let text = String::from_utf8(PlainText::for_json().convert(&bytes, true)?)
         .context("save the messages as UTF-8")?;
     let lines: Vec<&str> = text
         .lines()
@@ -131,7 +131,7 @@ impl Batch {
             .as_object_mut()
             .context("expected an object with `topic` and `text`")?;
         self.has_records |= object.contains_key("offset");
-        object.retain(|name, _| !ASSIGNED.contains(&name.as_str()));
+        object.retain(|name, _| !CLUSTER_ASSIGNED_FIELDS.contains(&name.as_str()));
         let fields: Fields = Fields::deserialize(&value).map_err(|error| with_field(error, &value))?;
         ensure!(
             fields.text.is_some() || fields.data.is_some() || fields.end_key,
@@ -145,7 +145,9 @@ impl Batch {
         let delay = match (fields.delay, fields.delay_ms, fields.at) {
             (None, ms, None) => ms.map(Delay::ForMs),
             (Some(span), None, None) => Some(Delay::ForMs(when::span_ms(&span).map_err(anyhow::Error::msg)?)),
-            (None, None, Some(time)) => Some(Delay::UntilUs(when::due(&time).map_err(anyhow::Error::msg)?)),
+            (None, None, Some(time)) => Some(Delay::UntilUs(
+                when::parse_due_time(&time).map_err(anyhow::Error::msg)?,
+            )),
             _ => bail!("give only one of `delay`, `delay_ms` and `at`"),
         };
         let content = RecordLine {

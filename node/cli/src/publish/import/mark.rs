@@ -11,7 +11,7 @@ use wiber_client::{Client, Consistency, Publish, Read, ReadFrom, TopicSettings};
 use crate::output::warn;
 
 /// The topic with the marks.
-pub(crate) const MARKS: &str = "_imports";
+pub(crate) const MARKS_TOPIC: &str = "_imports";
 
 #[derive(Default, Deserialize)]
 struct Mark {
@@ -30,7 +30,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub(super) fn of(fields: &Map<String, Value>) -> serde_json::Result<Self> {
+    pub(super) fn from_fields(fields: &Map<String, Value>) -> serde_json::Result<Self> {
         Ok(Self {
             // Serialise the fields again, so that the hash does not depend on how a tool has formatted the line.
             hash: blake3::hash(&serde_json::to_vec(fields)?).to_string(),
@@ -41,7 +41,7 @@ impl Line {
 }
 
 /// The records of one topic in the input.
-pub(super) struct Part {
+pub(super) struct TopicImport {
     topic: String,
     keys: [String; 2],
     first: Line,
@@ -57,18 +57,18 @@ pub(super) struct Part {
 }
 
 pub(super) async fn create_topic(client: &Client) -> anyhow::Result<()> {
-    if client.topic(MARKS).await?.is_none() {
+    if client.topic(MARKS_TOPIC).await?.is_none() {
         let settings = TopicSettings {
             keep_per_key: Some(1),
             description: "How far each `wiber import` has come".to_owned(),
             ..TopicSettings::default()
         };
-        client.create_topic(MARKS, settings).await?;
+        client.create_topic(MARKS_TOPIC, settings).await?;
     }
     Ok(())
 }
 
-impl Part {
+impl TopicImport {
     /// Looks up the earlier import with this `id` that began with the record `first`.
     pub(super) async fn find(client: &Client, topic: &str, first: &Line, id: &str) -> anyhow::Result<Self> {
         let keys =
@@ -91,7 +91,7 @@ impl Part {
                 .await
         };
         let oldest = one(Read::new(topic, ReadFrom::Offset(1)).limit(1)).await?;
-        let own = one(Read::value(MARKS, &part.keys[0])).await?;
+        let own = one(Read::value(MARKS_TOPIC, &part.keys[0])).await?;
         part.mark_offset = own.as_ref().map_or(0, |mark| mark.offset);
         let covers = |mark: Mark| {
             mark.first.offset < first.offset
@@ -99,7 +99,7 @@ impl Part {
                 && (mark.first.ts..=mark.last.ts).contains(&first.ts)
         };
         let found = match own {
-            None if oldest.is_some() => one(Read::value(MARKS, &part.keys[1]))
+            None if oldest.is_some() => one(Read::value(MARKS_TOPIC, &part.keys[1]))
                 .await?
                 .filter(|mark| serde_json::from_str(&mark.text).is_ok_and(covers)),
             own => own,
@@ -175,7 +175,7 @@ impl Part {
         let [own, newest] = self
             .keys
             .each_ref()
-            .map(|key| Publish::new(MARKS, mark.to_string()).key(key));
+            .map(|key| Publish::new(MARKS_TOPIC, mark.to_string()).key(key));
         [own.expect_key(self.mark_offset), newest]
     }
 }

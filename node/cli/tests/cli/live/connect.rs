@@ -4,7 +4,7 @@ use wiber_client::{Client, ClientOptions, GroupOptions, Publish, SubscribeStart}
 
 use crate::{
     cluster::{Cluster, TIMEOUT},
-    library::in_time,
+    library::with_timeout,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,7 +26,7 @@ async fn one_address_is_enough_for_groups_and_for_failover() {
         .unwrap();
     let group = GroupOptions::new().start(SubscribeStart::Beginning);
     let mut member = client.join("t", "g", group).unwrap();
-    assert_eq!(in_time(member.next_record()).await.unwrap().text, "hi");
+    assert_eq!(with_timeout(member.next_record()).await.unwrap().text, "hi");
 
     let error = Client::connect(cluster.address(given).to_string())
         .await

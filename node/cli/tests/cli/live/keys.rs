@@ -9,7 +9,7 @@ use wiber_client::{
 
 use crate::{
     cluster::{Cluster, TIMEOUT},
-    library::{all, client, in_time, kill_leader},
+    library::{client, kill_leader, read_all, with_timeout},
 };
 
 /// Creates the table `t`, and publishes a record for each letter with the letter as its key.
@@ -32,7 +32,7 @@ async fn the_newest_records_are_counted_across_gaps_and_pages() {
             let read = Read::new("t", ReadFrom::Last)
                 .limit(count as u64)
                 .max_bytes(page_bytes);
-            let offsets: Vec<u64> = all(&client, read)
+            let offsets: Vec<u64> = read_all(&client, read)
                 .await
                 .iter()
                 .map(|record| record.offset)
@@ -73,7 +73,7 @@ async fn batches_and_a_copy_of_the_table_survive_the_loss_of_the_leader() {
     let mut changes = client.subscribe_to(&Subscribe::new("t").table()).unwrap();
     let mut copy = BTreeMap::new();
     let mut apply = async || {
-        let event = in_time(changes.next_detailed()).await;
+        let event = with_timeout(changes.next_detailed()).await;
         if let Detailed::Record(record) = &event {
             copy.insert(record.key.clone().unwrap(), (**record).clone());
         }
@@ -112,7 +112,7 @@ async fn a_subscription_follows_a_topic_that_begins_at_one_again() {
             return record.offset;
         }
     };
-    assert_eq!(in_time(next_offset()).await, 3);
+    assert_eq!(with_timeout(next_offset()).await, 3);
     client.delete_topic("t").await.unwrap();
     let op = TopicOp::Create {
         settings: TopicSettings::default(),
@@ -120,5 +120,5 @@ async fn a_subscription_follows_a_topic_that_begins_at_one_again() {
     };
     client.change_topic(&TopicChange::new("t", op)).await.unwrap();
     client.send(&Publish::new("t", "new")).await.unwrap();
-    assert_eq!(in_time(next_offset()).await, 1);
+    assert_eq!(with_timeout(next_offset()).await, 1);
 }

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, TIMEOUT, wait_for};
 
 impl Cluster {
     #[track_caller]
-    pub(crate) fn refuses(&self, line: &str, expected_code: i32, expected: &str) {
+    pub(crate) fn expect_refusal(&self, line: &str, expected_code: i32, expected: &str) {
         let (code, _, errors) = self.run(&line.split(' ').collect::<Vec<_>>());
         assert!(
             code == Some(expected_code) && errors.contains(expected),
@@ -29,28 +29,28 @@ fn a_topic_is_created_changed_purged_and_deleted() {
             "topics create t --max-age 1h --max-bytes 10MiB --max-records 3 --discard new --deny-delete";
         assert_eq!(cluster.ok(create), "created t\n");
     }
-    cluster.refuses("topics create t", 1, "topic_exists");
-    cluster.refuses("topics set t", 2, "at least one setting");
-    cluster.refuses("topics set t --max-age 7", 2, "such as 30s");
+    cluster.expect_refusal("topics create t", 1, "topic_exists");
+    cluster.expect_refusal("topics set t", 2, "at least one setting");
+    cluster.expect_refusal("topics set t --max-age 7", 2, "such as 30s");
     assert_eq!(cluster.publish_lines(&["t"], b"a\nb\nc").0, Some(0));
-    cluster.refuses("pub t d", 1, "topic_full");
-    cluster.refuses("topics delete t --yes", 1, "delete_denied");
+    cluster.expect_refusal("pub t d", 1, "topic_full");
+    cluster.expect_refusal("topics delete t --yes", 1, "delete_denied");
     cluster.ok("topics set t --deny-delete no --max-records none");
     let shown = cluster.ok("topics show t");
     assert!(
         shown.contains("1h\nmax-bytes       10MiB\nmax-records     none\n"),
         "{shown}"
     );
-    cluster.refuses("topics purge t", 2, "--yes");
-    cluster.refuses("topics delete t", 2, "--yes");
-    cluster.refuses("topics delete * --yes", 2, "pattern");
+    cluster.expect_refusal("topics purge t", 2, "--yes");
+    cluster.expect_refusal("topics delete t", 2, "--yes");
+    cluster.expect_refusal("topics delete * --yes", 2, "pattern");
     assert_eq!(
         cluster.ok("topics purge t --before 2 --yes"),
         "purged t: 1 record removed\n"
     );
     let delete = "topics delete t --yes --id once --json";
     assert!(cluster.ok(delete).contains(r#""removed":2"#));
-    cluster.refuses("topics show t", 1, "no topic");
+    cluster.expect_refusal("topics show t", 1, "no topic");
     cluster.ok("pub t again");
     cluster.ok(delete);
     assert_eq!(cluster.ok("history t -f %o=%s"), "4=again");
@@ -68,7 +68,7 @@ fn keys_are_read_as_values_and_tables_and_gaps_are_skipped_silently() {
         cluster.publish_lines(&["t", "--key", "c"], b"3\n4\n 5 ").0,
         Some(0)
     );
-    cluster.refuses("pub t --key c --expect-key 4 x", 1, "has offset 5");
+    cluster.expect_refusal("pub t --key c --expect-key 4 x", 1, "has offset 5");
     cluster.ok("pub t --key a --end-key --expect-key 1");
     for (line, expected) in [
         ("history t --key c", "c=5,"),
@@ -109,7 +109,7 @@ fn a_message_expires_arrives_later_or_is_cancelled() {
         (cluster.ok("history t -f %s") == "later").then_some(())
     });
     assert_eq!(cluster.ok("cancel t m"), "cancelled m of t\n");
-    cluster.refuses("cancel t m", 1, "not_delayed");
+    cluster.expect_refusal("cancel t m", 1, "not_delayed");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_batch_is_stored_once_or_not_at_all() {
     let batch = |expect: u64| {
         cluster.batch(&json!([{"topic": "a", "text": "1"}, {"topic": "b", "text": "2", "expect": expect}]))
     };
-    cluster.refuses(&batch(7), 1, "nothing was stored: message 2: offset_mismatch");
+    cluster.expect_refusal(&batch(7), 1, "nothing was stored: message 2: offset_mismatch");
     assert_eq!(cluster.ok("topics"), "no topics\n");
     let line = batch(0) + " --id x";
     assert!(cluster.ok(&line).starts_with("published x-1 offset 1"));
@@ -127,7 +127,7 @@ fn a_batch_is_stored_once_or_not_at_all() {
         "duplicate x-1 offset 1\nduplicate x-2 offset 1\n"
     );
     cluster.ok("pub a 1 --id y-1");
-    cluster.refuses(&(batch(1) + " --id y"), 1, "already_stored y-1");
+    cluster.expect_refusal(&(batch(1) + " --id y"), 1, "already_stored y-1");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn direct_messages_are_sent_listed_and_read_also_without_room_for_markers() {
         }
         assert!(cluster.ok("dm read a:> bob --local").ends_with(" bob: hi\n"));
         assert_eq!([unread_of("bob"), unread_of("a:>")], unread[..2]);
-        cluster.refuses(
+        cluster.expect_refusal(
             "dm read a:> bob",
             unread[2],
             if limits.is_empty() {

@@ -3,9 +3,9 @@
 use std::fs;
 
 use super::{
-    Cluster, DOCUMENT, STRICT, TIMEOUT,
+    Cluster, DISTRUST_LOOPBACK, RIGHTS_DOCUMENT, TIMEOUT,
     nats::{request, start_for_streams},
-    table::{cells, may},
+    table::{cells, is_allowed},
     wait_for,
 };
 
@@ -14,7 +14,7 @@ use super::{
 ///
 /// `POST /restore` is among them because the table's request is empty. Only a request that begins or aborts a restore
 /// gets a line.
-const ROUTINE: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
+const UNAUDITED_REQUESTS: &str = "FORMAT,LEADER,WORKER,CRASHED,OUTLINE,FIGURES,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,STEP,CHILDREN,SIGNAL,JOB orders.eu any,SEARCH orders.eu --name,\
     PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,CONVERSATIONS,MARK,NEWS,REMOVED,RELAY,SCHEDULES,TOPICS,GROUPS,POST /nats/,POST /restore";
 
 /// Reads the first node's audit lines, without their times and colours.
@@ -27,7 +27,7 @@ impl Lines<'_> {
     /// Returns the audit lines since the last call. To find their end, the function deletes a topic and reads up to
     /// that deletion's line.
     async fn take(&mut self) -> Vec<String> {
-        assert!(may(self.cluster, "ops", "client", "TOPIC mark --delete").await);
+        assert!(is_allowed(self.cluster, "ops", "client", "TOPIC mark --delete").await);
         let is_mark = |line: &String| line.starts_with("delete topic object=mark ");
         let mut lines = wait_for("the mark", TIMEOUT, || {
             let text = fs::read_to_string(self.cluster.node_folder(0).join("logs/console.log")).ok()?;
@@ -57,18 +57,23 @@ impl Lines<'_> {
 
 #[tokio::test]
 async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
-    let cluster = Cluster::start_secure(1, STRICT);
+    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
     let mut lines = Lines {
         cluster: &cluster,
         taken: 0,
     };
-    let table = DOCUMENT.lines().skip_while(|line| !line.starts_with("| port |"));
+    let table = RIGHTS_DOCUMENT
+        .lines()
+        .skip_while(|line| !line.starts_with("| port |"));
     let rows = table.skip(2).take_while(|line| !line.is_empty()).map(cells);
     for row in rows.filter(|row| matches!(row[0], "client" | "admin")) {
         let (port, request) = (row[0], row[1]);
         let is_read = request.starts_with("GET ") && request != "GET /backup";
-        let is_routine = is_read || ROUTINE.split(',').any(|start| request.starts_with(start));
-        assert!(may(&cluster, "node", port, request).await);
+        let is_routine = is_read
+            || UNAUDITED_REQUESTS
+                .split(',')
+                .any(|start| request.starts_with(start));
+        assert!(is_allowed(&cluster, "node", port, request).await);
         let parts: &[_] = if is_routine {
             &[]
         } else {
@@ -88,7 +93,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
                 "client" => "metrics",
                 _ => "shop",
             };
-            assert!(!may(&cluster, user, port, request).await);
+            assert!(!is_allowed(&cluster, user, port, request).await);
             lines
                 .expect(
                     request,
@@ -101,7 +106,7 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
 
 #[tokio::test]
 async fn a_declaration_that_changes_nothing_leaves_no_line_and_refusals_are_limited() {
-    let mut cluster = Cluster::start_secure(1, STRICT);
+    let mut cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
     let mut lines = Lines {
         cluster: &cluster,
         taken: 0,
@@ -128,11 +133,11 @@ async fn a_declaration_that_changes_nothing_leaves_no_line_and_refusals_are_limi
             &["purge topic", "outcome=done messages=1", "key=…"],
         ),
     ] {
-        assert!(may(&cluster, "admin", "client", request).await);
+        assert!(is_allowed(&cluster, "admin", "client", request).await);
         lines.expect(request, parts).await;
     }
     for _ in 0..25 {
-        assert!(!may(&cluster, "shop", "client", "TOPIC t --delete").await);
+        assert!(!is_allowed(&cluster, "shop", "client", "TOPIC t --delete").await);
     }
     assert_eq!(lines.take().await.len(), 20);
     cluster.stop(0);

@@ -2,16 +2,16 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
-use super::{Cluster, STRICT, TIMEOUT, wait_for};
+use super::{Cluster, DISTRUST_LOOPBACK, TIMEOUT, wait_for};
 
 #[test]
 fn keys_are_private_and_a_later_node_gets_a_certificate_of_the_same_ca() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.ok("certs");
     let kept =
         ["certs/ca.pem", "certs/node-n1.key", "certs/time.key"].map(|file| (file, cluster.text_of(file)));
     cluster.configure_nodes(2);
-    cluster.configure(&format!(
+    cluster.append_config(&format!(
         "tls: {{ dir: certs }}\nusers:\n{}",
         cluster.ok("certs --user 007")
     ));
@@ -30,14 +30,14 @@ fn keys_are_private_and_a_later_node_gets_a_certificate_of_the_same_ca() {
     cluster.start();
     cluster.configure_nodes(3);
     fs::remove_file(cluster.path("certs/ca.key")).unwrap();
-    cluster.fails("certs", 1, "ca.key is missing");
-    cluster.fails("certs --user ../x", 2, "a user's name");
+    cluster.expect_failure("certs", 1, "ca.key is missing");
+    cluster.expect_failure("certs --user ../x", 2, "a user's name");
 }
 
 #[test]
 fn a_node_names_what_is_wrong_with_its_certificate_and_the_command_repairs_it() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("tls: { dir: certs }\n");
+    let mut cluster = Cluster::configure(1);
+    cluster.append_config("tls: { dir: certs }\n");
     let refuses = |cluster: &mut Cluster, expected: &str| {
         cluster.start_node(0);
         assert_eq!(cluster.wait_for_exit(0).code(), Some(2));
@@ -63,8 +63,8 @@ fn a_node_names_what_is_wrong_with_its_certificate_and_the_command_repairs_it() 
 
 #[test]
 fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
-    let mut cluster = Cluster::of(2);
-    cluster.configure("tls: { dir: first }\n");
+    let mut cluster = Cluster::configure(2);
+    cluster.append_config("tls: { dir: first }\n");
     cluster.ok("certs --days 5");
     cluster.start_node(0);
     let warns = |cluster: &Cluster, at, text: &str| {
@@ -84,7 +84,7 @@ fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
     assert_eq!(left_s.div_ceil(86_400), 5);
     cluster.edit_config("first", "second");
     cluster.ok("certs");
-    cluster.fails("pub t x", 1, "signed by another CA");
+    cluster.expect_failure("pub t x", 1, "signed by another CA");
     // Make n2 trust both CAs. Then n2 accepts n1's certificate, and it must be n1 that refuses the connection.
     fs::write(
         cluster.path("second/ca.pem"),
@@ -102,8 +102,8 @@ fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
 
 #[test]
 fn an_expiring_ca_of_a_bundle_and_an_expiring_intermediate_are_named() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("tls: { dir: certs }\n");
+    let mut cluster = Cluster::configure(1);
+    cluster.append_config("tls: { dir: certs }\n");
     cluster.ok("certs");
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
     let in_days = |days: u64| now + std::time::Duration::from_hours(24 * days);
@@ -136,11 +136,11 @@ fn an_expiring_ca_of_a_bundle_and_an_expiring_intermediate_are_named() {
 
 #[test]
 fn a_running_cluster_turns_tls_on_node_by_node() {
-    const OPTIONAL: &str = ", optional: true";
+    const OPTIONAL_TLS: &str = ", optional: true";
     let mut cluster = Cluster::start(3);
-    cluster.secure(STRICT);
-    cluster.fails("pub t x --user admin", 1, "does not offer TLS");
-    for (old, new) in [(STRICT, OPTIONAL), (OPTIONAL, "")] {
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
+    cluster.expect_failure("pub t x --user admin", 1, "does not offer TLS");
+    for (old, new) in [(DISTRUST_LOOPBACK, OPTIONAL_TLS), (OPTIONAL_TLS, "")] {
         cluster.edit_config(old, new);
         for at in 0..3 {
             cluster.stop(at);

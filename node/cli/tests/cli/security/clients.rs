@@ -9,12 +9,12 @@ use std::{
 use wiber_client::{Client, ConnectError, Connector, GroupOptions, Publish, PublishError, RecordLine};
 use wiber_testkit::PortBlock;
 
-use super::STRICT;
+use super::DISTRUST_LOOPBACK;
 use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, node_binary, wait_for};
 
 #[test]
 fn every_command_works_with_a_password_and_says_why_it_fails_without() {
-    let cluster = Cluster::start_secure(3, STRICT);
+    let cluster = Cluster::start_secure(3, DISTRUST_LOOPBACK);
     std::fs::write(cluster.path("lines"), "a\nb\n").unwrap();
     cluster.ok("pub orders.eu hello --user shop");
     for line in [
@@ -49,24 +49,24 @@ fn every_command_works_with_a_password_and_says_why_it_fails_without() {
         "backup other",
         "bench",
     ] {
-        cluster.fails(line, 1, "unauthorized: this node requires a user");
-        cluster.fails(
+        cluster.expect_failure(line, 1, "unauthorized: this node requires a user");
+        cluster.expect_failure(
             &format!("{line} --user admin --password-file certs/user-shop.password"),
             1,
             "unauthorized: wrong",
         );
-        cluster.fails(&format!("{line} --user shop"), 1, "forbidden: the user shop");
+        cluster.expect_failure(&format!("{line} --user shop"), 1, "forbidden: the user shop");
     }
-    cluster.fails("topics --user nobody", 2, "needs a password");
-    cluster.fails("topics --user shop:secret", 2, "the user shop needs a password");
-    cluster.fails("topics --tls-ca lines", 2, "expected a certificate");
+    cluster.expect_failure("topics --user nobody", 2, "needs a password");
+    cluster.expect_failure("topics --user shop:secret", 2, "the user shop needs a password");
+    cluster.expect_failure("topics --tls-ca lines", 2, "expected a certificate");
 }
 
 #[tokio::test]
 async fn the_library_sends_large_requests_and_does_not_retry_a_denial() {
-    let cluster = Cluster::start_secure(1, STRICT);
+    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
     let connect = |connector| Client::connect_secure(cluster.address(0).to_string(), connector);
-    let as_user = |user| connect(cluster.stranger().login(cluster.credentials(user)));
+    let as_user = |user| connect(cluster.anonymous_connector().login(cluster.credentials(user)));
     let (shop, admin) = (as_user("shop").await.unwrap(), as_user("admin").await.unwrap());
     let options = GroupOptions::new().start(wiber_client::SubscribeStart::Beginning);
     let echo = async |request: RecordLine| Some(request.text);
@@ -89,8 +89,8 @@ async fn the_library_sends_large_requests_and_does_not_retry_a_denial() {
 
 #[test]
 fn idle_strangers_do_not_lock_users_out() {
-    let mut cluster = Cluster::of(1);
-    cluster.secure(STRICT);
+    let mut cluster = Cluster::configure(1);
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
     cluster.limit_open_files(256);
     cluster.start_node(0);
     cluster.wait_until_ready();
@@ -105,8 +105,8 @@ fn idle_strangers_do_not_lock_users_out() {
 
 #[test]
 fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
-    let mut cluster = Cluster::of(1);
-    cluster.secure(STRICT);
+    let mut cluster = Cluster::configure(1);
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
     cluster.edit_config(
         "monitor: true",
         "monitor: true, publish: [lobby, mails], manage: [mails]",
@@ -176,7 +176,7 @@ fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
 }
 
 /// A shell script that runs in its own namespaces, so that the node ends with the script.
-const TWO_ADDRESSES: &str = r#"
+const TWO_ADDRESSES_SCRIPT: &str = r#"
     set -e
     ip link set lo up
     ip address add 10.61.0.1/32 dev lo
@@ -227,9 +227,9 @@ async fn off_loopback_the_library_gives_its_password_only_to_a_node_with_users_a
             .arg("off_loopback_the_library");
         return assert!(!has_namespaces() || again.status().unwrap().success());
     }
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.edit_config("host: 127.0.0.1", "host: 10.61.0.1, listen: 0.0.0.0");
-    cluster.secure("");
+    cluster.enable_tls_and_users("");
     let (connector, port) = (
         Connector::default().login(cluster.credentials("shop")),
         cluster.port(0),
@@ -295,13 +295,13 @@ fn only_a_loopback_address_is_trusted() {
     if !has_namespaces() {
         return;
     }
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::configure(1);
     cluster.edit_config("host: 127.0.0.1", "host: 10.61.0.1, listen: 0.0.0.0");
-    cluster.secure("");
+    cluster.enable_tls_and_users("");
     let script = [
         "sh",
         "-c",
-        TWO_ADDRESSES,
+        TWO_ADDRESSES_SCRIPT,
         env!("CARGO_BIN_EXE_wiber"),
         &cluster.port(0).to_string(),
     ];

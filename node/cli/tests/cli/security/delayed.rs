@@ -2,11 +2,11 @@
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::{Cluster, STRICT};
+use super::{Cluster, DISTRUST_LOOPBACK};
 
 #[tokio::test]
 async fn only_the_delayed_job_of_another_user_needs_manage() {
-    let cluster = Cluster::start_secure(1, STRICT);
+    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
     let enqueue = |id| format!("ENQUEUE orders.eu 1 --id {id} --delay 3600000\nx");
     let cancel_at_once = enqueue("own") + "\nCANCEL orders.eu own --id change";
     for (user, commands, expected) in [
@@ -37,7 +37,7 @@ async fn only_the_delayed_job_of_another_user_needs_manage() {
             r#"OK steered {"count":1"#,
         ),
     ] {
-        let connector = cluster.stranger().login(cluster.credentials(user));
+        let connector = cluster.anonymous_connector().login(cluster.credentials(user));
         let mut stream = connector
             .open_and_log_in("127.0.0.1", cluster.port(0))
             .await

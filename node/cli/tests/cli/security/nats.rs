@@ -7,10 +7,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Cluster, STRICT, TIMEOUT};
+use super::{Cluster, DISTRUST_LOOPBACK, TIMEOUT};
 
 /// Connects and reads `INFO`.
-async fn greeted(cluster: &Cluster) -> (TcpStream, Value) {
+async fn connect_and_read_info(cluster: &Cluster) -> (TcpStream, Value) {
     let mut stream = BufReader::new(
         TcpStream::connect(cluster.nats_address(0))
             .await
@@ -23,8 +23,8 @@ async fn greeted(cluster: &Cluster) -> (TcpStream, Value) {
 }
 
 /// Starts TLS after the server's `INFO`. The library starts TLS at once, so a relay in between removes the `INFO`.
-async fn with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Unpin {
-    let (mut node, _) = greeted(cluster).await;
+async fn connect_with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Unpin {
+    let (mut node, _) = connect_and_read_info(cluster).await;
     let relay = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let port = relay.local_addr().expect("an address").port();
     tokio::spawn(async move {
@@ -32,7 +32,7 @@ async fn with_tls(cluster: &Cluster) -> impl AsyncRead + AsyncWrite + Unpin {
         tokio::io::copy_bidirectional(&mut client, &mut node).await
     });
     cluster
-        .stranger()
+        .anonymous_connector()
         .open("127.0.0.1", port)
         .await
         .expect("a handshake")
@@ -59,9 +59,9 @@ async fn answers(mut stream: impl AsyncRead + AsyncWrite + Unpin, lines: &str) -
 
 #[tokio::test]
 async fn a_nats_client_needs_tls_a_password_and_rights() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.secure(STRICT);
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
     cluster.start_node(0);
     cluster.wait_until_ready();
     let connect = |user: &str, owner: &str| {
@@ -72,14 +72,14 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
         )
     };
 
-    let (plain, info) = greeted(&cluster).await;
+    let (plain, info) = connect_and_read_info(&cluster).await;
     assert_eq!([&info["tls_required"], &info["auth_required"]], [true, true]);
     let refused = ["-ERR 'Authorization Violation'"];
     assert_eq!(answers(plain, &connect("admin", "admin")).await, refused);
     let unfinished = format!("PUB orders.eu 1000000\n{}", "x".repeat(100_000));
     for first in ["SUB > 1", &unfinished, "CONNECT {}", &connect("admin", "shop")] {
         assert_eq!(
-            answers(with_tls(&cluster).await, first).await,
+            answers(connect_with_tls(&cluster).await, first).await,
             refused,
             "{first:.80}"
         );
@@ -88,7 +88,7 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
     let violation = |what: &str| format!("-ERR 'Permissions Violation for {what}'");
     let shop = connect("shop", "shop") + "\nPUB orders.eu 0\n\nPUB wages 0\n\nPUB orders.eu _INBOX.other 0\n";
     assert_eq!(
-        answers(with_tls(&cluster).await, &shop).await,
+        answers(connect_with_tls(&cluster).await, &shop).await,
         [
             violation("Publish to \"wages\""),
             violation("Publish with Reply of \"_INBOX.other\"")
@@ -101,15 +101,15 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
         connect("admin", "admin")
     );
     assert_eq!(
-        answers(with_tls(&cluster).await, &billing).await,
+        answers(connect_with_tls(&cluster).await, &billing).await,
         [violation("Subscription to \"orders.>\"")]
     );
 }
 
 pub(super) fn start_for_streams() -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.secure(STRICT);
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
     cluster.edit_config(
         r#"publish: ["orders.*"]"#,
         r#"publish: ["orders.*", "R"], subscribe: ["_INBOX.>", "R"]"#,
@@ -144,7 +144,7 @@ pub(super) async fn request_with_inbox(
         "CONNECT {connect}\nSUB {inbox} 1\nHPUB {subject} {inbox} {header_bytes} {}\n{body}\n",
         body.len()
     );
-    let mut stream = BufReader::new(with_tls(cluster).await);
+    let mut stream = BufReader::new(connect_with_tls(cluster).await);
     stream
         .write_all(request.as_bytes())
         .await

@@ -34,7 +34,7 @@ impl Session {
     }
 
     /// Returns how many of the connections answer.
-    fn answers(&mut self) -> usize {
+    fn answering_count(&mut self) -> usize {
         let answers = |socket: &mut BufReader<TcpStream>| {
             socket.get_mut().write_all(b"PING\r\n").is_ok()
                 && socket
@@ -47,9 +47,9 @@ impl Session {
 }
 
 fn start() -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.secure("");
+    cluster.enable_tls_and_users("");
     cluster.start_node(0);
     cluster.wait_until_ready();
     cluster
@@ -70,7 +70,12 @@ fn only_the_connections_of_changed_logins_end() {
     cluster.edit_config(&old, &both);
     assert_eq!(cluster.ok("reload"), "n1: reloaded\n");
     sessions.push(Session::open(&cluster, "shop.next"));
-    let mut answers = || sessions.iter_mut().map(Session::answers).collect::<Vec<_>>();
+    let mut answers = || {
+        sessions
+            .iter_mut()
+            .map(Session::answering_count)
+            .collect::<Vec<_>>()
+    };
     assert_eq!(answers(), [2; 5]);
     cluster.edit_config(&both, new);
     cluster.edit_config("  - { name: billing", "#");
@@ -78,7 +83,7 @@ fn only_the_connections_of_changed_logins_end() {
     wait_for("the node reads the file by itself", TIMEOUT, || {
         (answers() == [0, 0, 0, 2, 2]).then_some(())
     });
-    assert_eq!(Session::open(&cluster, "shop").answers(), 0);
+    assert_eq!(Session::open(&cluster, "shop").answering_count(), 0);
 }
 
 #[test]
@@ -119,7 +124,7 @@ fn a_wrong_file_changes_nothing_and_is_reported() {
                 .contains(reason)
         );
         metric("\nwiber_reload_failed 1");
-        assert_eq!(session.answers(), 2);
+        assert_eq!(session.answering_count(), 2);
         fs::write(cluster.path(file), right).unwrap();
         metric("\nwiber_reload_failed 0");
     }
@@ -128,8 +133,9 @@ fn a_wrong_file_changes_nothing_and_is_reported() {
 #[test]
 fn limits_and_certificates_change_at_once() {
     let cluster = start();
-    cluster
-        .configure("limits: { max_message: 4B, max_topics: 7 }\nretention: { max_age: 24h }\nnetwork: wan\n");
+    cluster.append_config(
+        "limits: { max_message: 4B, max_topics: 7 }\nretention: { max_age: 24h }\nnetwork: wan\n",
+    );
     cluster.ok("certs --renew --days 3");
     assert!(cluster.ok("reload").ends_with("wait for a restart: network\n"));
     assert_eq!(

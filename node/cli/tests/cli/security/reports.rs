@@ -5,16 +5,19 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Cluster, STRICT, TIMEOUT, subjects::Client};
+use super::{Cluster, DISTRUST_LOOPBACK, TIMEOUT, subjects::Client};
 
 const SECRET: &str = "s3cret";
-const GROUP: &str = "/groups?topic=orders.eu&group=bills";
-const LIFE: &str = "/life?topic=orders.eu&offset=1";
+const GROUP_REPORT_PATH: &str = "/groups?topic=orders.eu&group=bills";
+const LIFE_REPORT_PATH: &str = "/life?topic=orders.eu&offset=1";
 
 /// Returns the answer to a GET, up to its end or to the first `until`.
 async fn get(cluster: &Cluster, user: &str, path: &str, until: &str) -> String {
     let login = cluster.credentials(user).to_header();
-    let opened = cluster.stranger().open("127.0.0.1", cluster.port(0) + 100).await;
+    let opened = cluster
+        .anonymous_connector()
+        .open("127.0.0.1", cluster.port(0) + 100)
+        .await;
     let mut stream = opened.expect("a connection");
     let head = format!("host: localhost\r\nauthorization: {login}\r\nconnection: close\r\n");
     let sent = stream
@@ -36,8 +39,8 @@ async fn get(cluster: &Cluster, user: &str, path: &str, until: &str) -> String {
 
 #[tokio::test]
 async fn a_monitor_sees_no_key_header_body_or_error() {
-    let cluster = Cluster::start_secure(1, STRICT);
-    let mut admin = Client::of(&cluster, "admin").await;
+    let cluster = Cluster::start_secure(1, DISTRUST_LOOPBACK);
+    let mut admin = Client::connect_as(&cluster, "admin").await;
     let publish = format!("PUBLISH orders.eu 6 --id m-{{}} --key {SECRET} --header h={SECRET}\n{SECRET}");
     for command in [
         &format!("GROUP orders.eu bills --set --order key --on-exhausted hold --keys {SECRET} --lanes 1"),
@@ -61,7 +64,7 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
     assert!(rejected.starts_with("OK"), "{rejected}");
     assert!(admin.ask("PULL orders.eu bills").await.starts_with("OK pulled 0"));
 
-    for path in [GROUP, LIFE] {
+    for path in [GROUP_REPORT_PATH, LIFE_REPORT_PATH] {
         let answer = get(&cluster, "admin", path, SECRET).await;
         assert!(answer.contains(SECRET), "{path}: {answer}");
     }
@@ -77,19 +80,22 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
         "/events",
     ];
     for user in ["metrics", "ops"] {
-        for path in documents.into_iter().chain([GROUP, "/groups?topic=orders.eu"]) {
+        for path in documents
+            .into_iter()
+            .chain([GROUP_REPORT_PATH, "/groups?topic=orders.eu"])
+        {
             let answer = get(&cluster, user, path, "answered orders.eu").await;
             assert!(
                 answer.starts_with("HTTP/1.1 200") && !answer.contains(SECRET),
                 "{user}, {path}: {answer}"
             );
         }
-        let queues = Client::of(&cluster, user).await.ask("QUEUES").await;
+        let queues = Client::connect_as(&cluster, user).await.ask("QUEUES").await;
         assert!(queues.contains(r#""keys":"…""#), "{queues}");
-        let parked = get(&cluster, user, GROUP, SECRET).await;
+        let parked = get(&cluster, user, GROUP_REPORT_PATH, SECRET).await;
         assert!(parked.contains(r#""parked":[{"key":"","waiting":1"#), "{parked}");
         assert!(
-            get(&cluster, user, LIFE, SECRET)
+            get(&cluster, user, LIFE_REPORT_PATH, SECRET)
                 .await
                 .starts_with("HTTP/1.1 403")
         );
@@ -99,7 +105,7 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
         ("ops", "QUEUE orders.new --order key"),
         ("ops", "GROUP orders.eu bills --set --order key"),
     ] {
-        let answer = Client::of(&cluster, user).await.ask(command).await;
+        let answer = Client::connect_as(&cluster, user).await.ask(command).await;
         assert!(answer.contains(r#""keys":"…""#), "{command}: {answer}");
     }
     assert!(admin.ask("QUEUES").await.contains(SECRET));

@@ -2,12 +2,12 @@
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::{Cluster, STRICT};
+use super::{Cluster, DISTRUST_LOOPBACK};
 
 #[tokio::test]
 async fn a_child_needs_the_rights_of_its_queue_and_a_signal_those_of_its_job() {
-    let mut cluster = Cluster::of(1);
-    cluster.secure(STRICT);
+    let mut cluster = Cluster::configure(1);
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
     cluster.edit_config(
         r#"manage: ["orders.*"]"#,
         r#"subscribe: ["orders.*"], publish: [parts]"#,
@@ -16,7 +16,7 @@ async fn a_child_needs_the_rights_of_its_queue_and_a_signal_those_of_its_job() {
     cluster.wait_until_ready();
     let mut connections = std::collections::BTreeMap::new();
     for user in ["admin", "support", "billing", "shop", "metrics"] {
-        let connector = cluster.stranger().login(cluster.credentials(user));
+        let connector = cluster.anonymous_connector().login(cluster.credentials(user));
         connections.insert(
             user,
             BufReader::new(

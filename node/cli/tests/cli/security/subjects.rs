@@ -8,12 +8,13 @@ use tokio::{
 use wiber_net::tls::Stream;
 
 use super::{
-    Cluster, STRICT, TIMEOUT,
+    Cluster, DISTRUST_LOOPBACK, TIMEOUT,
     nats::{request, request_with_inbox},
 };
 
-const LIMITED: &str = "only for the subjects s.a.>";
-const CREATE: &str = r#"{"name":"S","subjects":["s.>"],"allow_direct":true,"allow_rollup_hdrs":true}"#;
+const LIMITED_ERROR_TEXT: &str = "only for the subjects s.a.>";
+const CREATE_STREAM_BODY: &str =
+    r#"{"name":"S","subjects":["s.>"],"allow_direct":true,"allow_rollup_hdrs":true}"#;
 
 /// Starts a node on which `shop` is limited to the subjects `s.a.>` of the stream `S`, and `billing` has only its topic.
 fn start() -> Cluster {
@@ -22,9 +23,9 @@ fn start() -> Cluster {
 
 /// Like `start`, but `of_shop` gives the patterns for all rights of the user `shop`.
 fn start_with(of_shop: &str) -> Cluster {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::configure(1);
     cluster.open_nats_ports();
-    cluster.secure(STRICT);
+    cluster.enable_tls_and_users(DISTRUST_LOOPBACK);
     let all =
         |patterns: &str| format!("publish: [{patterns}], subscribe: [{patterns}], manage: [{patterns}]");
     cluster.edit_config(r#"publish: ["orders.*"]"#, &all(of_shop));
@@ -37,8 +38,8 @@ fn start_with(of_shop: &str) -> Cluster {
 pub(super) struct Client(BufReader<Stream>);
 
 impl Client {
-    pub(super) async fn of(cluster: &Cluster, user: &str) -> Self {
-        let connector = cluster.stranger().login(cluster.credentials(user));
+    pub(super) async fn connect_as(cluster: &Cluster, user: &str) -> Self {
+        let connector = cluster.anonymous_connector().login(cluster.credentials(user));
         let opened = connector.open_and_log_in("127.0.0.1", cluster.port(0)).await;
         Self(BufReader::new(opened.expect("a login")))
     }
@@ -61,10 +62,10 @@ impl Client {
 #[tokio::test]
 async fn the_client_port_holds_a_user_to_its_subjects() {
     let cluster = start();
-    let mut early = Client::of(&cluster, "shop").await;
+    let mut early = Client::connect_as(&cluster, "shop").await;
     assert!(early.ask("SUBSCRIBE S").await.starts_with("OK"));
-    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
-    let mut billing = Client::of(&cluster, "billing").await;
+    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE_STREAM_BODY).await;
+    let mut billing = Client::connect_as(&cluster, "billing").await;
     for command in [
         "PUBLISH S 1 --key s.b\nx",
         "PUB S x",
@@ -80,7 +81,7 @@ async fn the_client_port_holds_a_user_to_its_subjects() {
         "a subscription from before the stream ends"
     );
 
-    let mut shop = Client::of(&cluster, "shop").await;
+    let mut shop = Client::connect_as(&cluster, "shop").await;
     for command in [
         "PUB S x",
         "PUBLISH S 1\nx",
@@ -109,12 +110,12 @@ async fn the_client_port_holds_a_user_to_its_subjects() {
         "GROUP S g --delete",
     ] {
         let answer = shop.ask(command).await;
-        assert!(answer.contains(LIMITED), "{command}: {answer}");
+        assert!(answer.contains(LIMITED_ERROR_TEXT), "{command}: {answer}");
     }
     shop.ask("BATCH 2\nPUBLISH S 1 --key s.a.1\nx\nPUBLISH S 1 --key s.b\nx")
         .await;
-    assert!(shop.line().await.starts_with("ERR") && shop.line().await.contains(LIMITED));
-    let mut own = Client::of(&cluster, "shop").await;
+    assert!(shop.line().await.starts_with("ERR") && shop.line().await.contains(LIMITED_ERROR_TEXT));
+    let mut own = Client::connect_as(&cluster, "shop").await;
     assert!(own.ask("SUBSCRIBE S --keys s.a.*").await.starts_with("OK"));
     shop.ask("PUBLISH S 1 --id own --key s.a.1 --delay 600000\nx\nCANCEL S own")
         .await;
@@ -142,7 +143,7 @@ async fn the_nats_port_holds_a_user_to_its_subjects() {
         "$JS.API.CONSUMER.CREATE.S.theirs",
         "$JS.API.CONSUMER.CREATE.S.own",
     );
-    ask("admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    ask("admin", "$JS.API.STREAM.CREATE.S", CREATE_STREAM_BODY).await;
     ask("admin", "s.b", "").await;
     ask("admin", "s.a.1", "").await;
     assert!(
@@ -169,7 +170,7 @@ async fn the_nats_port_holds_a_user_to_its_subjects() {
         ("$JS.API.CONSUMER.DELETE.S.theirs", ""),
     ] {
         let answer = ask("shop", subject, body).await;
-        assert!(answer.contains(LIMITED), "{subject}: {answer}");
+        assert!(answer.contains(LIMITED_ERROR_TEXT), "{subject}: {answer}");
     }
     for (subject, body) in [
         ("$JS.API.DIRECT.GET.S.s.a.1", ""),
@@ -196,7 +197,7 @@ async fn a_waiting_pull_ends_when_its_consumer_changes_to_forbidden_subjects() {
         let answer = admin("$JS.API.CONSUMER.CREATE.S.c", &body.to_string()).await;
         assert!(answer.contains("ack_floor"), "{answer}");
     };
-    admin("$JS.API.STREAM.CREATE.S", CREATE).await;
+    admin("$JS.API.STREAM.CREATE.S", CREATE_STREAM_BODY).await;
     define("s.a.>").await;
     let pull = request_with_inbox(&cluster, "shop", "_INBOX.b", "$JS.API.CONSUMER.MSG.NEXT.S.c", "");
     let change = async {
@@ -208,13 +209,13 @@ async fn a_waiting_pull_ends_when_its_consumer_changes_to_forbidden_subjects() {
         admin("s.b", "secret").await;
     };
     let (answer, ()) = tokio::join!(pull, change);
-    assert!(answer.contains(LIMITED), "{answer}");
+    assert!(answer.contains(LIMITED_ERROR_TEXT), "{answer}");
 }
 
 #[tokio::test]
 async fn a_limited_publisher_learns_nothing_about_the_messages_of_other_subjects() {
     let cluster = start_with(r#""S", "s.*", "_INBOX.>""#);
-    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE_STREAM_BODY).await;
     let header = |line: &str| format!("NATS/1.0\r\n{line}\r\n\r\n");
     request(&cluster, "admin", "s.b.1", &header("Nats-Msg-Id: theirs")).await;
     let mut answers = Vec::new();
@@ -245,7 +246,7 @@ async fn a_limited_publisher_learns_nothing_about_the_messages_of_other_subjects
 #[tokio::test]
 async fn a_limited_user_does_not_see_which_other_subjects_a_consumer_wants() {
     let cluster = start();
-    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE_STREAM_BODY).await;
     let config = r#"{"stream_name":"S","config":{"durable_name":"c","filter_subject":"s.b"}}"#;
     request(&cluster, "admin", "$JS.API.CONSUMER.CREATE.S.c", config).await;
     for (user, filter) in [("billing", "s.b"), ("shop", "…")] {

@@ -7,7 +7,7 @@ use wiber_client::Connector;
 use wiber_net::tls::{NodeTls, Stream};
 use wiber_protocol::probe::{PROBE_BYTES, Probe, ProbeHead};
 
-use super::{Cluster, DOCUMENT, STRICT, TIMEOUT};
+use super::{Cluster, DISTRUST_LOOPBACK, RIGHTS_DOCUMENT, TIMEOUT};
 
 const HOST: &str = "127.0.0.1";
 
@@ -20,14 +20,19 @@ pub(super) fn cells(row: &str) -> Vec<&str> {
 
 #[tokio::test]
 async fn every_cell_of_the_table_is_true() {
-    let (strict, trusting) = (Cluster::start_secure(1, STRICT), Cluster::start_secure(1, ""));
-    let table = DOCUMENT.lines().skip_while(|line| !line.starts_with("| port |"));
+    let (strict, trusting) = (
+        Cluster::start_secure(1, DISTRUST_LOOPBACK),
+        Cluster::start_secure(1, ""),
+    );
+    let table = RIGHTS_DOCUMENT
+        .lines()
+        .skip_while(|line| !line.starts_with("| port |"));
     let rows: Vec<_> = table.take_while(|line| !line.is_empty()).map(cells).collect();
     assert!(rows.len() > 30);
     for row in &rows[2..] {
         for (column, who) in rows[0].iter().enumerate().skip(2) {
             let cluster = if *who == "local" { &trusting } else { &strict };
-            let may = tokio::time::timeout(TIMEOUT, may(cluster, who, row[0], row[1])).await;
+            let may = tokio::time::timeout(TIMEOUT, is_allowed(cluster, who, row[0], row[1])).await;
             assert_eq!(
                 may.map(|may| if may { "yes" } else { "no" }),
                 Ok(row[column]),
@@ -37,10 +42,10 @@ async fn every_cell_of_the_table_is_true() {
     }
 }
 
-pub(super) async fn may(cluster: &Cluster, who: &str, port: &str, request: &str) -> bool {
+pub(super) async fn is_allowed(cluster: &Cluster, who: &str, port: &str, request: &str) -> bool {
     let connector = match who {
         "plain" | "local" => Connector::default(),
-        "stranger" => cluster.stranger(),
+        "stranger" => cluster.anonymous_connector(),
         "node" => {
             let [ca, cert, key] =
                 ["ca.pem", "node-n1.pem", "node-n1.key"].map(|name| cluster.path("certs").join(name));
@@ -48,7 +53,7 @@ pub(super) async fn may(cluster: &Cluster, who: &str, port: &str, request: &str)
                 .expect("a certificate")
                 .connector()
         }
-        user => cluster.stranger().login(cluster.credentials(user)),
+        user => cluster.anonymous_connector().login(cluster.credentials(user)),
     };
     let base = cluster.port(0);
     match port {

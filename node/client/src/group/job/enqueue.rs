@@ -7,7 +7,7 @@ use crate::{BatchError, Client, NewJob, Publish, PublishError, QueueHandle};
 
 /// Maximum total size of the data, keys and headers in a batch. This is half of the batch limit, to leave room for ids and
 /// for the headers that the node adds.
-const BATCH_BYTES: usize = MAX_BATCH_BYTES / 2;
+const MAX_BATCH_CONTENT_BYTES: usize = MAX_BATCH_BYTES / 2;
 
 /// Why [`Client::enqueue_many`] has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ impl QueueHandle {
         while let Some(first) = jobs.next() {
             let (mut bytes, mut batch) = (first.size_bytes(), vec![first]);
             while batch.len() < MAX_BATCH_RECORDS
-                && let Some(job) = jobs.next_if(|job| bytes + job.size_bytes() <= BATCH_BYTES)
+                && let Some(job) = jobs.next_if(|job| bytes + job.size_bytes() <= MAX_BATCH_CONTENT_BYTES)
             {
                 bytes += job.size_bytes();
                 batch.push(job);

@@ -18,7 +18,7 @@ const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365 * 30);
 impl JobHandle {
     /// Finds the job's position in a cluster below log format 5. Returns `None` if the cluster does not say where the
     /// job is. The job's result can then still be awaited.
-    async fn find_in_older(&self) -> Option<Whereabouts> {
+    async fn find_in_older_format(&self) -> Option<Whereabouts> {
         if let Some(offset) = self.offset {
             return Some(Whereabouts::Stored { offset });
         }
@@ -44,9 +44,12 @@ impl JobHandle {
         }
     }
 
-    pub(super) async fn wait_in_older(&self, time: Duration) -> Result<JobRecord, ResultError> {
+    pub(super) async fn wait_in_older_format(&self, time: Duration) -> Result<JobRecord, ResultError> {
         let until = Instant::now() + time.min(LONGEST_WAIT);
-        let place = timeout_at(until, self.find_in_older()).await.ok().flatten();
+        let place = timeout_at(until, self.find_in_older_format())
+            .await
+            .ok()
+            .flatten();
         let offset = match place {
             Some(Whereabouts::Stored { offset }) => Some(offset),
             _ => None,
@@ -87,7 +90,7 @@ impl JobHandle {
     }
 
     /// Cancels the job in a cluster below log format 5. Returns `None` if this handle cannot identify the job there.
-    pub(super) async fn cancel_in_older(&self) -> Result<Option<Steered>, WorkError> {
+    pub(super) async fn cancel_in_older_format(&self) -> Result<Option<Steered>, WorkError> {
         let mut steered = Steered::default();
         if let Some(offset) = self.offset {
             let group = self

@@ -11,7 +11,7 @@ use wiber_protocol::{
 
 use crate::{
     Client, DEFAULT_ACK_DEADLINE, QUEUE_GROUP, WorkError,
-    attempts::{Outcome, Repeat},
+    attempts::{Idempotency, Outcome},
     link::Answer,
 };
 
@@ -95,11 +95,11 @@ impl Client {
         request: &JobRequest,
         result: impl Fn(JobReply) -> Option<T>,
     ) -> Result<T, WorkError> {
-        let (command, mut backoff) = (line_of(request)?, self.inner.backoff());
+        let (command, mut backoff) = (encode_request(request)?, self.inner.backoff());
         let until = Instant::now() + self.inner.options.attempt_timeout;
         let _room = match &self.meter {
             Some(meter) => {
-                let room = self.inner.room_for_jobs(&**meter).await;
+                let room = self.inner.reserve_memory_for_jobs(&**meter).await;
                 Some(room.map_err(|reason| WorkError::Unavailable(reason.to_owned()))?)
             }
             None => None,
@@ -110,7 +110,7 @@ impl Client {
                 .await
             {
                 Err(WorkError::Unavailable(_)) if Instant::now() < until => sleep(backoff.next()).await,
-                answered => return answered.map_err(|error| explained(request, error)),
+                answered => return answered.map_err(|error| add_upgrade_advice(request, error)),
             }
         }
     }
@@ -128,8 +128,8 @@ impl Client {
                 steering: Steering::Cancel,
                 ..
             }
-            | JobRequest::Kill { .. } => Repeat::Idempotent,
-            _ => Repeat::NotIdempotent,
+            | JobRequest::Kill { .. } => Idempotency::Idempotent,
+            _ => Idempotency::NotIdempotent,
         };
         let judge = |answer: &Answer, may_be_done| match JobReply::parse(&answer.reply) {
             Some(JobReply::Steered(mut steered)) => {
@@ -144,14 +144,19 @@ impl Client {
         };
         let answered = self
             .inner
-            .retry_until(&line_of(request)?, repeat, Instant::now() + deadline, judge)
+            .retry_until(
+                &encode_request(request)?,
+                repeat,
+                Instant::now() + deadline,
+                judge,
+            )
             .await?;
-        answered.map_err(|error| explained(request, error))
+        answered.map_err(|error| add_upgrade_advice(request, error))
     }
 }
 
 /// Adds the advice to switch to log format 5 to `error`, unless that switch would not be enough for the request.
-fn explained(request: &JobRequest, error: WorkError) -> WorkError {
+fn add_upgrade_advice(request: &JobRequest, error: WorkError) -> WorkError {
     match request {
         JobRequest::Kill { .. } => error,
         JobRequest::Search { filter, .. } | JobRequest::SteerAll { filter, .. }
@@ -159,11 +164,11 @@ fn explained(request: &JobRequest, error: WorkError) -> WorkError {
         {
             error
         }
-        _ => error.naming_the_switch(),
+        _ => error.with_format_switch_advice(),
     }
 }
 
-pub(super) fn line_of(request: &JobRequest) -> Result<Bytes, WorkError> {
+pub(super) fn encode_request(request: &JobRequest) -> Result<Bytes, WorkError> {
     let mut line = Vec::new();
     request.write(&mut line)?;
     Ok(line.into())

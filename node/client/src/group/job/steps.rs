@@ -6,14 +6,14 @@ use wiber_protocol::{
     line::{JobReply, JobRequest, StepRequest},
 };
 
-use super::{JobHandle, requests::line_of};
+use super::{JobHandle, requests::encode_request};
 use crate::{
     Client, Group, QUEUE_GROUP, WorkError,
     attempts::Outcome,
-    link::{Answer, JobVerbs},
+    link::{Answer, FormatRequirement},
 };
 
-fn about(queue: &str, request: StepRequest) -> JobRequest {
+fn steps_request(queue: &str, request: StepRequest) -> JobRequest {
     JobRequest::Steps {
         queue: queue.to_owned(),
         request,
@@ -33,8 +33,11 @@ impl Client {
             JobReply::Steps(page) => Some(page),
             _ => None,
         };
-        self.read_jobs(&about(queue, StepRequest::Steps { of, name, from }), result)
-            .await
+        self.read_jobs(
+            &steps_request(queue, StepRequest::Steps { of, name, from }),
+            result,
+        )
+        .await
     }
 
     async fn read_children(
@@ -47,7 +50,7 @@ impl Client {
             JobReply::Children(page) => Some(page),
             _ => None,
         };
-        self.read_jobs(&about(queue, StepRequest::Children { of, query }), result)
+        self.read_jobs(&steps_request(queue, StepRequest::Children { of, query }), result)
             .await
     }
 }
@@ -99,7 +102,7 @@ impl JobHandle {
             signal: signal.clone(),
         };
         let (command, until) = (
-            line_of(&about(&self.queue, request))?,
+            encode_request(&steps_request(&self.queue, request))?,
             Instant::now() + self.deadline,
         );
         let judge = |answer: &Answer, may_be_done: bool| match JobReply::parse(&answer.reply) {
@@ -114,7 +117,7 @@ impl JobHandle {
         };
         self.client
             .inner
-            .retry_verbs(&command, JobVerbs::Required, until, judge)
+            .retry_job_command(&command, FormatRequirement::Required, until, judge)
             .await?
     }
 }

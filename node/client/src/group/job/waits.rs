@@ -23,10 +23,10 @@ use wiber_protocol::{
     line::{JobReply, JobRequest},
 };
 
-use super::{JobHandle, requests::line_of};
+use super::{JobHandle, requests::encode_request};
 use crate::{
     Inner, WorkError, backoff::Backoff, connection_error::ConnectionError, dialer::ConnectionPurpose,
-    link::ENDED, reasons::Reasons, wire::Wire,
+    link::TASK_ENDED_MESSAGE, reasons::Reasons, wire::Wire,
 };
 
 /// Maximum number of unanswered commands. At this limit, further waits are sent only after the node has answered some
@@ -36,7 +36,7 @@ const MAX_UNANSWERED: usize = 1024;
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// The result of a wait for a job. `None` means that the cluster does not know the job.
-type Ended = Result<Option<Box<JobRecord>>, WorkError>;
+type WaitResult = Result<Option<Box<JobRecord>>, WorkError>;
 
 /// Whether a waiter needs the job's details, or only its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +54,12 @@ pub(crate) struct Waits {
 
 #[derive(Debug, Default)]
 struct Shared {
-    table: Mutex<Table>,
+    table: Mutex<WaitTable>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct WaitTable {
     /// The open waits, by tag. The map needs no limit of its own: each wait belongs to a caller, and the node refuses
     /// waits beyond the node's limit.
     open: BTreeMap<u64, Wait>,
@@ -75,17 +75,17 @@ struct Wait {
     queue: String,
     line: Bytes,
     wanted: WantedDetails,
-    caller: oneshot::Sender<Ended>,
+    caller: oneshot::Sender<WaitResult>,
 }
 
 impl Waits {
-    pub(super) async fn wait(&self, handle: &JobHandle, wanted: WantedDetails) -> Ended {
+    pub(super) async fn wait(&self, handle: &JobHandle, wanted: WantedDetails) -> WaitResult {
         let (caller, ended) = oneshot::channel();
         let _registered = {
             let mut table = self.shared.table();
             table.last_tag += 1;
             let (tag, queue) = (table.last_tag, handle.queue.clone());
-            let line = line_of(&JobRequest::Wait {
+            let line = encode_request(&JobRequest::Wait {
                 queue: queue.clone(),
                 job: handle.job.clone(),
                 tag,
@@ -100,7 +100,7 @@ impl Waits {
                     caller,
                 },
             );
-            Registered(&self.shared, tag)
+            WaitGuard(&self.shared, tag)
         };
         self.task.get_or_init(|| {
             let client = Arc::clone(&handle.client.inner);
@@ -115,14 +115,14 @@ impl Waits {
         self.shared.changed.notify_one();
         ended
             .await
-            .unwrap_or_else(|_| Err(WorkError::Unavailable(ENDED.to_owned())))
+            .unwrap_or_else(|_| Err(WorkError::Unavailable(TASK_ENDED_MESSAGE.to_owned())))
     }
 }
 
 /// A guard that removes the wait with this tag when its caller stops waiting.
-struct Registered<'a>(&'a Shared, u64);
+struct WaitGuard<'a>(&'a Shared, u64);
 
-impl Drop for Registered<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         let (mut table, tag) = (self.0.table(), self.1);
         if table.open.remove(&tag).is_some() && tag <= table.sent_tag {
@@ -133,11 +133,11 @@ impl Drop for Registered<'_> {
 }
 
 impl Shared {
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, WaitTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn end(&self, tag: u64, mut ended: Ended) {
+    fn complete_wait(&self, tag: u64, mut ended: WaitResult) {
         let Some(wait) = self.table().open.remove(&tag) else {
             return;
         };
@@ -179,7 +179,7 @@ struct Task {
 
 impl Task {
     async fn run(mut self) -> Infallible {
-        let mut node = self.client.preferred();
+        let mut node = self.client.preferred_node();
         loop {
             let queue = {
                 let mut table = self.shared.table();
@@ -189,7 +189,7 @@ impl Task {
             };
             let Some(queue) = queue else {
                 self.shared.changed.notified().await;
-                node = self.client.preferred();
+                node = self.client.preferred_node();
                 continue;
             };
             let Err(reason) = self.serve(node, &queue).await else {
@@ -197,20 +197,24 @@ impl Task {
             };
             tracing::debug!(
                 "the connection for waits has ended: {}",
-                self.client.named(node, &reason.to_string())
+                self.client.prefix_node_name(node, &reason.to_string())
             );
-            if let Some(denial) = self.reasons.note_end(node, &reason, self.client.nodes.count()) {
+            if let Some(denial) = self
+                .reasons
+                .record_disconnect(node, &reason, self.client.nodes.count())
+            {
                 self.reasons.clear();
                 let tags: Vec<_> = self.shared.table().open.keys().copied().collect();
                 for tag in tags {
-                    self.shared.end(tag, Err(WorkError::Rejected(denial.clone())));
+                    self.shared
+                        .complete_wait(tag, Err(WorkError::Rejected(denial.clone())));
                 }
             }
             // Prefer another node, so that the reads that follow a wait do not try the failed node first.
-            if self.client.preferred() == node {
-                self.client.prefer(self.client.after(node));
+            if self.client.preferred_node() == node {
+                self.client.set_preferred_node(self.client.next_node_after(node));
             }
-            node = self.client.after(node);
+            node = self.client.next_node_after(node);
             sleep(self.backoff.next()).await;
         }
     }
@@ -226,7 +230,7 @@ impl Task {
             let is_needed = self.shared.send(&mut wire, &mut unanswered)?;
             tokio::select! {
                 biased;
-                line = wire.next() => self.take(str::from_utf8(&line?)?, &mut unanswered)?,
+                line = wire.next() => self.handle_line(str::from_utf8(&line?)?, &mut unanswered)?,
                 (reason, _) = &mut behind => return Err(ConnectionError::Refused(reason.to_string())),
                 () = self.shared.changed.notified() => {}
                 () = sleep(IDLE_TIME), if !is_needed => return Ok(()),
@@ -234,21 +238,22 @@ impl Task {
         }
     }
 
-    fn take(&mut self, line: &str, unanswered: &mut VecDeque<u64>) -> Result<(), ConnectionError> {
+    fn handle_line(&mut self, line: &str, unanswered: &mut VecDeque<u64>) -> Result<(), ConnectionError> {
         match JobReply::parse(line) {
-            Some(JobReply::Ended(tag, record)) => self.shared.end(tag, Ok(record)),
+            Some(JobReply::Ended(tag, record)) => self.shared.complete_wait(tag, Ok(record)),
             Some(JobReply::Waiting(tag) | JobReply::Unwaited(tag)) if unanswered.front() == Some(&tag) => {
                 unanswered.pop_front();
                 self.backoff.reset();
                 self.reasons.clear();
             }
             _ => {
-                let refusal = WorkError::of(line).filter(|_| !denial::is_of_connection(line));
+                let refusal = WorkError::from_refusal_line(line).filter(|_| !denial::is_of_connection(line));
                 let (tag, refusal) = unanswered
                     .pop_front()
                     .zip(refusal)
-                    .ok_or_else(|| ConnectionError::of_answer(line))?;
-                self.shared.end(tag, Err(refusal.naming_the_switch()));
+                    .ok_or_else(|| ConnectionError::from_answer(line))?;
+                self.shared
+                    .complete_wait(tag, Err(refusal.with_format_switch_advice()));
             }
         }
         Ok(())

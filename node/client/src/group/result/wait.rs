@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// How many of the newest results with the job's id are searched. Each group that has done the job stores one result.
-const NEWEST_RESULTS: u64 = 64;
+const MAX_SEARCHED_RESULTS: u64 = 64;
 
 /// The result of one job; made by [`Client::result_of`].
 #[derive(Debug)]
@@ -100,7 +100,7 @@ impl AwaitedResult {
         let waited = tokio::time::timeout(timeout, Box::pin(self.receive())).await;
         let result = match waited {
             Ok(result) => result,
-            Err(_) if self.is_pushed.load(Relaxed) => Err(Box::pin(self.timed_out()).await),
+            Err(_) if self.is_pushed.load(Relaxed) => Err(Box::pin(self.timeout_error()).await),
             Err(_) => {
                 let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
                 Err(ResultError::TimedOut(known.clone()))
@@ -112,7 +112,7 @@ impl AwaitedResult {
         Ok(result)
     }
 
-    fn note(&self, known: String) {
+    fn set_job_description(&self, known: String) {
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known;
     }
 
@@ -121,15 +121,15 @@ impl AwaitedResult {
         if let Some(result) = stored {
             return Ok(result);
         }
-        self.note("the job may still be done".to_owned());
+        self.set_job_description("the job may still be done".to_owned());
         if self.offset.is_some()
-            && let Some(job) = self.pushed_end().await
+            && let Some(job) = self.await_pushed_end().await
         {
-            return Box::pin(self.result_after(job)).await;
+            return Box::pin(self.result_of_ended_job(job)).await;
         }
         let end = tokio::select! {
             biased;
-            result = self.follow(next_offset) => return result,
+            result = self.subscribe_for_result(next_offset) => return result,
             Some(result) = Box::pin(self.result_in_record()) => return result,
             end = self.await_end() => end,
         };
@@ -139,7 +139,7 @@ impl AwaitedResult {
     }
 
     /// Waits for the result among the records from `next_offset` on.
-    async fn follow(&self, next_offset: u64) -> Result<RecordDetails, ResultError> {
+    async fn subscribe_for_result(&self, next_offset: u64) -> Result<RecordDetails, ResultError> {
         let later = Subscribe::new(results_topic(&self.topic))
             .key(&self.id)
             .start(SubscribeStart::From(next_offset));
@@ -147,7 +147,7 @@ impl AwaitedResult {
         let mut results = subscribed.map_err(|error| ResultError::rejected(&error.to_string()))?;
         loop {
             match results.next_detailed().await {
-                Detailed::Record(result) if self.is_own(&result).await => return Ok(*result),
+                Detailed::Record(result) if self.belongs_to_job(&result).await => return Ok(*result),
                 // The subscription was refused, so read instead. A read works on a node that is too old to subscribe by
                 // key. If an access right is missing, the read reports that.
                 Detailed::Other(SubscriptionEvent::Disconnected { .. }) if results.denial().is_some() => {
@@ -164,19 +164,19 @@ impl AwaitedResult {
     pub(crate) async fn read(&self) -> Result<(Option<RecordDetails>, u64), ResultError> {
         let read = Read::new(results_topic(&self.topic), ReadFrom::Last)
             .key(&self.id)
-            .limit(NEWEST_RESULTS);
+            .limit(MAX_SEARCHED_RESULTS);
         let mut backoff = self.client.inner.backoff();
         let mut page = loop {
             match Box::pin(self.client.read_page_detailed(&read)).await {
                 Ok(page) => break page,
                 Err(ReadError::Rejected(reason)) => return Err(ResultError::rejected(&reason)),
-                Err(error) => self.note(error.to_string()),
+                Err(error) => self.set_job_description(error.to_string()),
             }
             tokio::time::sleep(backoff.next()).await;
         };
         let next_offset = page.high_watermark + 1;
         while let Some(result) = page.records.pop() {
-            if self.is_own(&result).await {
+            if self.belongs_to_job(&result).await {
                 return Ok((Some(result), next_offset));
             }
         }
@@ -186,7 +186,7 @@ impl AwaitedResult {
     /// Returns whether `result`, a record with the job's id as its key, belongs to this job. The record may hold the
     /// result or the reason why there is none. The headers with the job's offset and group are compared only if
     /// present, because a worker need not set them.
-    async fn is_own(&self, result: &RecordDetails) -> bool {
+    async fn belongs_to_job(&self, result: &RecordDetails) -> bool {
         let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);
         let is_deletion = result.ends_key && !result.headers.contains_key(HEADER_RESULT_ERROR);
         if is_deletion || offsets.is_some_and(|(named, own)| *named != own.to_string()) {

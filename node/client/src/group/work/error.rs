@@ -49,8 +49,8 @@ impl WorkError {
 
     /// If the request was refused because it needs log format 5, returns an error that says how to switch the format. An
     /// older node's refusal lacks that advice.
-    pub(crate) fn naming_the_switch(self) -> Self {
-        Self::of(OLDER_FORMAT)
+    pub(crate) fn with_format_switch_advice(self) -> Self {
+        Self::from_refusal_line(OLDER_FORMAT)
             .filter(|_| self.needs_upgrade())
             .unwrap_or(self)
     }
@@ -58,7 +58,7 @@ impl WorkError {
     /// Returns the error for a refused finish, after the client has failed to remove the cause (for example, to declare
     /// a missing queue). An outage becomes `Unavailable` rather than `Message`, because an error in the job's messages
     /// can cost the job an attempt, and an outage must not.
-    pub(super) fn of_remedy(refused: BatchError) -> Self {
+    pub(super) fn from_failed_remedy(refused: BatchError) -> Self {
         match refused.error {
             PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),
             _ => Self::Message(refused),
@@ -71,7 +71,7 @@ impl WorkError {
     }
 
     /// Returns the error for a definite refusal.
-    pub(crate) fn of(line: &str) -> Option<Self> {
+    pub(crate) fn from_refusal_line(line: &str) -> Option<Self> {
         // Treat these errors as a sign of an older node. The client validates each command before sending, so a current
         // node would understand the command.
         if line == "ERR unknown" || line == "ERR n_must_be_int" || line.starts_with("ERR usage: ") {

@@ -15,7 +15,7 @@ use wiber_protocol::{
 use super::{Group, WorkError};
 use crate::{
     Client, ReadError,
-    attempts::{Outcome, Repeat},
+    attempts::{Idempotency, Outcome},
     dialer::ConnectionPurpose,
     link::{Answer, Link},
     reasons::Reason,
@@ -48,9 +48,10 @@ impl Group {
 
     async fn set_paused(&self, paused: bool) -> Result<(), WorkError> {
         let group = self.full_name();
-        let command = line_of(&JobsCommand::Pause { group, paused })?;
+        let command = encode_command(&JobsCommand::Pause { group, paused })?;
         let result = |line: &str| matches!(WorkReply::parse(line)?, WorkReply::Paused(_)).then_some(());
-        self.ask_line(&command, Repeat::Idempotent, result).await
+        self.send_encoded_request(&command, Idempotency::Idempotent, result)
+            .await
     }
 
     /// Makes retrying jobs due now, and returns their number.
@@ -59,19 +60,21 @@ impl Group {
     /// again meanwhile, and a second request would then use up yet another of its attempts.
     pub async fn run(&self, jobs: JobsToRun) -> Result<u64, WorkError> {
         let is_all = jobs == JobsToRun::All;
-        let command = &line_of(&JobsCommand::Run(self.full_name(), jobs))?;
+        let command = &encode_command(&JobsCommand::Run(self.full_name(), jobs))?;
         let result = |line: &str| match WorkReply::parse(line)? {
             WorkReply::JobsDue(count) => Some(count),
             _ => None,
         };
         if !is_all {
-            return self.ask_line(command, Repeat::NotIdempotent, result).await;
+            return self
+                .send_encoded_request(command, Idempotency::NotIdempotent, result)
+                .await;
         }
         // Use a separate connection. A request for many jobs takes many commits, and would delay the client's publishes and
         // answers.
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         let attempt = |at, _| async move {
-            let link = Link::open_patient(
+            let link = Link::open_with_stall_timeout(
                 &inner.nodes.get(at).spec,
                 &inner.dialer,
                 ConnectionPurpose::Changes,
@@ -88,7 +91,9 @@ impl Group {
                 },
             }
         };
-        inner.retry_with(Repeat::NotIdempotent, until, attempt).await?
+        inner
+            .retry_with(Idempotency::NotIdempotent, until, attempt)
+            .await?
     }
 
     /// Cancels jobs for this group, and returns their number. A dead job is dropped. If jobs are selected by key, a
@@ -102,7 +107,7 @@ impl Group {
             JobsToCancel::Offsets(offsets) => Some(offsets.len() as u64),
             _ => None,
         };
-        let command = line_of(&JobsCommand::Cancel(self.full_name(), jobs))?;
+        let command = encode_command(&JobsCommand::Cancel(self.full_name(), jobs))?;
         let judge = |answer: &Answer, may_be_done: bool| match WorkReply::parse(&answer.reply) {
             Some(WorkReply::JobsCancelled(count)) if may_be_done && named != Some(count) => {
                 Outcome::Done(Err(WorkError::Unknown(format!(
@@ -114,7 +119,7 @@ impl Group {
         };
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         inner
-            .retry_until(&command, Repeat::Idempotent, until, judge)
+            .retry_until(&command, Idempotency::Idempotent, until, judge)
             .await?
     }
 
@@ -126,9 +131,10 @@ impl Group {
             .into_iter()
             .map(|(_, harm)| harm)
             .filter(|harm| harms.contains(harm));
-        let command = line_of(&JobsCommand::Dismiss(self.full_name(), harms.collect()))?;
+        let command = encode_command(&JobsCommand::Dismiss(self.full_name(), harms.collect()))?;
         let result = |line: &str| matches!(WorkReply::parse(line)?, WorkReply::Dismissed(_)).then_some(());
-        self.ask_line(&command, Repeat::Idempotent, result).await
+        self.send_encoded_request(&command, Idempotency::Idempotent, result)
+            .await
     }
 
     /// Lists up to `limit` lanes whose names sort after `after`, with their counts and why they wait. `limit` is 1 to 1,000.
@@ -146,12 +152,13 @@ impl Group {
     /// Gives one lane a weight, limits or a pause of its own. The group must have lanes.
     pub async fn set_lane(&self, lane: &str, changes: LaneChanges) -> Result<LaneConfig, WorkError> {
         let (group, lane) = (self.full_name(), lane.to_owned());
-        let command = line_of(&JobsCommand::Lane { group, lane, changes })?;
+        let command = encode_command(&JobsCommand::Lane { group, lane, changes })?;
         let result = |line: &str| match WorkReply::parse(line)? {
             WorkReply::Lane(config) => Some(config),
             _ => None,
         };
-        self.ask_line(&command, Repeat::Idempotent, result).await
+        self.send_encoded_request(&command, Idempotency::Idempotent, result)
+            .await
     }
 
     fn full_name(&self) -> GroupName {
@@ -172,7 +179,7 @@ impl Client {
         command: &JobsCommand,
         result: impl Fn(WorkReply) -> Option<T>,
     ) -> Result<T, WorkError> {
-        self.read_line(&line_of(command)?, |line| {
+        self.read_line(&encode_command(command)?, |line| {
             WorkReply::parse(line).and_then(&result)
         })
         .await
@@ -191,12 +198,12 @@ impl Client {
             if let Some(list) = result(&reply) {
                 return Ok(Ok(Ok(list)));
             }
-            match WorkError::of(&reply) {
+            match WorkError::from_refusal_line(&reply) {
                 Some(error @ WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => too_old = Some(error),
                 Some(error) if !reply.starts_with("ERR cannot_read") => return Ok(Ok(Err(error))),
                 _ => {}
             }
-            Ok(Err(Reason::said(&reply)))
+            Ok(Err(Reason::from_error_line(&reply)))
         };
         let asked = self.inner.ask_in_turn(command, Consistency::Strong, judge).await;
         asked.map_err(|error| match error {
@@ -206,7 +213,7 @@ impl Client {
     }
 }
 
-pub(super) fn line_of(command: &JobsCommand) -> Result<Bytes, WorkError> {
+pub(super) fn encode_command(command: &JobsCommand) -> Result<Bytes, WorkError> {
     let mut line = Vec::new();
     command.write(&mut line)?;
     Ok(line.into())

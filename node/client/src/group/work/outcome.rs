@@ -11,8 +11,8 @@ use wiber_protocol::{
     work::{LastAnswer, stored_error},
 };
 
-use super::{Group, WorkError, millis, parts::Parts};
-use crate::{Publish, Published, link::JobVerbs};
+use super::{Group, WorkError, duration_to_ms, parts::BatchParts};
+use crate::{Publish, Published, link::FormatRequirement};
 
 /// The result of a job, for [`Group::done`]. The default says that the handler has returned nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl JobValue {
     }
 
     /// Puts this value into `result`, a message made by [`Publish::result_of`].
-    fn fill(&self, result: Publish) -> Publish {
+    fn fill_result_message(&self, result: Publish) -> Publish {
         let result = result.body(self.body.clone());
         match (&self.missing, &self.content_type) {
             (Some(cause), _) => result.header(HEADER_RESULT_ERROR, stored_error(cause)),
@@ -100,7 +100,7 @@ impl JobFailure {
 
     /// Sets the delay before the next attempt, in place of the group's backoff.
     pub fn delay(mut self, delay: Option<Duration>) -> Self {
-        self.command.delay_ms = delay.map(millis);
+        self.command.delay_ms = delay.map(duration_to_ms);
         self
     }
 
@@ -125,7 +125,7 @@ impl Group {
         older: Option<&Publish>,
     ) -> Result<Vec<Published>, WorkError> {
         let refusal = if &*self.name == QUEUE_GROUP {
-            let verbs = older.map_or(JobVerbs::Required, |_| JobVerbs::Preferred);
+            let verbs = older.map_or(FormatRequirement::Required, |_| FormatRequirement::Preferred);
             match self.send_done(receipt, value, messages, verbs).await {
                 Err(refusal) if refusal.needs_upgrade() => refusal,
                 answered => return answered,
@@ -135,7 +135,11 @@ impl Group {
                 "only the group `{QUEUE_GROUP}` of a queue keeps the results of its jobs"
             ))
         };
-        let all = [messages, &[value.fill(older.ok_or(refusal)?.clone())]].concat();
+        let all = [
+            messages,
+            &[value.fill_result_message(older.ok_or(refusal)?.clone())],
+        ]
+        .concat();
         let mut stored = Box::pin(self.finish(receipt, &all)).await?;
         stored.pop();
         Ok(stored)
@@ -146,7 +150,7 @@ impl Group {
         receipt: &str,
         value: &JobValue,
         messages: &[Publish],
-        verbs: JobVerbs,
+        verbs: FormatRequirement,
     ) -> Result<Vec<Published>, WorkError> {
         let mut head = Vec::with_capacity(value.body.len() + 256);
         let done = DoneCommand {
@@ -166,12 +170,12 @@ impl Group {
                 .await;
             return acked.map(|()| Vec::new());
         }
-        let mut parts = Parts::new(&self.client, messages, self.deadline);
+        let mut parts = BatchParts::new(&self.client, messages, self.deadline);
         loop {
             match self.send_finish(head.clone(), verbs, receipt, messages).await {
-                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused))
+                Err(WorkError::Message(refused)) => Box::pin(parts.fix_refusal_cause(refused))
                     .await
-                    .map_err(WorkError::of_remedy)?,
+                    .map_err(WorkError::from_failed_remedy)?,
                 answered => return answered,
             }
         }
@@ -206,7 +210,7 @@ impl Group {
             let mut line = Vec::new();
             JobWrite::failure(fail.clone(), join.clone()).write(&mut line)?;
             match self
-                .send_verdict(&line.into(), JobVerbs::Preferred, receipt, own)
+                .send_verdict(&line.into(), FormatRequirement::Preferred, receipt, own)
                 .await
             {
                 // Retry without `join`, because an older node may know the command but not this option.

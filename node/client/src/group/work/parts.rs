@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 use super::QueueHandle;
 use crate::{
-    BatchError, Client, Publish, PublishError, Published, QUEUE_GROUP, Refusal, link::JobVerbs,
-    refusal::explained,
+    BatchError, Client, Publish, PublishError, Published, QUEUE_GROUP, Refusal, link::FormatRequirement,
+    refusal::explain_answer,
 };
 
 /// The messages and jobs of one commit. After a refusal they may be converted, for example to plain messages, before
 /// they are sent again.
-pub(super) struct Parts<'a> {
+pub(super) struct BatchParts<'a> {
     client: &'a Client,
     /// If a queue is missing, it is declared with the settings of this handle.
     queue: Option<&'a QueueHandle>,
@@ -21,7 +21,7 @@ pub(super) struct Parts<'a> {
     until: Instant,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> BatchParts<'a> {
     pub(super) fn new(client: &'a Client, messages: &'a [Publish], deadline: Duration) -> Self {
         Self {
             client,
@@ -31,16 +31,16 @@ impl<'a> Parts<'a> {
         }
     }
 
-    pub(super) fn verbs(&self) -> JobVerbs {
+    pub(super) fn format_requirement(&self) -> FormatRequirement {
         self.messages
             .iter()
-            .map(Publish::job_verbs)
+            .map(Publish::format_requirement)
             .max()
-            .unwrap_or(JobVerbs::Unused)
+            .unwrap_or(FormatRequirement::Unused)
     }
 
     /// Removes the cause of a refusal, so that the parts can be sent again. Returns the refusal if that is impossible.
-    pub(super) async fn remedy(&mut self, refused: BatchError) -> Result<(), BatchError> {
+    pub(super) async fn fix_refusal_cause(&mut self, refused: BatchError) -> Result<(), BatchError> {
         match refused.error.refusal() {
             Some(Refusal::NoQueue)
                 if let Some(job) = self
@@ -48,11 +48,11 @@ impl<'a> Parts<'a> {
                     .get(refused.index.unwrap_or(0))
                     .filter(|part| part.job.is_some()) =>
             {
-                self.create(&job.topic)
+                self.create_queue(&job.topic)
                     .await
                     .map_err(|error| BatchError { error, ..refused })
             }
-            Some(Refusal::OlderFormat) if self.verbs() == JobVerbs::Preferred => {
+            Some(Refusal::OlderFormat) if self.format_requirement() == FormatRequirement::Preferred => {
                 Ok(self.make_plain().await?)
             }
             _ => Err(refused),
@@ -72,21 +72,28 @@ impl<'a> Parts<'a> {
                 }
                 // Declare the queue even if the lookup failed. A declaration is retried through a failover, and reports any
                 // permanent error.
-                Ok(None) | Err(_) => self.missing(name)?.declare_again(self.until).await?,
+                Ok(None) | Err(_) => {
+                    self.handle_for_missing_queue(name)?
+                        .declare_again(self.until)
+                        .await?
+                }
             }
         }
         self.messages.to_mut().iter_mut().for_each(Publish::make_plain);
         Ok(())
     }
 
-    async fn create(&self, name: &str) -> Result<(), PublishError> {
-        self.missing(name)?.declare_for_jobs(self.until).await.map(drop)
+    async fn create_queue(&self, name: &str) -> Result<(), PublishError> {
+        self.handle_for_missing_queue(name)?
+            .declare_for_jobs(self.until)
+            .await
+            .map(drop)
     }
 
     /// Returns the handle with which to declare the missing queue `name`. Fails if this client may not create queues.
-    fn missing(&self, name: &str) -> Result<QueueHandle, PublishError> {
+    fn handle_for_missing_queue(&self, name: &str) -> Result<QueueHandle, PublishError> {
         if !self.client.creates_queues {
-            return Err(PublishError::Rejected(explained(&format!(
+            return Err(PublishError::Rejected(explain_answer(&format!(
                 "ERR no_group {name} {QUEUE_GROUP}"
             ))));
         }
@@ -97,13 +104,13 @@ impl<'a> Parts<'a> {
         let inner = &self.client.inner;
         let ([job], [id]) = (&*self.messages, ids) else {
             return inner
-                .send_all(&self.messages, ids, self.verbs(), self.until)
+                .send_all(&self.messages, ids, self.format_requirement(), self.until)
                 .await;
         };
         match inner.send_one(job, id, self.until).await {
             Ok(published) => Ok(vec![published]),
             Err(error @ (PublishError::Unknown(_) | PublishError::Unavailable(_))) => Err(error.into()),
-            Err(error) => Err(BatchError::at(0, error)),
+            Err(error) => Err(BatchError::at_index(0, error)),
         }
     }
 
@@ -111,7 +118,7 @@ impl<'a> Parts<'a> {
     fn has_duplicates(&self, ids: &[String], refused: &BatchError) -> bool {
         let is_repeat = |at: usize| ids.get(at).is_some_and(|id| ids[..at].contains(id));
         ids.len() > 1
-            && self.verbs() == JobVerbs::Unused
+            && self.format_requirement() == FormatRequirement::Unused
             && (refused.error.refusal() == Some(Refusal::AlreadyStored)
                 || refused.index.is_some_and(is_repeat))
     }
@@ -122,7 +129,7 @@ impl<'a> Parts<'a> {
         let (mut stored, mut ends) = (Vec::new(), vec![ids.len(), ids.len() / 2]);
         while let Some(end) = ends.pop() {
             let start = stored.len();
-            let half = Parts {
+            let half = BatchParts {
                 messages: self.messages[start..end].into(),
                 ..*self
             };
@@ -151,9 +158,9 @@ impl Client {
         queue: Option<&QueueHandle>,
         deadline: Duration,
     ) -> Result<Vec<Published>, BatchError> {
-        let mut parts = Parts {
+        let mut parts = BatchParts {
             queue,
-            ..Parts::new(self, messages, deadline)
+            ..BatchParts::new(self, messages, deadline)
         };
         let ids: Vec<_> = messages.iter().map(|message| message.id_or_new(self)).collect();
         let are_independent = || {
@@ -167,7 +174,7 @@ impl Client {
                 Err(refused) if parts.has_duplicates(&ids, &refused) && are_independent() => {
                     break Box::pin(parts.send_halves(&ids)).await?;
                 }
-                Err(refused) => Box::pin(parts.remedy(refused)).await?,
+                Err(refused) => Box::pin(parts.fix_refusal_cause(refused)).await?,
             }
         };
         for ((published, part), id) in stored.iter_mut().zip(messages).zip(&ids) {

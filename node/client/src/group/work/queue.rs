@@ -17,8 +17,8 @@ use wiber_protocol::{
     line::{Crashed, JobReply, JobRequest, JobsCommand, MAX_LISTED, WorkReply},
 };
 
-use super::{Group, WorkError, jobs::line_of};
-use crate::{Client, NewJob, Publish, PublishError, Published, Refusal, attempts::Repeat};
+use super::{Group, WorkError, jobs::encode_command};
+use crate::{Client, NewJob, Publish, PublishError, Published, Refusal, attempts::Idempotency};
 
 /// A handle for a queue; made by [`Client::queue`]. It declares the queue before its first job. Keep it or clone it, because
 /// each new handle declares again.
@@ -105,7 +105,7 @@ impl Group {
         by: Option<Declarer>,
     ) -> Result<Queue, WorkError> {
         let name = self.topic.to_string();
-        let command = line_of(&match by {
+        let command = encode_command(&match by {
             Some(by) => JobsCommand::QueueBy { name, changes, by },
             None => JobsCommand::Queue { name, changes },
         })?;
@@ -113,7 +113,8 @@ impl Group {
             WorkReply::Queue(queue) => Some(*queue),
             _ => None,
         };
-        self.ask_line(&command, Repeat::Idempotent, result).await
+        self.send_encoded_request(&command, Idempotency::Idempotent, result)
+            .await
     }
 }
 
@@ -178,7 +179,7 @@ impl QueueHandle {
             _ => None,
         };
         self.group
-            .ask_line(&command.into(), Repeat::Idempotent, result)
+            .send_encoded_request(&command.into(), Idempotency::Idempotent, result)
             .await
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::millis;
+use super::duration_to_ms;
 use crate::{GroupChanges, OnExhausted, Order, SubscribeStart};
 
 /// Settings for [`crate::Group::set`]. A setting that is not named keeps its value, or gets the default in a new group.
@@ -35,7 +35,7 @@ impl GroupSetup {
 
     /// Sets the time after which a record without an answer is delivered again: 100 ms to a day, by default 30 s.
     pub fn ack_timeout(mut self, timeout: Duration) -> Self {
-        self.changes.ack_timeout_ms = Some(millis(timeout));
+        self.changes.ack_timeout_ms = Some(duration_to_ms(timeout));
         self
     }
 
@@ -48,7 +48,7 @@ impl GroupSetup {
     /// Sets up to 32 retry delays: the first applies after the first nack, the second after the second nack, and so on.
     /// The last delay repeats. By default, there is no delay.
     pub fn backoff(mut self, delays: impl IntoIterator<Item = Duration>) -> Self {
-        self.changes.backoff_ms = Some(delays.into_iter().map(millis).collect());
+        self.changes.backoff_ms = Some(delays.into_iter().map(duration_to_ms).collect());
         self
     }
 

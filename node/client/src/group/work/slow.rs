@@ -12,13 +12,13 @@ use wiber_protocol::{
     work::{Letters, Settled},
 };
 
-use super::{Group, WorkError, millis};
+use super::{Group, WorkError, duration_to_ms};
 use crate::{
-    attempts::{Outcome, Repeat},
+    attempts::{Idempotency, Outcome},
     connection_error::ConnectionError,
     dialer::ConnectionPurpose,
     reasons::Reason,
-    wire::{InputMeter, SHARED_KEEPALIVES, Wire},
+    wire::{InputMeter, SHARED_KEEPALIVE_FACTOR, Wire},
 };
 
 /// The connection that has answered a request, and its node.
@@ -42,7 +42,7 @@ impl Group {
         );
         let request = |wait| WorkRequest::Pull {
             max,
-            wait_ms: millis(wait),
+            wait_ms: duration_to_ms(wait),
         };
         let mut takes_turn = self.client.meter.is_some();
         loop {
@@ -69,20 +69,20 @@ impl Group {
                 request(asked(is_shared))
             };
             // Box this future, so that the retry state does not enlarge every pull that waits on a shared connection.
-            let (mut records, _, mut used) = Box::pin(self.ask_alone(&self.name, first)).await?;
+            let (mut records, _, mut used) = Box::pin(self.send_slow_request(&self.name, first)).await?;
             drop(turn);
             takes_turn = used.wire.is_shared;
             let is_done = !records.is_empty() || asked(used.wire.is_shared) == wait;
             if !is_done && used.wire.is_shared {
                 // Limit the wait, so that the answer arrives before the connection's own `PING` is due.
-                let request = request(left().min(slice * (2 * SHARED_KEEPALIVES - 5)));
+                let request = request(left().min(slice * (2 * SHARED_KEEPALIVE_FACTOR - 5)));
                 // After a failure, start the loop again: its first request reconnects or reports the error.
-                let Some(waited) = self.wait_long(&mut used, request).await else {
+                let Some(waited) = self.await_long_pull(&mut used, request).await else {
                     continue;
                 };
                 records = waited;
             }
-            self.keep(used);
+            self.keep_spare_connection(used);
             if is_done || !records.is_empty() {
                 return Ok(records);
             }
@@ -90,7 +90,11 @@ impl Group {
     }
 
     /// Waits for the answer to a pull. Returns `None` if the node refuses, fails or falls behind.
-    async fn wait_long(&self, used: &mut UsedConnection, request: WorkRequest) -> Option<Vec<RecordDetails>> {
+    async fn await_long_pull(
+        &self,
+        used: &mut UsedConnection,
+        request: WorkRequest,
+    ) -> Option<Vec<RecordDetails>> {
         let command = self.command(&self.name, request);
         let behind = self
             .client
@@ -100,7 +104,7 @@ impl Group {
         WorkReply::parse(&line).map(|_| records)
     }
 
-    fn keep(&self, used: UsedConnection) {
+    fn keep_spare_connection(&self, used: UsedConnection) {
         self.client.inner.nodes.get(used.node).spare.keep(used.wire);
     }
 
@@ -120,20 +124,20 @@ impl Group {
     /// If an attempt gets no reply, the client repeats it. The number of letters that the first attempt handled is then
     /// unknown. So the call returns [`WorkError::Unknown`], with a text that says that the request is complete.
     pub async fn redrive(&self, letters: Letters) -> Result<Settled, WorkError> {
-        self.settle(true, letters, 0..u64::MAX).await
+        self.redrive_or_drop(true, letters, 0..u64::MAX).await
     }
 
     /// Marks dead letters like [`Self::redrive`] without delivering them, and frees their parked keys.
     pub async fn drop_dead_letters(&self, letters: Letters) -> Result<Settled, WorkError> {
-        self.settle(false, letters, 0..u64::MAX).await
+        self.redrive_or_drop(false, letters, 0..u64::MAX).await
     }
 
     /// Frees the parked (blocked) keys whose dead letters have been deleted. [`Letters::All`] does that, too.
     pub async fn drop_deleted_letters(&self) -> Result<Settled, WorkError> {
-        self.settle(false, Letters::All, 1..1).await
+        self.redrive_or_drop(false, Letters::All, 1..1).await
     }
 
-    async fn settle(
+    async fn redrive_or_drop(
         &self,
         redrives: bool,
         letters: Letters,
@@ -148,7 +152,10 @@ impl Group {
                 within: within.clone(),
                 is_nats: consumer.is_some(),
             };
-            let (_, reply, used) = match self.ask_alone(consumer.unwrap_or(&self.name), request).await {
+            let (_, reply, used) = match self
+                .send_slow_request(consumer.unwrap_or(&self.name), request)
+                .await
+            {
                 Err(error) if total.count > 0 || is_count_lost => {
                     let text = format!(
                         "the request has failed after at least {} dead letters: {error}",
@@ -188,7 +195,7 @@ impl Group {
 
     /// Sends the request that `request` builds. The argument of `request` says whether the connection is shared. Returns the
     /// answer and the connection, which the caller may keep.
-    async fn ask_alone(
+    async fn send_slow_request(
         &self,
         group: &str,
         request: impl Fn(bool) -> WorkRequest,
@@ -242,7 +249,7 @@ impl Group {
                 },
             )))
         };
-        inner.retry_with(Repeat::Idempotent, until, attempt).await?
+        inner.retry_with(Idempotency::Idempotent, until, attempt).await?
     }
 
     /// Sends a command. Returns the records of the answer, and its last line. Fails when `give_up` completes, except if the
@@ -270,7 +277,7 @@ impl Group {
                 line = wire.next() => line,
                 () = &mut give_up => if wire.is_receiving() { continue } else { Err(ConnectionError::Timeout) },
             };
-            (self.client.inner.dialer.lost).note_unless_decided(wire.name, line.as_deref().ok());
+            (self.client.inner.dialer.lost).mark_lost_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
             // Skip the reply to the worker's name. An older node refuses the name, which is harmless. If the name was

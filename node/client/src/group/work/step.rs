@@ -17,12 +17,12 @@ use wiber_protocol::{
     work::LastAnswer,
 };
 
-use super::{Group, WorkError, after_lost_attempt, millis, parts::Parts};
+use super::{Group, WorkError, duration_to_ms, parts::BatchParts, unknown_after_lost_attempt};
 use crate::{
     BatchError, Publish, PublishError,
     attempts::Outcome,
-    batch::with_messages,
-    link::{Answer, JobVerbs},
+    batch::append_messages,
+    link::{Answer, FormatRequirement},
 };
 
 /// A request for [`Group::step`].
@@ -86,7 +86,7 @@ impl Step {
         Self::new(
             name,
             StepAction::Wait {
-                timeout_ms: timeout.map(millis),
+                timeout_ms: timeout.map(duration_to_ms),
             },
         )
     }
@@ -119,7 +119,7 @@ impl Step {
     /// Records how long the handler took to compute the step's [value](Self::value).
     pub fn ran(mut self, time: Duration) -> Self {
         if let StepAction::Value { ran_ms } = &mut self.action {
-            *ran_ms = millis(time);
+            *ran_ms = duration_to_ms(time);
         }
         self
     }
@@ -179,7 +179,7 @@ impl Step {
         verb(command).write(&mut head)?;
         head.extend_from_slice(&self.value);
         head.push(b'\n');
-        Ok(with_messages(
+        Ok(append_messages(
             head,
             self.messages
                 .iter()
@@ -209,14 +209,14 @@ impl Group {
         };
         loop {
             return match inner
-                .retry_verbs(&command, JobVerbs::Required, until, judge)
+                .retry_job_command(&command, FormatRequirement::Required, until, judge)
                 .await?
             {
                 (Err(WorkError::Message(refused)), _) if refused.error.lacks_queue() => {
-                    let mut parts = Parts::new(&self.client, &step.messages, self.deadline);
-                    Box::pin(parts.remedy(refused))
+                    let mut parts = BatchParts::new(&self.client, &step.messages, self.deadline);
+                    Box::pin(parts.fix_refusal_cause(refused))
                         .await
-                        .map_err(WorkError::of_remedy)?;
+                        .map_err(WorkError::from_failed_remedy)?;
                     continue;
                 }
                 (result @ (Ok(_) | Err(WorkError::Refused(WorkRefusal::OtherChildren, _))), _)
@@ -227,7 +227,7 @@ impl Group {
                         && Box::pin(self.last_answer(receipt, until)).await == LastAnswer::Deferred;
                     has_slept
                         .then_some(Stepped::Sleeping)
-                        .ok_or_else(|| after_lost_attempt(&error))
+                        .ok_or_else(|| unknown_after_lost_attempt(&error))
                 }
             };
         }
@@ -250,7 +250,9 @@ impl Group {
             return Outcome::Done(Ok(stepped));
         }
         let (whole, (line, number)) = (line, split_message_number(line));
-        if WorkRefusal::parse(line).is_some() || self.is_missing(line) || line.starts_with("ERR cannot_read")
+        if WorkRefusal::parse(line).is_some()
+            || self.reports_missing_group(line)
+            || line.starts_with("ERR cannot_read")
         {
             return self.judge_refusal(whole, false);
         }

@@ -16,7 +16,7 @@ use super::{
     Worker, WorkerEvent,
     finish::Finish,
     finish_failure::FinishFailure,
-    handler::{JobError, JobResults, Then},
+    handler::{JobError, JobResults, NextAction},
 };
 use crate::{JobFailure, Lease, Publish, QUEUE_GROUP, RecordDetails, WorkError, group::pause_meter::Moment};
 
@@ -28,7 +28,7 @@ const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
 /// Like `NO_ROOM_DELAY`, for a message that exceeds the cluster's size limit. Only an operator can raise that limit.
 const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
 /// How long the loop waits for an aborted handler to end. Only a handler that blocks its thread takes longer.
-const STOP_TIME: Duration = Duration::from_secs(1);
+const HANDLER_ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How the work on a job has ended.
 enum AttemptEnd {
@@ -62,10 +62,12 @@ impl Worker {
             if let Some(ending) = self.check_receipt(&lease, pause + arrived.elapsed()).await {
                 return ending;
             }
-            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(with_text(job)))));
+            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(restore_text(job)))));
             AttemptEnd::Failed(match timeout(self.max_run, task).await {
                 Ok(Ok(Ok(results))) => {
-                    return self.store(&lease, name, Finish::new(results.into(), asked)).await;
+                    return self
+                        .finish_job(&lease, name, Finish::new(results.into(), asked))
+                        .await;
                 }
                 Ok(Ok(Err(error))) => error,
                 Ok(Err(panic)) => JobError::retry(panic).kind("Panic"),
@@ -78,17 +80,17 @@ impl Worker {
             Box::pin(lease.during(self.stop_handler(task, offset, &id, has_key))).await;
         }
         let receipt = &lease.end();
-        let release = || self.until_answered(|| self.group.nack(receipt, None, None));
+        let release = || self.retry_answer(|| self.group.nack(receipt, None, None));
         let answered = match ending.unwrap_or(AttemptEnd::Cancelled) {
             AttemptEnd::Over(answered, result) if answered == *receipt => result,
             // The job was redelivered to this lease at the last moment, so the answer used an outdated receipt. Give
             // the new delivery back with a nack.
             AttemptEnd::Over(..) => release().await,
             AttemptEnd::Failed(error) => {
-                if !matches!(error.then, Then::Defer(..)) {
-                    self.problem(format!("{name} failed: {}", error.text));
+                if !matches!(error.then, NextAction::Defer(..)) {
+                    self.report_problem(format!("{name} failed: {}", error.text));
                 }
-                self.until_answered(|| self.give_back(receipt, name, &error, own_delay))
+                self.retry_answer(|| self.answer_failed_job(receipt, name, &error, own_delay))
                     .await
             }
             AttemptEnd::Cancelled => match release().await {
@@ -100,7 +102,7 @@ impl Worker {
         match answered {
             Ok(()) => {}
             Err(WorkError::Cancelled) => (self.report)(WorkerEvent::Cancelled(offset)),
-            Err(error) => self.problem(format!("the answer for {name} may not be stored: {error}")),
+            Err(error) => self.report_problem(format!("the answer for {name} may not be stored: {error}")),
         }
     }
 
@@ -121,7 +123,7 @@ impl Worker {
                 WorkError::Cancelled => AttemptEnd::Cancelled,
                 WorkError::ReceiptExpired(_) | WorkError::NoSuchGroup => AttemptEnd::Over(lease.receipt(), Ok(())),
                 refusal => {
-                    self.problem(format!("a job cannot be confirmed, and goes back: {refusal}"));
+                    self.report_problem(format!("a job cannot be confirmed, and goes back: {refusal}"));
                     AttemptEnd::Failed(JobError::defer(ANSWER_PAUSE))
                 }
             }),
@@ -133,16 +135,16 @@ impl Worker {
     /// for that handler to end, because answering earlier would let a conflicting job start.
     async fn stop_handler<T>(&self, mut task: AbortOnDropHandle<T>, offset: u64, id: &str, has_key: bool) {
         task.abort();
-        if timeout(STOP_TIME, &mut task).await.is_ok() {
+        if timeout(HANDLER_ABORT_TIMEOUT, &mut task).await.is_ok() {
             return;
         }
         let name = self.job_name(offset, id);
-        match self.excludes_others(offset, id, has_key).await {
+        match self.blocks_other_jobs(offset, id, has_key).await {
             Ok(false) => return,
             Ok(true) => {}
             Err(error) => tracing::debug!("cannot find out whether jobs wait for {name}: {error}"),
         }
-        self.problem(format!(
+        self.report_problem(format!(
             "{name} cannot be stopped, and keeps its key or unique name while its handler blocks a thread"
         ));
         let mut given_up = self.stuck.subscribe();
@@ -154,7 +156,7 @@ impl Worker {
     }
 
     /// Returns whether the job has a unique name, or a key by which its group may be ordered.
-    async fn excludes_others(&self, offset: u64, id: &str, has_key: bool) -> Result<bool, WorkError> {
+    async fn blocks_other_jobs(&self, offset: u64, id: &str, has_key: bool) -> Result<bool, WorkError> {
         let (client, name) = (&self.group.client, &*self.group.topic);
         let queue = match &*self.group.name {
             QUEUE_GROUP => client.find_queue(name).await?,
@@ -178,7 +180,7 @@ impl Worker {
 
     /// Sends an answer. If the node extends this worker's deadlines (`hold`), keeps retrying throughout an outage.
     /// Without an answer, the node would keep extending the job until `max_run` has passed.
-    async fn until_answered<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
+    async fn retry_answer<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
     where
         F: Future<Output = Result<(), WorkError>>,
     {
@@ -200,7 +202,7 @@ impl Worker {
     }
 
     /// Sends the answer for a job whose handler did not succeed.
-    async fn give_back(
+    async fn answer_failed_job(
         &self,
         receipt: &str,
         name: &str,
@@ -209,11 +211,11 @@ impl Worker {
     ) -> Result<(), WorkError> {
         let failure = JobFailure::new(&*error.text).kind(error.kind.as_deref());
         let failure = match error.then {
-            Then::Retry(delay) => failure.delay(delay.or(own_delay)),
-            Then::Reject => failure.reject(),
-            Then::Defer(delay, scope) => match self.group.defer(receipt, delay, scope).await {
+            NextAction::Retry(delay) => failure.delay(delay.or(own_delay)),
+            NextAction::Reject => failure.reject(),
+            NextAction::Defer(delay, scope) => match self.group.defer(receipt, delay, scope).await {
                 Err(error @ WorkError::Refused(..)) => {
-                    self.problem(format!(
+                    self.report_problem(format!(
                         "{name} cannot be deferred, so it loses an attempt: {error}"
                     ));
                     failure.delay(Some(delay))
@@ -226,19 +228,19 @@ impl Worker {
 
     /// Finishes a job. If the cluster has no space for the job's messages, waits and retries, so that the job need not
     /// run again.
-    async fn store(&self, lease: &Lease, name: &str, mut finish: Finish) -> AttemptEnd {
+    async fn finish_job(&self, lease: &Lease, name: &str, mut finish: Finish) -> AttemptEnd {
         let mut waits_since = None;
         loop {
             let receipt = lease.receipt();
             let Err(error) = finish.send(&self.group, &receipt).await else {
                 return AttemptEnd::Over(receipt, Ok(()));
             };
-            if let Some(part) = finish.leave_out(&error) {
-                self.problem(format!("{name} ends without {part}: {error}"));
+            if let Some(part) = finish.remove_refused_part(&error) {
+                self.report_problem(format!("{name} ends without {part}: {error}"));
                 continue;
             }
             let refused = format!("the result was refused: {error}");
-            let delay = match FinishFailure::of(&error) {
+            let delay = match FinishFailure::from_error(&error) {
                 Some(FinishFailure::OfJob) => {
                     return AttemptEnd::Failed(JobError::retry(refused).kind("OutputRefused"));
                 }
@@ -251,7 +253,7 @@ impl Worker {
                     if self.may_wait(waits_since.unwrap_or_else(Instant::now)) =>
                 {
                     if waits_since.is_none() {
-                        self.problem(format!("the result of {name} waits for room: {error}"));
+                        self.report_problem(format!("the result of {name} waits for room: {error}"));
                         waits_since = Some(Instant::now());
                     }
                     sleep(ANSWER_PAUSE).await;
@@ -263,7 +265,7 @@ impl Worker {
                 _ if lease.receipt() != receipt => continue,
                 _ => return AttemptEnd::Over(receipt, Err(error)),
             };
-            self.problem(format!("{name} runs again in {delay:?}, because {refused}"));
+            self.report_problem(format!("{name} runs again in {delay:?}, because {refused}"));
             return AttemptEnd::Failed(JobError::defer(delay));
         }
     }
@@ -271,7 +273,7 @@ impl Worker {
 
 /// Fills in an empty `text` from the job's UTF-8 body. A node sends a large text with many control characters only as
 /// `data`, and a handler must not mistake that for an empty job.
-fn with_text(mut job: RecordDetails) -> RecordDetails {
+fn restore_text(mut job: RecordDetails) -> RecordDetails {
     if job.text.is_empty()
         && let Ok(body) = job.body()
         && let Ok(text) = String::from_utf8(body)

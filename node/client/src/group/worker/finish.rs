@@ -42,7 +42,7 @@ impl Finish {
     }
 
     /// Removes the part that has caused `error`, if the job can end without it, and names that part.
-    pub(super) fn leave_out(&mut self, error: &WorkError) -> Option<String> {
+    pub(super) fn remove_refused_part(&mut self, error: &WorkError) -> Option<String> {
         if let WorkError::Message(refused) = error
             && let Some(at) = refused.index.filter(|at| *at < self.messages.len())
         {
@@ -51,7 +51,7 @@ impl Finish {
             return is_id_taken.then(|| format!("a message to {}", self.messages.remove(at).topic));
         }
         let is_final = matches!(
-            FinishFailure::of(error)?,
+            FinishFailure::from_error(error)?,
             FinishFailure::Hopeless | FinishFailure::AboveLimit
         );
         let result = self.result.take_if(|_| is_final)?;

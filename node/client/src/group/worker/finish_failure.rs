@@ -26,26 +26,26 @@ pub(super) enum FinishFailure {
 
 impl FinishFailure {
     /// Classifies `error`. Returns `None` if the job no longer belongs to this worker.
-    pub(super) fn of(error: &WorkError) -> Option<Self> {
+    pub(super) fn from_error(error: &WorkError) -> Option<Self> {
         Some(match error {
             WorkError::Unavailable(_) | WorkError::Unknown(_) => Self::Outage,
             WorkError::Refused(WorkRefusal::NeedsUpgrade, _) => Self::NoRoom,
             WorkError::Refused(..) => Self::OfJob,
-            WorkError::Rejected(text) => Self::of_text(text),
+            WorkError::Rejected(text) => Self::from_error_text(text),
             WorkError::Message(refused) => match &refused.error {
                 PublishError::TooManyTopics { .. } => Self::NoRoom,
                 PublishError::TooLarge { max_bytes } if *max_bytes < MAX_BODY_BYTES as u64 => {
                     Self::AboveLimit
                 }
                 PublishError::TooLarge { .. } | PublishError::IdExpired { .. } => Self::Hopeless,
-                PublishError::Rejected(text) => Self::of_text(text),
+                PublishError::Rejected(text) => Self::from_error_text(text),
                 _ => Self::OfJob,
             },
             _ => return None,
         })
     }
 
-    fn of_text(text: &str) -> Self {
+    fn from_error_text(text: &str) -> Self {
         match Refusal::of(text) {
             Some(
                 Refusal::Unsupported
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn only_a_right_that_every_job_needs_is_waited_for() {
         let of = |topic| {
-            FinishFailure::of_text(&format!(
+            FinishFailure::from_error_text(&format!(
                 "ERR forbidden: the user w lacks the right publish for {topic}"
             ))
         };

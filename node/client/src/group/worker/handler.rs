@@ -13,7 +13,7 @@ use crate::Publish;
 pub struct JobError {
     pub(super) text: String,
     pub(super) kind: Option<String>,
-    pub(super) then: Then,
+    pub(super) then: NextAction,
 }
 
 /// Equality ignores the kind. So a converted error equals a `JobError::retry` with the same text.
@@ -24,7 +24,7 @@ impl PartialEq for JobError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Then {
+pub(super) enum NextAction {
     Retry(Option<Duration>),
     Defer(Duration, DeferScope),
     Reject,
@@ -37,7 +37,7 @@ impl JobError {
         Self {
             text: text.to_string(),
             kind: None,
-            then: Then::Retry(None),
+            then: NextAction::Retry(None),
         }
     }
 
@@ -46,7 +46,7 @@ impl JobError {
         Self {
             text: text.to_string(),
             kind: None,
-            then: Then::Retry(Some(delay.min(Duration::from_millis(MAX_DELAY_MS)))),
+            then: NextAction::Retry(Some(delay.min(Duration::from_millis(MAX_DELAY_MS)))),
         }
     }
 
@@ -70,7 +70,7 @@ impl JobError {
         Self {
             text: "deferred".to_owned(),
             kind: None,
-            then: Then::Defer(delay.min(Duration::from_millis(MAX_DELAY_MS)), scope),
+            then: NextAction::Defer(delay.min(Duration::from_millis(MAX_DELAY_MS)), scope),
         }
     }
 
@@ -79,7 +79,7 @@ impl JobError {
         Self {
             text: text.to_string(),
             kind: None,
-            then: Then::Reject,
+            then: NextAction::Reject,
         }
     }
 

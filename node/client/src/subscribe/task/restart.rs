@@ -6,7 +6,7 @@ use super::{Disconnect, SubscriptionTask};
 use crate::{
     Detailed, Restart,
     connection_error::ConnectionError,
-    subscribe::{SubscriptionEvent, order::Order, position::Position},
+    subscribe::{SubscriptionEvent, order::ReorderBuffer, position::Position},
     wire::Wire,
 };
 
@@ -35,7 +35,7 @@ impl SubscriptionTask {
         if matches!(self.position, Position::Asked { .. }) && self.pending_restart.is_none() {
             self.origin.clear();
         }
-        if let Some((restart, start)) = self.origin.check(cluster, line) {
+        if let Some((restart, start)) = self.origin.detect_restart(cluster, line) {
             self.restart(restart, start);
         }
         Ok(())
@@ -51,13 +51,14 @@ impl SubscriptionTask {
     }
 
     /// Accepts the position at which a node begins to deliver. If a restart is pending, reports it first.
-    pub(super) async fn begin(&mut self, node: Position) -> Result<(), Disconnect> {
-        self.position.begin(node)?;
+    pub(super) async fn accept_node_start(&mut self, node: Position) -> Result<(), Disconnect> {
+        self.position.accept_start(node)?;
         let Some(PendingRestart { restart, earlier }) = self.pending_restart.take() else {
             return Ok(());
         };
-        let earlier =
-            earlier.filter(|earlier| earlier.number().is_some() && earlier.number() < node.number());
+        let earlier = earlier.filter(|earlier| {
+            earlier.offset_or_time().is_some() && earlier.offset_or_time() < node.offset_or_time()
+        });
         self.position = earlier.unwrap_or(node);
         self.emit_restart(restart).await?;
         earlier.map_or(Ok(()), |_| Err(Disconnect::Moved))
@@ -69,11 +70,11 @@ impl SubscriptionTask {
             "the subscription to {} starts anew: {restart}",
             self.pattern.as_str()
         );
-        while let Some(record) = self.order.as_mut().and_then(Order::pop_any) {
+        while let Some(record) = self.order.as_mut().and_then(ReorderBuffer::pop_any) {
             self.emit(Detailed::Record(record)).await?;
         }
-        self.order = self.order.as_ref().map(Order::renewed);
-        let to = self.position.number().unwrap_or_default();
+        self.order = self.order.as_ref().map(ReorderBuffer::empty_copy);
+        let to = self.position.offset_or_time().unwrap_or_default();
         let event = Detailed::Other(SubscriptionEvent::Skipped { from: None, to });
         let sent = self.events.send((event, Some(restart), None)).await;
         sent.map_err(|_| Disconnect::Dropped)

@@ -2,7 +2,7 @@
 
 use wiber_client::{Detailed, Publish, Refusal, Subscribe};
 
-use crate::support::{DEADLINE, FakeNode, client, options, record, soon};
+use crate::support::{DEADLINE, FakeNode, client, options, record, within_timeout};
 
 #[tokio::test]
 async fn an_older_node_gets_no_message_of_a_batch() {
@@ -71,7 +71,7 @@ async fn a_table_resumes_and_is_not_completed_by_a_node_that_is_behind() {
     }
     let mut seen = Vec::new();
     while seen.len() < 4 {
-        match soon(table.next_detailed()).await {
+        match within_timeout(table.next_detailed()).await {
             Detailed::Record(record) => seen.push(record.offset.to_string()),
             Detailed::Live => seen.push("live".to_owned()),
             Detailed::Other(_) => {}

@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 use wiber_protocol::line::Reply;
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
-use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
+use crate::{count::Count, dice::Dice, say, world::oracle::ReceivedRecord};
 
 /// If no record arrives for this long, the client disconnects and connects to a random node.
-const BORED: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Follower {
     clients: Clients,
@@ -29,7 +29,7 @@ impl Clients {
 impl Follower {
     pub(super) async fn run(self) {
         loop {
-            tokio::time::sleep(self.dice.pause(1, 200)).await;
+            tokio::time::sleep(self.dice.duration_between(1, 200)).await;
             let host = self.dice.index(self.clients.cluster.hosts.len());
             if let Some(wire) = self.clients.connect_to(host) {
                 self.follow(host, wire).await;
@@ -42,9 +42,9 @@ impl Follower {
     async fn follow(&self, host: usize, mut wire: Wire) -> Option<()> {
         let world = &self.clients.cluster.world;
         let topic = self.dice.pick(&TOPICS);
-        let before = self.clients.held(host, topic);
+        let before = self.clients.replica_and_bounds(host, topic);
         wire.send(&format!("SUB {topic}")).await?;
-        let answer = wire.line(TIMEOUT).await?;
+        let answer = wire.read_line(TIMEOUT).await?;
         say!(world, self.name, "{} SUB {topic}: {answer}", wire.node);
         match Reply::parse(&answer) {
             Some(Reply::Subscribed {
@@ -57,21 +57,23 @@ impl Follower {
                 return None;
             }
         }
-        self.clients.operation();
+        self.clients.count_operation();
         // If the node has restarted since the command, the first offset is not checked.
         let (group, (_, oldest)) = before?;
-        let (after, (_, newest)) = self.clients.held(host, topic)?;
+        let (after, (_, newest)) = self.clients.replica_and_bounds(host, topic)?;
         let allowed = Arc::ptr_eq(&group, &after).then_some(oldest..=newest);
         let mut next = None;
         loop {
-            let line = wire.line(BORED).await?;
+            let line = wire.read_line(IDLE_TIMEOUT).await?;
             if let Some(Reply::OffsetOutOfRange { start, .. }) = Reply::parse(&line)
                 && next.is_none_or(|next| start > next)
             {
                 world.count(Count::OutOfRange);
                 return None;
             }
-            let Some(record) = Shown::fields("MSG", &line).filter(|record| record.topic == topic) else {
+            let Some(record) =
+                ReceivedRecord::parse_nine_fields("MSG", &line).filter(|record| record.topic == topic)
+            else {
                 world.fail(format!("{} delivered to SUB {topic}: {line}", wire.node));
                 return None;
             };
@@ -90,9 +92,9 @@ impl Follower {
             world.count(Count::Followed);
             next = Some(record.offset + 1);
             if world.oracle().high_watermark(topic) < record.offset {
-                self.clients.cluster.look();
+                self.clients.cluster.run_oracle_checks();
             }
-            world.oracle().shown(world, record, &wire.node);
+            world.oracle().check_received_record(world, record, &wire.node);
             if self.dice.permille(30) {
                 return None;
             }

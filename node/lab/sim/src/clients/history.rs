@@ -7,7 +7,7 @@ use wiber_broker::Replica;
 use wiber_protocol::line::Reply;
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
-use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
+use crate::{count::Count, dice::Dice, say, world::oracle::ReceivedRecord};
 
 pub(super) struct HistoryReader {
     clients: Clients,
@@ -19,7 +19,7 @@ pub(super) struct HistoryReader {
 type Bounds = (u64, u64);
 
 impl Clients {
-    pub(super) fn historian(&self) -> HistoryReader {
+    pub(super) fn history_reader(&self) -> HistoryReader {
         HistoryReader {
             clients: self.clone(),
             name: "hist".to_owned(),
@@ -29,7 +29,7 @@ impl Clients {
 
     /// Returns the node's Raft replica and the offsets of the topic's records there. A restarted node has a new
     /// replica.
-    pub(super) fn held(&self, host: usize, topic: &str) -> Option<(Arc<Replica>, Bounds)> {
+    pub(super) fn replica_and_bounds(&self, host: usize, topic: &str) -> Option<(Arc<Replica>, Bounds)> {
         let replica = self.cluster.hosts[host].replica()?;
         let bounds = {
             let topics = &replica.state().topics;
@@ -42,25 +42,25 @@ impl Clients {
 impl HistoryReader {
     pub(super) async fn run(self) {
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(5, 400)).await;
+            tokio::time::sleep(self.dice.duration_between(5, 400)).await;
             let host = self.dice.index(self.clients.cluster.hosts.len());
             if let Some(wire) = self.clients.connect_to(host) {
-                self.ask(host, wire).await;
+                self.request_and_check_history(host, wire).await;
             }
         }
     }
 
-    async fn ask(&self, host: usize, mut wire: Wire) -> Option<()> {
+    async fn request_and_check_history(&self, host: usize, mut wire: Wire) -> Option<()> {
         let world = &self.clients.cluster.world;
         let topic = self.dice.pick(&TOPICS);
         let count = self.dice.between(1, 30);
         let command = format!("HISTORY {topic} {count}");
-        let before = self.clients.held(host, topic);
+        let before = self.clients.replica_and_bounds(host, topic);
         wire.send(&command).await?;
-        let mut shown: Vec<Shown> = Vec::new();
+        let mut shown: Vec<ReceivedRecord> = Vec::new();
         loop {
-            let line = wire.line(TIMEOUT).await?;
-            if let Some(record) = Shown::fields("HISTORY", &line) {
+            let line = wire.read_line(TIMEOUT).await?;
+            if let Some(record) = ReceivedRecord::parse_nine_fields("HISTORY", &line) {
                 shown.push(record);
                 continue;
             }
@@ -79,8 +79,8 @@ impl HistoryReader {
                 }
             }
         }
-        self.clients.operation();
-        self.clients.cluster.look();
+        self.clients.count_operation();
+        self.clients.cluster.run_oracle_checks();
         let consecutive = shown.windows(2).all(|pair| pair[0].offset + 1 == pair[1].offset);
         if !consecutive || shown.iter().any(|record| record.topic != topic) {
             world.fail(format!("{} returned a history with gaps: {shown:?}", wire.node));
@@ -91,14 +91,14 @@ impl HistoryReader {
             shown.last().map(|last| last.offset + 1),
         );
         for record in shown {
-            world.oracle().shown(world, record, &wire.node);
+            world.oracle().check_received_record(world, record, &wire.node);
         }
         // If the node has restarted since the command, the offsets in its answer are not checked.
         let (replica, before) = before?;
-        let (after_group, after) = self.clients.held(host, topic)?;
+        let (after_group, after) = self.clients.replica_and_bounds(host, topic)?;
         if Arc::ptr_eq(&replica, &after_group) {
             world.count(Count::History);
-            if !is_last(count, ends, before, after) {
+            if !has_last_records(count, ends, before, after) {
                 world.fail(format!(
                     "{} answered {command} with offsets {ends:?}; the topic had {before:?} before and {after:?} after",
                     wire.node
@@ -111,7 +111,7 @@ impl HistoryReader {
 
 /// Returns whether an answer has the last `count` records of a topic. `shown` is the range of offsets in the answer.
 /// `before` and `after` are the topic's ranges before and after the command, because the topic may change in between.
-fn is_last(count: u64, shown: (Option<u64>, Option<u64>), before: Bounds, after: Bounds) -> bool {
+fn has_last_records(count: u64, shown: (Option<u64>, Option<u64>), before: Bounds, after: Bounds) -> bool {
     let (Some(first), Some(end)) = shown else {
         return before.1 <= after.0;
     };

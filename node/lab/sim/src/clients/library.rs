@@ -54,7 +54,7 @@ impl Clients {
         }
         if self.has_servers() {
             self.busy.fetch_add(1, Relaxed);
-            tokio::spawn(self.program("lask", 0).ask());
+            tokio::spawn(self.program("lask", 0).send_requests());
             for number in 0..2 {
                 tokio::spawn(self.program("lsrv", number).serve());
             }
@@ -118,14 +118,14 @@ impl Program {
         self.world().oracle()
     }
 
-    fn asks(&self, publish: Publish) {
-        self.oracle().asks(self.world(), publish);
+    fn register_publish(&self, publish: Publish) {
+        self.oracle().register_publish(self.world(), publish);
     }
 
     /// If the oracle does not know the record at `offset` of `topic` yet, lets it read the nodes' logs.
-    fn look_for(&self, topic: &str, offset: u64) {
+    fn ensure_oracle_knows(&self, topic: &str, offset: u64) {
         if self.oracle().high_watermark(topic) < offset {
-            self.clients.cluster.look();
+            self.clients.cluster.run_oracle_checks();
         }
     }
 

@@ -10,11 +10,11 @@ use crate::{
     count::Count,
     dice::Dice,
     say,
-    world::oracle::{HandOut, Shown},
+    world::oracle::{HandOut, ReceivedRecord},
 };
 
 /// If no record arrives for this long, the member disconnects and connects to a random node.
-const BORED: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
     clients: Clients,
@@ -92,22 +92,22 @@ impl Member {
     pub(super) async fn run(self) {
         let mut next = NextNode::Anywhere;
         loop {
-            tokio::time::sleep(self.dice.pause(1, 100)).await;
+            tokio::time::sleep(self.dice.duration_between(1, 100)).await;
             let host = match next {
                 NextNode::To(host) => host,
                 NextNode::Anywhere => self.dice.index(self.clients.cluster.hosts.len()),
             };
             next = match self.clients.connect_to(host) {
-                Some(wire) => self.take_part(wire).await.unwrap_or(NextNode::Anywhere),
+                Some(wire) => self.join_and_consume(wire).await.unwrap_or(NextNode::Anywhere),
                 None => NextNode::Anywhere,
             };
         }
     }
 
-    async fn take_part(&self, mut wire: Wire) -> Option<NextNode> {
+    async fn join_and_consume(&self, mut wire: Wire) -> Option<NextNode> {
         let world = &self.clients.cluster.world;
         wire.send(&self.join).await?;
-        let first = wire.line(TIMEOUT).await?;
+        let first = wire.read_line(TIMEOUT).await?;
         say!(world, self.name, "{} join {}: {first}", wire.node, self.group);
         match Reply::parse(&first) {
             Some(Reply::Joined { topic, group }) if topic == self.topic && group == self.group => {}
@@ -121,9 +121,9 @@ impl Member {
         world.count(Count::GroupJoined);
         let mut asked = VecDeque::new();
         loop {
-            let line = wire.line(BORED).await?;
+            let line = wire.read_line(IDLE_TIMEOUT).await?;
             if line.starts_with("RECORD ") {
-                self.take(&line, &mut wire, &mut asked).await?;
+                self.handle_delivery(&line, &mut wire, &mut asked).await?;
                 continue;
             }
             say!(world, self.name, "{} {line}", wire.node);
@@ -145,7 +145,7 @@ impl Member {
                         world.fail(format!("{} sent an answer without a command: {line}", wire.node));
                         return None;
                     };
-                    self.answered(asked, reply, &wire.node);
+                    self.check_reply(asked, reply, &wire.node);
                 }
                 None => world.fail(format!("{} sent an unknown line: {line}", wire.node)),
             }
@@ -160,9 +160,14 @@ impl Member {
 
     /// Checks a delivered record, and then acknowledges, nacks or ignores it. Returns `None` if the member must
     /// disconnect.
-    async fn take(&self, line: &str, wire: &mut Wire, asked: &mut VecDeque<OpenCommand>) -> Option<()> {
+    async fn handle_delivery(
+        &self,
+        line: &str,
+        wire: &mut Wire,
+        asked: &mut VecDeque<OpenCommand>,
+    ) -> Option<()> {
         let world = &self.clients.cluster.world;
-        let (shown, group, delivery) = match Shown::handed_out(line) {
+        let (shown, group, delivery) = match ReceivedRecord::parse_delivery(line) {
             Ok(handed_out) => handed_out,
             Err(error) => {
                 world.fail(format!(
@@ -196,10 +201,10 @@ impl Member {
         if let Some(logical_time) = shown.logical_time() {
             world
                 .oracle()
-                .was_live(world, &wire.node, logical_time, wire.applied_at_start);
+                .check_was_live(world, &wire.node, logical_time, wire.applied_at_start);
         }
-        world.oracle().handed_out(hand_out, &wire.node);
-        world.oracle().shown(world, shown, &wire.node);
+        world.oracle().record_delivery(hand_out, &wire.node);
+        world.oracle().check_received_record(world, shown, &wire.node);
         let what = if self.clients.is_winding_down() {
             0
         } else {
@@ -225,7 +230,7 @@ impl Member {
                     let (topic, group) = (self.topic, &self.group);
                     wire.send(&format!("STOP {topic} {group} --after {receipt} --detach"))
                         .await?;
-                    while !wire.line(TIMEOUT).await?.starts_with("OK stopped") {}
+                    while !wire.read_line(TIMEOUT).await?.starts_with("OK stopped") {}
                 }
                 return None;
             }
@@ -236,14 +241,14 @@ impl Member {
     /// Acknowledges a record after a delay, on another connection. By then the record may have been delivered to
     /// another member.
     fn acknowledge_elsewhere(&self, offset: u64) {
-        let (clients, pause) = (self.clients.clone(), self.dice.pause(1, 600));
+        let (clients, pause) = (self.clients.clone(), self.dice.duration_between(1, 600));
         let host = self.dice.index(clients.cluster.hosts.len());
         let (topic, group) = (self.topic, self.group.clone());
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
             let mut wire = clients.connect_to(host)?;
             wire.send(&format!("ACK {topic} {group} {offset}")).await?;
-            let line = wire.line(TIMEOUT).await?;
+            let line = wire.read_line(TIMEOUT).await?;
             if Reply::parse(&line)
                 == Some(Reply::Acked {
                     topic,
@@ -257,7 +262,7 @@ impl Member {
         });
     }
 
-    fn answered(&self, asked: OpenCommand, reply: Reply<'_>, node: &str) {
+    fn check_reply(&self, asked: OpenCommand, reply: Reply<'_>, node: &str) {
         let world = &self.clients.cluster.world;
         let (topic, group) = (self.topic, self.group.as_str());
         match (asked, reply) {

@@ -21,7 +21,7 @@ use crate::{
     cluster::Cluster,
     count::Count,
     dice::Dice,
-    wait::{PROGRESS, until},
+    wait::{PROGRESS_TIMEOUT, until},
     world::{
         World,
         oracle::{Oracle, StreamMessage},
@@ -32,7 +32,7 @@ pub(crate) const STREAM: &str = "EVENTS";
 pub(crate) const QUEUE: &str = "JOBS";
 const BUCKET: &str = "KV_b";
 const KEYS: [&str; 3] = ["$KV.b.one", "$KV.b.two", "$KV.b.three"];
-const MS: u64 = 1_000_000;
+const NANOS_PER_MS: u64 = 1_000_000;
 
 /// A durable pull consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(crate) enum Consumer {
 }
 
 impl Consumer {
-    pub(crate) const OF_STREAM: [Self; 3] = [Self::Acknowledged, Self::Unacknowledged, Self::Once];
+    pub(crate) const STREAM_CONSUMERS: [Self; 3] = [Self::Acknowledged, Self::Unacknowledged, Self::Once];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -65,9 +65,13 @@ impl Consumer {
 
     fn config(self) -> Value {
         let mut config = match self {
-            Self::Acknowledged | Self::Jobs => json!({ "ack_policy": "explicit", "ack_wait": 200 * MS }),
+            Self::Acknowledged | Self::Jobs => {
+                json!({ "ack_policy": "explicit", "ack_wait": 200 * NANOS_PER_MS })
+            }
             Self::Unacknowledged => json!({ "ack_policy": "none" }),
-            Self::Once => json!({ "ack_policy": "explicit", "ack_wait": 1_000 * MS, "max_deliver": 1 }),
+            Self::Once => {
+                json!({ "ack_policy": "explicit", "ack_wait": 1_000 * NANOS_PER_MS, "max_deliver": 1 })
+            }
         };
         config["durable_name"] = json!(self.name());
         config
@@ -88,7 +92,7 @@ pub(crate) struct Program {
 
 impl Clients {
     /// Returns the clients' shared state without starting any client. `busy` is the number of clients that will publish.
-    pub(crate) fn idle(cluster: &Cluster, busy: u64) -> Self {
+    pub(crate) fn without_tasks(cluster: &Cluster, busy: u64) -> Self {
         Self {
             cluster: cluster.clone(),
             winding_down: Arc::default(),
@@ -99,32 +103,32 @@ impl Clients {
 
     /// Starts the NATS clients, and a publisher and a reader on the line port.
     pub(crate) fn start_nats(cluster: &Cluster) -> Self {
-        let clients = Self::idle(cluster, 5);
+        let clients = Self::without_tasks(cluster, 5);
         tokio::spawn(clients.publisher(0).run());
         tokio::spawn(clients.reader(0).run());
         let all = clients.clone();
         tokio::spawn(async move {
-            all.nats("admin").create_all().await;
+            all.nats_program("admin").create_all().await;
             for stream in [STREAM, QUEUE] {
-                tokio::spawn(all.nats("npub").publish(stream));
+                tokio::spawn(all.nats_program("npub").publish(stream));
             }
             for _ in 0..2 {
-                tokio::spawn(all.nats("nkv").use_bucket());
+                tokio::spawn(all.nats_program("nkv").use_bucket());
             }
-            for consumer in Consumer::OF_STREAM.into_iter().chain([
+            for consumer in Consumer::STREAM_CONSUMERS.into_iter().chain([
                 Consumer::Acknowledged,
                 Consumer::Jobs,
                 Consumer::Jobs,
             ]) {
-                tokio::spawn(all.nats("nwork").work(consumer));
+                tokio::spawn(all.nats_program("nwork").work(consumer));
             }
-            all.nats("nwatch").watch().await;
+            all.nats_program("nwatch").watch().await;
         });
         clients
     }
 
-    pub(crate) fn nats(&self, kind: &str) -> Program {
-        let number = self.probe() - super::PROBE;
+    pub(crate) fn nats_program(&self, kind: &str) -> Program {
+        let number = self.next_probe_number() - super::FIRST_PROBE_NUMBER;
         Program {
             clients: self.clone(),
             name: format!("{kind}{number}"),
@@ -137,25 +141,25 @@ impl Clients {
 
     /// Waits until the consumers with unlimited attempts have delivered everything, and every node has the end of each
     /// stream and an empty work queue. The publishers must have stopped.
-    pub(crate) async fn settle_nats(&self) -> Result<(), String> {
+    pub(crate) async fn wait_for_nats_drain(&self) -> Result<(), String> {
         let (world, oracle) = (&self.cluster.world, self.cluster.world.oracle());
         for consumer in [Consumer::Acknowledged, Consumer::Jobs] {
             let skipped = || {
-                self.cluster.look();
+                self.cluster.run_oracle_checks();
                 oracle.nats_undelivered(consumer.name(), 1..=oracle.nats_end(consumer.stream()))
             };
-            let delivered = timeout(PROGRESS, until(|| skipped().is_none())).await;
+            let delivered = timeout(PROGRESS_TIMEOUT, until(|| skipped().is_none())).await;
             delivered.map_err(|_| format!("{consumer:?} has sent message {:?} to no client", skipped()))?;
         }
         for host in self.cluster.hosts.iter() {
-            let mut program = self.nats("nlast");
+            let mut program = self.nats_program("nlast");
             program.home = Some(host.index);
             for stream in [STREAM, QUEUE, BUCKET] {
                 let mut state = None;
                 let is_settled = async {
                     loop {
                         state = program.stream_state(stream).await;
-                        self.cluster.look();
+                        self.cluster.run_oracle_checks();
                         if state.is_some_and(|(end, messages)| {
                             end == oracle.nats_end(stream) && (stream != QUEUE || messages == 0)
                         }) {
@@ -164,7 +168,7 @@ impl Clients {
                         sleep(Duration::from_millis(100)).await;
                     }
                 };
-                timeout(PROGRESS, is_settled).await.map_err(|_| {
+                timeout(PROGRESS_TIMEOUT, is_settled).await.map_err(|_| {
                     let end = oracle.nats_end(stream);
                     format!(
                         "{stream} has the end and the messages {state:?} on {}, and ends at {end} by the log",
@@ -187,20 +191,20 @@ impl Program {
         self.world().oracle()
     }
 
-    fn unique(&mut self) -> String {
+    fn next_unique_name(&mut self) -> String {
         self.made += 1;
         format!("{}-{}", self.name, self.made)
     }
 
     /// Returns a new message, and tells the oracle.
     fn message(&mut self, stream: &'static str, subject: &str) -> StreamMessage {
-        let (subject, body) = (subject.to_owned(), self.unique());
+        let (subject, body) = (subject.to_owned(), self.next_unique_name());
         let message = StreamMessage {
             stream,
             subject,
             body,
         };
-        self.oracle().nats_sends(&message);
+        self.oracle().record_nats_publish(&message);
         message
     }
 
@@ -215,8 +219,8 @@ impl Program {
             return conn;
         }
         loop {
-            sleep(self.dice.pause(5, 50)).await;
-            let (name, cluster) = (self.unique(), &self.clients.cluster);
+            sleep(self.dice.duration_between(5, 50)).await;
+            let (name, cluster) = (self.next_unique_name(), &self.clients.cluster);
             let host = self.home.unwrap_or_else(|| self.dice.index(cluster.hosts.len()));
             if let Some(conn) = Conn::open(cluster, host, &name).await {
                 return conn;
@@ -237,14 +241,14 @@ impl Program {
 
     pub(crate) async fn create_all(&mut self) {
         let streams = [
-            json!({ "name": STREAM, "subjects": ["events.*"], "duplicate_window": 600_000 * MS }),
-            json!({ "name": QUEUE, "subjects": ["jobs.*"], "duplicate_window": 600_000 * MS, "retention": "workqueue" }),
+            json!({ "name": STREAM, "subjects": ["events.*"], "duplicate_window": 600_000 * NANOS_PER_MS }),
+            json!({ "name": QUEUE, "subjects": ["jobs.*"], "duplicate_window": 600_000 * NANOS_PER_MS, "retention": "workqueue" }),
             json!({ "name": BUCKET, "subjects": ["$KV.b.>"], "max_msgs_per_subject": 1, "allow_direct": true }),
         ];
         for (name, config) in [STREAM, QUEUE, BUCKET].into_iter().zip(streams) {
             self.create(&format!("STREAM.CREATE.{name}"), &config).await;
         }
-        for consumer in Consumer::OF_STREAM.into_iter().chain([Consumer::Jobs]) {
+        for consumer in Consumer::STREAM_CONSUMERS.into_iter().chain([Consumer::Jobs]) {
             let (stream, name) = (consumer.stream(), consumer.name());
             let request = json!({ "stream_name": stream, "config": consumer.config() });
             self.create(&format!("CONSUMER.CREATE.{stream}.{name}"), &request)
@@ -262,8 +266,8 @@ impl Program {
             info["state"]["messages"].as_u64()?,
         );
         self.oracle()
-            .nats_reads(self.world(), &conn.node, stream, floor, end);
-        self.clients.operation();
+            .check_nats_strong_read(self.world(), &conn.node, stream, floor, end);
+        self.clients.count_operation();
         self.conn = Some(conn);
         Some((end, messages))
     }

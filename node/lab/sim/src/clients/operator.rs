@@ -35,7 +35,7 @@ impl Clients {
 impl Operator {
     pub(super) async fn run(self) {
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(200, 2_500)).await;
+            tokio::time::sleep(self.dice.duration_between(200, 2_500)).await;
             self.operate().await;
         }
     }
@@ -52,7 +52,7 @@ impl Operator {
         let mut wire = self.clients.connect(&self.dice)?;
         let command = format!("GROUP {topic} {group} {what}");
         wire.send(&command).await?;
-        let line = wire.line(TIMEOUT).await?;
+        let line = wire.read_line(TIMEOUT).await?;
         say!(world, "oper", "{} {command}: {line}", wire.node);
         match Reply::parse(&line) {
             Some(Reply::GroupMoved { .. }) => world.count(Count::GroupMoved),

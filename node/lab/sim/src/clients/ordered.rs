@@ -9,20 +9,20 @@ use wiber_protocol::{
 };
 
 use super::{Clients, Wire};
-use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
+use crate::{count::Count, dice::Dice, say, world::oracle::ReceivedRecord};
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
-const BORED: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct OrderedSubscriber {
     clients: Clients,
     name: String,
     dice: Dice,
-    sorted: Sorted,
+    sorted: OrderChecker,
 }
 
 /// Checks that the records of a subscription arrive sorted by time of origin, and that none is missing.
-pub(super) struct Sorted {
+pub(super) struct OrderChecker {
     clients: Clients,
     pub(super) pattern: Pattern,
     /// All matching records up to this Lamport time have arrived. The next subscription starts after it.
@@ -31,14 +31,14 @@ pub(super) struct Sorted {
     /// `after`.
     shown: BTreeSet<u64>,
     /// The sort key of the last received record that was not marked as late.
-    last: Option<Key>,
+    last: Option<SortKey>,
 }
 
 /// The key by which records are sorted by time of origin: cluster time in microseconds, then Lamport time, then the
 /// name of the node.
-type Key = (i64, u64, String);
+type SortKey = (i64, u64, String);
 
-fn key(record: &RecordLine) -> Key {
+fn sort_key(record: &RecordLine) -> SortKey {
     (record.corrected_us, record.logical_time, record.node.clone())
 }
 
@@ -48,12 +48,12 @@ impl Clients {
             clients: self.clone(),
             name: format!("order{number}"),
             dice: self.dice("ordered", number),
-            sorted: self.sorted(pattern),
+            sorted: self.order_checker(pattern),
         }
     }
 
-    pub(super) fn sorted(&self, pattern: &str) -> Sorted {
-        Sorted {
+    pub(super) fn order_checker(&self, pattern: &str) -> OrderChecker {
+        OrderChecker {
             clients: self.clone(),
             pattern: Pattern::new(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}")),
             after: 0,
@@ -66,7 +66,7 @@ impl Clients {
 impl OrderedSubscriber {
     pub(super) async fn run(mut self) {
         loop {
-            tokio::time::sleep(self.dice.pause(1, 100)).await;
+            tokio::time::sleep(self.dice.duration_between(1, 100)).await;
             if let Some(wire) = self.clients.connect(&self.dice) {
                 self.follow(wire).await;
             }
@@ -83,7 +83,7 @@ impl OrderedSubscriber {
             self.sorted.after
         );
         wire.send(&command).await?;
-        let first = wire.line(BORED).await?;
+        let first = wire.read_line(IDLE_TIMEOUT).await?;
         say!(world, self.name, "{} {command}: {first}", wire.node);
         match Reply::parse(&first) {
             Some(Reply::SubscribedAfter { logical_time, .. }) if logical_time == self.sorted.after => {}
@@ -97,9 +97,9 @@ impl OrderedSubscriber {
                 return None;
             }
         }
-        self.clients.operation();
+        self.clients.count_operation();
         loop {
-            let line = wire.line(BORED).await?;
+            let line = wire.read_line(IDLE_TIMEOUT).await?;
             match Reply::parse(&line) {
                 Some(Reply::Ended {
                     reason: Ended::OffsetOutOfRange { start, .. },
@@ -109,9 +109,9 @@ impl OrderedSubscriber {
                     return None;
                 }
                 Some(Reply::Lag { records, .. }) => {
-                    let Sorted { pattern, after, .. } = &self.sorted;
-                    let behind = || world.oracle().most_matching(pattern, *after);
-                    self.clients.lags(&wire, records, behind);
+                    let OrderChecker { pattern, after, .. } = &self.sorted;
+                    let behind = || world.oracle().max_pattern_lag(pattern, *after);
+                    self.clients.check_reported_lag(&wire, records, behind);
                     continue;
                 }
                 _ => {}
@@ -120,7 +120,7 @@ impl OrderedSubscriber {
                 world.fail(format!("{} delivered to {command}: {line}", wire.node));
                 return None;
             };
-            self.sorted.take(&wire.node, record)?;
+            self.sorted.check_record(&wire.node, record)?;
             if self.dice.permille(10) {
                 return None;
             }
@@ -128,7 +128,7 @@ impl OrderedSubscriber {
     }
 }
 
-impl Sorted {
+impl OrderChecker {
     /// Resets the checks for a new subscription, which may deliver some records again.
     pub(super) fn begin_again(&mut self) {
         self.shown.clear();
@@ -136,11 +136,11 @@ impl Sorted {
     }
 
     /// Checks a received record. Returns `None` if the check failed.
-    pub(super) fn take(&mut self, node: &str, mut record: RecordLine) -> Option<()> {
+    pub(super) fn check_record(&mut self, node: &str, mut record: RecordLine) -> Option<()> {
         let world = self.clients.cluster.world.clone();
         let is_late = std::mem::take(&mut record.late);
         let logical_time = record.logical_time;
-        let is_behind = self.last.as_ref().is_some_and(|last| key(&record) < *last);
+        let is_behind = self.last.as_ref().is_some_and(|last| sort_key(&record) < *last);
         if is_late != is_behind || !self.pattern.matches(&record.topic) {
             world.fail(format!(
                 "{node} delivered a record in the wrong order after {:?} (late: {is_late}): {record:?}",
@@ -155,18 +155,19 @@ impl Sorted {
             return None;
         }
         if world.oracle().high_watermark(&record.topic) < record.offset {
-            self.clients.cluster.look();
+            self.clients.cluster.run_oracle_checks();
         }
         let oracle = world.oracle();
         if is_late {
             world.count(Count::Late);
         } else {
-            self.last = Some(key(&record));
+            self.last = Some(sort_key(&record));
             // Fails the simulation if a matching record has not arrived, although it was committed before this one and
             // has a smaller key.
             let range = (self.after, logical_time);
-            let is_missing =
-                |known: &RecordLine| !self.shown.contains(&known.logical_time) && key(known) < key(&record);
+            let is_missing = |known: &RecordLine| {
+                !self.shown.contains(&known.logical_time) && sort_key(known) < sort_key(&record)
+            };
             let (missing, is_known) = oracle.first_matching(&self.pattern, range, is_missing);
             if let Some(missing) = missing {
                 world.fail(format!(
@@ -187,7 +188,7 @@ impl Sorted {
             None => {}
         }
         self.shown = self.shown.split_off(&(self.after + 1));
-        oracle.shown(&world, Shown::of(record), node);
+        oracle.check_received_record(&world, ReceivedRecord::from_record_line(record), node);
         Some(())
     }
 }

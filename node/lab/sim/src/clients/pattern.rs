@@ -8,13 +8,13 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{Clients, TIMEOUT, Wire, topics::WITH_SETTINGS};
-use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
+use super::{Clients, TIMEOUT, Wire, topics::TOPICS_WITH_SETTINGS};
+use crate::{count::Count, dice::Dice, say, world::oracle::ReceivedRecord};
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
-const BORED: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After the answer to `UNSUB`, the subscriber listens for this time to check that no further line arrives.
-const QUIET: Duration = Duration::from_millis(200);
+const QUIET_AFTER_UNSUB: Duration = Duration::from_millis(200);
 
 pub(super) struct PatternSubscriber {
     clients: Clients,
@@ -48,7 +48,7 @@ impl Clients {
 impl PatternSubscriber {
     pub(super) async fn run(mut self) {
         loop {
-            tokio::time::sleep(self.dice.pause(1, 100)).await;
+            tokio::time::sleep(self.dice.duration_between(1, 100)).await;
             if let Some(wire) = self.clients.connect(&self.dice) {
                 self.follow(wire).await;
             }
@@ -60,7 +60,7 @@ impl PatternSubscriber {
         let pattern = self.pattern.as_str().to_owned();
         wire.send(&format!("SUBSCRIBE {pattern} --after {}", self.after))
             .await?;
-        let first = wire.line(BORED).await?;
+        let first = wire.read_line(IDLE_TIMEOUT).await?;
         say!(world, self.name, "{} after {}: {first}", wire.node, self.after);
         match Reply::parse(&first) {
             Some(Reply::SubscribedAfter {
@@ -69,7 +69,7 @@ impl PatternSubscriber {
             }) if subscribed == pattern && logical_time == self.after => {}
             Some(Reply::Unavailable { .. } | Reply::NotLeader) => return None,
             Some(Reply::OffsetOutOfRange { start, .. }) if start > self.after => {
-                self.go_on_after(start);
+                self.resume_after(start);
                 return None;
             }
             _ => {
@@ -80,20 +80,20 @@ impl PatternSubscriber {
                 return None;
             }
         }
-        self.clients.operation();
+        self.clients.count_operation();
         loop {
-            let line = wire.line(BORED).await?;
-            if matches!(self.line(&wire, &line), Line::End) {
+            let line = wire.read_line(IDLE_TIMEOUT).await?;
+            if matches!(self.handle_line(&wire, &line), Line::End) {
                 return None;
             }
             if self.dice.permille(10) {
-                return self.end(wire).await;
+                return self.disconnect(wire).await;
             }
         }
     }
 
     /// Ends the connection. In half of the cases, first sends `UNSUB` and checks that no line follows its answer.
-    async fn end(&mut self, mut wire: Wire) -> Option<()> {
+    async fn disconnect(&mut self, mut wire: Wire) -> Option<()> {
         if self.dice.permille(500) {
             return None;
         }
@@ -101,21 +101,21 @@ impl PatternSubscriber {
         let pattern = self.pattern.as_str().to_owned();
         wire.send(&format!("UNSUB {pattern}")).await?;
         let answer = loop {
-            let line = wire.line(TIMEOUT).await?;
+            let line = wire.read_line(TIMEOUT).await?;
             match Reply::parse(&line) {
                 Some(Reply::Unsubscribed { .. } | Reply::NotSubscribed { .. }) => break line,
                 // Other lines of the subscription may arrive before the answer to `UNSUB`.
-                _ => _ = self.line(&wire, &line),
+                _ => _ = self.handle_line(&wire, &line),
             }
         };
-        if let Some(more) = wire.line(QUIET).await {
+        if let Some(more) = wire.read_line(QUIET_AFTER_UNSUB).await {
             world.fail(format!("{} sent another line after {answer}: {more}", wire.node));
         }
         world.count(Count::Unsubscribed);
         Some(())
     }
 
-    fn line(&mut self, wire: &Wire, line: &str) -> Line {
+    fn handle_line(&mut self, wire: &Wire, line: &str) -> Line {
         let node = &wire.node;
         let world = self.clients.cluster.world.clone();
         match Reply::parse(line) {
@@ -123,17 +123,17 @@ impl PatternSubscriber {
                 pattern,
                 reason: Ended::OffsetOutOfRange { start, .. },
             }) if pattern == self.pattern.as_str() && start > self.after => {
-                self.go_on_after(start);
+                self.resume_after(start);
                 return Line::End;
             }
             Some(Reply::Lag { pattern, records }) if pattern == self.pattern.as_str() => {
-                let behind = || world.oracle().most_matching(&self.pattern, self.after);
-                self.clients.lags(wire, records, behind);
+                let behind = || world.oracle().max_pattern_lag(&self.pattern, self.after);
+                self.clients.check_reported_lag(wire, records, behind);
                 return Line::Nothing;
             }
             _ => {}
         }
-        let record = match Shown::record(line) {
+        let record = match ReceivedRecord::parse_record_line(line) {
             Ok(record) => record,
             Err(error) => {
                 world.fail(format!(
@@ -153,24 +153,24 @@ impl PatternSubscriber {
             return Line::End;
         }
         if world.oracle().high_watermark(&record.topic) < record.offset {
-            self.clients.cluster.look();
+            self.clients.cluster.run_oracle_checks();
         }
         world
             .oracle()
-            .follows(node, &self.pattern, (self.after, logical_time), 0);
+            .check_no_record_missed(node, &self.pattern, (self.after, logical_time), 0);
         world
             .oracle()
-            .was_live(&world, node, logical_time, wire.applied_at_start);
+            .check_was_live(&world, node, logical_time, wire.applied_at_start);
         self.after = logical_time;
-        world.oracle().shown(&world, record, node);
+        world.oracle().check_received_record(&world, record, node);
         world.count(Count::Matched);
         Line::Record
     }
 
     /// Continues after the Lamport time `start`, because retention deleted the records up to it.
-    fn go_on_after(&mut self, start: u64) {
+    fn resume_after(&mut self, start: u64) {
         let world = &self.clients.cluster.world;
-        if self.pattern.as_str() == WITH_SETTINGS {
+        if self.pattern.as_str() == TOPICS_WITH_SETTINGS {
             world.fail("retention ended a subscription to topics with settings".to_owned());
         }
         world.count(Count::PatternOutOfRange);

@@ -10,11 +10,11 @@ use crate::{
     count::Count,
     dice::Dice,
     say,
-    world::oracle::{AckedPosition, Headers, Ids, Publish},
+    world::oracle::{AckedPosition, Headers, IdSource, Publish},
 };
 
 /// Maximum number of records that the client sends at once.
-const BURST: u64 = 8;
+const MAX_BURST_RECORDS: u64 = 8;
 /// For a few publishes, the client waits only this long for an answer, and then retries at a random node.
 const IMPATIENT_TIMEOUT: Duration = Duration::from_millis(150);
 
@@ -107,7 +107,7 @@ impl Clients {
 impl Publisher {
     pub(super) async fn run(mut self) {
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(5, 200)).await;
+            tokio::time::sleep(self.dice.duration_between(5, 200)).await;
             let burst = self.burst();
             self.publish(burst).await;
         }
@@ -124,11 +124,11 @@ impl Publisher {
     pub(super) async fn publish_once(mut self, host: usize) -> bool {
         self.home = Some(host);
         let burst = self.burst();
-        let results = self.attempt(&burst).await;
+        let results = self.send_burst_once(&burst).await;
         let all = results.len() == burst.len();
         for (pending, result) in burst.into_iter().zip(results) {
             if let PublishResult::Acknowledged { told, .. } = result {
-                self.acknowledged(pending, told).await;
+                self.report_acknowledgement(pending, told).await;
             }
         }
         all
@@ -137,24 +137,24 @@ impl Publisher {
     fn burst(&mut self) -> Vec<Pending> {
         let topic = self.dice.pick(&TOPICS);
         let has_id = !self.dice.permille(100);
-        (0..self.dice.between(1, BURST + 1))
+        (0..self.dice.between(1, MAX_BURST_RECORDS + 1))
             .map(|_| {
                 self.made += 1;
                 let id = self.clients.cluster.world.oracle().make_id(&self.name, self.made);
                 let key = if has_id { id } else { format!("x{id}") };
-                let verb = self.verb(topic);
+                let verb = self.pick_verb(topic);
                 let headers = match verb {
                     Verb::Pub => Headers::NONE,
                     Verb::Publish { .. } => Headers::These(vec![("of".to_owned(), format!("{key} %"))]),
                 };
                 let publish = Publish {
                     topic: topic.to_owned(),
-                    body: body(&self.dice, &key, !matches!(verb, Verb::Pub)),
+                    body: random_body(&self.dice, &key, !matches!(verb, Verb::Pub)),
                     headers,
-                    ids: Ids::FirstWord,
+                    ids: IdSource::FirstWord,
                 };
                 let world = &self.clients.cluster.world;
-                world.oracle().asks(world, publish.clone());
+                world.oracle().register_publish(world, publish.clone());
                 Pending {
                     key,
                     publish,
@@ -165,7 +165,7 @@ impl Publisher {
             .collect()
     }
 
-    fn verb(&self, topic: &str) -> Verb {
+    fn pick_verb(&self, topic: &str) -> Verb {
         if self.dice.permille(600) {
             return Verb::Pub;
         }
@@ -182,8 +182,8 @@ impl Publisher {
         let mut is_first = true;
         while !burst.is_empty() {
             let keys: Vec<String> = burst.iter().map(|pending| pending.key.clone()).collect();
-            let results = self.attempt(&burst).await;
-            self.clients.cluster.look();
+            let results = self.send_burst_once(&burst).await;
+            self.clients.cluster.run_oracle_checks();
             let all_new = results.len() == burst.len()
                 && results
                     .iter()
@@ -192,7 +192,9 @@ impl Publisher {
             let mut left = Vec::new();
             for pending in burst {
                 match results.next().unwrap_or(PublishResult::Open) {
-                    PublishResult::Acknowledged { told, .. } => self.acknowledged(pending, told).await,
+                    PublishResult::Acknowledged { told, .. } => {
+                        self.report_acknowledgement(pending, told).await
+                    }
                     PublishResult::Open if pending.has_id => left.push(pending),
                     PublishResult::Open | PublishResult::Refused => {}
                 }
@@ -202,13 +204,13 @@ impl Publisher {
                     .cluster
                     .world
                     .oracle()
-                    .in_order(&self.clients.cluster.world, &keys);
+                    .check_publish_order(&self.clients.cluster.world, &keys);
             }
             burst = left;
             if !burst.is_empty() {
                 self.clients.cluster.world.count(Count::ClientRetry);
                 self.wire = None;
-                tokio::time::sleep(self.dice.pause(5, 150)).await;
+                tokio::time::sleep(self.dice.duration_between(5, 150)).await;
             }
             is_first = false;
         }
@@ -216,7 +218,7 @@ impl Publisher {
 
     /// Sends all records on one connection, and returns their results in the same order. If the connection breaks or an
     /// answer takes too long, returns only the results before that.
-    async fn attempt(&mut self, burst: &[Pending]) -> Vec<PublishResult> {
+    async fn send_burst_once(&mut self, burst: &[Pending]) -> Vec<PublishResult> {
         if self.wire.is_none() || self.dice.permille(100) {
             self.wire = match self.home {
                 Some(host) => self.clients.connect_to(host),
@@ -235,7 +237,7 @@ impl Publisher {
         let patience = if is_in_hurry { IMPATIENT_TIMEOUT } else { TIMEOUT };
         let mut results = Vec::new();
         for pending in burst {
-            let Some(line) = wire.line(patience).await else {
+            let Some(line) = wire.read_line(patience).await else {
                 self.clients.cluster.world.count(Count::ClientGone);
                 return results;
             };
@@ -252,13 +254,13 @@ impl Publisher {
         results
     }
 
-    fn forgets(&self) -> bool {
-        self.clients.cluster.world.oracle().forgets()
+    fn ids_may_expire(&self) -> bool {
+        self.clients.cluster.world.oracle().ids_may_expire()
     }
 
     fn result_of(&self, pending: &Pending, line: &str, node: &str) -> PublishResult {
         let acknowledged = |told, first_time| {
-            self.clients.operation();
+            self.clients.count_operation();
             PublishResult::Acknowledged { told, first_time }
         };
         match Reply::parse(line) {
@@ -281,17 +283,17 @@ impl Publisher {
                 acknowledged(told, false)
             }
             // The id has expired, but an earlier attempt may have stored the record.
-            Some(Reply::IdExpired { id }) if id == pending.key && self.forgets() => {
+            Some(Reply::IdExpired { id }) if id == pending.key && self.ids_may_expire() => {
                 let world = &self.clients.cluster.world;
                 world
                     .oracle()
-                    .expired(world, &pending.publish.topic, id, &self.name);
-                self.clients.operation();
+                    .record_expired_id(world, &pending.publish.topic, id, &self.name);
+                self.clients.count_operation();
                 PublishResult::Refused
             }
             Some(Reply::OffsetMismatch { end }) if pending.expects_other_than(end) => {
                 self.clients.cluster.world.count(Count::OffsetMismatch);
-                self.clients.operation();
+                self.clients.count_operation();
                 PublishResult::Refused
             }
             Some(
@@ -311,18 +313,20 @@ impl Publisher {
         }
     }
 
-    async fn acknowledged(&mut self, pending: Pending, told: AckedPosition) {
+    async fn report_acknowledgement(&mut self, pending: Pending, told: AckedPosition) {
         let world = &self.clients.cluster.world;
-        world.oracle().acknowledged(world, &pending.key, told, &self.name);
+        world
+            .oracle()
+            .check_acknowledgement(world, &pending.key, told, &self.name);
         if pending.has_id && self.dice.permille(40) {
-            self.again(&pending).await;
+            self.republish_acknowledged(&pending).await;
         }
     }
 
     /// Publishes again with the id of an acknowledged record. If the content is the same, the node must report a
     /// duplicate. If the content is different, the node must report a conflict. If the id has expired, the node may
     /// report that instead.
-    async fn again(&mut self, pending: &Pending) {
+    async fn republish_acknowledged(&mut self, pending: &Pending) {
         let is_conflict = self.dice.permille(500);
         let Some(mut wire) = self.clients.connect(&self.dice) else {
             return;
@@ -336,7 +340,7 @@ impl Publisher {
         if pending.send(&body, &mut wire).await.is_none() {
             return;
         }
-        let Some(line) = wire.line(TIMEOUT).await else {
+        let Some(line) = wire.read_line(TIMEOUT).await else {
             return;
         };
         let world = &self.clients.cluster.world;
@@ -344,10 +348,10 @@ impl Publisher {
         match (Reply::parse(&line), is_conflict) {
             (Some(Reply::Duplicate { .. }), false) => world.count(Count::Duplicate),
             (Some(Reply::IdConflict { .. }), true) => world.count(Count::Conflict),
-            (Some(Reply::IdExpired { id }), _) if id == key && self.forgets() => {
+            (Some(Reply::IdExpired { id }), _) if id == key && self.ids_may_expire() => {
                 world
                     .oracle()
-                    .expired(world, &pending.publish.topic, id, &self.name);
+                    .record_expired_id(world, &pending.publish.topic, id, &self.name);
             }
             (
                 Some(
@@ -365,13 +369,13 @@ impl Publisher {
                 wire.node
             )),
         }
-        self.clients.operation();
+        self.clients.count_operation();
     }
 }
 
 /// Returns a random message body that begins with `key`. If `is_any` is true, the body may contain line ends and bytes
 /// that are not text.
-pub(super) fn body(dice: &Dice, key: &str, is_any: bool) -> Vec<u8> {
+pub(super) fn random_body(dice: &Dice, key: &str, is_any: bool) -> Vec<u8> {
     let longest = dice.pick(&[10, 100, 100, 2_000]);
     let mut body = format!("{key} ").into_bytes();
     if is_any && dice.permille(400) {

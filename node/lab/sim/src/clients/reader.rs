@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wiber_protocol::line::{ReadJson, Reply};
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
-use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
+use crate::{count::Count, dice::Dice, say, world::oracle::ReceivedRecord};
 
 pub(super) struct Reader {
     clients: Clients,
@@ -18,7 +18,7 @@ pub(super) struct Reader {
 }
 
 struct Answer {
-    records: Vec<Shown>,
+    records: Vec<ReceivedRecord>,
     high_watermark: u64,
     log_start_offset: u64,
     next_offset: u64,
@@ -42,38 +42,38 @@ impl Clients {
 impl Reader {
     pub(super) async fn run(mut self) {
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(5, 200)).await;
+            tokio::time::sleep(self.dice.duration_between(5, 200)).await;
             if self.wire.is_none() || self.dice.permille(200) {
                 self.wire = self.clients.connect(&self.dice);
             }
             let topic = self.dice.pick(&TOPICS);
             if self.dice.permille(600) {
-                self.strong(topic).await;
+                self.read_strong(topic).await;
             } else {
-                self.local(topic).await;
+                self.read_local(topic).await;
             }
         }
     }
 
     pub(super) async fn read_through(mut self, host: usize, has_all: impl Fn() -> bool) {
         for topic in TOPICS {
-            while has_all() && (!self.again_to(host) || !self.strong(topic).await) {
-                tokio::time::sleep(self.dice.pause(5, 200)).await;
+            while has_all() && (!self.ensure_connected(host) || !self.read_strong(topic).await) {
+                tokio::time::sleep(self.dice.duration_between(5, 200)).await;
             }
-            while !self.again_to(host) || !self.local(topic).await {
-                tokio::time::sleep(self.dice.pause(5, 200)).await;
+            while !self.ensure_connected(host) || !self.read_local(topic).await {
+                tokio::time::sleep(self.dice.duration_between(5, 200)).await;
             }
         }
     }
 
     pub(super) async fn read_once(mut self, host: usize, topic: &str) {
-        if self.again_to(host) {
-            self.strong(topic).await;
+        if self.ensure_connected(host) {
+            self.read_strong(topic).await;
         }
     }
 
     /// Connects to the node `host` if the reader has no connection. Returns whether the reader is connected now.
-    fn again_to(&mut self, host: usize) -> bool {
+    fn ensure_connected(&mut self, host: usize) -> bool {
         if self.wire.is_none() {
             self.wire = self.clients.connect_to(host);
         }
@@ -81,18 +81,21 @@ impl Reader {
     }
 
     /// Reads the newest records of a topic with strong consistency, and checks them. Returns whether the node answered.
-    async fn strong(&mut self, topic: &str) -> bool {
+    async fn read_strong(&mut self, topic: &str) -> bool {
         let world = self.clients.cluster.world.clone();
         let floor = world.oracle().strong_read_begins(topic, self.number);
         let count = self.dice.between(1, 20);
-        let Some((answer, node)) = self.ask(&format!("READ {topic} --last {count} --strong")).await else {
+        let Some((answer, node)) = self
+            .send_read_command(&format!("READ {topic} --last {count} --strong"))
+            .await
+        else {
             world.oracle().strong_read_failed(topic, self.number);
             return false;
         };
-        self.clients.cluster.look();
+        self.clients.cluster.run_oracle_checks();
         world
             .oracle()
-            .strong_read(&world, topic, self.number, floor, answer.high_watermark, &node);
+            .check_strong_read(&world, topic, self.number, floor, answer.high_watermark, &node);
         let first = (answer.high_watermark + 1)
             .saturating_sub(count)
             .max(answer.log_start_offset.max(1));
@@ -101,7 +104,7 @@ impl Reader {
     }
 
     /// Reads some records of a topic with local consistency, and checks them. Returns whether the node answered.
-    async fn local(&mut self, topic: &str) -> bool {
+    async fn read_local(&mut self, topic: &str) -> bool {
         let world = self.clients.cluster.world.clone();
         let known = world.oracle().high_watermark(topic);
         // Most reads continue where the last page ended, like those of a client that reads a whole topic.
@@ -113,11 +116,11 @@ impl Reader {
         let bytes = max_bytes.map_or_else(String::new, |bytes| format!(" --bytes {bytes}"));
         let json = if is_json { " --json" } else { "" };
         let command = format!("READ {topic} --from {from} --limit {limit} --local{bytes}{json}");
-        let Some((answer, node)) = self.ask(&command).await else {
+        let Some((answer, node)) = self.send_read_command(&command).await else {
             // If the connection is still open, the node has answered: retention deleted the records.
             return self.wire.is_some();
         };
-        self.clients.cluster.look();
+        self.clients.cluster.run_oracle_checks();
         world.count(Count::LocalRead);
         if is_json {
             world.count(Count::JsonRead);
@@ -144,7 +147,7 @@ impl Reader {
     /// Checks that the records of an answer begin at the offset `first` and have no gaps.
     fn check(&self, answer: Answer, first: u64, node: &str) {
         let world = &self.clients.cluster.world;
-        self.clients.operation();
+        self.clients.count_operation();
         for (expected, record) in (first..).zip(answer.records) {
             if record.offset != expected || expected > answer.high_watermark {
                 return world.fail(format!(
@@ -152,24 +155,24 @@ impl Reader {
                     record.offset, record.topic, answer.high_watermark
                 ));
             }
-            world.oracle().shown(world, record, node);
+            world.oracle().check_received_record(world, record, node);
         }
     }
 
-    async fn ask(&mut self, command: &str) -> Option<(Answer, String)> {
+    async fn send_read_command(&mut self, command: &str) -> Option<(Answer, String)> {
         let mut wire = self.wire.take()?;
         wire.send(command).await?;
         let is_json = command.ends_with("--json");
         let mut records = Vec::new();
         let mut bytes = 0;
         loop {
-            let mut line = wire.line(TIMEOUT).await?;
+            let mut line = wire.read_line(TIMEOUT).await?;
             let line_bytes = line.len() as u64 + 1;
             if is_json {
-                line = as_lines(&line);
+                line = json_to_text_line(&line);
             }
             if line.starts_with("RECORD ") {
-                match Shown::record(&line) {
+                match ReceivedRecord::parse_record_line(&line) {
                     Ok(record) => {
                         records.push(record);
                         bytes += line_bytes;
@@ -227,7 +230,7 @@ impl Reader {
 }
 
 /// Converts a line of a JSON answer to the equivalent line of the text protocol.
-fn as_lines(json: &str) -> String {
+fn json_to_text_line(json: &str) -> String {
     let mut line = Vec::new();
     match ReadJson::parse(json) {
         None => return format!("RECORD {json}"),

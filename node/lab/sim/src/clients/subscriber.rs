@@ -6,10 +6,10 @@ use std::time::Duration;
 use wiber_protocol::line::{Ended, Reply};
 
 use super::{Clients, Wire};
-use crate::{count::Count, dice::Dice, say, world::oracle::Shown};
+use crate::{count::Count, dice::Dice, say, world::oracle::ReceivedRecord};
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
-const BORED: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Subscriber {
     clients: Clients,
@@ -34,7 +34,7 @@ impl Clients {
 impl Subscriber {
     pub(super) async fn run(mut self) {
         loop {
-            tokio::time::sleep(self.dice.pause(1, 100)).await;
+            tokio::time::sleep(self.dice.duration_between(1, 100)).await;
             if let Some(wire) = self.clients.connect(&self.dice) {
                 self.follow(wire).await;
             }
@@ -42,10 +42,12 @@ impl Subscriber {
     }
 
     /// Continues at the offset `start`, because retention deleted the records before it.
-    fn go_on_at(&mut self, start: u64) {
+    fn resume_at(&mut self, start: u64) {
         let world = &self.clients.cluster.world;
         world.count(Count::OutOfRange);
-        world.oracle().dropped(world, &self.topic, start, &self.name);
+        world
+            .oracle()
+            .record_reported_deletion(world, &self.topic, start, &self.name);
         self.next = start;
     }
 
@@ -53,7 +55,7 @@ impl Subscriber {
         let world = self.clients.cluster.world.clone();
         wire.send(&format!("SUBSCRIBE {} --from {}", self.topic, self.next))
             .await?;
-        let first = wire.line(BORED).await?;
+        let first = wire.read_line(IDLE_TIMEOUT).await?;
         say!(world, self.name, "{} from {}: {first}", wire.node, self.next);
         match Reply::parse(&first) {
             Some(Reply::Subscribed {
@@ -62,7 +64,7 @@ impl Subscriber {
             }) if next == self.next => {}
             Some(Reply::Unavailable { .. } | Reply::NotLeader) => return None,
             Some(Reply::OffsetOutOfRange { start, .. }) if start > self.next => {
-                self.go_on_at(start);
+                self.resume_at(start);
                 return None;
             }
             _ => {
@@ -74,25 +76,25 @@ impl Subscriber {
             }
         }
         loop {
-            let line = wire.line(BORED).await?;
+            let line = wire.read_line(IDLE_TIMEOUT).await?;
             match Reply::parse(&line) {
                 Some(Reply::Ended {
                     pattern,
                     reason: Ended::OffsetOutOfRange { start, .. },
                 }) if pattern == self.topic && start > self.next => {
-                    self.go_on_at(start);
+                    self.resume_at(start);
                     return None;
                 }
                 Some(Reply::Lag { pattern, records }) if pattern == self.topic => {
                     // The subscriber may be ahead of the oracle. The lag is then 0.
                     let behind =
                         || (world.oracle().high_watermark(&self.topic) + 1).saturating_sub(self.next);
-                    self.clients.lags(&wire, records, behind);
+                    self.clients.check_reported_lag(&wire, records, behind);
                     continue;
                 }
                 _ => {}
             }
-            let record = match Shown::record(&line) {
+            let record = match ReceivedRecord::parse_record_line(&line) {
                 Ok(record) => record,
                 Err(error) => {
                     world.fail(format!(
@@ -112,9 +114,9 @@ impl Subscriber {
             }
             self.next += 1;
             if self.clients.cluster.world.oracle().high_watermark(&self.topic) < record.offset {
-                self.clients.cluster.look();
+                self.clients.cluster.run_oracle_checks();
             }
-            world.oracle().shown(&world, record, &wire.node);
+            world.oracle().check_received_record(&world, record, &wire.node);
             if self.dice.permille(10) {
                 return None;
             }

@@ -10,10 +10,13 @@ mod writer;
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::Clients;
-use crate::topic_names::{AGING, BARE, BOUNDED, CHAT, NEVER_MS, REUSED, TABLE, TOPICS_WITH_GAPS};
+use crate::topic_names::{
+    CHAT_TOPIC, MAX_AGE_TOPIC, NEVER_MS, NO_SETTINGS_TOPIC, RECREATED_TOPIC, SIZE_LIMITED_TOPIC, TABLE_TOPIC,
+    TOPICS_WITH_GAPS,
+};
 
 /// The pattern of the topics that always have settings.
-pub(super) const WITH_SETTINGS: &str = "own.set.*";
+pub(super) const TOPICS_WITH_SETTINGS: &str = "own.set.*";
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e.f", "two words"];
 const WRITERS: u64 = 2;
 
@@ -30,11 +33,14 @@ impl Clients {
             }
             tokio::spawn(clients.key_reader().run());
             tokio::spawn(clients.table_subscriber().run());
-            tokio::spawn(clients.pattern_subscriber(2, WITH_SETTINGS).run());
-            let topic = clients
-                .dice("group with gaps", 0)
-                .pick(&[TABLE, TABLE, BARE, REUSED]);
-            tokio::spawn(clients.member_with_gaps(topic, topic == REUSED).run());
+            tokio::spawn(clients.pattern_subscriber(2, TOPICS_WITH_SETTINGS).run());
+            let topic = clients.dice("group with gaps", 0).pick(&[
+                TABLE_TOPIC,
+                TABLE_TOPIC,
+                NO_SETTINGS_TOPIC,
+                RECREATED_TOPIC,
+            ]);
+            tokio::spawn(clients.member_with_gaps(topic, topic == RECREATED_TOPIC).run());
         });
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use wiber_client::{JobStatus, Read, ReadFrom};
 use wiber_protocol::jobs::HEADER_RESULT_ERROR;
 
-use super::{QUEUE, Results, Scenario, WorkerRun, has_records, insist};
+use super::{QUEUE, ResultSize, Scenario, WorkerRun, retry_until_ok, supports_job_records};
 use crate::say;
 
 impl Scenario<'_> {
@@ -16,15 +16,15 @@ impl Scenario<'_> {
             .take(100)
             .map(|number| number.to_string())
         {
-            let record = insist("read a job's record", async || {
+            let record = retry_until_ok("read a job's record", async || {
                 self.client.job(QUEUE, &id).get().await
             })
             .await?;
-            let is_fresh = shift.fresh().contains(&id);
+            let is_fresh = shift.recently_done_ids().contains(&id);
             let is_right = match &record {
                 None => !is_fresh,
                 Some(job) if job.state != JobStatus::Done => job.state == JobStatus::Cancelled,
-                Some(job) if job.result_missing.is_some() => self.results != Results::Small || !is_fresh,
+                Some(job) if job.result_missing.is_some() => self.results != ResultSize::Small || !is_fresh,
                 Some(job) => job.result.as_ref().map(String::len) == Some(self.results.bytes(self.job_bytes)),
             };
             if !is_right {
@@ -36,13 +36,13 @@ impl Scenario<'_> {
 
     /// Checks the results in the topic `results.<queue>`, where producers of released versions read them.
     pub(super) async fn check_results(&self, done: u64, shift: &WorkerRun) -> Result<(), String> {
-        if self.results == Results::None {
+        if self.results == ResultSize::None {
             return Ok(());
         }
         let (mut jobs, mut missing, mut next) = (BTreeSet::new(), 0, 1);
         loop {
             let topic = format!("results.{QUEUE}");
-            let page = insist("read results", async || {
+            let page = retry_until_ok("read results", async || {
                 let replicas = self.cluster.hosts.iter().filter_map(|host| host.replica());
                 let first = replicas
                     .map(|of| of.state().topics.log_start_offset(&topic))
@@ -57,7 +57,7 @@ impl Scenario<'_> {
             for result in page.records {
                 let says_why = result.headers.contains_key(HEADER_RESULT_ERROR);
                 let is_right = if result.ends_key {
-                    says_why && self.results != Results::Small
+                    says_why && self.results != ResultSize::Small
                 } else {
                     !says_why && result.text.len() == self.results.bytes(self.job_bytes)
                 };
@@ -68,8 +68,12 @@ impl Scenario<'_> {
             }
         }
         say!(self.cluster.world, "RUN", "{missing} results have found no room");
-        let is_complete = if has_records(self.cluster) {
-            jobs.len() as u64 <= done && shift.fresh().into_iter().all(|id| jobs.contains(&Some(id)))
+        let is_complete = if supports_job_records(self.cluster) {
+            jobs.len() as u64 <= done
+                && shift
+                    .recently_done_ids()
+                    .into_iter()
+                    .all(|id| jobs.contains(&Some(id)))
         } else {
             jobs.len() as u64 == done
         };

@@ -16,17 +16,17 @@ use super::{PAUSE, QUEUE};
 use crate::{clients::Clients, cluster::Cluster, dice::Dice};
 
 /// Only the operator ends this delay.
-const NEVER: Duration = Duration::from_hours(24);
+const ENDLESS_DELAY: Duration = Duration::from_hours(24);
 /// The handler of a slow job needs longer than the queue's deadline.
-const SLOW: Duration = Duration::from_millis(2_500);
+const SLOW_JOB_DURATION: Duration = Duration::from_millis(2_500);
 
 /// How long an ended job is certainly kept. Even a full disk keeps it for ten seconds. One second is subtracted,
 /// because the replicated clock advances in steps.
-const FRESH: Duration = Duration::from_secs(9);
+const MIN_ENDED_JOB_RETENTION: Duration = Duration::from_secs(9);
 
 /// The size of the jobs' results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Results {
+pub(super) enum ResultSize {
     None,
     Small,
     /// As large as the job.
@@ -35,7 +35,7 @@ pub(super) enum Results {
     Large,
 }
 
-impl Results {
+impl ResultSize {
     pub(super) fn bytes(self, job_bytes: usize) -> usize {
         match self {
             Self::None => 0,
@@ -59,7 +59,7 @@ enum PlannedOutcome {
 pub(super) struct WorkerRun {
     client: Client,
     dice: Dice,
-    results: Results,
+    results: ResultSize,
     /// The offsets of the jobs that have had an attempt.
     seen: Mutex<BTreeSet<u64>>,
     /// The offsets of the deferred jobs, which wait for the operator.
@@ -69,9 +69,9 @@ pub(super) struct WorkerRun {
 }
 
 impl WorkerRun {
-    pub(super) fn new(cluster: &Cluster, results: Results) -> Self {
+    pub(super) fn new(cluster: &Cluster, results: ResultSize) -> Self {
         Self {
-            client: Clients::idle(cluster, 0).library_client("fullq", 1),
+            client: Clients::without_tasks(cluster, 0).library_client("fullq", 1),
             dice: Dice::new(cluster.world.seed(), "full queue worker", 0),
             results,
             seen: Mutex::default(),
@@ -85,15 +85,15 @@ impl WorkerRun {
     }
 
     /// Returns the ids of the jobs that were done so recently that even a full disk must still keep them.
-    pub(super) fn fresh(&self) -> Vec<String> {
+    pub(super) fn recently_done_ids(&self) -> Vec<String> {
         let all = self.succeeded.lock();
         all.iter()
-            .filter(|(_, at)| at.elapsed() < FRESH)
+            .filter(|(_, at)| at.elapsed() < MIN_ENDED_JOB_RETENTION)
             .map(|(id, _)| id.clone())
             .collect()
     }
 
-    fn fate(&self, job: &RecordDetails) -> PlannedOutcome {
+    fn planned_outcome(&self, job: &RecordDetails) -> PlannedOutcome {
         self.deferred.lock().remove(&job.offset);
         let fate = match job.offset % 40 {
             _ if !self.seen.lock().insert(job.offset) => PlannedOutcome::Done,
@@ -112,7 +112,7 @@ impl WorkerRun {
         fate
     }
 
-    fn value(&self, job: &RecordDetails) -> String {
+    fn result_value(&self, job: &RecordDetails) -> String {
         "r".repeat(self.results.bytes(job.text.len()))
     }
 
@@ -124,14 +124,14 @@ impl WorkerRun {
             }
         }
         let handler = |job: RecordDetails| {
-            let (fate, value) = (self.fate(&job), self.value(&job));
+            let (fate, value) = (self.planned_outcome(&job), self.result_value(&job));
             async move {
                 match fate {
                     PlannedOutcome::Done => {}
-                    PlannedOutcome::Slow => sleep(SLOW).await,
+                    PlannedOutcome::Slow => sleep(SLOW_JOB_DURATION).await,
                     PlannedOutcome::Fails => return Err(JobError::retry("not now")),
                     PlannedOutcome::Rejected => return Err(JobError::reject("never")),
-                    PlannedOutcome::Deferred => return Err(JobError::defer(NEVER)),
+                    PlannedOutcome::Deferred => return Err(JobError::defer(ENDLESS_DELAY)),
                 }
                 Ok(value)
             }
@@ -148,10 +148,10 @@ impl WorkerRun {
         };
         for job in jobs {
             let receipt = job.receipt.as_deref().unwrap_or_default();
-            let result = Publish::result_of(&job).map(|result| result.body(self.value(&job)));
-            drop(match self.fate(&job) {
+            let result = Publish::result_of(&job).map(|result| result.body(self.result_value(&job)));
+            drop(match self.planned_outcome(&job) {
                 PlannedOutcome::Done if result.is_some() && job.offset.is_multiple_of(2) => {
-                    let value = JobValue::new(self.value(&job));
+                    let value = JobValue::new(self.result_value(&job));
                     Box::pin(group.done(receipt, &value, &[], result.as_ref()))
                         .await
                         .map(drop)
@@ -166,7 +166,7 @@ impl WorkerRun {
                         .await
                 }
                 PlannedOutcome::Rejected => group.reject(receipt, Some("never")).await,
-                PlannedOutcome::Deferred => group.defer(receipt, NEVER, DeferScope::Job).await,
+                PlannedOutcome::Deferred => group.defer(receipt, ENDLESS_DELAY, DeferScope::Job).await,
                 PlannedOutcome::Slow => Ok(()),
             });
         }
@@ -174,11 +174,11 @@ impl WorkerRun {
 
     /// Causes log writes for ever without ending any job: either every attempt fails with a long error, or a member
     /// reconnects again and again.
-    pub(super) async fn waste(&self) {
-        const PERIOD: Duration = Duration::from_millis(20);
+    pub(super) async fn write_without_progress(&self) {
+        const WRITE_INTERVAL: Duration = Duration::from_millis(20);
         if self.dice.permille(500) {
             let fail = async |_| {
-                sleep(PERIOD).await;
+                sleep(WRITE_INTERVAL).await;
                 Err::<(), _>(JobError::retry_after(Duration::ZERO, "e".repeat(500)))
             };
             let worker = self.client.queue(QUEUE).worker().on_event(drop);
@@ -187,7 +187,7 @@ impl WorkerRun {
         loop {
             let joined = self.client.join(QUEUE, QUEUE_GROUP, GroupOptions::new());
             let mut member = joined.expect("the names are valid");
-            drop(timeout(PERIOD, async { while member.next().await.is_some() {} }).await);
+            drop(timeout(WRITE_INTERVAL, async { while member.next().await.is_some() {} }).await);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{
     sync::atomic::Ordering::Relaxed,
 };
 
-use super::{End, Host};
+use super::{Host, ProcessEnd};
 use crate::{count::Count, say};
 
 const SEGMENT_HEADER_BYTES: usize = 128;
@@ -15,7 +15,7 @@ const CONTEXT_BYTES: usize = 8;
 
 /// Where a bit is flipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum DamagePlace {
     AnySegment,
     LastEntry,
     /// One of the two copies of the vote or of the log's start.
@@ -50,18 +50,18 @@ impl Host {
     }
 
     /// Flips a bit in the flushed part of the running node's log.
-    pub fn damage(&self, place: Place) {
+    pub fn damage(&self, place: DamagePlace) {
         let Some(replica) = self.replica() else { return };
-        if place == Place::Slot {
+        if place == DamagePlace::Slot {
             let file = self.log_file(self.dice.pick(&["vote", "start"]));
             self.flip(&file, self.dice.pick(&[0, 4_096]) + self.dice.index(128));
             // Kill the node, so that its next start repairs the damaged copy. Otherwise a later fault could damage the
             // second copy, too, and the node would need `--rebuild`.
-            return self.order(End::Kill);
+            return self.end_process(ProcessEnd::Kill);
         }
         let segments = replica.log().segments();
         let (base, len_bytes) = match place {
-            Place::LastEntry => segments[segments.len() - 1],
+            DamagePlace::LastEntry => segments[segments.len() - 1],
             _ => self.dice.pick(&segments),
         };
         let file = self.log_file(&format!("{base:020}.seg"));
@@ -74,7 +74,7 @@ impl Host {
         let Some(&(last_position, last_index)) = frames.last() else {
             return;
         };
-        let from = if place == Place::LastEntry {
+        let from = if place == DamagePlace::LastEntry {
             last_position
         } else {
             0
@@ -135,7 +135,7 @@ impl Host {
 
     /// Returns whether an error of the node is about the flipped bit. The node exits if it finds the damage during a
     /// truncation.
-    pub(super) fn has_met_damage(&self, text: &str) -> bool {
+    pub(super) fn is_error_about_damage(&self, text: &str) -> bool {
         let damaged = self.damaged.lock();
         let is_named =
             |damage: &Damage| text.contains(&format!("{} is damaged at byte", damage.file.display()));
@@ -145,11 +145,11 @@ impl Host {
     /// Restarts the node with `--give-up-entry`.
     pub(crate) fn give_up_entry(&self, index: u64) {
         *self.given_up_entry.lock() = Some(index);
-        self.order(End::Kill);
+        self.end_process(ProcessEnd::Kill);
     }
 
     /// Moves the data folder away, as `wiber-node --rebuild` does before the node starts.
-    pub(super) fn set_aside(&self) {
+    pub(super) fn move_data_folder_aside(&self) {
         let folder = Path::new("/").join(&self.name);
         let aside = format!("{}.set-aside-{}", self.name, self.runs.load(Relaxed));
         self.disk().rename_dir(&folder, &Path::new("/").join(aside));

@@ -7,18 +7,18 @@ use std::{
 
 use wiber_storage::Disk as _;
 
-use super::{End, Host};
+use super::{Host, ProcessEnd};
 use crate::{count::Count, say};
 
 /// The bytes from a flipped bit on, by which a repair is recognised.
 const CONTEXT_BYTES: usize = 8;
 /// Files that only the running node can restore. If the node stops after losing one and before its scrubber's next
 /// pass, it needs `--rebuild`.
-const VITAL: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
+const VITAL_FILES: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
 /// A starting node accepts these files as they are, or goes on without them.
-const HINTS: [&str; 2] = ["peers.json", "deleted"];
+const OPTIONAL_FILES: [&str; 2] = ["peers.json", "deleted"];
 
-enum Harm {
+enum FileDamage {
     /// The position of the bit, and the bytes from there on.
     Flipped(usize, Vec<u8>),
     /// What is left of the file.
@@ -29,7 +29,7 @@ enum Harm {
 /// A damaged file.
 pub(super) struct DamagedFile {
     path: PathBuf,
-    harm: Harm,
+    harm: FileDamage,
     /// The run of the node in which the damage was done.
     run: u64,
 }
@@ -69,21 +69,25 @@ impl Host {
         let of_kind: Vec<_> = files.iter().filter(|(path, _)| kind_of(path) == kind).collect();
         let (path, bytes) = self.dice.pick(&of_kind);
         let position = self.dice.index(bytes.len());
-        let ways = if stops && is_among(path, &VITAL) { 1 } else { 4 };
+        let ways = if stops && is_among(path, &VITAL_FILES) {
+            1
+        } else {
+            4
+        };
         let (harm, text) = match self.dice.index(ways) {
             3 => {
                 self.disk().remove(path);
-                (Harm::Deleted, "is deleted")
+                (FileDamage::Deleted, "is deleted")
             }
             2 => {
                 self.disk().put(path, bytes[..position].to_vec());
-                (Harm::Truncated(bytes[..position].to_vec()), "is truncated")
+                (FileDamage::Truncated(bytes[..position].to_vec()), "is truncated")
             }
             _ => {
                 self.disk().flip_byte(path, position);
                 let mut context = bytes[position..bytes.len().min(position + CONTEXT_BYTES)].to_vec();
                 context[0] ^= 1;
-                (Harm::Flipped(position, context), "has a flipped bit")
+                (FileDamage::Flipped(position, context), "has a flipped bit")
             }
         };
         say!(self.world, "DISK", "{} {text}", path.display());
@@ -94,18 +98,18 @@ impl Host {
             run: self.runs.load(Relaxed),
         });
         if stops {
-            self.order(End::Kill);
+            self.end_process(ProcessEnd::Kill);
         }
     }
 
     fn is_on_disk(&self, damaged: &DamagedFile) -> bool {
         let found = self.disk().open(&damaged.path).and_then(|file| file.read_all());
         match (&damaged.harm, found.as_ref().ok()) {
-            (Harm::Flipped(at, context), Some(bytes)) => {
+            (FileDamage::Flipped(at, context), Some(bytes)) => {
                 bytes.get(*at..).is_some_and(|rest| rest.starts_with(context))
             }
-            (Harm::Truncated(rest), Some(bytes)) => rest == bytes,
-            (Harm::Deleted, found) => found.is_none(),
+            (FileDamage::Truncated(rest), Some(bytes)) => rest == bytes,
+            (FileDamage::Deleted, found) => found.is_none(),
             (_, None) => false,
         }
     }
@@ -114,7 +118,7 @@ impl Host {
     pub(crate) fn unrepaired_file(&self) -> Option<PathBuf> {
         let mut damaged = self.damaged_file.lock();
         let file = damaged.as_ref()?;
-        let Some(replica) = self.replica().filter(|_| !self.disk().is_off()) else {
+        let Some(replica) = self.replica().filter(|_| !self.disk().is_powered_off()) else {
             return Some(file.path.clone());
         };
         let number: Option<u64> = file.path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
@@ -125,7 +129,7 @@ impl Host {
                 .segments()
                 .any(|meta| Some(meta.first_index) == number),
             ".sum" => (replica.log().segments().iter().rev().skip(1)).any(|(base, _)| Some(*base) == number),
-            _ => !is_among(&file.path, &HINTS) || file.run == self.runs.load(Relaxed),
+            _ => !is_among(&file.path, &OPTIONAL_FILES) || file.run == self.runs.load(Relaxed),
         };
         if is_needed && self.is_on_disk(file) {
             return Some(file.path.clone());
@@ -139,10 +143,12 @@ impl Host {
     /// memory.
     pub(super) fn rebuild_if_needed(&self) {
         let is_lost = |file: &mut DamagedFile| {
-            is_among(&file.path, &VITAL) && !matches!(file.harm, Harm::Flipped(..)) && self.is_on_disk(file)
+            is_among(&file.path, &VITAL_FILES)
+                && !matches!(file.harm, FileDamage::Flipped(..))
+                && self.is_on_disk(file)
         };
         if self.damaged_file.lock().take_if(is_lost).is_some() {
-            self.set_aside();
+            self.move_data_folder_aside();
         }
     }
 }

@@ -19,19 +19,19 @@ use wiber_broker::{
 };
 use wiber_folder::{
     atomic_file::DiskFiles,
-    identity::{Identity, member},
+    identity::{Identity, member_from_spec},
 };
 use wiber_node::{line::Clients, nats::Pipes};
 use wiber_protocol::config::{FileSummary, LimitsEntry, Retention};
 use wiber_state::StateLimits;
 use wiber_storage::{Disk, LogOptions, Stamp, Writer};
 
-use super::{Host, Running};
+use super::{Host, RunningNode};
 use crate::{
     count::Count,
     dice::Dice,
     disk::SimDisk,
-    network::Listening,
+    network::NodeServices,
     settings::{Nats, SMALL_RESERVE_BYTES, STATE_LIMITS},
     wait::until,
 };
@@ -54,14 +54,14 @@ const MOVES_PERMILLE: u64 = 100;
 impl Host {
     /// Starts the node's code. `running` is the process that it runs in. The returned task ends when the node ends. If
     /// the node ended with an error, the task returns the error's text.
-    pub(super) fn begin(self: &Arc<Self>, running: &Running) -> JoinHandle<Result<(), String>> {
+    pub(super) fn spawn_node(self: &Arc<Self>, running: &RunningNode) -> JoinHandle<Result<(), String>> {
         let (host, running) = (self.clone(), running.clone());
         let process: Arc<dyn Process> = running.process.clone();
-        let life = async move { host.live(running).await.map_err(|error| format!("{error:#}")) };
+        let life = async move { host.run_node(running).await.map_err(|error| format!("{error:#}")) };
         runtime::spawn_in(&process, life)
     }
 
-    async fn live(self: Arc<Self>, running: Running) -> anyhow::Result<()> {
+    async fn run_node(self: Arc<Self>, running: RunningNode) -> anyhow::Result<()> {
         let disk = Arc::new(SimDisk {
             world: self.world.clone(),
             memory: self.disk(),
@@ -73,7 +73,7 @@ impl Host {
             faults: None,
             disk: disk.clone(),
             transport: self.network.endpoint(self.index),
-            drive: Some(self.drive(&running)),
+            drive: Some(self.log_writer_spawner(&running)),
             probes: Some(self.network.datagrams(self.index)),
         };
         let identity_path = folder.join("identity.json");
@@ -94,7 +94,7 @@ impl Host {
         let broker = Arc::new(Broker::new(Start {
             commit: "simulated",
             machine,
-            own: member(&config.nodes[self.index]),
+            own: member_from_spec(&config.nodes[self.index]),
             warnings: Vec::new(),
             config,
             timings: self.timings,
@@ -111,7 +111,7 @@ impl Host {
             },
             pinned_log_format: None,
             first_log_format: self.first_log_format.load(Relaxed),
-            file: self.file(),
+            file: self.config_summary(),
             expected_cluster: None,
             log_options: self.log_options(),
             lamport,
@@ -123,7 +123,7 @@ impl Host {
         let _ends_with_this = ended.clone().drop_guard();
         self.network.listen(
             self.index,
-            Listening {
+            NodeServices {
                 process: running.process.clone(),
                 broker: broker.clone(),
                 clients: Clients::new(broker.session(Rights::none()), LAG_RECORDS),
@@ -137,7 +137,7 @@ impl Host {
 
     /// Returns what this node's `cluster.yaml` says. With `has_stale_file`, its retention is shorter than in the other
     /// nodes' file, which is the only one that the oracle knows.
-    fn file(&self) -> FileSummary {
+    fn config_summary(&self) -> FileSummary {
         let limits = LimitsEntry {
             max_ended_jobs: self.world.settings().max_ended_jobs,
             ..LimitsEntry::default()
@@ -179,7 +179,7 @@ impl Host {
 
     /// Returns a function that runs the log's writer as a simulated task. The task sleeps before each write, like a
     /// slow disk.
-    fn drive(self: &Arc<Self>, running: &Running) -> Arc<dyn Fn(Writer) + Send + Sync> {
+    fn log_writer_spawner(self: &Arc<Self>, running: &RunningNode) -> Arc<dyn Fn(Writer) + Send + Sync> {
         let (host, written) = (self.clone(), running.written.clone());
         Arc::new(move |mut writer: Writer| {
             let work = Arc::new(Notify::new());
@@ -192,7 +192,7 @@ impl Host {
                     let sync = Duration::from_millis(host.dice.between(0, slowest_ms + 1));
                     tokio::time::sleep(sync).await;
                     until(|| !host.disk_hangs.load(Relaxed)).await;
-                    if !writer.take_turn() {
+                    if !writer.run_queued_commands() {
                         let next_disk_space_check = writer.next_disk_space_check().unwrap_or(Duration::MAX);
                         drop(tokio::time::timeout(next_disk_space_check, work.notified()).await);
                     }

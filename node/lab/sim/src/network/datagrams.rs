@@ -9,14 +9,14 @@ use std::{
 
 use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc};
-use wiber_broker::platform::probe_socket::{ProbeSocket, Received};
+use wiber_broker::platform::probe_socket::{ProbeSocket, ReceivedDatagram};
 use wiber_protocol::membership::Member;
 
 use super::Network;
 use crate::count::Count;
 
 /// Maximum number of datagrams that wait for a process to read them. Further datagrams are lost.
-const INBOX: usize = 256;
+const INBOX_CAPACITY: usize = 256;
 /// The port of the first simulated host. Each host has its own port, so a datagram's source port tells which host sent
 /// it.
 const FIRST_PORT: u16 = 1_000;
@@ -25,13 +25,13 @@ const FIRST_PORT: u16 = 1_000;
 struct Datagrams {
     network: Network,
     host: usize,
-    inbox: Mutex<mpsc::Receiver<Received>>,
+    inbox: Mutex<mpsc::Receiver<ReceivedDatagram>>,
 }
 
 impl Network {
     /// Opens a datagram socket for the node at `host`. It replaces the socket of the node's previous process.
     pub fn datagrams(&self, host: usize) -> Arc<dyn ProbeSocket> {
-        let (sender, inbox) = mpsc::channel(INBOX);
+        let (sender, inbox) = mpsc::channel(INBOX_CAPACITY);
         self.0.state.lock().hosts[host].inbox = Some(sender);
         Arc::new(Datagrams {
             network: self.clone(),
@@ -40,7 +40,7 @@ impl Network {
         })
     }
 
-    fn sends(&self, from: usize, to: usize, bytes: &Bytes) {
+    fn send_datagram(&self, from: usize, to: usize, bytes: &Bytes) {
         let (dice, noise) = (&self.0.datagram_dice, self.0.state.lock().noise);
         if self.is_blocked(from, to) || dice.permille(noise.drop) {
             self.0.world.count(Count::DatagramLost);
@@ -59,7 +59,7 @@ impl Network {
                 let inbox = network.0.state.lock().hosts[to].inbox.clone();
                 if let Some(inbox) = inbox {
                     // If the receiver's inbox is full or its process has ended, the datagram is lost.
-                    let _ = inbox.try_send(Received {
+                    let _ = inbox.try_send(ReceivedDatagram {
                         bytes,
                         from: address(from),
                         age_ns: 0,
@@ -73,16 +73,16 @@ impl Network {
 impl ProbeSocket for Datagrams {
     fn ask(&self, member: &Member, datagram: Bytes) {
         if let Some(to) = self.network.0.names.iter().position(|name| *name == member.name) {
-            self.network.sends(self.host, to, &datagram);
+            self.network.send_datagram(self.host, to, &datagram);
         }
     }
 
     fn answer(&self, to: SocketAddr, datagram: Bytes) {
         let host = usize::from(to.port() - FIRST_PORT);
-        self.network.sends(self.host, host, &datagram);
+        self.network.send_datagram(self.host, host, &datagram);
     }
 
-    fn receive(&self) -> Pin<Box<dyn Future<Output = Received> + Send + '_>> {
+    fn receive(&self) -> Pin<Box<dyn Future<Output = ReceivedDatagram> + Send + '_>> {
         Box::pin(async {
             match self.inbox.lock().await.recv().await {
                 Some(received) => received,

@@ -49,7 +49,7 @@ struct ToleratedNoise {
     overtaking: bool,
 }
 
-fn stands(body: &Body) -> ToleratedNoise {
+fn tolerated_noise(body: &Body) -> ToleratedNoise {
     let all = |yes| ToleratedNoise {
         loss: yes,
         repetition: yes,
@@ -93,7 +93,7 @@ fn stands(body: &Body) -> ToleratedNoise {
 
 impl Network {
     /// Sends a frame through `pipe`. On the way, the network may delay, repeat, reorder or lose the frame.
-    pub(super) fn carry(&self, pipe: &Pipe, frame: Bytes) {
+    pub(super) fn send_with_noise(&self, pipe: &Pipe, frame: Bytes) {
         let world = &self.0.world;
         let names = (&self.0.names[pipe.from], &self.0.names[pipe.to]);
         let decoded = match Frame::decode(frame.clone()) {
@@ -105,20 +105,20 @@ impl Network {
                 ));
             }
         };
-        self.tap(pipe.from, &decoded);
+        self.observe_frame(pipe.from, &decoded);
         let noise = self.0.state.lock().noise;
-        let stands = stands(&decoded.body);
+        let stands = tolerated_noise(&decoded.body);
         let dice = &self.0.dice;
         let mut fate = "";
         let mut after = self.latency();
         if let Some(busy) = self.transmit(pipe.to, frame.len() as u64) {
-            after = after.max(pipe.backlog()) + busy;
+            after = after.max(pipe.time_to_drain()) + busy;
         }
         let mut keeps_order = true;
         if dice.permille(noise.drop) {
             if stands.loss {
                 world.count(Count::FrameDropped);
-                say!(world, names.0, "→ {} {} LOST", names.1, brief(&decoded));
+                say!(world, names.0, "→ {} {} LOST", names.1, describe_frame(&decoded));
                 return;
             }
             if dice.permille(200) {
@@ -128,7 +128,7 @@ impl Network {
                     names.0,
                     "→ {} {} LOST, connection broken",
                     names.1,
-                    brief(&decoded)
+                    describe_frame(&decoded)
                 );
                 return self.reset(pipe.connection);
             }
@@ -155,22 +155,22 @@ impl Network {
         } else {
             pipe.put(frame, after, keeps_order);
         }
-        say!(world, names.0, "→ {} {}{fate}", names.1, brief(&decoded));
+        say!(world, names.0, "→ {} {}{fate}", names.1, describe_frame(&decoded));
     }
 }
 
 /// Returns a short description of a frame for the trace.
-fn brief(frame: &Frame) -> impl std::fmt::Display + '_ {
-    struct Brief<'a>(&'a Frame);
-    impl std::fmt::Display for Brief<'_> {
+fn describe_frame(frame: &Frame) -> impl std::fmt::Display + '_ {
+    struct FrameSummary<'a>(&'a Frame);
+    impl std::fmt::Display for FrameSummary<'_> {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
             let id = self.0.header.rpc_id & 0xffff;
             match &self.0.body {
-                Body::Request(request) => super::tap::request(f, request)?,
-                Body::Response(response) => super::tap::response(f, response)?,
+                Body::Request(request) => super::tap::fmt_request(f, request)?,
+                Body::Response(response) => super::tap::fmt_response(f, response)?,
             }
             write!(f, " #{id:04x} L{}", self.0.header.lamport)
         }
     }
-    Brief(frame)
+    FrameSummary(frame)
 }

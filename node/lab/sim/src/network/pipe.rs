@@ -13,7 +13,7 @@ use wiber_broker::platform::transport::LARGE_FRAME_BYTES;
 use super::Network;
 
 /// Maximum number of frames in transit. At this limit the writer waits, as with a full socket buffer.
-const FRAMES: usize = 512;
+const MAX_FRAMES_IN_TRANSIT: usize = 512;
 /// The time between two parts of a large frame on a slow connection.
 const PART_PAUSE: Duration = Duration::from_millis(50);
 
@@ -32,7 +32,7 @@ struct State {
     queue: VecDeque<(Instant, Bytes)>,
     /// The arrival time of the last frame that must stay in order. The next such frame must not arrive earlier.
     last_at: Instant,
-    end: End,
+    end: WriterState,
     reader_gone: bool,
     /// Whether the next frame passes although the direction is blocked.
     is_released: bool,
@@ -40,7 +40,7 @@ struct State {
 
 /// The state of the writing side of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum WriterState {
     Open,
     /// The writer has closed the connection. The reader first receives all frames in transit, and notices the end at
     /// the time `at`.
@@ -58,7 +58,7 @@ impl Pipe {
         let state = State {
             queue: VecDeque::new(),
             last_at: Instant::now(),
-            end: End::Open,
+            end: WriterState::Open,
             reader_gone: false,
             is_released: false,
         };
@@ -73,17 +73,17 @@ impl Pipe {
         })
     }
 
-    pub(super) fn touches(&self, host: usize) -> bool {
+    pub(super) fn connects_host(&self, host: usize) -> bool {
         self.from == host || self.to == host
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.state.lock().end == End::Lost
+        self.state.lock().end == WriterState::Lost
     }
 
     pub(super) fn is_over(&self) -> bool {
         let state = self.state.lock();
-        state.reader_gone || state.end == End::Reset
+        state.reader_gone || state.end == WriterState::Reset
     }
 
     pub(super) fn has_waiting(&self) -> bool {
@@ -91,14 +91,14 @@ impl Pipe {
     }
 
     /// Returns the time until all frames in transit have arrived.
-    pub(super) fn backlog(&self) -> Duration {
+    pub(super) fn time_to_drain(&self) -> Duration {
         self.state.lock().last_at - Instant::now()
     }
 
     /// Breaks the connection. Both sides get an error, and frames in transit are lost.
     pub(super) fn reset(&self) {
         let mut state = self.state.lock();
-        state.end = End::Reset;
+        state.end = WriterState::Reset;
         state.queue.clear();
         drop(state);
         self.wake();
@@ -141,11 +141,11 @@ impl Pipe {
 
     fn is_gone(&self) -> bool {
         let state = self.state.lock();
-        state.reader_gone || state.end == End::Reset
+        state.reader_gone || state.end == WriterState::Reset
     }
 
     fn is_full(&self) -> bool {
-        self.state.lock().queue.len() >= FRAMES
+        self.state.lock().queue.len() >= MAX_FRAMES_IN_TRANSIT
     }
 }
 
@@ -156,7 +156,7 @@ pub(super) struct ReaderEnd {
     pub(super) parts: Arc<Notify>,
 }
 
-enum Next {
+enum ReadPoll {
     Frame(Bytes),
     End(Option<io::Error>),
     Wait(Option<Instant>),
@@ -173,14 +173,14 @@ impl ReaderEnd {
 
     pub(super) async fn next(&self) -> Option<io::Result<Bytes>> {
         loop {
-            match self.look() {
-                Next::Frame(frame) => {
+            match self.poll_next_frame() {
+                ReadPoll::Frame(frame) => {
                     self.pipe.room.notify_one();
                     return Some(Ok(frame));
                 }
-                Next::End(error) => return error.map(Err),
-                Next::Wait(None) => self.pipe.arriving.notified().await,
-                Next::Wait(Some(at)) => {
+                ReadPoll::End(error) => return error.map(Err),
+                ReadPoll::Wait(None) => self.pipe.arriving.notified().await,
+                ReadPoll::Wait(Some(at)) => {
                     tokio::select! {
                         biased;
                         () = self.pipe.arriving.notified() => {}
@@ -191,33 +191,33 @@ impl ReaderEnd {
         }
     }
 
-    fn look(&self) -> Next {
+    fn poll_next_frame(&self) -> ReadPoll {
         let is_blocked = self.network.is_blocked(self.pipe.from, self.pipe.to);
         let is_slow = self.network.is_slow(self.pipe.to);
         let mut state = self.pipe.state.lock();
         let now = Instant::now();
-        if state.end == End::Reset {
-            return Next::End(Some(io::ErrorKind::ConnectionReset.into()));
+        if state.end == WriterState::Reset {
+            return ReadPoll::End(Some(io::ErrorKind::ConnectionReset.into()));
         }
         if is_blocked && !std::mem::take(&mut state.is_released) {
-            return Next::Wait(None);
+            return ReadPoll::Wait(None);
         }
         if let Some((at, frame)) = state.queue.front() {
             if *at > now && is_slow && frame.len() > LARGE_FRAME_BYTES {
                 self.parts.notify_one();
-                return Next::Wait(Some((now + PART_PAUSE).min(*at)));
+                return ReadPoll::Wait(Some((now + PART_PAUSE).min(*at)));
             }
             if *at > now {
-                return Next::Wait(Some(*at));
+                return ReadPoll::Wait(Some(*at));
             }
             if let Some((_, frame)) = state.queue.pop_front() {
-                return Next::Frame(frame);
+                return ReadPoll::Frame(frame);
             }
         }
         match state.end {
-            End::Closed { at } if at <= now => Next::End(None),
-            End::Closed { at } => Next::Wait(Some(at)),
-            End::Open | End::Lost | End::Reset => Next::Wait(None),
+            WriterState::Closed { at } if at <= now => ReadPoll::End(None),
+            WriterState::Closed { at } => ReadPoll::Wait(Some(at)),
+            WriterState::Open | WriterState::Lost | WriterState::Reset => ReadPoll::Wait(None),
         }
     }
 }
@@ -248,7 +248,7 @@ impl WriterEnd {
         if self.pipe.is_gone() {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        self.network.carry(&self.pipe, frame);
+        self.network.send_with_noise(&self.pipe, frame);
         Ok(())
     }
 }
@@ -258,9 +258,13 @@ impl Drop for WriterEnd {
         let is_silent = self.network.is_silent(self.pipe.from);
         let at = Instant::now() + self.network.latency();
         let mut state = self.pipe.state.lock();
-        if state.end == End::Open {
+        if state.end == WriterState::Open {
             let at = at.max(state.last_at);
-            state.end = if is_silent { End::Lost } else { End::Closed { at } };
+            state.end = if is_silent {
+                WriterState::Lost
+            } else {
+                WriterState::Closed { at }
+            };
         }
         drop(state);
         self.pipe.arriving.notify_one();

@@ -16,7 +16,7 @@ use crate::count::Count;
 
 impl Network {
     /// If a leader sent the frame, reports the leader and the entries in the frame to the oracle.
-    pub(super) fn tap(&self, from: usize, frame: &Frame) {
+    pub(super) fn observe_frame(&self, from: usize, frame: &Frame) {
         if let Body::Response(Response::Snapshot(_)) = &frame.body {
             self.0.world.count(Count::Snapshot);
             if self.0.world.counters().get(Count::Cleaned) > 0 {
@@ -30,18 +30,23 @@ impl Network {
             self.0.world.count(Count::AdvanceRequest);
         }
         if let Body::Request(Request::Append(append) | Request::Heartbeat(append)) = &frame.body {
+            self.0.world.oracle().check_leader(
+                &self.0.world,
+                &self.0.names[from],
+                append.vote,
+                frame.header.from,
+            );
             self.0
                 .world
                 .oracle()
-                .leads(&self.0.world, &self.0.names[from], append.vote, frame.header.from);
-            self.0.world.oracle().sent(append.prev, &append.entries);
+                .record_sent_entries(append.prev, &append.entries);
         }
     }
 }
 
-struct At(Option<LogId>);
+struct LogIdDisplay(Option<LogId>);
 
-impl std::fmt::Display for At {
+impl std::fmt::Display for LogIdDisplay {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self.0 {
             Some(at) => write!(f, "{}/{}", at.term, at.index),
@@ -50,8 +55,8 @@ impl std::fmt::Display for At {
     }
 }
 
-fn append(f: &mut Formatter<'_>, what: &str, append: &AppendRequest) -> Result {
-    let (prev, commit) = (At(append.prev), At(append.leader_commit));
+fn fmt_append(f: &mut Formatter<'_>, what: &str, append: &AppendRequest) -> Result {
+    let (prev, commit) = (LogIdDisplay(append.prev), LogIdDisplay(append.leader_commit));
     write!(
         f,
         "{what} term {} after {prev} +{} commit {commit}",
@@ -60,21 +65,31 @@ fn append(f: &mut Formatter<'_>, what: &str, append: &AppendRequest) -> Result {
     )
 }
 
-fn vote(f: &mut Formatter<'_>, what: &str, vote: &VoteRequest) -> Result {
-    write!(f, "{what} term {} last {}", vote.vote.term, At(vote.last))
+fn fmt_vote(f: &mut Formatter<'_>, what: &str, vote: &VoteRequest) -> Result {
+    write!(
+        f,
+        "{what} term {} last {}",
+        vote.vote.term,
+        LogIdDisplay(vote.last)
+    )
 }
 
-pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
+pub(super) fn fmt_request(f: &mut Formatter<'_>, request: &Request) -> Result {
     match request {
-        Request::Append(request) => append(f, "append", request),
-        Request::Heartbeat(request) => append(f, "heartbeat", request),
-        Request::Vote(request) => vote(f, "vote", request),
-        Request::PreVote(request) => vote(f, "pre-vote", request),
+        Request::Append(request) => fmt_append(f, "append", request),
+        Request::Heartbeat(request) => fmt_append(f, "heartbeat", request),
+        Request::Vote(request) => fmt_vote(f, "vote", request),
+        Request::PreVote(request) => fmt_vote(f, "pre-vote", request),
         Request::Probe(_) => f.write_str("probe"),
         Request::Found(formed) => write!(f, "found {}", formed.cluster_id),
         Request::Join(join) => write!(f, "join as {}", join.raft_id),
         Request::Transfer(transfer) => write!(f, "transfer to {}", transfer.to),
-        Request::Snapshot(chunk) => write!(f, "snapshot {} from byte {}", At(chunk.last), chunk.offset),
+        Request::Snapshot(chunk) => write!(
+            f,
+            "snapshot {} from byte {}",
+            LogIdDisplay(chunk.last),
+            chunk.offset
+        ),
         Request::Configuration { .. } => f.write_str("configuration"),
         Request::DiskSpace { .. } | Request::DiskReport { .. } => f.write_str("disk space"),
         Request::MissingBackups { .. } => f.write_str("missing backups"),
@@ -95,10 +110,10 @@ pub(super) fn request(f: &mut Formatter<'_>, request: &Request) -> Result {
     }
 }
 
-pub(super) fn response(f: &mut Formatter<'_>, response: &Response) -> Result {
+pub(super) fn fmt_response(f: &mut Formatter<'_>, response: &Response) -> Result {
     match response {
-        Response::Append(AppendReply::Stored(at)) => write!(f, "stored {}", At(*at)),
-        Response::Append(AppendReply::Conflict(at)) => write!(f, "conflict {}", At(Some(*at))),
+        Response::Append(AppendReply::Stored(at)) => write!(f, "stored {}", LogIdDisplay(*at)),
+        Response::Append(AppendReply::Conflict(at)) => write!(f, "conflict {}", LogIdDisplay(Some(*at))),
         Response::Append(AppendReply::HigherVote(vote)) => write!(f, "higher vote {}", vote.term),
         Response::Vote(reply) | Response::PreVote(reply) => {
             write!(
@@ -115,7 +130,7 @@ pub(super) fn response(f: &mut Formatter<'_>, response: &Response) -> Result {
         Response::Transfer(TransferReply::Accepted) => f.write_str("transfer accepted"),
         Response::Transfer(_) => f.write_str("transfer refused"),
         Response::Snapshot(_) => f.write_str("snapshot taken"),
-        Response::ReadIndex(ReadIndexReply::Ready(at)) => write!(f, "read index {}", At(Some(*at))),
+        Response::ReadIndex(ReadIndexReply::Ready(at)) => write!(f, "read index {}", LogIdDisplay(Some(*at))),
         Response::Advance(is_done) => write!(f, "advance {is_done}"),
         Response::Grants(grants) => write!(f, "grants {grants:?}"),
         Response::ReadIndex(_) => f.write_str("no read index"),
@@ -130,7 +145,7 @@ pub(super) fn response(f: &mut Formatter<'_>, response: &Response) -> Result {
         Response::MissingBackups => f.write_str("noted"),
         Response::Cut(bytes) => write!(f, "{} bytes of the cut", bytes.len()),
         Response::Entries(reply) => write!(f, "{} entries", reply.entries.len()),
-        Response::History(reply) => write!(f, "history up to {}", At(reply.committed)),
+        Response::History(reply) => write!(f, "history up to {}", LogIdDisplay(reply.committed)),
         Response::Refused(reason) => write!(f, "refused: {reason}"),
     }
 }

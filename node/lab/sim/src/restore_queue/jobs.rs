@@ -19,7 +19,7 @@ use crate::{clients::Clients, cluster::Cluster, dice::Dice};
 /// No simulation lasts this long.
 const NEVER_MS: u64 = 3_600_000;
 /// A queue that delivers nothing for this long counts as drained.
-const QUIET: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PlannedState {
@@ -44,7 +44,7 @@ pub(super) struct Jobs {
 }
 
 fn client(cluster: &Cluster, number: u64) -> anyhow::Result<Client> {
-    let (clients, mut worker) = (Clients::idle(cluster, 0), WorkerInfo::default());
+    let (clients, mut worker) = (Clients::without_tasks(cluster, 0), WorkerInfo::default());
     clients.winding_down.store(true, Relaxed);
     (worker.name, worker.knows_steps) = ("mailer".to_owned(), true);
     Ok(clients.library_client("mailer", number).as_worker(worker)?)
@@ -117,7 +117,7 @@ impl Jobs {
             jobs.fates.insert(job.id().to_owned(), fate);
         }
         // Wait for the leader to write the dead letters.
-        sleep(QUIET / 2).await;
+        sleep(IDLE_TIMEOUT / 2).await;
         Ok(jobs)
     }
 
@@ -129,7 +129,11 @@ impl Jobs {
         children: usize,
     ) -> anyhow::Result<String> {
         let group = client.group(QUEUE, QUEUE_GROUP);
-        let job = group.pull(1, QUIET).await?.pop().context("no job is delivered")?;
+        let job = group
+            .pull(1, IDLE_TIMEOUT)
+            .await?
+            .pop()
+            .context("no job is delivered")?;
         let (receipt, failure) = (
             job.receipt.as_deref().unwrap_or_default(),
             JobFailure::new("bounced"),
@@ -156,7 +160,7 @@ impl Jobs {
     }
 
     /// Resumes the restored queue. Fails unless each undone job runs once, and none before its time.
-    pub(super) async fn work_off(&self, cluster: &Cluster, queue: &str) -> anyhow::Result<()> {
+    pub(super) async fn drain_restored_queue(&self, cluster: &Cluster, queue: &str) -> anyhow::Result<()> {
         let client = client(cluster, 1)?;
         let group = client.group(queue, QUEUE_GROUP);
         let with = |fates: &[PlannedState]| -> BTreeSet<_> {
@@ -169,7 +173,7 @@ impl Jobs {
         let mut due = BTreeSet::new();
         let mut work = async |further: BTreeSet<String>| {
             due.extend(further);
-            while let Some(job) = group.pull(1, QUIET).await?.pop() {
+            while let Some(job) = group.pull(1, IDLE_TIMEOUT).await?.pop() {
                 let has_open_child = self
                     .children
                     .get(&job.id)

@@ -8,12 +8,12 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{job_op::NOTES_TOPIC, jobs::QUEUE_GROUP};
 use wiber_state::{Key, Topic, dead_letter_topic};
 
-use super::{ANSWER, Checked, PATIENCE, PAUSE, QUEUE};
+use super::{ANSWER_TIMEOUT, Checked, PAUSE, QUEUE, REQUEST_TIMEOUT};
 use crate::{clients::Wire, cluster::Cluster, dice::Dice, host::Host, say, wait::until};
 
 const NO_QUEUE: &str = "ERR no_group";
 /// The fields of a job's details that a restore must keep.
-const KEPT: [&str; 9] = [
+const PRESERVED_FIELDS: [&str; 9] = [
     "state", "offset", "key", "text", "priority", "result", "error", "steps", "ended_ms",
 ];
 
@@ -40,7 +40,7 @@ struct RestoreLeftovers {
 }
 
 impl RestoreLeftovers {
-    fn of(host: &Host, name: &str) -> Option<Self> {
+    fn from_host(host: &Host, name: &str) -> Option<Self> {
         let replica = host.replica()?;
         let state = replica.state();
         let remains = Self {
@@ -51,7 +51,7 @@ impl RestoreLeftovers {
             has_group: state.consumers.get(&Key::queue(name)).is_some(),
             delayed: state.delayed.count_in(name),
             notes: state.topics.get(NOTES_TOPIC).map_or(0, Topic::records),
-            ended_jobs: state.ended_jobs(),
+            ended_jobs: state.ended_job_count(),
             steps: state.step_usage(),
         };
         Some(remains)
@@ -62,7 +62,7 @@ impl RestoreLeftovers {
 pub(super) async fn ask(cluster: &Cluster, host: usize, command: &str) -> Option<String> {
     let mut wire = Wire::connect(cluster, host)?;
     wire.send(command).await?;
-    wire.line(ANSWER).await
+    wire.read_line(ANSWER_TIMEOUT).await
 }
 
 /// Returns only if the state of a node is inconsistent.
@@ -95,7 +95,7 @@ impl<'a> Oracle<'a> {
             expected: BTreeMap::new(),
             // Record the state to which a node must return after an abandoned restore. If the restore uses the original
             // queue's name, that state is empty, because the first restore replaces the original queue.
-            without_restore: RestoreLeftovers::of(&cluster.hosts[0], name)
+            without_restore: RestoreLeftovers::from_host(&cluster.hosts[0], name)
                 .filter(|_| name != QUEUE)
                 .unwrap_or_default(),
         };
@@ -110,7 +110,7 @@ impl<'a> Oracle<'a> {
     }
 
     /// Repeats a command until it succeeds, or finds no queue.
-    async fn insist(&self, host: usize, command: &str) -> Checked<String> {
+    async fn retry_command(&self, host: usize, command: &str) -> Checked<String> {
         let began = Instant::now();
         loop {
             match ask(self.cluster, host, command).await {
@@ -121,32 +121,39 @@ impl<'a> Oracle<'a> {
                 {
                     return Ok(line);
                 }
-                answer if began.elapsed() > PATIENCE => return Err(format!("{command} gets {answer:?}")),
+                answer if began.elapsed() > REQUEST_TIMEOUT => {
+                    return Err(format!("{command} gets {answer:?}"));
+                }
                 _ => sleep(PAUSE).await,
             }
         }
     }
 
     async fn job(&self, host: usize, queue: &str, id: &str) -> Checked<Option<Value>> {
-        let line = self.insist(host, &format!("JOB {queue} {id}")).await?;
+        let line = self.retry_command(host, &format!("JOB {queue} {id}")).await?;
         if line.starts_with(NO_QUEUE) {
             return Ok(None);
         }
         let job: Value = serde_json::from_str(line.trim_start_matches("OK job "))
             .map_err(|error| format!("{line}: {error}"))?;
-        Ok((!job.is_null()).then(|| KEPT.iter().map(|key| (*key, job[key].clone())).collect()))
+        Ok((!job.is_null()).then(|| {
+            PRESERVED_FIELDS
+                .iter()
+                .map(|key| (*key, job[key].clone()))
+                .collect()
+        }))
     }
 
     /// Checks that other topics take messages through every node.
     pub(super) async fn await_service(&self) -> Checked {
         for host in 0..self.cluster.hosts.len() {
-            self.insist(host, "PUB logs x").await?;
+            self.retry_command(host, "PUB logs x").await?;
         }
         Ok(())
     }
 
     pub(super) async fn delete(&self) -> Checked {
-        self.insist(0, &format!("TOPIC {} --delete", self.name))
+        self.retry_command(0, &format!("TOPIC {} --delete", self.name))
             .await
             .map(drop)
     }
@@ -200,7 +207,7 @@ impl<'a> Oracle<'a> {
             self.cluster
                 .hosts
                 .iter()
-                .filter_map(|host| RestoreLeftovers::of(host, self.name))
+                .filter_map(|host| RestoreLeftovers::from_host(host, self.name))
         };
         // Accept fewer ended jobs than expected, and in that case fewer notes, too. On a full disk, the cluster deletes
         // the ended jobs of other queues early, together with their results.
@@ -220,7 +227,7 @@ impl<'a> Oracle<'a> {
                 .count()
                 >= nodes
         });
-        timeout(PATIENCE / 3, cleared).await.map_err(|_| {
+        timeout(REQUEST_TIMEOUT / 3, cleared).await.map_err(|_| {
             let found: Vec<_> = all().collect();
             format!("an abandoned restore has left {found:?}, instead of {expected:?}")
         })

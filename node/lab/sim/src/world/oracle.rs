@@ -38,7 +38,7 @@ pub use self::{
     groups::HandOut,
     log::{Cursor, read_all},
     short::Operation,
-    shown::Shown,
+    shown::ReceivedRecord,
     topics::{Page, Query},
 };
 pub(crate) use self::{
@@ -55,12 +55,12 @@ pub struct Publish {
     /// The body. Its first word is unique.
     pub body: Vec<u8>,
     pub headers: Headers,
-    pub ids: Ids,
+    pub ids: IdSource,
 }
 
 /// How a record gets its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ids {
+pub enum IdSource {
     /// The simulated client uses the first word of the body as the id. It may also leave out the id, but then it sends
     /// the record only once.
     FirstWord,
@@ -79,7 +79,7 @@ pub enum Headers {
 impl Headers {
     pub const NONE: Self = Self::These(Vec::new());
 
-    fn are_of(&self, record: &Record) -> bool {
+    fn match_record(&self, record: &Record) -> bool {
         match self {
             Self::These(headers) => record.headers == *headers,
             Self::OfRequest => match record.headers.as_slice() {
@@ -117,7 +117,7 @@ struct Inner {
     /// Whether nodes start with old data folders. Then a voter can forget its vote, and a term can have two leaders.
     forgets_votes: bool,
     /// Records that clients received and that the oracle still has to find in a node's committed log.
-    unproven: Vec<(String, Shown)>,
+    unproven: Vec<(String, ReceivedRecord)>,
     /// Clients were told that retention deleted these records, but the oracle has not confirmed it yet: the client, the
     /// topic and the last deleted offset.
     open_drops: Vec<(String, String, u64)>,
@@ -166,7 +166,7 @@ impl KnownPublish {
 
 impl Oracle {
     /// Checks that the leader `who` voted for itself, and that no other node leads in the same term.
-    pub fn leads(&self, world: &World, who: &str, vote: Vote, from: RaftId) {
+    pub fn check_leader(&self, world: &World, who: &str, vote: Vote, from: RaftId) {
         if vote.voted_for != from {
             return world.fail(format!(
                 "{who} leads in term {} with a vote for {}",
@@ -196,7 +196,7 @@ impl Oracle {
     }
 
     /// Notes that a client is about to send a message for the first time.
-    pub fn asks(&self, world: &World, publish: Publish) {
+    pub fn register_publish(&self, world: &World, publish: Publish) {
         let mut inner = self.0.lock();
         let floor = inner.floors.get(&publish.topic).copied().unwrap_or(0);
         let known = KnownPublish {
@@ -216,7 +216,7 @@ impl Oracle {
     }
 
     /// Checks the acknowledgement of the message whose body begins with the word `key`.
-    pub fn acknowledged(&self, world: &World, key: &str, told: AckedPosition, who: &str) {
+    pub fn check_acknowledgement(&self, world: &World, key: &str, told: AckedPosition, who: &str) {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
         let Some(known) = inner.publishes.get_mut(key) else {
@@ -238,7 +238,7 @@ impl Oracle {
             inner
                 .histories
                 .end(&topic, &Operation::Publish(key.to_owned()), offset);
-            raise(&mut inner.floors, &topic, offset);
+            raise_floor(&mut inner.floors, &topic, offset);
         } else {
             // The oracle has not read the record from a node yet, so the check is repeated later.
             inner.unlocated.push((key.to_owned(), who.to_owned()));
@@ -246,7 +246,7 @@ impl Oracle {
     }
 
     /// Notes that a client was told that its message is not stored and never will be.
-    pub fn refused(&self, world: &World, key: &str, who: &str) {
+    pub fn record_refusal(&self, world: &World, key: &str, who: &str) {
         let mut inner = self.0.lock();
         world.count(Count::RefusedForGood);
         if let Some(known) = inner.publishes.get_mut(key) {
@@ -258,7 +258,7 @@ impl Oracle {
     }
 
     /// Notes that a client was told that a topic's records before `start` are deleted.
-    pub fn dropped(&self, world: &World, topic: &str, start: u64, who: &str) {
+    pub fn record_reported_deletion(&self, world: &World, topic: &str, start: u64, who: &str) {
         let mut inner = self.0.lock();
         if inner.log.is_dropped(topic, start - 1) {
             world.count(Count::Dropped);
@@ -270,7 +270,7 @@ impl Oracle {
 
     /// Checks that the records of a client were stored in the order in which it published them. Only the library's
     /// ordered publisher and a single connection without retries guarantee this order.
-    pub fn in_order(&self, world: &World, keys: &[String]) {
+    pub fn check_publish_order(&self, world: &World, keys: &[String]) {
         let inner = self.0.lock();
         let offsets: Option<Vec<u64>> = keys.iter().map(|key| inner.publishes.get(key)?.offset).collect();
         let Some(offsets) = offsets else { return };
@@ -291,7 +291,7 @@ impl Oracle {
     }
 
     /// Checks that the answer to a strong read reaches the offset `floor`, which [`Self::strong_read_begins`] returned.
-    pub fn strong_read(
+    pub fn check_strong_read(
         &self,
         world: &World,
         topic: &str,
@@ -310,7 +310,7 @@ impl Oracle {
         inner
             .histories
             .end(topic, &Operation::Read(reader), high_watermark);
-        raise(&mut inner.floors, topic, high_watermark);
+        raise_floor(&mut inner.floors, topic, high_watermark);
     }
 
     /// Notes that a strong read got no answer.
@@ -320,7 +320,7 @@ impl Oracle {
 
     /// Checks a record that a client received. If the record is not in the oracle's log yet, the check is repeated
     /// later.
-    pub fn shown(&self, world: &World, record: Shown, who: &str) {
+    pub fn check_received_record(&self, world: &World, record: ReceivedRecord, who: &str) {
         let mut inner = self.0.lock();
         match inner.log.find(&record) {
             Some(known) => compare(world, known, &record, who),
@@ -329,17 +329,17 @@ impl Oracle {
     }
 
     /// Repeats the checks that were not possible earlier, because the oracle did not know enough of the log.
-    pub fn look_again(&self, world: &World) {
+    pub fn retry_deferred_checks(&self, world: &World) {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
         if inner.log.is_current() {
-            inner.judge_open_steps(world);
-            inner.requests.judge(world);
-            inner.tasks.judge(world);
-            inner.steps.judge(world);
+            inner.retry_gap_checks(world);
+            inner.requests.check_answers(world);
+            inner.tasks.check_answers(world);
+            inner.steps.check_reports(world);
         }
-        inner.look_at_expired(world);
-        inner.look_at_hand_outs(world);
+        inner.confirm_expired_ids(world);
+        inner.check_deliveries(world);
         inner
             .unproven
             .retain(|(who, record)| match inner.log.find(record) {
@@ -364,7 +364,7 @@ impl Oracle {
             let Some(offset) = known.offset else { return true };
             world.count(Count::AckKept);
             histories.end(&known.publish.topic, &Operation::Publish(key.clone()), offset);
-            raise(floors, &known.publish.topic, offset);
+            raise_floor(floors, &known.publish.topic, offset);
             false
         });
         let (log, unlocated) = (&inner.log, &inner.unlocated);
@@ -380,13 +380,13 @@ impl Oracle {
                 .any(|(key, _)| topic_of(key).is_some_and(|of| of == topic));
             (!is_missed).then(|| log.high_watermark(topic))
         };
-        histories.judge(world, held, known);
+        histories.check_complete_histories(world, held, known);
     }
 
     /// Runs the final checks, and fails the simulation if a check is still not possible. Must be called after all
     /// faults have ended and the oracle has read the logs of all nodes.
-    pub fn settle(&self, world: &World) {
-        self.look_again(world);
+    pub fn run_final_checks(&self, world: &World) {
+        self.retry_deferred_checks(world);
         let inner = self.0.lock();
         if let Some((who, record)) = inner.unproven.first() {
             world.fail(format!(
@@ -408,13 +408,13 @@ impl Oracle {
             ));
         }
         inner.histories.check(world);
-        inner.settle_groups(world);
-        inner.settle_expired(world);
-        inner.streams.settle(world);
+        inner.check_groups_at_end(world);
+        inner.check_expired_at_end(world);
+        inner.streams.check_claims(world);
     }
 
     /// Returns the number of log entries that are known to be committed.
-    pub fn committed(&self) -> u64 {
+    pub fn committed_entry_count(&self) -> u64 {
         self.0.lock().log.len()
     }
 
@@ -434,14 +434,14 @@ impl Oracle {
     }
 }
 
-fn raise(floors: &mut BTreeMap<String, u64>, topic: &str, offset: u64) {
+fn raise_floor(floors: &mut BTreeMap<String, u64>, topic: &str, offset: u64) {
     let floor = floors.entry(topic.to_owned()).or_default();
     *floor = offset.max(*floor);
 }
 
-fn compare(world: &World, known: &Stored, shown: &Shown, who: &str) {
+fn compare(world: &World, known: &Stored, shown: &ReceivedRecord, who: &str) {
     world.count(Count::LamportRises);
-    if !shown.is_as(known) {
+    if !shown.equals_stored(known) {
         world.fail(format!(
             "{who} returned {shown:?}, but the log has {:?}",
             known.line

@@ -5,9 +5,9 @@ use std::error::Error;
 
 use validit::{Valid, Validate};
 
-struct Broken(());
+struct AlwaysInvalid(());
 
-impl Validate for Broken {
+impl Validate for AlwaysInvalid {
     fn validate(&self) -> Result<(), Box<dyn Error>> {
         Err("a broken invariant".into())
     }
@@ -17,5 +17,5 @@ impl Validate for Broken {
 #[ignore = "needs the validator: ./dev test simulation"]
 #[should_panic(expected = "a broken invariant")]
 fn the_validator_of_the_raft_engine_is_on() {
-    let Broken(()) = *Valid::new(Broken(()));
+    let AlwaysInvalid(()) = *Valid::new(AlwaysInvalid(()));
 }

@@ -9,8 +9,8 @@ use std::{cell::Cell, time::Duration};
 
 use tokio::time::sleep;
 use wiber_protocol::{line::ConversationReply, people::PeopleReply, upkeep::NEWEST_LOG_FORMAT};
-use wiber_sim::{clients::Wire, cluster::Cluster, run::healthy};
-use wiber_state::mutant::{Mutant, break_promise};
+use wiber_sim::{clients::Wire, cluster::Cluster, run::with_healthy_cluster};
+use wiber_state::mutant::{Mutant, set_active_mutant};
 
 const MESSAGES: u64 = 300;
 
@@ -23,10 +23,10 @@ struct Oracle {
 async fn ask(cluster: &Cluster, node: usize, command: &str) -> Option<String> {
     let mut wire = Wire::connect(cluster, node)?;
     wire.send(command).await?;
-    wire.line(Duration::from_secs(7)).await
+    wire.read_line(Duration::from_secs(7)).await
 }
 
-async fn device(cluster: &Cluster, node: usize, oracle: &Oracle) {
+async fn run_device(cluster: &Cluster, node: usize, oracle: &Oracle) {
     while oracle.confirmed.get() < MESSAGES {
         oracle.asked.update(|asked| asked + 1);
         for command in [
@@ -69,9 +69,9 @@ async fn switch_format(cluster: &Cluster) {
     switched.expect("all nodes know the format");
 }
 
-fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
-    let outcome = healthy(seed, 3, async |cluster| {
-        break_promise(mutant);
+fn failure_of_markers(seed: u64, mutant: Option<Mutant>) -> Option<String> {
+    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
+        set_active_mutant(mutant);
         for _ in 0..MESSAGES {
             assert!(
                 ask(cluster, 0, "PUB dm:ada:bob ada: hi")
@@ -93,7 +93,7 @@ fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
                 }
             }
         };
-        let [a, b, c, d] = [0, 1, 2, 0].map(|node| Box::pin(device(cluster, node, &oracle)));
+        let [a, b, c, d] = [0, 1, 2, 0].map(|node| Box::pin(run_device(cluster, node, &oracle)));
         tokio::join!(cuts, a, b, c, d);
     });
     outcome.failure
@@ -102,19 +102,19 @@ fn failure(seed: u64, mutant: Option<Mutant>) -> Option<String> {
 #[test]
 fn a_marker_moves_only_forward() {
     for seed in 0..4 {
-        assert_eq!(failure(seed, None), None, "seed {seed}");
+        assert_eq!(failure_of_markers(seed, None), None, "seed {seed}");
     }
 }
 
 #[test]
 fn a_marker_without_its_condition_is_detected() {
-    let found = (0..4).find_map(|seed| failure(seed, Some(Mutant::MarkerUnconditional)));
+    let found = (0..4).find_map(|seed| failure_of_markers(seed, Some(Mutant::MarkerUnconditional)));
     assert!(found.is_some_and(|text| text.contains("the marker moved")));
 }
 
 fn failure_of_deletions(seed: u64, mutant: Option<Mutant>) -> Option<String> {
-    let outcome = healthy(seed, 3, async |cluster| {
-        break_promise(mutant);
+    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
+        set_active_mutant(mutant);
         switch_format(cluster).await;
         for round in 0..40 {
             ask(cluster, 0, "PUB dm:ada:bob hi").await;
@@ -149,8 +149,8 @@ fn no_marker_outlives_its_conversation() {
 }
 
 fn failure_of_removals(seed: u64, mutant: Option<Mutant>) -> Option<String> {
-    let outcome = healthy(seed, 3, async |cluster| {
-        break_promise(mutant);
+    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
+        set_active_mutant(mutant);
         switch_format(cluster).await;
         let confirmed = Cell::new(0);
         let operator = async |node| {

@@ -4,12 +4,12 @@
 use std::{cell::Cell, time::Duration};
 
 use futures_util::future::select_all;
-use wiber_sim::{clients::Wire, cluster::Cluster, run::healthy};
+use wiber_sim::{clients::Wire, cluster::Cluster, run::with_healthy_cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 const WORKERS: usize = 64;
 
-fn at_leader(cluster: &Cluster) -> Wire {
+fn connect_to_leader(cluster: &Cluster) -> Wire {
     let leader = cluster
         .hosts
         .iter()
@@ -18,7 +18,7 @@ fn at_leader(cluster: &Cluster) -> Wire {
     Wire::connect(cluster, leader).expect("a node that listens")
 }
 
-fn entries(cluster: &Cluster) -> u64 {
+fn log_entry_count(cluster: &Cluster) -> u64 {
     let replicas = cluster.hosts.iter().filter_map(|host| host.replica());
     replicas
         .map(|replica| replica.state().next_index())
@@ -27,10 +27,10 @@ fn entries(cluster: &Cluster) -> u64 {
 }
 
 async fn fill(cluster: &Cluster, jobs: u64) {
-    let mut wire = at_leader(cluster);
+    let mut wire = connect_to_leader(cluster);
     wire.send("QUEUE q --keep-done 0").await;
     assert!(
-        wire.line(TIMEOUT)
+        wire.read_line(TIMEOUT)
             .await
             .is_some_and(|line| line.starts_with("OK queue"))
     );
@@ -38,7 +38,7 @@ async fn fill(cluster: &Cluster, jobs: u64) {
         wire.send(&["PUB q job"; 500].join("\n")).await;
         for _ in 0..500 {
             assert!(
-                wire.line(TIMEOUT)
+                wire.read_line(TIMEOUT)
                     .await
                     .is_some_and(|line| line.starts_with("OK published"))
             );
@@ -52,7 +52,7 @@ async fn work(mut wire: Wire, [first, then]: [&str; 2], at_once: usize, left: &C
     let mut answers = Vec::new();
     wire.send(first).await;
     while left.get() > 0 {
-        let line = wire.line(2 * TIMEOUT).await.expect("a line");
+        let line = wire.read_line(2 * TIMEOUT).await.expect("a line");
         if let Some((_, rest)) = line.split_once(r#""receipt":""#) {
             let (receipt, _) = rest.split_once('"').expect("a receipt");
             answers.push(format!("ACK q workers --receipt {receipt}{then}"));
@@ -71,11 +71,12 @@ fn workers_with_one_job_each_share_their_log_entries() {
     const JOBS: u64 = 3_000;
     let pull = "\nPULL q workers --wait 7000";
     for commands in [["WORK q workers --max-in-flight 1", ""], [pull.trim(), pull]] {
-        let outcome = healthy(1, 3, async |cluster| {
+        let outcome = with_healthy_cluster(1, 3, async |cluster| {
             fill(cluster, JOBS).await;
-            let (before, left) = (entries(cluster), Cell::new(JOBS));
-            select_all((0..WORKERS).map(|_| Box::pin(work(at_leader(cluster), commands, 1, &left)))).await;
-            let used = entries(cluster) - before;
+            let (before, left) = (log_entry_count(cluster), Cell::new(JOBS));
+            select_all((0..WORKERS).map(|_| Box::pin(work(connect_to_leader(cluster), commands, 1, &left))))
+                .await;
+            let used = log_entry_count(cluster) - before;
             assert!(
                 used * 20 <= JOBS,
                 "{used} entries for {JOBS} jobs with {commands:?}"
@@ -88,11 +89,17 @@ fn workers_with_one_job_each_share_their_log_entries() {
 #[test]
 fn a_pull_shares_the_log_entry_of_the_acknowledgement_before_it() {
     const JOBS: u64 = 500;
-    let outcome = healthy(1, 3, async |cluster| {
+    let outcome = with_healthy_cluster(1, 3, async |cluster| {
         fill(cluster, JOBS).await;
-        let (before, pull) = (entries(cluster), "\nPULL q workers");
-        work(at_leader(cluster), [pull.trim(), pull], 1, &Cell::new(JOBS)).await;
-        let used = entries(cluster) - before;
+        let (before, pull) = (log_entry_count(cluster), "\nPULL q workers");
+        work(
+            connect_to_leader(cluster),
+            [pull.trim(), pull],
+            1,
+            &Cell::new(JOBS),
+        )
+        .await;
+        let used = log_entry_count(cluster) - before;
         assert!(used < JOBS + JOBS / 4, "{used} entries for {JOBS} jobs");
     });
     assert_eq!(outcome.failure, None);
@@ -101,24 +108,24 @@ fn a_pull_shares_the_log_entry_of_the_acknowledgement_before_it() {
 #[test]
 fn workers_with_one_job_each_read_a_cleaned_backlog_once() {
     const JOBS: u64 = 3_000;
-    let outcome = healthy(1, 1, async |cluster| {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
         fill(cluster, JOBS).await;
         let host = &cluster.hosts[0];
         let replica = host.replica().expect("a running node");
         replica.erase().await.expect("a leader");
-        while replica.state().upkeep.unerased().is_some() {
+        while replica.state().upkeep.unfinished_erase_index().is_some() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         assert!(replica.state().chunk_of("q", JOBS).is_some());
         // Publish other entries, to push cleaning's chunks out of the log's in-memory cache.
-        let mut wire = at_leader(cluster);
+        let mut wire = connect_to_leader(cluster);
         for _ in 0..100 {
             wire.send(&format!("PUB other {}", "x".repeat(10_000))).await;
-            wire.line(TIMEOUT).await.expect("an answer");
+            wire.read_line(TIMEOUT).await.expect("an answer");
         }
         let (before, left) = (host.disk().counts().reads, Cell::new(JOBS));
         let joining = ["WORK q workers --max-in-flight 1", ""];
-        select_all((0..WORKERS).map(|_| Box::pin(work(at_leader(cluster), joining, 1, &left)))).await;
+        select_all((0..WORKERS).map(|_| Box::pin(work(connect_to_leader(cluster), joining, 1, &left)))).await;
         let reads = host.disk().counts().reads - before;
         assert!((1..JOBS / 5).contains(&reads), "{reads} reads for {JOBS} jobs");
     });
@@ -131,13 +138,13 @@ fn an_acknowledged_job_takes_few_allocations() {
     const JOBS: u64 = 5_000;
     let [idle, working] = [0, JOBS].map(|acknowledged| {
         let counted = allocation_counter::measure(|| {
-            let outcome = healthy(1, 3, async |cluster| {
+            let outcome = with_healthy_cluster(1, 3, async |cluster| {
                 fill(cluster, JOBS).await;
                 let (joining, left) = (
                     ["WORK q workers --max-in-flight 1000", ""],
                     Cell::new(acknowledged),
                 );
-                work(at_leader(cluster), joining, 500, &left).await;
+                work(connect_to_leader(cluster), joining, 500, &left).await;
             });
             assert_eq!(outcome.failure, None);
         });

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wiber_sim::{clients::Wire, run::healthy};
+use wiber_sim::{clients::Wire, run::with_healthy_cluster};
 
 /// Regression test: the Raft engine postponed deleting the log because of an unresponsive follower, and never did it
 /// later. A full disk then stayed full.
 #[test]
 fn a_leader_that_is_deposed_during_a_cut_deletes_its_log() {
-    let outcome = healthy(0, 3, async |cluster| {
+    let outcome = with_healthy_cluster(0, 3, async |cluster| {
         sleep(Duration::from_secs(3)).await;
         let old = (cluster.hosts.iter().position(|host| host.leads())).expect("a leader");
         let (silent, other) = ((old + 1) % 3, (old + 2) % 3);
@@ -20,7 +20,7 @@ fn a_leader_that_is_deposed_during_a_cut_deletes_its_log() {
         let mut wire = Wire::connect(cluster, old).expect("a node that listens");
         // Declare a queue, which switches the log to the newer format that an erasure needs.
         wire.send("QUEUE q").await;
-        let answer = wire.line(Duration::from_secs(1)).await.expect("an answer");
+        let answer = wire.read_line(Duration::from_secs(1)).await.expect("an answer");
         assert!(answer.starts_with("OK "), "{answer}");
         cluster.network.block(silent, old);
         replica.erase().await.expect("an erasure");

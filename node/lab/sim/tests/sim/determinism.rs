@@ -2,7 +2,7 @@
 
 use wiber_sim::run::{Outcome, Plan, run};
 
-fn traced(seed: u64) -> Outcome {
+fn run_with_trace(seed: u64) -> Outcome {
     run(Plan {
         seed,
         broken: None,
@@ -14,9 +14,9 @@ fn traced(seed: u64) -> Outcome {
 fn a_seed_gives_the_same_trace_twice() {
     for seed in [1, 2] {
         // Simulates the same seed twice: first while another thread simulates a different seed, then in a new thread.
-        let busy = std::thread::spawn(move || traced(seed + 100));
-        let first = traced(seed);
-        let second = std::thread::spawn(move || traced(seed))
+        let busy = std::thread::spawn(move || run_with_trace(seed + 100));
+        let first = run_with_trace(seed);
+        let second = std::thread::spawn(move || run_with_trace(seed))
             .join()
             .expect("a run does not panic");
         busy.join().expect("a run does not panic");
@@ -33,7 +33,7 @@ fn a_seed_gives_the_same_trace_twice() {
 
 #[test]
 fn storing_the_trace_does_not_change_the_run() {
-    let kept = traced(3);
+    let kept = run_with_trace(3);
     let bare = run(Plan {
         seed: 3,
         broken: None,

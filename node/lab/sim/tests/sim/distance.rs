@@ -9,8 +9,8 @@ use wiber_protocol::config::NetworkKind::{Lan, Wan};
 use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
-    host::{End, Host},
-    run::{distant, healthy},
+    host::{Host, ProcessEnd},
+    run::{with_distant_cluster, with_healthy_cluster},
 };
 
 const SEEDS: u64 = 8;
@@ -26,7 +26,7 @@ pub(crate) async fn until(mut holds: impl FnMut() -> bool, longest: Duration) ->
 
 /// Returns the leader of the highest term and that term.
 fn leader(cluster: &Cluster) -> Option<(usize, u64)> {
-    let leading = |replica: &Replica| match replica.followed() {
+    let leading = |replica: &Replica| match replica.followed_leader() {
         Leader::Own { term } => Some(term),
         _ => None,
     };
@@ -40,7 +40,7 @@ pub(crate) async fn publish(cluster: &Cluster, host: usize) -> Result<Duration, 
     let mut wire = Wire::connect(cluster, host).expect("a node that listens");
     let start = Instant::now();
     wire.send("PUB t x").await.expect("a node that listens");
-    match wire.line(Duration::from_secs(7)).await {
+    match wire.read_line(Duration::from_secs(7)).await {
         Some(answer) if answer.starts_with("OK ") => Ok(start.elapsed()),
         answer => Err(format!("{answer:?}")),
     }
@@ -49,7 +49,7 @@ pub(crate) async fn publish(cluster: &Cluster, host: usize) -> Result<Duration, 
 #[test]
 fn three_cities_with_slow_disks_keep_one_leader() {
     for seed in 0..SEEDS {
-        let outcome = distant(seed, Wan, 3, (150, 240), async |cluster| {
+        let outcome = with_distant_cluster(seed, Wan, 3, (150, 240), async |cluster| {
             assert!(until(|| leader(cluster).is_some(), Duration::from_secs(20)).await);
             sleep(Duration::from_secs(5)).await;
             let first = leader(cluster);
@@ -74,7 +74,7 @@ fn three_cities_with_slow_disks_keep_one_leader() {
 #[test]
 fn a_leader_that_reaches_a_minority_makes_way_for_another() {
     for seed in 0..SEEDS {
-        let outcome = healthy(seed, 5, async |cluster| {
+        let outcome = with_healthy_cluster(seed, 5, async |cluster| {
             assert!(until(|| leader(cluster).is_some(), Duration::from_secs(5)).await);
             let (old, term) = leader(cluster).expect("a leader");
             let others: Vec<usize> = (0..5).filter(|host| *host != old).collect();
@@ -114,7 +114,7 @@ fn a_leader_that_reaches_a_minority_makes_way_for_another() {
 #[test]
 fn a_machine_that_stops_for_a_moment_keeps_its_leader() {
     for seed in 0..SEEDS {
-        let outcome = healthy(seed, 3, async |cluster| {
+        let outcome = with_healthy_cluster(seed, 3, async |cluster| {
             assert!(until(|| leader(cluster).is_some(), Duration::from_secs(5)).await);
             sleep(Duration::from_secs(2)).await;
             let first = leader(cluster);
@@ -145,7 +145,7 @@ fn a_machine_that_stops_for_a_moment_keeps_its_leader() {
 #[test]
 fn a_paused_leader_is_replaced_within_a_second() {
     for seed in 0..SEEDS {
-        let outcome = healthy(seed, 3, async |cluster| {
+        let outcome = with_healthy_cluster(seed, 3, async |cluster| {
             assert!(until(|| leader(cluster).is_some(), Duration::from_secs(5)).await);
             sleep(Duration::from_secs(3)).await;
             let (old, term) = leader(cluster).expect("a leader");
@@ -163,7 +163,7 @@ fn a_paused_leader_is_replaced_within_a_second() {
 fn slowest_failover(round_trip_ms: u64, fail: impl Fn(&Host)) -> Duration {
     let mut slowest = Duration::ZERO;
     for seed in 0..SEEDS {
-        let outcome = distant(seed, Wan, 3, (round_trip_ms / 2, 5), async |cluster| {
+        let outcome = with_distant_cluster(seed, Wan, 3, (round_trip_ms / 2, 5), async |cluster| {
             assert!(until(|| leader(cluster).is_some(), Duration::from_secs(20)).await);
             sleep(Duration::from_secs(10)).await;
             let (old, _) = leader(cluster).expect("a leader");
@@ -188,7 +188,7 @@ fn a_failed_leader_in_another_city_is_replaced_in_time() {
     for round_trip_ms in [150, 300] {
         let killed = slowest_failover(round_trip_ms, |leader| {
             leader.held_down.store(true, Ordering::Relaxed);
-            leader.order(End::Kill);
+            leader.end_process(ProcessEnd::Kill);
         });
         assert!(killed < Duration::from_secs(2), "{round_trip_ms} ms: {killed:?}");
         let paused = slowest_failover(round_trip_ms, |leader| {
@@ -203,7 +203,7 @@ fn a_failed_leader_in_another_city_is_replaced_in_time() {
 
 #[test]
 fn nodes_that_are_too_far_apart_for_a_lan_say_so() {
-    let outcome = distant(1, Lan, 3, (45, 1), async |cluster| {
+    let outcome = with_distant_cluster(1, Lan, 3, (45, 1), async |cluster| {
         assert!(until(|| leader(cluster).is_some(), Duration::from_secs(20)).await);
         sleep(Duration::from_secs(5)).await;
         let (leading, _) = leader(cluster).expect("a leader");
@@ -220,7 +220,7 @@ fn nodes_that_are_too_far_apart_for_a_lan_say_so() {
 /// A follower does not answer for a moment, for example because it copies a long log.
 #[test]
 fn a_node_that_is_busy_for_a_moment_is_not_reported_as_too_slow() {
-    let outcome = healthy(1, 3, async |cluster| {
+    let outcome = with_healthy_cluster(1, 3, async |cluster| {
         assert!(until(|| leader(cluster).is_some(), Duration::from_secs(5)).await);
         sleep(Duration::from_secs(3)).await;
         let (leading, _) = leader(cluster).expect("a leader");

@@ -11,8 +11,8 @@ use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
 use wiber_protocol::config::Retention;
 use wiber_sim::{
     cluster::Cluster,
-    host::{End, Host},
-    run::{Plan, catch_panics, healthy, run_in},
+    host::{Host, ProcessEnd},
+    run::{Plan, catch_panics, run_in, with_healthy_cluster},
 };
 use wiber_state::{
     WindowLimits,
@@ -21,8 +21,8 @@ use wiber_state::{
 
 use crate::distance::{publish, until};
 
-const ELECTION: Duration = Duration::from_secs(6);
-const JOIN: Duration = Duration::from_secs(20);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(6);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const NO_LEADER: &str = "the cluster exists, but its majority elects no leader";
 
 fn has_stored_cluster(host: &Host) -> bool {
@@ -64,9 +64,9 @@ async fn lose_founder(
     }
     if !returns_at_once {
         for host in &lost[1..] {
-            host.order(End::Kill);
+            host.end_process(ProcessEnd::Kill);
         }
-        let has_leader = until(|| others.iter().any(|host| host.leads()), ELECTION).await;
+        let has_leader = until(|| others.iter().any(|host| host.leads()), ELECTION_TIMEOUT).await;
         if !has_leader
             && others
                 .iter()
@@ -76,10 +76,10 @@ async fn lose_founder(
             return Err(NO_LEADER);
         }
         for host in lost {
-            host.release();
+            host.allow_restart();
         }
     }
-    if !until(|| cluster.is_whole(), JOIN).await {
+    if !until(|| cluster.all_nodes_joined(), JOIN_TIMEOUT).await {
         return Err("the nodes are not one cluster after the founder's return");
     }
     Ok(flow)
@@ -97,8 +97,9 @@ fn first_failure(size: u16, stride: usize, returns_at_once: bool, broken: Option
         };
         let mut flow = ControlFlow::Continue(());
         let outcome = run_in(plan, async |world| {
-            mutant::break_promise(broken);
-            let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+            mutant::set_active_mutant(broken);
+            let cluster =
+                Cluster::formed_together(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
             match lose_founder(&cluster, polls, returns_at_once).await {
                 Ok(next) => flow = next,
                 Err(failure) => world.fail(failure.to_owned()),
@@ -135,18 +136,18 @@ fn a_cluster_that_depends_on_its_founder_is_detected() {
 
 #[test]
 fn a_wiped_majority_elects_no_leader_with_or_without_the_founder() {
-    let outcome = healthy(1, 3, async |cluster| {
+    let outcome = with_healthy_cluster(1, 3, async |cluster| {
         publish(cluster, 0).await.expect("it is acknowledged");
         let (founder, wiped) = cluster.hosts.split_first().expect("three nodes");
         founder.held_down.store(true, Relaxed);
-        founder.order(End::Kill);
+        founder.end_process(ProcessEnd::Kill);
         for host in wiped {
-            host.order(End::Wipe);
+            host.end_process(ProcessEnd::Wipe);
         }
         let has_leader = || wiped.iter().any(|host| host.leads());
-        assert!(!until(has_leader, JOIN).await);
-        founder.release();
-        assert!(!until(has_leader, JOIN).await);
+        assert!(!until(has_leader, JOIN_TIMEOUT).await);
+        founder.allow_restart();
+        assert!(!until(has_leader, JOIN_TIMEOUT).await);
         assert!(!wiped.iter().any(|host| has_stored_cluster(host)));
     });
     assert_eq!(outcome.failure, None);

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-use wiber_sim::{clients::Wire, cluster::Cluster, full_disk::check_former_leader, run::healthy};
-use wiber_state::mutant::{Mutant, break_promise};
+use wiber_sim::{clients::Wire, cluster::Cluster, full_disk::check_former_leader, run::with_healthy_cluster};
+use wiber_state::mutant::{Mutant, set_active_mutant};
 
 /// The time within which a leader with a full disk hands over its leadership.
-const SETTLING: Duration = Duration::from_secs(12);
+const HANDOVER_TIME: Duration = Duration::from_secs(12);
 
 async fn ask(cluster: &Cluster, node: usize, command: &str) -> String {
     let mut wire = Wire::connect(cluster, node).expect("a node that listens");
     wire.send(command).await;
-    wire.line(SETTLING).await.expect("an answer")
+    wire.read_line(HANDOVER_TIME).await.expect("an answer")
 }
 
 fn leader(cluster: &Cluster) -> usize {
@@ -27,13 +27,13 @@ fn leader(cluster: &Cluster) -> usize {
 #[test]
 fn a_replaced_leader_that_cannot_save_the_new_term_sends_its_clients_away() {
     let with = |mutant| {
-        let outcome = healthy(0, 3, async |cluster| {
-            break_promise(mutant);
+        let outcome = with_healthy_cluster(0, 3, async |cluster| {
+            set_active_mutant(mutant);
             let at = leader(cluster);
             let host = &cluster.hosts[at];
-            host.disk().copy_on_write(true);
+            host.disk().set_copy_on_write(true);
             host.set_free_bytes(Some(0));
-            sleep(SETTLING).await;
+            sleep(HANDOVER_TIME).await;
             check_former_leader(cluster).await;
             if mutant.is_none() {
                 assert_ne!(leader(cluster), at);
@@ -47,7 +47,7 @@ fn a_replaced_leader_that_cannot_save_the_new_term_sends_its_clients_away() {
                         .contains("former leader")
                 );
                 host.set_free_bytes(None);
-                sleep(SETTLING).await;
+                sleep(HANDOVER_TIME).await;
                 assert!(ask(cluster, at, "PUBLISH t 1\nx").await.starts_with("OK "));
             }
         });
@@ -59,7 +59,7 @@ fn a_replaced_leader_that_cannot_save_the_new_term_sends_its_clients_away() {
 
 #[test]
 fn users_are_removed_on_full_disks() {
-    let outcome = healthy(0, 3, async |cluster| {
+    let outcome = with_healthy_cluster(0, 3, async |cluster| {
         let replica = cluster.hosts[leader(cluster)].replica().expect("a replica");
         let switched = replica.switch_format(NEWEST_LOG_FORMAT, "switch-format").await;
         switched.expect("all nodes know the format");
@@ -67,7 +67,7 @@ fn users_are_removed_on_full_disks() {
         while !ask(cluster, 0, &flood).await.contains("disk is full") {
             cluster.hosts.iter().for_each(|host| host.set_free_bytes(Some(0)));
         }
-        sleep(SETTLING).await;
+        sleep(HANDOVER_TIME).await;
         for node in 0..3 {
             let answer = ask(cluster, node, "REMOVE ada").await;
             assert!(answer.starts_with("OK removed"), "{answer}");

@@ -13,8 +13,8 @@ use wiber_protocol::pattern::Pattern;
 use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
-    host::{End, Host, Place},
-    run::healthy,
+    host::{DamagePlace, Host, ProcessEnd},
+    run::with_healthy_cluster,
 };
 use wiber_state::WindowLimits;
 
@@ -22,13 +22,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 
 async fn ask(wire: &mut Wire, command: &str) -> String {
     wire.send(command).await.expect("a node that listens");
-    wire.line(ANSWER_TIMEOUT).await.expect("an answer")
+    wire.read_line(ANSWER_TIMEOUT).await.expect("an answer")
 }
 
 /// Regression test: a message was stored twice if a client sent it again after its id had expired.
 #[test]
 fn an_expired_numbered_id_is_refused_by_every_node() {
-    let outcome = healthy(1, 3, async |cluster| {
+    let outcome = with_healthy_cluster(1, 3, async |cluster| {
         let wires = (0..3).map(|host| Wire::connect(cluster, host).expect("a node that listens"));
         let mut wires: Vec<Wire> = wires.collect();
         for number in 1..=3 {
@@ -69,7 +69,7 @@ fn a_leader_whose_only_copy_of_an_uncommitted_entry_is_damaged_makes_way() {
 
 fn is_replaced_after_damage(seed: u64) -> bool {
     let is_replaced = std::sync::atomic::AtomicBool::new(false);
-    let outcome = healthy(seed, 3, async |cluster| {
+    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
         let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
         publish(&mut wire, 3).await;
         let (leaders, followers): (Vec<_>, Vec<_>) = cluster.hosts.iter().partition(|host| host.leads());
@@ -79,7 +79,7 @@ fn is_replaced_after_damage(seed: u64) -> bool {
         for (follower, records) in followers.iter().zip([3, 0]) {
             follower.held_down.store(true, Relaxed);
             follower.hurry.store(true, Relaxed);
-            follower.order(End::Kill);
+            follower.end_process(ProcessEnd::Kill);
             tokio::time::sleep(Duration::from_millis(10)).await;
             publish(&mut wire, records).await;
         }
@@ -88,10 +88,10 @@ fn is_replaced_after_damage(seed: u64) -> bool {
         let sent = wire.send(&format!("PUB t {}", "x".repeat(12_000))).await;
         sent.expect("a node that listens");
         tokio::time::sleep(Duration::from_millis(50)).await;
-        leader.damage(Place::LastEntry);
+        leader.damage(DamagePlace::LastEntry);
         tokio::time::sleep(Duration::from_secs(3)).await;
         for follower in &followers {
-            follower.release();
+            follower.allow_restart();
         }
         tokio::time::sleep(Duration::from_secs(20)).await;
         is_replaced.store(!leader.leads(), Relaxed);
@@ -107,7 +107,7 @@ fn is_replaced_after_damage(seed: u64) -> bool {
 /// members' deadlines, which must not use up attempts.
 #[test]
 fn a_full_disk_does_not_use_up_the_attempts_of_a_job() {
-    let outcome = healthy(1, 1, async |cluster| {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let [mut wire, mut member] =
             [(); 2].map(|()| Wire::connect(cluster, 0).expect("a node that listens"));
         publish(&mut wire, 1).await;
@@ -142,7 +142,10 @@ async fn publish(wire: &mut Wire, records: u64) {
 }
 
 /// Runs `what` as a task of the node's simulated process. Only such a task can read the node's disk.
-async fn inside<T: Send + 'static>(host: &Host, what: impl Future<Output = T> + Send + 'static) -> T {
+async fn run_in_node_process<T: Send + 'static>(
+    host: &Host,
+    what: impl Future<Output = T> + Send + 'static,
+) -> T {
     let process = host.process().expect("a running node");
     let process: Arc<dyn runtime::Process> = process;
     runtime::spawn_in(&process, what).await.expect("it does not end")
@@ -151,28 +154,32 @@ async fn inside<T: Send + 'static>(host: &Host, what: impl Future<Output = T> + 
 /// Searches for records by time, in one topic and in the whole log. For each of the two, returns the most that a single
 /// search read from disk.
 async fn most_reads(cluster: &Cluster) -> [DiskCounts; 2] {
-    const PLACES: u64 = 7;
+    const SEARCH_POSITIONS: u64 = 7;
     let host = &cluster.hosts[0];
     let disk = host.disk();
     let replica = host.replica().expect("a running node");
     let mut most = [DiskCounts::default(); 2];
     let end = replica.state().topics.high_watermark("t");
-    for place in 0..PLACES {
-        let offset = 1 + place * (end - 1) / (PLACES - 1);
-        let time = inside(host, time_of(replica.clone(), offset)).await;
+    for place in 0..SEARCH_POSITIONS {
+        let offset = 1 + place * (end - 1) / (SEARCH_POSITIONS - 1);
+        let time = run_in_node_process(host, time_of(replica.clone(), offset)).await;
         let before = disk.counts();
         let of_topic = replica.clone();
-        let found = inside(host, async move { of_topic.first_since("t", time).await }).await;
+        let found =
+            run_in_node_process(host, async move { of_topic.first_offset_since("t", time).await }).await;
         assert_eq!(found.expect("it reads"), offset);
         let between = disk.counts();
         let of_log = replica.clone();
         let pattern = Pattern::new(">").expect("a pattern");
-        let found = inside(host, async move { of_log.place_since(&pattern, time).await }).await;
+        let found = run_in_node_process(host, async move { of_log.place_since(&pattern, time).await }).await;
         let after = disk.counts();
         let found = found.expect("it reads");
         let found = (found.next_index, found.lamport);
         if offset > 1 {
-            assert_eq!(found, inside(host, place_of(replica.clone(), offset - 1)).await);
+            assert_eq!(
+                found,
+                run_in_node_process(host, place_of(replica.clone(), offset - 1)).await
+            );
         } else {
             assert_eq!(found, (0, 0));
         }
@@ -197,22 +204,25 @@ async fn place_of(replica: std::sync::Arc<Replica>, offset: u64) -> (u64, u64) {
 
 #[test]
 fn finding_a_time_takes_few_reads_in_a_log_of_any_length() {
-    const SHORT: u64 = 128;
+    const SHORT_LOG_RECORDS: u64 = 128;
     /// The length of the long log, as a multiple of the short log's length.
-    const TIMES: u64 = 32;
+    const LONG_LOG_FACTOR: u64 = 32;
     /// Maximum number of disk reads in one step of the search.
-    const READS: u64 = 4;
+    const MAX_READS_PER_STEP: u64 = 4;
     const READ_BYTES: u64 = 32 << 10;
-    let outcome = healthy(1, 1, async |cluster| {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
-        publish(&mut wire, SHORT).await;
+        publish(&mut wire, SHORT_LOG_RECORDS).await;
         let few = most_reads(cluster).await;
-        publish(&mut wire, SHORT * (TIMES - 1)).await;
+        publish(&mut wire, SHORT_LOG_RECORDS * (LONG_LOG_FACTOR - 1)).await;
         let many = most_reads(cluster).await;
         // A search may need two more steps each time the log doubles.
-        let steps = 2 * u64::from(TIMES.ilog2());
+        let steps = 2 * u64::from(LONG_LOG_FACTOR.ilog2());
         for (few, many) in few.iter().zip(&many) {
-            assert!(many.reads <= few.reads + steps * READS, "{few:?} {many:?}");
+            assert!(
+                many.reads <= few.reads + steps * MAX_READS_PER_STEP,
+                "{few:?} {many:?}"
+            );
             assert!(
                 many.read_bytes <= few.read_bytes + steps * READ_BYTES,
                 "{few:?} {many:?}"
@@ -224,7 +234,7 @@ fn finding_a_time_takes_few_reads_in_a_log_of_any_length() {
 
 #[test]
 fn a_cancelled_erasure_stays_cancelled_and_copies_nothing_more() {
-    let outcome = healthy(1, 1, async |cluster| {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
         publish(&mut wire, 1).await;
         let replica = cluster.hosts[0].replica().expect("a running node");
@@ -235,7 +245,7 @@ fn a_cancelled_erasure_stays_cancelled_and_copies_nothing_more() {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let upkeep = replica.state().upkeep.clone();
         assert_eq!(
-            (upkeep.unerased(), upkeep.cut, upkeep.copied_bytes),
+            (upkeep.unfinished_erase_index(), upkeep.cut, upkeep.copied_bytes),
             (None, None, 0)
         );
     });

@@ -4,9 +4,9 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
 use wiber_protocol::status::Role;
-use wiber_sim::{cluster::Cluster, run::healthy};
+use wiber_sim::{cluster::Cluster, run::with_healthy_cluster};
 
-async fn after(seconds: u64, cluster: &Cluster) -> (Vec<(usize, u64)>, Vec<usize>) {
+async fn leaders_and_hung_after(seconds: u64, cluster: &Cluster) -> (Vec<(usize, u64)>, Vec<usize>) {
     sleep(Duration::from_secs(seconds)).await;
     let statuses = || {
         cluster
@@ -25,8 +25,8 @@ async fn after(seconds: u64, cluster: &Cluster) -> (Vec<(usize, u64)>, Vec<usize
 
 fn check(size: u16, what: impl AsyncFn(&Cluster, (usize, u64)) + Copy) {
     for seed in 0..2 {
-        let outcome = healthy(seed, size, async |cluster| {
-            what(cluster, after(3, cluster).await.0[0]).await;
+        let outcome = with_healthy_cluster(seed, size, async |cluster| {
+            what(cluster, leaders_and_hung_after(3, cluster).await.0[0]).await;
         });
         assert_eq!(outcome.failure, None);
     }
@@ -36,11 +36,11 @@ fn check(size: u16, what: impl AsyncFn(&Cluster, (usize, u64)) + Copy) {
 fn an_idle_leader_whose_disk_hangs_gives_way_and_comes_back_as_a_follower() {
     check(3, async |cluster, (old, _)| {
         cluster.hosts[old].disk_hangs.store(true, Relaxed);
-        let (leaders, hung) = after(13, cluster).await;
+        let (leaders, hung) = leaders_and_hung_after(13, cluster).await;
         assert!(matches!(leaders[..], [(new, _)] if new != old), "{leaders:?}");
         assert_eq!(hung, [old]);
         cluster.hosts[old].disk_hangs.store(false, Relaxed);
-        assert_eq!(after(2, cluster).await, (leaders, vec![]));
+        assert_eq!(leaders_and_hung_after(2, cluster).await, (leaders, vec![]));
     });
 }
 
@@ -53,7 +53,10 @@ fn a_stall_of_all_disks_costs_no_election() {
                     host.disk_hangs.store(hangs, Relaxed);
                 }
                 let hung = (0..cluster.hosts.len()).filter(|_| hangs).collect();
-                assert_eq!(after(seconds, cluster).await, (vec![leader], hung));
+                assert_eq!(
+                    leaders_and_hung_after(seconds, cluster).await,
+                    (vec![leader], hung)
+                );
             }
         });
     }
@@ -66,7 +69,7 @@ fn flushes_of_seconds_are_no_hang() {
             host.sync_ms.store(2_500, Relaxed);
         }
         for _ in 0..30 {
-            assert_eq!(after(1, cluster).await, (vec![leader], vec![]));
+            assert_eq!(leaders_and_hung_after(1, cluster).await, (vec![leader], vec![]));
         }
     });
 }
@@ -82,6 +85,6 @@ fn a_suspended_process_does_not_blame_its_disk() {
         process.pause();
         sleep(Duration::from_mins(1)).await;
         process.resume();
-        assert_eq!(after(1, cluster).await, (vec![leader], vec![]));
+        assert_eq!(leaders_and_hung_after(1, cluster).await, (vec![leader], vec![]));
     });
 }

@@ -12,8 +12,8 @@ use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
     dice::Dice,
-    host::{End, Host},
-    run::healthy,
+    host::{Host, ProcessEnd},
+    run::with_healthy_cluster,
 };
 use wiber_state::mutant::{self, Mutant};
 
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 const UNACKNOWLEDGED: usize = 3;
 const GIVEN_UP: usize = 4;
 
-async fn insist(cluster: &Cluster, dice: &Dice, step: Step) {
+async fn retry_step(cluster: &Cluster, dice: &Dice, step: Step) {
     let request = Request {
         stream: "S".to_owned(),
         created_us: 1,
@@ -48,12 +48,12 @@ async fn insist(cluster: &Cluster, dice: &Dice, step: Step) {
 }
 
 /// Deletes a message of `source`, adds some with short and long gaps, and copies that.
-async fn pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
+async fn run_copy_pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
     let config = json!({ "name": "S", "subjects": ["s.>"] }).to_string();
-    insist(cluster, dice, Step::Begin { config }).await;
+    retry_step(cluster, dice, Step::Begin { config }).await;
     if !source.is_empty() {
         let gone = source.remove(dice.index(source.len() - 1)).sequence;
-        insist(
+        retry_step(
             cluster,
             dice,
             Step::Delete {
@@ -83,7 +83,7 @@ async fn pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
             }
         }));
         let messages = source[known..].to_vec();
-        insist(
+        retry_step(
             cluster,
             dice,
             Step::Append {
@@ -116,9 +116,9 @@ async fn pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
         },
         unacknowledged_count: None,
     }];
-    insist(cluster, dice, Step::Consumers { consumers }).await;
+    retry_step(cluster, dice, Step::Consumers { consumers }).await;
     let (consumers, last_us) = (vec!["c".to_owned()], None);
-    insist(cluster, dice, Step::End { consumers, last_us }).await;
+    retry_step(cluster, dice, Step::End { consumers, last_us }).await;
 }
 
 /// Redrives what the consumer has given up, at all nodes at once.
@@ -126,7 +126,7 @@ async fn redrive(cluster: &Cluster, dice: &Dice) {
     let at_node = async |at| {
         let mut wire = Wire::connect(cluster, at)?;
         wire.send("REDRIVE S c --all --nats").await?;
-        wire.line(TIMEOUT)
+        wire.read_line(TIMEOUT)
             .await
             .filter(|line| line.starts_with("OK redriven"))
     };
@@ -147,9 +147,9 @@ enum Verdict {
 }
 
 /// Compares a node's stream with its source. Returns `None` while the node cannot answer.
-async fn verdict(host: &Host, source: &[Message]) -> Option<Verdict> {
+async fn compare_with_source(host: &Host, source: &[Message]) -> Option<Verdict> {
     let streams = host.session()?.streams(Instant::now() + TIMEOUT).await.ok()?;
-    let stream = streams.readable("S").ok()?;
+    let stream = streams.open_readable("S").ok()?;
     if stream.info().await.ok()?.messages != source.len() as u64 {
         return Some(Verdict::OtherMessages);
     }
@@ -169,20 +169,20 @@ async fn verdict(host: &Host, source: &[Message]) -> Option<Verdict> {
     })
 }
 
-/// Returns the [`verdict`] of each node that answers.
+/// Returns the [`compare_with_source`] of each node that answers.
 fn verdicts(seed: u64, broken: Option<Mutant>) -> Vec<Verdict> {
     let mut all = Vec::new();
-    let outcome = healthy(seed, 3, async |cluster| {
-        mutant::break_promise(broken);
+    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
+        mutant::set_active_mutant(broken);
         let (dice, mut source) = (Dice::new(seed, "import", 0), Vec::new());
-        pass(cluster, &dice, &mut source).await;
-        pass(cluster, &dice, &mut source).await;
+        run_copy_pass(cluster, &dice, &mut source).await;
+        run_copy_pass(cluster, &dice, &mut source).await;
         redrive(cluster, &dice).await;
         for host in cluster.hosts.iter() {
-            host.order(End::PowerLoss);
+            host.end_process(ProcessEnd::PowerLoss);
             for _ in 0..60 {
                 sleep(Duration::from_secs(1)).await;
-                if let Ok(Some(found)) = timeout(TIMEOUT, verdict(host, &source)).await {
+                if let Ok(Some(found)) = timeout(TIMEOUT, compare_with_source(host, &source)).await {
                     all.push(found);
                     break;
                 }

@@ -6,15 +6,15 @@ use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration}
 
 use tokio::time::sleep;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
-use wiber_sim::{clients::Wire, cluster::Cluster, dice::Dice, host::End, run::healthy};
-use wiber_state::mutant::{Mutant, break_promise};
+use wiber_sim::{clients::Wire, cluster::Cluster, dice::Dice, host::ProcessEnd, run::with_healthy_cluster};
+use wiber_state::mutant::{Mutant, set_active_mutant};
 
 const TOPICS: usize = 70;
 const ROUNDS: usize = 10;
 /// The time within which a node restarts and writes its locators, even after an error.
-const SETTLING: Duration = Duration::from_secs(15);
+const LOCATOR_REBUILD_TIME: Duration = Duration::from_secs(15);
 /// The most that a read with locators may load. For comparison, the entries of one topic have about 70 KB.
-const FEW_BYTES: u64 = 12_000;
+const MAX_READ_BYTES: u64 = 12_000;
 
 struct Case<'a> {
     cluster: &'a Cluster,
@@ -30,7 +30,7 @@ async fn ask(cluster: &Cluster, commands: &str, mut count: usize) -> Vec<String>
     );
     wire.send(commands.trim_end()).await;
     while count > 0 {
-        let line = wire.line(SETTLING).await.expect("an answer");
+        let line = wire.read_line(LOCATOR_REBUILD_TIME).await.expect("an answer");
         assert!(!line.starts_with("ERR "), "{line}");
         count -= usize::from(line.starts_with("OK "));
         lines.push(line);
@@ -85,18 +85,18 @@ impl<'a> Case<'a> {
             cluster,
             expected: Vec::new(),
         };
-        sleep(SETTLING).await;
+        sleep(LOCATOR_REBUILD_TIME).await;
         cluster.hosts[0].set_free_bytes(Some(100 << 20));
-        sleep(SETTLING).await;
+        sleep(LOCATOR_REBUILD_TIME).await;
         assert!(
             case.files(".tmp").is_empty(),
             "locators stay on a nearly full disk"
         );
         let (expected, bytes) = read_all(cluster).await;
-        assert!(bytes > 3 * FEW_BYTES, "{bytes}");
+        assert!(bytes > 3 * MAX_READ_BYTES, "{bytes}");
         case.expected = expected;
         cluster.hosts[0].set_free_bytes(None);
-        case.recovers("a nearly full disk").await;
+        case.assert_recovers("a nearly full disk").await;
         case
     }
 
@@ -124,21 +124,21 @@ impl<'a> Case<'a> {
         bytes
     }
 
-    async fn recovers(&self, what: &str) {
+    async fn assert_recovers(&self, what: &str) {
         self.check(what).await;
-        sleep(SETTLING).await;
+        sleep(LOCATOR_REBUILD_TIME).await;
         let bytes = self.check(what).await;
-        assert!(bytes < FEW_BYTES, "a read takes {bytes} bytes after {what}");
+        assert!(bytes < MAX_READ_BYTES, "a read takes {bytes} bytes after {what}");
     }
 
-    async fn restart(&self, end: End) {
-        self.cluster.hosts[0].order(end);
-        sleep(SETTLING).await;
+    async fn restart(&self, end: ProcessEnd) {
+        self.cluster.hosts[0].end_process(end);
+        sleep(LOCATOR_REBUILD_TIME).await;
     }
 }
 
 fn failure(seed: u64, what: impl AsyncFnOnce(Case<'_>)) -> Option<String> {
-    healthy(seed, 3, async |cluster| what(Case::new(cluster).await).await).failure
+    with_healthy_cluster(seed, 3, async |cluster| what(Case::new(cluster).await).await).failure
 }
 
 #[test]
@@ -159,9 +159,9 @@ fn damaged_and_missing_locators_are_written_again() {
                 }
             }
             if round % 2 == 1 {
-                case.restart(End::PowerLoss).await;
+                case.restart(ProcessEnd::PowerLoss).await;
             }
-            case.recovers(&format!("damage {round}")).await;
+            case.assert_recovers(&format!("damage {round}")).await;
         }
     });
     assert_eq!(failure, None);
@@ -181,18 +181,18 @@ fn locators_follow_erasure_and_snapshots_and_stale_ones_are_deleted() {
             for (path, bytes) in files {
                 case.cluster.hosts[0].disk().put(path, bytes.clone());
             }
-            case.restart(End::Kill).await;
+            case.restart(ProcessEnd::Kill).await;
             assert!(is_gone(files));
-            case.recovers("stale locators").await;
+            case.assert_recovers("stale locators").await;
         };
         are_ignored(&foreign).await;
         let old = case.files(".tmp");
         leader(case.cluster).erase().await.expect("the erasure begins");
-        case.recovers("an erasure").await;
+        case.assert_recovers("an erasure").await;
         assert!(is_gone(&old));
         are_ignored(&old).await;
-        case.restart(End::Rebuild).await;
-        case.recovers("a snapshot").await;
+        case.restart(ProcessEnd::Rebuild).await;
+        case.assert_recovers("a snapshot").await;
     });
     assert_eq!(failure, None);
 }
@@ -202,14 +202,14 @@ fn a_damaged_record_is_repaired_before_it_is_returned() {
     const TEXT: &[u8] = b"round 3 of 7-";
     let with = |mutant| {
         failure(3, async |case| {
-            break_promise(mutant);
+            set_active_mutant(mutant);
             let mut segments = case.files(".seg").into_iter();
             let found = segments.find_map(|(path, bytes)| {
                 Some((path, bytes.windows(TEXT.len()).position(|part| part == TEXT)?))
             });
             let (path, position) = found.expect("the record is in the log");
             case.cluster.hosts[0].disk().flip_byte(&path, position);
-            case.recovers("damage in the log").await;
+            case.assert_recovers("damage in the log").await;
         })
     };
     assert_eq!(with(None), None);
@@ -222,7 +222,7 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
     let failure = failure(4, async |case| {
         let host = &case.cluster.hosts[0];
         host.set_free_bytes(Some(100 << 20));
-        sleep(SETTLING).await;
+        sleep(LOCATOR_REBUILD_TIME).await;
         assert!(case.files(".tmp").is_empty());
         // All copies get the same damage, so that no node can repair it.
         let mut damaged = Vec::new();
@@ -235,7 +235,7 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
             }
         }
         host.set_free_bytes(None);
-        sleep(SETTLING).await;
+        sleep(LOCATOR_REBUILD_TIME).await;
         // A locator's name begins with its first and its last entry.
         let entries = |path: PathBuf| -> Option<(u64, u64)> {
             let mut parts = path.file_name()?.to_str()?.split(['-', '.']);

@@ -8,24 +8,24 @@ const SEEDS: u64 = 100;
 /// A failed assertion of the Raft engine has this in its path.
 const RAFT_ASSERTION: &str = "/openraft-";
 
-pub(crate) fn is_detected_as(broken: Mutant, words: &str) {
-    is_detected_by(run, broken, words);
+pub(crate) fn assert_detected_as(broken: Mutant, words: &str) {
+    assert_detected_by(run, broken, words);
 }
 
-/// Like [`is_detected_as`], for a mutant that only few seeds expose.
-fn is_detected_from(first_seed: u64, broken: Mutant, words: &str) {
+/// Like [`assert_detected_as`], for a mutant that only few seeds expose.
+fn assert_detected_from(first_seed: u64, broken: Mutant, words: &str) {
     let later = |plan: Plan| {
         run(Plan {
             seed: first_seed + plan.seed,
             ..plan
         })
     };
-    is_detected_by(later, broken, words);
+    assert_detected_by(later, broken, words);
 }
 
 /// Checks that some seed detects the mutant with a failure that contains `words`. With other seeds, another oracle may
 /// detect the mutant first.
-pub(crate) fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Mutant, words: &str) {
+pub(crate) fn assert_detected_by(run: impl Fn(Plan) -> Outcome, broken: Mutant, words: &str) {
     catch_panics();
     let is_detected = (0..SEEDS).any(|seed| {
         let outcome = run(Plan {
@@ -46,112 +46,112 @@ pub(crate) fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Mutant, word
 
 #[test]
 fn entries_acknowledged_before_they_are_synced_are_detected() {
-    is_detected_as(Mutant::NoFsyncBeforeAck, "has committed another entry");
+    assert_detected_as(Mutant::NoFsyncBeforeAck, "has committed another entry");
 }
 
 #[test]
 fn a_record_of_a_revoked_connection_that_takes_effect_is_detected() {
-    is_detected_as(Mutant::RevokedSenderApplied, "a record of a revoked connection");
+    assert_detected_as(Mutant::RevokedSenderApplied, "a record of a revoked connection");
 }
 
 #[test]
 fn a_copy_that_takes_effect_after_its_call_has_succeeded_is_detected() {
-    is_detected_as(Mutant::RevocationNotCommitted, "after the call had succeeded");
+    assert_detected_as(Mutant::RevocationNotCommitted, "after the call had succeeded");
 }
 
 #[test]
 fn revocations_that_a_checkpoint_omits_are_detected() {
-    is_detected_as(Mutant::RevocationsNotInCheckpoint, "other revoked connections");
+    assert_detected_as(Mutant::RevocationsNotInCheckpoint, "other revoked connections");
 }
 
 #[test]
 fn votes_that_are_not_synced_are_detected() {
-    is_detected_as(Mutant::VoteNotSynced, RAFT_ASSERTION);
+    assert_detected_as(Mutant::VoteNotSynced, RAFT_ASSERTION);
 }
 
 #[test]
 fn an_acknowledgement_before_a_majority_is_detected() {
-    is_detected_as(Mutant::AckBeforeQuorum, RAFT_ASSERTION);
+    assert_detected_as(Mutant::AckBeforeQuorum, RAFT_ASSERTION);
 }
 
 #[test]
 fn a_strong_read_that_an_old_answer_confirms_is_detected() {
-    is_detected_as(Mutant::ReadConfirmedEarly, "confirmed the read index");
+    assert_detected_as(Mutant::ReadConfirmedEarly, "confirmed the read index");
 }
 
 #[test]
 fn a_strong_read_that_the_leader_answers_alone_is_detected() {
-    is_detected_as(Mutant::LeaderReadsAlone, "confirmed the read index");
+    assert_detected_as(Mutant::LeaderReadsAlone, "confirmed the read index");
 }
 
 #[test]
 fn a_strong_read_that_a_minority_confirms_is_detected() {
-    is_detected_as(Mutant::ReadWithoutMajority, "without a majority");
+    assert_detected_as(Mutant::ReadWithoutMajority, "without a majority");
 }
 
 #[test]
 fn an_entry_that_is_lost_with_a_damaged_tail_is_detected() {
-    is_detected_as(Mutant::LostTailForgotten, "has committed another entry");
+    assert_detected_as(Mutant::LostTailForgotten, "has committed another entry");
 }
 
 #[test]
 fn damage_that_stays_on_a_running_node_is_detected() {
-    is_detected_as(Mutant::DamageNotRepaired, "a flipped bit is not repaired");
+    assert_detected_as(Mutant::DamageNotRepaired, "a flipped bit is not repaired");
 }
 
 #[test]
 fn a_damaged_file_that_the_scrubber_skips_is_detected() {
-    is_detected_as(Mutant::FilesNotScrubbed, "is not repaired");
+    assert_detected_as(Mutant::FilesNotScrubbed, "is not repaired");
 }
 
 #[test]
 fn stored_duplicates_are_detected() {
-    is_detected_as(Mutant::DedupOff, "answered the repeated publish");
+    assert_detected_as(Mutant::DedupOff, "answered the repeated publish");
 }
 
 #[test]
 fn a_snapshot_from_after_the_retention_cut_is_detected() {
-    is_detected_as(Mutant::SnapshotAtLastApplied, "which is not deleted");
+    assert_detected_as(Mutant::SnapshotAtLastApplied, "which is not deleted");
 }
 
 #[test]
 fn a_truncation_that_keeps_one_entry_too_many_is_detected() {
-    is_detected_as(Mutant::TruncateOffByOne, "cannot append at index");
+    assert_detected_as(Mutant::TruncateOffByOne, "cannot append at index");
 }
 
 #[test]
 fn records_deleted_by_the_wall_clock_are_detected() {
-    is_detected_as(Mutant::AgeByWallClock, "the youngest of which");
+    assert_detected_as(Mutant::AgeByWallClock, "the youngest of which");
 }
 
 #[test]
 fn records_deleted_by_a_stale_file_are_detected() {
-    is_detected_as(Mutant::RetentionOfOwnFile, "retention settings");
+    assert_detected_as(Mutant::RetentionOfOwnFile, "retention settings");
 }
 
 #[test]
 fn cluster_time_with_too_small_a_bound_is_detected() {
-    is_detected_as(Mutant::BoundTooSmall, "but their bounds are");
+    assert_detected_as(Mutant::BoundTooSmall, "but their bounds are");
 }
 
 #[test]
 fn delivering_a_finished_group_record_is_detected() {
-    is_detected_as(Mutant::HandOutUnchecked, "is not counted in the log");
+    assert_detected_as(Mutant::HandOutUnchecked, "is not counted in the log");
 }
 
 #[test]
 fn a_node_that_pulls_while_it_is_behind_is_detected() {
-    is_detected_as(Mutant::BehindNodePulls, "to no client");
+    assert_detected_as(Mutant::BehindNodePulls, "to no client");
 }
 
 #[test]
 fn a_heartbeat_that_hides_an_update_is_detected() {
-    is_detected_as(Mutant::HeartbeatsWhileBehind, "a heartbeat instead of");
+    assert_detected_as(Mutant::HeartbeatsWhileBehind, "a heartbeat instead of");
 }
 
 #[test]
 fn a_delivery_after_a_confirmed_acknowledgement_is_detected() {
-    is_detected_as(
+    assert_detected_as(
         Mutant::GrantToLaterPull,
         "after its acknowledgement was confirmed",
     );
@@ -159,67 +159,67 @@ fn a_delivery_after_a_confirmed_acknowledgement_is_detected() {
 
 #[test]
 fn a_repeated_run_of_a_schedule_is_detected() {
-    is_detected_as(Mutant::RunRepeated, "is stored twice");
+    assert_detected_as(Mutant::RunRepeated, "is stored twice");
 }
 
 #[test]
 fn a_declaration_that_ends_a_pause_is_detected() {
-    is_detected_as(Mutant::DeclarationResumes, "the schedules and their pauses");
+    assert_detected_as(Mutant::DeclarationResumes, "the schedules and their pauses");
 }
 
 #[test]
 fn an_early_run_of_a_schedule_is_detected() {
-    is_detected_as(Mutant::RunEarly, "is early");
+    assert_detected_as(Mutant::RunEarly, "is early");
 }
 
 #[test]
 fn a_checkpoint_without_schedules_is_detected() {
-    is_detected_as(Mutant::SchedulesNotInCheckpoint, "other schedules");
+    assert_detected_as(Mutant::SchedulesNotInCheckpoint, "other schedules");
 }
 
 #[test]
 fn a_hung_disk_that_looks_healthy_is_detected() {
-    is_detected_as(Mutant::HungDiskUnnoticed, "its status does not say so");
+    assert_detected_as(Mutant::HungDiskUnnoticed, "its status does not say so");
 }
 
 #[test]
 fn a_leader_that_stays_with_a_hung_disk_is_detected() {
-    is_detected_as(Mutant::HungLeaderStays, "no other node leads");
+    assert_detected_as(Mutant::HungLeaderStays, "no other node leads");
 }
 
 #[test]
 fn a_full_work_queue_that_cannot_be_consumed_is_detected() {
-    is_detected_as(Mutant::NoRoomToConsume, "cannot be consumed");
+    assert_detected_as(Mutant::NoRoomToConsume, "cannot be consumed");
 }
 
 #[test]
 fn acknowledgements_missing_in_a_checkpoint_are_detected() {
-    is_detected_as(Mutant::AcksNotInCheckpoint, "by the log it is at offset");
+    assert_detected_as(Mutant::AcksNotInCheckpoint, "by the log it is at offset");
 }
 
 #[test]
 fn expired_ids_missing_in_a_checkpoint_are_detected() {
-    is_detected_as(Mutant::ForgottenNotInCheckpoint, "would store the expired id");
+    assert_detected_as(Mutant::ForgottenNotInCheckpoint, "would store the expired id");
 }
 
 #[test]
 fn deleted_records_that_return_after_a_restart_are_detected() {
-    is_detected_as(Mutant::GapsNotInCheckpoint, "has the offsets, records");
+    assert_detected_as(Mutant::GapsNotInCheckpoint, "has the offsets, records");
 }
 
 #[test]
 fn a_record_that_cleaning_loses_is_detected() {
-    is_detected_as(Mutant::CleaningSkipsRecord, "although it was not deleted");
+    assert_detected_as(Mutant::CleaningSkipsRecord, "although it was not deleted");
 }
 
 #[test]
 fn a_batch_that_is_stored_in_part_is_detected() {
-    is_detected_as(Mutant::BatchNotAtomic, "has the offsets, records");
+    assert_detected_as(Mutant::BatchNotAtomic, "has the offsets, records");
 }
 
 #[test]
 fn restored_nodes_that_are_not_compared_are_detected() {
-    is_detected_by(
+    assert_detected_by(
         |plan| restored(plan).0,
         Mutant::HistoriesNotCompared,
         " returned HISTORY",
@@ -228,255 +228,255 @@ fn restored_nodes_that_are_not_compared_are_detected() {
 
 #[test]
 fn two_pending_records_of_a_key_are_detected() {
-    is_detected_as(Mutant::KeyNotLocked, "are pending");
+    assert_detected_as(Mutant::KeyNotLocked, "are pending");
 }
 
 #[test]
 fn a_record_that_overtakes_its_key_is_detected() {
-    is_detected_as(Mutant::KeyOvertaken, "overtakes");
+    assert_detected_as(Mutant::KeyOvertaken, "overtakes");
 }
 
 #[test]
 fn locks_missing_in_a_checkpoint_are_detected() {
-    is_detected_as(Mutant::LocksNotInCheckpoint, "other consumers");
+    assert_detected_as(Mutant::LocksNotInCheckpoint, "other consumers");
 }
 
 #[test]
 fn a_finish_that_is_stored_twice_is_detected() {
-    is_detected_as(Mutant::FinishNotFenced, "expired receipt");
+    assert_detected_as(Mutant::FinishNotFenced, "expired receipt");
 }
 
 #[test]
 fn an_expired_receipt_that_is_reported_as_acknowledged_is_detected() {
-    is_detected_as(Mutant::ExpiryTakenForAnswer, "took effect");
+    assert_detected_as(Mutant::ExpiryTakenForAnswer, "took effect");
 }
 
 #[test]
 fn a_record_that_is_lost_with_its_worker_is_detected() {
-    is_detected_as(Mutant::LeaveLosesRecords, "neither done nor pending");
+    assert_detected_as(Mutant::LeaveLosesRecords, "neither done nor pending");
 }
 
 #[test]
 fn a_timeout_in_the_buffer_of_a_busy_worker_is_detected() {
-    is_detected_as(Mutant::BufferCostsAttempts, "has timed out");
+    assert_detected_as(Mutant::BufferCostsAttempts, "has timed out");
 }
 
 #[test]
 fn a_deleted_job_that_another_group_needs_is_detected() {
-    is_detected_as(Mutant::DoneIgnoresOtherGroups, "a group needs it");
+    assert_detected_as(Mutant::DoneIgnoresOtherGroups, "a group needs it");
 }
 
 #[test]
 fn a_deleted_job_that_no_group_has_done_is_detected() {
-    is_detected_as(Mutant::SkippedCountsAsDone, "no group has ended it");
+    assert_detected_as(Mutant::SkippedCountsAsDone, "no group has ended it");
 }
 
 #[test]
 fn a_lost_job_that_is_not_counted_is_detected() {
-    is_detected_as(Mutant::LossNotCounted, "by the log it has");
+    assert_detected_as(Mutant::LossNotCounted, "by the log it has");
 }
 
 #[test]
 fn a_delivery_of_a_paused_group_is_detected() {
-    is_detected_as(Mutant::PauseIgnored, "is paused");
+    assert_detected_as(Mutant::PauseIgnored, "is paused");
 }
 
 #[test]
 fn a_redriven_job_that_outlives_a_purge_is_detected() {
-    is_detected_as(Mutant::PurgeSparesRedriven, "by the log it has");
+    assert_detected_as(Mutant::PurgeSparesRedriven, "by the log it has");
 }
 
 #[test]
 fn a_job_that_is_taken_from_a_detached_worker_is_detected() {
-    is_detected_as(Mutant::DetachTakesJobs, "is taken from its worker");
+    assert_detected_as(Mutant::DetachTakesJobs, "is taken from its worker");
 }
 
 #[test]
 fn a_group_that_runs_too_many_jobs_is_detected() {
-    is_detected_as(Mutant::GroupRunsTooMany, "the group runs as many");
+    assert_detected_as(Mutant::GroupRunsTooMany, "the group runs as many");
 }
 
 #[test]
 fn a_lane_that_runs_too_many_jobs_is_detected() {
-    is_detected_as(Mutant::LaneRunsTooMany, "its lane runs as many");
+    assert_detected_as(Mutant::LaneRunsTooMany, "its lane runs as many");
 }
 
 #[test]
 fn a_rate_in_fixed_windows_is_detected() {
-    is_detected_as(Mutant::RateInFixedWindows, "rate is used up");
+    assert_detected_as(Mutant::RateInFixedWindows, "rate is used up");
 }
 
 #[test]
 fn a_rate_that_a_checkpoint_forgets_is_detected() {
-    is_detected_as(Mutant::RateNotInCheckpoint, "lanes differ");
+    assert_detected_as(Mutant::RateNotInCheckpoint, "lanes differ");
 }
 
 #[test]
 fn a_worker_that_idles_beside_a_job_is_detected() {
-    is_detected_as(Mutant::RateWakesNobody, "a member is free");
+    assert_detected_as(Mutant::RateWakesNobody, "a member is free");
 }
 
 #[test]
 fn a_lane_that_waits_for_more_than_a_round_is_detected() {
-    is_detected_as(Mutant::NewLaneWaitsRounds, "more than a round");
+    assert_detected_as(Mutant::NewLaneWaitsRounds, "more than a round");
 }
 
 #[test]
 fn a_job_that_new_lanes_repeat_is_detected() {
-    is_detected_as(Mutant::NewLanesRepeatJobs, "by the log it has");
+    assert_detected_as(Mutant::NewLanesRepeatJobs, "by the log it has");
 }
 
 #[test]
 fn a_failure_that_a_record_misses_is_detected() {
-    is_detected_as(Mutant::RecordMissesFailure, "saw other attempts");
+    assert_detected_as(Mutant::RecordMissesFailure, "saw other attempts");
 }
 
 #[test]
 fn a_failure_that_the_figures_miss_is_detected() {
-    is_detected_as(Mutant::FiguresMissFailure, "the figures by name differ");
+    assert_detected_as(Mutant::FiguresMissFailure, "the figures by name differ");
 }
 
 #[test]
 fn a_successor_beside_its_running_job_is_detected() {
-    is_detected_as(Mutant::SuccessorNotHeld, "two jobs of a unique name may run");
+    assert_detected_as(Mutant::SuccessorNotHeld, "two jobs of a unique name may run");
 }
 
 #[test]
 fn a_forgotten_request_to_kill_is_detected() {
-    is_detected_as(Mutant::KillForgotten, "is wrong about the request to kill");
+    assert_detected_as(Mutant::KillForgotten, "is wrong about the request to kill");
 }
 
 #[test]
 fn a_replacement_that_never_runs_is_detected() {
-    is_detected_as(Mutant::SuccessorNeverDue, "this job does not end");
+    assert_detected_as(Mutant::SuccessorNeverDue, "this job does not end");
 }
 
 #[test]
 fn a_start_that_undoes_the_setting_of_an_operator_is_detected() {
-    is_detected_as(Mutant::StartUndoesOperator, "the declarations give");
+    assert_detected_as(Mutant::StartUndoesOperator, "the declarations give");
 }
 
 #[test]
 fn a_crash_that_two_workers_report_at_once_is_detected() {
-    is_detected_as(Mutant::CrashClaimedTwice, "is no crash to report");
+    assert_detected_as(Mutant::CrashClaimedTwice, "is no crash to report");
 }
 
 #[test]
 fn a_wait_that_misses_its_end_is_detected() {
-    is_detected_as(Mutant::WaitMissesEnd, "outlasts its job");
+    assert_detected_as(Mutant::WaitMissesEnd, "outlasts its job");
 }
 
 #[test]
 fn a_note_that_a_pattern_shows_is_detected() {
-    is_detected_as(Mutant::NotesMatchPatterns, "the hidden topic");
+    assert_detected_as(Mutant::NotesMatchPatterns, "the hidden topic");
 }
 
 #[test]
 fn a_wrong_sum_of_cards_is_detected() {
-    is_detected_as(Mutant::Breaks(Invariant::Cards), "differ from their cards");
+    assert_detected_as(Mutant::Breaks(Invariant::Cards), "differ from their cards");
 }
 
 #[test]
 fn an_ignored_priority_is_detected() {
-    is_detected_as(Mutant::PriorityIgnored, "higher priority");
+    assert_detected_as(Mutant::PriorityIgnored, "higher priority");
 }
 
 #[test]
 fn a_deferral_that_costs_an_attempt_is_detected() {
-    is_detected_as(Mutant::DeferCostsAttempt, "another attempt is next");
+    assert_detected_as(Mutant::DeferCostsAttempt, "another attempt is next");
 }
 
 #[test]
 fn a_job_that_is_run_beside_its_worker_is_detected() {
-    is_detected_as(Mutant::RunTakesRunningJob, "a worker has it");
+    assert_detected_as(Mutant::RunTakesRunningJob, "a worker has it");
 }
 
 #[test]
 fn a_cancelled_job_that_still_waits_is_detected() {
-    is_detected_as(Mutant::CancelledJobDelivered, "by the log it has");
+    assert_detected_as(Mutant::CancelledJobDelivered, "by the log it has");
 }
 
 #[test]
 fn a_message_deleted_in_spite_of_interest_is_detected() {
-    is_detected_as(Mutant::InterestIgnoresPending, "before its bill");
+    assert_detected_as(Mutant::InterestIgnoresPending, "before its bill");
 }
 
 #[test]
 fn a_checkpoint_without_leader_tasks_is_detected() {
-    is_detected_as(Mutant::LeaderTasksNotInCheckpoint, "other streams");
+    assert_detected_as(Mutant::LeaderTasksNotInCheckpoint, "other streams");
 }
 
 #[test]
 fn a_repeated_leader_task_is_detected() {
-    is_detected_as(Mutant::LeaderTaskRepeated, "stored twice");
+    assert_detected_as(Mutant::LeaderTaskRepeated, "stored twice");
 }
 
 #[test]
 fn a_checkpoint_without_long_ids_is_detected() {
-    is_detected_as(Mutant::LongIdsNotInCheckpoint, "other streams");
+    assert_detected_as(Mutant::LongIdsNotInCheckpoint, "other streams");
 }
 
 #[test]
 fn a_session_that_outlives_downtime_is_detected() {
-    is_detected_as(Mutant::DowntimeNotCounted, "outlives");
+    assert_detected_as(Mutant::DowntimeNotCounted, "outlives");
 }
 
 #[test]
 fn a_disk_that_fills_without_room_to_clean_is_detected() {
-    is_detected_by(filling, Mutant::NoRoomToClean, "after a deletion");
+    assert_detected_by(filling, Mutant::NoRoomToClean, "after a deletion");
 }
 
 #[test]
 fn an_order_that_takes_a_running_job_is_detected() {
-    is_detected_as(Mutant::OrderTakesRunningJob, "is taken from its worker");
+    assert_detected_as(Mutant::OrderTakesRunningJob, "is taken from its worker");
 }
 
 #[test]
 fn a_timeout_that_takes_the_neighbours_of_a_job_is_detected() {
-    is_detected_from(42, Mutant::TimeoutTakesNeighbours, "is taken from its worker");
+    assert_detected_from(42, Mutant::TimeoutTakesNeighbours, "is taken from its worker");
 }
 
 #[test]
 fn a_clock_that_stands_on_a_full_disk_is_detected() {
-    is_detected_by(full_queue, Mutant::FullDiskStopsClock, "is not worked off");
+    assert_detected_by(full_queue, Mutant::FullDiskStopsClock, "is not worked off");
 }
 
 #[test]
 fn a_result_that_keeps_its_job_from_ending_is_detected() {
-    is_detected_by(full_queue, Mutant::ResultWaitsForRoom, "is not worked off");
+    assert_detected_by(full_queue, Mutant::ResultWaitsForRoom, "is not worked off");
 }
 
 #[test]
 fn a_reserve_that_workers_use_up_for_good_is_detected() {
-    is_detected_by(full_queue, Mutant::StarvedQueueIgnored, "is not worked off");
+    assert_detected_by(full_queue, Mutant::StarvedQueueIgnored, "is not worked off");
 }
 
 #[test]
 fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
-    is_detected_as(Mutant::EraseKeepsFile, "from before the erasure");
+    assert_detected_as(Mutant::EraseKeepsFile, "from before the erasure");
 }
 
 #[test]
 fn a_dismissal_that_a_restart_loses_is_detected() {
-    is_detected_as(Mutant::DismissalNotInCheckpoint, "other consumers");
+    assert_detected_as(Mutant::DismissalNotInCheckpoint, "other consumers");
 }
 
 #[test]
 fn a_history_that_a_restart_loses_is_detected() {
-    is_detected_as(Mutant::HistoryNotInCheckpoint, "other consumers");
+    assert_detected_as(Mutant::HistoryNotInCheckpoint, "other consumers");
 }
 
 #[test]
 fn a_tagged_setting_that_a_restart_loses_is_detected() {
-    is_detected_as(Mutant::SettingNotInCheckpoint, "other consumers");
+    assert_detected_as(Mutant::SettingNotInCheckpoint, "other consumers");
 }
 
 #[test]
 fn a_key_that_stays_locked_is_detected() {
-    is_detected_as(Mutant::Breaks(Invariant::Locks), "locks differ");
+    assert_detected_as(Mutant::Breaks(Invariant::Locks), "locks differ");
 }
 
 #[test]
 fn a_record_in_no_schedule_is_detected() {
-    is_detected_as(Mutant::Breaks(Invariant::Schedules), "schedules differ");
+    assert_detected_as(Mutant::Breaks(Invariant::Schedules), "schedules differ");
 }

@@ -8,7 +8,7 @@ use wiber_sim::{
 };
 use wiber_state::mutant::Mutant;
 
-use crate::mutants::is_detected_by;
+use crate::mutants::assert_detected_by;
 
 #[test]
 fn all_pairs_meet_and_hold_through_faults() {
@@ -27,11 +27,11 @@ fn all_pairs_meet_and_hold_through_faults() {
 }
 
 mod mutants {
-    use super::{Mutant, is_detected_by, pairs};
+    use super::{Mutant, assert_detected_by, pairs};
 
     #[test]
     fn cancelled_job_not_extended_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::CancelledJobNotExtended,
             "beside another of its unique name",
@@ -40,12 +40,12 @@ mod mutants {
 
     #[test]
     fn late_extension_ignored_is_detected() {
-        is_detected_by(pairs, Mutant::LateExtensionIgnored, "beyond max_running");
+        assert_detected_by(pairs, Mutant::LateExtensionIgnored, "beyond max_running");
     }
 
     #[test]
     fn excused_retry_expires_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::ExcusedRetryExpires,
             "the receipt of a running job is refused",
@@ -54,7 +54,7 @@ mod mutants {
 
     #[test]
     fn order_traps_children_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::OrderTrapsChildren,
             "a parent and its child wait for each other",
@@ -63,7 +63,7 @@ mod mutants {
 
     #[test]
     fn sleeper_keeps_key_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::SleeperKeepsKey,
             "a parent and its child wait for each other",
@@ -72,7 +72,7 @@ mod mutants {
 
     #[test]
     fn failed_join_stays_closed_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::FailedJoinStaysClosed,
             "leaves the join of the error complete",
@@ -81,7 +81,7 @@ mod mutants {
 
     #[test]
     fn missing_result_not_renewed_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::MissingResultNotRenewed,
             "a child without a result does not run again",
@@ -90,12 +90,12 @@ mod mutants {
 
     #[test]
     fn step_successor_dropped_is_detected() {
-        is_detected_by(pairs, Mutant::StepSuccessorDropped, "own unique name is dropped");
+        assert_detected_by(pairs, Mutant::StepSuccessorDropped, "own unique name is dropped");
     }
 
     #[test]
     fn child_keeps_no_result_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::ChildKeepsNoResult,
             "a join shows other ends or results",
@@ -104,7 +104,7 @@ mod mutants {
 
     #[test]
     fn parked_job_loses_name_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::ParkedJobLosesName,
             "a held key and a unique name wait for each other",
@@ -113,17 +113,17 @@ mod mutants {
 
     #[test]
     fn sleep_before_cleanup_is_detected() {
-        is_detected_by(pairs, Mutant::SleepBeforeCleanup, "sleeps while its handler runs");
+        assert_detected_by(pairs, Mutant::SleepBeforeCleanup, "sleeps while its handler runs");
     }
 
     #[test]
     fn retry_covers_one_join_is_detected() {
-        is_detected_by(pairs, Mutant::RetryCoversOneJoin, "needs a second retry");
+        assert_detected_by(pairs, Mutant::RetryCoversOneJoin, "needs a second retry");
     }
 
     #[test]
     fn child_displaces_parent_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::ChildDisplacesParent,
             "children displace their parent",
@@ -132,12 +132,12 @@ mod mutants {
 
     #[test]
     fn join_ends_late_is_detected() {
-        is_detected_by(pairs, Mutant::JoinEndsLate, "a join ends after its last child");
+        assert_detected_by(pairs, Mutant::JoinEndsLate, "a join ends after its last child");
     }
 
     #[test]
     fn awaited_result_goes_first_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::AwaitedResultGoesFirst,
             "before other results have made way",
@@ -146,7 +146,7 @@ mod mutants {
 
     #[test]
     fn dead_job_frees_key_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::DeadJobFreesKey,
             "although a dead job holds its key",
@@ -155,7 +155,7 @@ mod mutants {
 
     #[test]
     fn successor_not_held_is_detected() {
-        is_detected_by(
+        assert_detected_by(
             pairs,
             Mutant::SuccessorNotHeld,
             "beside another of its unique name",
@@ -164,16 +164,16 @@ mod mutants {
 
     #[test]
     fn key_not_locked_is_detected() {
-        is_detected_by(pairs, Mutant::KeyNotLocked, "out of its key's order");
+        assert_detected_by(pairs, Mutant::KeyNotLocked, "out of its key's order");
     }
 
     #[test]
     fn priority_ignored_is_detected() {
-        is_detected_by(pairs, Mutant::PriorityIgnored, "before a more urgent one");
+        assert_detected_by(pairs, Mutant::PriorityIgnored, "before a more urgent one");
     }
 
     #[test]
     fn rate_in_fixed_windows_is_detected() {
-        is_detected_by(pairs, Mutant::RateInFixedWindows, "beyond its rate");
+        assert_detected_by(pairs, Mutant::RateInFixedWindows, "beyond its rate");
     }
 }

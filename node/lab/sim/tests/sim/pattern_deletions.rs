@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wiber_protocol::{line::RecordDetails, upkeep::NEWEST_LOG_FORMAT};
-use wiber_sim::{clients::Wire, cluster::Cluster, host::End, run::healthy};
+use wiber_sim::{clients::Wire, cluster::Cluster, host::ProcessEnd, run::with_healthy_cluster};
 
 /// Sends a command to the first node, and returns all lines up to a pause.
 async fn ask(cluster: &Cluster, command: &str) -> Vec<String> {
@@ -14,7 +14,7 @@ async fn ask(cluster: &Cluster, command: &str) -> Vec<String> {
         Vec::new(),
     );
     wire.send(command).await;
-    while let Some(line) = wire.line(Duration::from_millis(500)).await {
+    while let Some(line) = wire.read_line(Duration::from_millis(500)).await {
         assert!(!line.starts_with("ERR "), "{line}");
         lines.push(line);
     }
@@ -51,7 +51,7 @@ async fn check(cluster: &Cluster, times: &[u64]) {
 
 #[test]
 fn a_loss_is_reported_after_a_restart_after_cleaning_and_after_a_snapshot() {
-    let outcome = healthy(0, 3, async |cluster| {
+    let outcome = with_healthy_cluster(0, 3, async |cluster| {
         let leader = || {
             cluster
                 .hosts
@@ -77,9 +77,9 @@ fn a_loss_is_reported_after_a_restart_after_cleaning_and_after_a_snapshot() {
         ask(cluster, "TOPIC a.b --purge --before 6").await;
         publish("b.a").await;
         check(cluster, &times).await;
-        for end in [Some(End::Kill), None, Some(End::Rebuild)] {
+        for end in [Some(ProcessEnd::Kill), None, Some(ProcessEnd::Rebuild)] {
             if let Some(end) = end {
-                cluster.hosts[0].order(end);
+                cluster.hosts[0].end_process(end);
             } else {
                 leader().erase().await.expect("the erasure begins");
             }

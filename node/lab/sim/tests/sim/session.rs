@@ -9,7 +9,7 @@ use wiber_broker::{
     read::render::WriteRecord,
     rights::{Rights, User},
 };
-use wiber_sim::{clients::Wire, run::healthy};
+use wiber_sim::{clients::Wire, run::with_healthy_cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 
@@ -17,13 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 /// created in that gap.
 #[test]
 fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_first_page() {
-    let outcome = healthy(1, 1, async |cluster| {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let entry = json!({ "name": "shop", "password_hash": "", "subscribe": ["S", "s.a"] });
         let user = User::new(&serde_json::from_value(entry).expect("a user")).expect("valid patterns");
         let [limited, owner] = [Rights::Of(Arc::new(user)), Rights::All]
             .map(|rights| cluster.network.session(0, rights).expect("a running node"));
         let write: WriteRecord = |committed, out| committed.view().write_history(out);
-        let reading = limited.history("S", 10, write, Account::open(limited.output()));
+        let reading = limited.history("S", 10, write, Account::open(limited.output_budget()));
         let mut reading = reading.await.expect("the topic is no stream yet");
 
         let streams = owner.streams(Instant::now() + TIMEOUT).await.expect("a leader");
@@ -34,7 +34,7 @@ fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_fir
         wire.send("PUBLISH S 6 --key s.b\nsecret")
             .await
             .expect("a connection");
-        let answer = wire.line(TIMEOUT).await.expect("an answer");
+        let answer = wire.read_line(TIMEOUT).await.expect("an answer");
         assert!(answer.starts_with("OK "), "{answer}");
 
         let mut out = Vec::new();
@@ -47,13 +47,13 @@ fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_fir
 
 #[test]
 fn a_user_lists_and_marks_only_the_conversations_that_it_may_read() {
-    let outcome = healthy(1, 1, async |cluster| {
+    let outcome = with_healthy_cluster(1, 1, async |cluster| {
         let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
         for other in ["a", "b", "c", "d", "e"] {
             wire.send(&format!("PUB dm:{other}:zoe hi"))
                 .await
                 .expect("a connection");
-            wire.line(TIMEOUT).await.expect("an answer");
+            wire.read_line(TIMEOUT).await.expect("an answer");
         }
         let entry = json!({ "name": "app", "password_hash": "", "subscribe": ["dm:b:zoe"], "monitor": true });
         let user = User::new(&serde_json::from_value(entry).expect("a user")).expect("valid patterns");

@@ -8,8 +8,8 @@ use wiber_sim::{
     clients::Wire,
     cluster::Cluster,
     dice::Dice,
-    host::{End, Host},
-    run::healthy,
+    host::{Host, ProcessEnd},
+    run::with_healthy_cluster,
 };
 use wiber_state::mutant::{self, Mutant};
 
@@ -22,11 +22,14 @@ fn first_offset(host: &Host) -> Option<u64> {
 }
 
 /// Repeats a command at one node after the other until the answer begins with `expected`, and returns the answer.
-async fn insist(cluster: &Cluster, command: &str, expected: &str) -> String {
+async fn retry_command(cluster: &Cluster, command: &str, expected: &str) -> String {
     for host in (0..3).cycle().take(300) {
         if let Some(mut wire) = Wire::connect(cluster, host)
             && wire.send(command).await.is_some()
-            && let Some(answer) = wire.line(TIMEOUT).await.filter(|line| line.starts_with(expected))
+            && let Some(answer) = wire
+                .read_line(TIMEOUT)
+                .await
+                .filter(|line| line.starts_with(expected))
         {
             return answer;
         }
@@ -41,7 +44,7 @@ async fn fill(cluster: &Cluster) {
         let commands = (first..first + 1_000).map(|key| format!("PUBLISH t 1 --key {key}\nx"));
         wire.send(&commands.collect::<Vec<_>>().join("\n")).await;
         for _ in 0..1_000 {
-            let answer = wire.line(TIMEOUT).await.expect("an answer");
+            let answer = wire.read_line(TIMEOUT).await.expect("an answer");
             assert!(answer.starts_with("OK published"), "{answer}");
         }
     }
@@ -51,30 +54,30 @@ async fn fill(cluster: &Cluster) {
 /// the purge.
 async fn publish_meanwhile(cluster: &Cluster) {
     loop {
-        insist(cluster, &format!("PUB other {}", "x".repeat(13_000)), "").await;
+        retry_command(cluster, &format!("PUB other {}", "x".repeat(13_000)), "").await;
     }
 }
 
 /// Cuts the power of a node when it has done a part of the purge.
-async fn interrupt(host: &Host, at_offset: u64) {
+async fn cut_power_during_purge(host: &Host, at_offset: u64) {
     while first_offset(host) < Some(at_offset) {
         sleep(Duration::from_micros(200)).await;
     }
-    host.order(End::PowerLoss);
+    host.end_process(ProcessEnd::PowerLoss);
 }
 
 /// Returns the first offset of each node in the end.
 fn purge_with_failures(seed: u64, broken: Option<Mutant>) -> Vec<Option<u64>> {
     let mut firsts = Vec::new();
-    let outcome = healthy(seed, 3, async |cluster| {
-        mutant::break_promise(broken);
+    let outcome = with_healthy_cluster(seed, 3, async |cluster| {
+        mutant::set_active_mutant(broken);
         fill(cluster).await;
         let dice = Dice::new(seed, "purge", 0);
         let victims = cluster.hosts.iter().skip(dice.index(3));
-        let failures = victims.map(|host| interrupt(host, dice.between(10_000, 30_000)));
+        let failures = victims.map(|host| cut_power_during_purge(host, dice.between(10_000, 30_000)));
         let command = format!("TOPIC t --purge --before {FIRST_KEPT} --id purge");
         let purged = async {
-            let answer = insist(cluster, &command, "OK ").await;
+            let answer = retry_command(cluster, &command, "OK ").await;
             assert_eq!(answer, format!("OK topic_purged t {}", FIRST_KEPT - 1));
             let mut firsts = cluster.hosts.iter().map(|host| first_offset(host));
             assert!(

@@ -68,13 +68,13 @@ pub(super) fn run(
     };
     let jobs = async {
         let (producer, worker) = (
-            patiently(async || connect(number).await).await?,
-            patiently(async || connect(number + 1).await).await?,
+            retry_setup_step(async || connect(number).await).await?,
+            retry_setup_step(async || connect(number + 1).await).await?,
         );
-        round.core(&producer, &worker).await?;
+        round.measure_core_messages(&producer, &worker).await?;
         let (producer, worker) = (jetstream::new(producer), jetstream::new(worker));
-        round.stream(&producer, &worker).await?;
-        round.keys(&producer, &worker).await
+        round.measure_stream(&producer, &worker).await?;
+        round.measure_key_value(&producer, &worker).await
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -86,7 +86,9 @@ pub(super) fn run(
 }
 
 /// Repeats a step of the setup while the servers find each other.
-async fn patiently<T, E: Into<anyhow::Error>>(step: impl AsyncFn() -> Result<T, E>) -> anyhow::Result<T> {
+async fn retry_setup_step<T, E: Into<anyhow::Error>>(
+    step: impl AsyncFn() -> Result<T, E>,
+) -> anyhow::Result<T> {
     for _ in 0..200 {
         if let Ok(Ok(done)) = timeout(Duration::from_millis(500), step()).await {
             return Ok(done);
@@ -110,7 +112,7 @@ fn check(message: &jetstream::Message, sequence: u64) -> anyhow::Result<()> {
 }
 
 impl Round<'_> {
-    async fn rate(
+    async fn measure_rate(
         &mut self,
         count: u64,
         job: impl Future<Output = anyhow::Result<()>>,
@@ -128,14 +130,14 @@ impl Round<'_> {
     }
 
     /// Measures the median latency of `step`, which returns the time at which its measured part ended.
-    async fn latency(
+    async fn measure_latency(
         &mut self,
         count: u64,
         mut step: impl AsyncFnMut(u64) -> anyhow::Result<Instant>,
     ) -> anyhow::Result<()> {
         let mut times = Vec::new();
         let measured = self
-            .rate(count, async {
+            .measure_rate(count, async {
                 for at in 0..count {
                     let began = Instant::now();
                     times.push((step(at).await? - began).as_secs_f64() * 1e6);
@@ -147,7 +149,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    async fn core(&mut self, producer: &Client, worker: &Client) -> anyhow::Result<()> {
+    async fn measure_core_messages(&mut self, producer: &Client, worker: &Client) -> anyhow::Result<()> {
         let (mut messages, mut requests) = (worker.subscribe("core").await?, worker.subscribe("ask").await?);
         let replier = worker.clone();
         tokio::spawn(async move {
@@ -161,9 +163,9 @@ impl Round<'_> {
             }
             anyhow::Ok(())
         });
-        patiently(async || producer.request("ask", BODY).await).await?;
+        retry_setup_step(async || producer.request("ask", BODY).await).await?;
         let bursts = 4 * self.many / BURST;
-        self.rate(bursts * BURST, async {
+        self.measure_rate(bursts * BURST, async {
             for _ in 0..bursts {
                 for _ in 0..BURST {
                     producer.publish("core", BODY).await?;
@@ -175,14 +177,14 @@ impl Round<'_> {
             Ok(())
         })
         .await?;
-        self.latency(4 * self.few, async |_| {
+        self.measure_latency(4 * self.few, async |_| {
             ensure!(producer.request("ask", BODY).await?.payload == BODY);
             Ok(Instant::now())
         })
         .await
     }
 
-    async fn stream(&mut self, producer: &Context, worker: &Context) -> anyhow::Result<()> {
+    async fn measure_stream(&mut self, producer: &Context, worker: &Context) -> anyhow::Result<()> {
         let (few, many) = (self.few, self.many);
         let config = stream::Config {
             name: "JOBS".to_owned(),
@@ -190,12 +192,12 @@ impl Round<'_> {
             num_replicas: 3,
             ..Default::default()
         };
-        patiently(async || producer.create_stream(&config).await).await?;
+        retry_setup_step(async || producer.create_stream(&config).await).await?;
         // Wait until the producer's server knows the stream's subjects. Probe with a message that the stream refuses,
         // so that nothing is stored.
         let mut refused = HeaderMap::new();
         refused.insert("Nats-Expected-Stream", "other");
-        patiently(async || {
+        retry_setup_step(async || {
             (producer
                 .client()
                 .request_with_headers("jobs.0", refused.clone(), BODY))
@@ -212,7 +214,7 @@ impl Round<'_> {
             ensure!(!stored.duplicate);
             anyhow::Ok(())
         };
-        self.rate(
+        self.measure_rate(
             many,
             futures_util::stream::iter(0..many)
                 .map(&publish)
@@ -226,11 +228,11 @@ impl Round<'_> {
                 durable_name: Some(name.to_owned()),
                 ..Default::default()
             };
-            patiently(async || worker.create_consumer_on_stream(config.clone(), "JOBS").await).await
+            retry_setup_step(async || worker.create_consumer_on_stream(config.clone(), "JOBS").await).await
         };
         let (all, single) = (consumer("all").await?, consumer("single").await?);
         let mut messages = all.messages().await?;
-        self.rate(many, async {
+        self.measure_rate(many, async {
             for sequence in 1..=many {
                 let message = next(&mut messages).await??;
                 check(&message, sequence)?;
@@ -244,7 +246,7 @@ impl Round<'_> {
             Ok(())
         })
         .await?;
-        self.rate(few, async {
+        self.measure_rate(few, async {
             for sequence in 1..=few {
                 let message = next(&mut single.fetch().max_messages(1).messages().await?)
                     .await?
@@ -255,7 +257,7 @@ impl Round<'_> {
             Ok(())
         })
         .await?;
-        self.latency(few, async |at| {
+        self.measure_latency(few, async |at| {
             let arrival = async { Ok((next(&mut messages).await??, Instant::now())) };
             let ((), (message, arrived)) = try_join(publish(many + at), arrival).await?;
             check(&message, many + at + 1)?;
@@ -268,21 +270,21 @@ impl Round<'_> {
         .await
     }
 
-    async fn keys(&mut self, producer: &Context, worker: &Context) -> anyhow::Result<()> {
+    async fn measure_key_value(&mut self, producer: &Context, worker: &Context) -> anyhow::Result<()> {
         let config = kv::Config {
             bucket: "keys".to_owned(),
             num_replicas: 3,
             ..Default::default()
         };
-        let written = patiently(async || producer.create_key_value(config.clone()).await).await?;
+        let written = retry_setup_step(async || producer.create_key_value(config.clone()).await).await?;
         let few = self.few;
-        self.latency(few, async |at| {
+        self.measure_latency(few, async |at| {
             ensure!(written.put(at.to_string(), BODY).await? == at + 1);
             Ok(Instant::now())
         })
         .await?;
         let read = worker.get_key_value("keys").await?;
-        self.latency(4 * few, async |at| {
+        self.measure_latency(4 * few, async |at| {
             ensure!(read.get((at % few).to_string()).await? == Some(BODY));
             Ok(Instant::now())
         })

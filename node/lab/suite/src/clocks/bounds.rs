@@ -35,14 +35,14 @@ impl Bounds {
         self.measured_ms = widest(self.measured_ms, measured);
     }
 
-    pub(super) fn of_cluster_time(&self, name: impl Into<String>) -> anyhow::Result<Figure> {
+    pub(super) fn cluster_time_figure(&self, name: impl Into<String>) -> anyhow::Result<Figure> {
         let ms = self
             .cluster_ms
             .context("no node reported an error bound of cluster time")?;
         Ok(Figure::new(Row::Clocks, name, ms * 1e3, "µs"))
     }
 
-    pub(super) fn of_measurements(&self, name: &str) -> anyhow::Result<Figure> {
+    pub(super) fn peer_measurement_figure(&self, name: &str) -> anyhow::Result<Figure> {
         let ms = self
             .measured_ms
             .context("no node reported a measurement of another node's clock")?;
@@ -100,7 +100,7 @@ mod tests {
     fn a_bound_that_is_missing_is_told_and_no_small_one() {
         let mut bounds = Bounds::default();
         bounds.add(None);
-        assert!(bounds.of_cluster_time("x").is_err() && bounds.of_measurements("x").is_err());
+        assert!(bounds.cluster_time_figure("x").is_err() && bounds.peer_measurement_figure("x").is_err());
         bounds.add(Some(&[clock(Some(0.1), None)]));
         bounds.add(Some(&[clock(None, Some(0.1)), clock(Some(0.2), Some(0.1))]));
         bounds.add(Some(&[clock(Some(0.1), Some(0.1))]));

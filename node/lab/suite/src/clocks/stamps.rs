@@ -46,17 +46,17 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     };
     bench.cluster.await_settled()?;
     let stamps = read(&bench.cluster.nodes()[0], published)?;
-    let found = Compared::of(&stamps);
+    let found = StampComparison::from_stamps(&stamps);
     let name = "records of different nodes that can be compared";
-    let figure = Figure::new(Row::Clocks, name, found.share(), "%").at_least(100.0);
-    bench.promise(figure.noting(format!(
+    let figure = Figure::new(Row::Clocks, name, found.comparable_share(), "%").at_least(100.0);
+    bench.record_required_figure(figure.with_note(format!(
         "{} of {}, at most {} µs beside their order, least bounds together {} µs; by the machines' clocks {}",
         found.comparable, found.pairs, found.largest_us, found.least_bounds_us, found.comparable_raw
     )));
-    let besides = beside_sendings(&stamps);
+    let besides = deviations_from_send_times(&stamps);
     let name = "distance of two records beside that of their sendings: p50";
     let figure = Figure::new(Row::Clocks, name, besides.p50_us(), "µs");
-    bench.note(figure.noting(format!(
+    bench.record_figure(figure.with_note(format!(
         "p99 {:.0} max {:.0} µs",
         besides.p99_us(),
         besides.max_us()
@@ -135,7 +135,7 @@ fn read(node: &NodeSpec, published: Vec<(String, Stamp)>) -> anyhow::Result<Vec<
 
 /// The result of comparing each record's timestamp with that of the next record, which comes from another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Compared {
+struct StampComparison {
     pairs: usize,
     /// The number of pairs whose cluster times agree within their error bounds.
     comparable: usize,
@@ -148,8 +148,8 @@ struct Compared {
     least_bounds_us: i64,
 }
 
-impl Compared {
-    fn of(stamps: &[Stamp]) -> Self {
+impl StampComparison {
+    fn from_stamps(stamps: &[Stamp]) -> Self {
         let mut found = Self {
             least_bounds_us: i64::MAX,
             ..Self::default()
@@ -157,14 +157,14 @@ impl Compared {
         for pair in stamps.windows(2) {
             let (earlier, later) = (pair[0], pair[1]);
             found.pairs += 1;
-            let beside_us = beside_us(&earlier, &later, |stamp| stamp.corrected_us);
+            let beside_us = outside_range_us(&earlier, &later, |stamp| stamp.corrected_us);
             found.largest_us = found.largest_us.max(beside_us);
             let Some((one, other)) = earlier.bound_us.zip(later.bound_us) else {
                 continue;
             };
             let bounds_us = one + other;
             found.least_bounds_us = found.least_bounds_us.min(bounds_us);
-            let raw_us = self::beside_us(&earlier, &later, |stamp| stamp.ts_us);
+            let raw_us = self::outside_range_us(&earlier, &later, |stamp| stamp.ts_us);
             found.comparable += usize::from(beside_us <= bounds_us);
             found.comparable_raw += usize::from(raw_us <= bounds_us);
         }
@@ -172,7 +172,7 @@ impl Compared {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
-    fn share(&self) -> f64 {
+    fn comparable_share(&self) -> f64 {
         100.0 * self.comparable as f64 / self.pairs.max(1) as f64
     }
 }
@@ -181,7 +181,7 @@ impl Compared {
 ///
 /// The range follows from the times at which the two messages were sent and acknowledged, because each message got its
 /// timestamp between these times.
-fn beside_us(earlier: &Stamp, later: &Stamp, time_us: impl Fn(&Stamp) -> i64) -> i64 {
+fn outside_range_us(earlier: &Stamp, later: &Stamp, time_us: impl Fn(&Stamp) -> i64) -> i64 {
     let apart_us = time_us(later) - time_us(earlier);
     let least_us = later.sent_us - earlier.acknowledged_us;
     let most_us = later.acknowledged_us - earlier.sent_us;
@@ -190,7 +190,7 @@ fn beside_us(earlier: &Stamp, later: &Stamp, time_us: impl Fn(&Stamp) -> i64) ->
 
 /// Compares the time between two timestamps with the time between sending the two messages. The difference has no
 /// target, because it includes the delays of the messages.
-fn beside_sendings(stamps: &[Stamp]) -> Latencies {
+fn deviations_from_send_times(stamps: &[Stamp]) -> Latencies {
     let mut besides = Latencies::default();
     for pair in stamps.windows(2) {
         let apart_us = pair[1].corrected_us - pair[0].corrected_us;
@@ -222,8 +222,8 @@ mod tests {
     #[test]
     fn stamps_may_exceed_the_allowed_range_by_both_error_bounds() {
         let check = |apart_us, beside_us, comparable| {
-            let found = Compared::of(&pair(apart_us, [Some(30), Some(20)]));
-            let expected = Compared {
+            let found = StampComparison::from_stamps(&pair(apart_us, [Some(30), Some(20)]));
+            let expected = StampComparison {
                 pairs: 1,
                 comparable,
                 comparable_raw: 0,
@@ -244,15 +244,15 @@ mod tests {
     #[test]
     fn positive_and_negative_deviations_from_the_sendings_count() {
         for apart_us in [1_960, 2_040] {
-            let besides = beside_sendings(&pair(apart_us, [None; 2]));
+            let besides = deviations_from_send_times(&pair(apart_us, [None; 2]));
             assert!((besides.max_us() - 40.0).abs() < 0.1, "{}", besides.max_us());
         }
     }
 
     #[test]
     fn a_record_without_a_bound_cannot_be_compared() {
-        let found = Compared::of(&pair(2_000, [Some(30), None]));
+        let found = StampComparison::from_stamps(&pair(2_000, [Some(30), None]));
         assert_eq!((found.pairs, found.comparable), (1, 0));
-        assert!(found.share().abs() < f64::EPSILON);
+        assert!(found.comparable_share().abs() < f64::EPSILON);
     }
 }

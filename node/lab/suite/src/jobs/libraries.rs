@@ -11,11 +11,11 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use super::{Reading, Round};
+use super::{Round, TimeMeaning};
 use crate::{guard::Guard, home, machine, plan::Plan, wait_for};
 
 const REDIS: &str = "redis-server";
-const DEFAULTS: &str = "with defaults";
+const DEFAULTS_LABEL: &str = "with defaults";
 
 #[derive(Clone, Copy)]
 pub(super) struct Library {
@@ -55,7 +55,7 @@ fn succeeds(words: &[&str]) -> bool {
 }
 
 /// Returns the libraries that can run from the current folder.
-pub(super) fn installed(plan: &Plan) -> Vec<Library> {
+pub(super) fn installed_libraries(plan: &Plan) -> Vec<Library> {
     let has_redis = succeeds(&[REDIS, "--version"]);
     let has_celery = has_redis && succeeds(&["python3", "-c", "import celery, redis"]);
     let typescript = Library {
@@ -68,7 +68,7 @@ pub(super) fn installed(plan: &Plan) -> Vec<Library> {
     };
     let all = [
         Library {
-            settings: DEFAULTS,
+            settings: DEFAULTS_LABEL,
             peers: if has_redis {
                 &[BULLMQ, BULLMQ_IN_MEMORY]
             } else {
@@ -98,23 +98,23 @@ pub(super) fn installed(plan: &Plan) -> Vec<Library> {
 
 impl Library {
     /// Returns the program's word for each task, the name of its figure, its number of jobs, and what it measures.
-    fn tasks(&self) -> Vec<(&'static str, String, u64, Reading)> {
+    fn tasks(&self) -> Vec<(&'static str, String, u64, TimeMeaning)> {
         let name = |does: &str| format!("one {} process {does}, {}", self.language, self.settings);
-        let add = ("add", name(self.adds), self.jobs, Reading::Rate);
+        let add = ("add", name(self.adds), self.jobs, TimeMeaning::Rate);
         let work = |reading| ("work", name("runs 64 at a time"), self.jobs, reading);
-        if self.settings != DEFAULTS {
-            return vec![add, work(Reading::Rate)];
+        if self.settings != DEFAULTS_LABEL {
+            return vec![add, work(TimeMeaning::Rate)];
         }
         let waits = self.jobs.min(10_000);
         let calls = name("adds, runs and awaits 64 at a time");
         let is_late = name("gets the median of 500 awaited results late by");
-        let awaits = name(&format!("awaits {} at once", crate::numbers::count(waits)));
+        let awaits = name(&format!("awaits {} at once", crate::numbers::format_count(waits)));
         vec![
             add,
-            work(Reading::RateAbovePeer(1.5)),
-            ("call", calls, self.jobs / 2, Reading::RateAbovePeer(3.0)),
-            ("late", is_late, 500, Reading::Lateness),
-            ("waits", awaits, waits, Reading::Rate),
+            work(TimeMeaning::RateAbovePeer(1.5)),
+            ("call", calls, self.jobs / 2, TimeMeaning::RateAbovePeer(3.0)),
+            ("late", is_late, 500, TimeMeaning::Lateness),
+            ("waits", awaits, waits, TimeMeaning::Rate),
         ]
     }
 

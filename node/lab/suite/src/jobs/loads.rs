@@ -16,13 +16,13 @@ use tokio::{
 };
 use wiber_protocol::config::NodeSpec;
 
-use super::{Reading, Round};
+use super::{Round, TimeMeaning};
 use crate::{conn::Conn, plan::Plan, topics::send_all};
 
 const CONNECTIONS: usize = 64;
 const IDLE_WORKERS: usize = 1_000;
 const STEPS: u64 = 10;
-const STORED: &str = r#"OK step "stored""#;
+const STEP_STORED_REPLY: &str = r#"OK step "stored""#;
 const BODY: [u8; 256] = [b'x'; 256];
 
 /// What a connection does with a queue.
@@ -48,8 +48,8 @@ struct JobWithSteps {
 
 impl JobWithSteps {
     /// Sends the next step, once the previous one has its answer. The acknowledgement follows the last step at once.
-    fn go_on(&mut self, queue: &str, line: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
-        self.is_waiting &= !line.starts_with(STORED.as_bytes());
+    fn send_next_step(&mut self, queue: &str, line: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+        self.is_waiting &= !line.starts_with(STEP_STORED_REPLY.as_bytes());
         if self.is_waiting || self.unsent == 0 {
             return Ok(());
         }
@@ -136,8 +136,8 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
     for (name, queue, backlog, count, roles) in loads.filter(|(name, ..)| plan.has_load(name)) {
         let reading = match roles[0] {
             Role::Stepper if !has_steps => continue,
-            Role::Stepper => Reading::StepRate,
-            _ => Reading::Rate,
+            Role::Stepper => TimeMeaning::StepRate,
+            _ => TimeMeaning::Rate,
         };
         let declaration = if has_queues {
             format!("QUEUE {queue} --keep-done 0\n")
@@ -166,7 +166,7 @@ impl Load<'_> {
         for role in roles {
             let mut socket = TcpStream::connect((self.leader.host.as_str(), self.leader.port)).await?;
             socket.set_nodelay(true)?;
-            if self.is_empty(roles) && matches!(role, Role::Member(_)) {
+            if self.is_queue_initially_empty(roles) && matches!(role, Role::Member(_)) {
                 socket.write_all(self.join(1).as_bytes()).await?;
                 while socket.read_u8().await? != b'\n' {}
             }
@@ -175,7 +175,7 @@ impl Load<'_> {
         Ok(sockets)
     }
 
-    fn is_empty(&self, roles: &[Role]) -> bool {
+    fn is_queue_initially_empty(&self, roles: &[Role]) -> bool {
         !self.only_produces && matches!(roles[0], Role::Producer)
     }
 
@@ -226,11 +226,13 @@ impl Load<'_> {
                     } else {
                         self.answer(role, receipt, &mut out)?;
                     }
-                } else if self.take(role, line, &mut out)? && self.left.replace(self.left.get() - 1) == 1 {
+                } else if self.handle_answer(role, line, &mut out)?
+                    && self.left.replace(self.left.get() - 1) == 1
+                {
                     return Ok(());
                 }
                 if let Role::Stepper = role {
-                    steps.go_on(queue, line, &mut out)?;
+                    steps.send_next_step(queue, line, &mut out)?;
                 }
             }
             input.drain(..start);
@@ -265,11 +267,11 @@ impl Load<'_> {
     }
 
     /// Takes an answer. Returns whether it ends a job.
-    fn take(&self, role: Role, line: &[u8], out: &mut Vec<u8>) -> anyhow::Result<bool> {
+    fn handle_answer(&self, role: Role, line: &[u8], out: &mut Vec<u8>) -> anyhow::Result<bool> {
         let is = |start: &str| line.starts_with(start.as_bytes());
         Ok(match role {
             Role::Producer if is("OK published ") => self.publish(out).map(|()| self.only_produces)?,
-            Role::Stepper if is(STORED) => true,
+            Role::Stepper if is(STEP_STORED_REPLY) => true,
             Role::Stepper if is("OK acked ") || is("OK worker ") => false,
             _ if is("OK acked ") || is("OK published ") => true,
             _ if is("OK subscribed ") || is("OK pulled ") || is("OK batch ") => false,

@@ -8,17 +8,17 @@ use std::{
 use anyhow::ensure;
 
 use super::{
-    ask, connect, counts, one_by_one, receipt_of,
-    records::{MOST_PAUSE_MS, slowest_ms},
+    ask, connect, counts, job_sender, receipt_of,
+    records::{MAX_PAUSE_MS, slowest_ms},
     work,
 };
-use crate::{cluster::Cluster, conn::Conn, say, topics::send_all, wait_for};
+use crate::{cluster::Cluster, conn::Conn, print_line, topics::send_all, wait_for};
 
-const PIECE: u64 = 1_000;
+const CHILDREN_PER_REQUEST: u64 = 1_000;
 /// The targets hold for this number of children.
-const JUDGED: u64 = 100_000;
-const LEAST_PERCENT: f64 = 70.0;
-const MOST_CANCEL_S: f64 = 5.0;
+const CHILDREN_FOR_TARGETS: u64 = 100_000;
+const MIN_SPEED_PERCENT: f64 = 70.0;
+const MAX_CANCEL_S: f64 = 5.0;
 /// A request that needs a node's thread and its state, and neither its disk nor another node.
 const PROBE: &str = "FORMAT";
 
@@ -36,10 +36,10 @@ fn pull_parent(conn: &mut Conn) -> anyhow::Result<String> {
 }
 
 /// Lists the children at some `positions` of a join that has `total` of them.
-fn list(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> anyhow::Result<()> {
+fn list_children(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> anyhow::Result<()> {
     let piece = |at| {
-        let from = positions.start + at * PIECE;
-        let end = positions.end.min(from + PIECE);
+        let from = positions.start + at * CHILDREN_PER_REQUEST;
+        let end = positions.end.min(from + CHILDREN_PER_REQUEST);
         let more = if end < total { " --more" } else { "" };
         let mut piece = format!(
             "STEP parents 0 --receipt {receipt} --join all --from {from}{more} --with {}\n\n",
@@ -48,7 +48,11 @@ fn list(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> an
         piece.extend((from..end).map(job));
         piece
     };
-    send_all(conn, (positions.end - positions.start).div_ceil(PIECE), piece)
+    send_all(
+        conn,
+        (positions.end - positions.start).div_ceil(CHILDREN_PER_REQUEST),
+        piece,
+    )
 }
 
 /// Returns how many seconds `task` takes, and the longest pause of a node meanwhile in milliseconds.
@@ -71,26 +75,26 @@ pub(super) fn join(cluster: &Cluster, total: u64) -> anyhow::Result<Vec<String>>
     }
     let done = |receipt: &str| format!("DONE q 4 --receipt {receipt} --type text/plain\nsent\n");
     let (plain_s, plain_pause) = timed(cluster, || {
-        work(cluster, total, one_by_one(job), done, |_| Ok(()))
+        work(cluster, total, job_sender(job), done, |_| Ok(()))
     })?;
     let (join_s, join_pause) = timed(cluster, || {
         let receipt = pull_parent(conn)?;
         work(
             cluster,
             total,
-            |conn, positions| list(conn, &receipt, positions, total),
+            |conn, positions| list_children(conn, &receipt, positions, total),
             done,
             |_| Ok(()),
         )?;
         let receipt = pull_parent(conn)?;
-        list(conn, &receipt, 0..total, total)?;
+        list_children(conn, &receipt, 0..total, total)?;
         ask(conn, &format!("ACK parents workers --receipt {receipt}")).map(drop)
     })?;
     ensure!(counts(conn)?.done == 2 * total, "not all children are done");
 
     ask(conn, "ENQUEUE parents 1 --id cancelled\nx")?;
     let receipt = pull_parent(conn)?;
-    list(conn, &receipt, 0..total, total)?;
+    list_children(conn, &receipt, 0..total, total)?;
     let (cancel_s, cancel_pause) = timed(cluster, || {
         ask(conn, "JOB parents cancelled --cancel")?;
         wait_for("all children are cancelled", Duration::from_mins(2), || {
@@ -103,14 +107,18 @@ pub(super) fn join(cluster: &Cluster, total: u64) -> anyhow::Result<Vec<String>>
         100.0 * plain_s / join_s,
         join_pause.max(cancel_pause),
     );
-    say(format_args!(
+    print_line(format_args!(
         "{total} children at {rate:.0} a second, which is {percent:.0} % of plain jobs; cancelled in {cancel_s:.2} s; the longest pause \
          of a node is {join_pause:.0} ms with children, {cancel_pause:.0} ms in the cancel, and {plain_pause:.0} ms with plain jobs"
     ));
     let wrong = [
-        (percent < LEAST_PERCENT).then(|| format!("children run at {percent:.0} % of plain jobs")),
-        (pause > MOST_PAUSE_MS).then(|| format!("children have held a node for {pause:.0} ms")),
-        (cancel_s > MOST_CANCEL_S).then(|| format!("cancelling the children took {cancel_s:.1} s")),
+        (percent < MIN_SPEED_PERCENT).then(|| format!("children run at {percent:.0} % of plain jobs")),
+        (pause > MAX_PAUSE_MS).then(|| format!("children have held a node for {pause:.0} ms")),
+        (cancel_s > MAX_CANCEL_S).then(|| format!("cancelling the children took {cancel_s:.1} s")),
     ];
-    Ok(wrong.into_iter().flatten().filter(|_| total == JUDGED).collect())
+    Ok(wrong
+        .into_iter()
+        .flatten()
+        .filter(|_| total == CHILDREN_FOR_TARGETS)
+        .collect())
 }

@@ -10,13 +10,13 @@ use std::{
 
 use anyhow::Context as _;
 
-use super::growth::Thirds;
-use crate::{cluster::Cluster, machine, say};
+use super::growth::PeriodMedians;
+use crate::{cluster::Cluster, machine, print_line};
 
 const MIB: u64 = 1 << 20;
 /// Memory and disk are checked only in runs of at least this length. The warm-up, which is the first third of the run,
 /// then covers the ten minutes for which the nodes remember message ids.
-pub(super) const FULL_RUN: Duration = Duration::from_mins(30);
+pub(super) const FULL_RUN_DURATION: Duration = Duration::from_mins(30);
 
 enum Gauge {
     /// The resident memory that is not backed by a file.
@@ -104,7 +104,7 @@ impl Series {
 }
 
 /// Returns the empty series of the nodes and the gateway.
-pub(super) fn of(cluster: &Cluster, gateway: u32) -> anyhow::Result<Vec<Series>> {
+pub(super) fn new_series(cluster: &Cluster, gateway: u32) -> anyhow::Result<Vec<Series>> {
     let mut series = Vec::new();
     let mut add = |process: &str, gauges: [Gauge; 3]| {
         series.extend(gauges.map(|gauge| Series {
@@ -166,15 +166,15 @@ pub(super) fn progress(series: &[Series], elapsed: Duration) -> String {
 }
 
 /// Prints a line for each series, and returns a complaint for each that keeps growing. The first third of the run is the warm-up.
-pub(super) fn judge(series: &[Series], length: Duration) -> Vec<String> {
-    say(format_args!("\nmedians of three periods after the warm-up"));
+pub(super) fn report_growth(series: &[Series], length: Duration) -> Vec<String> {
+    print_line(format_args!("\nmedians of three periods after the warm-up"));
     let mut growing = Vec::new();
     for series in series {
-        let Some(thirds) = Thirds::of(&series.samples[series.samples.len() / 3..]) else {
+        let Some(thirds) = PeriodMedians::from_samples(&series.samples[series.samples.len() / 3..]) else {
             continue;
         };
         let [first, second, third] = thirds.0.map(|median| series.gauge.show(median));
-        let verdict = if length < FULL_RUN && !matches!(series.gauge, Gauge::Descriptors(_)) {
+        let verdict = if length < FULL_RUN_DURATION && !matches!(series.gauge, Gauge::Descriptors(_)) {
             "not judged in a short run"
         } else if thirds.keeps_growing(series.gauge.tolerance()) {
             growing.push(format!(
@@ -185,7 +185,7 @@ pub(super) fn judge(series: &[Series], length: Duration) -> Vec<String> {
         } else {
             "steady"
         };
-        say(format_args!(
+        print_line(format_args!(
             "{:20} {first:>11} {second:>11} {third:>11}  {verdict}",
             series.name()
         ));

@@ -5,11 +5,11 @@
 
 /// The medians of three periods of equal length.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Thirds(pub(super) [u64; 3]);
+pub(super) struct PeriodMedians(pub(super) [u64; 3]);
 
-impl Thirds {
+impl PeriodMedians {
     /// Returns `None` if there are fewer than three samples.
-    pub(super) fn of(samples: &[u64]) -> Option<Self> {
+    pub(super) fn from_samples(samples: &[u64]) -> Option<Self> {
         let length = samples.len() / 3;
         let median = |third: usize| {
             let mut period = samples[third * length..][..length].to_vec();
@@ -32,7 +32,7 @@ mod tests {
 
     fn keeps_growing(sample: impl Fn(u64) -> u64) -> bool {
         let samples: Vec<u64> = (0..600).map(sample).collect();
-        Thirds::of(&samples).unwrap().keeps_growing(20)
+        PeriodMedians::from_samples(&samples).unwrap().keeps_growing(20)
     }
 
     #[test]
@@ -48,6 +48,6 @@ mod tests {
         assert!(!keeps_growing(|at| if at > 590 { 9_000 } else { 1_000 }));
         assert!(!keeps_growing(|at| if at > 250 { 1_100 } else { 1_000 }));
         assert!(!keeps_growing(|at| 1_000 + at / 100));
-        assert!(Thirds::of(&[1, 2]).is_none());
+        assert!(PeriodMedians::from_samples(&[1, 2]).is_none());
     }
 }

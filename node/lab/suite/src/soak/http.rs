@@ -59,7 +59,7 @@ pub(super) fn is_healthy(gateway_port: u16) -> bool {
 }
 
 /// Creates and deletes a topic and its group, with a stream, sockets and a worker that disconnect without closing properly.
-pub(super) fn clients(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn churn_gateway_clients(round: &Round<'_>) -> anyhow::Result<()> {
     let (port, topic) = (round.gateway_port, format!("web.{}", round.number));
     let group = format!("/api/groups/{topic}/workers");
     with_cleanup(round.node, &[format!("TOPIC {topic} --delete")], |_| {
@@ -92,7 +92,7 @@ pub(super) fn clients(round: &Round<'_>) -> anyhow::Result<()> {
 }
 
 /// Loads pages, which the gateway renders, and their data.
-pub(super) fn dashboards(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn load_dashboard_pages(round: &Round<'_>) -> anyhow::Result<()> {
     const PATHS: [&str; 8] = [
         "/",
         "/topics",

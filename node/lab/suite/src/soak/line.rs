@@ -7,11 +7,11 @@ use serde_json::Value;
 use wiber_cli::admin;
 use wiber_protocol::config::NodeSpec;
 
-use super::{Round, gauges::FULL_RUN};
+use super::{Round, gauges::FULL_RUN_DURATION};
 use crate::conn::Conn;
 
 /// The number of records that are kept through the whole run, so that cleaning copies them again and again.
-const ARCHIVED: usize = 1_000;
+const ARCHIVED_RECORDS: usize = 1_000;
 
 /// Sends a command, and returns the records of its answer.
 fn ask(conn: &mut Conn, command: &str) -> anyhow::Result<Vec<Value>> {
@@ -59,7 +59,7 @@ pub(super) fn prepare(node: &NodeSpec) -> anyhow::Result<()> {
         "TOPIC dead.jobs.workers --create --max-records 100",
         "GROUP jobs workers --set --start --order key --ack-timeout 2000 --max-deliveries 3 --backoff 100",
     ];
-    let archive = (0..ARCHIVED).map(|at| publish("archive", 1_000, &format!("--key {at}")));
+    let archive = (0..ARCHIVED_RECORDS).map(|at| publish("archive", 1_000, &format!("--key {at}")));
     ask_all(
         &mut Conn::open(node)?,
         lasting.map(String::from).into_iter().chain(archive),
@@ -69,18 +69,21 @@ pub(super) fn prepare(node: &NodeSpec) -> anyhow::Result<()> {
 /// Fails unless the node has the whole archive and, after a long run, retention and cleaning have worked.
 pub(super) fn check(node: &NodeSpec, length: Duration) -> anyhow::Result<()> {
     let kept = ask(&mut Conn::open(node)?, "READ archive --from 1 --limit 10000")?.len();
-    ensure!(kept == ARCHIVED, "{kept} of {ARCHIVED} archived records are left");
+    ensure!(
+        kept == ARCHIVED_RECORDS,
+        "{kept} of {ARCHIVED_RECORDS} archived records are left"
+    );
     let (_, status) = admin::get(node, "/status").context("no status")?;
     let copied = serde_json::from_slice::<Value>(&status)?["cleaning"]["copied_bytes"].as_u64();
     ensure!(
-        length < FULL_RUN || copied > Some(0),
+        length < FULL_RUN_DURATION || copied > Some(0),
         "cleaning has copied nothing"
     );
     Ok(())
 }
 
 /// Writes about a megabyte a second in all, so that the log is cut every minute.
-pub(super) fn retained(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn publish_for_retention(round: &Round<'_>) -> anyhow::Result<()> {
     // Use a new producer id for each message. A node remembers up to 10,000 producers whose message ids have expired,
     // and should reach that limit during the warm-up.
     let small = (0..50).map(|at| publish("events", 200, &format!("--id {:016x}-1", round.number * 50 + at)));
@@ -88,7 +91,7 @@ pub(super) fn retained(round: &Round<'_>) -> anyhow::Result<()> {
     ask_all(&mut Conn::open(round.node)?, small.chain(large))
 }
 
-pub(super) fn keys(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn churn_keys(round: &Round<'_>) -> anyhow::Result<()> {
     let number = round.number;
     let of_key = |at: u64| {
         [
@@ -118,7 +121,7 @@ pub(super) fn keys(round: &Round<'_>) -> anyhow::Result<()> {
     )
 }
 
-pub(super) fn topics(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn churn_topics(round: &Round<'_>) -> anyhow::Result<()> {
     let topic = format!("tenant.{}", round.number);
     with_cleanup(round.node, &[format!("TOPIC {topic} --delete")], |conn| {
         if round.number.is_multiple_of(2) {
@@ -167,7 +170,7 @@ fn work(conn: &mut Conn, group: &str) -> anyhow::Result<()> {
 }
 
 /// Creates one group on a new topic, and another on a permanent topic. Deletes both while they have open jobs and a member.
-pub(super) fn groups(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn churn_groups(round: &Round<'_>) -> anyhow::Result<()> {
     let (topic, group) = (format!("batch.{}", round.number), format!("g{}", round.number));
     let cleanup = [
         format!("TOPIC {topic} --delete"),
@@ -191,7 +194,7 @@ pub(super) fn groups(round: &Round<'_>) -> anyhow::Result<()> {
 }
 
 /// One group works through ever new keys, with failures and dead letters.
-pub(super) fn queue(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn churn_queue(round: &Round<'_>) -> anyhow::Result<()> {
     let conn = &mut Conn::open(round.node)?;
     let job = |at| publish("jobs", 200, &format!("--key order-{}-{}", round.number, at / 2));
     ask_all(conn, (0..20).map(job))?;
@@ -203,7 +206,7 @@ pub(super) fn queue(round: &Round<'_>) -> anyhow::Result<()> {
 }
 
 /// Clients that leave while they subscribe, wait, or are in the middle of a command.
-pub(super) fn abandoned(round: &Round<'_>) -> anyhow::Result<()> {
+pub(super) fn abandon_connections(round: &Round<'_>) -> anyhow::Result<()> {
     let number = round.number;
     let mut conn = Conn::open(round.node)?;
     ask(&mut conn, &format!("SUBSCRIBE nothing.{number}"))?;

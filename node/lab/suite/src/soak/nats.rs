@@ -19,7 +19,10 @@ use super::Round;
 const BODY: Bytes = Bytes::from_static(&[b'x'; 200]);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn connected(round: &Round<'_>, work: impl AsyncFnOnce(Client) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn with_client(
+    round: &Round<'_>,
+    work: impl AsyncFnOnce(Client) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -59,8 +62,8 @@ async fn consume(context: &Context, name: &str, number: u64) -> anyhow::Result<(
     Ok(())
 }
 
-pub(super) fn streams(round: &Round<'_>) -> anyhow::Result<()> {
-    connected(round, async |client| {
+pub(super) fn churn_streams(round: &Round<'_>) -> anyhow::Result<()> {
+    with_client(round, async |client| {
         let (context, passing) = (jetstream::new(client), format!("S{}", round.number));
         consume(&context, "LASTING", round.number).await?;
         let consumed = consume(&context, &passing, round.number).await;
@@ -69,8 +72,8 @@ pub(super) fn streams(round: &Round<'_>) -> anyhow::Result<()> {
     })
 }
 
-pub(super) fn buckets(round: &Round<'_>) -> anyhow::Result<()> {
-    connected(round, async |client| {
+pub(super) fn churn_buckets(round: &Round<'_>) -> anyhow::Result<()> {
+    with_client(round, async |client| {
         let subject = format!("service.{}", round.number);
         let mut requests = client.queue_subscribe(subject.clone(), "services".into()).await?;
         let answer = async {

@@ -17,7 +17,7 @@ pub(crate) type Imports = BTreeMap<String, BTreeSet<String>>;
 type Modules = BTreeMap<Segments, Vec<(Segments, Option<String>)>>;
 
 /// Returns a file without its comment lines and its inline tests.
-pub(crate) fn code(path: &Path) -> String {
+pub(crate) fn code_without_tests(path: &Path) -> String {
     let text = fs::read_to_string(path).expect("the file can be read");
     let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let lines = product
@@ -61,7 +61,7 @@ fn read_tree<'a>(text: &'a str, prefix: &[String], found: &mut Vec<(Segments, St
 
 /// Reads the module in `file` and its submodules, except those that only tests have.
 fn read_module(file: &Path, folder: &Path, module: Segments, modules: &mut Modules) {
-    let code = code(file);
+    let code = code_without_tests(file);
     for (at, word) in code.match_indices("mod ") {
         let (name, rest) = first_word(&code[at + word.len()..]);
         let child = folder.join(name).with_extension("rs");
@@ -130,7 +130,7 @@ pub(crate) fn imports(root: &Path) -> Imports {
 }
 
 /// Returns the modules of one import cycle, with the first module repeated at the end.
-pub(crate) fn circle(mut imports: Imports) -> Option<Vec<String>> {
+pub(crate) fn find_cycle(mut imports: Imports) -> Option<Vec<String>> {
     loop {
         let leaves: Imports = imports.extract_if(.., |_, others| others.is_empty()).collect();
         if leaves.is_empty() {
@@ -157,7 +157,7 @@ fn a_circle_is_found_through_lists_exports_and_relative_paths() {
     let source = tempfile::tempdir().expect("a temporary folder");
     let write =
         |name: &str, text: &str| fs::write(source.path().join(name), text).expect("the write succeeds");
-    let found = || circle(imports(&source.path().join("lib.rs"))).unwrap_or_default();
+    let found = || find_cycle(imports(&source.path().join("lib.rs"))).unwrap_or_default();
     fs::create_dir(source.path().join("c")).expect("the folder is created");
     write(
         "lib.rs",

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use self::imports::{circle, code, first_word, imports};
+use self::imports::{code_without_tests, find_cycle, first_word, imports};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
@@ -51,7 +51,7 @@ fn no_modules_import_each_other_in_a_circle() {
                 assert!(is_needed, "{from} no longer imports {to}: delete the exception");
             }
         }
-        circles.extend(circle(imports).map(|way| (first_file, way.join(" → "))));
+        circles.extend(find_cycle(imports).map(|way| (first_file, way.join(" → "))));
     }
     assert!(
         circles.is_empty(),
@@ -70,7 +70,7 @@ fn a_layer_of_the_consumers_uses_only_those_below_it() {
         let files = rust_files(&folder)
             .into_iter()
             .chain([folder.with_extension("rs")]);
-        let code: String = files.map(|file| code(&file)).collect();
+        let code: String = files.map(|file| code_without_tests(&file)).collect();
         let blocks = code.split("\nimpl Consumer {").skip(1);
         blocks
             .filter_map(|block| block.split("\n}").next())
@@ -97,7 +97,7 @@ fn a_layer_of_the_consumers_uses_only_those_below_it() {
 
 /// The modules of `node/src` that do not implement a protocol (a port). A new module counts as a port until it is
 /// listed here.
-const NO_PORTS: [&str; 11] = [
+const NON_PORT_MODULES: [&str; 11] = [
     "free_space",
     "lib",
     "logging",
@@ -116,7 +116,7 @@ fn no_port_imports_another_port() {
     let imports = imports(&root().join("node/src/lib.rs"));
     let ports: Vec<_> = imports
         .keys()
-        .filter(|module| !module.contains("::") && !NO_PORTS.contains(&module.as_str()))
+        .filter(|module| !module.contains("::") && !NON_PORT_MODULES.contains(&module.as_str()))
         .collect();
     assert!(ports.len() >= 5, "{ports:?}");
     for port in &ports {
@@ -139,13 +139,13 @@ fn a_port_for_clients_gets_only_sessions() {
             .expect("a file of the crate");
         let inner = inner.to_string_lossy();
         let module = inner.split(['/', '.']).next().unwrap_or_default();
-        let is_port = module != "peer" && !NO_PORTS.contains(&module);
+        let is_port = module != "peer" && !NON_PORT_MODULES.contains(&module);
         // `pipes.rs` is exempt, because it assembles the NATS port for the simulation.
         is_port && !inner.ends_with("tests.rs") && inner != "nats/pipes.rs"
     });
     let mut count = 0;
     for path in of_ports {
-        let code = code(path);
+        let code = code_without_tests(path);
         let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         let found = words.find(|word| ["Broker", "Replica", "Rights", "wiber_state"].contains(word));
         assert_eq!(found, None, "{}", path.display());
@@ -159,7 +159,7 @@ fn a_port_for_clients_gets_only_sessions() {
 fn markup_reaches_the_page_only_through_the_type_that_escapes() {
     let files = rust_files(&root().join("app/src"));
     for path in files.iter().filter(|path| !path.ends_with("markup.rs")) {
-        let code = code(path).replace("inner_html=shown(", "");
+        let code = code_without_tests(path).replace("inner_html=shown(", "");
         for way in ["inner_html", "outer_html", "adjacent_html", "from_macro"] {
             assert!(!code.contains(way), "{} uses {way}", path.display());
         }

@@ -4,7 +4,8 @@
 use super::{
     Command, CommandError, ReadCommand, ReadSelect, ReadStart,
     words::{
-        check, check_topic, decoded, next_word, number, once, push_option, take_number, take_topic, take_word,
+        check_topic, ensure, next_word, parse_number, percent_decode, push_option, set_option_once,
+        take_number, take_topic, take_word,
     },
 };
 use crate::line::{
@@ -15,12 +16,14 @@ use crate::line::{
     push_fmt,
 };
 
-const LIST: LineError = LineError::Usage(
+const USAGE_CONVERSATIONS: LineError = LineError::Usage(
     "CONVERSATIONS <person> [--topic <topic> | --after <next_after>] [--limit <n>] [--local] [--watch]",
 );
-const MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>, with up to 256 such triples");
-const BEFORE: LineError = LineError::Usage("--before <offset> goes with --last, and not with keys");
-const STRANGER: LineError = LineError::Usage("the topic is not a conversation dm:<a>:<b> of this person");
+const USAGE_MARK: LineError = LineError::Usage("MARK <topic> <person> <offset>, with up to 256 such triples");
+const BAD_BEFORE_OPTION: LineError =
+    LineError::Usage("--before <offset> goes with --last, and not with keys");
+const NOT_A_PARTICIPANT: LineError =
+    LineError::Usage("the topic is not a conversation dm:<a>:<b> of this person");
 const BAD_AFTER: LineError = LineError::Usage("after takes the next_after of the previous page");
 
 /// A request for one page of a person's conversations.
@@ -57,20 +60,20 @@ impl ConversationQuery {
 
     fn check(&self) -> Result<(), LineError> {
         check_person(&self.person)?;
-        check(self.after.is_none() || self.place().is_some(), BAD_AFTER)?;
-        check(
+        ensure(self.after.is_none() || self.place().is_some(), BAD_AFTER)?;
+        ensure(
             self.limit > 0 && (self.topic.is_none() || self.after.is_none()),
-            LIST,
+            USAGE_CONVERSATIONS,
         )?;
         self.topic
             .iter()
-            .try_for_each(|topic| check_own(topic, &self.person))
+            .try_for_each(|topic| check_participant(topic, &self.person))
     }
 }
 
-fn check_own(topic: &str, person: &str) -> Result<(), LineError> {
+fn check_participant(topic: &str, person: &str) -> Result<(), LineError> {
     check_topic(topic)?;
-    check(side_of(topic, person).is_some(), STRANGER)
+    ensure(side_of(topic, person).is_some(), NOT_A_PARTICIPANT)
 }
 
 /// A command about conversations.
@@ -94,8 +97,9 @@ impl ConversationCommand {
     }
 
     fn parse_list(rest: &str) -> Result<Self, LineError> {
-        let (person, mut rest) = take_word(rest, LIST)?;
-        let (mut query, mut limit, mut watches) = (ConversationQuery::new(decoded(person)?), None, false);
+        let (person, mut rest) = take_word(rest, USAGE_CONVERSATIONS)?;
+        let (mut query, mut limit, mut watches) =
+            (ConversationQuery::new(percent_decode(person)?), None, false);
         loop {
             let (option, value);
             (option, rest) = next_word(rest);
@@ -103,17 +107,17 @@ impl ConversationCommand {
                 "" => break,
                 "--local" => query.consistency = Consistency::Local,
                 "--watch" => watches = true,
-                "--limit" => rest = take_number(rest, &mut limit, LIST)?,
+                "--limit" => rest = take_number(rest, &mut limit, USAGE_CONVERSATIONS)?,
                 "--topic" | "--after" => {
-                    (value, rest) = take_word(rest, LIST)?;
+                    (value, rest) = take_word(rest, USAGE_CONVERSATIONS)?;
                     let slot = if option == "--topic" {
                         &mut query.topic
                     } else {
                         &mut query.after
                     };
-                    once(slot, value.to_owned(), LIST)?;
+                    set_option_once(slot, value.to_owned(), USAGE_CONVERSATIONS)?;
                 }
-                _ => return Err(LIST),
+                _ => return Err(USAGE_CONVERSATIONS),
             }
         }
         query.limit = limit.unwrap_or(query.limit);
@@ -128,13 +132,13 @@ impl ConversationCommand {
     fn parse_mark(mut rest: &str) -> Result<Self, LineError> {
         let mut marks = Vec::new();
         while marks.is_empty() || !rest.trim().is_empty() {
-            check(marks.len() < MAX_AT_ONCE, MARK)?;
+            ensure(marks.len() < MAX_AT_ONCE, USAGE_MARK)?;
             let (topic, person, offset);
-            (topic, rest) = take_topic(rest, MARK)?;
-            (person, rest) = take_word(rest, MARK)?;
-            (offset, rest) = take_word(rest, MARK)?;
-            let (topic, person, offset) = (topic.to_owned(), decoded(person)?, number(offset)?);
-            check_own(&topic, &person)?;
+            (topic, rest) = take_topic(rest, USAGE_MARK)?;
+            (person, rest) = take_word(rest, USAGE_MARK)?;
+            (offset, rest) = take_word(rest, USAGE_MARK)?;
+            let (topic, person, offset) = (topic.to_owned(), percent_decode(person)?, parse_number(offset)?);
+            check_participant(&topic, &person)?;
             marks.push(Mark {
                 topic,
                 person,
@@ -167,7 +171,7 @@ impl ConversationCommand {
                 }
             }
             Self::Mark(marks) => {
-                check((1..=MAX_AT_ONCE).contains(&marks.len()), MARK)?;
+                ensure((1..=MAX_AT_ONCE).contains(&marks.len()), USAGE_MARK)?;
                 out.extend_from_slice(b"MARK");
                 for Mark {
                     topic,
@@ -175,7 +179,7 @@ impl ConversationCommand {
                     offset,
                 } in marks
                 {
-                    check_own(topic, person)?;
+                    check_participant(topic, person)?;
                     push_fmt(out, format_args!(" {topic} "));
                     push_encoded(out, person);
                     push_fmt(out, format_args!(" {offset}"));
@@ -246,9 +250,9 @@ impl<'a> ReadCommand<'a> {
                     select: ReadSelect::All,
                     ..
                 },
-            )) => number(offset).map(|offset| (read, offset.max(1))),
+            )) => parse_number(offset).map(|offset| (read, offset.max(1))),
             Err(CommandError::Line(error)) => Err(error),
-            _ => Err(BEFORE),
+            _ => Err(BAD_BEFORE_OPTION),
         })
     }
 }

@@ -3,15 +3,15 @@
 use super::{
     Command, USAGE_DELAYED, USAGE_GROUPS, USAGE_TOPICS,
     words::{
-        check, check_id, check_pattern, check_topic, next_word, no_words, once, push_option, push_words,
-        take_id, take_number, take_topic,
+        check_id, check_pattern, check_topic, ensure, expect_no_more_words, next_word, push_option,
+        push_words, set_option_once, take_id, take_number, take_topic,
     },
 };
 use crate::line::{MAX_LISTED, error::LineError};
 
 /// A limit of 0 is refused, because it would return an empty page, which clients take for the end of the list.
-const NO_TOPICS: LineError = LineError::Usage("--limit is a number of topics from 1 up");
-const NO_MESSAGES: LineError = LineError::Usage("--limit is a number of messages from 1 up");
+const ZERO_TOPIC_LIMIT: LineError = LineError::Usage("--limit is a number of topics from 1 up");
+const ZERO_MESSAGE_LIMIT: LineError = LineError::Usage("--limit is a number of messages from 1 up");
 const OPTION_AS_PATTERN: LineError = LineError::Usage("a pattern must not begin with --");
 
 pub(super) fn parse_topics(rest: &str) -> Result<Command<'_>, LineError> {
@@ -23,20 +23,20 @@ pub(super) fn parse_topics(rest: &str) -> Result<Command<'_>, LineError> {
             "" => break,
             "--after" => {
                 let (topic, behind) = take_topic(behind, USAGE_TOPICS)?;
-                once(&mut after, topic, USAGE_TOPICS)?;
+                set_option_once(&mut after, topic, USAGE_TOPICS)?;
                 behind
             }
             "--limit" => take_number(behind, &mut limit, USAGE_TOPICS)?,
             word if word.starts_with("--") => return Err(USAGE_TOPICS),
             word => {
                 check_pattern(word)?;
-                once(&mut pattern, word, USAGE_TOPICS)?;
+                set_option_once(&mut pattern, word, USAGE_TOPICS)?;
                 behind
             }
         };
     }
     if limit == Some(0) {
-        return Err(NO_TOPICS);
+        return Err(ZERO_TOPIC_LIMIT);
     }
     Ok(Command::Topics {
         pattern,
@@ -64,7 +64,7 @@ pub(super) fn write_topics(
         push_option(out, "after", after);
     }
     if limit == 0 {
-        return Err(NO_TOPICS);
+        return Err(ZERO_TOPIC_LIMIT);
     }
     if limit < MAX_LISTED {
         push_option(out, "limit", limit);
@@ -74,7 +74,7 @@ pub(super) fn write_topics(
 
 pub(super) fn parse_groups(rest: &str) -> Result<Command<'_>, LineError> {
     let (pattern, rest) = next_word(rest);
-    no_words(rest, USAGE_GROUPS)?;
+    expect_no_more_words(rest, USAGE_GROUPS)?;
     let pattern = (!pattern.is_empty()).then_some(pattern);
     pattern.map_or(Ok(()), check_pattern)?;
     Ok(Command::Groups { pattern })
@@ -100,7 +100,7 @@ pub(super) fn parse_delayed(rest: &str) -> Result<Command<'_>, LineError> {
             _ => return Err(USAGE_DELAYED),
         };
     }
-    check(limit != Some(0), NO_MESSAGES)?;
+    ensure(limit != Some(0), ZERO_MESSAGE_LIMIT)?;
     let limit = limit.unwrap_or(MAX_LISTED).min(MAX_LISTED);
     Ok(Command::Delayed { topic, after, limit })
 }
@@ -112,7 +112,7 @@ pub(super) fn write_delayed(
     out: &mut Vec<u8>,
 ) -> Result<(), LineError> {
     check_topic(topic).and(after.map_or(Ok(()), check_id))?;
-    check(limit > 0, NO_MESSAGES)?;
+    ensure(limit > 0, ZERO_MESSAGE_LIMIT)?;
     push_words(out, &["DELAYED", topic]);
     if let Some(after) = after {
         push_option(out, "after", after);

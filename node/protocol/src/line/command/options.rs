@@ -3,8 +3,8 @@
 use super::{
     USAGE_PUBLISH,
     words::{
-        check, check_key, millis, once, parse_seconds, push_option, push_time, push_words, take_key,
-        take_millis, take_number, take_word,
+        check_key, ensure, parse_millis, parse_seconds, push_option, push_time, push_words, set_option_once,
+        take_key, take_millis, take_number, take_word,
     },
 };
 use crate::{
@@ -16,7 +16,7 @@ const NEEDS_KEY: LineError = LineError::Usage("--end-key and --expect-key need -
 const BAD_TTL: LineError = LineError::Usage("--ttl is at least 1 millisecond");
 /// The latest allowed delivery time: the start of the year 10,000. A later time is surely a mistake, and its record
 /// would count towards the limit of delayed records for ever.
-const LATEST_US: i64 = 253_402_300_800_000_000;
+const LATEST_DELIVERY_US: i64 = 253_402_300_800_000_000;
 const BAD_AT: LineError =
     LineError::Usage("--at is a time before the year 10000 in Unix seconds, not milliseconds");
 const DELAYED_EXPECTATION: LineError =
@@ -37,7 +37,7 @@ pub struct PublishOptions {
 
 impl PublishOptions {
     /// Parses `option` with its value at the start of `rest`. Returns the rest of the line.
-    pub(super) fn take<'a>(&mut self, option: &str, rest: &'a str) -> Result<&'a str, LineError> {
+    pub(super) fn parse_option<'a>(&mut self, option: &str, rest: &'a str) -> Result<&'a str, LineError> {
         let usage = USAGE_PUBLISH;
         match option {
             "--key" => take_key(rest, &mut self.key, usage),
@@ -49,11 +49,11 @@ impl PublishOptions {
             "--ttl" => take_millis(rest, &mut self.ttl_ms, usage),
             "--delay" => {
                 let (word, rest) = take_word(rest, usage)?;
-                once(&mut self.delay, Delay::ForMs(millis(word)?), usage).map(|()| rest)
+                set_option_once(&mut self.delay, Delay::ForMs(parse_millis(word)?), usage).map(|()| rest)
             }
             "--at" => {
                 let (word, rest) = take_word(rest, usage)?;
-                once(&mut self.delay, Delay::UntilUs(parse_seconds(word)?), usage).map(|()| rest)
+                set_option_once(&mut self.delay, Delay::UntilUs(parse_seconds(word)?), usage).map(|()| rest)
             }
             _ => Err(usage),
         }
@@ -63,11 +63,14 @@ impl PublishOptions {
     pub fn check(&self, expect: Option<u64>) -> Result<(), LineError> {
         match &self.key {
             Some(key) => check_key(key)?,
-            None => check(!self.ends_key && self.expect_key.is_none(), NEEDS_KEY)?,
+            None => ensure(!self.ends_key && self.expect_key.is_none(), NEEDS_KEY)?,
         }
-        check(self.ttl_ms != Some(0), BAD_TTL)?;
-        check(!matches!(self.delay, Some(Delay::UntilUs(LATEST_US..))), BAD_AT)?;
-        check(
+        ensure(self.ttl_ms != Some(0), BAD_TTL)?;
+        ensure(
+            !matches!(self.delay, Some(Delay::UntilUs(LATEST_DELIVERY_US..))),
+            BAD_AT,
+        )?;
+        ensure(
             self.delay.is_none() || expect.or(self.expect_key).is_none(),
             DELAYED_EXPECTATION,
         )

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::words::{check, decoded, next_word, number};
+use super::words::{ensure, next_word, parse_number, percent_decode};
 use crate::line::{
     conversation::{MAX_AT_ONCE, check_person},
     error::LineError,
@@ -15,10 +15,10 @@ pub const REMOVALS_TOPIC: &str = "removed users";
 /// Maximum length of a relayed text. A longer one is refused.
 pub const MAX_RELAYED_BYTES: usize = 32 << 10;
 
-const NEWS: LineError = LineError::Usage("NEWS [<log_index> <removals>]");
-const REMOVE: LineError = LineError::Usage("REMOVE <person>");
-const REMOVED: LineError = LineError::Usage("REMOVED <person>…, with at most 256 people");
-const RELAY: LineError = LineError::Usage("RELAY [<text>], with one line of at most 32768 bytes");
+const USAGE_NEWS: LineError = LineError::Usage("NEWS [<log_index> <removals>]");
+const USAGE_REMOVE: LineError = LineError::Usage("REMOVE <person>");
+const USAGE_REMOVED: LineError = LineError::Usage("REMOVED <person>…, with at most 256 people");
+const USAGE_RELAY: LineError = LineError::Usage("RELAY [<text>], with one line of at most 32768 bytes");
 
 /// What has happened in a conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,13 +92,13 @@ impl PeopleCommand {
         let words: Vec<_> = rest.split_whitespace().take(MAX_AT_ONCE + 1).collect();
         let command = match (verb, &words[..]) {
             ("NEWS", []) => Ok(Self::News(None)),
-            ("NEWS", [log_index, removals]) => number(log_index).and_then(|log_index| {
-                number(removals).map(|removals| Self::News(Some(NewsPosition { log_index, removals })))
+            ("NEWS", [log_index, removals]) => parse_number(log_index).and_then(|log_index| {
+                parse_number(removals).map(|removals| Self::News(Some(NewsPosition { log_index, removals })))
             }),
-            ("NEWS", _) => Err(NEWS),
-            ("REMOVE", [person]) => decoded(person).map(Self::Remove),
-            ("REMOVE", _) => Err(REMOVE),
-            ("REMOVED", people) => (people.iter().copied().map(decoded))
+            ("NEWS", _) => Err(USAGE_NEWS),
+            ("REMOVE", [person]) => percent_decode(person).map(Self::Remove),
+            ("REMOVE", _) => Err(USAGE_REMOVE),
+            ("REMOVED", people) => (people.iter().copied().map(percent_decode))
                 .collect::<Result<_, _>>()
                 .map(Self::Removed),
             ("RELAY", []) => Ok(Self::Listen),
@@ -113,12 +113,12 @@ impl PeopleCommand {
             Self::News(_) | Self::Listen => Ok(()),
             Self::Remove(person) => check_person(person),
             Self::Removed(people) => {
-                check((1..=MAX_AT_ONCE).contains(&people.len()), REMOVED)?;
+                ensure((1..=MAX_AT_ONCE).contains(&people.len()), USAGE_REMOVED)?;
                 people.iter().try_for_each(|person| check_person(person))
             }
-            Self::Relay(text) => check(
+            Self::Relay(text) => ensure(
                 text.len() <= MAX_RELAYED_BYTES && !text.trim().is_empty() && !text.contains(['\r', '\n']),
-                RELAY,
+                USAGE_RELAY,
             ),
         }
     }

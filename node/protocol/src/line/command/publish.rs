@@ -3,8 +3,8 @@
 use super::{
     Command, PublishOptions, USAGE_BATCH, USAGE_PUB, USAGE_PUBLISH,
     words::{
-        check, check_id, check_message, check_topic, next_word, no_words, number, push_option, push_words,
-        take_id, take_number, take_topic, take_word,
+        check_id, check_message, check_topic, ensure, expect_no_more_words, next_word, parse_number,
+        push_option, push_words, take_id, take_number, take_topic, take_word,
     },
 };
 use crate::line::{
@@ -39,13 +39,13 @@ pub struct PublishError {
 impl<'a> PublishCommand<'a> {
     /// Parses the arguments after the verb.
     pub(super) fn parse(rest: &'a str) -> Result<Self, PublishError> {
-        with_body(rest, USAGE_PUBLISH, |topic, body_bytes, rest| {
-            Self::parse_options(topic, body_bytes, rest, PublishOptions::take)
+        parse_body_command(rest, USAGE_PUBLISH, |topic, body_bytes, rest| {
+            Self::parse_options(topic, body_bytes, rest, PublishOptions::parse_option)
         })
     }
 
     /// Parses the options of a `PUBLISH` line. The callback `take` parses any option that is not a field of this type,
-    /// like [`PublishOptions::take`].
+    /// like [`PublishOptions::parse_option`].
     pub(super) fn parse_options(
         topic: &'a str,
         body_bytes: u64,
@@ -83,10 +83,10 @@ impl<'a> PublishCommand<'a> {
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
-        self.write_as("PUBLISH", out)
+        self.write_with_verb("PUBLISH", out)
     }
 
-    pub(super) fn write_as(&self, verb: &str, out: &mut Vec<u8>) -> Result<(), LineError> {
+    pub(super) fn write_with_verb(&self, verb: &str, out: &mut Vec<u8>) -> Result<(), LineError> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         check_headers(&self.headers)?;
@@ -110,7 +110,7 @@ impl<'a> PublishCommand<'a> {
 }
 
 /// Parses the arguments of a command that a body follows: a topic, the body's size, and then the rest by `parse`.
-pub(super) fn with_body<'a, T>(
+pub(super) fn parse_body_command<'a, T>(
     rest: &'a str,
     usage: LineError,
     parse: impl FnOnce(&'a str, u64, &'a str) -> Result<T, LineError>,
@@ -122,7 +122,7 @@ pub(super) fn with_body<'a, T>(
     let (topic, rest) = take_word(rest, usage).map_err(unknown_size)?;
     let (bytes, rest) = take_word(rest, usage).map_err(unknown_size)?;
     // Refuse `u64::MAX` as a size, because `number` returns that value for numbers that are too large.
-    let body_bytes = number(bytes)
+    let body_bytes = parse_number(bytes)
         .ok()
         .filter(|count| *count < u64::MAX)
         .ok_or_else(|| unknown_size(usage))?;
@@ -134,13 +134,13 @@ pub(super) fn with_body<'a, T>(
 
 pub(super) fn parse_batch(rest: &str) -> Result<Command<'_>, LineError> {
     let (count, rest) = take_word(rest, USAGE_BATCH)?;
-    no_words(rest, USAGE_BATCH)?;
+    expect_no_more_words(rest, USAGE_BATCH)?;
     let count = count.parse().map_err(|_| USAGE_BATCH)?;
     check_batch(count).map(|()| Command::Batch { count })
 }
 
 pub(super) fn check_batch(count: usize) -> Result<(), LineError> {
-    check((1..=MAX_BATCH_RECORDS).contains(&count), USAGE_BATCH)
+    ensure((1..=MAX_BATCH_RECORDS).contains(&count), USAGE_BATCH)
 }
 
 pub(super) fn parse_pub(rest: &str) -> Result<Command<'_>, LineError> {

@@ -3,8 +3,8 @@
 use super::{
     Command, USAGE_HISTORY, USAGE_READ,
     words::{
-        check, check_key, check_topic, next_word, no_words, number, once, parse_seconds, push_option,
-        push_time, push_words, take_key, take_number, take_topic, take_word,
+        check_key, check_topic, ensure, expect_no_more_words, next_word, parse_number, parse_seconds,
+        push_option, push_time, push_words, set_option_once, take_key, take_number, take_topic, take_word,
     },
 };
 use crate::line::{
@@ -12,8 +12,9 @@ use crate::line::{
     error::LineError, headers::push_encoded_option,
 };
 
-const KEY_START: LineError = LineError::Usage("--key cannot be combined with --since; use --last or --from");
-const TABLE_START: LineError =
+const KEY_WITH_SINCE: LineError =
+    LineError::Usage("--key cannot be combined with --since; use --last or --from");
+const BAD_TABLE_START: LineError =
     LineError::Usage("--table cannot be combined with --last or --since; use --from and --limit");
 
 /// The records of a topic that a `READ` returns.
@@ -65,9 +66,9 @@ impl ReadSelect {
             Self::All | Self::Table => Ok(()),
             Self::Value(key) => check_key(key),
             Self::Versions(key) => {
-                check_key(key).and(check(!matches!(start, ReadStart::Since(_)), KEY_START))
+                check_key(key).and(ensure(!matches!(start, ReadStart::Since(_)), KEY_WITH_SINCE))
             }
-            Self::TableFrom => check(matches!(start, ReadStart::From(_)), TABLE_START),
+            Self::TableFrom => ensure(matches!(start, ReadStart::From(_)), BAD_TABLE_START),
         }
     }
 }
@@ -98,28 +99,28 @@ impl<'a> ReadCommand<'a> {
                 "--from" => {
                     let mut from = None;
                     let after = take_number(after, &mut from, USAGE_READ)?;
-                    once(&mut start, ReadStart::From(from.unwrap_or(0)), USAGE_READ)?;
+                    set_option_once(&mut start, ReadStart::From(from.unwrap_or(0)), USAGE_READ)?;
                     after
                 }
                 "--since" => {
                     let (word, after) = take_word(after, USAGE_READ)?;
-                    once(&mut start, ReadStart::Since(parse_seconds(word)?), USAGE_READ)?;
+                    set_option_once(&mut start, ReadStart::Since(parse_seconds(word)?), USAGE_READ)?;
                     after
                 }
                 "--key" => take_key(after, &mut key, USAGE_READ)?,
-                "--table" => once(&mut table, (), USAGE_READ).map(|()| after)?,
+                "--table" => set_option_once(&mut table, (), USAGE_READ).map(|()| after)?,
                 "--limit" => take_number(after, &mut limit, USAGE_READ)?,
                 "--bytes" => take_number(after, &mut bytes, USAGE_READ)?,
                 "--strong" => {
-                    once(&mut consistency, Consistency::Strong, USAGE_READ)?;
+                    set_option_once(&mut consistency, Consistency::Strong, USAGE_READ)?;
                     after
                 }
                 "--local" => {
-                    once(&mut consistency, Consistency::Local, USAGE_READ)?;
+                    set_option_once(&mut consistency, Consistency::Local, USAGE_READ)?;
                     after
                 }
                 "--json" => {
-                    once(&mut json, true, USAGE_READ)?;
+                    set_option_once(&mut json, true, USAGE_READ)?;
                     after
                 }
                 _ => return Err(USAGE_READ),
@@ -187,9 +188,9 @@ impl<'a> ReadCommand<'a> {
 pub(super) fn parse_history(rest: &str) -> Result<Command<'_>, LineError> {
     let (topic, rest) = take_topic(rest, USAGE_HISTORY)?;
     let (count, rest) = take_word(rest, USAGE_HISTORY)?;
-    no_words(rest, USAGE_HISTORY)?;
+    expect_no_more_words(rest, USAGE_HISTORY)?;
     Ok(Command::History {
         topic,
-        count: number(count)?.min(MAX_HISTORY_RECORDS),
+        count: parse_number(count)?.min(MAX_HISTORY_RECORDS),
     })
 }

@@ -2,7 +2,8 @@
 //! variant would break programs that match that type exhaustively.
 
 use super::words::{
-    check, check_group, check_topic, decoded, next_word, no_words, push_words, take_topic, take_word,
+    check_group, check_topic, ensure, expect_no_more_words, next_word, percent_decode, push_words,
+    take_topic, take_word,
 };
 use crate::{
     line::{error::LineError, headers::push_encoded_option},
@@ -23,14 +24,14 @@ impl<'a> ReceiptCommand<'a> {
     /// Parses a line without its end. Fails with [`LineError::Unknown`] for another verb.
     pub fn parse(line: &'a [u8]) -> Result<Self, LineError> {
         let (verb, rest) = next_word(str::from_utf8(line).map_err(|_| LineError::NOT_UTF8)?);
-        check(verb == "RECEIPT", LineError::Unknown)?;
+        ensure(verb == "RECEIPT", LineError::Unknown)?;
         let (topic, rest) = take_topic(rest, USAGE)?;
         let (group, rest) = take_word(rest, USAGE)?;
         let (option, rest) = take_word(rest, USAGE)?;
         let (receipt, rest) = take_word(rest, USAGE)?;
-        check(option == "--receipt", USAGE)?;
-        no_words(rest, USAGE)?;
-        let receipt = decoded(receipt)?;
+        ensure(option == "--receipt", USAGE)?;
+        expect_no_more_words(rest, USAGE)?;
+        let receipt = percent_decode(receipt)?;
         let command = Self {
             topic,
             group,
@@ -51,6 +52,6 @@ impl<'a> ReceiptCommand<'a> {
     fn check(&self) -> Result<(), LineError> {
         check_topic(self.topic)?;
         check_group(self.group)?;
-        check((1..=MAX_RECEIPT_BYTES).contains(&self.receipt.len()), USAGE)
+        ensure((1..=MAX_RECEIPT_BYTES).contains(&self.receipt.len()), USAGE)
     }
 }

@@ -6,12 +6,15 @@ mod syntax;
 
 use std::fmt;
 
-use self::syntax::{NO_LIMIT, USAGE_LIST, USAGE_SET};
+use self::syntax::{USAGE_LIST, USAGE_SET, ZERO_SCHEDULE_LIMIT};
 pub use self::{
     of_queue::QueueScheduleCommand,
     syntax::{check_listed_schedule_name, check_schedule_name},
 };
-use super::words::{check, next_word, no_words, number, once, push_option, push_words, take_word};
+use super::words::{
+    ensure, expect_no_more_words, next_word, parse_number, push_option, push_words, set_option_once,
+    take_word,
+};
 use crate::{
     job::Enqueued,
     line::{MAX_LISTED, error::LineError, push_fmt},
@@ -38,7 +41,7 @@ impl ScheduleCommand {
     /// Parses a line without its end. Returns `None` for another verb.
     pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
         let command = match next_word(str::from_utf8(line).ok()?) {
-            (verb @ ("SCHEDULE" | "SCHEDULES"), rest) if of_queue::names_queue(rest) => {
+            (verb @ ("SCHEDULE" | "SCHEDULES"), rest) if of_queue::has_queue_option(rest) => {
                 of_queue::parse(verb, rest).map(|(queue, command)| Self::OfQueue(queue, command))
             }
             ("SCHEDULE", rest) => Self::parse_change(rest),
@@ -51,7 +54,9 @@ impl ScheduleCommand {
     fn parse_change(rest: &str) -> Result<Self, LineError> {
         let (name, rest) = take_word(rest, USAGE_SET)?;
         match next_word(rest) {
-            ("--delete", rest) => no_words(rest, USAGE_SET).map(|()| Self::Delete(name.to_owned())),
+            ("--delete", rest) => {
+                expect_no_more_words(rest, USAGE_SET).map(|()| Self::Delete(name.to_owned()))
+            }
             _ => Ok(Self::Set(name.to_owned(), Schedule::parse(rest)?)),
         }
     }
@@ -59,7 +64,7 @@ impl ScheduleCommand {
     fn parse_list(mut rest: &str) -> Result<Self, LineError> {
         let (name, behind) = next_word(rest);
         if !name.is_empty() && !name.starts_with("--") {
-            return no_words(behind, USAGE_LIST).map(|()| Self::Show(name.to_owned()));
+            return expect_no_more_words(behind, USAGE_LIST).map(|()| Self::Show(name.to_owned()));
         }
         let (mut after, mut limit) = (None, None);
         while let (option, behind) = next_word(rest)
@@ -68,8 +73,8 @@ impl ScheduleCommand {
             let value;
             (value, rest) = take_word(behind, USAGE_LIST)?;
             match option {
-                "--after" => once(&mut after, value.to_owned(), USAGE_LIST)?,
-                "--limit" => once(&mut limit, number(value)?, USAGE_LIST)?,
+                "--after" => set_option_once(&mut after, value.to_owned(), USAGE_LIST)?,
+                "--limit" => set_option_once(&mut limit, parse_number(value)?, USAGE_LIST)?,
                 _ => return Err(USAGE_LIST),
             }
         }
@@ -82,9 +87,8 @@ impl ScheduleCommand {
             Self::Set(name, schedule) => check_schedule_name(name).and(schedule.check()),
             Self::Delete(name) | Self::Show(name) => check_listed_schedule_name(name),
             Self::OfQueue(queue, command) => command.check(queue),
-            Self::List { after, limit } => {
-                check(*limit > 0, NO_LIMIT).and(after.as_deref().map_or(Ok(()), check_listed_schedule_name))
-            }
+            Self::List { after, limit } => ensure(*limit > 0, ZERO_SCHEDULE_LIMIT)
+                .and(after.as_deref().map_or(Ok(()), check_listed_schedule_name)),
         }
     }
 
@@ -136,15 +140,15 @@ pub enum ScheduleReply {
 impl ScheduleReply {
     /// Appends the line, with its line end.
     pub fn write(&self, out: &mut Vec<u8>) {
-        fn json(document: &impl serde::Serialize) -> String {
+        fn to_json(document: &impl serde::Serialize) -> String {
             serde_json::to_string(document).expect("the keys of the documents are texts")
         }
         let mut line = |start: &str, rest: &dyn fmt::Display| push_fmt(out, format_args!("{start} {rest}\n"));
         match self {
-            Self::Set(details) => line("OK schedule_set", &json(details)),
+            Self::Set(details) => line("OK schedule_set", &to_json(details)),
             Self::Deleted(name) => line("OK schedule_deleted", name),
-            Self::Page(page) => line("OK schedules", &json(page)),
-            Self::Run(job) => line("OK schedule_run", &json(job)),
+            Self::Page(page) => line("OK schedules", &to_json(page)),
+            Self::Run(job) => line("OK schedule_run", &to_json(job)),
             Self::RunRefused(cause) => line("ERR run_refused", cause),
             Self::NoSchedule(name) => line("ERR no_schedule", name),
             Self::BadSchedule(cause) => line("ERR bad_schedule", cause),

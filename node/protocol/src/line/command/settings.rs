@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, sync::LazyLock};
 
-use super::words::{decoded, millis, number, push_option};
+use super::words::{parse_millis, parse_number, percent_decode, push_option};
 use crate::{
     line::{error::LineError, headers::push_encoded_option},
     settings::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The option value that clears a text setting.
-const NONE: &str = "none";
+const NONE_WORD: &str = "none";
 /// The encoding of the literal text "none", which would otherwise clear the setting.
 const ENCODED_NONE: &str = "%6Eone";
 
@@ -21,21 +21,21 @@ pub(super) static GROUP_USAGE: LazyLock<String> = LazyLock::new(|| {
         .iter()
         .map(|Field { option, kind, .. }| match kind {
             Kind::Delays => format!(" [--{option} <ms>,... | --{option} none]"),
-            Kind::Flag | Kind::Choice(_) => format!(" [--{option} {}]", form(kind)),
-            _ => format!(" [--{option} <{}>]", form(kind)),
+            Kind::Flag | Kind::Choice(_) => format!(" [--{option} {}]", value_placeholder(kind)),
+            _ => format!(" [--{option} <{}>]", value_placeholder(kind)),
         });
     let options: String = options.collect();
     format!("GROUP <topic> <group> --set [--start | --from <offset> | --since <time>]{options}")
 });
 
 pub(super) static TOPIC_USAGE: LazyLock<String> = LazyLock::new(|| {
-    let option = |field: &Field| format!("--{} <{}>", field.option, form(&field.kind));
+    let option = |field: &Field| format!("--{} <{}>", field.option, value_placeholder(&field.kind));
     let mut options: Vec<_> = TopicPolicy::FIELDS.iter().map(option).collect();
     let last = options.pop().unwrap_or_default();
     format!("the settings are {} and {last}", options.join(", "))
 });
 
-fn form(kind: &Kind) -> String {
+fn value_placeholder(kind: &Kind) -> String {
     match kind {
         Kind::Choice(words) => return words.join("|"),
         Kind::Number(Unit::Ms, _) => "ms",
@@ -61,17 +61,17 @@ pub fn check_setting(setting: &Setting) -> Result<(), LineError> {
 pub(super) fn parse_value(field: &Field, word: &str, usage: LineError) -> Result<Value, LineError> {
     let of_unit = |unit, word: &str| {
         if unit == Unit::Ms {
-            millis(word)
+            parse_millis(word)
         } else {
-            number(word)
+            parse_number(word)
         }
         .ok()
     };
     let parsed = || field.kind.parse(word, of_unit);
     match (&field.kind, word) {
         (_, "") => Err(usage),
-        (Kind::Text(_), NONE) => Ok("".into()),
-        (Kind::Text(_) | Kind::Keys, _) => decoded(word).map(Value::from),
+        (Kind::Text(_), NONE_WORD) => Ok("".into()),
+        (Kind::Text(_) | Kind::Keys, _) => percent_decode(word).map(Value::from),
         (Kind::Choice(_) | Kind::Rate, _) => parsed().ok_or(field.refusal().unwrap_or(usage)),
         _ => parsed().ok_or(usage),
     }
@@ -80,8 +80,8 @@ pub(super) fn parse_value(field: &Field, word: &str, usage: LineError) -> Result
 pub(super) fn push_values(out: &mut Vec<u8>, values: &Values) {
     for (Field { option, kind, .. }, value) in &values.0 {
         match (kind, kind.show(value, |_, number| number.to_string()).as_str()) {
-            (Kind::Text(_), "") => push_option(out, option, NONE),
-            (Kind::Text(_), NONE) => push_option(out, option, ENCODED_NONE),
+            (Kind::Text(_), "") => push_option(out, option, NONE_WORD),
+            (Kind::Text(_), NONE_WORD) => push_option(out, option, ENCODED_NONE),
             (_, text) => push_encoded_option(out, option, text),
         }
     }

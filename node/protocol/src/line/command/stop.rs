@@ -2,7 +2,8 @@
 //! because a new variant would break programs that match that type exhaustively.
 
 use super::words::{
-    check, check_group, check_topic, decoded, next_word, once, push_words, take_topic, take_word,
+    check_group, check_topic, ensure, next_word, percent_decode, push_words, set_option_once, take_topic,
+    take_word,
 };
 use crate::{
     line::{error::LineError, headers::push_encoded_option},
@@ -27,17 +28,17 @@ impl<'a> StopCommand<'a> {
     /// Parses a line without its end. Fails with [`LineError::Unknown`] for another verb.
     pub fn parse(line: &'a [u8]) -> Result<Self, LineError> {
         let (verb, rest) = next_word(str::from_utf8(line).map_err(|_| LineError::NOT_UTF8)?);
-        check(verb == "STOP", LineError::Unknown)?;
+        ensure(verb == "STOP", LineError::Unknown)?;
         let (topic, rest) = take_topic(rest, USAGE)?;
         let (group, mut rest) = take_word(rest, USAGE)?;
         let (mut after, mut detach) = (None, None);
         loop {
             rest = match next_word(rest) {
                 ("", _) => break,
-                ("--detach", rest) => once(&mut detach, (), USAGE).map(|()| rest)?,
+                ("--detach", rest) => set_option_once(&mut detach, (), USAGE).map(|()| rest)?,
                 ("--after", rest) => {
                     let (receipt, rest) = take_word(rest, USAGE)?;
-                    once(&mut after, decoded(receipt)?, USAGE).map(|()| rest)?
+                    set_option_once(&mut after, percent_decode(receipt)?, USAGE).map(|()| rest)?
                 }
                 _ => return Err(USAGE),
             };
@@ -69,6 +70,6 @@ impl<'a> StopCommand<'a> {
         check_topic(self.topic)?;
         check_group(self.group)?;
         let fits = |receipt: &String| (1..=MAX_RECEIPT_BYTES).contains(&receipt.len());
-        check(self.after.as_ref().is_none_or(fits), USAGE)
+        ensure(self.after.as_ref().is_none_or(fits), USAGE)
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::{
     Keys, USAGE_SUBSCRIBE,
     words::{
-        check_group, check_pattern, decoded, next_word, once, parse_seconds, push_option, push_time,
-        push_words, take_group, take_millis, take_number, take_word,
+        check_group, check_pattern, next_word, parse_seconds, percent_decode, push_option, push_time,
+        push_words, set_option_once, take_group, take_millis, take_number, take_word,
     },
 };
 use crate::{
@@ -18,12 +18,12 @@ use crate::{
     work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
 };
 
-const ONE_TOPIC: LineError = LineError::Usage(
+const NEEDS_SINGLE_TOPIC: LineError = LineError::Usage(
     "--from and --group need a single topic; with a pattern, use --after, --since or --start",
 );
-const GROUP_OPTIONS: LineError =
+const OPTIONS_NEED_GROUP: LineError =
     LineError::Usage("--ack-timeout, --max-deliveries, --max-in-flight and --limit need --group");
-const GROUP_ORDER: LineError = LineError::Usage("--group cannot be combined with --order or --after");
+const GROUP_WITH_ORDER: LineError = LineError::Usage("--group cannot be combined with --order or --after");
 const BAD_TABLE: LineError =
     LineError::Usage("--table needs a single topic, and can only be combined with --from");
 const BAD_KEPT: LineError = LineError::Usage("--kept needs a pattern and --after");
@@ -128,42 +128,42 @@ impl<'a> SubscribeCommand<'a> {
             rest = match option {
                 "" => break,
                 "--start" => {
-                    once(&mut start, SubscribeStart::Beginning, usage)?;
+                    set_option_once(&mut start, SubscribeStart::Beginning, usage)?;
                     after
                 }
                 "--from" => {
                     let after = take_number(after, &mut value, usage)?;
-                    once(&mut start, SubscribeStart::From(value.unwrap_or(0)), usage)?;
+                    set_option_once(&mut start, SubscribeStart::From(value.unwrap_or(0)), usage)?;
                     after
                 }
                 "--after" => {
                     let after = take_number(after, &mut value, usage)?;
-                    once(&mut start, SubscribeStart::After(value.unwrap_or(0)), usage)?;
+                    set_option_once(&mut start, SubscribeStart::After(value.unwrap_or(0)), usage)?;
                     after
                 }
                 "--since" => {
                     let (word, after) = take_word(after, usage)?;
-                    once(&mut start, SubscribeStart::Since(parse_seconds(word)?), usage)?;
+                    set_option_once(&mut start, SubscribeStart::Since(parse_seconds(word)?), usage)?;
                     after
                 }
                 "--group" => {
                     let (word, after) = take_group(after, usage)?;
-                    once(&mut group, word, usage)?;
+                    set_option_once(&mut group, word, usage)?;
                     after
                 }
                 "--key" => {
                     let (word, after) = take_word(after, usage)?;
-                    once(&mut keys, Keys::One(decoded(word)?), usage)?;
+                    set_option_once(&mut keys, Keys::One(percent_decode(word)?), usage)?;
                     after
                 }
                 "--keys" => {
                     let (word, after) = take_word(after, usage)?;
-                    once(&mut keys, Keys::matching(&decoded(word)?)?, usage)?;
+                    set_option_once(&mut keys, Keys::matching(&percent_decode(word)?)?, usage)?;
                     after
                 }
-                "--table" => once(&mut table, (), usage).map(|()| after)?,
-                "--kept" => once(&mut kept, (), usage).map(|()| after)?,
-                "--deletions" => once(&mut deletions, (), usage).map(|()| after)?,
+                "--table" => set_option_once(&mut table, (), usage).map(|()| after)?,
+                "--kept" => set_option_once(&mut kept, (), usage).map(|()| after)?,
+                "--deletions" => set_option_once(&mut deletions, (), usage).map(|()| after)?,
                 "--order" => take_millis(after, &mut order, usage)?,
                 "--ack-timeout" => take_millis(after, &mut ack_timeout, usage)?,
                 "--max-deliveries" => take_number(after, &mut max_deliveries, usage)?,
@@ -186,7 +186,7 @@ impl<'a> SubscribeCommand<'a> {
                 .or(limit)
                 .is_some() =>
             {
-                return Err(GROUP_OPTIONS);
+                return Err(OPTIONS_NEED_GROUP);
             }
             None => None,
         };
@@ -228,12 +228,12 @@ impl<'a> SubscribeCommand<'a> {
             return Err(BAD_TABLE);
         }
         if !is_one_topic && (self.group.is_some() || matches!(self.start, SubscribeStart::From(_))) {
-            return Err(ONE_TOPIC);
+            return Err(NEEDS_SINGLE_TOPIC);
         }
         let Some(member) = &self.group else { return Ok(()) };
         check_group(member.group)?;
         if self.order.is_some() || matches!(self.start, SubscribeStart::After(_)) {
-            return Err(GROUP_ORDER);
+            return Err(GROUP_WITH_ORDER);
         }
         let in_range = |found: Option<u64>, range: &std::ops::RangeInclusive<u64>, error| match found {
             Some(found) if !range.contains(&found) => Err(error),

@@ -4,8 +4,8 @@ use super::{
     USAGE_CANCEL, USAGE_TOPIC,
     settings::{TOPIC_USAGE, parse_value, push_values},
     words::{
-        check, check_id, check_key, check_topic, next_word, no_words, once, push_option, push_words, take_id,
-        take_key, take_number, take_topic, take_word,
+        check_id, check_key, check_topic, ensure, expect_no_more_words, next_word, push_option, push_words,
+        set_option_once, take_id, take_key, take_number, take_topic, take_word,
     },
 };
 use crate::{
@@ -45,7 +45,7 @@ impl<'a> TopicCommand<'a> {
                 (_, "--id") => take_id(after, &mut id, usage)?,
                 ("--purge", "--before") => take_number(after, &mut before, usage)?,
                 ("--purge", "--key") => take_key(after, &mut key, usage)?,
-                ("--create", "--from-one") => once(&mut from_one, (), usage).map(|()| after)?,
+                ("--create", "--from-one") => set_option_once(&mut from_one, (), usage).map(|()| after)?,
                 ("--create" | "--set", _) => {
                     let (value, after) = next_word(after);
                     let usage = LineError::Usage(&TOPIC_USAGE);
@@ -83,7 +83,7 @@ impl<'a> TopicCommand<'a> {
         if let ("--id", after) = next_word(rest) {
             rest = take_id(after, &mut id, USAGE_CANCEL)?;
         }
-        no_words(rest, USAGE_CANCEL)?;
+        expect_no_more_words(rest, USAGE_CANCEL)?;
         let op = TopicAction::Cancel {
             id: message_id.to_owned(),
         };
@@ -106,7 +106,7 @@ impl<'a> TopicCommand<'a> {
             // Refuse a name that looks like a pattern only in `Create`. The other changes must accept such a name,
             // because a publish can create a topic that has it.
             TopicAction::Create { settings, .. } => {
-                check(
+                ensure(
                     Pattern::new(self.topic).is_ok_and(|name| name.is_literal()),
                     PATTERN_AS_NAME,
                 )?;
@@ -161,5 +161,5 @@ fn check_settings(settings: &Values) -> Result<(), LineError> {
             .iter()
             .all(|(earlier, _)| earlier.tag != field.tag)
     });
-    check(is_once, SETTING_TWICE)
+    ensure(is_once, SETTING_TWICE)
 }

@@ -16,13 +16,13 @@ const BAD_ID: LineError =
     LineError::Usage("an id has 1 to 256 bytes and no white space or control characters");
 const BAD_GROUP: LineError =
     LineError::Usage("a group has 1 to 64 bytes and no white space or control characters");
-pub(super) const NATS_CONSUMER: LineError =
+pub(super) const GROUP_IS_NATS_CONSUMER: LineError =
     LineError::Usage("this is a NATS consumer: use or change it with a NATS client");
 const BAD_KEY: LineError = LineError::Usage("a key has 1 to 256 bytes");
 const BAD_ENCODING: LineError =
     LineError::Usage("keys and descriptions are UTF-8 with %20 for a space and %25 for %");
 const BAD_TIME: LineError = LineError::Usage("a time is Unix seconds, such as 1795378200.123456");
-const LONG_MESSAGE: LineError = LineError::Usage("a message has at most 8388608 bytes");
+const MESSAGE_TOO_LONG: LineError = LineError::Usage("a message has at most 8388608 bytes");
 
 /// Splits `text` after its first word. If `text` has no word, both parts are empty.
 pub(super) fn next_word(text: &str) -> (&str, &str) {
@@ -39,7 +39,7 @@ pub(super) fn next_word(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-pub(super) fn no_words(rest: &str, usage: LineError) -> Result<(), LineError> {
+pub(super) fn expect_no_more_words(rest: &str, usage: LineError) -> Result<(), LineError> {
     if rest.trim().is_empty() {
         Ok(())
     } else {
@@ -68,13 +68,13 @@ pub(super) fn take_group(rest: &str, usage: LineError) -> Result<(&str, &str), L
     Ok((group, rest))
 }
 
-pub(super) fn only_topic(rest: &str, usage: LineError) -> Result<&str, LineError> {
+pub(super) fn parse_single_topic(rest: &str, usage: LineError) -> Result<&str, LineError> {
     let (topic, rest) = take_topic(rest, usage)?;
-    no_words(rest, usage).map(|()| topic)
+    expect_no_more_words(rest, usage).map(|()| topic)
 }
 
 /// Stores the value of an option. Returns the error `usage` if the option already has a value.
-pub(super) fn once<T>(slot: &mut Option<T>, value: T, usage: LineError) -> Result<(), LineError> {
+pub(super) fn set_option_once<T>(slot: &mut Option<T>, value: T, usage: LineError) -> Result<(), LineError> {
     match slot.replace(value) {
         None => Ok(()),
         Some(_) => Err(usage),
@@ -89,7 +89,7 @@ pub(super) fn take_number<'a>(
     usage: LineError,
 ) -> Result<&'a str, LineError> {
     let (word, rest) = take_word(rest, usage)?;
-    once(slot, number(word)?, usage)?;
+    set_option_once(slot, parse_number(word)?, usage)?;
     Ok(rest)
 }
 
@@ -100,7 +100,7 @@ pub(super) fn take_millis<'a>(
     usage: LineError,
 ) -> Result<&'a str, LineError> {
     let (word, rest) = take_word(rest, usage)?;
-    once(slot, millis(word)?, usage).map(|()| rest)
+    set_option_once(slot, parse_millis(word)?, usage).map(|()| rest)
 }
 
 /// Like [`take_number`], for a message id.
@@ -111,7 +111,7 @@ pub(super) fn take_id<'a>(
 ) -> Result<&'a str, LineError> {
     let (word, rest) = take_word(rest, usage)?;
     check_id(word)?;
-    once(slot, word, usage).map(|()| rest)
+    set_option_once(slot, word, usage).map(|()| rest)
 }
 
 /// Like [`take_number`], for a percent-encoded key.
@@ -121,18 +121,18 @@ pub(super) fn take_key<'a>(
     usage: LineError,
 ) -> Result<&'a str, LineError> {
     let (word, rest) = take_word(rest, usage)?;
-    let key = decoded(word)?;
+    let key = percent_decode(word)?;
     check_key(&key)?;
-    once(slot, key, usage).map(|()| rest)
+    set_option_once(slot, key, usage).map(|()| rest)
 }
 
 /// Decodes a percent-encoded key or description.
-pub(super) fn decoded(word: &str) -> Result<String, LineError> {
+pub(super) fn percent_decode(word: &str) -> Result<String, LineError> {
     decode(word).ok_or(BAD_ENCODING)
 }
 
 /// Parses a whole number from 0 up. A number above `u64::MAX` becomes `u64::MAX`.
-pub(super) fn number(word: &str) -> Result<u64, LineError> {
+pub(super) fn parse_number(word: &str) -> Result<u64, LineError> {
     let digits = word.strip_prefix('+').unwrap_or(word);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(LineError::NotAnInt);
@@ -141,7 +141,7 @@ pub(super) fn number(word: &str) -> Result<u64, LineError> {
 }
 
 /// Parses milliseconds. A fraction is rounded up.
-pub(super) fn millis(word: &str) -> Result<u64, LineError> {
+pub(super) fn parse_millis(word: &str) -> Result<u64, LineError> {
     rounded_up(word).ok_or(LineError::NotAnInt)
 }
 
@@ -188,40 +188,43 @@ fn is_word(text: &str, max_bytes: usize) -> bool {
         && !text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
-pub(super) fn check(is_right: bool, error: LineError) -> Result<(), LineError> {
+pub(super) fn ensure(is_right: bool, error: LineError) -> Result<(), LineError> {
     if is_right { Ok(()) } else { Err(error) }
 }
 
 /// Checks that `topic` is a valid topic name.
 pub fn check_topic(topic: &str) -> Result<(), LineError> {
-    check(is_word(topic, MAX_TOPIC_BYTES), BAD_TOPIC)
+    ensure(is_word(topic, MAX_TOPIC_BYTES), BAD_TOPIC)
 }
 
 /// Checks that `pattern` is a valid topic name or topic pattern.
 pub fn check_pattern(pattern: &str) -> Result<(), LineError> {
     check_topic(pattern)?;
-    check(Pattern::new(pattern).is_ok(), BAD_PATTERN)
+    ensure(Pattern::new(pattern).is_ok(), BAD_PATTERN)
 }
 
 /// Checks that `id` is a valid message id.
 pub fn check_id(id: &str) -> Result<(), LineError> {
-    check(is_word(id, MAX_ID_BYTES), BAD_ID)
+    ensure(is_word(id, MAX_ID_BYTES), BAD_ID)
 }
 
 /// Checks that `key` is a valid key of a record.
 pub fn check_key(key: &str) -> Result<(), LineError> {
-    check((1..=MAX_KEY_BYTES).contains(&key.len()), BAD_KEY)
+    ensure((1..=MAX_KEY_BYTES).contains(&key.len()), BAD_KEY)
 }
 
 /// Checks that `group` is a valid consumer-group name.
 pub fn check_group(group: &str) -> Result<(), LineError> {
-    check(crate::group_op::nats_consumer(group).is_none(), NATS_CONSUMER)?;
-    check(is_word(group, MAX_GROUP_BYTES), BAD_GROUP)
+    ensure(
+        crate::group_op::nats_consumer(group).is_none(),
+        GROUP_IS_NATS_CONSUMER,
+    )?;
+    ensure(is_word(group, MAX_GROUP_BYTES), BAD_GROUP)
 }
 
 /// Checks that `text` can be the message of a `PUB` line.
 pub fn check_message(text: &str) -> Result<(), LineError> {
     let text = text.trim();
-    check(text.len() <= LARGEST_BODY_BYTES, LONG_MESSAGE)?;
-    check(!text.is_empty() && !text.contains('\n'), super::USAGE_PUB)
+    ensure(text.len() <= LARGEST_BODY_BYTES, MESSAGE_TOO_LONG)?;
+    ensure(!text.is_empty() && !text.contains('\n'), super::USAGE_PUB)
 }

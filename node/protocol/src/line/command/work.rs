@@ -20,8 +20,8 @@ use super::{
     publish::check_batch,
     settings::{GROUP_USAGE, parse_value, push_values},
     words::{
-        check, check_group, check_topic, decoded, millis, next_word, number, parse_seconds, push_option,
-        push_time, push_words, take_topic, take_word,
+        check_group, check_topic, ensure, next_word, parse_millis, parse_number, parse_seconds,
+        percent_decode, push_option, push_time, push_words, take_topic, take_word,
     },
 };
 use crate::{
@@ -49,9 +49,9 @@ const USAGE_DEFER: &str = "DEFER <topic> <group> --receipt <receipt> --delay <ms
 const USAGE_EXTEND: &str = "EXTEND <topic> <group> --receipt <receipt>";
 const USAGE_REJECT: &str = "REJECT <topic> <group> --receipt <receipt> [--error <text>]";
 const USAGE_FINISH: &str = "BATCH <n> --ack <topic> <group> --receipt <receipt>, then n PUBLISH commands";
-const USAGE_SETTLE: &str = "REDRIVE|DROP <topic> <group> (--all | --offsets <offset>,...) [--from <offset>] [--before <offset>] [--nats]";
+const USAGE_REDRIVE_OR_DROP: &str = "REDRIVE|DROP <topic> <group> (--all | --offsets <offset>,...) [--from <offset>] [--before <offset>] [--nats]";
 
-const ONE_TOPIC: LineError = LineError::Usage("a group belongs to a single topic, not to a pattern");
+const NEEDS_SINGLE_TOPIC: LineError = LineError::Usage("a group belongs to a single topic, not to a pattern");
 const BAD_START: LineError = LineError::Usage("a group cannot start after a logical time");
 const BAD_IN_FLIGHT: LineError = LineError::Usage("a worker holds 1 to 1024 records at once");
 const BAD_MAX: LineError = LineError::Usage("the max of a pull is 1 to 1024 records");
@@ -133,7 +133,7 @@ impl<'a> Options<'a> {
             "--ahead",
             "--reject",
         ];
-        const MOST: usize = 10 + GroupPolicy::FIELDS.len();
+        const MAX_OPTIONS: usize = 10 + GroupPolicy::FIELDS.len();
         let mut given = Vec::new();
         while let (name, after) = next_word(rest)
             && !name.is_empty()
@@ -145,7 +145,7 @@ impl<'a> Options<'a> {
                 take_word(after, usage)?
             };
             given.push((name, value));
-            check(given.len() <= MOST, usage)?;
+            ensure(given.len() <= MAX_OPTIONS, usage)?;
         }
         Ok(Self { given, usage })
     }
@@ -155,7 +155,7 @@ impl<'a> Options<'a> {
         Some(self.given.remove(at).1)
     }
 
-    fn read<T>(
+    fn take_parsed<T>(
         &mut self,
         name: &str,
         parse: impl FnOnce(&str) -> Result<T, LineError>,
@@ -163,56 +163,61 @@ impl<'a> Options<'a> {
         self.take(name).map(parse).transpose()
     }
 
-    fn number(&mut self, name: &str) -> Result<Option<u64>, LineError> {
+    fn take_number(&mut self, name: &str) -> Result<Option<u64>, LineError> {
         let usage = self.usage;
-        self.read(name, number).map_err(|_| usage)
+        self.take_parsed(name, parse_number).map_err(|_| usage)
     }
 
-    fn millis(&mut self, name: &str) -> Result<Option<u64>, LineError> {
+    fn take_millis(&mut self, name: &str) -> Result<Option<u64>, LineError> {
         let usage = self.usage;
-        self.read(name, millis).map_err(|_| usage)
+        self.take_parsed(name, parse_millis).map_err(|_| usage)
     }
 
-    fn numbers(&mut self, name: &str) -> Result<Option<Vec<u64>>, LineError> {
+    fn take_numbers(&mut self, name: &str) -> Result<Option<Vec<u64>>, LineError> {
         let usage = self.usage;
-        let list = |word: &str| word.split(',').filter(|_| word != "none").map(number).collect();
-        self.read(name, list).map_err(|_| usage)
+        let list = |word: &str| {
+            word.split(',')
+                .filter(|_| word != "none")
+                .map(parse_number)
+                .collect()
+        };
+        self.take_parsed(name, list).map_err(|_| usage)
     }
 
-    fn receipt(&mut self) -> Result<String, LineError> {
-        self.read("--receipt", decoded)?.ok_or(self.usage)
+    fn take_receipt(&mut self) -> Result<String, LineError> {
+        self.take_parsed("--receipt", percent_decode)?.ok_or(self.usage)
     }
 
     /// Takes the worker's error text. Invalid UTF-8 is tolerated, because a worker may have truncated its error inside
     /// a character.
-    fn error(&mut self) -> Result<Option<String>, LineError> {
-        let bytes = self.read("--error", |word| decode_bytes(word).ok_or(BAD_ERROR))?;
+    fn take_error_text(&mut self) -> Result<Option<String>, LineError> {
+        let bytes = self.take_parsed("--error", |word| decode_bytes(word).ok_or(BAD_ERROR))?;
         Ok(bytes.map(|bytes| stored_error(&String::from_utf8_lossy(&bytes)).to_owned()))
     }
 
     /// Consumes the first start option. A second one is left over, and is refused as an unused option.
-    fn start(&mut self) -> Result<SubscribeStart, LineError> {
+    fn take_start(&mut self) -> Result<SubscribeStart, LineError> {
         Ok(if self.take("--start").is_some() {
             SubscribeStart::Beginning
-        } else if let Some(offset) = self.number("--from")? {
+        } else if let Some(offset) = self.take_number("--from")? {
             SubscribeStart::From(offset)
         } else {
-            self.read("--since", parse_seconds)?
+            self.take_parsed("--since", parse_seconds)?
                 .map_or(SubscribeStart::New, SubscribeStart::Since)
         })
     }
 
-    fn set(&mut self) -> Result<WorkRequest, LineError> {
+    fn take_set_request(&mut self) -> Result<WorkRequest, LineError> {
         self.take("--set");
-        let (start, changes) = (self.start()?, self.changes()?);
+        let (start, changes) = (self.take_start()?, self.take_group_changes()?);
         Ok(WorkRequest::Set { start, changes })
     }
 
-    fn changes(&mut self) -> Result<GroupChanges, LineError> {
-        Ok((&self.values(GroupPolicy::FIELDS)?).into())
+    fn take_group_changes(&mut self) -> Result<GroupChanges, LineError> {
+        Ok((&self.take_setting_values(GroupPolicy::FIELDS)?).into())
     }
 
-    fn values(&mut self, fields: &'static [Field]) -> Result<Values, LineError> {
+    fn take_setting_values(&mut self, fields: &'static [Field]) -> Result<Values, LineError> {
         let mut values = Values::default();
         for field in fields {
             if let Some(word) = self.take(&format!("--{}", field.option)) {
@@ -224,25 +229,26 @@ impl<'a> Options<'a> {
         values.check().map(|()| values)
     }
 
-    fn deferral(&mut self) -> Result<Verdict, LineError> {
+    fn take_deferral(&mut self) -> Result<Verdict, LineError> {
         let word = self.take("--scope").unwrap_or("job");
         let (_, scope) = *DeferScope::ALL
             .iter()
             .find(|(known, _)| *known == word)
             .ok_or(self.usage)?;
-        let delay_ms = self.millis("--delay")?.ok_or(self.usage)?;
+        let delay_ms = self.take_millis("--delay")?.ok_or(self.usage)?;
         Ok(Verdict::Defer { delay_ms, scope })
     }
 
-    fn settle(&mut self, redrives: bool) -> Result<WorkRequest, LineError> {
+    fn take_redrive_or_drop(&mut self, redrives: bool) -> Result<WorkRequest, LineError> {
         let letters = match self.take("--all") {
             Some(_) => Letters::All,
-            None => Letters::Offsets(self.numbers("--offsets")?.ok_or(self.usage)?),
+            None => Letters::Offsets(self.take_numbers("--offsets")?.ok_or(self.usage)?),
         };
         Ok(WorkRequest::Settle {
             redrives,
             letters,
-            within: self.number("--from")?.unwrap_or(0)..self.number("--before")?.unwrap_or(u64::MAX),
+            within: self.take_number("--from")?.unwrap_or(0)
+                ..self.take_number("--before")?.unwrap_or(u64::MAX),
             is_nats: self.take("--nats").is_some(),
         })
     }
@@ -255,45 +261,55 @@ impl<'a> WorkCommand<'a> {
         let by_receipt = || first_option.starts_with("--") && rest.contains("--receipt");
         let answer = |options: &mut Options<'_>, verdict| {
             Ok(WorkRequest::Answer {
-                receipt: options.receipt()?,
+                receipt: options.take_receipt()?,
                 verdict,
             })
         };
         Some(match verb {
-            "GROUP" if first_option == "--set" => Self::read(rest, &GROUP_USAGE, Options::set),
-            "GROUP" if first_option == "--since" => Self::read(rest, USAGE_SEEK, |options| {
+            "GROUP" if first_option == "--set" => {
+                Self::parse_with_options(rest, &GROUP_USAGE, Options::take_set_request)
+            }
+            "GROUP" if first_option == "--since" => Self::parse_with_options(rest, USAGE_SEEK, |options| {
                 Ok(WorkRequest::SeekSince(
-                    options.read("--since", parse_seconds)?.ok_or(options.usage)?,
+                    options
+                        .take_parsed("--since", parse_seconds)?
+                        .ok_or(options.usage)?,
                 ))
             }),
-            "WORK" => Self::read(rest, USAGE_WORK, |options| {
+            "WORK" => Self::parse_with_options(rest, USAGE_WORK, |options| {
                 let max_in_flight = options
-                    .number("--max-in-flight")?
+                    .take_number("--max-in-flight")?
                     .unwrap_or(DEFAULT_IN_FLIGHT.into());
                 Ok(WorkRequest::Work { max_in_flight })
             }),
-            "DRAIN" => Self::read(rest, "DRAIN <topic> <group>", |_| Ok(WorkRequest::Drain)),
-            "PULL" => Self::read(rest, USAGE_PULL, |options| {
+            "DRAIN" => Self::parse_with_options(rest, "DRAIN <topic> <group>", |_| Ok(WorkRequest::Drain)),
+            "PULL" => Self::parse_with_options(rest, USAGE_PULL, |options| {
                 Ok(WorkRequest::Pull {
-                    max: options.number("--max")?.unwrap_or(1),
-                    wait_ms: options.millis("--wait")?.unwrap_or(0),
+                    max: options.take_number("--max")?.unwrap_or(1),
+                    wait_ms: options.take_millis("--wait")?.unwrap_or(0),
                 })
             }),
-            "ACK" if by_receipt() => Self::read(rest, USAGE_ACK, |options| answer(options, Verdict::Ack)),
-            "NACK" if by_receipt() => Self::read(rest, USAGE_NACK, |options| {
-                let (delay_ms, error) = (options.millis("--delay")?, options.error()?);
+            "ACK" if by_receipt() => {
+                Self::parse_with_options(rest, USAGE_ACK, |options| answer(options, Verdict::Ack))
+            }
+            "NACK" if by_receipt() => Self::parse_with_options(rest, USAGE_NACK, |options| {
+                let (delay_ms, error) = (options.take_millis("--delay")?, options.take_error_text()?);
                 answer(options, Verdict::Nack { delay_ms, error })
             }),
-            "DEFER" => Self::read(rest, USAGE_DEFER, |options| {
-                let verdict = options.deferral()?;
+            "DEFER" => Self::parse_with_options(rest, USAGE_DEFER, |options| {
+                let verdict = options.take_deferral()?;
                 answer(options, verdict)
             }),
-            "EXTEND" => Self::read(rest, USAGE_EXTEND, |options| answer(options, Verdict::Extend)),
-            "REJECT" => Self::read(rest, USAGE_REJECT, |options| {
-                let error = options.error()?;
+            "EXTEND" => {
+                Self::parse_with_options(rest, USAGE_EXTEND, |options| answer(options, Verdict::Extend))
+            }
+            "REJECT" => Self::parse_with_options(rest, USAGE_REJECT, |options| {
+                let error = options.take_error_text()?;
                 answer(options, Verdict::Reject { error })
             }),
-            "REDRIVE" | "DROP" => Self::read(rest, USAGE_SETTLE, |options| options.settle(verb == "REDRIVE")),
+            "REDRIVE" | "DROP" => Self::parse_with_options(rest, USAGE_REDRIVE_OR_DROP, |options| {
+                options.take_redrive_or_drop(verb == "REDRIVE")
+            }),
             _ => return None,
         })
     }
@@ -304,16 +320,16 @@ impl<'a> WorkCommand<'a> {
         let ("--ack", rest) = next_word(rest) else {
             return None;
         };
-        Some(Self::read(rest, USAGE_FINISH, |options| {
-            let count = usize::try_from(number(count)?).unwrap_or(usize::MAX);
+        Some(Self::parse_with_options(rest, USAGE_FINISH, |options| {
+            let count = usize::try_from(parse_number(count)?).unwrap_or(usize::MAX);
             Ok(WorkRequest::Finish {
-                receipt: options.receipt()?,
+                receipt: options.take_receipt()?,
                 count,
             })
         }))
     }
 
-    fn read(
+    fn parse_with_options(
         rest: &'a str,
         usage: &'static str,
         request: impl FnOnce(&mut Options<'a>) -> Result<WorkRequest, LineError>,
@@ -323,7 +339,7 @@ impl<'a> WorkCommand<'a> {
         let (group, rest) = take_word(rest, usage)?;
         let mut options = Options::parse(rest, usage)?;
         let request = request(&mut options)?;
-        check(options.given.is_empty(), usage)?;
+        ensure(options.given.is_empty(), usage)?;
         let command = Self {
             topic,
             group,
@@ -334,7 +350,7 @@ impl<'a> WorkCommand<'a> {
 
     fn check(&self) -> Result<(), LineError> {
         let check_receipt =
-            |receipt: &str| check((1..=MAX_RECEIPT_BYTES).contains(&receipt.len()), BAD_RECEIPT);
+            |receipt: &str| ensure((1..=MAX_RECEIPT_BYTES).contains(&receipt.len()), BAD_RECEIPT);
         check_topic(self.topic)?;
         match &self.request {
             // Also accept a valid topic name here, because the name of a NATS consumer may be as long as that of a
@@ -344,30 +360,30 @@ impl<'a> WorkCommand<'a> {
         }
         match &self.request {
             WorkRequest::Set { start, changes } => {
-                check(
+                ensure(
                     Pattern::new(self.topic).is_ok_and(|topic| topic.is_literal()),
-                    ONE_TOPIC,
+                    NEEDS_SINGLE_TOPIC,
                 )?;
-                check(!matches!(start, SubscribeStart::After(_)), BAD_START)?;
+                ensure(!matches!(start, SubscribeStart::After(_)), BAD_START)?;
                 changes.check()
             }
             WorkRequest::Work { max_in_flight } => {
-                check((1..=MAX_IN_FLIGHT.into()).contains(max_in_flight), BAD_IN_FLIGHT)
+                ensure((1..=MAX_IN_FLIGHT.into()).contains(max_in_flight), BAD_IN_FLIGHT)
             }
             WorkRequest::Pull { max, wait_ms } => {
-                check((1..=MAX_PULL_RECORDS).contains(max), BAD_MAX)?;
-                check(*wait_ms <= MAX_PULL_WAIT_MS, BAD_WAIT)
+                ensure((1..=MAX_PULL_RECORDS).contains(max), BAD_MAX)?;
+                ensure(*wait_ms <= MAX_PULL_WAIT_MS, BAD_WAIT)
             }
             WorkRequest::Answer { receipt, verdict } => check_receipt(receipt).and(match verdict {
-                Verdict::Nack { delay_ms, .. } => check(*delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY),
-                Verdict::Defer { delay_ms, .. } => check(*delay_ms <= MAX_DELAY_MS, BAD_DEFERRAL),
+                Verdict::Nack { delay_ms, .. } => ensure(*delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY),
+                Verdict::Defer { delay_ms, .. } => ensure(*delay_ms <= MAX_DELAY_MS, BAD_DEFERRAL),
                 _ => Ok(()),
             }),
             WorkRequest::Finish { receipt, count } => check_receipt(receipt).and(check_batch(*count)),
             WorkRequest::Settle {
                 letters: Letters::Offsets(offsets),
                 ..
-            } => check((1..=MAX_NAMED_LETTERS).contains(&offsets.len()), BAD_OFFSETS),
+            } => ensure((1..=MAX_NAMED_LETTERS).contains(&offsets.len()), BAD_OFFSETS),
             WorkRequest::Drain | WorkRequest::SeekSince(_) | WorkRequest::Settle { .. } => Ok(()),
         }
     }
@@ -432,7 +448,7 @@ impl<'a> WorkCommand<'a> {
                 begin(if *redrives { "REDRIVE" } else { "DROP" });
                 match letters {
                     Letters::All => push_words(out, &["", "--all"]),
-                    Letters::Offsets(offsets) => push_option(out, "offsets", list(offsets)),
+                    Letters::Offsets(offsets) => push_option(out, "offsets", format_number_list(offsets)),
                 }
                 if *within != (0..u64::MAX) {
                     push_option(out, "from", within.start);
@@ -447,7 +463,7 @@ impl<'a> WorkCommand<'a> {
     }
 }
 
-fn list(numbers: &[u64]) -> String {
+fn format_number_list(numbers: &[u64]) -> String {
     let words: Vec<_> = numbers.iter().map(u64::to_string).collect();
     if words.is_empty() {
         "none".to_owned()

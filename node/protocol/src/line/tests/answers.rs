@@ -222,7 +222,7 @@ fn a_reply_may_have_more_fields_but_not_fewer() {
     }
 }
 
-pub(super) fn view(body: &[u8], binary_safe: bool) -> RecordView<'_> {
+pub(super) fn record_view(body: &[u8], binary_safe: bool) -> RecordView<'_> {
     RecordView {
         topic: "dm:a:b",
         id: "m-1",
@@ -240,7 +240,7 @@ pub(super) fn view(body: &[u8], binary_safe: bool) -> RecordView<'_> {
     }
 }
 
-pub(super) fn written(write: impl FnOnce(&mut Vec<u8>)) -> String {
+pub(super) fn written_text(write: impl FnOnce(&mut Vec<u8>)) -> String {
     let mut out = Vec::new();
     write(&mut out);
     String::from_utf8(out).expect("lines are UTF-8")
@@ -250,24 +250,24 @@ pub(super) fn written(write: impl FnOnce(&mut Vec<u8>)) -> String {
 fn records_have_nine_fields() {
     let head = "dm:a:b m-1 7 1729459200.123456 1729459200.000001 40 logical";
     assert_eq!(
-        written(|out| view(b"hi  there", false).write_msg(out)),
+        written_text(|out| record_view(b"hi  there", false).write_msg(out)),
         format!("MSG {head} hi  there\n")
     );
     assert_eq!(
-        written(|out| view(b"hi", false).write_history(out)),
+        written_text(|out| record_view(b"hi", false).write_history(out)),
         format!("HISTORY {head} hi\n")
     );
     let nameless = RecordView {
         id: "",
-        ..view(b"hi", false)
+        ..record_view(b"hi", false)
     };
-    assert!(written(|out| nameless.write_msg(out)).starts_with("MSG dm:a:b - 7 "));
+    assert!(written_text(|out| nameless.write_msg(out)).starts_with("MSG dm:a:b - 7 "));
 }
 
 #[test]
 fn only_messages_from_publish_are_escaped() {
     let text = |body: &[u8], binary_safe| {
-        let line = written(|out| view(body, binary_safe).write_msg(out));
+        let line = written_text(|out| record_view(body, binary_safe).write_msg(out));
         line.trim_end_matches('\n')
             .splitn(9, ' ')
             .nth(8)
@@ -291,18 +291,18 @@ fn times_have_six_exact_decimals() {
         (i64::MAX, "9223372036854.775807"),
         (i64::MIN, "-9223372036854.775808"),
     ] {
-        let line = written(|out| {
+        let line = written_text(|out| {
             let view = RecordView {
                 ts_us: us,
-                ..view(b"x", false)
+                ..record_view(b"x", false)
             };
             view.write_history(out);
         });
         assert_eq!(line.split(' ').nth(4), Some(secs));
-        let line = written(|out| {
+        let line = written_text(|out| {
             let view = RecordView {
                 corrected_us: us,
-                ..view(b"x", false)
+                ..record_view(b"x", false)
             };
             view.write_record(out);
         });
@@ -312,10 +312,10 @@ fn times_have_six_exact_decimals() {
 
 #[test]
 fn a_record_line_is_json_with_six_decimals() {
-    let line = written(|out| {
+    let line = written_text(|out| {
         let view = RecordView {
             corrected_us: 1_500_000,
-            ..view(b"\"a\\\n\xff", true)
+            ..record_view(b"\"a\\\n\xff", true)
         };
         view.write_record(out);
     });
@@ -342,20 +342,20 @@ fn a_record_line_has_all_optional_fields() {
     let view = RecordView {
         bound_us: Some(22),
         headers: &headers,
-        ..view(b"hi", true)
+        ..record_view(b"hi", true)
     };
     let how = HandedOut {
         group: Some(("g", 2)),
         late: true,
     };
-    let line = written(|out| view.write_record_with(how, out));
+    let line = written_text(|out| view.write_record_with(how, out));
     let more = r#","bound":0.000022,"headers":{"a":"x \"y\"","b":""},"group":"g","delivery":2,"late":true,"text":"hi"}"#;
     assert!(line.trim_end().ends_with(more), "{line}");
     let record = RecordLine::parse(line.trim_end()).expect("reads back");
     assert_eq!((record.bound_us, record.late), (Some(22), true));
     assert_eq!((record.group.as_deref(), record.delivery), (Some("g"), Some(2)));
     assert_eq!(record.headers.into_iter().collect::<Vec<_>>(), headers);
-    let json = written(|out| view.write_json(out));
+    let json = written_text(|out| view.write_json(out));
     assert!(
         json.starts_with("{\"topic\":") && json.ends_with("\"text\":\"hi\"}\n"),
         "{json}"
@@ -391,8 +391,8 @@ fn the_longest_reply_lines_are_within_the_limit() {
             late: true,
         };
         let (record, fields) = (
-            written(|out| view.write_record_with(how, out)),
-            written(|out| view.write_msg(out)),
+            written_text(|out| view.write_record_with(how, out)),
+            written_text(|out| view.write_msg(out)),
         );
         record.len().max(fields.len())
     };

@@ -1,6 +1,6 @@
 //! Tests of `TOPIC` and `GROUP` lines.
 
-use super::answers::written;
+use super::answers::written_text;
 use crate::line::*;
 
 #[test]
@@ -11,7 +11,7 @@ fn topic_and_group_lines_parse_to_themselves() {
         records_per_s: 1.5,
         ..TopicLine::default()
     };
-    let line = written(|out| topic.write(out));
+    let line = written_text(|out| topic.write(out));
     assert_eq!(
         TopicLine::parse(line.trim_end())
             .expect("a TOPIC line")
@@ -24,7 +24,7 @@ fn topic_and_group_lines_parse_to_themselves() {
         members: Some(2),
         ..GroupLine::default()
     };
-    let line = written(|out| group.write(out));
+    let line = written_text(|out| group.write(out));
     assert_eq!(
         GroupLine::parse(line.trim_end())
             .expect("a GROUP line")
@@ -42,7 +42,7 @@ fn rates_are_rounded_to_two_decimals() {
             bytes_per_s: per_s,
             ..TopicLine::default()
         };
-        let line = written(|out| topic.write(out));
+        let line = written_text(|out| topic.write(out));
         let rates = format!("\"records_per_s\":{expected},\"bytes_per_s\":{expected}}}\n");
         assert!(line.ends_with(&rates), "{line}");
     };

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{answers, parse};
+use super::{assert_error_reply, parse};
 use crate::{group_op::MAX_GROUP_BYTES, line::*};
 
-fn read(topic: &str, start: ReadStart) -> ReadCommand<'_> {
+fn read_command(topic: &str, start: ReadStart) -> ReadCommand<'_> {
     ReadCommand::new(topic, start)
 }
 
@@ -15,37 +15,37 @@ fn read_accepts_its_options_in_any_order() {
     let check = |line: &str, expected: ReadCommand<'_>| {
         assert_eq!(parse(line), Ok(Command::Read(expected)), "{line}");
     };
-    check("READ t", read("t", ReadStart::Last(50)));
+    check("READ t", read_command("t", ReadStart::Last(50)));
     check(
         "READ t --last 3 --local",
         ReadCommand {
             consistency: local,
-            ..read("t", ReadStart::Last(3))
+            ..read_command("t", ReadStart::Last(3))
         },
     );
     check(
         "READ t --strong --limit 2 --last 3",
         ReadCommand {
             limit: 2,
-            ..read("t", ReadStart::Last(2))
+            ..read_command("t", ReadStart::Last(2))
         },
     );
-    check("READ t --last 20000", read("t", ReadStart::Last(10_000)));
-    check("READ t --from 7", read("t", ReadStart::From(7)));
+    check("READ t --last 20000", read_command("t", ReadStart::Last(10_000)));
+    check("READ t --from 7", read_command("t", ReadStart::From(7)));
     check(
         "READ t --limit 5 --local --from 0 --json",
         ReadCommand {
             limit: 5,
             consistency: local,
             json: true,
-            ..read("t", ReadStart::From(0))
+            ..read_command("t", ReadStart::From(0))
         },
     );
     check(
         "READ t --since 1795378200.5 --bytes 1000",
         ReadCommand {
             max_bytes: 1_000,
-            ..read("t", ReadStart::Since(1_795_378_200_500_000))
+            ..read_command("t", ReadStart::Since(1_795_378_200_500_000))
         },
     );
     for line in [
@@ -61,10 +61,10 @@ fn read_accepts_its_options_in_any_order() {
     ] {
         let usage = "ERR usage: READ <topic> [--last <n> | --from <offset> | --since <time>] [--limit <n>] [--bytes <n>] \
                      [--strong | --local] [--json] [--key <key> | --table]";
-        answers(line, usage);
+        assert_error_reply(line, usage);
     }
-    answers("READ t --last x", "ERR n_must_be_int");
-    answers("READ t --from -1", "ERR n_must_be_int");
+    assert_error_reply("READ t --last x", "ERR n_must_be_int");
+    assert_error_reply("READ t --from -1", "ERR n_must_be_int");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn times_are_unix_seconds() {
     ] {
         assert!(parse_seconds(word).is_err(), "{word}");
     }
-    answers(
+    assert_error_reply(
         "SUBSCRIBE t --since now",
         "ERR usage: a time is Unix seconds, such as 1795378200.123456",
     );
@@ -222,9 +222,9 @@ fn an_invalid_subscribe_is_explained() {
     ] {
         let usage = "ERR usage: SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] \
                      [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table] [--kept] [--key <key> | --keys <pattern>]";
-        answers(line, usage);
+        assert_error_reply(line, usage);
     }
-    answers("SUBSCRIBE t --from x", "ERR n_must_be_int");
+    assert_error_reply("SUBSCRIBE t --from x", "ERR n_must_be_int");
     for (line, part) in [
         ("SUBSCRIBE a.>.b", "> must be the last part"),
         ("SUBSCRIBE t.* --from 1", "--from and --group need a single topic"),

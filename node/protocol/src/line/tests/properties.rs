@@ -4,12 +4,12 @@ use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
 
 use super::{
-    answers::{view, written},
+    answers::{record_view, written_text},
     parse,
 };
 use crate::line::*;
 
-fn lines(splitter: &mut LineSplitter, chunk: &[u8], out: &mut Vec<Line>) {
+fn collect_lines(splitter: &mut LineSplitter, chunk: &[u8], out: &mut Vec<Line>) {
     splitter.buffer().put_slice(chunk);
     out.extend(std::iter::from_fn(|| splitter.next_line()));
 }
@@ -18,7 +18,7 @@ fn lines(splitter: &mut LineSplitter, chunk: &[u8], out: &mut Vec<Line>) {
 fn lines_end_with_lf_or_crlf_and_have_a_length_limit() {
     let mut out = Vec::new();
     let mut splitter = LineSplitter::new(4);
-    lines(
+    collect_lines(
         &mut splitter,
         b"PING\nab\r\n\n\r\nabc\r\nabcd\r\nabcde\nab\rc\nlast",
         &mut out,
@@ -43,15 +43,15 @@ fn an_endless_line_is_reported_once_and_is_not_buffered() {
     let mut out = Vec::new();
     let mut splitter = LineSplitter::new(64);
     for _ in 0..1000 {
-        lines(&mut splitter, &[b'x'; 100], &mut out);
+        collect_lines(&mut splitter, &[b'x'; 100], &mut out);
         assert!(splitter.buffer().len() <= 64);
     }
-    lines(&mut splitter, b"end\nPING\n", &mut out);
+    collect_lines(&mut splitter, b"end\nPING\n", &mut out);
     assert_eq!(out, [Line::TooLong, Line::Text(Bytes::from_static(b"PING"))]);
 }
 
 /// Generates lines from the words of real commands, because random text would fail at its first word.
-fn near_command() -> impl Strategy<Value = String> {
+fn command_like_line() -> impl Strategy<Value = String> {
     let word = prop_oneof![
         Just("PUB"),
         Just("SUB"),
@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn a_parsed_command_is_written_and_parsed_to_itself(line in near_command()) {
+    fn a_parsed_command_is_written_and_parsed_to_itself(line in command_like_line()) {
         if let Ok(command) = parse(&line) {
             let mut out = Vec::new();
             command.write(&mut out).expect("a parsed command is valid");
@@ -158,9 +158,9 @@ proptest! {
             log_index: numbers.2,
             ts_us: times.0,
             corrected_us: times.1,
-            ..view(text.as_bytes(), true)
+            ..record_view(text.as_bytes(), true)
         };
-        let line = written(|out| view.write_record(out));
+        let line = written_text(|out| view.write_record(out));
         let record = RecordLine::parse(line.trim_end_matches('\n')).expect("a valid line");
         prop_assert_eq!((&record.topic, &record.id, &record.text), (&words.0, &words.1, &text));
         prop_assert_eq!((record.offset, record.logical_time, record.log_index), numbers);
@@ -175,14 +175,14 @@ proptest! {
         cuts in proptest::collection::vec(1_usize..20, 0..60),
     ) {
         let (mut whole, mut pieces) = (Vec::new(), Vec::new());
-        lines(&mut LineSplitter::new(12), &bytes, &mut whole);
+        collect_lines(&mut LineSplitter::new(12), &bytes, &mut whole);
         let (mut splitter, mut rest) = (LineSplitter::new(12), bytes.as_slice());
         for cut in cuts {
             let (piece, after) = rest.split_at(cut.min(rest.len()));
-            lines(&mut splitter, piece, &mut pieces);
+            collect_lines(&mut splitter, piece, &mut pieces);
             rest = after;
         }
-        lines(&mut splitter, rest, &mut pieces);
+        collect_lines(&mut splitter, rest, &mut pieces);
         prop_assert_eq!(pieces, whole);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the lines for keys, times, batches and changes of topics.
 
 use super::{
-    answers::{view, written},
+    answers::{record_view, written_text},
     parse,
 };
 use crate::{line::*, record::Extras, topic_op::TopicSettings};
@@ -26,7 +26,10 @@ fn commands_are_written_as_they_were_parsed() {
         "SUBSCRIBE t --table --from 4",
     ] {
         let command = parse(line).expect(line);
-        assert_eq!(written(|out| command.write(out).expect(line)).trim_end(), line);
+        assert_eq!(
+            written_text(|out| command.write(out).expect(line)).trim_end(),
+            line
+        );
     }
 }
 
@@ -110,9 +113,9 @@ fn the_details_of_a_record_extend_its_line() {
         let view = RecordView {
             extras: &extras,
             bound_us: Some(3),
-            ..view(b"\xff", true)
+            ..record_view(b"\xff", true)
         };
-        let line = written(|out| view.write_record(out));
+        let line = written_text(|out| view.write_record(out));
         let details = RecordDetails::parse(&line).expect("a record");
         assert_eq!(
             (details.key.as_deref(), details.ends_key, details.ttl_ms),
@@ -130,9 +133,9 @@ fn the_details_of_a_topic_are_read_from_older_nodes_too() {
         log_start_offset: 3,
         ..TopicLine::default()
     };
-    let mut details = parse(written(|out| line.write(out)));
+    let mut details = parse(written_text(|out| line.write(out)));
     assert_eq!(details.records, 7);
     (details.records, details.settings) = (0, Some(TopicSettings::default()));
     details.policy = Some(crate::settings::TopicPolicy::DEFAULT);
-    assert_eq!(parse(written(|out| details.write(out))), details);
+    assert_eq!(parse(written_text(|out| details.write(out))), details);
 }

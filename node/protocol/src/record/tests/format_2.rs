@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, option, prelude::*};
 
-use super::record;
+use super::any_record;
 use crate::{
     codec::Reader,
     line::{Command, PublishCommand, PublishOptions, TopicCommand},
@@ -12,9 +12,9 @@ use crate::{
 };
 
 /// Keys and descriptions, including those with a meaning in a command line.
-const TEXT: &str = "none|--id|[ %\n]{1,3}|.{0,8}";
+const TEXT_REGEX: &str = "none|--id|[ %\n]{1,3}|.{0,8}";
 
-fn setting() -> impl Strategy<Value = Setting> {
+fn any_setting() -> impl Strategy<Value = Setting> {
     prop_oneof![
         any::<Option<u64>>().prop_map(Setting::MaxAgeMs),
         any::<Option<u64>>().prop_map(Setting::MaxBytes),
@@ -22,36 +22,37 @@ fn setting() -> impl Strategy<Value = Setting> {
         any::<Option<u64>>().prop_map(Setting::KeepPerKey),
         prop_oneof![Just(Discard::Old), Just(Discard::New)].prop_map(Setting::Discard),
         any::<bool>().prop_map(Setting::DenyDelete),
-        TEXT.prop_map(Setting::Description),
+        TEXT_REGEX.prop_map(Setting::Description),
     ]
 }
 
-fn topic_op() -> BoxedStrategy<TopicAction> {
+fn any_topic_op() -> BoxedStrategy<TopicAction> {
     prop_oneof![
-        (vec(setting(), 0..8), any::<bool>()).prop_map(|(settings, from_one)| TopicOp::Create {
+        (vec(any_setting(), 0..8), any::<bool>()).prop_map(|(settings, from_one)| TopicOp::Create {
             settings: settings.into_iter().collect(),
             from_one
         }),
-        vec(setting(), 0..4).prop_map(TopicOp::Set),
+        vec(any_setting(), 0..4).prop_map(TopicOp::Set),
         Just(TopicOp::Delete),
-        (any::<Option<u64>>(), option::of(TEXT)).prop_map(|(before, key)| TopicOp::Purge { before, key }),
-        TEXT.prop_map(|id| TopicOp::Cancel { id }),
+        (any::<Option<u64>>(), option::of(TEXT_REGEX))
+            .prop_map(|(before, key)| TopicOp::Purge { before, key }),
+        TEXT_REGEX.prop_map(|id| TopicOp::Cancel { id }),
     ]
     .prop_map_into()
     .boxed()
 }
 
-fn origin() -> impl Strategy<Value = Origin> {
+fn any_origin() -> impl Strategy<Value = Origin> {
     any::<(u64, u32)>().prop_map(|(log_index, ordinal)| Origin { log_index, ordinal })
 }
 
-fn options() -> impl Strategy<Value = PublishOptions> {
+fn any_options() -> impl Strategy<Value = PublishOptions> {
     let delay = prop_oneof![
         any::<u64>().prop_map(Delay::ForMs),
         (-i64::MAX..1 << 57).prop_map(Delay::UntilUs)
     ];
     (
-        option::of(TEXT),
+        option::of(TEXT_REGEX),
         option::of(delay),
         any::<(bool, Option<u64>, Option<u64>)>(),
     )
@@ -64,12 +65,12 @@ fn options() -> impl Strategy<Value = PublishOptions> {
         })
 }
 
-pub(super) fn extras() -> BoxedStrategy<Extras> {
+pub(super) fn any_extras() -> BoxedStrategy<Extras> {
     (
-        options(),
+        any_options(),
         any::<bool>(),
-        option::of(origin()),
-        option::of(topic_op()),
+        option::of(any_origin()),
+        option::of(any_topic_op()),
     )
         .prop_map(|(options, with_next, releases, topic_op)| Extras {
             with_next,
@@ -80,13 +81,15 @@ pub(super) fn extras() -> BoxedStrategy<Extras> {
         .boxed()
 }
 
-fn upkeep() -> impl Strategy<Value = Upkeep> {
+fn any_upkeep() -> impl Strategy<Value = Upkeep> {
     let copied =
-        (origin(), any::<(u64, u64)>(), record()).prop_map(|(origin, (term, offset), record)| Copied {
-            origin,
-            term,
-            offset,
-            record,
+        (any_origin(), any::<(u64, u64)>(), any_record()).prop_map(|(origin, (term, offset), record)| {
+            Copied {
+                origin,
+                term,
+                offset,
+                record,
+            }
         });
     let chunk =
         (any::<(u64, u64)>(), vec(copied, 0..4)).prop_map(|((first_index, last_index), records)| Chunk {
@@ -111,14 +114,14 @@ fn upkeep() -> impl Strategy<Value = Upkeep> {
 
 proptest! {
     #[test]
-    fn extras_decode_to_themselves_and_not_from_fewer_bytes(extras in extras(), cut: prop::sample::Index) {
+    fn extras_decode_to_themselves_and_not_from_fewer_bytes(extras in any_extras(), cut: prop::sample::Index) {
         let bytes = extras.encode();
         prop_assert!(Extras::read(&mut Reader::new(bytes.slice(..cut.index(bytes.len())))).is_err());
         prop_assert_eq!(Extras::read(&mut Reader::new(bytes)), Ok(extras));
     }
 
     #[test]
-    fn upkeep_decodes_to_itself_and_not_from_fewer_bytes(upkeep in upkeep(), cut: prop::sample::Index) {
+    fn upkeep_decodes_to_itself_and_not_from_fewer_bytes(upkeep in any_upkeep(), cut: prop::sample::Index) {
         let bytes = upkeep.clone().encode();
         prop_assert_eq!(Upkeep::is_chunk(&bytes), matches!(upkeep, Upkeep::Chunk(_)));
         prop_assert!(Upkeep::decode(bytes.slice(..cut.index(bytes.len()))).is_err());
@@ -126,7 +129,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_do_not_panic(upkeep in upkeep(), extras in extras(), at: prop::sample::Index, value: u8) {
+    fn damaged_bytes_do_not_panic(upkeep in any_upkeep(), extras in any_extras(), at: prop::sample::Index, value: u8) {
         for mut bytes in [upkeep.encode().to_vec(), extras.encode().to_vec()] {
             *at.get_mut(&mut bytes) = value;
             let _ = Upkeep::decode(bytes.clone().into());
@@ -136,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn changes_and_options_survive_a_command_line(op in topic_op(), options in options()) {
+    fn changes_and_options_survive_a_command_line(op in any_topic_op(), options in any_options()) {
         let change = Command::Topic(TopicCommand { topic: "t", op, id: Some("m") });
         let publish = Command::Publish(PublishCommand { topic: "t", options, ..PublishCommand::default() });
         for command in [change, publish] {

@@ -4,15 +4,15 @@
 //! state of their disks and logs, and the links between them. A link or a disk is assumed to work unless a status says
 //! otherwise.
 
-use super::{Leadership, Member, Quorum, Trouble};
+use super::{Leadership, Quorum, QuorumMember, Trouble};
 use crate::status::{Formation, MemberList, MemberStatus, NodeStatus, PeerStatus, Role};
 
 /// Replaces [`NodeStatus::silence_ms`] for nodes of older versions. It is long enough for `network: wan`.
 const DEFAULT_SILENCE_MS: u64 = 3_000;
 /// A follower that lacks this many committed entries is far behind.
-const BEHIND_ENTRIES: u64 = 1_000;
+const FAR_BEHIND_ENTRIES: u64 = 1_000;
 /// A flush that has taken this long explains why a follower does not answer.
-const STALLED_MS: u64 = 500;
+const STALLED_FLUSH_MS: u64 = 500;
 /// From this [`PeerStatus::suspicion`] on, the peer counts as not reached.
 const SUSPECTED_PHI: f64 = 8.0;
 
@@ -30,7 +30,7 @@ impl NodeStatus {
 
     /// Returns whether a follower whose log ends at `index` is far behind this leader.
     pub fn is_far_ahead_of(&self, index: u64) -> bool {
-        self.commit_index.saturating_sub(index) >= BEHIND_ENTRIES
+        self.commit_index.saturating_sub(index) >= FAR_BEHIND_ENTRIES
     }
 
     /// Returns whether a member has not read its log yet. Its role, term and positions are then only placeholders.
@@ -90,7 +90,7 @@ impl Quorum {
                 })
             })
             .collect();
-        let leading = leading(&working);
+        let leading = find_leader(&working);
         let leader = leading.map(|(_, status)| status);
         let is_unreported = |member: &MemberStatus| !is_down(member) && reported(member).is_none();
         let is_named = |member: &MemberStatus| {
@@ -108,7 +108,7 @@ impl Quorum {
             let seen = leader.and_then(|leader| Some((leader, leader.peer(member)?)));
             let answers = seen.is_some_and(|(leader, peer)| leader.reaches(peer)) || hearsay == Some(at);
             let is_present = working[at].is_some() || (is_unreported(member) && answers);
-            quorum.members.push(Member {
+            quorum.members.push(QuorumMember {
                 id: member.id.clone(),
                 troubles: troubles(is_present, reported(member), seen),
             });
@@ -126,7 +126,7 @@ impl Quorum {
 }
 
 /// Returns the place and the status of the leader whose term is not over.
-fn leading<'a>(working: &[Option<&'a NodeStatus>]) -> Option<(usize, &'a NodeStatus)> {
+fn find_leader<'a>(working: &[Option<&'a NodeStatus>]) -> Option<(usize, &'a NodeStatus)> {
     working.iter().enumerate().find_map(|(at, status)| {
         let status = status.filter(|status| status.role == Role::Leader)?;
         let is_deposed = working.iter().flatten().any(|other| status.is_deposed_by(other));
@@ -182,7 +182,9 @@ fn troubles(
     // answering the leader some seconds before it reports the hang itself.
     let is_silent = |(leader, peer): (&NodeStatus, &PeerStatus)| peer.connected && !leader.reaches(peer);
     let hangs = match storage {
-        Some(storage) => storage.is_hung || (storage.stalled_ms >= STALLED_MS && seen.is_some_and(is_silent)),
+        Some(storage) => {
+            storage.is_hung || (storage.stalled_ms >= STALLED_FLUSH_MS && seen.is_some_and(is_silent))
+        }
         None => seen.is_some_and(|(_, peer)| peer.disk_hangs),
     };
     let all = [

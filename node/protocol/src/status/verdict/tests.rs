@@ -13,7 +13,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn of(voters: u64) -> Self {
+    fn with_voters(voters: u64) -> Self {
         Self::with_learners(voters, 0)
     }
 
@@ -96,15 +96,15 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn check(&self, expected: &str) {
-        check(&self.quorum(), expected);
+    fn assert_verdict(&self, expected: &str) {
+        assert_quorum_verdict(&self.quorum(), expected);
     }
 }
 
 /// Asserts the verdict. `expected` has the outlook, the number of nodes that may fail, the needed nodes, and the
 /// troubles.
 #[track_caller]
-fn check(quorum: &Quorum, expected: &str) {
+fn assert_quorum_verdict(quorum: &Quorum, expected: &str) {
     let verdict = quorum.verdict();
     let mut words = vec![format!("{:?} {}", verdict.outlook, verdict.may_fail)];
     words.extend(verdict.needed.iter().map(|id| format!("needs:{id}")));
@@ -113,7 +113,7 @@ fn check(quorum: &Quorum, expected: &str) {
     assert_eq!(words.join(" "), expected);
 }
 
-fn fill(status: &mut NodeStatus) {
+fn fill_disk(status: &mut NodeStatus) {
     status.storage.is_full = true;
 }
 
@@ -121,43 +121,49 @@ fn lose_tail(status: &mut NodeStatus) {
     status.storage.lost_tail = Some("waits for n0".into());
 }
 
-fn damage(status: &mut NodeStatus) {
+fn damage_log(status: &mut NodeStatus) {
     status.storage.damage = Some("1.seg".into());
 }
 
 #[test]
 fn a_healthy_cluster_survives_the_loss_of_a_minority() {
-    Cluster::of(1).check("Stores 0 needs:n0");
+    Cluster::with_voters(1).assert_verdict("Stores 0 needs:n0");
     for (voters, may_fail) in [(3, 1), (4, 1), (5, 2), (9, 4)] {
-        Cluster::of(voters).check(&format!("Stores {may_fail}"));
+        Cluster::with_voters(voters).assert_verdict(&format!("Stores {may_fail}"));
     }
-    check(&Quorum::default(), "NoMajority 0");
+    assert_quorum_verdict(&Quorum::default(), "NoMajority 0");
 }
 
 #[test]
 fn with_every_link_cut_nothing_is_stored_although_all_nodes_run() {
-    let cut_off = Cluster::of(3).cut(0, 1).cut(0, 2);
-    cut_off.check("LeaderCutOff 0 needs:n1 needs:n2 n1:CutOff n2:CutOff");
+    let cut_off = Cluster::with_voters(3).cut(0, 1).cut(0, 2);
+    cut_off.assert_verdict("LeaderCutOff 0 needs:n1 needs:n2 n1:CutOff n2:CutOff");
     let all_cut = cut_off.cut(1, 2);
-    all_cut.check("NoMajority 0 n1:CutOff n2:CutOff");
+    all_cut.assert_verdict("NoMajority 0 n1:CutOff n2:CutOff");
     let candidates = all_cut.without_leader();
-    candidates.check("NoMajority 0 n0:Apart n1:Apart n2:Apart");
+    candidates.assert_verdict("NoMajority 0 n0:Apart n1:Apart n2:Apart");
 }
 
 #[test]
 fn a_bridge_between_two_nodes_must_not_fail() {
-    Cluster::of(3).cut(0, 2).check("Stores 0 needs:n1 n2:CutOff");
-    let followers_apart = Cluster::of(3).cut(2, 1);
-    followers_apart.check("Stores 0 needs:n0 n1:Apart n2:Apart");
+    Cluster::with_voters(3)
+        .cut(0, 2)
+        .assert_verdict("Stores 0 needs:n1 n2:CutOff");
+    let followers_apart = Cluster::with_voters(3).cut(2, 1);
+    followers_apart.assert_verdict("Stores 0 needs:n0 n1:Apart n2:Apart");
     // Among any three nodes, one reaches both others and can lead.
-    Cluster::of(5).cut(0, 4).check("Stores 2 n4:CutOff");
+    Cluster::with_voters(5)
+        .cut(0, 4)
+        .assert_verdict("Stores 2 n4:CutOff");
 }
 
 #[test]
 fn a_frozen_node_is_absent_although_its_connections_are_open() {
-    let frozen = Cluster::of(3).freeze(2);
-    frozen.check("Stores 0 needs:n0 needs:n1 n2:Absent");
-    frozen.freeze(1).check("NoMajority 0 n1:Absent n2:Absent");
+    let frozen = Cluster::with_voters(3).freeze(2);
+    frozen.assert_verdict("Stores 0 needs:n0 needs:n1 n2:Absent");
+    frozen
+        .freeze(1)
+        .assert_verdict("NoMajority 0 n1:Absent n2:Absent");
 }
 
 #[test]
@@ -166,20 +172,23 @@ fn the_leaders_status_suffices_and_a_followers_does_not() {
         cluster.unreported = unreported.into();
         cluster.quorum()
     };
-    check(&only(Cluster::of(3), [1, 2]), "Stores 1");
-    let cut = Cluster::of(3).cut(0, 2);
-    check(&only(cut, [1, 2]), "Stores 0 needs:n0 needs:n1 n2:Absent");
-    let full = Cluster::of(3).change(&[0], |leader| leader.refuses_records = true);
-    check(&only(full, [1, 2]), "DiskFull 0");
-    assert_eq!(only(Cluster::of(3), [0, 2]).verdict().outlook, Outlook::Unknown);
+    assert_quorum_verdict(&only(Cluster::with_voters(3), [1, 2]), "Stores 1");
+    let cut = Cluster::with_voters(3).cut(0, 2);
+    assert_quorum_verdict(&only(cut, [1, 2]), "Stores 0 needs:n0 needs:n1 n2:Absent");
+    let full = Cluster::with_voters(3).change(&[0], |leader| leader.refuses_records = true);
+    assert_quorum_verdict(&only(full, [1, 2]), "DiskFull 0");
+    assert_eq!(
+        only(Cluster::with_voters(3), [0, 2]).verdict().outlook,
+        Outlook::Unknown
+    );
 }
 
 #[test]
 fn a_leader_stores_only_from_the_first_answer_until_a_later_term() {
-    let new = Cluster::of(3).change(&[0], |leader| leader.quorum_ack_ms = None);
-    new.check("Electing 1");
+    let new = Cluster::with_voters(3).change(&[0], |leader| leader.quorum_ack_ms = None);
+    new.assert_verdict("Electing 1");
     let later = |status: &mut NodeStatus| (status.term, status.leader) = (2, None);
-    let candidate = Cluster::of(3).change(&[2], later);
+    let candidate = Cluster::with_voters(3).change(&[2], later);
     assert_eq!(candidate.quorum().verdict().leader, None);
     let candidate = candidate.change(&[2], |status| status.role = Role::Candidate);
     assert_eq!(candidate.quorum().verdict().outlook, Outlook::Stores);
@@ -187,97 +196,109 @@ fn a_leader_stores_only_from_the_first_answer_until_a_later_term() {
 
 #[test]
 fn a_node_with_a_full_disk_is_no_spare() {
-    let full = |nodes| Cluster::of(3).change(nodes, fill);
-    full(&[2]).check("Stores 0 needs:n0 needs:n1 n2:DiskFull");
-    full(&[0]).check("Electing 0 needs:n1 needs:n2 n0:DiskFull");
-    full(&[1, 2]).check("DiskFull 0 n1:DiskFull n2:DiskFull");
-    full(&[0, 1]).check("DiskFull 0 n0:DiskFull n1:DiskFull");
+    let full = |nodes| Cluster::with_voters(3).change(nodes, fill_disk);
+    full(&[2]).assert_verdict("Stores 0 needs:n0 needs:n1 n2:DiskFull");
+    full(&[0]).assert_verdict("Electing 0 needs:n1 needs:n2 n0:DiskFull");
+    full(&[1, 2]).assert_verdict("DiskFull 0 n1:DiskFull n2:DiskFull");
+    full(&[0, 1]).assert_verdict("DiskFull 0 n0:DiskFull n1:DiskFull");
 }
 
 #[test]
 fn messages_wait_for_a_follower_that_is_far_behind_only_if_the_majority_needs_it() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_voters(3);
     cluster.peer(0, 2).match_index = Some(4_500);
-    cluster.check("Stores 1");
+    cluster.assert_verdict("Stores 1");
     cluster.peer(0, 2).match_index = Some(9);
-    cluster.check("Stores 0 needs:n0 needs:n1 n2:Behind");
-    cluster.freeze(1).check("CatchingUp 0 n1:Absent n2:Behind");
+    cluster.assert_verdict("Stores 0 needs:n0 needs:n1 n2:Behind");
+    cluster
+        .freeze(1)
+        .assert_verdict("CatchingUp 0 n1:Absent n2:Behind");
 }
 
 #[test]
 fn learners_and_nodes_out_of_service_do_not_count() {
     let learners = Cluster::with_learners(3, 2).freeze(1).freeze(2);
-    learners.check("NoMajority 0 n1:Absent n2:Absent");
-    let out = Cluster::of(3).change(&[2], |status| {
+    learners.assert_verdict("NoMajority 0 n1:Absent n2:Absent");
+    let out = Cluster::with_voters(3).change(&[2], |status| {
         status.out_of_service = Some("two histories".into());
     });
-    out.check("Stores 0 needs:n0 needs:n1 n2:Absent");
+    out.assert_verdict("Stores 0 needs:n0 needs:n1 n2:Absent");
 }
 
 #[test]
 fn a_change_of_voters_needs_a_majority_of_the_old_and_of_the_new_ones() {
     let sets = [[0, 1, 2], [0, 3, 4]].map(|set| set.map(RaftId).to_vec());
-    let changing = Cluster::of(5).change(&[0, 1, 2, 3, 4], |status| status.voter_sets = sets.to_vec());
-    changing.check("Stores 1");
+    let changing =
+        Cluster::with_voters(5).change(&[0, 1, 2, 3, 4], |status| status.voter_sets = sets.to_vec());
+    changing.assert_verdict("Stores 1");
     let old_only = changing.freeze(3).freeze(4);
-    old_only.check("NoMajority 0 n3:Absent n4:Absent");
+    old_only.assert_verdict("NoMajority 0 n3:Absent n4:Absent");
 }
 
 #[test]
 fn a_node_with_a_tail_in_doubt_stores_but_elects_only_if_all_are_present() {
-    let doubting = Cluster::of(3).change(&[2], lose_tail);
-    doubting.check("Stores 0 needs:n0 n2:TailInDoubt");
-    check(
+    let doubting = Cluster::with_voters(3).change(&[2], lose_tail);
+    doubting.assert_verdict("Stores 0 needs:n0 n2:TailInDoubt");
+    assert_quorum_verdict(
         &doubting.quorum().without("n0"),
         "NoMajority 0 n0:Absent n2:TailInDoubt",
     );
-    let power_loss = Cluster::of(3).without_leader().change(&[0, 1, 2], lose_tail);
+    let power_loss = Cluster::with_voters(3)
+        .without_leader()
+        .change(&[0, 1, 2], lose_tail);
     assert_eq!(power_loss.quorum().verdict().outlook, Outlook::Electing);
 }
 
 #[test]
 fn the_only_intact_log_must_not_fail() {
-    Cluster::of(3).change(&[2], damage).check("Stores 1 n2:Damaged");
-    let both = Cluster::of(3).change(&[1, 2], damage);
-    both.check("Stores 0 needs:n0 n1:Damaged n2:Damaged");
-    let starting = Cluster::of(3).change(&[2], |status| {
+    Cluster::with_voters(3)
+        .change(&[2], damage_log)
+        .assert_verdict("Stores 1 n2:Damaged");
+    let both = Cluster::with_voters(3).change(&[1, 2], damage_log);
+    both.assert_verdict("Stores 0 needs:n0 n1:Damaged n2:Damaged");
+    let starting = Cluster::with_voters(3).change(&[2], |status| {
         (status.role, status.term, status.members) = (Role::Learner, 0, Vec::new());
-        damage(status);
+        damage_log(status);
     });
-    starting.check("Stores 0 needs:n0 needs:n1 n2:Repairing");
+    starting.assert_verdict("Stores 0 needs:n0 needs:n1 n2:Repairing");
 }
 
 #[test]
 fn released_nodes_get_more_time_and_need_no_connection_between_followers() {
-    let mut cluster = Cluster::of(3).change(&[0, 1, 2], |status| status.silence_ms = None);
+    let mut cluster = Cluster::with_voters(3).change(&[0, 1, 2], |status| status.silence_ms = None);
     cluster.peer(1, 2).connected = false;
     cluster.peer(0, 2).last_ack_ms = Some(2_000);
-    cluster.check("Stores 1");
+    cluster.assert_verdict("Stores 1");
     cluster.peer(0, 2).last_ack_ms = Some(3_500);
-    cluster.check("Stores 0 needs:n1 n2:CutOff");
+    cluster.assert_verdict("Stores 0 needs:n1 n2:CutOff");
 }
 
 #[test]
 fn a_forecast_starts_from_the_present_troubles() {
-    let cut = Cluster::of(3).cut(0, 2).quorum();
-    check(&cut.without("n0"), "Electing 0 needs:n1 needs:n2 n0:Absent");
-    check(&cut.without("n1"), "NoMajority 0 n1:Absent n2:CutOff");
-    check(&cut.supposing(&|_| true, &|_, _| true), "Stores 1");
-    let frozen = Cluster::of(4).freeze(3).quorum();
-    check(&frozen.with("n3"), "Stores 1");
-    check(&frozen.after_removal("n3"), "Stores 1");
+    let cut = Cluster::with_voters(3).cut(0, 2).quorum();
+    assert_quorum_verdict(&cut.without("n0"), "Electing 0 needs:n1 needs:n2 n0:Absent");
+    assert_quorum_verdict(&cut.without("n1"), "NoMajority 0 n1:Absent n2:CutOff");
+    assert_quorum_verdict(&cut.supposing(&|_| true, &|_, _| true), "Stores 1");
+    let frozen = Cluster::with_voters(4).freeze(3).quorum();
+    assert_quorum_verdict(&frozen.with("n3"), "Stores 1");
+    assert_quorum_verdict(&frozen.after_removal("n3"), "Stores 1");
 }
 
 #[test]
 fn a_node_whose_disk_hangs_is_named_for_that_and_not_counted() {
     let expected = "Stores 0 needs:n0 needs:n2 n1:DiskHangs";
     let stall = |status: &mut NodeStatus| status.storage.stalled_ms = 900;
-    Cluster::of(3).change(&[1], stall).check("Stores 1");
-    Cluster::of(3).change(&[1], stall).cut(0, 1).check(expected);
-    let hung = Cluster::of(3).change(&[1], |status| status.storage.is_hung = true);
-    hung.check(expected);
-    check(&hung.quorum().supposing(&|_| true, &|_, _| true), expected);
-    let mut unreported = Cluster::of(3).freeze(1);
+    Cluster::with_voters(3)
+        .change(&[1], stall)
+        .assert_verdict("Stores 1");
+    Cluster::with_voters(3)
+        .change(&[1], stall)
+        .cut(0, 1)
+        .assert_verdict(expected);
+    let hung = Cluster::with_voters(3).change(&[1], |status| status.storage.is_hung = true);
+    hung.assert_verdict(expected);
+    assert_quorum_verdict(&hung.quorum().supposing(&|_| true, &|_, _| true), expected);
+    let mut unreported = Cluster::with_voters(3).freeze(1);
     unreported.peer(0, 1).disk_hangs = true;
-    unreported.check(expected);
+    unreported.assert_verdict(expected);
 }

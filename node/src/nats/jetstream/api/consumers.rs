@@ -8,7 +8,7 @@ use wiber_broker::{
         error::{ApiError, require},
         times::{Time, time_text},
     },
-    streams::Action,
+    streams::CreateOrUpdate,
 };
 
 use super::{Api, ApiResult, page, with_versions};
@@ -19,7 +19,7 @@ struct CreateRequest {
     pedantic: bool,
     stream_name: String,
     config: ConsumerConfig,
-    action: Action,
+    action: CreateOrUpdate,
 }
 
 #[derive(Deserialize)]
@@ -75,8 +75,11 @@ impl CreateRequest {
 impl Api<'_> {
     pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> ApiResult {
         let parsed = CreateRequest::parse(self.body, stream, name, filter);
-        let request =
-            parsed.map_err(|error| self.streams.readable(stream).map_or_else(Into::into, |_| error))?;
+        let request = parsed.map_err(|error| {
+            self.streams
+                .open_readable(stream)
+                .map_or_else(Into::into, |_| error)
+        })?;
         let is_bound = |config: &ConsumerConfig| self.is_bound(config);
         let defined =
             self.streams
@@ -107,7 +110,7 @@ impl Api<'_> {
     }
 
     pub(super) async fn consumer_info(&self, stream: &str, name: &str) -> ApiResult {
-        let info = self.streams.visible(stream)?.consumer_info(name).await?;
+        let info = self.streams.open_visible(stream)?.consumer_info(name).await?;
         let [delivered, ack_floor] =
             [info.delivered, info.ack_floor].map(|((deliveries, offset), time_us)| {
                 let mut position = json!({ "consumer_seq": deliveries, "stream_seq": offset });
@@ -120,14 +123,14 @@ impl Api<'_> {
             "stream_name": stream,
             "name": name,
             "created": time_text(Some(info.created_us)),
-            "config": with_versions(info.config.shown()),
+            "config": with_versions(info.config.to_client_json()),
             "delivered": delivered,
             "ack_floor": ack_floor,
             "num_ack_pending": info.unacknowledged,
             "num_redelivered": info.redelivered,
             "num_pending": info.undelivered,
             "num_waiting": info.waiting_pulls,
-            "cluster": self.cluster_of(stream, info.config.num_replicas.try_into().unwrap_or(0)),
+            "cluster": self.describe_stream_replicas(stream, info.config.num_replicas.try_into().unwrap_or(0)),
             "ts": self.now(),
         });
         if self.is_bound(&info.config) {
@@ -150,7 +153,7 @@ impl Api<'_> {
     }
 
     pub(super) async fn list_consumers(&self, stream: &str, is_full: bool) -> ApiResult {
-        let opened = self.streams.visible(stream)?;
+        let opened = self.streams.open_visible(stream)?;
         let ListRequest { offset } = config::parse(self.body)?;
         let names = opened.consumer_names()?;
         page("consumers", &names, offset, is_full, |name| {

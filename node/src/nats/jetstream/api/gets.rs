@@ -33,7 +33,7 @@ impl<E: Into<ApiError>> From<E> for NotSent {
 
 impl Api<'_> {
     pub(super) async fn get_message(&self, stream: &str) -> ApiResult {
-        let stream = self.streams.visible(stream)?;
+        let stream = self.streams.open_visible(stream)?;
         let request: GetRequest = config::parse(self.body)?;
         let is_single = !request.is_batch() && request.max_bytes == 0;
         let is_valid = is_single && !request.is_empty() && !request.is_contradictory();
@@ -45,7 +45,7 @@ impl Api<'_> {
         let block = if request.no_hdr {
             Vec::new()
         } else {
-            headers::of_record(&record, &[])
+            headers::block_of_record(&record, &[])
         };
         for (name, bytes) in [("hdrs", &block[..]), ("data", &record.body)] {
             if !bytes.is_empty() {
@@ -57,7 +57,7 @@ impl Api<'_> {
 
     /// Sends the messages to `reply`.
     pub(super) async fn direct_get(&self, stream: &str, subject: &str, reply: &str) -> Result<(), NotSent> {
-        let stream = self.streams.visible(stream)?;
+        let stream = self.streams.open_visible(stream)?;
         if stream.allows_direct() != Some(true) {
             return Err(NotSent::NoResponders);
         }
@@ -71,7 +71,7 @@ impl Api<'_> {
             let mut message = if request.no_hdr {
                 Vec::new()
             } else {
-                headers::with_place(record, offset, added)
+                headers::with_stream_position(record, offset, added)
             };
             let header_bytes = message.len();
             message.extend_from_slice(&record.body);
@@ -83,19 +83,19 @@ impl Api<'_> {
             return Ok(());
         }
         let batch = stream.get_batch(&request, |offset, record, at| {
-            send(offset, record, &progress(&at));
+            send(offset, record, &progress_headers(&at));
         });
         let at = Box::pin(batch).await?;
-        let mut end = headers::status("204 EOB", &progress(&at));
+        let mut end = headers::status_block("204 EOB", &progress_headers(&at));
         if let Some(up_to) = at.up_to {
-            end = headers::with(end, &[("Nats-UpTo-Sequence", &up_to)]);
+            end = headers::with_headers(end, &[("Nats-UpTo-Sequence", &up_to)]);
         }
         self.jetstream.answer(reply, end.len(), &end);
         Ok(())
     }
 }
 
-fn progress(at: &Progress) -> [(&str, &dyn std::fmt::Display); 2] {
+fn progress_headers(at: &Progress) -> [(&str, &dyn std::fmt::Display); 2] {
     [
         ("Nats-Num-Pending", &at.remaining),
         ("Nats-Last-Sequence", &at.last),

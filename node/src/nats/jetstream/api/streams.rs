@@ -11,7 +11,7 @@ use super::{Api, ApiResult, page, with_versions};
 
 /// Limits the details in one stream description: the number of subjects listed, and the number of sequences that are
 /// searched for gaps.
-const DETAILS: usize = 100_000;
+const MAX_DETAIL_ITEMS: usize = 100_000;
 /// Maximum size of a page of subjects, in bytes. Clients ask for further pages until they have all subjects.
 const SUBJECTS_BYTES: usize = 16 << 20;
 
@@ -79,7 +79,7 @@ impl Api<'_> {
     }
 
     pub(super) async fn stream_info(&self, name: &str) -> ApiResult {
-        Ok(self.describe_stream(&self.streams.visible(name)?.info().await?))
+        Ok(self.describe_stream(&self.streams.open_visible(name)?.info().await?))
     }
 
     fn describe_stream(&self, info: &StreamInfo) -> Value {
@@ -109,21 +109,21 @@ impl Api<'_> {
             }
         }
         let created = time_text(Some(info.created_us));
-        let mut answer = json!({ "config": with_versions(info.config.shown()), "created": created, "state": state, "ts": self.now() });
+        let mut answer = json!({ "config": with_versions(info.config.to_client_json()), "created": created, "state": state, "ts": self.now() });
         if info.is_replicated {
-            answer["cluster"] = self.cluster_of(&info.config.name, 0);
+            answer["cluster"] = self.describe_stream_replicas(&info.config.name, 0);
         }
         answer
     }
 
     pub(super) async fn stream_details(&self, name: &str) -> ApiResult {
-        let stream = self.streams.visible(name)?;
+        let stream = self.streams.open_visible(name)?;
         let request: InfoRequest = config::parse(self.body)?;
         let mut info = self.stream_info(name).await?;
         let (mut total, mut bytes, mut subjects) = (0, 0, Map::new());
-        if let Some(filter) = config::pattern(&request.subjects_filter) {
+        if let Some(filter) = config::parse_pattern(&request.subjects_filter) {
             let listed = stream.subjects(filter, |subject, messages| {
-                if total >= request.offset && subjects.len() < DETAILS && bytes < SUBJECTS_BYTES {
+                if total >= request.offset && subjects.len() < MAX_DETAIL_ITEMS && bytes < SUBJECTS_BYTES {
                     bytes += subject.len();
                     subjects.insert(subject.to_owned(), json!(messages));
                 }
@@ -135,18 +135,18 @@ impl Api<'_> {
             info["state"]["subjects"] = subjects.into();
         }
         if request.deleted_details && info["state"]["num_deleted"].is_number() {
-            info["state"]["deleted"] = json!(stream.deleted(DETAILS));
+            info["state"]["deleted"] = json!(stream.deleted_sequences(MAX_DETAIL_ITEMS));
         }
-        info["cluster"] = self.cluster_of(name, 0);
+        info["cluster"] = self.describe_stream_replicas(name, 0);
         info["total"] = json!(total);
         info["offset"] = json!(if total > 0 { request.offset } else { 0 });
-        info["limit"] = json!(if total > 0 { DETAILS } else { 0 });
+        info["limit"] = json!(if total > 0 { MAX_DETAIL_ITEMS } else { 0 });
         Ok(info)
     }
 
     pub(super) async fn list_streams(&self, is_full: bool) -> ApiResult {
         let ListRequest { subject, offset } = config::parse(self.body)?;
-        let names = match config::pattern(&subject) {
+        let names = match config::parse_pattern(&subject) {
             None if !subject.is_empty() => Vec::new(),
             wanted => self.streams.names(wanted.as_ref()),
         };

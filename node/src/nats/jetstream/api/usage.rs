@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use wiber_broker::{
     Session,
     jetstream::API_LEVEL,
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     streams::{LEADER_TIMEOUT, Totals},
 };
 
@@ -27,7 +27,7 @@ impl JetStream {
     }
 
     /// Describes the whole cluster.
-    pub(super) fn cluster(&self) -> Value {
+    pub(super) fn describe_cluster(&self) -> Value {
         let session = &self.node.session;
         let mut cluster = json!({ "name": "wiber", "leader": session.leader_name().unwrap_or_default() });
         let replicas = session.followers().into_iter().map(|follower| {
@@ -53,8 +53,8 @@ impl JetStream {
 
     /// Returns the field `cluster` of a stream or a consumer that is configured with `copies` replicas. Tools compare the
     /// listed replicas with that number, so surplus replicas are left out, starting with those that are not current.
-    pub(super) fn cluster_of(&self, copies: usize) -> Value {
-        let mut cluster = self.cluster();
+    pub(super) fn describe_replicas(&self, copies: usize) -> Value {
+        let mut cluster = self.describe_cluster();
         if let Some(replicas) = cluster.get_mut("replicas").and_then(Value::as_array_mut) {
             replicas.sort_by_key(|replica| replica["current"] != true);
             replicas.truncate(copies.saturating_sub(1));
@@ -93,7 +93,7 @@ impl JetStream {
         usage["config"] = json!({ "max_memory": -1, "max_storage": -1, "sync_always": true });
         // Leave `cluster_size` out. With that field, the autoscaler KEDA would search for each consumer's leader, which
         // is needless because every node has the current figures.
-        usage["meta_cluster"] = self.cluster();
+        usage["meta_cluster"] = self.describe_cluster();
         usage
     }
 
@@ -130,13 +130,13 @@ impl JetStream {
 impl Api<'_> {
     /// Returns the field `cluster` of a stream, or of its consumer. If `copies` is 0, the stream's number of replicas is
     /// used.
-    pub(super) fn cluster_of(&self, stream: &str, copies: usize) -> Value {
+    pub(super) fn describe_stream_replicas(&self, stream: &str, copies: usize) -> Value {
         let copies = if copies > 0 {
             copies
         } else {
-            self.session.stream_copies(stream)
+            self.session.stream_replica_count(stream)
         };
-        self.jetstream.cluster_of(copies)
+        self.jetstream.describe_replicas(copies)
     }
 
     pub(super) fn account_info(&self) -> Value {
@@ -166,16 +166,16 @@ impl Api<'_> {
             info
         };
         let (mut detail, mut consumers) = (trimmed(self.stream_info(stream).await?), Vec::new());
-        (detail["name"], detail["cluster"]) = (json!(stream), self.cluster_of(stream, 0));
+        (detail["name"], detail["cluster"]) = (json!(stream), self.describe_stream_replicas(stream, 0));
         detail["stream_raft_group"] = json!("wiber");
         if details == Details::Consumers {
-            for name in self.streams.visible(stream)?.consumer_names()? {
+            for name in self.streams.open_visible(stream)?.consumer_names()? {
                 consumers.extend(unless_deleted(self.consumer_info(stream, &name).await)?.map(trimmed));
-                share_thread().await;
+                yield_if_slice_used().await;
             }
             detail["consumer_detail"] = consumers.into();
         }
-        share_thread().await;
+        yield_if_slice_used().await;
         Ok(detail)
     }
 }

@@ -3,20 +3,20 @@
 use std::borrow::Cow;
 
 use wiber_broker::{
-    consumers::{Grant, NatsConsumer, OfferedMessage},
+    consumers::{DeliveryGrant, NatsConsumer, OfferedMessage},
     jetstream::headers,
 };
 
 use crate::nats::op::Message;
 
-pub(super) struct Outgoing<'a> {
+pub(super) struct OutgoingDelivery<'a> {
     subject: Cow<'a, str>,
     reply: String,
     header_bytes: usize,
     body: Cow<'a, [u8]>,
 }
 
-impl<'a> Outgoing<'a> {
+impl<'a> OutgoingDelivery<'a> {
     pub(super) fn new(consumer: &NatsConsumer, offer: &OfferedMessage<'a>, headers_only: bool) -> Self {
         let OfferedMessage {
             record,
@@ -25,7 +25,7 @@ impl<'a> Outgoing<'a> {
             remaining,
         } = *offer;
         let size: headers::AddedHeaders<'_> = &[("Nats-Msg-Size", &record.body.len())];
-        let mut block = headers::of_record(record, if headers_only { size } else { &[] });
+        let mut block = headers::block_of_record(record, if headers_only { size } else { &[] });
         let header_bytes = block.len();
         let body = if block.is_empty() {
             (*record.body).into()
@@ -65,11 +65,11 @@ impl<'a> Outgoing<'a> {
 pub(super) fn ack_subject(
     (stream, consumer): (&str, &str),
     receipt_id: u64,
-    grant: Grant,
+    grant: DeliveryGrant,
     time_us: i64,
     remaining: u64,
 ) -> String {
-    let Grant {
+    let DeliveryGrant {
         offset,
         attempt,
         sequence,

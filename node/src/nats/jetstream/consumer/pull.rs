@@ -15,12 +15,12 @@ use super::PullRequest;
 use crate::nats::{op::Message, router::Router};
 
 /// A pull expires this long before its client stops listening, so that no message arrives too late.
-const EARLY: Duration = Duration::from_millis(5);
+const EARLY_EXPIRY_MARGIN: Duration = Duration::from_millis(5);
 /// The minimum heartbeat interval. Shorter intervals are raised to this value.
 const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(10);
 /// With flow control, the client must send a confirmation each time that it has handled this many bytes. Deliveries
 /// pause when twice this many bytes are unconfirmed.
-const FLOW_BYTES: usize = 1 << 20;
+const FLOW_CONTROL_WINDOW_BYTES: usize = 1 << 20;
 
 /// How many more messages and bytes a request may receive.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ impl Budget {
 }
 
 /// The flow control of a push consumer.
-pub(super) struct Flow {
+pub(super) struct FlowControl {
     /// The start of the subject for flow-control confirmations. The next confirmation's subject is this prefix followed
     /// by `number`.
     prefix: String,
@@ -77,7 +77,7 @@ pub(super) struct Pull {
     /// For a push consumer: `(queue group, whether other nodes know the consumer)`. The queue group may be empty.
     /// `None` for a pull.
     pub group: Option<(String, bool)>,
-    pub flow: Option<Flow>,
+    pub flow: Option<FlowControl>,
     /// The request's sequence number: the value of [`super::pulls::Pulls::added`] before this request was added.
     pub serial: u64,
     /// The user's restriction to some subjects of the stream, if there is one.
@@ -97,14 +97,14 @@ impl Pull {
         Self {
             reply: reply.to_owned(),
             budget: Budget {
-                messages: request.messages(),
+                messages: request.batch_size(),
                 bytes: usize::try_from(request.max_bytes).ok().filter(|bytes| *bytes > 0),
             },
             ends_when_empty: request.no_wait && request.expires == 0,
             no_wait: request.no_wait,
             is_fresh: true,
             is_confirmed: false,
-            expires: time(request.expires).map(|wait| received + wait - EARLY.min(wait / 10)),
+            expires: time(request.expires).map(|wait| received + wait - EARLY_EXPIRY_MARGIN.min(wait / 10)),
             heartbeat: heartbeat.map(|interval| (interval, received + interval)),
             group: None,
             flow: None,
@@ -115,7 +115,7 @@ impl Pull {
     }
 
     /// Returns the endless request of a push consumer. `flow_prefix` begins the subjects of its flow control.
-    pub(super) fn of_push(
+    pub(super) fn for_push_consumer(
         config: &ConsumerConfig,
         is_shared: bool,
         flow_prefix: String,
@@ -128,7 +128,7 @@ impl Pull {
         Self {
             heartbeat: config.heartbeat().map(|interval| (interval, now + interval)),
             group: Some((config.deliver_group.clone(), is_shared)),
-            flow: config.flow_control.then_some(Flow {
+            flow: config.flow_control.then_some(FlowControl {
                 prefix: flow_prefix,
                 number: 1,
                 bytes: 0,
@@ -139,7 +139,7 @@ impl Pull {
     }
 
     /// Returns when the request expires or needs a heartbeat.
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn next_timer_at(&self) -> Option<Instant> {
         self.expires
             .into_iter()
             .chain(self.heartbeat.map(|(_, next)| next))
@@ -163,13 +163,22 @@ impl Pull {
     }
 
     /// If flow control has paused the deliveries, returns the subject on which the client must confirm.
-    pub(super) fn stalled_at(&self) -> Option<String> {
-        let flow = self.flow.as_ref().filter(|flow| flow.bytes >= 2 * FLOW_BYTES)?;
+    pub(super) fn stalled_flow_subject(&self) -> Option<String> {
+        let flow = self
+            .flow
+            .as_ref()
+            .filter(|flow| flow.bytes >= 2 * FLOW_CONTROL_WINDOW_BYTES)?;
         Some(format!("{}{}", flow.prefix, flow.number))
     }
 
-    pub(super) fn tell(&self, router: &mut Router, status: &str, reply: &str, headers: AddedHeaders<'_>) {
-        let block = headers::status(status, headers);
+    pub(super) fn send_status(
+        &self,
+        router: &mut Router,
+        status: &str,
+        reply: &str,
+        headers: AddedHeaders<'_>,
+    ) {
+        let block = headers::status_block(status, headers);
         let message = Message {
             subject: &self.reply,
             reply,
@@ -182,7 +191,7 @@ impl Pull {
     /// Ends the request with a status message that says how much of the request was not delivered.
     pub(super) fn end(&self, router: &mut Router, status: &str) {
         let Budget { messages, bytes } = self.budget;
-        self.tell(
+        self.send_status(
             router,
             status,
             "",
@@ -198,11 +207,11 @@ impl Pull {
         if let Some(flow) = self
             .flow
             .as_mut()
-            .filter(|flow| flow.bytes >= FLOW_BYTES && flow.requested.is_none())
+            .filter(|flow| flow.bytes >= FLOW_CONTROL_WINDOW_BYTES && flow.requested.is_none())
         {
             flow.requested = Some(flow.bytes);
             let subject = format!("{}{}", flow.prefix, flow.number);
-            self.tell(router, "100 FlowControl Request", &subject, &[]);
+            self.send_status(router, "100 FlowControl Request", &subject, &[]);
         }
     }
 }

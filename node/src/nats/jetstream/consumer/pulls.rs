@@ -53,7 +53,7 @@ impl Pulls {
         self.waiting.retain_mut(|pull| {
             let checked = pull.limit.as_mut().map_or(Ok(()), |limit| limit.check(config));
             checked
-                .map_err(|error| pull.tell(router, &format!("403 {error}"), "", &[]))
+                .map_err(|error| pull.send_status(router, &format!("403 {error}"), "", &[]))
                 .is_ok()
         });
     }
@@ -70,7 +70,7 @@ impl Pulls {
             match pull.backlog(router) {
                 None => return false,
                 Some(MAX_BACKLOG..) => is_congested = true,
-                Some(_) if pull.stalled_at().is_some() => {}
+                Some(_) if pull.stalled_flow_subject().is_some() => {}
                 Some(_) => messages = messages.saturating_add(pull.budget.messages),
             }
             true
@@ -100,7 +100,12 @@ impl Pulls {
 
     /// Returns how many of `count` messages the waiting requests can receive. `size` returns the size of the message at
     /// a position. If the first message is too large for every request, ends the requests.
-    pub(super) fn fit(&mut self, router: &mut Router, count: usize, size: impl Fn(usize) -> usize) -> usize {
+    pub(super) fn count_accepted_messages(
+        &mut self,
+        router: &mut Router,
+        count: usize,
+        size: impl Fn(usize) -> usize,
+    ) -> usize {
         let mut budgets: VecDeque<Budget> = self.waiting.iter().map(|pull| pull.budget).collect();
         let mut taken = 0;
         while taken < count
@@ -121,7 +126,7 @@ impl Pulls {
 
     /// Calls `serve` with only the older requests: those that are still waiting and were among the first `added`
     /// requests ever added.
-    pub(super) fn with_first<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn with_oldest_requests<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {
             (self.waiting, later) = self.waiting.drain(..).partition(|pull| pull.serial < added);
@@ -186,16 +191,16 @@ impl Pulls {
         let unsure = serials
             .filter(|serial| (current_for..added).contains(serial))
             .min();
-        self.end_impatient(router, unsure.unwrap_or(added), "404 No Messages");
+        self.end_no_wait_requests(router, unsure.unwrap_or(added), "404 No Messages");
         unsure.is_none()
     }
 
     /// Ends each non-waiting request among the first `added` requests.
-    pub(super) fn end_impatient(&mut self, router: &mut Router, added: u64, status: &str) {
+    pub(super) fn end_no_wait_requests(&mut self, router: &mut Router, added: u64, status: &str) {
         self.waiting.retain(|pull| {
             let ends = pull.ends_when_empty && pull.serial < added;
             if ends {
-                pull.tell(router, status, "", &[]);
+                pull.send_status(router, status, "", &[]);
             }
             !ends
         });
@@ -203,13 +208,13 @@ impl Pulls {
 
     pub(super) fn end(&mut self, router: &mut Router, reason: PullEndReason) {
         if reason == PullEndReason::Failure {
-            return self.end_impatient(router, u64::MAX, "503");
+            return self.end_no_wait_requests(router, u64::MAX, "503");
         }
         self.is_closed |= reason == PullEndReason::Deletion;
         self.unbind();
         for pull in self.waiting.drain(..) {
             if self.is_closed {
-                pull.tell(router, "409 Consumer Deleted", "", &[]);
+                pull.send_status(router, "409 Consumer Deleted", "", &[]);
             } else {
                 pull.end(router, "409 Server Shutdown");
             }
@@ -217,7 +222,7 @@ impl Pulls {
     }
 
     /// Handles the client's flow-control confirmation with this number.
-    pub(super) fn confirm(&mut self, router: &mut Router, number: u64) {
+    pub(super) fn confirm_flow_control(&mut self, router: &mut Router, number: u64) {
         for pull in &mut self.waiting {
             if let Some(flow) = pull.flow.as_mut().filter(|flow| flow.number == number)
                 && let Some(confirmed) = flow.requested.take()
@@ -247,16 +252,16 @@ impl Pulls {
             };
             *next = now + *interval;
             if let Some((deliveries, offset)) = delivered {
-                let stalled = pull.stalled_at();
+                let stalled = pull.stalled_flow_subject();
                 let mut headers: Vec<(_, &dyn std::fmt::Display)> =
                     vec![("Nats-Last-Consumer", &deliveries), ("Nats-Last-Stream", &offset)];
                 if let Some(subject) = &stalled {
                     headers.push(("Nats-Consumer-Stalled", subject));
                 }
-                pull.tell(router, "100 Idle Heartbeat", "", &headers);
+                pull.send_status(router, "100 Idle Heartbeat", "", &headers);
             }
             pull.backlog(router).is_some()
         });
-        self.waiting.iter().filter_map(Pull::due).min()
+        self.waiting.iter().filter_map(Pull::next_timer_at).min()
     }
 }

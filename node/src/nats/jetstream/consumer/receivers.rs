@@ -14,14 +14,14 @@ use wiber_broker::{
     jetstream::config::ConsumerConfig,
 };
 
-use super::{PullRequest, outgoing::Outgoing, pull::Pull, pulls::Pulls};
+use super::{PullRequest, outgoing::OutgoingDelivery, pull::Pull, pulls::Pulls};
 use crate::nats::{
     jetstream::JetStream,
     router::{Router, Watch},
 };
 
 /// The requests that wait on this node for one consumer's messages.
-pub(in crate::nats) struct Waiting {
+pub(in crate::nats) struct WaitingPulls {
     jetstream: Arc<JetStream>,
     /// Lock order: take this lock before the router's lock.
     inner: Mutex<Inner>,
@@ -38,7 +38,7 @@ struct Inner {
     watch: Option<Watch>,
 }
 
-impl Waiting {
+impl WaitingPulls {
     pub(super) fn new(jetstream: Arc<JetStream>) -> Self {
         Self {
             jetstream,
@@ -47,11 +47,11 @@ impl Waiting {
         }
     }
 
-    fn of(consumer: &NatsConsumer) -> &Self {
+    fn from_consumer(consumer: &NatsConsumer) -> &Self {
         consumer.receivers().expect("this port makes all receivers")
     }
 
-    fn with<T>(&self, change: impl FnOnce(&mut Inner, &mut Router) -> T) -> T {
+    fn with_locks<T>(&self, change: impl FnOnce(&mut Inner, &mut Router) -> T) -> T {
         change(&mut self.inner.lock(), &mut self.jetstream.hub.router.lock())
     }
 
@@ -66,7 +66,7 @@ impl Waiting {
         is_current: bool,
     ) -> Result<(), String> {
         let (own, config) = (
-            Self::of(consumer),
+            Self::from_consumer(consumer),
             consumer.config().ok_or("409 Consumer Deleted")?,
         );
         request.check(&config)?;
@@ -90,26 +90,27 @@ impl Waiting {
     }
 
     /// Handles the confirmation of flow control with this number.
-    pub(super) fn confirm(consumer: &NatsConsumer, number: u64) {
-        Self::of(consumer).with(|inner, router| inner.pulls.confirm(router, number));
+    pub(super) fn confirm_flow_control(consumer: &NatsConsumer, number: u64) {
+        Self::from_consumer(consumer)
+            .with_locks(|inner, router| inner.pulls.confirm_flow_control(router, number));
         consumer.demand_signal().notify_one();
     }
 
     fn add(&self, consumer: &NatsConsumer, inner: &mut Inner, pull: Pull) {
         if pull
-            .due()
+            .next_timer_at()
             .is_some_and(|due| inner.tick_at.is_none_or(|tick_at| due < tick_at))
         {
             self.has_timers.notify_one();
         }
         inner.pulls.add(pull);
-        consumer.note_pull();
+        consumer.notify_pull();
     }
 
     /// Ends the expired pulls and sends heartbeats. Returns when to call it again.
     fn tick(&self, consumer: &NatsConsumer) -> Option<Instant> {
-        let delivered = consumer.heartbeat(self.jetstream.node.standing.is_current());
-        self.with(|inner, router| {
+        let delivered = consumer.heartbeat_position(self.jetstream.node.standing.is_current());
+        self.with_locks(|inner, router| {
             let before = inner.pulls.len();
             inner.tick_at = inner.pulls.tick(router, Instant::now(), delivered);
             if inner.config.is_push() && inner.pulls.len() < before {
@@ -122,7 +123,7 @@ impl Waiting {
     }
 }
 
-impl Receivers for Waiting {
+impl Receivers for WaitingPulls {
     fn run<'a>(&'a self, consumer: &'a NatsConsumer) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             loop {
@@ -136,7 +137,7 @@ impl Receivers for Waiting {
 
     fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> ReceiverDemand<'_> {
         let (subscribed, is_shared) = (self.jetstream.hub.subscribed.notified(), !consumer.is_local());
-        self.with(|inner, router| {
+        self.with_locks(|inner, router| {
             if !Arc::ptr_eq(&inner.config, config) {
                 inner.config = config.clone();
                 // Drop the current push subscription, because the new configuration may have another delivery subject.
@@ -154,7 +155,7 @@ impl Receivers for Waiting {
                 return ReceiverDemand::Unbound(subscribed);
             }
             let (stream, name) = consumer.names();
-            let pull = Pull::of_push(
+            let pull = Pull::for_push_consumer(
                 config,
                 is_shared,
                 format!("$JS.FC.{stream}.{name}."),
@@ -166,23 +167,25 @@ impl Receivers for Waiting {
     }
 
     fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize {
-        self.with(|Inner { pulls, config, .. }, router| {
+        self.with_locks(|Inner { pulls, config, .. }, router| {
             let size = |at| {
-                Outgoing::new(consumer, &offers[at], config.headers_only)
+                OutgoingDelivery::new(consumer, &offers[at], config.headers_only)
                     .message()
                     .size_bytes()
             };
-            pulls.with_first(added, |pulls| pulls.fit(router, offers.len(), size))
+            pulls.with_oldest_requests(added, |pulls| {
+                pulls.count_accepted_messages(router, offers.len(), size)
+            })
         })
     }
 
     fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[OfferedMessage<'_>]) -> usize {
         let now = Instant::now();
-        self.with(|Inner { pulls, config, .. }, router| {
-            pulls.with_first(added, |pulls| {
+        self.with_locks(|Inner { pulls, config, .. }, router| {
+            pulls.with_oldest_requests(added, |pulls| {
                 let messages = offers
                     .iter()
-                    .map(|offer| Outgoing::new(consumer, offer, config.headers_only));
+                    .map(|offer| OutgoingDelivery::new(consumer, offer, config.headers_only));
                 messages
                     .take_while(|outgoing| pulls.send(router, &outgoing.message(), now))
                     .count()
@@ -191,11 +194,11 @@ impl Receivers for Waiting {
     }
 
     fn end_empty(&self, added: u64, current_for: u64) -> bool {
-        self.with(|inner, router| inner.pulls.end_empty(router, added, current_for))
+        self.with_locks(|inner, router| inner.pulls.end_empty(router, added, current_for))
     }
 
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>) {
-        self.with(|inner, router| {
+        self.with_locks(|inner, router| {
             if let Some(old) = inner.watch.take() {
                 router.unwatch(&old);
             }
@@ -205,7 +208,7 @@ impl Receivers for Waiting {
     }
 
     fn count_pulls(&self) -> usize {
-        self.with(|inner, router| {
+        self.with_locks(|inner, router| {
             if inner.config.is_push() {
                 return 0;
             }
@@ -215,10 +218,10 @@ impl Receivers for Waiting {
     }
 
     fn forget_abandoned(&self) -> bool {
-        self.with(|inner, router| inner.pulls.forget_abandoned(router))
+        self.with_locks(|inner, router| inner.pulls.forget_abandoned(router))
     }
 
     fn end(&self, reason: PullEndReason) {
-        self.with(|inner, router| inner.pulls.end(router, reason));
+        self.with_locks(|inner, router| inner.pulls.end(router, reason));
     }
 }

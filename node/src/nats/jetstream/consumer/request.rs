@@ -52,7 +52,7 @@ impl PullRequest {
         let exceeds = |asked: u64, max: i64| u64::try_from(max).is_ok_and(|max| max > 0 && asked > max);
         Err(if config.is_push() {
             "409 Consumer is push based".to_owned()
-        } else if exceeds(self.messages(), config.max_batch) {
+        } else if exceeds(self.batch_size(), config.max_batch) {
             format!("409 Exceeded MaxRequestBatch of {}", config.max_batch)
         } else if exceeds(self.expires, config.max_expires) {
             format!(
@@ -66,7 +66,7 @@ impl PullRequest {
         })
     }
 
-    pub(super) fn messages(&self) -> u64 {
+    pub(super) fn batch_size(&self) -> u64 {
         self.batch.max(1).unsigned_abs()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_broker::{
     Broker,
-    consumers::{Grant, ReceiverDemand},
+    consumers::{DeliveryGrant, ReceiverDemand},
     jetstream::{
         acks::{self, AckSubject},
         config,
@@ -22,14 +22,14 @@ use crate::nats::{
 };
 
 /// A client that has subscribed to `a` with the id 1 and to `b` with the id 2.
-struct Case {
+struct PullFixture {
     router: Router,
     outbox: Arc<Outbox>,
     pulls: Pulls,
     start: Instant,
 }
 
-impl Case {
+impl PullFixture {
     fn new() -> Self {
         let mut router = Router::new(Arc::default());
         let (id, outbox) = router.add_client();
@@ -99,7 +99,7 @@ impl Case {
 
 #[test]
 fn pulls_take_turns_and_one_without_a_listener_gets_nothing() {
-    let mut case = Case::new();
+    let mut case = PullFixture::new();
     for (reply, batch) in [("gone", "9"), ("a", "3"), ("b", "1")] {
         case.pull(reply, batch);
     }
@@ -113,7 +113,7 @@ fn pulls_take_turns_and_one_without_a_listener_gets_nothing() {
 
 #[test]
 fn a_pull_that_began_after_the_request_gets_none_of_its_messages() {
-    let mut case = Case::new();
+    let mut case = PullFixture::new();
     case.pull("a", "1");
     let added = case.pulls.added;
     case.pull("b", "1");
@@ -123,7 +123,7 @@ fn a_pull_that_began_after_the_request_gets_none_of_its_messages() {
         header_bytes: 0,
         body: b"",
     };
-    case.pulls.with_first(added, |pulls| {
+    case.pulls.with_oldest_requests(added, |pulls| {
         assert_eq!(
             [(); 2].map(|()| pulls.send(&mut case.router, &message, case.start)),
             [true, false]
@@ -135,30 +135,30 @@ fn a_pull_that_began_after_the_request_gets_none_of_its_messages() {
 
 #[test]
 fn only_the_messages_that_fit_are_requested() {
-    let mut case = Case::new();
+    let mut case = PullFixture::new();
     case.pull("a", r#"{"batch":9,"max_bytes":25}"#);
-    assert_eq!(case.pulls.fit(&mut case.router, 9, |_| 10), 2);
+    assert_eq!(case.pulls.count_accepted_messages(&mut case.router, 9, |_| 10), 2);
     assert!(case.send(10) && case.send(10));
-    assert_eq!(case.pulls.fit(&mut case.router, 7, |_| 10), 0);
+    assert_eq!(case.pulls.count_accepted_messages(&mut case.router, 7, |_| 10), 0);
     assert_eq!(case.received()[2..], ["409 Message Size Exceeds MaxBytes"]);
 }
 
 #[test]
 fn a_pull_that_does_not_wait_outlives_a_search_that_began_before_it() {
-    let mut case = Case::new();
+    let mut case = PullFixture::new();
     let before = case.pulls.added;
     case.pull("a", r#"{"no_wait":true}"#);
     case.pulls
-        .end_impatient(&mut case.router, before, "404 No Messages");
+        .end_no_wait_requests(&mut case.router, before, "404 No Messages");
     assert_eq!(case.pulls.len(), 1);
     case.pulls
-        .end_impatient(&mut case.router, before + 1, "404 No Messages");
+        .end_no_wait_requests(&mut case.router, before + 1, "404 No Messages");
     assert_eq!(case.received(), ["404 No Messages"]);
 }
 
 #[test]
 fn a_pull_ends_before_its_client_gives_up_and_gets_no_heartbeat_without_a_leader() {
-    let mut case = Case::new();
+    let mut case = PullFixture::new();
     case.pull("a", r#"{"expires":1000000000,"idle_heartbeat":400000000}"#);
     let mut tick = |ms, delivered| {
         let next = case.pulls.tick(
@@ -177,21 +177,25 @@ fn a_pull_ends_before_its_client_gives_up_and_gets_no_heartbeat_without_a_leader
 
 #[test]
 fn flow_control_pauses_until_the_client_confirms() {
-    let mut case = Case::new();
+    let mut case = PullFixture::new();
     let config = config::parse(br#"{"deliver_subject":"a","flow_control":true}"#).unwrap();
-    case.pulls
-        .add(Pull::of_push(&config, true, "flow.".to_owned(), case.start));
+    case.pulls.add(Pull::for_push_consumer(
+        &config,
+        true,
+        "flow.".to_owned(),
+        case.start,
+    ));
     assert!(case.send(1 << 20) && case.send(1 << 20));
     assert_eq!(case.received()[1], "100 FlowControl Request");
-    case.pulls.confirm(&mut case.router, 2);
+    case.pulls.confirm_flow_control(&mut case.router, 2);
     assert_eq!(case.demand(), 0);
-    case.pulls.confirm(&mut case.router, 1);
+    case.pulls.confirm_flow_control(&mut case.router, 1);
     assert_eq!(case.demand(), 100);
 }
 
 #[test]
 fn an_acknowledgement_names_the_delivered_message() {
-    let grant = Grant {
+    let grant = DeliveryGrant {
         offset: 7,
         attempt: 2,
         sequence: 9,

@@ -15,7 +15,7 @@ pub(super) struct RequestQueue {
 }
 
 fn can_wait(step: &QueuedRequest) -> bool {
-    matches!(step, QueuedRequest::Batch(batch) if batch.can_wait())
+    matches!(step, QueuedRequest::Batch(batch) if batch.has_only_unanswered_acks())
 }
 
 impl RequestQueue {

@@ -19,7 +19,7 @@ pub(super) struct Scope {
 impl Scope {
     /// Returns the scope of the API request whose subject after `$JS.API.` is `name`. Returns `None` for a pull: later
     /// messages must not wait for a pull, because the pull may be waiting for them.
-    pub(super) fn of(name: &str) -> Option<Self> {
+    pub(super) fn from_api_subject(name: &str) -> Option<Self> {
         let parts: Vec<&str> = name.splitn(5, '.').collect();
         let (stream, verb) = match parts[..] {
             ["CONSUMER", "MSG", ..] => return None,
@@ -44,11 +44,11 @@ impl Scope {
 
 /// The requests that may have no answer yet, the oldest first. The pipeline's queue bounds their number.
 #[derive(Default)]
-pub(super) struct Unanswered(VecDeque<(Scope, oneshot::Receiver<()>)>);
+pub(super) struct UnansweredRequests(VecDeque<(Scope, oneshot::Receiver<()>)>);
 
-impl Unanswered {
+impl UnansweredRequests {
     /// Adds a request to the list. The caller must drop the returned sender when the request is answered.
-    pub(super) fn note(&mut self, scope: Scope) -> oneshot::Sender<()> {
+    pub(super) fn register_request(&mut self, scope: Scope) -> oneshot::Sender<()> {
         self.forget_answered();
         let (done, answered) = oneshot::channel();
         self.0.push_back((scope, answered));
@@ -56,10 +56,10 @@ impl Unanswered {
     }
 
     /// Waits for the answers to the requests that `batch` must not overtake.
-    pub(super) async fn precede(&mut self, batch: &Batch) {
+    pub(super) async fn await_requests_before(&mut self, batch: &Batch) {
         self.forget_answered();
         let last = self.0.iter().rposition(|(scope, _)| {
-            (scope.stream.as_ref()).is_none_or(|stream| batch.concerns(stream, scope.subject.as_deref()))
+            (scope.stream.as_ref()).is_none_or(|stream| batch.may_change(stream, scope.subject.as_deref()))
         });
         let last = last.and_then(|last| self.0.drain(..=last).next_back());
         if let Some((_, answered)) = last {

@@ -4,30 +4,33 @@ use wiber_protocol::{job::FLOWS_FORMAT, jobs::JobState};
 
 use crate::{
     State,
-    delayed::Due,
-    invariant::{Checked, Invariant},
-    jobs::{Card, Child, Join, Phase, Slot, StepStage},
+    delayed::DueTime,
+    invariant::{CheckResult, Invariant},
+    jobs::{Card, Child, Join, ParentPhase, Slot, StepStage},
 };
 
 impl State {
     /// Checks the cards of all queues. Skips a queue while its cards are still being updated after records were deleted
     /// or its group was moved to another offset.
-    pub(crate) fn check_cards(&self) -> Checked {
-        for number in self.jobs.open_numbers() {
+    pub(crate) fn check_cards(&self) -> CheckResult {
+        for number in self.jobs.live_register_numbers() {
             let register = self.jobs.register(number);
-            if register.is_busy() || self.sweeps.is_deleting(&register.queue) || !self.has_all_records() {
+            if register.has_cleanup_left()
+                || self.sweeps.is_deleting(&register.queue)
+                || !self.has_all_records()
+            {
                 continue;
             }
             for (slot, card) in self
                 .jobs
                 .cards
-                .within(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
+                .cards_in_range(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
             {
                 if !(self.agrees_with_group(number, slot, &card)
-                    && self.respects_name(number, &card)
-                    && self.sleeps_rightly(number, slot, &card))
+                    && self.respects_unique_name(number, &card)
+                    && self.is_sleep_consistent(number, slot, &card))
                 {
-                    let standing = self.standing(number, slot, Some(&card), self.clock_ms);
+                    let standing = self.job_status_and_listing(number, slot, Some(&card), self.clock_ms);
                     return Invariant::JobStates.require(
                         false,
                         &[&register.queue, &format!("{slot:?} {card:?} {standing:?}")],
@@ -45,7 +48,7 @@ impl State {
 
     /// Checks that a sleeping job waits for an event that can still happen. If the card is kept for the job's parent,
     /// also checks that the parent's join exists.
-    fn sleeps_rightly(&self, number: u64, slot: Slot, card: &Card) -> bool {
+    fn is_sleep_consistent(&self, number: u64, slot: Slot, card: &Card) -> bool {
         let sleeps = slot
             .offset()
             .and_then(|offset| self.open_job(number, offset, self.clock_ms))
@@ -70,12 +73,12 @@ impl State {
             .filter(|card| card.steps.iter().any(|step| step.join() == Some(id)))
             .map(|card| card.state())
         {
-            None => Phase::Removed,
-            Some(None | Some(JobState::Dead)) => Phase::Open,
-            Some(_) => Phase::Ended,
+            None => ParentPhase::Removed,
+            Some(None | Some(JobState::Dead)) => ParentPhase::Open,
+            Some(_) => ParentPhase::Ended,
         };
         let agrees = |(position, child): (u64, Child)| match self.jobs.card_of_child(id, (position, child)) {
-            None => child.end.is_some() || self.jobs.first_busy().is_some(),
+            None => child.end.is_some() || self.jobs.first_busy_register().is_some(),
             Some(card) => {
                 (join.is_final()
                     || join.task.is_some_and(|task| task.next <= position)
@@ -88,12 +91,13 @@ impl State {
         };
         join.phase == phase
             && (!join.outcome.is_blamed || (join.is_listed && !join.is_detached))
-            && (phase != Phase::Removed || join.task.is_some())
+            && (phase != ParentPhase::Removed || join.task.is_some())
             && self.jobs.joins.children(id, 0).all(agrees)
     }
 
     fn agrees_with_group(&self, number: u64, slot: Slot, card: &Card) -> bool {
-        let Some((status, open)) = self.standing(number, slot, Some(card), self.clock_ms) else {
+        let Some((status, open)) = self.job_status_and_listing(number, slot, Some(card), self.clock_ms)
+        else {
             return false;
         };
         match card.state() {
@@ -101,17 +105,18 @@ impl State {
             None if slot.offset().is_some() => open.is_some(),
             None => {
                 let waiting = self.delayed.get(&self.jobs.register(number).queue, &card.id);
-                waiting.is_some_and(|waiting| !card.is_held() || waiting.due == Due::NEVER)
+                waiting.is_some_and(|waiting| !card.is_held() || waiting.due == DueTime::NEVER)
             }
         }
     }
 
     /// Checks that exactly one job with the card's unique name may run, and that at most one other job waits for it. Jobs
     /// with one key can share the name, see `is_name_taken`.
-    fn respects_name(&self, number: u64, card: &Card) -> bool {
+    fn respects_unique_name(&self, number: u64, card: &Card) -> bool {
         card.claimed_name().is_none_or(|name| {
-            let (held, free): (Vec<_>, Vec<_>) =
-                self.claimants(number, name).partition(|(_, card)| card.is_held());
+            let (held, free): (Vec<_>, Vec<_>) = self
+                .unique_name_holders(number, name)
+                .partition(|(_, card)| card.is_held());
             let register = self.jobs.register(number);
             let stored = free
                 .iter()

@@ -2,7 +2,7 @@
 //! the dead children when their parent is retried. A parent sends its list of children in one or more *pieces*.
 //!
 //! A child is identified by its position in the list, so a parent that runs again does not store it twice. Every job
-//! ends through `set_end` or the removal of its card, and both paths update the parent's join. So the parent is woken
+//! ends through `record_job_end` or the removal of its card, and both paths update the parent's join. So the parent is woken
 //! no matter how its children end.
 //!
 //! A parent can have a million children. So work on all children is a *task*, which is spread over several log
@@ -18,31 +18,31 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkAction, WorkOutcome},
 };
 
-use super::steps::{Plan, print_of, refuse_if};
+use super::steps::{StepPlan, record_fingerprint, refuse_if};
 use crate::{
     Key, State,
-    jobs::{Card, Child, Join, JoinTask, ParentLink, Phase, Slot, StepStage},
+    jobs::{Card, Child, Join, JoinTask, ParentLink, ParentPhase, Slot, StepStage},
     mutant::{self, Mutant},
-    sweeps::small_records,
+    sweeps::purgeable_per_entry,
 };
 
 /// How long a task on a join's children pauses if a queue has reached a limit and cannot cancel or retry a child.
-const PAUSE_MS: u64 = 1_000;
+const JOIN_TASK_PAUSE_MS: u64 = 1_000;
 
-fn level_of(card: &Card) -> u8 {
+fn nesting_level(card: &Card) -> u8 {
     card.parent.map_or(0, |link| link.level)
 }
 
 impl State {
     /// Checks one piece of a parent's list of children. The piece starts with `known`, the hashes of children that are
     /// already stored, which must match those children. `messages` are the new children that follow.
-    pub(super) fn plan_piece<'a>(
+    pub(super) fn plan_child_list_piece<'a>(
         &self,
         parent: &Card,
         (id, piece): (u64, Piece),
         known: &[u32],
         messages: &'a [Record],
-    ) -> Result<Plan<'a>, StepRefusal> {
+    ) -> Result<StepPlan<'a>, StepRefusal> {
         let joins = &self.jobs.joins;
         let join = joins.get(id).unwrap_or(Join {
             is_detached: piece.is_detached,
@@ -52,12 +52,15 @@ impl State {
         let stored = total.checked_sub(first).ok_or(StepRefusal::Gap)?;
         let (repeated, new) = messages.split_at(messages.len().min(stored.try_into().unwrap_or(usize::MAX)));
         let (prints, end) = (
-            known.iter().copied().chain(repeated.iter().map(print_of)),
+            known
+                .iter()
+                .copied()
+                .chain(repeated.iter().map(record_fingerprint)),
             first + messages.len() as u64,
         );
         let differs = prints
             .zip(joins.children(id, piece.from))
-            .any(|(print, (_, child))| ![print, Child::ANY_PRINT].contains(&child.print))
+            .any(|(print, (_, child))| ![print, Child::ANY_FINGERPRINT].contains(&child.print))
             || (join.is_listed && end > total)
             || (!piece.has_more && end < total)
             || join.is_detached != piece.is_detached;
@@ -65,14 +68,14 @@ impl State {
 
         refuse_if(end > MAX_CHILDREN, StepRefusal::TooManyChildren)?;
         if !new.is_empty() {
-            refuse_if(level_of(parent) >= MAX_LEVELS, StepRefusal::TooDeep)?;
+            refuse_if(nesting_level(parent) >= MAX_LEVELS, StepRefusal::TooDeep)?;
             refuse_if(
-                joins.open_children() + new.len() as u64 > MAX_OPEN_CHILDREN,
+                joins.open_child_count() + new.len() as u64 > MAX_OPEN_CHILDREN,
                 StepRefusal::TooManyOpenChildren,
             )?;
         }
         let mut added: Vec<_> = (repeated.len()..).zip(new).collect();
-        if join.renews() {
+        if join.stores_children_again() {
             let listed = repeated.iter().enumerate().zip(joins.children(id, first));
             added.extend(
                 listed.filter_map(|(message, child)| self.lacks_result(id, child).then_some(message)),
@@ -95,23 +98,24 @@ impl State {
                 StepRefusal::ChildInOrder,
             )?;
         }
-        let ends = !piece.has_more && (piece.is_detached || (added.is_empty() && join.has_all_ends()));
-        Ok(Plan {
+        let ends =
+            !piece.has_more && (piece.is_detached || (added.is_empty() && join.have_all_children_ended()));
+        Ok(StepPlan {
             stage: Some(StepStage::Join { id }),
             ends,
             overdue_ms: 0,
             sleeps_until_ms: (!piece.has_more && !ends).then_some(u64::MAX),
             messages: added,
             first_position: first,
-            renews: join.renews(),
+            renews: join.stores_children_again(),
         })
     }
 
-    pub(super) fn store_piece(
+    pub(super) fn store_child_list_piece(
         &mut self,
         (number, slot, parent): (u64, Slot, &Card),
         (id, piece): (u64, Piece),
-        plan: &Plan<'_>,
+        plan: &StepPlan<'_>,
         outcomes: &mut [PublishOutcome],
     ) {
         if self.jobs.joins.get(id).is_none() {
@@ -126,7 +130,7 @@ impl State {
             let link = ParentLink {
                 join: id,
                 position: plan.first_position + at as u64,
-                level: level_of(parent) + 1,
+                level: nesting_level(parent) + 1,
                 is_kept: !piece.is_detached,
             };
             outcomes[at] = self.store_child(link, record, plan.renews);
@@ -134,8 +138,8 @@ impl State {
         self.jobs.joins.edit(id, |join| {
             (join.is_listed, join.is_complete) = (join.is_listed || !piece.has_more, plan.ends);
             join.outcome.is_blamed &= piece.has_more;
-            if plan.sleeps_until_ms.is_some() && join.has_all_ends() {
-                join.conclude();
+            if plan.sleeps_until_ms.is_some() && join.have_all_children_ended() {
+                join.schedule_final_task();
             }
         });
     }
@@ -145,10 +149,10 @@ impl State {
         let child = Child {
             number: self
                 .jobs
-                .number_of(&record.topic)
+                .register_number(&record.topic)
                 .expect("admission has found the child's queue"),
             offset: self.topics.next_offset(&record.topic),
-            print: print_of(record),
+            print: record_fingerprint(record),
             end: None,
             is_keyless: self.format.at_least(FLOWS_FORMAT) && record.extras().key.is_none(),
         };
@@ -164,22 +168,25 @@ impl State {
         // The child may have ended already: `store` cancels a child that the group's filter skips. Tell the join about
         // such an end, and also about a child that replaces an earlier one.
         if card.end.is_some() || renews {
-            self.jobs.tell_joins(&card);
+            self.jobs.update_joins(&card);
         }
         outcome
     }
 
     /// Returns whether storing the children in `plan` would make `keep_per_key` delete the running parent's record.
-    pub(super) fn displaces_parent(&self, op: &StepOp, plan: &Plan<'_>) -> bool {
+    pub(super) fn displaces_parent(&self, op: &StepOp, plan: &StepPlan<'_>) -> bool {
         let displaces = || {
             let topic = self.topics.get(&op.queue)?;
-            let (keep, table) = (topic.bounds().keep_per_key?, topic.table()?);
+            let (keep, table) = (topic.effective_settings().keep_per_key?, topic.table()?);
             let key = table.get(op.receipt.offset)?.key()?;
             let same = plan
                 .messages
                 .iter()
                 .filter(|(_, child)| child.topic == op.queue && child.extras().key.as_deref() == Some(key));
-            Some(same.count() as u64 > keep.saturating_sub(table.of_key(key)?.count_from(op.receipt.offset)))
+            Some(
+                same.count() as u64
+                    > keep.saturating_sub(table.offsets_of_key(key)?.count_from(op.receipt.offset)),
+            )
         };
         self.format.at_least(FLOWS_FORMAT)
             && displaces() == Some(true)
@@ -195,16 +202,16 @@ impl State {
             },
             self.now().date_ms,
         );
-        self.ask_group(origin, number, &WorkAction::Answer { receipt, verdict });
+        self.apply_group_action(origin, number, &WorkAction::Answer { receipt, verdict });
         self.jobs
             .cards
             .edit(number, Slot::Offset(receipt.offset), |card| {
-                card.end_run(AttemptOutcome::OtherChildren, date_ms);
+                card.end_attempt(AttemptOutcome::OtherChildren, date_ms);
             });
     }
 
     /// Records the current time in the join `id`, because one of its children has just ended.
-    pub(super) fn date_join(&mut self, id: u64) {
+    pub(super) fn record_child_end_time(&mut self, id: u64) {
         let date_ms = Some(self.now().date_ms);
         if self.format.at_least(FLOWS_FORMAT)
             && self.jobs.joins.get(id).is_some_and(|join| !join.is_complete)
@@ -226,7 +233,7 @@ impl State {
         let gets_order = changes.order == Some(Order::Key) && !self.consumers.get(key)?.definition.by_key();
         let number = self
             .jobs
-            .number_of(&key.topic)
+            .register_number(&key.topic)
             .filter(|_| is_checked && gets_order && key.is_queue())?;
         self.jobs
             .joins
@@ -236,12 +243,12 @@ impl State {
 
     /// Returns whether a task will cancel this child or one of its ancestors. The child must not start meanwhile.
     pub(super) fn is_about_to_cancel(&self, link: ParentLink) -> bool {
-        let has_work = self.jobs.joins.first_task().is_some() || self.jobs.first_busy().is_some();
+        let has_work = self.jobs.joins.first_task().is_some() || self.jobs.first_busy_register().is_some();
         let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
         let Some(join) = join.filter(|join| !join.is_detached && !join.is_complete) else {
             return false;
         };
-        if join.phase != Phase::Open {
+        if join.phase != ParentPhase::Open {
             return join.task.is_some_and(|task| task.next <= link.position);
         }
         let (number, offset) = join.parent;
@@ -258,8 +265,8 @@ impl State {
 
     /// Runs the due tasks that update the children of joins, within one log entry's work budget. This runs before jobs
     /// are dispatched, so a parent can start in the same commit that ends its last child.
-    pub(in crate::apply) fn tend_joins(&mut self, records: usize) {
-        let mut left = small_records() / 4 + records as u64;
+    pub(in crate::apply) fn run_join_tasks(&mut self, records: usize) {
+        let mut left = purgeable_per_entry() / 4 + records as u64;
         while left > 0
             && let Some((_, id)) = self
                 .jobs
@@ -279,14 +286,14 @@ impl State {
                 .collect();
             left -= (children.len() as u64).max(1);
             if children.is_empty() {
-                self.end_task(id, join);
+                self.finish_join_task(id, join);
                 continue;
             }
             let mut runs = children.chunk_by(|(_, a), (_, b)| a.number == b.number);
-            let task = match runs.find_map(|run| self.align(id, join, run).err()) {
+            let task = match runs.find_map(|run| self.cancel_or_retry_children(id, join, run).err()) {
                 Some(next) => JoinTask {
                     next,
-                    due_ms: self.clock_ms + PAUSE_MS,
+                    due_ms: self.clock_ms + JOIN_TASK_PAUSE_MS,
                 },
                 // Setting `due_ms` to now queues the rest of this task behind new tasks, whose `due_ms` is 0. So a
                 // long task does not delay waking other parents.
@@ -310,7 +317,12 @@ impl State {
 
     /// Cancels or retries `children` according to their parent's state. All `children` must belong to one queue. If
     /// that queue has reached a limit, returns `Err` with the position of the child at which to continue.
-    fn align(&mut self, id: u64, join: Join, children: &[(u64, Child)]) -> Result<(), u64> {
+    fn cancel_or_retry_children(
+        &mut self,
+        id: u64,
+        join: Join,
+        children: &[(u64, Child)],
+    ) -> Result<(), u64> {
         let (number, mut open) = (children[0].1.number, Vec::new());
         for &(position, child) in children {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
@@ -319,18 +331,18 @@ impl State {
             // Copy the child's current state into the join. A complete join ignores retries of its children, so its
             // copy may be stale when the join is reopened.
             if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
-                self.jobs.joins.note_end(link, card.state());
+                self.jobs.joins.record_child_end(link, card.state());
             }
             if card
                 .parent
                 .is_some_and(|link| link.is_kept != join.keeps_children())
             {
-                self.keep_child(number, Slot::Offset(child.offset), join.keeps_children());
+                self.set_kept_for_parent(number, Slot::Offset(child.offset), join.keeps_children());
             }
             match (join.phase, card.state()) {
                 _ if join.is_complete => {}
-                (Phase::Open, Some(JobState::Dead)) => {
-                    self.settle_job(
+                (ParentPhase::Open, Some(JobState::Dead)) => {
+                    self.redrive_or_drop_job(
                         Origin::default(),
                         number,
                         child.offset,
@@ -339,7 +351,9 @@ impl State {
                     )
                     .ok_or(position)?;
                 }
-                (Phase::Ended | Phase::Removed, None) if !join.is_detached => open.push(child.offset),
+                (ParentPhase::Ended | ParentPhase::Removed, None) if !join.is_detached => {
+                    open.push(child.offset)
+                }
                 _ => {}
             }
         }
@@ -350,7 +364,7 @@ impl State {
         Ok(())
     }
 
-    fn end_task(&mut self, id: u64, join: Join) {
+    fn finish_join_task(&mut self, id: u64, join: Join) {
         self.jobs.joins.edit(id, |join| join.task = None);
         let (number, offset) = join.parent;
         let sleeps_here = |card: Card| {
@@ -358,9 +372,9 @@ impl State {
                 .iter()
                 .any(|step| step.sleeps && step.join() == Some(id))
         };
-        if join.phase == Phase::Removed {
+        if join.phase == ParentPhase::Removed {
             self.jobs.joins.remove(id);
-        } else if join.has_all_ends()
+        } else if join.have_all_children_ended()
             && !self.jobs.register(number).is_closed
             && self
                 .jobs
@@ -368,9 +382,12 @@ impl State {
                 .get(number, Slot::Offset(offset))
                 .is_some_and(sleeps_here)
         {
-            self.consumers
-                .wake(&self.key_of(number), offset, self.now().with(&self.topics));
-            self.follow_jobs();
+            self.consumers.wake(
+                &self.queue_group_key(number),
+                offset,
+                self.now().into_env(&self.topics),
+            );
+            self.sync_job_cards();
         }
     }
 }

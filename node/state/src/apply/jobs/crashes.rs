@@ -14,11 +14,11 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    jobs::{Card, Crash, Slot},
+    jobs::{Card, CrashMark, Slot},
     mutant::{self, Mutant},
 };
 
-fn change_mark(card: &mut Card, change: impl FnOnce(Option<Crash>) -> Option<Crash>) {
+fn update_crash_mark(card: &mut Card, change: impl FnOnce(Option<CrashMark>) -> Option<CrashMark>) {
     if let Some(end) = &mut card.end {
         end.crash = change(end.crash);
     }
@@ -27,23 +27,23 @@ fn change_mark(card: &mut Card, change: impl FnOnce(Option<Crash>) -> Option<Cra
 impl State {
     /// Marks a job that has just died as an unreported crash. Does nothing if a worker has answered the job's last
     /// attempt.
-    pub(super) fn note_crash(&mut self, number: u64, slot: Slot) {
+    pub(super) fn mark_unreported_crash(&mut self, number: u64, slot: Slot) {
         self.jobs.cards.edit(number, slot, |card| {
             if let Some((AttemptOutcome::TimedOut | AttemptOutcome::WorkerLost, _)) =
                 card.runs.last().and_then(|run| run.end)
             {
-                change_mark(card, |_| Some(Crash::default()));
+                update_crash_mark(card, |_| Some(CrashMark::default()));
             }
         });
     }
 
     /// Returns whether a worker could claim an unreported crash in `queue` at `now_ms` of the replicated clock.
     pub fn has_due_crash(&self, queue: &str, now_ms: u64) -> bool {
-        self.due_crash(queue, now_ms).is_some()
+        self.next_claimable_crash(queue, now_ms).is_some()
     }
 
-    fn due_crash(&self, queue: &str, now_ms: u64) -> Option<(u64, Slot)> {
-        let number = self.jobs.number_of(queue)?;
+    fn next_claimable_crash(&self, queue: &str, now_ms: u64) -> Option<(u64, Slot)> {
+        let number = self.jobs.register_number(queue)?;
         Some((number, self.jobs.cards.due_crash(number, now_ms)?))
     }
 
@@ -53,28 +53,30 @@ impl State {
         } else {
             self.clock_ms + CRASH_CLAIM_MS
         };
-        let claim = |mark: Option<Crash>| {
+        let claim = |mark: Option<CrashMark>| {
             let offers = mark?.offers + 1;
-            (offers < CRASH_OFFERS).then_some(Crash { offers, due_ms })
+            (offers < CRASH_OFFERS).then_some(CrashMark { offers, due_ms })
         };
-        let letter = self.due_crash(queue, self.clock_ms).and_then(|(number, slot)| {
-            self.jobs
-                .cards
-                .edit(number, slot, |card| change_mark(card, claim))?
-                .letter
-        });
+        let letter = self
+            .next_claimable_crash(queue, self.clock_ms)
+            .and_then(|(number, slot)| {
+                self.jobs
+                    .cards
+                    .edit(number, slot, |card| update_crash_mark(card, claim))?
+                    .letter
+            });
         PublishOutcome::Work(WorkOutcome::Done(letter.unwrap_or(0)))
     }
 
-    pub(in crate::apply) fn crash_reported(&mut self, queue: &str, letter: u64) -> PublishOutcome {
-        if let Some(number) = self.jobs.number_of(queue)
+    pub(in crate::apply) fn confirm_crash_report(&mut self, queue: &str, letter: u64) -> PublishOutcome {
+        if let Some(number) = self.jobs.register_number(queue)
             && let Some(slot) = self
                 .jobs
                 .cards
-                .first_of_letters(number, letter..letter.saturating_add(1))
+                .first_slot_with_letter(number, letter..letter.saturating_add(1))
         {
             self.jobs.cards.edit(number, slot, |card| {
-                change_mark(card, |mark| mark.filter(|crash| crash.offers == 0));
+                update_crash_mark(card, |mark| mark.filter(|crash| crash.offers == 0));
             });
         }
         PublishOutcome::Work(WorkOutcome::Done(0))

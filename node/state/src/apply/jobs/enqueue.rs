@@ -14,11 +14,11 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    apply::admission::{Author, NeededCapacity},
+    apply::admission::{NeededCapacity, SendingJob},
     command::Command,
     consumers::Key,
-    delayed::Due,
-    jobs::{Cancellation, Card, Signal, Slot, UniqueClaim, digest},
+    delayed::DueTime,
+    jobs::{Cancellation, Card, Slot, UniqueClaim, WakeupHash, hash_in_register},
     mutant::{self, Mutant},
 };
 
@@ -42,16 +42,20 @@ impl State {
         claims: &mut NeededCapacity<'_>,
     ) -> Option<PublishOutcome> {
         let key = Key::queue(record.topic.clone());
-        let Some((number, group)) = self.jobs.number_of(&record.topic).zip(self.consumers.get(&key)) else {
+        let Some((number, group)) = self
+            .jobs
+            .register_number(&record.topic)
+            .zip(self.consumers.get(&key))
+        else {
             return Some(PublishOutcome::NoSuchGroup);
         };
-        if let Some(outcome) = self.first_answer(number, record, terms) {
+        if let Some(outcome) = self.repeated_enqueue_outcome(number, record, terms) {
             return Some(outcome);
         }
         if terms.priority != 0 && group.definition.by_key() {
             return Some(PublishOutcome::Job(JobOutcome::PriorityInOrder));
         }
-        let rivals = self.rivals(number, terms.unique.as_ref()?, claims.author);
+        let rivals = self.unique_name_verdict(number, terms.unique.as_ref()?, claims.author);
         if let Some(serial) = rivals.kept {
             return Some(PublishOutcome::Job(JobOutcome::Kept { serial }));
         }
@@ -75,13 +79,18 @@ impl State {
                 return Some(PublishOutcome::Work(WorkOutcome::TooManyCancelled));
             }
         }
-        (rivals.holds && record.extras().delay.is_none() && !self.claim_delayed(claims))
+        (rivals.holds && record.extras().delay.is_none() && !self.reserve_delayed_capacity(claims))
             .then_some(PublishOutcome::TooManyDelayed)
     }
 
     /// Returns the outcome for a repeated enqueue, or `None` if the cluster does not remember the job's id.
-    fn first_answer(&self, number: u64, record: &Record, terms: &Terms) -> Option<PublishOutcome> {
-        let outcome = match self.repetition(record, self.topics.get(&record.topic)) {
+    fn repeated_enqueue_outcome(
+        &self,
+        number: u64,
+        record: &Record,
+        terms: &Terms,
+    ) -> Option<PublishOutcome> {
+        let outcome = match self.duplicate_outcome(record, self.topics.get(&record.topic)) {
             of_message if terms.is_sole => return of_message,
             Some(PublishOutcome::Duplicate { offset: 0 }) => {
                 let newest = self.newest_with_id(number, &record.id);
@@ -96,7 +105,7 @@ impl State {
                 match self
                     .ids
                     .window
-                    .known_outcome(&self.to_repeat(record), self.alias_scope(&record.topic))?
+                    .known_outcome(&self.dedup_form(record), self.alias_scope(&record.topic))?
                 {
                     PublishOutcome::Duplicate { offset: serial } => JobOutcome::Kept { serial },
                     refusal => return Some(refusal),
@@ -107,10 +116,17 @@ impl State {
         Some(PublishOutcome::Job(outcome))
     }
 
-    fn rivals(&self, number: u64, unique: &Unique, author: Option<Author<'_>>) -> UniqueVerdict {
+    fn unique_name_verdict(
+        &self,
+        number: u64,
+        unique: &Unique,
+        author: Option<SendingJob<'_>>,
+    ) -> UniqueVerdict {
         let author = author.filter(|job| *job.queue == *self.jobs.register(number).queue);
         let own = author.map(|job| Slot::Offset(job.offset));
-        let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
+        let mut all: Vec<_> = self
+            .unique_name_holders(number, hash_in_register(number, &unique.name))
+            .collect();
         all.retain(|(slot, _)| Some(*slot) != own || author.is_some_and(|job| !job.ends));
         all.sort_by_key(|(_, card)| card.is_held());
         // Look for an open job of which the new job is a duplicate. Ignore a cancelled job that a worker still holds,
@@ -153,17 +169,20 @@ impl State {
         origin: Origin,
         record: &Record,
         terms: &Terms,
-        author: Option<Author<'_>>,
+        author: Option<SendingJob<'_>>,
     ) -> PublishOutcome {
-        let Some(number) = self.jobs.number_of(&record.topic) else {
+        let Some(number) = self.jobs.register_number(&record.topic) else {
             return PublishOutcome::NoSuchGroup;
         };
-        if let Some(outcome) = self.first_answer(number, record, terms) {
+        if let Some(outcome) = self.repeated_enqueue_outcome(number, record, terms) {
             return outcome;
         }
-        let mut due = record.extras().delay.map(|delay| Due::of(delay, self.clock_ms));
+        let mut due = record
+            .extras()
+            .delay
+            .map(|delay| DueTime::from_delay(delay, self.clock_ms));
         let Some(unique) = &terms.unique else {
-            let (_, outcome) = self.place_job(number, origin, record, due);
+            let (_, outcome) = self.store_or_delay_job(number, origin, record, due);
             return if terms.is_sole && due.is_some() {
                 PublishOutcome::Delayed
             } else {
@@ -174,10 +193,10 @@ impl State {
             kept,
             replaced,
             holds,
-        } = self.rivals(number, unique, author);
+        } = self.unique_name_verdict(number, unique, author);
         if let Some(serial) = kept {
             self.ids.remember(
-                &self.to_repeat(record),
+                &self.dedup_form(record),
                 self.alias_scope(&record.topic),
                 serial,
                 self.clock_ms,
@@ -185,7 +204,7 @@ impl State {
             self.jobs
                 .news
                 .signals
-                .push(Signal::of_id(&record.topic, &record.id));
+                .push(WakeupHash::for_enqueue(&record.topic, &record.id));
             return PublishOutcome::Job(JobOutcome::Kept { serial });
         }
         let series_ms = replaced
@@ -196,9 +215,12 @@ impl State {
         if let Some(deadline_ms) =
             deadline_ms.filter(|ms| due.is_some() && *ms < self.clock_ms.saturating_add(delay_ms(record)))
         {
-            due = Some(Due::ClockMs(deadline_ms));
+            due = Some(DueTime::ClockMs(deadline_ms));
         }
-        let held = holds.then(|| due.replace(Due::NEVER).unwrap_or(Due::ClockMs(self.clock_ms)));
+        let held = holds.then(|| {
+            due.replace(DueTime::NEVER)
+                .unwrap_or(DueTime::ClockMs(self.clock_ms))
+        });
         if let Some((old, _)) = replaced {
             self.cancel_job(origin, number, old);
             self.jobs.cards.edit(number, old, |card| {
@@ -207,9 +229,9 @@ impl State {
                 }
             });
         }
-        let (slot, outcome) = self.place_job(number, origin, record, due);
+        let (slot, outcome) = self.store_or_delay_job(number, origin, record, due);
         let claim = UniqueClaim {
-            name: digest(number, &unique.name),
+            name: hash_in_register(number, &unique.name),
             series_ms,
             deadline_ms,
             held,
@@ -220,12 +242,12 @@ impl State {
         outcome
     }
 
-    fn place_job(
+    fn store_or_delay_job(
         &mut self,
         number: u64,
         origin: Origin,
         record: &Record,
-        due: Option<Due>,
+        due: Option<DueTime>,
     ) -> (Slot, PublishOutcome) {
         let Some(due) = due else {
             return (
@@ -234,7 +256,7 @@ impl State {
             );
         };
         let slot = Slot::Delayed(self.jobs.register(number).next_delayed);
-        self.delay(origin, record, due);
+        self.store_delayed(origin, record, due);
         (
             slot,
             PublishOutcome::Job(JobOutcome::Delayed {
@@ -245,8 +267,8 @@ impl State {
 
     /// Creates the card for a message that was just stored, if its topic is a queue. `offset` is `None` for a delayed
     /// message.
-    pub(in crate::apply) fn record_job(&mut self, record: &Record, offset: Option<u64>) {
-        let Some(number) = self.jobs.number_of(&record.topic) else {
+    pub(in crate::apply) fn create_job_card(&mut self, record: &Record, offset: Option<u64>) {
+        let Some(number) = self.jobs.register_number(&record.topic) else {
             return;
         };
         let Some(offset) = offset else {
@@ -261,7 +283,7 @@ impl State {
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
             // Keep the enqueue time, the claim on a unique name, and the steps from the delayed job's old card. Take
-            // the other fields from the message, because the old card lacks them if `adopt_delayed` created it.
+            // the other fields from the message, because the old card lacks them if `backfill_delayed_card` created it.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             card.steps = old.steps;
@@ -278,7 +300,7 @@ impl State {
             if card.is_enqueued || card.release.is_some() {
                 self.end_job(number, Slot::Offset(offset), JobState::Cancelled);
             } else {
-                self.jobs.discard(number, Slot::Offset(offset));
+                self.jobs.discard_card(number, Slot::Offset(offset));
             }
         }
     }
@@ -287,7 +309,7 @@ impl State {
         let terms = record
             .extras()
             .terms()
-            .filter(|_| !Command::of(record).is_dead_letter());
+            .filter(|_| !Command::classify(record).is_dead_letter());
         let name = record
             .headers
             .iter()
@@ -295,7 +317,7 @@ impl State {
         self.jobs
             .news
             .signals
-            .push(Signal::of_id(&record.topic, &record.id));
+            .push(WakeupHash::for_enqueue(&record.topic, &record.id));
         Card {
             // Omit an id longer than `MAX_ID_BYTES`. Only a NATS message can have such an id, and no request can look
             // it up.
@@ -324,7 +346,7 @@ impl State {
 
     /// Returns the slot of the delayed message with this id.
     pub(super) fn delayed_slot(&self, number: u64, id: &str) -> Option<Slot> {
-        let mut cards = self.jobs.with_id(number, id);
+        let mut cards = self.jobs.cards_with_id(number, id);
         cards
             .find(|(slot, card)| slot.offset().is_none() && card.end.is_none())
             .map(|(slot, _)| slot)
@@ -332,8 +354,8 @@ impl State {
 
     /// Returns the user who enqueued the delayed job with the unique name `unique`.
     pub fn user_of_delayed_name(&self, queue: &str, unique: &str) -> Option<&str> {
-        let number = self.jobs.number_of(queue)?;
-        let claimants = self.claimants(number, digest(number, unique));
+        let number = self.jobs.register_number(queue)?;
+        let claimants = self.unique_name_holders(number, hash_in_register(number, unique));
         let (_, card) = claimants
             .filter(|(slot, _)| slot.offset().is_none())
             .max_by_key(|(_, card)| card.is_held())?;
@@ -342,14 +364,14 @@ impl State {
 
     /// Returns the user who has enqueued the delayed job `id`.
     pub(in crate::apply) fn user_of_delayed(&self, queue: &str, id: &str) -> Option<&str> {
-        let number = self.jobs.number_of(queue)?;
+        let number = self.jobs.register_number(queue)?;
         let card = self.jobs.cards.get(number, self.delayed_slot(number, id)?)?;
         self.jobs.labels.text(card.user)
     }
 
     /// Takes the next delayed message after the id `after`, and creates its card if it has none. A message has no card
     /// if it was stored before its queue had a register.
-    pub(super) fn adopt_delayed(&mut self, number: u64, after: &str) {
+    pub(super) fn backfill_delayed_card(&mut self, number: u64, after: &str) {
         let queue = self.jobs.register(number).queue.clone();
         let next: Option<Arc<str>> = self
             .delayed
@@ -364,10 +386,10 @@ impl State {
                 number,
                 &Card {
                     id: id.to_owned(),
-                    ..Card::of_older_job(self.now().date_ms)
+                    ..Card::for_older_job(self.now().date_ms)
                 },
             );
-            self.jobs.news.signals.push(Signal::of_id(&queue, id));
+            self.jobs.news.signals.push(WakeupHash::for_enqueue(&queue, id));
         }
         self.jobs.edit(number, |register| register.adopts_after = next);
     }

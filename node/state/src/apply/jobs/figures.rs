@@ -12,7 +12,7 @@ use crate::{
 impl State {
     /// Records the waiting time and the worker's version when an attempt starts. `card` must already include the new
     /// attempt.
-    pub(super) fn count_start(
+    pub(super) fn record_attempt_start(
         &mut self,
         number: u64,
         card: &Card,
@@ -32,25 +32,27 @@ impl State {
             (DueSince::Stored | DueSince::Unknown, _) => None,
         };
         event.waited = waited_ms.map(Durations::single).unwrap_or_default();
-        self.jobs.count(number, card, &event, now);
+        self.jobs.add_to_statistics(number, card, &event, now);
         if let Some(seen) = seen {
             let queue = self.jobs.register(number).queue.clone();
-            self.jobs.figures.note_version(number, seen, now, |version| {
-                self.consumers
-                    .get(&Key::queue(queue.clone()))
-                    .is_some_and(|group| {
-                        let mut versions = group
-                            .holders()
-                            .filter_map(|holder| holder.worker.as_ref()?.version.as_deref());
-                        versions.any(|other| short_version(other) == version)
-                    })
-            });
+            self.jobs
+                .figures
+                .record_worker_version(number, seen, now, |version| {
+                    self.consumers
+                        .get(&Key::queue(queue.clone()))
+                        .is_some_and(|group| {
+                            let mut versions = group
+                                .holders()
+                                .filter_map(|holder| holder.worker.as_ref()?.version.as_deref());
+                            versions.any(|other| short_version(other) == version)
+                        })
+                });
         }
     }
 
-    /// Records the end of an attempt. `run` is the result of [`Card::end_run`]. If a worker acknowledges the job after
+    /// Records the end of an attempt. `run` is the result of [`Card::end_attempt`]. If a worker acknowledges the job after
     /// its timeout, `is_done` is true but `run` can be `None`.
-    pub(super) fn count_end(
+    pub(super) fn record_attempt_end(
         &mut self,
         number: u64,
         card: &Card,
@@ -66,7 +68,7 @@ impl State {
             event.ran = Durations::single(ms);
         }
         if event != Bucket::default() {
-            self.jobs.count(number, card, &event, self.now());
+            self.jobs.add_to_statistics(number, card, &event, self.now());
         }
     }
 }

@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 use crate::{
     State,
-    delayed::Due,
+    delayed::DueTime,
     jobs::{Card, Slot},
     mutant::{self, Mutant},
 };
@@ -20,19 +20,23 @@ use crate::{
 impl State {
     /// Returns the open jobs that hold the unique name `name`. Asks the queue's group whether each job is still open,
     /// because the card of a deleted job may not be updated yet.
-    pub(super) fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
+    pub(super) fn unique_name_holders(
+        &self,
+        number: u64,
+        name: (u64, u64),
+    ) -> impl Iterator<Item = (Slot, Card)> {
         let is_open = move |slot: &Slot| {
             slot.offset()
                 .is_none_or(|offset| self.open_job(number, offset, self.clock_ms).is_some())
         };
-        let slots = self.jobs.cards.claiming(name).filter(is_open);
+        let slots = self.jobs.cards.slots_with_unique_name(name).filter(is_open);
         slots.filter_map(move |slot| Some((slot, self.jobs.cards.get(number, slot)?)))
     }
 
     /// Returns whether a redrive skips the dead job at `offset`, because another job now holds its unique name.
     pub fn skips_redrive(&self, queue: &str, offset: u64) -> bool {
         self.jobs
-            .number_of(queue)
+            .register_number(queue)
             .is_some_and(|number| self.is_name_taken(number, Slot::Offset(offset)))
     }
 
@@ -47,21 +51,24 @@ impl State {
     /// - A single delayed job, whose key is unknown. It becomes the dead job's successor. But if the delayed job has a
     ///   successor of its own, the name counts as taken.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
-        let Some(name) = self.name_of_dead(number, slot) else {
+        let Some(name) = self.dead_job_unique_name(number, slot) else {
             return false;
         };
         let shares = self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::ParkedJobLosesName);
-        let group = self.consumers.get(&self.key_of(number)).filter(|_| shares);
-        let parked = group.and_then(|group| group.locked_by(slot.number()));
+        let group = self
+            .consumers
+            .get(&self.queue_group_key(number))
+            .filter(|_| shares);
+        let parked = group.and_then(|group| group.key_locked_by(slot.number()));
         let mut delayed = 0;
-        self.claimants(number, name).any(|(other, card)| {
+        self.unique_name_holders(number, name).any(|(other, card)| {
             delayed += usize::from(other.offset().is_none());
             let key = || self.key_of_job(self.jobs.register(number), other.offset()?, || card.letter);
             parked.is_none() || delayed > 1 || (other.offset().is_some() && key() != parked)
         })
     }
 
-    pub(super) fn name_of_dead(&self, number: u64, slot: Slot) -> Option<(u64, u64)> {
+    pub(super) fn dead_job_unique_name(&self, number: u64, slot: Slot) -> Option<(u64, u64)> {
         let card = self.jobs.cards.get(number, slot)?;
         card.claim
             .filter(|_| card.state() == Some(JobState::Dead))
@@ -69,17 +76,17 @@ impl State {
     }
 
     /// Releases the held successor for the unique name `name`, if no other job holds that name any more.
-    pub(super) fn pass_name_on(&mut self, number: u64, name: (u64, u64)) {
-        let claimants: Vec<_> = self.claimants(number, name).collect();
+    pub(super) fn release_successor(&mut self, number: u64, name: (u64, u64)) {
+        let claimants: Vec<_> = self.unique_name_holders(number, name).collect();
         if let [(slot, card)] = &claimants[..]
             && card.is_held()
             && !mutant::is_broken(Mutant::SuccessorNeverDue)
         {
-            self.stop_holding(number, *slot);
+            self.release_held_job(number, *slot);
         }
     }
 
-    pub(super) fn stop_holding(&mut self, number: u64, slot: Slot) {
+    pub(super) fn release_held_job(&mut self, number: u64, slot: Slot) {
         let mut due = None;
         let card = self.jobs.cards.edit(number, slot, |card| {
             due = card.claim.as_mut().and_then(|claim| claim.held.take());
@@ -89,7 +96,7 @@ impl State {
             && self
                 .delayed
                 .get(queue, &card.id)
-                .is_some_and(|waiting| waiting.due == Due::NEVER)
+                .is_some_and(|waiting| waiting.due == DueTime::NEVER)
         {
             self.delayed.set_due(queue, &card.id, due);
         }
@@ -99,11 +106,11 @@ impl State {
     pub(super) fn hold_successor(&mut self, number: u64, name: (u64, u64)) {
         let queue = self.jobs.register(number).queue.clone();
         let successor = self
-            .claimants(number, name)
+            .unique_name_holders(number, name)
             .find(|(slot, card)| slot.offset().is_none() && !card.is_held());
         let Some((slot, card)) = successor else { return };
         let held = self.delayed.get(&queue, &card.id).map(|waiting| waiting.due);
-        self.delayed.set_due(&queue, &card.id, Due::NEVER);
+        self.delayed.set_due(&queue, &card.id, DueTime::NEVER);
         self.jobs.cards.edit(number, slot, |card| {
             if let Some(claim) = &mut card.claim {
                 claim.held = held;
@@ -116,10 +123,12 @@ impl State {
     pub(in crate::apply) fn frees_running_name(&self, topic: &str, op: &GroupOp) -> bool {
         let moves_queue = matches!(op.action, GroupAction::Seek { .. }) && op.group == QUEUE_GROUP;
         let has_names = |number| {
-            let group = self.consumers.get(&self.key_of(number));
+            let group = self.consumers.get(&self.queue_group_key(number));
             let claim = |offset| self.jobs.cards.get(number, Slot::Offset(offset))?.claim;
-            group.is_some_and(|group| group.at_workers().any(|offset| claim(offset).is_some()))
+            group.is_some_and(|group| group.offsets_at_workers().any(|offset| claim(offset).is_some()))
         };
-        moves_queue && self.format.at_least(FLOWS_FORMAT) && self.jobs.number_of(topic).is_some_and(has_names)
+        moves_queue
+            && self.format.at_least(FLOWS_FORMAT)
+            && self.jobs.register_number(topic).is_some_and(has_names)
     }
 }

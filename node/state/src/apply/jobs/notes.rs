@@ -29,7 +29,7 @@ use crate::{
 pub(crate) struct AppliedAnswer<'a>(&'a Arc<str>, Receipt);
 
 impl<'a> AppliedAnswer<'a> {
-    pub(crate) fn of(record: &'a Record, outcome: PublishOutcome) -> Option<Self> {
+    pub(crate) fn from_outcome(record: &'a Record, outcome: PublishOutcome) -> Option<Self> {
         let (receipt, _) = record.extras().work_op.as_ref()?.answer()?;
         matches!(outcome, PublishOutcome::Work(WorkOutcome::Done(_))).then_some(Self(&record.topic, receipt))
     }
@@ -49,9 +49,13 @@ impl State {
             .filter(|(queue, receipt)| answered == Some(AppliedAnswer(queue, *receipt)));
         let stored = own.and_then(|(queue, receipt)| {
             if *record.topic == *NOTES_TOPIC {
-                self.store_note(self.jobs.number_of(queue)?, Slot::Offset(receipt.offset), record)
+                self.store_note(
+                    self.jobs.register_number(queue)?,
+                    Slot::Offset(receipt.offset),
+                    record,
+                )
             } else {
-                self.store_released_result(queue, receipt.offset, record)
+                self.store_legacy_result(queue, receipt.offset, record)
             }
         });
         stored.unwrap_or(PublishOutcome::Job(JobOutcome::NoteDropped))
@@ -65,7 +69,7 @@ impl State {
                 .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
                     // Point the card at the note, even if the card already points at a result in `results.<queue>`. That
                     // result can expire early, whereas a note is kept as long as the card.
-                    (Some(end), _) if end.state == JobState::Done && end.note().is_none() => {
+                    (Some(end), _) if end.state == JobState::Done && end.result_note_offset().is_none() => {
                         end.result = StoredResult::Note(offset);
                     }
                     (None, Some(run)) => replaced = run.error.replace(offset),
@@ -85,7 +89,11 @@ impl State {
         if is_empty && self.format.at_least(FLOWS_FORMAT) {
             let offset = self.topics.next_offset(NOTES_TOPIC);
             self.jobs.cards.edit(number, slot, |card| {
-                if let Some(end) = card.end.as_mut().filter(|end| end.note() == Some(offset)) {
+                if let Some(end) = card
+                    .end
+                    .as_mut()
+                    .filter(|end| end.result_note_offset() == Some(offset))
+                {
                     end.result = StoredResult::EmptyNote(offset);
                 }
             });
@@ -100,21 +108,23 @@ impl State {
             let mut settings = TopicPolicy::DEFAULT;
             settings.retention = Retention::Done;
             self.topics
-                .open(&record.topic, self.now(), |topic| topic.configure(settings));
+                .edit_or_create(&record.topic, self.now(), |topic| topic.configure(settings));
         }
         self.store(record)
     }
 
     /// Stores `record` in `results.<queue>` as the result of the done job at `offset`, as libraries before 0.3.0
     /// expect. Returns `None` if storing it would exceed a limit.
-    pub(in crate::apply) fn store_released_result(
+    pub(in crate::apply) fn store_legacy_result(
         &mut self,
         queue: &str,
         offset: u64,
         record: &Record,
     ) -> Option<PublishOutcome> {
-        let number = self.jobs.number_of(queue)?;
-        let has_room = self.refusal(record, &mut NeededCapacity::of_result()).is_none();
+        let number = self.jobs.register_number(queue)?;
+        let has_room = self
+            .refusal(record, &mut NeededCapacity::for_job_result())
+            .is_none();
         let result = if has_room {
             StoredResult::Released(self.topics.next_offset(&record.topic))
         } else {
@@ -133,11 +143,11 @@ impl State {
         // Give the topic explicit default settings. The cluster's retention skips topics that have settings, so it then
         // deletes no results.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
-            self.topics.open(&record.topic, self.now(), |topic| {
+            self.topics.edit_or_create(&record.topic, self.now(), |topic| {
                 topic.configure(TopicPolicy::DEFAULT);
             });
         }
-        has_room.then(|| self.store_as(record, true))
+        has_room.then(|| self.store_message_or_result(record, true))
     }
 
     /// Deletes the notes to which no card refers any more.
@@ -145,7 +155,7 @@ impl State {
         if !self.jobs.unused_notes.is_empty() {
             let offsets = std::mem::take(&mut self.jobs.unused_notes);
             self.topics
-                .consume(&NOTES_TOPIC.into(), |topic| topic.remove_all(&offsets));
+                .edit_as_consumption(&NOTES_TOPIC.into(), |topic| topic.remove_all(&offsets));
         }
     }
 }

@@ -24,9 +24,9 @@ impl State {
     ) -> PublishOutcome {
         let (slot, mut is_used) = (self.jobs.slot_of(number, serial), false);
         let note = (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64);
-        self.jobs
-            .cards
-            .edit(number, slot, |card| is_used = card.attach(place, note).is_some());
+        self.jobs.cards.edit(number, slot, |card| {
+            is_used = card.attach_note(place, note).is_some()
+        });
         if is_used {
             self.mark_empty_result(number, slot, record);
             self.add_note(record)
@@ -37,14 +37,14 @@ impl State {
 
     /// Releases the job in `slot` if it was waiting for an earlier job with the same unique name, and that earlier job
     /// ended during the restore.
-    pub(in crate::apply) fn review_hold(&mut self, number: u64, slot: Slot) {
+    pub(in crate::apply) fn release_if_unblocked(&mut self, number: u64, slot: Slot) {
         if let Some(name) = self
             .jobs
             .cards
             .get(number, slot)
             .and_then(|card| card.claimed_name())
         {
-            self.pass_name_on(number, name);
+            self.release_successor(number, name);
         }
     }
 
@@ -57,7 +57,7 @@ impl State {
         if fits {
             (join.parent.0, join.counts) = (number, ChildCounts::default());
             join.task = join.task.map(|task| JoinTask {
-                due_ms: JoinTask::HELD,
+                due_ms: JoinTask::HELD_DUE_MS,
                 ..task
             });
             self.jobs.joins.insert(id, join);

@@ -42,8 +42,12 @@ impl State {
             self.jobs.joins.edit(id, |join| {
                 (join.outcome.is_blamed, join.outcome.is_retry_due) = (true, false);
             });
-            let (key, env) = (self.key_of(number), self.now().with(&self.topics));
-            if join.outcome.is_retry_due && self.consumers.excuse_failure(&key, slot.number(), env) {
+            let (key, env) = (self.queue_group_key(number), self.now().into_env(&self.topics));
+            if join.outcome.is_retry_due
+                && self
+                    .consumers
+                    .convert_failure_to_deferral(&key, slot.number(), env)
+            {
                 self.reopen_join(number, slot, id);
             }
         }
@@ -51,7 +55,7 @@ impl State {
 
     /// Removes the mark that names a complete join as the cause of the job's error. Called when another attempt begins,
     /// because the new attempt may get past the error.
-    pub(super) fn forget_blame(&mut self, card: &Card) {
+    pub(super) fn clear_join_blame(&mut self, card: &Card) {
         for id in card.steps.iter().filter_map(StoredStep::join) {
             if self
                 .jobs
@@ -87,7 +91,7 @@ impl State {
             // A later join can depend on this one only if it began after this one ended.
             let is_last = !has_later_step && later_join_ms < step.end_ms;
             let join = self.jobs.joins.get(id).filter(Join::is_final);
-            self.cover_by_retry(id);
+            self.mark_retry_due(id);
             if join.is_some_and(|join| join.outcome.is_blamed || (is_last && join.counts.dead > 0)) {
                 self.reopen_join(number, slot, id);
             }
@@ -104,12 +108,12 @@ impl State {
                 step.end_ms = None;
             }
         });
-        self.date_join(id);
+        self.record_child_end_time(id);
     }
 
     /// Records on the complete join `id` that the parent's retry still applies to it. If a later run blames this join
     /// for an error, the join is reopened at once.
-    fn cover_by_retry(&mut self, id: u64) {
+    fn mark_retry_due(&mut self, id: u64) {
         if self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::RetryCoversOneJoin) {
             self.jobs.joins.edit(id, |join| {
                 join.outcome.is_retry_due |= join.is_final() && !join.outcome.is_blamed;
@@ -122,7 +126,7 @@ impl State {
         let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
             return true;
         };
-        match self.standing(
+        match self.job_status_and_listing(
             child.number,
             Slot::Offset(child.offset),
             Some(&card),
@@ -136,7 +140,7 @@ impl State {
                 StoredResult::Note(offset) => {
                     self.topics
                         .get(NOTES_TOPIC)
-                        .and_then(|notes| notes.size_of(offset))
+                        .and_then(|notes| notes.record_size(offset))
                         == Some(0)
                 }
                 StoredResult::Released(offset) => {
@@ -182,7 +186,7 @@ impl State {
                     // job ended. Mark the join as blamed, because that makes the new job store the children again.
                     join.outcome.is_blamed = join.is_listed && !join.is_complete;
                 });
-                self.cover_by_retry(id);
+                self.mark_retry_due(id);
             }
         }
         self.edit_card(new.number, Slot::Offset(new.offset), |card| {

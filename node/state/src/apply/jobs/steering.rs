@@ -17,13 +17,13 @@ use wiber_protocol::{
 use crate::{
     State,
     consumers::{Consumer, Key},
-    delayed::Due,
+    delayed::DueTime,
     jobs::{Cancellation, Slot},
     mutant::{self, Mutant},
 };
 
 impl State {
-    pub(in crate::apply) fn steer_jobs(
+    pub(in crate::apply) fn retry_or_cancel_jobs(
         &mut self,
         origin: Origin,
         record: &Record,
@@ -31,7 +31,7 @@ impl State {
         serials: &[u64],
     ) -> PublishOutcome {
         let queue = &record.topic;
-        let Some(number) = self.jobs.number_of(queue) else {
+        let Some(number) = self.jobs.register_number(queue) else {
             return PublishOutcome::NoSuchGroup;
         };
         let (mut count, mut skipped, mut is_full) = (0, 0, false);
@@ -39,14 +39,14 @@ impl State {
             let slot = self.jobs.slot_of(number, *serial);
             let card = self.jobs.cards.get(number, slot);
             let status = self
-                .standing(number, slot, card.as_ref(), self.clock_ms)
+                .job_status_and_listing(number, slot, card.as_ref(), self.clock_ms)
                 .map(|(status, _)| status);
             let is_changed = match (steering, status, card) {
                 (Steering::Retry, Some(JobStatus::Dead), _) if self.is_name_taken(number, slot) => {
                     skipped += 1;
                     continue;
                 }
-                (_, Some(JobStatus::Dead), card) => self.settle_job(
+                (_, Some(JobStatus::Dead), card) => self.redrive_or_drop_job(
                     origin,
                     number,
                     slot.number(),
@@ -54,7 +54,7 @@ impl State {
                     steering,
                 ),
                 (Steering::Retry, Some(JobStatus::Delayed), _) => Some(self.make_due(number, slot)),
-                (Steering::Retry, Some(JobStatus::Retrying), _) => self.ask_group(
+                (Steering::Retry, Some(JobStatus::Retrying), _) => self.apply_group_action(
                     origin,
                     number,
                     &WorkAction::Run {
@@ -105,15 +105,20 @@ impl State {
 
     /// Applies `action`, which concerns one job, to the queue's group. Returns whether the job has changed. Returns
     /// `None` if the group refuses the action, as it does when it has reached a limit.
-    pub(super) fn ask_group(&mut self, origin: Origin, number: u64, action: &WorkAction) -> Option<bool> {
+    pub(super) fn apply_group_action(
+        &mut self,
+        origin: Origin,
+        number: u64,
+        action: &WorkAction,
+    ) -> Option<bool> {
         let (key, env) = (
             Key::queue(self.jobs.register(number).queue.clone()),
-            self.now().with(&self.topics),
+            self.now().into_env(&self.topics),
         );
         let (outcome, _) = self
             .consumers
-            .change_work(origin, &Record::default(), &key, action, env);
-        self.follow_jobs();
+            .apply_work_action(origin, &Record::default(), &key, action, env);
+        self.sync_job_cards();
         match outcome {
             PublishOutcome::Work(WorkOutcome::Done(count)) => Some(count > 0),
             _ => None,
@@ -122,7 +127,7 @@ impl State {
 
     /// Redrives or drops the dead job at `offset`. `letter` is the offset of its dead letter, if the job's card stores
     /// that offset. Otherwise the letter is looked up in the group, which remembers only its newest dead jobs.
-    pub(super) fn settle_job(
+    pub(super) fn redrive_or_drop_job(
         &mut self,
         origin: Origin,
         number: u64,
@@ -135,7 +140,7 @@ impl State {
             .get(&Key::queue(self.jobs.register(number).queue.clone()))?;
         let (listed, scope) = group.letters_of(&[offset]);
         let letters = letter.map_or(listed, |dead_offset| vec![Letter { dead_offset, offset }]);
-        self.ask_group(
+        self.apply_group_action(
             origin,
             number,
             &WorkAction::Settle {
@@ -149,7 +154,7 @@ impl State {
     /// Makes a delayed job due now. If an earlier job holds the same unique name, the job still waits for that job's
     /// end.
     fn make_due(&mut self, number: u64, slot: Slot) -> bool {
-        let now = Due::ClockMs(self.clock_ms);
+        let now = DueTime::ClockMs(self.clock_ms);
         let card = self.jobs.cards.edit(number, slot, |card| {
             if let Some(claim) = &mut card.claim {
                 claim.held = claim.held.and(Some(now));
@@ -164,7 +169,7 @@ impl State {
     }
 
     /// Cancels an open job. Returns whether the job has changed, or `None` if the group refuses, see
-    /// [`Self::ask_group`].
+    /// [`Self::apply_group_action`].
     pub(super) fn cancel_job(&mut self, origin: Origin, number: u64, slot: Slot) -> Option<bool> {
         let queue = self.jobs.register(number).queue.clone();
         let Some(offset) = slot.offset() else {
@@ -175,7 +180,7 @@ impl State {
 
     pub(super) fn cancel_offsets(&mut self, origin: Origin, number: u64, offsets: &[u64]) -> Option<bool> {
         let queue = self.jobs.register(number).queue.clone();
-        let is_changed = self.ask_group(
+        let is_changed = self.apply_group_action(
             origin,
             number,
             &WorkAction::Cancel {
@@ -189,7 +194,7 @@ impl State {
             .get(&Key::queue(queue.clone()))
             .is_some_and(Consumer::has_many_cancelled)
         {
-            self.retire_ended();
+            self.delete_or_mark_ended();
             for offset in offsets {
                 self.remove_ended(&queue, Some(*offset));
             }
@@ -199,7 +204,7 @@ impl State {
 
     /// Deletes a delayed message, and cancels its job. Returns whether there was such a message.
     pub(in crate::apply) fn remove_delayed(&mut self, topic: &Arc<str>, id: &str) -> bool {
-        if let Some(number) = self.jobs.number_of(topic)
+        if let Some(number) = self.jobs.register_number(topic)
             && let Some(slot) = self.delayed_slot(number, id)
         {
             self.end_job(number, slot, JobState::Cancelled);
@@ -219,12 +224,12 @@ impl State {
             return None;
         };
         let (number, mut names) = (
-            self.jobs.number_of(&key.topic).filter(|_| key.is_queue())?,
+            self.jobs.register_number(&key.topic).filter(|_| key.is_queue())?,
             BTreeSet::new(),
         );
         let is_free = |letter: &Letter| {
             let slot = Slot::Offset(letter.offset);
-            self.name_of_dead(number, slot)
+            self.dead_job_unique_name(number, slot)
                 .is_none_or(|name| !self.is_name_taken(number, slot) && names.insert(name))
         };
         Some(WorkAction::Settle {

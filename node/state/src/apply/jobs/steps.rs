@@ -22,14 +22,14 @@ use wiber_protocol::{
 
 use crate::{
     Key, State,
-    apply::admission::Author,
+    apply::admission::SendingJob,
     jobs::{Card, ReportedProgress, Slot, StepStage, StoredStep},
     mutant::{self, Mutant},
 };
 
 /// The changes that a step request will make. They are decided before anything is stored.
 #[derive(Default)]
-pub(super) struct Plan<'a> {
+pub(super) struct StepPlan<'a> {
     /// The step's new stage. `None` if the step is already complete, or if the request only reports progress.
     pub stage: Option<StepStage>,
     pub ends: bool,
@@ -55,7 +55,7 @@ pub fn fingerprint(topic: &str, key: Option<&str>, headers: &[(String, String)],
     u32::from_le_bytes(hasher.update(body).finalize().as_bytes().as_chunks().0[0])
 }
 
-pub(super) fn print_of(record: &Record) -> u32 {
+pub(super) fn record_fingerprint(record: &Record) -> u32 {
     fingerprint(
         &record.topic,
         record.extras().key.as_deref(),
@@ -68,15 +68,15 @@ pub(super) fn refuse_if(is_so: bool, refusal: StepRefusal) -> Result<(), StepRef
     if is_so { Err(refusal) } else { Ok(()) }
 }
 
-fn refused(refusal: StepRefusal) -> PublishOutcome {
+fn refusal_outcome(refusal: StepRefusal) -> PublishOutcome {
     PublishOutcome::Job(JobOutcome::StepRefused(refusal))
 }
 
-fn answered(answer: Stepped) -> PublishOutcome {
+fn step_outcome(answer: Stepped) -> PublishOutcome {
     PublishOutcome::Job(JobOutcome::Stepped(answer))
 }
 
-fn most_sleepers() -> u64 {
+fn max_sleeping_jobs() -> u64 {
     if cfg!(test) { 12 } else { MAX_SLEEPERS }
 }
 
@@ -91,7 +91,7 @@ impl State {
         let mut outcomes = vec![PublishOutcome::BatchRefused; atomic.len()];
         outcomes[0] = self
             .try_step(origin, op, atomic, &mut outcomes)
-            .unwrap_or_else(refused);
+            .unwrap_or_else(refusal_outcome);
         outcomes
     }
 
@@ -106,15 +106,15 @@ impl State {
         if let Err(expiry) = self.consumers.check_receipt(&key, op.receipt)
             && !mutant::is_broken(Mutant::StepNotFenced)
         {
-            self.consumers.note_refused(
+            self.consumers.handle_expired_receipt(
                 &key,
                 op.receipt,
                 (expiry, &Verdict::Extend),
-                self.now().with(&self.topics),
+                self.now().into_env(&self.topics),
             );
             return Ok(PublishOutcome::Work(WorkOutcome::Expired(expiry)));
         }
-        let Some(number) = self.jobs.number_of(&op.queue) else {
+        let Some(number) = self.jobs.register_number(&op.queue) else {
             return Ok(PublishOutcome::NoSuchGroup);
         };
         let card = self.jobs.cards.get(number, slot).unwrap_or_default();
@@ -125,11 +125,11 @@ impl State {
                     self.reject_parent(origin, number, op.receipt);
                 }
             })?;
-        let stays = op.stays && self.excludes_others(&key, op.receipt.offset, &card);
+        let stays = op.stays && self.may_block_other_jobs(&key, op.receipt.offset, &card);
         let is_leaving = plan.sleeps_until_ms.take_if(|_| stays).is_some();
         let has_successors =
             self.format.at_least(FLOWS_FORMAT) && !mutant::is_broken(Mutant::StepSuccessorDropped);
-        let author = has_successors.then_some(Author {
+        let author = has_successors.then_some(SendingJob {
             queue: &op.queue,
             offset: op.receipt.offset,
             ends: false,
@@ -158,36 +158,44 @@ impl State {
         let stored = self.store_step((number, slot), (&op.name, ran_ms), &plan, &atomic[0]);
 
         if let (StepAction::Join(piece), Some(StepStage::Join { id })) = (op.action, plan.stage) {
-            self.store_piece((number, slot, &card), (id, piece), &plan, &mut outcomes[1..]);
+            self.store_child_list_piece((number, slot, &card), (id, piece), &plan, &mut outcomes[1..]);
         } else {
             for (ordinal, &(at, message)) in (origin.ordinal + 1..).zip(&plan.messages) {
-                outcomes[1 + at] = self.accept_from(author, Origin { ordinal, ..origin }, message);
-                self.follow_jobs();
+                outcomes[1 + at] =
+                    self.accept_message_from_job(author, Origin { ordinal, ..origin }, message);
+                self.sync_job_cards();
             }
         }
         let effect = (plan.stage.is_some(), plan.sleeps_until_ms);
         self.consumers
-            .note_step(&key, op.receipt, effect, self.now().with(&self.topics));
-        Ok(
-            stored.unwrap_or(answered(match (plan.sleeps_until_ms, plan.stage, op.action) {
+            .extend_or_sleep(&key, op.receipt, effect, self.now().into_env(&self.topics));
+        Ok(stored.unwrap_or(step_outcome(
+            match (plan.sleeps_until_ms, plan.stage, op.action) {
                 _ if is_leaving => Stepped::Leaving,
                 (Some(_), ..) => Stepped::Sleeping,
                 (_, Some(_), _) | (.., StepAction::Progress { .. }) => Stepped::Stored,
                 _ => Stepped::Known,
-            })),
-        )
+            },
+        )))
     }
 
     /// Returns whether another job may be waiting for this running job to end, and must not run at the same time as
     /// this job's handler.
-    fn excludes_others(&self, key: &Key, offset: u64, card: &Card) -> bool {
-        let locked = self.consumers.get(key).and_then(|group| group.locked_by(offset));
+    fn may_block_other_jobs(&self, key: &Key, offset: u64, card: &Card) -> bool {
+        let locked = self
+            .consumers
+            .get(key)
+            .and_then(|group| group.key_locked_by(offset));
         self.format.at_least(FLOWS_FORMAT)
             && (card.claim.is_some() || locked.is_some())
             && !mutant::is_broken(Mutant::SleepBeforeCleanup)
     }
 
-    fn messages_refusal(&self, plan: &Plan<'_>, author: Option<Author<'_>>) -> Option<Vec<PublishOutcome>> {
+    fn messages_refusal(
+        &self,
+        plan: &StepPlan<'_>,
+        author: Option<SendingJob<'_>>,
+    ) -> Option<Vec<PublishOutcome>> {
         let messages = plan.messages.iter().map(|(_, message)| *message);
         if !plan.renews {
             return self.batch_refusal(messages, author, |_| false);
@@ -208,28 +216,28 @@ impl State {
         card: &Card,
         op: &StepOp,
         atomic: &'a [Record],
-    ) -> Result<Plan<'a>, StepRefusal> {
+    ) -> Result<StepPlan<'a>, StepRefusal> {
         let kind = match op.action {
             StepAction::Value { .. } => StepKind::Step,
             StepAction::Wait { .. } => StepKind::Wait,
             StepAction::Join(_) => StepKind::Join,
-            StepAction::Progress { .. } => return Ok(Plan::default()),
+            StepAction::Progress { .. } => return Ok(StepPlan::default()),
         };
         let old = self.jobs.find_step(card, kind, &op.name);
         match old.map(|step| step.state()) {
             Some(StepState::Open) => {}
             None | Some(StepState::Early) => {
-                refuse_if(card.begun_steps() >= MAX_STEPS, StepRefusal::TooManySteps)?;
+                refuse_if(card.begun_step_count() >= MAX_STEPS, StepRefusal::TooManySteps)?;
             }
-            Some(_) => return Ok(Plan::default()),
+            Some(_) => return Ok(StepPlan::default()),
         }
-        self.check_room(card, old, &atomic[0])?;
+        self.check_step_limits(card, old, &atomic[0])?;
         let holder = self
             .consumers
             .get(key)
             .and_then(|group| group.holder_of(op.receipt.offset));
         refuse_if(
-            holder.is_some_and(|of| of.node.is_none() && !of.knows_steps()),
+            holder.is_some_and(|of| of.node.is_none() && !of.supports_steps()),
             StepRefusal::UnknowingWorker,
         )?;
         let plan = match op.action {
@@ -239,46 +247,52 @@ impl State {
                 let id = old
                     .and_then(|step| step.join())
                     .unwrap_or(origin.log_index << 20 | u64::from(origin.ordinal));
-                let plan = self.plan_piece(card, (id, piece), &op.known, &atomic[1..])?;
+                let plan = self.plan_child_list_piece(card, (id, piece), &op.known, &atomic[1..])?;
                 refuse_if(
                     !piece.is_detached && self.displaces_parent(op, &plan),
                     StepRefusal::ChildReplacesParent,
                 )?;
                 plan
             }
-            _ => Plan {
+            _ => StepPlan {
                 messages: atomic[1..].iter().enumerate().collect(),
-                ..Plan::end(StepStage::Value)
+                ..StepPlan::ending_with(StepStage::Value)
             },
         };
-        let is_crowded = plan.sleeps_until_ms.is_some() && self.consumers.sleepers() >= most_sleepers();
+        let is_crowded =
+            plan.sleeps_until_ms.is_some() && self.consumers.sleeping_job_count() >= max_sleeping_jobs();
         refuse_if(is_crowded, StepRefusal::TooManySleepers).map(|()| plan)
     }
 
-    fn plan_wait(&self, old: Option<StoredStep>, timeout_ms: Option<u64>) -> Plan<'static> {
+    fn plan_wait(&self, old: Option<StoredStep>, timeout_ms: Option<u64>) -> StepPlan<'static> {
         let deadline_ms = match old.map(|step| step.stage) {
-            Some(StepStage::Early { print }) => return Plan::end(StepStage::Signalled { print }),
+            Some(StepStage::Early { print }) => return StepPlan::ending_with(StepStage::Signalled { print }),
             Some(StepStage::Waiting { deadline_ms }) => deadline_ms,
             _ => timeout_ms.map(|ms| self.clock_ms.saturating_add(ms)),
         };
         if let Some(overdue_ms) = deadline_ms.and_then(|ms| self.clock_ms.checked_sub(ms)) {
-            return Plan {
+            return StepPlan {
                 overdue_ms: if self.format.at_least(FLOWS_FORMAT) {
                     overdue_ms
                 } else {
                     0
                 },
-                ..Plan::end(StepStage::TimedOut)
+                ..StepPlan::ending_with(StepStage::TimedOut)
             };
         }
-        Plan {
+        StepPlan {
             stage: Some(StepStage::Waiting { deadline_ms }),
             sleeps_until_ms: deadline_ms.or(Some(u64::MAX)),
-            ..Plan::default()
+            ..StepPlan::default()
         }
     }
 
-    fn check_room(&self, card: &Card, old: Option<StoredStep>, record: &Record) -> Result<(), StepRefusal> {
+    fn check_step_limits(
+        &self,
+        card: &Card,
+        old: Option<StoredStep>,
+        record: &Record,
+    ) -> Result<(), StepRefusal> {
         let bytes: u64 = card.steps.iter().filter_map(|step| Some(step.note?.1)).sum();
         refuse_if(
             bytes + record.body.len() as u64 > MAX_STEP_BYTES,
@@ -296,7 +310,7 @@ impl State {
         &mut self,
         (number, slot): (u64, Slot),
         (name, ran_ms): (&str, u64),
-        plan: &Plan<'_>,
+        plan: &StepPlan<'_>,
         record: &Record,
     ) -> Option<PublishOutcome> {
         let (stage, name) = (plan.stage?, self.jobs.labels.acquire(Some(name)));
@@ -357,59 +371,65 @@ impl State {
     }
 
     pub(in crate::apply) fn apply_signal(&mut self, op: &SignalOp, record: &Record) -> PublishOutcome {
-        self.try_signal(op, record).unwrap_or_else(refused)
+        self.try_signal(op, record).unwrap_or_else(refusal_outcome)
     }
 
     fn try_signal(&mut self, op: &SignalOp, record: &Record) -> Result<PublishOutcome, StepRefusal> {
-        let number = self.jobs.number_of(&op.queue).ok_or(StepRefusal::JobEnded)?;
+        let number = self
+            .jobs
+            .register_number(&op.queue)
+            .ok_or(StepRefusal::JobEnded)?;
         let slot = self.jobs.slot_of(number, op.serial);
         let card = self.jobs.cards.get(number, slot);
         let (status, _) = self
-            .standing(number, slot, card.as_ref(), self.clock_ms)
+            .job_status_and_listing(number, slot, card.as_ref(), self.clock_ms)
             .ok_or(StepRefusal::JobEnded)?;
         let card = card.unwrap_or_default();
         refuse_if(!card.id.is_empty() && card.id != op.id, StepRefusal::JobEnded)?;
         let (old, print) = (
             self.jobs.find_step(&card, StepKind::Wait, &op.name),
-            print_of(record),
+            record_fingerprint(record),
         );
         let plan = match old.map(|step| step.stage) {
             Some(StepStage::Early { print: first } | StepStage::Signalled { print: first }) => {
                 return refuse_if(first != print, StepRefusal::OtherSignal)
-                    .map(|()| answered(Stepped::Known));
+                    .map(|()| step_outcome(Stepped::Known));
             }
             Some(StepStage::TimedOut) => return Err(StepRefusal::TimedOut),
             _ if status.has_ended() && status != JobStatus::Dead => return Err(StepRefusal::JobEnded),
             // Accept the signal even if the wait's deadline has passed. A wait times out only when the handler runs
             // again.
-            Some(_) => Plan::end(StepStage::Signalled { print }),
-            None if card.steps.len() - card.begun_steps() >= MAX_EARLY_SIGNALS => {
+            Some(_) => StepPlan::ending_with(StepStage::Signalled { print }),
+            None if card.steps.len() - card.begun_step_count() >= MAX_EARLY_SIGNALS => {
                 return Err(StepRefusal::TooManySignals);
             }
-            None => Plan {
+            None => StepPlan {
                 stage: Some(StepStage::Early { print })
                     .filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
-                ..Plan::default()
+                ..StepPlan::default()
             },
         };
-        self.check_room(&card, old, record)?;
+        self.check_step_limits(&card, old, record)?;
         let stored = self.store_step((number, slot), (&op.name, 0), &plan, record);
         if status == JobStatus::Dead && card.end.is_none() {
             // The job was already dead but had no card, so `store_step` has just created one. Mark the new card as
             // dead.
-            let letter = self.letter_of(self.jobs.register(number), slot.number(), None);
-            self.set_end(number, slot, JobState::Dead, |card| card.letter = letter);
+            let letter = self.dead_letter_offset(self.jobs.register(number), slot.number(), None);
+            self.record_job_end(number, slot, JobState::Dead, |card| card.letter = letter);
         }
         if old.is_some_and(|step| step.sleeps) {
-            self.consumers
-                .wake(&self.key_of(number), slot.number(), self.now().with(&self.topics));
+            self.consumers.wake(
+                &self.queue_group_key(number),
+                slot.number(),
+                self.now().into_env(&self.topics),
+            );
         }
-        Ok(stored.unwrap_or(answered(Stepped::Stored)))
+        Ok(stored.unwrap_or(step_outcome(Stepped::Stored)))
     }
 }
 
-impl Plan<'_> {
-    fn end(stage: StepStage) -> Self {
+impl StepPlan<'_> {
+    fn ending_with(stage: StepStage) -> Self {
         Self {
             stage: Some(stage),
             ends: true,

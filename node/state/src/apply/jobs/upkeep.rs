@@ -14,17 +14,17 @@ use wiber_protocol::jobs::JobState;
 
 use crate::{
     State,
-    jobs::{Card, PageKey, PageTimers, ParentLink, Slot, digest},
+    jobs::{Card, PageKey, PageTimers, ParentLink, Slot, hash_in_register},
     sweeps::work_per_entry,
     topic::{Keys, Purge, WorkBudget},
 };
 
 /// Removal times are rounded up to multiples of this time, so that one log entry removes many jobs.
-const ROUNDING_MS: u64 = 1_000;
+const REMOVAL_ROUNDING_MS: u64 = 1_000;
 /// Minimum time between two checks of an ended job whose data another group still needs.
-const SHORTEST_PAUSE_MS: u64 = 60_000;
+const MIN_RECHECK_INTERVAL_MS: u64 = 60_000;
 /// An ended job is kept this long even on a full disk, so that a waiting client can read the result.
-const GRACE_MS: u64 = 10_000;
+const RESULT_GRACE_MS: u64 = 10_000;
 
 /// Why upkeep checks a page of cards.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,26 +41,26 @@ enum VisitReason {
 impl State {
     /// Removes and corrects cards, within one entry's budget. The budget grows with the entry's number of `records`, so
     /// that removal keeps up with any rate of jobs.
-    pub(in crate::apply) fn tend_jobs(&mut self, records: usize) {
-        let mut work = WorkBudget(work_per_entry().0 + 4 * WorkBudget::REMOVAL * records as u64);
+    pub(in crate::apply) fn run_job_upkeep(&mut self, records: usize) {
+        let mut work = WorkBudget(work_per_entry().0 + 4 * WorkBudget::REMOVAL_COST * records as u64);
         while work.0 > 0 {
-            work.spend(WorkBudget::REMOVAL);
-            if self.first_end_ms().is_some_and(|ms| self.goes_early(ms)) {
+            work.spend(WorkBudget::REMOVAL_COST);
+            if self.first_end_ms().is_some_and(|ms| self.may_remove_early(ms)) {
                 self.remove_oldest(&mut work);
-            } else if let Some(number) = self.jobs.first_busy() {
-                self.tend_register(number, &mut work);
+            } else if let Some(number) = self.jobs.first_busy_register() {
+                self.run_register_upkeep(number, &mut work);
             } else if let Some((_, key)) = self.jobs.cards.next_due().filter(|(ms, _)| *ms <= self.clock_ms) {
-                self.visit(key, VisitReason::Due, &mut work);
+                self.visit_card_page(key, VisitReason::Due, &mut work);
             } else {
                 return;
             }
         }
     }
 
-    /// Returns the time of the replicated clock at which [`Self::tend_jobs`] or [`Self::tend_joins`] has work.
+    /// Returns the time of the replicated clock at which [`Self::run_job_upkeep`] or [`Self::run_join_tasks`] has work.
     pub(crate) fn jobs_due_ms(&self) -> Option<u64> {
-        let is_urgent =
-            self.jobs.first_busy().is_some() || self.first_end_ms().is_some_and(|ms| self.goes_early(ms));
+        let is_urgent = self.jobs.first_busy_register().is_some()
+            || self.first_end_ms().is_some_and(|ms| self.may_remove_early(ms));
         let times = [
             is_urgent.then_some(0),
             self.jobs.cards.next_due().map(|(ms, _)| ms),
@@ -71,33 +71,36 @@ impl State {
 
     /// Returns the earliest end time among the removable jobs and the results in `results.<queue>` topics.
     fn first_end_ms(&self) -> Option<u64> {
-        let of_cards = self.jobs.cards.by_finish().next().map(|(ms, _)| ms);
+        let of_cards = self.jobs.cards.pages_by_end_time().next().map(|(ms, _)| ms);
         of_cards
             .into_iter()
             .chain(self.topics.oldest_result().map(|(ms, _)| ms))
             .min()
     }
 
-    fn goes_early(&self, ended_ms: u64) -> bool {
-        ended_ms < self.jobs.hurry_ms || self.ended_jobs() > self.max_ended_jobs()
+    fn may_remove_early(&self, ended_ms: u64) -> bool {
+        ended_ms < self.jobs.hurry_ms || self.ended_job_count() > self.max_ended_jobs()
     }
 
     /// Returns whether `Upkeep::FreeDone` would remove an ended job, once the replicated clock has reached `clock_ms`.
     pub fn can_free_jobs(&self, clock_ms: u64) -> bool {
         self.first_end_ms()
-            .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + GRACE_MS <= clock_ms)
+            .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + RESULT_GRACE_MS <= clock_ms)
     }
 
     /// Frees disk space by removing ended jobs early. The cutoff is halfway between the oldest job's end and now. The
     /// leader repeats this while a disk stays nearly full.
-    pub(crate) fn hurry_jobs(&mut self) {
+    pub(crate) fn free_ended_jobs_early(&mut self) {
         if let Some(first_ms) = self.first_end_ms().filter(|_| self.can_free_jobs(self.clock_ms)) {
-            self.jobs.hurry_ms = first_ms.midpoint(self.clock_ms).min(self.clock_ms - GRACE_MS) + 1;
+            self.jobs.hurry_ms = first_ms
+                .midpoint(self.clock_ms)
+                .min(self.clock_ms - RESULT_GRACE_MS)
+                + 1;
         }
     }
 
     fn remove_oldest(&mut self, work: &mut WorkBudget) {
-        let [first, second] = [0, 1].map(|at| self.jobs.cards.by_finish().nth(at));
+        let [first, second] = [0, 1].map(|at| self.jobs.cards.pages_by_end_time().nth(at));
         let result = self.topics.oldest_result().map(|(ms, name)| (ms, name.clone()));
         match (first, result) {
             (_, Some((ms, name))) if first.is_none_or(|(first_ms, _)| ms < first_ms) => {
@@ -111,7 +114,7 @@ impl State {
                 // Remove jobs only roughly in the order in which they ended. If the end times of several pages
                 // interleave, the exact order would cost one page visit for each job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
-                self.visit(
+                self.visit_card_page(
                     key,
                     VisitReason::Early(others.min().map_or(u64::MAX, |ms| ms + slack_ms)),
                     work,
@@ -123,18 +126,18 @@ impl State {
 
     /// Does one step of the cleanup of a queue's register. A step is one of: create a card for a delayed job, check a
     /// page of cards, or update a card whose dead letter is deleted.
-    fn tend_register(&mut self, number: u64, work: &mut WorkBudget) {
+    fn run_register_upkeep(&mut self, number: u64, work: &mut WorkBudget) {
         let register = self.jobs.register(number);
         if let Some(after) = register.adopts_after.clone() {
-            self.adopt_delayed(number, &after);
+            self.backfill_delayed_card(number, &after);
         } else if let Some((first, end)) = register.unreviewed {
             let next = self
                 .jobs
                 .cards
-                .page_from((number, first.page()))
+                .page_from((number, first.page_start()))
                 .filter(|key| *key < (number, end));
             if let Some(key) = next {
-                self.visit(key, VisitReason::Review, work);
+                self.visit_card_page(key, VisitReason::Review, work);
             }
             self.jobs.edit(number, |register| {
                 register.unreviewed = next.map(|(_, slot)| (slot.next_page(), end));
@@ -143,7 +146,7 @@ impl State {
             match self
                 .jobs
                 .cards
-                .first_of_letters(number, 0..self.topics.log_start_offset(&register.dead_topic))
+                .first_slot_with_letter(number, 0..self.topics.log_start_offset(&register.dead_topic))
             {
                 Some(slot) => self.review_job(number, slot),
                 None => self
@@ -154,19 +157,20 @@ impl State {
     }
 
     /// Schedules a review of all cards of `queue`. Later entries check each card against the group and the settings.
-    pub(in crate::apply) fn review_jobs(&mut self, queue: &str) {
-        if let Some(number) = self.jobs.number_of(queue) {
-            self.jobs.edit(number, |register| register.review(0..u64::MAX));
+    pub(in crate::apply) fn schedule_card_review(&mut self, queue: &str) {
+        if let Some(number) = self.jobs.register_number(queue) {
+            self.jobs
+                .edit(number, |register| register.schedule_review(0..u64::MAX));
             self.jobs.news.concerns_all = true;
         }
     }
 
     /// Updates the cards after records of the topic `name` were deleted. This covers the records at `offsets`, and all
     /// records below the topic's start offset.
-    pub(crate) fn follow_deleted_jobs(&mut self, name: &str, offsets: &[u64]) {
-        self.follow_jobs();
+    pub(crate) fn sync_cards_after_deletion(&mut self, name: &str, offsets: &[u64]) {
+        self.sync_job_cards();
         let start = self.topics.log_start_offset(name);
-        if let Some(number) = self.jobs.number_of(name) {
+        if let Some(number) = self.jobs.register_number(name) {
             let register = self.jobs.register(number);
             let old_start = Some(register.start).filter(|old| *old < start);
             self.jobs.news.concerns_all |= offsets
@@ -175,7 +179,7 @@ impl State {
                 .any(|offset| *offset < register.first_offset);
             if let Some(old_start) = old_start {
                 self.jobs.edit(number, |register| {
-                    register.review(old_start..start);
+                    register.schedule_review(old_start..start);
                     register.start = start;
                 });
             }
@@ -183,13 +187,17 @@ impl State {
                 self.review_job(number, Slot::Offset(*offset));
             }
         }
-        if let Some(number) = self.jobs.owner_of_letters(name) {
-            if self.jobs.cards.first_of_letters(number, 0..start).is_some() {
+        if let Some(number) = self.jobs.register_of_dead_topic(name) {
+            if self.jobs.cards.first_slot_with_letter(number, 0..start).is_some() {
                 self.jobs
                     .edit(number, |register| register.has_lost_letters = true);
             }
             for letter in offsets {
-                if let Some(slot) = self.jobs.cards.first_of_letters(number, *letter..letter + 1) {
+                if let Some(slot) = self
+                    .jobs
+                    .cards
+                    .first_slot_with_letter(number, *letter..letter + 1)
+                {
                     self.review_job(number, slot);
                 }
             }
@@ -198,21 +206,21 @@ impl State {
 
     /// Updates the cards after consumed records were deleted. This matters in two cases: a NATS work queue deletes messages
     /// without asking the groups, and a card must not point to a deleted dead letter.
-    pub(crate) fn follow_consumption(&mut self) {
+    pub(crate) fn sync_cards_after_consumption(&mut self) {
         while let Some((name, offsets)) = self.topics.consumed.pop() {
-            if self.streams.get(&name).is_some() || self.jobs.owner_of_letters(&name).is_some() {
-                self.follow_deleted_jobs(&name, &offsets);
+            if self.streams.get(&name).is_some() || self.jobs.register_of_dead_topic(&name).is_some() {
+                self.sync_cards_after_deletion(&name, &offsets);
             }
         }
     }
 
     /// Updates the cards after the cluster's retention has run. Checks every queue, because retention does not report
     /// which topics it changed.
-    pub(crate) fn follow_retention_of_jobs(&mut self) {
-        for number in self.jobs.open_numbers() {
+    pub(crate) fn sync_cards_after_retention(&mut self) {
+        for number in self.jobs.live_register_numbers() {
             let register = self.jobs.register(number);
             for name in [register.queue.clone(), register.dead_topic.clone()] {
-                self.follow_deleted_jobs(&name, &[]);
+                self.sync_cards_after_deletion(&name, &[]);
             }
         }
     }
@@ -225,7 +233,7 @@ impl State {
         purge: &Purge,
         work: &mut WorkBudget,
     ) -> bool {
-        let Some(number) = self.jobs.number_of(queue).filter(|_| purge.keep == 0) else {
+        let Some(number) = self.jobs.register_number(queue).filter(|_| purge.keep == 0) else {
             return true;
         };
         let key = match &purge.keys {
@@ -234,17 +242,17 @@ impl State {
             Keys::All => {
                 self.jobs.edit(number, |register| {
                     register.purged = (register.purged.0.max(purge.before), self.clock_ms);
-                    register.review(0..purge.before);
+                    register.schedule_review(0..purge.before);
                 });
                 return true;
             }
         };
-        let key = digest(number, key).0;
-        while let Some(offset) = self.jobs.cards.first_of_key(key, purge.before) {
-            if !work.take(WorkBudget::REMOVAL) {
+        let key = hash_in_register(number, key).0;
+        while let Some(offset) = self.jobs.cards.first_done_with_key(key, purge.before) {
+            if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 return false;
             }
-            self.jobs.discard(number, Slot::Offset(offset));
+            self.jobs.discard_card(number, Slot::Offset(offset));
         }
         true
     }
@@ -257,13 +265,13 @@ impl State {
         let topic = self
             .topics
             .get(queue)
-            .filter(|topic| topic.bounds().keep_per_key.is_none());
-        let Some((number, topic)) = self.jobs.number_of(queue).zip(topic) else {
+            .filter(|topic| topic.effective_settings().keep_per_key.is_none());
+        let Some((number, topic)) = self.jobs.register_number(queue).zip(topic) else {
             return;
         };
         for slot in offsets
             .iter()
-            .filter(|offset| topic.fate_of(**offset) == JobState::Cancelled)
+            .filter(|offset| topic.deleted_job_state(**offset) == JobState::Cancelled)
             .copied()
             .map(Slot::Offset)
         {
@@ -273,13 +281,13 @@ impl State {
                 .get(number, slot)
                 .is_some_and(|card| card.state() == Some(JobState::Done))
             {
-                self.jobs.discard(number, slot);
+                self.jobs.discard_card(number, slot);
             }
         }
     }
 
     /// Continues the erasure of deleted jobs' data from the cards, for a few milliseconds.
-    pub(crate) fn erase_jobs_on(&mut self) {
+    pub(crate) fn continue_job_erasure(&mut self) {
         let mut work = work_per_entry();
         while work.0 > 0
             && let Some(key) = self
@@ -288,7 +296,7 @@ impl State {
                 .take()
                 .and_then(|next| self.jobs.cards.page_from(next))
         {
-            self.visit(key, VisitReason::Erasure, &mut work);
+            self.visit_card_page(key, VisitReason::Erasure, &mut work);
             self.jobs.erasing = Some((key.0, key.1.next_page()));
         }
         if self.jobs.erasing.is_none() {
@@ -298,19 +306,19 @@ impl State {
         }
     }
 
-    fn visit(&mut self, key: PageKey, visit: VisitReason, work: &mut WorkBudget) {
-        let mut cards = self.jobs.cards.of_page(key);
+    fn visit_card_page(&mut self, key: PageKey, visit: VisitReason, work: &mut WorkBudget) {
+        let mut cards = self.jobs.cards.cards_of_page(key);
         cards.sort_by_key(|(_, card)| card.finished_ms());
         let mut times = PageTimers::default();
         for (slot, card) in cards {
-            work.spend((2 + card.steps.len() as u64) * WorkBudget::REMOVAL);
-            times = times.and(self.visit_card(key.0, slot, card, visit).unwrap_or_default());
+            work.spend((2 + card.steps.len() as u64) * WorkBudget::REMOVAL_COST);
+            times = times.earliest_of(self.visit_card(key.0, slot, card, visit).unwrap_or_default());
         }
         self.jobs.cards.change_times(key, |_| times);
     }
 
     pub(super) fn review_job(&mut self, number: u64, slot: Slot) {
-        self.visit_one(
+        self.visit_slot(
             number,
             slot,
             self.jobs.cards.get(number, slot),
@@ -319,18 +327,18 @@ impl State {
     }
 
     /// Sets whether a child's card is kept for its parent. If `is_kept` is false, the card expires like any other.
-    pub(super) fn keep_child(&mut self, number: u64, slot: Slot, is_kept: bool) {
+    pub(super) fn set_kept_for_parent(&mut self, number: u64, slot: Slot, is_kept: bool) {
         let card = self.jobs.cards.edit(number, slot, |card| {
             card.parent = card.parent.map(|link| ParentLink { is_kept, ..link });
         });
-        self.visit_one(number, slot, card, VisitReason::Due);
+        self.visit_slot(number, slot, card, VisitReason::Due);
     }
 
-    fn visit_one(&mut self, number: u64, slot: Slot, card: Option<Card>, visit: VisitReason) {
+    fn visit_slot(&mut self, number: u64, slot: Slot, card: Option<Card>, visit: VisitReason) {
         if let Some(times) = card.and_then(|card| self.visit_card(number, slot, card, visit)) {
             self.jobs
                 .cards
-                .change_times((number, slot.page()), |others| others.and(times));
+                .change_times((number, slot.page_start()), |others| others.earliest_of(times));
         }
     }
 
@@ -348,24 +356,24 @@ impl State {
         }
         if register.is_closed || register.has_purged(slot, &card) {
             if card.is_held() {
-                self.stop_holding(number, slot);
+                self.release_held_job(number, slot);
             }
-            self.jobs.discard(number, slot);
+            self.jobs.discard_card(number, slot);
             return None;
         }
         // Correct the card before deciding on its removal. If the group was moved back, the job will run again and
         // needs its card.
         if matches!(visit, VisitReason::Review | VisitReason::Erasure) || register.unreviewed.is_some() {
-            self.correct(number, slot, &card);
+            self.correct_card(number, slot, &card);
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
         // Remove jobs until their count is slightly below `max_ended_jobs`. If removal stopped exactly at the limit,
         // each job that ends would exceed the limit again, and cause another page visit.
-        let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
+        let is_excess = self.ended_job_count() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
         let is_early = matches!(visit, VisitReason::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()
-            && (is_excess || self.goes_early(ended_ms));
+            && (is_excess || self.may_remove_early(ended_ms));
         if is_early
             || self
                 .keep_done_ms(number)
@@ -381,22 +389,22 @@ impl State {
             .expiry_ms()
             .is_some_and(|ms| is_erased || ms <= self.clock_ms);
         if is_early {
-            self.note_early(number, ended_ms);
+            self.record_early_removal(number, ended_ms);
         }
         if is_early || (is_over && !self.has_data(number, slot, &card)) {
-            self.jobs.discard(number, slot);
+            self.jobs.discard_card(number, slot);
             return None;
         }
-        Some(self.times_of(number, slot, &card))
+        Some(self.card_timers(number, slot, &card))
     }
 
     /// Sets a card to the state that the job has according to the group and the topic. If the job's data is deleted,
     /// also deletes its errors and steps, because they may quote the data.
-    fn correct(&mut self, number: u64, slot: Slot, card: &Card) {
+    fn correct_card(&mut self, number: u64, slot: Slot, card: &Card) {
         let Some(offset) = slot.offset() else { return };
-        let status = self.standing(number, slot, Some(card), self.clock_ms);
+        let status = self.job_status_and_listing(number, slot, Some(card), self.clock_ms);
         match status.map(|(status, open)| (status.state().filter(|_| status.has_ended()), open.is_some())) {
-            Some((None, _)) if card.end.is_some() => self.reopen(number, slot),
+            Some((None, _)) if card.end.is_some() => self.reopen_job(number, slot),
             Some((Some(state), false)) if card.state() != Some(state) || card.claimed_name().is_some() => {
                 self.end_job(number, slot, state);
             }
@@ -427,7 +435,7 @@ impl State {
     }
 
     /// Records that an ended job of the queue `number` is removed earlier than the queue's settings say.
-    pub(in crate::apply) fn note_early(&mut self, number: u64, ended_ms: u64) {
+    pub(in crate::apply) fn record_early_removal(&mut self, number: u64, ended_ms: u64) {
         let early = Some((self.clock_ms, self.clock_ms - ended_ms));
         if self.jobs.register(number).early != early {
             self.jobs.edit(number, |register| register.early = early);
@@ -437,11 +445,13 @@ impl State {
     /// Returns the queue's `keep_done`, or `None` if its topic does not delete done jobs.
     fn keep_done_ms(&self, number: u64) -> Option<u64> {
         let topic = self.topics.get(&self.jobs.register(number).queue)?;
-        topic.deletes_done().then_some(topic.bounds().keep_done_ms)
+        topic
+            .deletes_done()
+            .then_some(topic.effective_settings().keep_done_ms)
     }
 
     /// Returns when the job ended, and when upkeep must next check its card. That check is always in the future.
-    pub(super) fn times_of(&self, number: u64, slot: Slot, card: &Card) -> PageTimers {
+    pub(super) fn card_timers(&self, number: u64, slot: Slot, card: &Card) -> PageTimers {
         let Some(ended_ms) = card.end.as_ref().map(|end| end.clock_ms) else {
             return PageTimers::default();
         };
@@ -457,26 +467,28 @@ impl State {
             let is_temporary = card.finished_ms().is_some()
                 && (self.deletes_consumed(&self.jobs.register(number).queue)
                     || !self.has_data(number, slot, card));
-            is_temporary.then(|| self.clock_ms + SHORTEST_PAUSE_MS.max((self.clock_ms - ended_ms) / 2))
+            is_temporary.then(|| self.clock_ms + MIN_RECHECK_INTERVAL_MS.max((self.clock_ms - ended_ms) / 2))
         };
         PageTimers {
             finished_ms: card.finished_ms(),
             due_ms: next_ms
                 .or_else(again_ms)
-                .and_then(|ms| ms.checked_next_multiple_of(ROUNDING_MS)),
+                .and_then(|ms| ms.checked_next_multiple_of(REMOVAL_ROUNDING_MS)),
         }
     }
 
     /// Finds the ended job whose data or dead letter is at `offset` of the topic `name`. Returns `(register number, end
     /// time by the replicated clock)`.
-    pub(in crate::apply) fn end_of_record(&self, name: &Arc<str>, offset: u64) -> Option<(u64, u64)> {
-        let (number, slot) = if let Some(number) = self.jobs.number_of(name) {
+    pub(in crate::apply) fn ended_job_at_offset(&self, name: &Arc<str>, offset: u64) -> Option<(u64, u64)> {
+        let (number, slot) = if let Some(number) = self.jobs.register_number(name) {
             (number, Slot::Offset(offset))
         } else {
-            let number = self.jobs.owner_of_letters(name)?;
+            let number = self.jobs.register_of_dead_topic(name)?;
             (
                 number,
-                self.jobs.cards.first_of_letters(number, offset..offset + 1)?,
+                self.jobs
+                    .cards
+                    .first_slot_with_letter(number, offset..offset + 1)?,
             )
         };
         Some((number, self.jobs.cards.get(number, slot)?.end?.clock_ms))

@@ -15,12 +15,12 @@ use wiber_protocol::{
     topic_op::TopicAction,
 };
 
-use super::{RestoreResult, UNFIT, require};
+use super::{INVALID_RECORD, RestoreResult, require};
 use crate::{
-    Consumer, Key, Kind, MAX_CONSUMERS, State, Table, Topic,
+    Consumer, Key, Kind, MAX_CONSUMERS, RowTable, State, Topic,
     apply::import::MAX_SEGMENT_OFFSETS,
     index::RecentRun,
-    jobs::{Child, Phase, Register},
+    jobs::{Child, ParentPhase, Register},
     mutant::{self, Mutant},
     next_lamport,
     restores::{FinalPart, MAX_STAGED_BYTES, Message, NeededCapacity, Restore},
@@ -38,7 +38,7 @@ impl State {
         require(!self.sweeps.is_deleting(name), PublishOutcome::TopicBusy)?;
         require(
             self.topics.existing(name).is_none() && start <= MAX_SEQUENCE,
-            UNFIT,
+            INVALID_RECORD,
         )?;
         let has_settings = settings.is_some();
         self.try_change(
@@ -52,7 +52,7 @@ impl State {
         self.topics.edit(name, 0, |topic| {
             topic.begin_at(start);
             if !has_settings {
-                topic.follow_retention(None);
+                topic.use_cluster_retention(None);
             }
         });
         let number = register.map(
@@ -64,7 +64,7 @@ impl State {
                  ..
              }| {
                 let (queue, dead_topic) = (name.clone(), Key::queue(name.clone()).dead_topic().into());
-                self.jobs.open(Register {
+                self.jobs.add_register(Register {
                     queue,
                     dead_topic,
                     first_offset,
@@ -84,8 +84,11 @@ impl State {
     /// Skips offsets, so that the topic's next record gets `last + 1`. Fails with `TopicBusy` if the skip needs a new
     /// entry or index segment. A retry then succeeds.
     fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> RestoreResult {
-        let topic = self.topics.existing(name).ok_or(UNFIT)?;
-        require((topic.high_watermark..=MAX_SEQUENCE).contains(&last), UNFIT)?;
+        let topic = self.topics.existing(name).ok_or(INVALID_RECORD)?;
+        require(
+            (topic.high_watermark..=MAX_SEQUENCE).contains(&last),
+            INVALID_RECORD,
+        )?;
         if last > topic.high_watermark {
             let is_too_far = topic
                 .growing_runs(0)
@@ -132,14 +135,18 @@ impl State {
         self.index.growing.rows += usize::from(
             self.topics
                 .get(&record.topic)
-                .is_some_and(|topic| topic.tracks(record, false)),
+                .is_some_and(|topic| topic.needs_row(record, false)),
         );
-        Ok(self.append(record, |topic| topic.add(&row, arrival)))
+        Ok(self.append_restored_record(record, |topic| topic.add(&row, arrival)))
     }
 
     /// Gives `record` the topic's next offset by calling `add`. `add` returns whether the record is the topic's first
     /// in this entry.
-    pub(super) fn append(&mut self, record: &Record, add: impl FnOnce(&mut Topic) -> bool) -> PublishOutcome {
+    pub(super) fn append_restored_record(
+        &mut self,
+        record: &Record,
+        add: impl FnOnce(&mut Topic) -> bool,
+    ) -> PublishOutcome {
         let (is_first, offset) = self
             .topics
             .edit(&record.topic, 0, |topic| (add(topic), topic.high_watermark));
@@ -171,9 +178,10 @@ impl State {
         let join = joins
             .get(id)
             .filter(|join| join.parent.0 == number)
-            .ok_or(UNFIT)?;
+            .ok_or(INVALID_RECORD)?;
         require(
-            join.phase != Phase::Open || joins.open_children() + children.len() as u64 <= MAX_OPEN_CHILDREN,
+            join.phase != ParentPhase::Open
+                || joins.open_child_count() + children.len() as u64 <= MAX_OPEN_CHILDREN,
             PublishOutcome::Job(JobOutcome::StepRefused(StepRefusal::TooManyOpenChildren)),
         )?;
         let registers: Vec<_> = self.restores.open[&token].topics.values().copied().collect();
@@ -193,8 +201,8 @@ impl State {
     }
 
     /// Counts `bytes` against the restore's limit of staged data, and returns the restore.
-    pub(super) fn stage(&mut self, token: u64, bytes: usize) -> RestoreResult<&mut Restore> {
-        let restore = self.restores.open.get_mut(&token).ok_or(UNFIT)?;
+    pub(super) fn reserve_staging_bytes(&mut self, token: u64, bytes: usize) -> RestoreResult<&mut Restore> {
+        let restore = self.restores.open.get_mut(&token).ok_or(INVALID_RECORD)?;
         restore.staged_bytes += bytes as u64;
         require(
             restore.staged_bytes <= MAX_STAGED_BYTES,
@@ -204,7 +212,7 @@ impl State {
     }
 
     pub(super) fn restore_pending(&mut self, token: u64, key: Key, piece: Bytes) -> RestoreResult {
-        let all = &mut self.stage(token, piece.len())?.pending;
+        let all = &mut self.reserve_staging_bytes(token, piece.len())?.pending;
         require(all.len() <= MAX_CONSUMERS, PublishOutcome::TooManyGroups)?;
         if mutant::is_broken(Mutant::RestoreDropsPending) {
             all.remove(&key);
@@ -212,10 +220,10 @@ impl State {
         all.entry(key)
             .or_default()
             .add(&mut Reader::new(piece))
-            .map_err(|_| UNFIT)
+            .map_err(|_| INVALID_RECORD)
     }
 
-    pub(super) fn open_restored(&mut self, origin: Origin, token: u64) -> RestoreResult {
+    pub(super) fn activate_restored_topics(&mut self, origin: Origin, token: u64) -> RestoreResult {
         let Restore {
             topics,
             staged,
@@ -228,13 +236,13 @@ impl State {
         )?;
         let opening: FinalPart = Reader::new(staged.concat().into())
             .get("opening")
-            .map_err(|_| UNFIT)?;
+            .map_err(|_| INVALID_RECORD)?;
         let groups: Option<Vec<_>> = opening
             .groups
             .iter()
-            .map(|of| Consumer::unpack(of.bytes.clone(), pending.get(&of.key)?))
+            .map(|of| Consumer::decode_restored(of.bytes.clone(), pending.get(&of.key)?))
             .collect();
-        let groups = groups.ok_or(UNFIT)?;
+        let groups = groups.ok_or(INVALID_RECORD)?;
         let has_group = |name: &Arc<str>| {
             opening
                 .groups
@@ -249,23 +257,24 @@ impl State {
             && topics
                 .iter()
                 .all(|(name, number)| number.is_none() || has_group(name));
-        require(fits, UNFIT)?;
+        require(fits, INVALID_RECORD)?;
 
-        self.require_room(&groups)?;
+        self.require_group_capacity(&groups)?;
         for (name, (last, _)) in &opening.topics {
             self.skip_offsets(name, *last)?;
         }
 
         for (name, (_, ends)) in opening.topics {
-            self.topics.edit(&name, 0, |topic| topic.restore_ends(ends));
-            self.consumers.touch(&name);
+            self.topics
+                .edit(&name, 0, |topic| topic.restore_deletion_counts(ends));
+            self.consumers.mark_topic_changed(&name);
             self.streams.reviews.insert(name, 0);
         }
         for number in topics.values().flatten() {
-            self.jobs.arrive(*number);
+            self.jobs.activate_restored_cards(*number);
         }
         for (of, group) in opening.groups.into_iter().zip(groups) {
-            self.consumers.admit(
+            self.consumers.add_restored_group(
                 (origin, self.format),
                 of.key,
                 group,
@@ -280,11 +289,11 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn needs_of<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> NeededCapacity {
+    pub(crate) fn capacity_used_by<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> NeededCapacity {
         let mut sum = NeededCapacity::default();
         for name in names {
             sum.topics += u64::from(self.topics.existing(name).is_some());
-            sum.tracked += self.topics.table(name).map_or(0, Table::limited_rows);
+            sum.tracked += self.topics.table(name).map_or(0, RowTable::rows_towards_limit);
             sum.delayed += self.delayed.count_in(name);
             sum.groups += self.consumers.on_topic(name).count() as u64;
             sum.schedules += self.schedules.of_topic(name).count() as u64;
@@ -335,7 +344,7 @@ impl State {
         )
     }
 
-    fn require_room(&self, groups: &[Consumer]) -> RestoreResult {
+    fn require_group_capacity(&self, groups: &[Consumer]) -> RestoreResult {
         let refusal = |cause| PublishOutcome::Job(JobOutcome::StepRefused(cause));
         let [sleepers, steps, _] = self.step_usage();
         require(
@@ -343,7 +352,7 @@ impl State {
             PublishOutcome::TooManyGroups,
         )?;
         require(
-            sleepers + groups.iter().map(Consumer::sleeping).sum::<u64>() <= MAX_SLEEPERS,
+            sleepers + groups.iter().map(Consumer::sleeping_count).sum::<u64>() <= MAX_SLEEPERS,
             refusal(StepRefusal::TooManySleepers),
         )?;
         require(steps <= MAX_OPEN_STEPS, refusal(StepRefusal::TooManyOpenSteps))

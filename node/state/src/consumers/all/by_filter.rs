@@ -12,9 +12,9 @@ use crate::consumers::key::Key;
 
 /// A subset of each topic's consumers, indexed by their filters.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ByFilter(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
+pub(super) struct ConsumersByFilter(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
 
-impl ByFilter {
+impl ConsumersByFilter {
     pub(super) fn set(&mut self, key: &Key, filters: &[Pattern], is_idle: bool) {
         let of_topic = self.0.entry(key.topic.clone()).or_default();
         for filter in filters {

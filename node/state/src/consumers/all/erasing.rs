@@ -11,7 +11,7 @@ use super::{Consumers, Erasing};
 use crate::{
     consumers::{
         consumer::Consumer,
-        context::{Context, Env, Source},
+        context::{Context, Env, RecordSource},
         job::PendingPlace,
         transition::Transition,
     },
@@ -46,14 +46,14 @@ impl Consumers {
 
     /// Does the next step of the erasure in progress. A step visits a limited number of jobs, and takes a few
     /// milliseconds.
-    pub(crate) fn erase_on(&mut self, env: Env<'_>) {
+    pub(crate) fn continue_erasure(&mut self, env: Env<'_>) {
         let most = if mutant::has_tiny_steps() { 4 } else { 4_096 };
         let mut visited = 0;
         while visited < most
             && let Some(walk) = self.erasing.take()
             && let Some((key, consumer)) = self.all.range((walk.next.as_ref(), Bound::Unbounded)).next()
         {
-            let traces = consumer.traces(&walk, most, consumer.source(key, env.topics));
+            let traces = consumer.find_leftover_texts(&walk, most, consumer.source(key, env.topics));
             let steps = consumer.observers.history.outdated_errors(key, env.topics);
             visited += 1 + consumer.pending().len().min(most) + consumer.observers.history.len() / 8;
             let lanes = consumer
@@ -81,7 +81,7 @@ impl Consumers {
                     if consumer.backlog.has_lanes() {
                         consumer
                             .backlog
-                            .review_lanes(0, &mut { usize::MAX }, context.source);
+                            .recount_lanes(0, &mut { usize::MAX }, context.source);
                     }
                 });
                 visited += count;
@@ -98,25 +98,25 @@ impl Consumers {
 impl Consumer {
     /// Finds the error texts and keys that this consumer still stores for deleted records. Visits up to `most` pending
     /// jobs. After the last pending job, also checks the backlog's unlocked keys.
-    fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> LeftoverTexts {
+    fn find_leftover_texts(&self, walk: &Erasing, most: usize, source: RecordSource<'_>) -> LeftoverTexts {
         let is_gone = |key: &str| {
             walk.with_keys
                 && source
                     .topic
                     .table()
-                    .is_none_or(|table| table.of_key(key).is_none())
+                    .is_none_or(|table| table.offsets_of_key(key).is_none())
         };
         // If only errors are erased, stop at `log_start_offset`. Later jobs need no visit, because such a job ends or
         // loses its error as soon as its record is deleted. That is not true of a job with a copy in a dead letter, so
         // visit all jobs if any has such a copy.
-        let end = if walk.with_keys || self.pending().has_copies() {
+        let end = if walk.with_keys || self.pending().needs_dead_letters() {
             u64::MAX
         } else {
             source.topic.log_start_offset
         };
         let (mut traces, mut later) = (LeftoverTexts::default(), self.pending().range(walk.offset..end));
         for (offset, pending) in later.by_ref().take(most) {
-            let is_deleted = || source.size_of(*offset, pending.copy).is_none();
+            let is_deleted = || source.record_size(*offset, pending.copy).is_none();
             if pending.error.is_some() && is_deleted() {
                 traces.errors.push(*offset);
             }
@@ -138,7 +138,7 @@ impl Consumer {
             .jobs
             .partition_point(|offset| *offset < source.topic.log_start_offset)];
         if let Some((first, last)) = lost.first().zip(lost.last()) {
-            self.backlog.note_skip(*first, *last);
+            self.backlog.record_skipped_range(*first, *last);
         }
         for offset in &traces.jobs {
             if self
@@ -146,9 +146,9 @@ impl Consumer {
                 .get(offset)
                 .is_some_and(|of| of.place == PendingPlace::Parked)
             {
-                self.pass(*offset, Transition::Unparked, context);
+                self.apply_transition(*offset, Transition::Unparked, context);
             } else {
-                self.abandon(*offset, context);
+                self.end_deleted_job(*offset, context);
             }
         }
         for key in &traces.keys {

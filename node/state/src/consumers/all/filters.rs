@@ -57,7 +57,7 @@ impl Filters {
     /// Returns the names of the consumers whose filters may match `subject`. For `a.b.c`, these are the consumers
     /// indexed under the empty prefix, `a.`, `a.b.` and `a.b.c`. Each prefix has a sorted set of names, which is read
     /// starting after the name `after` and wrapping around.
-    pub(crate) fn covering<'a>(
+    pub(crate) fn candidates_for_subject<'a>(
         &'a self,
         stream: &str,
         subject: &'a str,
@@ -80,7 +80,7 @@ impl Filters {
     }
 
     /// Returns the consumers that may share subjects with `filters`.
-    pub(crate) fn near<'a>(
+    pub(crate) fn overlap_candidates<'a>(
         &'a self,
         stream: &'a str,
         filters: &'a [Pattern],
@@ -94,7 +94,7 @@ impl Filters {
             let longer = later
                 .take_while(move |(other, _)| other.starts_with(prefix))
                 .flat_map(|(_, names)| names);
-            self.covering(stream, prefix, "").chain(longer)
+            self.candidates_for_subject(stream, prefix, "").chain(longer)
         })
     }
 }

@@ -19,8 +19,8 @@ use crate::{
         consumer::Consumer,
         context::Env,
         key::{Key, Kind},
-        parts::reports::Report,
-        rules::setup::{changed, changes_of},
+        parts::reports::CardReport,
+        rules::setup::{definition_with_changes, settings_as_changes},
     },
 };
 
@@ -28,7 +28,7 @@ impl Consumers {
     /// Returns the reason to refuse creating or changing the group `key` with `changes`, or `None` to allow it.
     pub(crate) fn declaration_refusal(&self, key: &Key, changes: &GroupChanges) -> Option<PublishOutcome> {
         let old = self.get(key).map(|group| &*group.definition);
-        let new = changed(old, changes);
+        let new = definition_with_changes(old, changes);
         match old {
             _ if key.kind == Kind::Nats => Some(PublishOutcome::NoSuchGroup),
             _ if new.holds() && !new.by_key() => Some(PublishOutcome::Work(WorkOutcome::HoldNeedsOrder)),
@@ -38,7 +38,11 @@ impl Consumers {
             {
                 Some(PublishOutcome::Work(WorkOutcome::NeedsLanes))
             }
-            Some(_) if self.get(key).is_some_and(|group| group.reworks_too_many(&new)) => {
+            Some(_)
+                if self
+                    .get(key)
+                    .is_some_and(|group| group.affects_too_many_jobs(&new)) =>
+            {
                 Some(PublishOutcome::Work(WorkOutcome::TooManyRetrying))
             }
             None if self.len() >= MAX_CONSUMERS => Some(PublishOutcome::TooManyGroups),
@@ -71,14 +75,15 @@ impl Consumers {
         env: Env<'_>,
     ) -> PublishOutcome {
         let old = self.get(&key).map(|group| &*group.definition);
-        let new = changed(old, changes);
+        let new = definition_with_changes(old, changes);
         PublishOutcome::Work(match (old, start) {
             (None, None) => return PublishOutcome::NoSuchGroup,
             _ if let Some(refusal) = self.declaration_refusal(&key, changes) => return refusal,
             (None, Some(start)) => {
                 let start = start.clamp(1, env.topics.next_offset(&key.topic));
-                let mut group = Consumer::new_group(origin, FormatRules::of(env.now.format), new, start);
-                group.open(&key, env.topics);
+                let mut group =
+                    Consumer::new_group(origin, FormatRules::for_format(env.now.format), new, start);
+                group.init_from_topics(&key, env.topics);
                 self.insert(key, group);
                 WorkOutcome::Created
             }
@@ -96,8 +101,8 @@ impl Consumers {
         let groups = self.of_topic(Key::group(topic.clone(), ""));
         for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.edit_and_dispatch(&key, env, |group, context| group.seek(1, context));
-            for report in [Report::Closed, Report::Opened] {
-                self.report(&key, FormatRules::of(env.now.format), report);
+            for report in [CardReport::Closed, CardReport::Opened] {
+                self.queue_card_report(&key, FormatRules::for_format(env.now.format), report);
             }
         }
     }
@@ -129,7 +134,7 @@ impl Consumers {
                 true
             }),
             GroupAction::Delete => self.remove(&key).then(|| {
-                self.touch(topic);
+                self.mark_topic_changed(topic);
                 true
             }),
             // Still accept the old `Create` action. A member may have sent it just before the switch to log format 3.
@@ -137,7 +142,13 @@ impl Consumers {
                 next_offset,
                 settings,
             } if self.get(&key).is_none() => {
-                return match self.define_group(origin, key, Some(*next_offset), &changes_of(*settings), env) {
+                return match self.define_group(
+                    origin,
+                    key,
+                    Some(*next_offset),
+                    &settings_as_changes(*settings),
+                    env,
+                ) {
                     PublishOutcome::Work(_) => PublishOutcome::GroupChanged,
                     refusal => refusal,
                 };
@@ -153,31 +164,31 @@ impl Consumers {
         }
     }
 
-    /// Converts the groups of log format 1 or 2 into consumers. Call it before [`Self::enter_era`].
-    pub(crate) fn convert(&mut self, groups: &Groups, env: Env<'_>) {
+    /// Converts the groups of log format 1 or 2 into consumers. Call it before [`Self::adopt_log_format`].
+    pub(crate) fn convert_legacy_groups(&mut self, groups: &Groups, env: Env<'_>) {
         let origin = Origin {
             log_index: env.now.log_index,
             ordinal: 0,
         };
         for (topic, name, old) in groups.iter() {
-            let group = Consumer::of_old_group(old, origin, env.topics.offsets(topic), env.now.clock_ms);
+            let group = Consumer::from_legacy_group(old, origin, env.topics.offsets(topic), env.now.clock_ms);
             self.insert(Key::group(topic, name), group);
         }
     }
 
     /// Switches all consumers to the rules of the current log format.
-    pub(crate) fn enter_era(&mut self, env: Env<'_>) {
-        let format_rules = FormatRules::of(env.now.format);
+    pub(crate) fn adopt_log_format(&mut self, env: Env<'_>) {
+        let format_rules = FormatRules::for_format(env.now.format);
         let older = self
             .all
             .iter()
             .filter(|(_, consumer)| consumer.format_rules < format_rules);
         for key in older.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.update(&key, |consumer, _| {
-                consumer.enter(format_rules);
-                consumer.open_ledger(&key, env.topics);
+                consumer.switch_format(format_rules);
+                consumer.create_ledger(&key, env.topics);
             });
-            self.report(&key, format_rules, Report::Opened);
+            self.queue_card_report(&key, format_rules, CardReport::Opened);
         }
     }
 }

@@ -10,7 +10,7 @@ use wiber_protocol::{
 
 use super::Consumers;
 use crate::{
-    consumers::{compat::FormatRules, consumer::Consumer, context::Env, job::Pending, key::Key},
+    consumers::{compat::FormatRules, consumer::Consumer, context::Env, job::PendingJob, key::Key},
     mutant::{self, Mutant},
 };
 
@@ -29,14 +29,14 @@ impl Consumers {
             newest_below: 0,
         };
         let mut consumer = Consumer::new(env.now.log_index, at.created_us, plain.into(), start);
-        consumer.enter(FormatRules::of(env.now.format));
+        consumer.switch_format(FormatRules::for_format(env.now.format));
         consumer.active_ms = env.now.clock_ms.saturating_add(definition.rules.pause_ms);
         (consumer.progress.delivered, consumer.progress.ack_floor) = (at.delivered, at.ack_floor);
         let is_open = |offset: u64| {
             let topic = env.topics.get(&key.topic);
             definition.ack_policy != AckPolicy::None
                 && offset <= at.delivered.1
-                && topic.is_some_and(|topic| topic.size_of(offset).is_some())
+                && topic.is_some_and(|topic| topic.record_size(offset).is_some())
                 && !mutant::is_broken(Mutant::ImportDropsPending)
         };
         // Make sure that each message has at least one attempt left. A worker may be handling the message now, but its
@@ -44,20 +44,20 @@ impl Consumers {
         let most_attempts = definition.max_deliveries().map_or(u64::MAX, |max| max - 1);
         let unacknowledged = at.unacknowledged.iter().take(MAX_UNACKNOWLEDGED);
         for message in unacknowledged.filter(|message| is_open(message.offset)) {
-            let pending = Pending {
+            let pending = PendingJob {
                 attempts: message.attempts.min(most_attempts),
                 sequence: message.delivery.max(1),
                 due_ms: env.now.clock_ms.saturating_add(message.wait_ms),
-                ..Pending::default()
+                ..PendingJob::default()
             };
-            consumer.adopt(message.offset, pending);
+            consumer.insert_imported_job(message.offset, pending);
         }
         for &offset in at.given_up.iter().take(MAX_UNACKNOWLEDGED) {
             if is_open(offset) && !consumer.pending().contains_key(&offset) {
-                consumer.keep(offset);
+                consumer.keep_unacked(offset);
             }
         }
-        consumer.open(key, env.topics);
+        consumer.init_from_topics(key, env.topics);
         self.insert(key.clone(), consumer);
         self.edit_and_dispatch(key, env, |consumer, context| {
             consumer.configure(Arc::new(definition.clone()), context);

@@ -11,11 +11,11 @@ use wiber_protocol::{jobs::QUEUE_GROUP, record::Record};
 use super::{Consumers, summary::WITH_LANES};
 use crate::{
     DeliveryTerms, Topics,
-    consumers::{consumer::Consumer, context::Env, key::Key, parts::backlog::plan_steps},
+    consumers::{consumer::Consumer, context::Env, key::Key, parts::backlog::max_search_steps},
     now::Now,
 };
 
-/// The work that one log entry may spend on sorting jobs into lanes, as a multiple of `plan_steps()`. All consumers
+/// The work that one log entry may spend on sorting jobs into lanes, as a multiple of `max_search_steps()`. All consumers
 /// share this budget.
 const PLANS_PER_ENTRY: usize = 2;
 
@@ -31,8 +31,8 @@ impl Consumers {
     }
 
     /// Turns priorities on in a queue if `record` is its first job with a priority. Call it before `record` is stored.
-    pub(crate) fn expect_priority(&mut self, record: &Record, env: Env<'_>) {
-        if DeliveryTerms::of(record).priority == 0 {
+    pub(crate) fn enable_priorities_for(&mut self, record: &Record, env: Env<'_>) {
+        if DeliveryTerms::from_record(record).priority == 0 {
             return;
         }
         let key = Key::group(record.topic.clone(), QUEUE_GROUP);
@@ -40,7 +40,9 @@ impl Consumers {
             .get(&key)
             .is_some_and(|queue| !queue.backlog.has_priorities())
         {
-            self.edit_and_dispatch(&key, env, |queue, context| queue.begin_priorities(context.source));
+            self.edit_and_dispatch(&key, env, |queue, context| {
+                queue.enable_priorities(context.source)
+            });
         }
     }
 
@@ -76,7 +78,7 @@ impl Consumers {
             .iter()
             .take_while(|(wake_ms, _)| *wake_ms <= now.clock_ms);
         let mut keys: BTreeMap<_, _> = due
-            .take(plan_steps())
+            .take(max_search_steps())
             .map(|(_, key)| (key.clone(), false))
             .collect();
         for topic in changed.collect::<BTreeSet<_>>() {
@@ -84,7 +86,7 @@ impl Consumers {
 
             let concerned = self
                 .with_lanes(topic)
-                .filter(|(_, consumer)| consumer.backlog.lanes_have_news(end));
+                .filter(|(_, consumer)| consumer.backlog.lanes_need_update(end));
             keys.extend(concerned.map(|(key, _)| (key.clone(), true)));
         }
         // Vary the first consumer from one log entry to the next. Otherwise the consumers at the end of the list could
@@ -92,12 +94,12 @@ impl Consumers {
         let mut keys: Vec<_> = keys.into_iter().collect();
         let first = now.log_index.wrapping_mul(0x9e37_79b9) % (keys.len() as u64).max(1);
         keys.rotate_left(usize::try_from(first).unwrap_or(0));
-        let mut left = PLANS_PER_ENTRY * plan_steps();
+        let mut left = PLANS_PER_ENTRY * max_search_steps();
         for (key, has_changed) in keys {
             let Some((parts, from)) = self.get(&key).and_then(|of| of.backlog.lane_index()) else {
                 continue;
             };
-            let mut steps = left.min(plan_steps());
+            let mut steps = left.min(max_search_steps());
             left -= steps;
             let mut indexed_to = topics.next_offset(&key.topic);
             if parts > 0 && indexed_to > from + steps as u64 {
@@ -108,9 +110,9 @@ impl Consumers {
                 left = left.saturating_sub(steps / 2);
             }
             topics.index_lanes(&key.topic, parts, indexed_to);
-            self.edit_and_dispatch(&key, now.with(topics), |consumer, context| {
-                consumer.backlog.release_lanes(now.clock_ms, &mut steps);
-                consumer.sort_pending(&mut steps, context);
+            self.edit_and_dispatch(&key, now.into_env(topics), |consumer, context| {
+                consumer.backlog.reopen_due_lanes(now.clock_ms, &mut steps);
+                consumer.reassign_pending_lanes(&mut steps, context);
                 consumer.backlog.advance_lanes(
                     indexed_to,
                     has_changed,

@@ -17,17 +17,17 @@ use crate::{
 
 /// The description in the placeholder settings of a pinned dead-letter topic. This text distinguishes the placeholder
 /// from settings that a user has made.
-const PINNED: &str = "kept while redriven or parked records need these dead letters";
+const PINNED_DESCRIPTION: &str = "kept while redriven or parked records need these dead letters";
 
-fn pinned() -> TopicPolicy {
+fn pinned_settings() -> TopicPolicy {
     let mut pinned = TopicPolicy::DEFAULT;
-    PINNED.clone_into(&mut pinned.description);
+    PINNED_DESCRIPTION.clone_into(&mut pinned.description);
     pinned
 }
 
 /// Returns whether `settings` were set only to exempt a dead-letter topic from the cluster's retention, and not by a user.
 pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
-    settings.description == PINNED && *settings == pinned()
+    settings.description == PINNED_DESCRIPTION && *settings == pinned_settings()
 }
 
 impl Consumers {
@@ -61,9 +61,9 @@ impl Consumers {
     }
 
     /// Tells the consumer `key` that the dead letter of its record at `offset` was just stored.
-    pub(crate) fn dead_letter_stored(&mut self, key: &Key, offset: u64, env: Env<'_>) {
+    pub(crate) fn on_dead_letter_stored(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         self.with_dead_topic(key, env, |consumer, dead, context| {
-            dead.map(|dead| consumer.note_dead_letter(offset, dead, context))
+            dead.map(|dead| consumer.mark_job_dead(offset, dead, context))
         });
     }
 
@@ -76,9 +76,9 @@ impl Consumers {
             };
             let is_needed = self.summary.pins.contains_key(&name);
             if is_needed && topic.settings().is_none() {
-                topics.edit(&name, 0, |topic| topic.configure(pinned()));
+                topics.edit(&name, 0, |topic| topic.configure(pinned_settings()));
             } else if !is_needed && topic.settings().is_some_and(is_pinned) {
-                topics.edit(&name, 0, |topic| topic.follow_retention(expired));
+                topics.edit(&name, 0, |topic| topic.use_cluster_retention(expired));
             }
         }
     }

@@ -8,12 +8,12 @@ use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use wiber_protocol::{jobs::JobState, pattern::Pattern};
 
-use super::{Consumers, summary::BUSY};
+use super::{Consumers, summary::WITH_UNACKED};
 use crate::{
     Topics,
     consumers::{
         compat::FormatRules,
-        consumer::{Consumer, Grant},
+        consumer::{Consumer, DeliveryGrant},
         context::Env,
         job::PendingPlace,
         key::{Key, Kind},
@@ -24,33 +24,37 @@ use crate::{
     topic::{Purge, WorkBudget},
 };
 
-/// [`Consumers::settle`] skips a topic that has more consumers than this. It also skips a consumer that has more than
-/// `SETTLED_ITEMS` waiting keys, lanes and cancelled jobs. Both limits bound the work of an entry.
-const SETTLED_CONSUMERS: usize = 16;
-const SETTLED_ITEMS: usize = 1_024;
+/// [`Consumers::update_deletion_counts`] skips a topic that has more consumers than this. It also skips a consumer that has more than
+/// `MAX_RECOUNTED_ITEMS` waiting keys, lanes and cancelled jobs. Both limits bound the work of an entry.
+const MAX_RECOUNTED_CONSUMERS: usize = 16;
+const MAX_RECOUNTED_ITEMS: usize = 1_024;
 
 impl Consumers {
     /// Tells a topic's consumers that records were deleted: those at `offsets`, and all below the topic's first offset.
     /// A NATS consumer then stops waiting for their acknowledgements, and the result lists the last delivery of each
     /// such message. If the budget `work` is too small, changes no consumer and returns `None`.
-    pub(crate) fn forget_lost(
+    pub(crate) fn forget_deleted_records(
         &mut self,
         name: &Arc<str>,
         offsets: &[u64],
         work: &mut WorkBudget,
         env: Env<'_>,
-    ) -> Option<Vec<(Key, Grant)>> {
+    ) -> Option<Vec<(Key, DeliveryGrant)>> {
         let (start, mut lost) = (env.topics.log_start_offset(name), Vec::new());
-        for key in self.busy(name) {
-            work.take(WorkBudget::REMOVAL + offsets.len() as u64)
+        for key in self.consumers_with_unacked(name) {
+            work.try_spend(WorkBudget::REMOVAL_COST + offsets.len() as u64)
                 .then_some(())?;
             let mut own = Vec::new();
-            for offset in self.get(key).into_iter().flat_map(|of| of.lost(start, offsets)) {
-                if FormatRules::of(env.now.format).weighs_all_work() {
-                    work.take(WorkBudget::VISIT).then_some(())?;
+            for offset in self
+                .get(key)
+                .into_iter()
+                .flat_map(|of| of.find_deleted_messages(start, offsets))
+            {
+                if FormatRules::for_format(env.now.format).charges_all_work() {
+                    work.try_spend(WorkBudget::VISIT_COST).then_some(())?;
                 }
                 if let Some(offset) = offset {
-                    work.take(2 * WorkBudget::REMOVAL).then_some(())?;
+                    work.try_spend(2 * WorkBudget::REMOVAL_COST).then_some(())?;
                     own.push(offset);
                 }
             }
@@ -60,13 +64,15 @@ impl Consumers {
         for (key, mut offsets) in lost {
             if key.kind == Kind::Group {
                 offsets.sort_unstable();
-                self.edit_and_dispatch(&key, env, |group, context| group.lose(&offsets, context));
+                self.edit_and_dispatch(&key, env, |group, context| {
+                    group.end_deleted_jobs(&offsets, context)
+                });
                 continue;
             }
             self.edit(&key, env, |consumer, context| {
                 let forgotten = offsets
                     .iter()
-                    .filter_map(|offset| consumer.follow_deletion(*offset, context));
+                    .filter_map(|offset| consumer.apply_message_deletion(*offset, context));
                 grants.extend(forgotten.map(|grant| (key.clone(), grant)));
             });
         }
@@ -75,20 +81,20 @@ impl Consumers {
 
     /// Makes the NATS consumers forget a deleted message at once. This is the rule of log format 2.
     pub(crate) fn forget_message(&mut self, stream: &Arc<str>, offset: u64, env: Env<'_>) {
-        for key in self.busy(stream).cloned().collect::<Vec<_>>() {
+        for key in self.consumers_with_unacked(stream).cloned().collect::<Vec<_>>() {
             self.edit(&key, env, |consumer, context| {
-                consumer.pass(offset, Transition::Ended(JobState::Cancelled), context);
+                consumer.apply_transition(offset, Transition::Ended(JobState::Cancelled), context);
             });
         }
     }
 
     /// Returns the topics in which a consumer has a pending record below the topic's start offset.
-    pub(crate) fn behind_start(&self, topics: &Topics) -> BTreeSet<Arc<str>> {
+    pub(crate) fn topics_with_deleted_pending(&self, topics: &Topics) -> BTreeSet<Arc<str>> {
         let is_behind = |key: &&Key| {
             let first = self.get(key).and_then(|consumer| consumer.pending().first());
             first.is_some_and(|(offset, _)| *offset < topics.log_start_offset(&key.topic))
         };
-        let busy = self.summary.sets[BUSY].iter();
+        let busy = self.summary.sets[WITH_UNACKED].iter();
         busy.filter(is_behind).map(|key| key.topic.clone()).collect()
     }
 
@@ -96,7 +102,7 @@ impl Consumers {
     ///
     /// Starts at the group `next` and at `offset`. If the budget `work` runs out, saves the current position in these
     /// two arguments for the next call, and returns false.
-    pub(crate) fn lose_deleted_jobs(
+    pub(crate) fn mark_deleted_jobs_lost(
         &mut self,
         name: &Arc<str>,
         (next, offset): (&mut Arc<str>, &mut u64),
@@ -105,7 +111,7 @@ impl Consumers {
         env: Env<'_>,
     ) -> bool {
         let mut from = Bound::Included(Key::group(name.clone(), next.clone()));
-        while let Some(key) = self.summary.sets[BUSY]
+        while let Some(key) = self.summary.sets[WITH_UNACKED]
             .range((from, Bound::Unbounded))
             .next()
             .cloned()
@@ -113,19 +119,24 @@ impl Consumers {
             && let Some((group, topic)) = self.get(&key).zip(env.topics.get(name))
         {
             let first = if key.name == *next { *offset } else { 0 };
-            let (mut deleted, mut rest) = (Vec::new(), (!work.take(WorkBudget::SEARCH)).then_some(first));
+            let (mut deleted, mut rest) = (
+                Vec::new(),
+                (!work.try_spend(WorkBudget::SEARCH_COST)).then_some(first),
+            );
             for (&offset, pending) in group.pending().range(first..end) {
-                if rest.is_some() || !work.take(2 * WorkBudget::SEARCH) {
+                if rest.is_some() || !work.try_spend(2 * WorkBudget::SEARCH_COST) {
                     rest = Some(offset);
                     break;
                 }
-                if pending.minds_deletion() && topic.size_of(offset).is_none() {
+                if pending.is_affected_by_deletion() && topic.record_size(offset).is_none() {
                     deleted.push(offset);
-                    work.spend(WorkBudget::REMOVAL);
+                    work.spend(WorkBudget::REMOVAL_COST);
                 }
             }
             if !deleted.is_empty() {
-                self.edit_and_dispatch(&key, env, |group, context| group.lose(&deleted, context));
+                self.edit_and_dispatch(&key, env, |group, context| {
+                    group.end_deleted_jobs(&deleted, context)
+                });
             }
             if let Some(rest) = rest {
                 (*next, *offset) = (key.name, rest);
@@ -148,7 +159,7 @@ impl Consumers {
         env: Env<'_>,
     ) -> bool {
         let mut from = Bound::Included(next.clone());
-        while let Some(key) = self.summary.sets[BUSY]
+        while let Some(key) = self.summary.sets[WITH_UNACKED]
             .range((from, Bound::Unbounded))
             .next()
             .cloned()
@@ -156,7 +167,10 @@ impl Consumers {
             && let Some(consumer) = self.get(&key)
         {
             let first = if key == *next { purge.next } else { 0 };
-            let (mut selected, mut rest) = (Vec::new(), (!work.take(WorkBudget::VISIT)).then_some(first));
+            let (mut selected, mut rest) = (
+                Vec::new(),
+                (!work.try_spend(WorkBudget::VISIT_COST)).then_some(first),
+            );
             let end = if consumer.pending().has_redriven() {
                 purge.before
             } else {
@@ -164,21 +178,21 @@ impl Consumers {
             };
             let source = consumer.source(&key, env.topics);
             for (&offset, pending) in consumer.pending().range(first..end) {
-                if rest.is_some() || !work.take(WorkBudget::SEARCH + purge.filter_work()) {
+                if rest.is_some() || !work.try_spend(WorkBudget::SEARCH_COST + purge.filter_work()) {
                     rest = Some(offset);
                     break;
                 }
                 if pending.copy.is_some()
                     && pending.place != PendingPlace::Parked
-                    && purge.selects(source.key_of(offset, pending.copy).map(AsRef::as_ref))
+                    && purge.selects(source.record_key(offset, pending.copy).map(AsRef::as_ref))
                 {
                     selected.push(offset);
-                    work.spend(WorkBudget::REMOVAL);
+                    work.spend(WorkBudget::REMOVAL_COST);
                 }
             }
             if !selected.is_empty() {
                 self.edit_and_dispatch(&key, env, |consumer, context| {
-                    consumer.purge(&selected, context);
+                    consumer.cancel_purged_redrives(&selected, context);
                 });
             }
             if let Some(rest) = rest {
@@ -216,11 +230,11 @@ impl Consumers {
                 break;
             };
             from = Bound::Excluded(key.clone());
-            if pending == 0 && firsts.is_none() && work.take(WorkBudget::SEARCH) {
+            if pending == 0 && firsts.is_none() && work.try_spend(WorkBudget::SEARCH_COST) {
                 continue;
             }
             let first = if key.name == *next { *offset } else { 0 };
-            if !work.take(WorkBudget::REMOVAL) {
+            if !work.try_spend(WorkBudget::REMOVAL_COST) {
                 (*next, *offset) = (key.name, first);
                 return false;
             }
@@ -233,11 +247,11 @@ impl Consumers {
                     let is_touched =
                         filters.is_empty() || filters.iter().any(|filter| filter.overlaps(subjects));
                     let to = if is_covered { of_subjects } else { of_all };
-                    is_touched.then(|| (to, consumer.floor_below(to, context.source)))
+                    is_touched.then(|| (to, consumer.ack_floor_after_purge(to, context.source)))
                 });
                 let rest = consumer.forget_deleted(first, work, context);
                 if let Some((to, floor)) = moved.filter(|_| rest.is_none()) {
-                    consumer.follow_purge(to, floor);
+                    consumer.advance_past_purge(to, floor);
                 }
                 rest
             });
@@ -254,16 +268,21 @@ impl Consumers {
     /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work. Call it
     /// before and after a request deletes records. That separates the request's deletions from other losses, so that
     /// its records count as cancelled and not as lost.
-    pub(crate) fn settle(&mut self, name: &Arc<str>, topics: &Topics) {
-        self.settle_if(name, topics, |seen, sums| seen != sums);
+    pub(crate) fn update_deletion_counts(&mut self, name: &Arc<str>, topics: &Topics) {
+        self.update_deletion_counts_if(name, topics, |seen, sums| seen != sums);
     }
 
-    /// Like [`Self::settle`], but updates only the consumers whose count of lost records is out of date.
-    pub(crate) fn settle_losses(&mut self, name: &Arc<str>, topics: &Topics) {
-        self.settle_if(name, topics, |seen, sums| seen.0 != sums.0);
+    /// Like [`Self::update_deletion_counts`], but updates only the consumers whose count of lost records is out of date.
+    pub(crate) fn update_lost_counts(&mut self, name: &Arc<str>, topics: &Topics) {
+        self.update_deletion_counts_if(name, topics, |seen, sums| seen.0 != sums.0);
     }
 
-    fn settle_if(&mut self, name: &Arc<str>, topics: &Topics, is_behind: fn((u64, u64), (u64, u64)) -> bool) {
+    fn update_deletion_counts_if(
+        &mut self,
+        name: &Arc<str>,
+        topics: &Topics,
+        is_behind: fn((u64, u64), (u64, u64)) -> bool,
+    ) {
         let Some(topic) = topics.get(name).filter(|_| !self.is_empty()) else {
             return;
         };
@@ -272,13 +291,13 @@ impl Consumers {
             consumer
                 .ledger
                 .as_deref()
-                .map(Ledger::seen)
+                .map(Ledger::last_deletion_counts)
                 .is_some_and(|seen| is_behind(seen, sums))
-                && !consumer.backlog.counts_lanes_late()
-                && consumer.backlog.counting_work() <= SETTLED_ITEMS
+                && !consumer.backlog.may_count_deleted_jobs()
+                && consumer.backlog.counting_work() <= MAX_RECOUNTED_ITEMS
         };
-        let few = all().take(if all().nth(SETTLED_CONSUMERS).is_none() {
-            SETTLED_CONSUMERS
+        let few = all().take(if all().nth(MAX_RECOUNTED_CONSUMERS).is_none() {
+            MAX_RECOUNTED_CONSUMERS
         } else {
             0
         });
@@ -288,7 +307,7 @@ impl Consumers {
             .collect();
         for key in keys {
             self.update(&key, |consumer, _| {
-                consumer.settle_counts(consumer.source(&key, topics));
+                consumer.count_deleted_jobs(consumer.source(&key, topics));
             });
         }
     }
@@ -297,13 +316,13 @@ impl Consumers {
 /// Returns lower bounds for two offsets: that of the stream's first message, and that of its first message that matches
 /// `subjects`.
 fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
-    const MOST_VISITS: usize = 1_024;
+    const MAX_VISITS: usize = 1_024;
     let topic = topics.get(stream)?;
-    let mut visits = Selector::of(stream, std::slice::from_ref(subjects))
+    let mut visits = Selector::for_subjects(stream, std::slice::from_ref(subjects))
         .scan(topic, 0)
         .enumerate();
     let matching = visits
-        .find(|(at, (_, size))| size.is_some() || *at == MOST_VISITS)
+        .find(|(at, (_, size))| size.is_some() || *at == MAX_VISITS)
         .map(|(_, (offset, _))| offset);
     Some([topic.next_stored(0), matching].map(|first| first.unwrap_or(topic.high_watermark + 1)))
 }

@@ -13,7 +13,7 @@ use crate::{
     Topics,
     consumers::{
         consumer::Consumer,
-        context::Source,
+        context::RecordSource,
         job::PendingPlace,
         key::{Key, Kind},
     },
@@ -26,12 +26,14 @@ static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 impl Consumer {
     /// Returns whether the consumer still needs the record at `offset`. A NATS consumer also needs a message that has
     /// used up its attempts, because there is no dead letter with a copy of the message.
-    fn needs(&self, offset: u64, source: Source<'_>) -> bool {
+    fn needs(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let is_open = self
             .pending()
             .get(&offset)
             .map(|pending| pending.place != PendingPlace::Parked);
-        is_open.unwrap_or_else(|| self.nats.kept().contains(&offset) || self.backlog.awaits(offset, source))
+        is_open.unwrap_or_else(|| {
+            self.nats.kept_offsets().contains(&offset) || self.backlog.awaits_first_delivery(offset, source)
+        })
     }
 }
 
@@ -47,7 +49,9 @@ impl Consumers {
     /// A deleted record counts only while a worker holds it. A record that has used up its attempts at a NATS consumer
     /// counts as ended, because a schedule would otherwise wait for that job for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
-        let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
+        let is_stored = topics
+            .get(topic)
+            .is_some_and(|of| of.record_size(offset).is_some());
         self.on_topic(topic).any(|(key, consumer)| {
             match consumer.pending().get(&offset).map(|pending| pending.place) {
                 Some(PendingPlace::Held) => true,
@@ -55,7 +59,12 @@ impl Consumers {
                 Some(
                     PendingPlace::Waiting | PendingPlace::Queued | PendingPlace::Due | PendingPlace::Watched,
                 ) => is_stored,
-                None => is_stored && consumer.backlog.awaits(offset, consumer.source(key, topics)),
+                None => {
+                    is_stored
+                        && consumer
+                            .backlog
+                            .awaits_first_delivery(offset, consumer.source(key, topics))
+                }
             }
         })
     }
@@ -92,7 +101,7 @@ impl Consumers {
             .chain(plain.range(&first..=&last))
             .cloned();
         let filtered = [Kind::Group, Kind::Nats].into_iter().flat_map(|kind| {
-            let names = self.filters[kind as usize].covering(topic, subject, behind(kind));
+            let names = self.filters[kind as usize].candidates_for_subject(topic, subject, behind(kind));
             names.map(move |name| Key {
                 topic: topic.clone(),
                 kind,
@@ -100,7 +109,7 @@ impl Consumers {
             })
         });
         plain.chain(filtered).any(|key| {
-            work.spend(WorkBudget::SEARCH);
+            work.spend(WorkBudget::SEARCH_COST);
             self.get(&key)
                 .is_some_and(|consumer| consumer.needs(offset, consumer.source(&key, topics)))
         })
@@ -116,9 +125,12 @@ impl Consumers {
         work: &mut WorkBudget,
     ) -> bool {
         self.on_topic(topic).any(|(key, consumer)| {
-            work.spend(WorkBudget::SEARCH);
+            work.spend(WorkBudget::SEARCH_COST);
             let source = consumer.source(key, topics);
-            let first = consumer.ledger.as_ref().map_or(u64::MAX, |ledger| ledger.first());
+            let first = consumer
+                .ledger
+                .as_ref()
+                .map_or(u64::MAX, |ledger| ledger.start_offset());
             consumer.definition.ack_policy != AckPolicy::None
                 && (offset >= first.max(consumer.newest_below())
                     || mutant::is_broken(Mutant::SkippedCountsAsDone))
@@ -130,7 +142,7 @@ impl Consumers {
     /// Returns whether a NATS consumer still has to deliver the message at `offset`, or waits for its acknowledgement.
     /// NATS's retention by interest uses this. The search starts after the consumer named `after`. For a new message,
     /// set `after` to `None`: every consumer with a matching filter then counts as needing the message.
-    pub(crate) fn need(
+    pub(crate) fn any_nats_consumer_needs(
         &self,
         topics: &Topics,
         stream: &Arc<str>,
@@ -140,20 +152,25 @@ impl Consumers {
     ) -> bool {
         let row = topics.table(stream).and_then(|table| table.get(offset));
         let subject = row.and_then(|row| row.key()).unwrap_or(stream);
-        let mut names =
-            self.filters[Kind::Nats as usize].covering(stream, subject, after.unwrap_or_default());
+        let mut names = self.filters[Kind::Nats as usize].candidates_for_subject(
+            stream,
+            subject,
+            after.unwrap_or_default(),
+        );
         names.any(|name| {
-            work.spend(WorkBudget::SEARCH);
+            work.spend(WorkBudget::SEARCH_COST);
             let key = Key::nats(stream.clone(), name.clone());
             self.get(&key).is_some_and(|consumer| {
-                let is_open = consumer.nats.kept().contains(&offset)
+                let is_open = consumer.nats.kept_offsets().contains(&offset)
                     || consumer
                         .pending()
                         .get(&offset)
                         .is_some_and(|pending| pending.copy.is_none());
                 let is_needed = after.is_none()
                     || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
-                    || (consumer.backlog.is_ahead(offset, consumer.source(&key, topics))
+                    || (consumer
+                        .backlog
+                        .is_still_in_backlog(offset, consumer.source(&key, topics))
                         && !consumer.backlog.is_cancelled_ahead(offset));
                 is_needed && consumer.selector(stream).matches(subject)
             })

@@ -10,7 +10,7 @@ use super::Consumers;
 use crate::{
     consumers::{
         compat::FormatRules,
-        consumer::{Consumer, Grant},
+        consumer::{Consumer, DeliveryGrant},
         context::Env,
         key::{Key, Kind},
         rules::nats::{AdvisoryKind, Delivery},
@@ -20,10 +20,10 @@ use crate::{
 };
 
 /// The result of applying acknowledgements: `(offsets of the finished messages, advisories to publish)`.
-type AckEffects = (Vec<u64>, Vec<(AdvisoryKind, Grant)>);
+type AckEffects = (Vec<u64>, Vec<(AdvisoryKind, DeliveryGrant)>);
 
 impl Consumers {
-    pub(crate) fn define(
+    pub(crate) fn define_nats_consumer(
         &mut self,
         key: Key,
         record: &Record,
@@ -38,8 +38,8 @@ impl Consumers {
             if consumer.format_rules.has_receipts() {
                 consumer.skip_to(start.offset);
             }
-            if consumer.format_rules.moves_timeouts() {
-                consumer.move_timeouts(definition, context);
+            if consumer.format_rules.applies_ack_wait_retroactively() {
+                consumer.recompute_deadlines(definition, context);
             }
             consumer.configure(definition.clone().into(), context);
         });
@@ -51,8 +51,8 @@ impl Consumers {
                 start,
             );
             consumer.active_ms = active_ms;
-            consumer.enter(FormatRules::of(env.now.format));
-            consumer.open(&key, env.topics);
+            consumer.switch_format(FormatRules::for_format(env.now.format));
+            consumer.init_from_topics(&key, env.topics);
             self.insert(key, consumer);
         }
     }
@@ -69,14 +69,14 @@ impl Consumers {
         env: Env<'_>,
     ) -> Option<Delivery> {
         self.edit(key, env, |consumer, context| {
-            consumer.note_use(context.now_ms);
+            consumer.mark_active(context.now_ms);
             let mut delivery = Delivery::default();
             if consumer.revision == request.revision {
-                delivery = consumer.serve(request, record, context);
+                delivery = consumer.serve_delivery_request(request, record, context);
             }
             let awaits_sending = is_kept && consumer.definition.ack_policy == AckPolicy::None;
             for grant in delivery.grants.iter().filter(|_| awaits_sending) {
-                consumer.keep(grant.offset);
+                consumer.keep_unacked(grant.offset);
             }
             Delivery {
                 receiver: request.receiver,
@@ -98,26 +98,26 @@ impl Consumers {
     ) -> Option<AckEffects> {
         let (mut done, mut events) = (Vec::new(), Vec::new());
         self.edit(key, env, |consumer, context| {
-            consumer.note_use(context.now_ms);
+            consumer.mark_active(context.now_ms);
             for &(offset, ack) in acks {
                 let kind = match ack {
                     Ack::Terminate => Some(AdvisoryKind::Terminated),
                     Ack::Retry(_) => Some(AdvisoryKind::Naked),
                     Ack::Done => consumer
-                        .sample(offset, context.now_ms)
+                        .sampled_ack_latency_ms(offset, context.now_ms)
                         .map(AdvisoryKind::Acknowledged),
                     _ => None,
                 };
-                events.extend(kind.and_then(|kind| Some((kind, consumer.last_grant(offset)?))));
+                events.extend(kind.and_then(|kind| Some((kind, consumer.last_delivery(offset)?))));
                 if !reason.is_empty() {
-                    consumer.note_error(offset, Some(reason), context);
+                    consumer.set_job_error(offset, Some(reason), context);
                 }
-                if by_interest && consumer.covers_earlier(ack) {
-                    done.extend(consumer.open_below(offset));
+                if by_interest && consumer.acks_earlier_messages(ack) {
+                    done.extend(consumer.unacked_below(offset));
                 }
                 done.extend(consumer.acknowledge(offset, ack, context).then_some(offset));
                 if !reason.is_empty() {
-                    consumer.remember_error(offset, reason, context);
+                    consumer.add_error_to_history(offset, reason, context);
                 }
                 if matches!(ack, Ack::Done | Ack::Terminate) || !consumer.format_rules.has_receipts() {
                     consumer.nats.acknowledged_us = Some(record.corrected_us);
@@ -132,8 +132,8 @@ impl Consumers {
     }
 
     /// Returns the NATS consumers that were unused for too long, but no more of them than one log entry may delete.
-    pub(crate) fn expired(&self, now: Now) -> Vec<Key> {
-        let most = if FormatRules::of(now.format).has_receipts() {
+    pub(crate) fn expired_consumers(&self, now: Now) -> Vec<Key> {
+        let most = if FormatRules::for_format(now.format).has_receipts() {
             now.format.expiries_per_entry()
         } else {
             usize::MAX
@@ -147,13 +147,13 @@ impl Consumers {
     }
 
     /// Returns whether `filters` may overlap with the filters of another NATS consumer of the same stream.
-    pub(crate) fn share_subjects(&self, key: &Key, filters: &[Pattern]) -> bool {
-        let own = PatternSet::of(filters);
+    pub(crate) fn filters_may_overlap(&self, key: &Key, filters: &[Pattern]) -> bool {
+        let own = PatternSet::from_patterns(filters);
         let others = self.filters[Kind::Nats as usize]
-            .near(&key.topic, filters)
+            .overlap_candidates(&key.topic, filters)
             .filter(|other| **other != key.name);
         others
-            .filter_map(|other| self.nats(&key.topic, other))
+            .filter_map(|other| self.nats_consumer(&key.topic, other))
             .any(|other| {
                 let theirs = &other.definition.filters;
                 filters.is_empty() || theirs.is_empty() || own.overlaps(theirs)

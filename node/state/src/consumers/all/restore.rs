@@ -33,23 +33,23 @@ impl Consumers {
     }
 
     /// Pauses a group and removes its workers. The interrupted attempts do not count against their jobs.
-    pub(crate) fn bring_to_rest(&mut self, key: &Key, env: Env<'_>) {
+    pub(crate) fn pause_and_remove_workers(&mut self, key: &Key, env: Env<'_>) {
         let mut changes = GroupChanges::default();
         changes.paused = Some(true);
         self.define_group(Origin::default(), key.clone(), None, &changes, env);
         self.edit_and_dispatch(key, env, |group, context| {
             for number in group.holders.iter().map(|(number, _)| number).collect::<Vec<_>>() {
-                group.leave(number, Parting::Left { sent: 0 }, context);
+                group.remove_holder(number, Parting::Left { sent: 0 }, context);
             }
             let orphans = group.pending().iter().filter(|(_, job)| job.is_at_worker());
             for offset in orphans.map(|(offset, _)| *offset).collect::<Vec<_>>() {
-                group.pass(offset, Transition::Unsent, context);
+                group.apply_transition(offset, Transition::Unsent, context);
             }
         });
     }
 
     /// Adds a restored group. The group gets a new id, so receipts from before the restore are no longer valid.
-    pub(crate) fn admit(
+    pub(crate) fn add_restored_group(
         &mut self,
         (origin, format): (Origin, Format),
         key: Key,
@@ -58,13 +58,13 @@ impl Consumers {
         topics: &mut Topics,
     ) {
         (group.id, group.revision) = (group_id(origin), origin.log_index);
-        if group.format_rules < FormatRules::of(format) {
-            group.enter(FormatRules::of(format));
+        if group.format_rules < FormatRules::for_format(format) {
+            group.switch_format(FormatRules::for_format(format));
         }
         let dead = topics.get(&key.dead_topic()).filter(|_| has_letters);
         group
             .marks
-            .move_to(dead.map_or(u64::MAX, |dead| dead.created_index));
+            .rebind_to_topic(dead.map_or(u64::MAX, |dead| dead.created_index));
         if let Some((parts, end)) = group.lane_index() {
             topics.index_lanes(&key.topic, parts, end);
         }
@@ -82,18 +82,18 @@ impl Consumer {
 
     /// Returns whether the group's dead-letter offsets refer to the current dead-letter topic, and not to a deleted
     /// one.
-    pub(crate) fn has_letters_in(&self, key: &Key, topics: &Topics) -> bool {
+    pub(crate) fn has_current_dead_topic(&self, key: &Key, topics: &Topics) -> bool {
         topics
             .existing(&key.dead_topic())
             .is_some_and(|dead| self.marks.belong_to(dead))
     }
 
-    /// Encodes this group for a restore, with its delays converted by `shift`. [`Consumers::bring_to_rest`] must have
+    /// Encodes this group for a restore, with its delays converted by `shift`. [`Consumers::pause_and_remove_workers`] must have
     /// paused the group first.
-    pub(crate) fn pack(&self, shift: TimeShift) -> (Bytes, RestoredJobs) {
+    pub(crate) fn encode_for_restore(&self, shift: TimeShift) -> (Bytes, RestoredJobs) {
         let mut group = self.clone();
         group.shift_delays(shift);
-        group.backlog.forget_rates();
+        group.backlog.reset_rate_windows();
         group.backlog.flush_lanes();
         group.pace = DeliveryTiming {
             deferred_until_ms: group.pace.deferred_until_ms,
@@ -105,18 +105,20 @@ impl Consumer {
         };
         group.active_ms = 0;
         // Encode the group by the rules of log format 5, because the receiving cluster may still use that format.
-        group.enter(FormatRules::Format5);
-        group.encode_apart(RESTORE_FORMAT)
+        group.switch_format(FormatRules::Format5);
+        group.encode_without_jobs(RESTORE_FORMAT)
     }
 
-    /// Decodes the output of [`Self::pack`]. Returns `None` unless the group is consistent, paused and without holders.
-    pub(crate) fn unpack(bytes: Bytes, arrived: &RestoredJobs) -> Option<Self> {
-        Self::read_apart(&mut Reader::new(bytes), arrived).filter(|group| {
-            group.format_rules == FormatRules::Format5 && group.is_at_rest() && group.holders.is_consistent()
+    /// Decodes the output of [`Self::encode_for_restore`]. Returns `None` unless the group is consistent, paused and without holders.
+    pub(crate) fn decode_restored(bytes: Bytes, arrived: &RestoredJobs) -> Option<Self> {
+        Self::decode_with_jobs(&mut Reader::new(bytes), arrived).filter(|group| {
+            group.format_rules == FormatRules::Format5
+                && group.is_paused_without_holders()
+                && group.holders.is_consistent()
         })
     }
 
-    pub(crate) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_paused_without_holders(&self) -> bool {
         self.definition.settings.paused && self.holders.iter().len() == 0
     }
 }

@@ -12,13 +12,13 @@ use crate::consumers::{context::Env, job::Failure, key::Key, transition::Transit
 
 impl Consumers {
     /// Returns the number of jobs that sleep or have just woken. The cluster limits this number.
-    pub(crate) fn sleepers(&self) -> u64 {
+    pub(crate) fn sleeping_job_count(&self) -> u64 {
         self.summary.loads.sleeping()
     }
 
     /// Updates a running job after a step request. Puts the job to sleep if `sleeps_until_ms` is set, and otherwise
     /// extends its deadline. The caller has checked `receipt`.
-    pub(crate) fn note_step(
+    pub(crate) fn extend_or_sleep(
         &mut self,
         key: &Key,
         receipt: Receipt,
@@ -31,7 +31,7 @@ impl Consumers {
             // declare that, so record it now.
             if let Some(holder) = group
                 .holder_of(offset)
-                .filter(|holder| has_steps && !holder.knows_steps())
+                .filter(|holder| has_steps && !holder.supports_steps())
             {
                 let (token, mut worker) = (
                     holder.token,
@@ -43,10 +43,10 @@ impl Consumers {
                     worker.name = address.to_string();
                 }
                 worker.knows_steps = true;
-                group.holders.name_worker(token, Some(&Arc::new(worker)));
+                group.holders.set_worker_info(token, Some(&Arc::new(worker)));
             }
             if has_steps && !group.has_steps(offset) {
-                group.pass(offset, Transition::Stepped, context);
+                group.apply_transition(offset, Transition::Stepped, context);
             }
             if let Some(due_ms) = sleeps_until_ms {
                 let (deferred, pending) = (
@@ -59,8 +59,8 @@ impl Consumers {
                 group
                     .observers
                     .answered
-                    .note_verdict(receipt.delivery, &deferred, pending, consumers);
-                group.pass(offset, Transition::Slept { due_ms }, context);
+                    .record_verdict(receipt.delivery, &deferred, pending, consumers);
+                group.apply_transition(offset, Transition::Slept { due_ms }, context);
             } else {
                 group.apply_verdict(offset, &Verdict::Extend, context);
             }
@@ -69,14 +69,14 @@ impl Consumers {
 
     /// Turns the failure that a worker has just reported into a deferral without a delay, so that the attempt does not
     /// count. Returns false if the job has ended.
-    pub(crate) fn excuse_failure(&mut self, key: &Key, offset: u64, env: Env<'_>) -> bool {
+    pub(crate) fn convert_failure_to_deferral(&mut self, key: &Key, offset: u64, env: Env<'_>) -> bool {
         let job = self.get(key).and_then(|group| group.pending().get(&offset));
         let has_failed =
             job.is_some_and(|job| matches!(job.failure, Some(Failure::Nacked | Failure::Rejected)));
         if has_failed {
             self.edit_and_dispatch(key, env, |group, context| {
                 let due_ms = context.now_ms;
-                group.pass(offset, Transition::Deferred { due_ms }, context);
+                group.apply_transition(offset, Transition::Deferred { due_ms }, context);
             });
         }
         has_failed
@@ -90,24 +90,24 @@ impl Consumers {
     /// Restores the group's flag that the job at `offset` has stored steps. A redrive or a seek clears that flag.
     ///
     /// If the current entry has just given the job to a worker without support for steps, withdraws that delivery.
-    pub(crate) fn recall_steps(&mut self, key: &Key, offset: u64, env: Env<'_>) {
+    pub(crate) fn restore_steps_flag(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         if self.get(key).is_some_and(|group| !group.has_steps(offset)) {
             self.edit_and_dispatch(key, env, |group, context| {
-                group.pass(offset, Transition::Stepped, context);
+                group.apply_transition(offset, Transition::Stepped, context);
                 if group
                     .holder_of(offset)
-                    .is_some_and(|holder| !holder.knows_steps())
+                    .is_some_and(|holder| !holder.supports_steps())
                 {
-                    group.pass(offset, Transition::Unsent, context);
+                    group.apply_transition(offset, Transition::Unsent, context);
                 }
             });
         }
     }
 
     /// Takes back a job that the current entry has just delivered, and cancels it.
-    pub(crate) fn withhold(&mut self, key: &Key, offset: u64, env: Env<'_>) {
+    pub(crate) fn withdraw_and_cancel(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         self.edit_and_dispatch(key, env, |group, context| {
-            group.pass(offset, Transition::Unsent, context);
+            group.apply_transition(offset, Transition::Unsent, context);
             group.cancel(&[offset], context);
         });
     }

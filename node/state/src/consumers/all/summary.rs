@@ -11,45 +11,45 @@ use crate::{
     consumers::{
         consumer::Consumer,
         key::{Key, Kind},
-        parts::pending::Wait,
-        room::{Load, Loads},
+        parts::pending::WaitReason,
+        room::{SharedLimitUsage, TotalLimitUsage},
     },
     mutant,
-    sorted::{recount, reindex},
+    sorted::{adjust_count, reindex},
 };
 
-/// The values under which the [`Summary`] indexes one consumer.
+/// The values under which the [`ConsumerIndexes`] indexes one consumer.
 #[derive(Clone, Copy, Default)]
-pub(super) struct SummaryRow {
-    load: Load,
+pub(super) struct ConsumerIndexRow {
+    load: SharedLimitUsage,
     bytes: u64,
     expiry_ms: Option<u64>,
     wake_ms: Option<u64>,
     letter_due_ms: Option<u64>,
     retries_ms: [Option<u64>; 2],
-    /// Whether the consumer belongs to each of [`Summary::sets`].
+    /// Whether the consumer belongs to each of [`ConsumerIndexes::sets`].
     sets: [bool; 6],
     needs_letters: bool,
     lane_parts: u64,
     lane_wake_ms: Option<u64>,
 }
 
-/// The position in `Summary::sets` of the set of NATS push consumers. The next constants name the other sets.
-pub(super) const PUSHING: usize = 0;
+/// The position in `ConsumerIndexes::sets` of the set of NATS push consumers. The next constants name the other sets.
+pub(super) const PUSH_CONSUMER_SET: usize = 0;
 /// The groups that have members.
 pub(super) const WITH_MEMBERS: usize = 1;
 /// The groups whose members can take more records.
 pub(super) const WITH_CAPACITY: usize = 2;
 /// The consumers with unacknowledged messages. Before log format 4, this set has only NATS consumers.
-pub(super) const BUSY: usize = 3;
+pub(super) const WITH_UNACKED: usize = 3;
 /// The groups without a filter.
 pub(super) const UNFILTERED: usize = 4;
 /// The consumers with lanes or limits.
 pub(super) const WITH_LANES: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Summary {
-    pub loads: Loads,
+pub(super) struct ConsumerIndexes {
+    pub loads: TotalLimitUsage,
     pub bytes: u64,
     /// The time at which each unused consumer is deleted.
     pub expiries: BTreeSet<(u64, Key)>,
@@ -71,29 +71,33 @@ pub(super) struct Summary {
     pub changed_parts: BTreeSet<Arc<str>>,
 }
 
-impl SummaryRow {
-    pub(super) fn of(key: &Key, consumer: &Consumer) -> Self {
+impl ConsumerIndexRow {
+    pub(super) fn from_consumer(key: &Key, consumer: &Consumer) -> Self {
         let (pending, backlog, definition) = (consumer.pending(), &consumer.backlog, &consumer.definition);
         let wake_ms = consumer.pace.wake_ms.or_else(|| consumer.give_up_ms());
-        let last_retry_ms = pending.last_ms(Wait::Retry).max(backlog.lanes_end_ms());
+        let last_retry_ms = pending
+            .latest_due_ms(WaitReason::Retry)
+            .max(backlog.last_lane_opening_ms());
         Self {
-            load: consumer.load(),
+            load: consumer.shared_limit_usage(),
             bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
             expiry_ms: consumer.expiry_ms(),
             wake_ms: [
                 wake_ms,
-                pending.first_ms(Wait::End),
-                pending.first_ms(Wait::Deadline),
+                pending.earliest_due_ms(WaitReason::End),
+                pending.earliest_due_ms(WaitReason::Deadline),
                 consumer.sleeper_to_unlock().and(Some(0)),
-                pending.first_ms(Wait::Sleep).filter(|ms| *ms < u64::MAX),
+                pending
+                    .earliest_due_ms(WaitReason::Sleep)
+                    .filter(|ms| *ms < u64::MAX),
             ]
             .into_iter()
             .flatten()
             .min(),
             letter_due_ms: pending
-                .first_ms(Wait::Letter)
+                .earliest_due_ms(WaitReason::Letter)
                 .filter(|_| definition.rules.has_dead_letters),
-            retries_ms: [consumer.due_ms(), last_retry_ms]
+            retries_ms: [consumer.next_due_ms(), last_retry_ms]
                 .map(|due_ms| Some(due_ms?.div_ceil(1_000).saturating_mul(1_000))),
             sets: [
                 definition.is_push,
@@ -106,13 +110,13 @@ impl SummaryRow {
             ],
             lane_parts: backlog.lane_index().map_or(0, |(parts, _)| parts),
             lane_wake_ms: backlog.lanes_wake_ms(),
-            needs_letters: pending.has_copies(),
+            needs_letters: pending.needs_dead_letters(),
         }
     }
 }
 
-impl Summary {
-    pub(super) fn update(&mut self, key: &Key, old: SummaryRow, new: SummaryRow) {
+impl ConsumerIndexes {
+    pub(super) fn update(&mut self, key: &Key, old: ConsumerIndexRow, new: ConsumerIndexRow) {
         self.loads.update(old.load, new.load);
         self.bytes = self.bytes + new.bytes - old.bytes;
         reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
@@ -128,13 +132,13 @@ impl Summary {
         for (set, change) in self.sets.iter_mut().zip(old.sets.into_iter().zip(new.sets)) {
             match change {
                 (false, true) => _ = set.insert(key.clone()),
-                (true, false) if !mutant::breaks(Invariant::Consumers) => _ = set.remove(key),
+                (true, false) if !mutant::is_invariant_broken(Invariant::Consumers) => _ = set.remove(key),
                 _ => {}
             }
         }
         if old.needs_letters != new.needs_letters {
             let topic: Arc<str> = key.dead_topic().into();
-            recount(&mut self.pins, &topic, new.needs_letters);
+            adjust_count(&mut self.pins, &topic, new.needs_letters);
             self.changed_pins.insert(topic);
         }
     }

@@ -15,27 +15,27 @@ use super::{Consumers, summary::WITH_CAPACITY};
 use crate::{
     Topics,
     consumers::{
-        consumer::{Consumer, Grant},
+        consumer::{Consumer, DeliveryGrant},
         context::Env,
         key::{Key, Kind},
         parts::{
             holders::{Holder, MAX_MEMBERS},
-            observers::dismissal::Dismissal,
+            observers::dismissal::DismissedWarnings,
         },
         transition::Transition,
     },
     mutant::{self, Mutant},
 };
 
-/// The budget for delivering jobs at the end of one entry, in visited records. Each group also costs [`GROUP_WORK`].
+/// The budget for delivering jobs at the end of one entry, in visited records. Each group also costs [`DISPATCH_COST_PER_GROUP`].
 /// Groups that do not fit into the budget stay due, and the leader appends further entries to serve them.
-const DISPATCH_WORK: u64 = 32_768;
-const GROUP_WORK: u64 = 8;
+const DISPATCH_BUDGET: u64 = 32_768;
+const DISPATCH_COST_PER_GROUP: u64 = 8;
 
 impl Consumers {
     /// Applies `action` to a group. Returns `(outcome, offset)`. The offset is set if the action is a worker's answer
     /// that ends a job, and identifies that job.
-    pub(crate) fn change_work(
+    pub(crate) fn apply_work_action(
         &mut self,
         origin: Origin,
         record: &Record,
@@ -47,20 +47,20 @@ impl Consumers {
             WorkAction::Define { start, changes } => {
                 return (self.define_group(origin, key.clone(), *start, changes, env), None);
             }
-            // `State::change_work` applies these actions, because they also change the topic or the cards.
+            // `State::apply_work_op` applies these actions, because they also change the topic or the cards.
             WorkAction::Declare(_)
             | WorkAction::DeclareBy(..)
             | WorkAction::ClaimCrash
             | WorkAction::CrashReported { .. } => None,
             WorkAction::Run { offsets, resumes } => self.edit_and_dispatch(key, env, |group, context| {
-                WorkOutcome::Done(group.run(offsets, *resumes, context))
+                WorkOutcome::Done(group.run_retries_now(offsets, *resumes, context))
             }),
             WorkAction::Cancel { offsets } => {
                 self.edit_and_dispatch(key, env, |group, context| group.cancel(offsets, context))
             }
-            WorkAction::SetLane { lane, changes } => {
-                self.edit_and_dispatch(key, env, |group, _| group.backlog.set_lane(lane, changes))
-            }
+            WorkAction::SetLane { lane, changes } => self.edit_and_dispatch(key, env, |group, _| {
+                group.backlog.change_lane_settings(lane, changes)
+            }),
             WorkAction::Dismiss { harms } => {
                 let counts = self
                     .get(key)
@@ -68,12 +68,13 @@ impl Consumers {
                 self.edit(key, env, |group, context| {
                     let (lost, exhausted) =
                         (counts.map_or(0, |counts| counts.lost), group.progress.exhausted);
-                    group.observers.dismissal = Dismissal::new(harms, lost, exhausted, context.date_ms);
+                    group.observers.dismissal =
+                        DismissedWarnings::new(harms, lost, exhausted, context.date_ms);
                     WorkOutcome::Done(harms.len() as u64)
                 })
             }
             WorkAction::Answer { receipt, verdict } => {
-                let (outcome, is_done) = self.answer(key, *receipt, verdict, env);
+                let (outcome, is_done) = self.apply_answer(key, *receipt, verdict, env);
                 return (PublishOutcome::Work(outcome), is_done.then_some(receipt.offset));
             }
             WorkAction::Join(joiner) => self.edit_and_dispatch(key, env, |group, context| {
@@ -83,12 +84,14 @@ impl Consumers {
                 } else if group.holders.member_count() >= MAX_MEMBERS {
                     return WorkOutcome::TooManyMembers;
                 } else if known.is_none() {
-                    group.join(
+                    group.add_member(
                         Holder::new(joiner, Some(record.node.clone()), context.now_ms),
                         context.date_ms,
                     );
                 }
-                group.holders.name_worker(joiner.token, record.extras().worker());
+                group
+                    .holders
+                    .set_worker_info(joiner.token, record.extras().worker());
                 WorkOutcome::Done(0)
             }),
             WorkAction::Pull { token, max } => self.edit_and_dispatch(key, env, |group, context| {
@@ -101,13 +104,15 @@ impl Consumers {
             }),
             WorkAction::Drain { token } => self.edit_and_dispatch(key, env, |group, _| {
                 if let Some(number) = group.holders.number_of(*token) {
-                    group.holders.drain(number, group.format_rules.drains_for_good());
+                    group
+                        .holders
+                        .drain(number, group.format_rules.has_permanent_drain());
                 }
                 WorkOutcome::Done(0)
             }),
             WorkAction::Leave { token, parting } => self.edit_and_dispatch(key, env, |group, context| {
                 if let Some(number) = group.holders.number_of(*token) {
-                    group.leave(number, *parting, context);
+                    group.remove_holder(number, *parting, context);
                     group.pace.has_capacity &= group.holders.member_count() > 0;
                 }
                 WorkOutcome::Done(0)
@@ -115,10 +120,10 @@ impl Consumers {
             WorkAction::Abandon { offset } => self.edit_and_dispatch(key, env, |consumer, context| {
                 let is_deleted = context
                     .source
-                    .size_of(*offset, consumer.copy_of(*offset))
+                    .record_size(*offset, consumer.dead_letter_offset(*offset))
                     .is_none();
                 if is_deleted && consumer.needs_dead_letter(*offset, context.now_ms) {
-                    consumer.abandon(*offset, context);
+                    consumer.end_deleted_job(*offset, context);
                 }
                 WorkOutcome::Done(is_deleted.into())
             }),
@@ -129,7 +134,7 @@ impl Consumers {
             } => self.with_dead_topic(key, env, |consumer, dead, context| {
                 let dead = dead.filter(|dead| dead.created_index == *scope);
 
-                consumer.settle(letters, *redrives, dead, context)
+                consumer.redrive_or_drop(letters, *redrives, dead, context)
             }),
         };
         (
@@ -141,7 +146,7 @@ impl Consumers {
     /// Checks that `receipt` belongs to the latest delivery of an open job. Otherwise returns why the receipt has
     /// expired.
     pub(crate) fn check_receipt(&self, key: &Key, receipt: Receipt) -> Result<(), Expiry> {
-        let checked = self.get(key).ok_or(Expiry::Remade)?.check(receipt);
+        let checked = self.get(key).ok_or(Expiry::Remade)?.check_receipt(receipt);
         checked.or_else(|expiry| {
             if mutant::is_broken(Mutant::FinishNotFenced) {
                 Ok(())
@@ -153,20 +158,25 @@ impl Consumers {
 
     /// With the acknowledgement policy `all`, acknowledging a message also acknowledges all earlier ones. Returns the
     /// offsets of those earlier messages, or nothing under any other policy.
-    pub(crate) fn covered_by(&self, key: &Key, receipt: Receipt, verdict: &Verdict) -> Vec<u64> {
+    pub(crate) fn implicitly_acked_offsets(
+        &self,
+        key: &Key,
+        receipt: Receipt,
+        verdict: &Verdict,
+    ) -> Vec<u64> {
         let ends = matches!(verdict, Verdict::Ack | Verdict::Reject { .. });
         let consumer = self
             .get(key)
-            .filter(|consumer| ends && consumer.covers_earlier(Ack::Done));
+            .filter(|consumer| ends && consumer.acks_earlier_messages(Ack::Done));
         consumer
             .into_iter()
-            .flat_map(|consumer| consumer.open_below(receipt.offset))
+            .flat_map(|consumer| consumer.unacked_below(receipt.offset))
             .collect()
     }
 
     /// Handles a worker's answer whose receipt has expired. The answer is refused, but it can still prove that the
     /// worker is alive, or that the worker has stopped running a cancelled job.
-    pub(crate) fn note_refused(
+    pub(crate) fn handle_expired_receipt(
         &mut self,
         key: &Key,
         receipt: Receipt,
@@ -180,10 +190,10 @@ impl Consumers {
         match (expiry, verdict) {
             (Expiry::Cancelled, Verdict::Extend) if is_last => self.extend_cancelled(key, receipt, env),
             (_, Verdict::Extend) | (Expiry::Redelivered, Verdict::Unsent) => {}
-            (Expiry::Redelivered, _) => self.note_late_answer(key, receipt, env),
+            (Expiry::Redelivered, _) => self.extend_after_late_answer(key, receipt, env),
             (Expiry::Cancelled, _) if is_last => {
                 self.edit_and_dispatch(key, env, |group, context| {
-                    group.pass(receipt.offset, Transition::Stopped, context);
+                    group.apply_transition(receipt.offset, Transition::Stopped, context);
                 });
             }
             _ => {}
@@ -196,14 +206,14 @@ impl Consumers {
     fn extend_cancelled(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self
             .get(key)
-            .filter(|group| group.format_rules.spares_neighbours());
+            .filter(|group| group.format_rules.holder_keeps_other_jobs());
         if let Some(number) = group.and_then(|group| Some(group.pending().get(&receipt.offset)?.holder)) {
             self.edit_and_dispatch(key, env, |group, context| {
                 if key.kind == Kind::Group && group.format_rules.extends_cancelled_jobs() {
                     group.apply_verdict(receipt.offset, &Verdict::Extend, context);
                 } else {
-                    let due_ms = group.timeout_ms(1, context.now_ms);
-                    group.holders.note_answer(number, receipt.delivery + 1, due_ms);
+                    let due_ms = group.attempt_deadline_ms(1, context.now_ms);
+                    group.holders.record_answer(number, receipt.delivery + 1, due_ms);
                 }
             });
         }
@@ -213,22 +223,24 @@ impl Consumers {
     ///
     /// Such a member is still working through expired deliveries, and the redeliveries wait behind them in its buffer.
     /// If the redeliveries timed out as well, the member would never catch up.
-    fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
+    fn extend_after_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending().get(&receipt.offset)?.holder;
             (receipt.delivery <= group.holders.get(number)?.last_timed_out).then_some(number)
         });
         if let Some(number) = late {
             self.edit_and_dispatch(key, env, |group, context| {
-                group
-                    .holders
-                    .note_answer(number, receipt.delivery, group.timeout_ms(1, context.now_ms));
+                group.holders.record_answer(
+                    number,
+                    receipt.delivery,
+                    group.attempt_deadline_ms(1, context.now_ms),
+                );
             });
         }
     }
 
     /// Applies a worker's answer. Returns the outcome, and whether the record is done.
-    fn answer(
+    fn apply_answer(
         &mut self,
         key: &Key,
         receipt: Receipt,
@@ -236,23 +248,23 @@ impl Consumers {
         env: Env<'_>,
     ) -> (WorkOutcome, bool) {
         if let Err(expiry) = self.check_receipt(key, receipt) {
-            self.note_refused(key, receipt, (expiry, verdict), env);
+            self.handle_expired_receipt(key, receipt, (expiry, verdict), env);
             return (WorkOutcome::Expired(expiry), false);
         }
         let consumers = self.len();
         let answered = self.edit_and_dispatch(key, env, |consumer, context| {
             if key.kind == Kind::Nats {
-                consumer.note_use(context.now_ms);
+                consumer.mark_active(context.now_ms);
             } else {
                 let pending = consumer.pending().len();
                 consumer
                     .observers
                     .answered
-                    .note_verdict(receipt.delivery, verdict, pending, consumers);
+                    .record_verdict(receipt.delivery, verdict, pending, consumers);
             }
             (
                 consumer.apply_verdict(receipt.offset, verdict, context),
-                consumer.timeout_ms(1, 0),
+                consumer.attempt_deadline_ms(1, 0),
             )
         });
         let (is_done, timeout_ms) = answered.unwrap_or_default();
@@ -270,7 +282,7 @@ impl Consumers {
         env: Env<'_>,
     ) {
         self.edit(key, env, |consumer, context| {
-            if let Some(step) = consumer.remember(Step::Produced, job, context) {
+            if let Some(step) = consumer.add_history_event(Step::Produced, job, context) {
                 (step.number, step.text) = (offset, Some(topic.clone()));
             }
         });
@@ -287,12 +299,12 @@ impl Consumers {
                 self.edit(&group, env, |_, _| ());
             }
         }
-        self.end_quiet(record, env.topics);
+        self.wake_quiet_ledgers(record, env.topics);
     }
 
     /// Resumes the ledgers (counts of ended jobs) that were idle, if `record` matches their consumer's filter. The
     /// cursor of each such ledger moves to `record`. Call this before the record is stored.
-    fn end_quiet(&mut self, record: &Record, topics: &Topics) {
+    fn wake_quiet_ledgers(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {
             return;
@@ -301,7 +313,7 @@ impl Consumers {
         for key in matching.cloned().collect::<Vec<_>>() {
             self.update(&key, |consumer, _| {
                 if let Some(ledger) = &mut consumer.ledger {
-                    ledger.end_quiet(topics.next_offset(&key.topic));
+                    ledger.resume_at(topics.next_offset(&key.topic));
                 }
             });
         }
@@ -316,10 +328,10 @@ impl Consumers {
         &mut self,
         changed: impl Iterator<Item = &'a Arc<str>>,
         env: Env<'_>,
-    ) -> Vec<(Key, Grant)> {
+    ) -> Vec<(Key, DeliveryGrant)> {
         let (summary, now_ms) = (&self.summary, env.now.clock_ms);
         let due = summary.wakes.iter().take_while(|(wake_ms, _)| *wake_ms <= now_ms);
-        let most = usize::try_from(DISPATCH_WORK / GROUP_WORK).unwrap_or(usize::MAX);
+        let most = usize::try_from(DISPATCH_BUDGET / DISPATCH_COST_PER_GROUP).unwrap_or(usize::MAX);
         let mut keys: Vec<Key> = due.take(most).map(|(_, key)| key.clone()).collect();
         if !summary.sets[WITH_CAPACITY].is_empty() {
             for topic in changed.collect::<BTreeSet<_>>() {
@@ -339,19 +351,19 @@ impl Consumers {
         }
         let (mut work, mut given_up) = (0, Vec::new());
         for key in keys {
-            if work < DISPATCH_WORK {
-                work += GROUP_WORK
+            if work < DISPATCH_BUDGET {
+                work += DISPATCH_COST_PER_GROUP
                     + match key.kind {
                         Kind::Group => self.edit(&key, env, Consumer::dispatch).unwrap_or(0),
                         Kind::Nats => {
                             let grants = self
-                                .edit(&key, env, |consumer, context| consumer.give_up(context))
+                                .edit(&key, env, |consumer, context| consumer.give_up_exhausted(context))
                                 .unwrap_or_default();
                             given_up.extend(grants.iter().map(|grant| (key.clone(), *grant)));
-                            GROUP_WORK * grants.len() as u64
+                            DISPATCH_COST_PER_GROUP * grants.len() as u64
                         }
                     };
-                self.touch(&key.topic);
+                self.mark_topic_changed(&key.topic);
             } else {
                 self.edit(&key, env, |group, _| group.schedule_dispatch(now_ms));
             }

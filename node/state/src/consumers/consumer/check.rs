@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::Consumer;
-use crate::{Invariant, consumers::job::PendingPlace, invariant::Checked};
+use crate::{Invariant, consumers::job::PendingPlace, invariant::CheckResult};
 
 impl Consumer {
     /// Checks the consumer's invariants. `names` identify the consumer in the report of a violation.
-    pub(crate) fn check_parts(&self, names: &[&str]) -> Checked {
+    pub(crate) fn check_parts(&self, names: &[&str]) -> CheckResult {
         let are_listed = self
             .pending
             .is_consistent(self.format_rules, self.definition.max_deliveries());
         Invariant::Schedules.require(are_listed, names)?;
         Invariant::Locks.require(self.backlog.locks_agree(&self.pending), names)?;
-        let follows = self.backlog.follows(self.format_rules, &self.definition);
+        let follows = self.backlog.has_same_rules(self.format_rules, &self.definition);
         Invariant::Lanes.require(follows && self.backlog.lanes_agree(&self.pending), names)?;
         Invariant::Holders.require(self.holders_agree(), names)
     }

@@ -39,7 +39,7 @@ use crate::{
             holders::Holders,
             ledger::Ledger,
             marks::DeadLetterMarks,
-            observers::{answered::RecentAnswers, dismissal::Dismissal, history::History},
+            observers::{answered::RecentAnswers, dismissal::DismissedWarnings, history::History},
         },
     },
     journal::Changes,
@@ -47,7 +47,7 @@ use crate::{
 };
 
 /// A flag in the encoding, set if the part `more` (the fields of log format 4) follows.
-const HAS_MORE: u64 = 4;
+const HAS_FORMAT_4_FIELDS: u64 = 4;
 /// A flag in the encoding, set if the fields of log format 5 follow.
 const IS_FORMAT_5: u64 = 8;
 /// A flag in the encoding, set if the consumer follows the rules of log format 6. That format adds no fields.
@@ -65,7 +65,7 @@ pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<Key, Arc<Consume
         put!(out, *key, consumer.is_some());
         if let Some(consumer) = consumer {
             consumer.put_base(out, format);
-            consumer.put_rest(out);
+            consumer.put_format_3_fields(out);
         }
     }
 }
@@ -87,27 +87,29 @@ impl Consumer {
         // the smaller buffers.
         let mut out = BytesMut::with_capacity(usize::try_from(self.encoded_bytes() / 2).unwrap_or(0));
         self.put_base(&mut out, format);
-        self.put_rest(&mut out);
+        self.put_format_3_fields(&mut out);
         out.freeze()
     }
 
     pub(crate) fn read(kind: Kind, reader: &mut Reader) -> Result<Arc<Self>, DecodeError> {
-        let mut consumer = Self::read_start(kind, FormatRules::Format3, reader)?;
-        consumer.read_rest(reader, None)?;
+        let mut consumer = Self::read_definition_and_position(kind, FormatRules::Format3, reader)?;
+        consumer.read_format_3_fields(reader, None)?;
         Ok(consumer.into())
     }
 
     /// Splits a group into `(encoded group, pending jobs and locks)`. The encoding omits the jobs and locks.
-    pub(crate) fn encode_apart(mut self, format: u32) -> (Bytes, RestoredJobs) {
-        let apart = self.backlog.depart(std::mem::take(&mut self.pending));
+    pub(crate) fn encode_without_jobs(mut self, format: u32) -> (Bytes, RestoredJobs) {
+        let apart = self
+            .backlog
+            .export_jobs_for_restore(std::mem::take(&mut self.pending));
         (self.encode(format), apart)
     }
 
-    /// Decodes a group that [`Self::encode_apart`] has encoded, and adds the pending jobs and locks in `arrived`.
-    pub(crate) fn read_apart(reader: &mut Reader, arrived: &RestoredJobs) -> Option<Self> {
-        let mut group = Self::read_start(Kind::Group, FormatRules::Format3, reader).ok()?;
-        group.read_rest(reader, Some(arrived)).ok()?;
-        group.pending = group.backlog.receive(arrived)?;
+    /// Decodes a group that [`Self::encode_without_jobs`] has encoded, and adds the pending jobs and locks in `arrived`.
+    pub(crate) fn decode_with_jobs(reader: &mut Reader, arrived: &RestoredJobs) -> Option<Self> {
+        let mut group = Self::read_definition_and_position(Kind::Group, FormatRules::Format3, reader).ok()?;
+        group.read_format_3_fields(reader, Some(arrived)).ok()?;
+        group.pending = group.backlog.import_restored_jobs(arrived)?;
         Some(group)
     }
 
@@ -118,7 +120,7 @@ impl Consumer {
             + self.observers.history.encoded_bytes()
             + self.ledger.as_ref().map_or(0, |ledger| ledger.encoded_bytes())
             + self.backlog.encoded_bytes()
-            + 8 * (self.marks.ranges().len() + self.nats.kept().len())) as u64
+            + 8 * (self.marks.ranges().len() + self.nats.kept_offsets().len())) as u64
             + self.pending.tally().error_bytes
     }
 
@@ -132,17 +134,26 @@ impl Consumer {
         }
         let (nats, backlog) = (&self.nats, &self.backlog);
         put!(out, self.id, self.revision, nats.created_us);
-        put!(out, backlog.newest_below(), backlog.next(), self.progress);
+        put!(
+            out,
+            backlog.newest_below(),
+            backlog.stored_position(),
+            self.progress
+        );
         put!(out, self.active_ms, nats.turns.0);
         put!(out, nats.delivered_us, nats.acknowledged_us);
         self.pending.put_base(out);
     }
 
     pub(crate) fn read_base(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Self::read_start(Kind::Nats, FormatRules::Format2, reader)
+        Self::read_definition_and_position(Kind::Nats, FormatRules::Format2, reader)
     }
 
-    fn read_start(kind: Kind, format_rules: FormatRules, reader: &mut Reader) -> Result<Self, DecodeError> {
+    fn read_definition_and_position(
+        kind: Kind,
+        format_rules: FormatRules,
+        reader: &mut Reader,
+    ) -> Result<Self, DecodeError> {
         let mut definition: ConsumerDefinition = reader.get("consumer definition")?;
         if let (Kind::Group, [keys]) = (kind, &*definition.filters) {
             // Log format 3 stores a group's setting `keys` only as a filter, so rebuild the setting from that filter.
@@ -154,10 +165,10 @@ impl Consumer {
             newest_below: number()?,
             offset: number()?,
         };
-        let mut consumer = Self::of_kind(kind, format_rules, id, definition.into(), start);
+        let mut consumer = Self::new_of_kind(kind, format_rules, id, definition.into(), start);
         (consumer.revision, consumer.nats.created_us) = (revision, created_us);
         (consumer.progress, consumer.active_ms) = reader.get("consumer position")?;
-        consumer.observers.answered = RecentAnswers::after(consumer.progress.delivered.0);
+        consumer.observers.answered = RecentAnswers::unknown_up_to(consumer.progress.delivered.0);
         let nats = &mut consumer.nats;
         nats.turns.0 = reader.get("consumer nodes")?;
         (nats.delivered_us, nats.acknowledged_us) = reader.get("last delivery and acknowledgement")?;
@@ -165,73 +176,82 @@ impl Consumer {
         Ok(consumer)
     }
 
-    fn put_rest(&self, out: &mut BytesMut) {
-        self.pending.put_rest(out);
+    fn put_format_3_fields(&self, out: &mut BytesMut) {
+        self.pending.put_format_3_fields(out);
         self.backlog.put_locks(out);
         self.marks.encode(out);
         self.holders.encode(out);
         let waiting = u64::from(self.pace.has_capacity) + u64::from(self.backlog.is_idle());
         let is_format_5 = self.format_rules >= FormatRules::Format5;
         let flags = waiting
-            + HAS_MORE * u64::from(self.ledger.is_some())
+            + HAS_FORMAT_4_FIELDS * u64::from(self.ledger.is_some())
             + IS_FORMAT_5 * u64::from(is_format_5)
             + IS_FORMAT_6 * u64::from(self.format_rules >= FormatRules::Format6);
         put!(out, self.pace.wake_ms, flags, *self.backlog.skips());
-        put!(out, self.observers.events, self.nats.resets, *self.nats.kept());
+        put!(
+            out,
+            self.observers.events,
+            self.nats.resets,
+            *self.nats.kept_offsets()
+        );
         if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
             put!(out, History::default());
         } else {
             put!(out, self.observers.history);
         }
         if let Some(ledger) = &self.ledger {
-            self.put_more(ledger, out);
+            self.put_format_4_fields(ledger, out);
         }
         if is_format_5 {
             self.holders.put_workers(out);
             self.backlog.put_out_of_turn(out);
-            self.backlog.put_starts(out);
+            self.backlog.put_lock_starts(out);
         }
     }
 
-    fn read_rest(&mut self, reader: &mut Reader, arrived: Option<&RestoredJobs>) -> Result<(), DecodeError> {
-        self.pending.read_rest(reader)?;
+    fn read_format_3_fields(
+        &mut self,
+        reader: &mut Reader,
+        arrived: Option<&RestoredJobs>,
+    ) -> Result<(), DecodeError> {
+        self.pending.read_format_3_fields(reader)?;
         self.backlog.read_locks(reader)?;
         self.marks = DeadLetterMarks::read(reader)?;
         self.holders = Holders::read(reader)?;
         self.pace.wake_ms = reader.get("wake time")?;
         let flags = reader.varint("capacity")?;
-        self.pace.has_capacity = flags % HAS_MORE > 0;
-        self.backlog.read_skips(flags % HAS_MORE > 1, reader)?;
+        self.pace.has_capacity = flags % HAS_FORMAT_4_FIELDS > 0;
+        self.backlog.read_skips(flags % HAS_FORMAT_4_FIELDS > 1, reader)?;
         self.observers.events = reader.get("events")?;
         self.nats.resets = reader.get("resets")?;
-        self.nats.restore(reader.get("kept messages")?);
+        self.nats.set_kept(reader.get("kept messages")?);
         self.observers.history = reader.get("history")?;
-        if flags >= HAS_MORE {
-            self.set_era(FormatRules::Format4);
-            self.read_more(reader, arrived)?;
+        if flags >= HAS_FORMAT_4_FIELDS {
+            self.set_format_rules(FormatRules::Format4);
+            self.read_format_4_fields(reader, arrived)?;
         }
         if flags >= IS_FORMAT_5 {
-            self.set_era(FormatRules::Format5);
+            self.set_format_rules(FormatRules::Format5);
             self.holders.read_workers(reader)?;
             self.backlog.read_out_of_turn(reader)?;
-            self.backlog.read_starts(reader)?;
+            self.backlog.read_lock_starts(reader)?;
         }
         if flags >= IS_FORMAT_6 {
-            self.set_era(FormatRules::Format6);
+            self.set_format_rules(FormatRules::Format6);
         }
         Ok(())
     }
 
-    fn put_more(&self, ledger: &Ledger, out: &mut BytesMut) {
-        put!(out, self.marks.inherited());
+    fn put_format_4_fields(&self, ledger: &Ledger, out: &mut BytesMut) {
+        put!(out, self.marks.last_inherited_offset());
         ledger.put_counts(out);
-        put!(out, *self.backlog.noted_cancelled());
+        put!(out, *self.backlog.all_cancelled_offsets());
         ledger.put_letters(out);
         put!(out, self.pace.deferred_until_ms);
         ledger.put_missed(out);
-        self.backlog.put_special_lanes(out);
+        self.backlog.put_lane_overrides(out);
         if mutant::is_broken(Mutant::DismissalNotInCheckpoint) {
-            put!(out, Dismissal::default());
+            put!(out, DismissedWarnings::default());
         } else {
             put!(out, self.observers.dismissal);
         }
@@ -239,14 +259,18 @@ impl Consumer {
         self.backlog.put_lanes(&self.pending, out);
     }
 
-    fn read_more(&mut self, reader: &mut Reader, arrived: Option<&RestoredJobs>) -> Result<(), DecodeError> {
-        self.marks.restore(reader.varint("inherited dead letters")?);
+    fn read_format_4_fields(
+        &mut self,
+        reader: &mut Reader,
+        arrived: Option<&RestoredJobs>,
+    ) -> Result<(), DecodeError> {
+        self.marks.set_inherited(reader.varint("inherited dead letters")?);
         let ledger = self.ledger.insert(Ledger::read_counts(reader)?.into());
         self.backlog.read_cancelled(reader)?;
         ledger.read_letters(reader)?;
         self.pace.deferred_until_ms = reader.get("deferral")?;
         ledger.read_missed(reader)?;
-        self.backlog.read_special_lanes(reader)?;
+        self.backlog.read_lane_overrides(reader)?;
         self.observers.dismissal = reader.get("dismissed harms")?;
         self.backlog.read_counts(reader)?;
         self.backlog

@@ -34,15 +34,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
 
-pub use self::plan::Plan;
+pub use self::plan::DeliveryPlan;
 use self::{
     lanes::{LaneOverrides, Lanes},
     locks::Locks,
-    skips::Skips,
+    skips::SkippedRanges,
 };
 pub(crate) use self::{listing::SharedLaneFacts, picking::Pick, restored::RestoredJobs};
 use crate::{
-    consumers::{compat::FormatRules, context::Source, key::Kind, selector::Selector},
+    consumers::{compat::FormatRules, context::RecordSource, key::Kind, selector::Selector},
     mutant::{self, Mutant},
     shift::TimeShift,
     table::rank_of,
@@ -50,7 +50,7 @@ use crate::{
 
 /// Returns how many records one search for new jobs may visit. The limit keeps a search from holding the state's lock
 /// for long.
-pub(crate) fn plan_steps() -> usize {
+pub(crate) fn max_search_steps() -> usize {
     if mutant::has_tiny_steps() { 8 } else { 16_384 }
 }
 
@@ -77,8 +77,8 @@ pub(crate) struct Backlog {
     lanes: Option<Box<Lanes>>,
     /// The settings of individual lanes. They are kept even while the consumer has no lanes.
     special_lanes: LaneOverrides,
-    skips: Skips,
-    /// How many jobs the search (the cursor in the topic) has reached since the last `take_found`. After each change of
+    skips: SkippedRanges,
+    /// How many jobs the search (the cursor in the topic) has reached since the last `take_found_count`. After each change of
     /// the consumer, the ledger adds this number to its total of jobs.
     found: i64,
 }
@@ -128,7 +128,7 @@ impl Backlog {
         Selector {
             newest_below: self.newest_below,
             needs_key: self.kind == Kind::Group,
-            ..Selector::of(stream, &[])
+            ..Selector::for_subjects(stream, &[])
         }
     }
 
@@ -137,22 +137,22 @@ impl Backlog {
         self.definition.filters.is_empty() && self.newest_below == 0
     }
 
-    pub(crate) fn selects(&self, offset: u64, source: Source<'_>) -> bool {
+    pub(crate) fn selects(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let selector = self.selector(source.name);
         selector.filters.is_empty()
             || source
-                .key_of(offset, None)
+                .record_key(offset, None)
                 .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
     }
 
     /// Returns the stored offset of the cursor that searches for new records. Unlike [`Self::position`], this offset
     /// does not advance while the group is idle.
-    pub(crate) fn next(&self) -> u64 {
+    pub(crate) fn stored_position(&self) -> u64 {
         self.next
     }
 
     /// Returns the current offset of the search for new records.
-    pub(crate) fn position(&self, source: Source<'_>) -> u64 {
+    pub(crate) fn position(&self, source: RecordSource<'_>) -> u64 {
         if self.is_idle {
             source.topic.high_watermark + 1
         } else {
@@ -173,14 +173,14 @@ impl Backlog {
 
     /// Returns whether the backlog uses key locks or lanes. If so, callers must not make the cursor jump forward,
     /// because it has to visit every record to find where each key's or lane's jobs begin.
-    pub(crate) fn has_order(&self) -> bool {
+    pub(crate) fn uses_locks_or_lanes(&self) -> bool {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
     /// Returns the offset to which the cursor may jump after a node has found no new job below `offset`. The jump stops
     /// at the first cancelled job. With key locks or lanes, the cursor may not jump at all.
-    pub(crate) fn skipped_to(&self, offset: u64) -> u64 {
-        if self.has_order() {
+    pub(crate) fn max_skip_offset(&self, offset: u64) -> u64 {
+        if self.uses_locks_or_lanes() {
             return self.next;
         }
         let cancelled = self.cancelled.range(self.next..).next();
@@ -190,7 +190,7 @@ impl Backlog {
 
     /// Clears the key locks and the lanes' backlogs, and moves the cursor to `next`. Past deliveries still count
     /// towards the rate limits.
-    pub(crate) fn restart(&mut self, next: u64, source: Source<'_>) {
+    pub(crate) fn restart(&mut self, next: u64, source: RecordSource<'_>) {
         (self.next, self.locks, self.out_of_turn) = (next, Locks::default(), BTreeSet::new());
         if let Some(lanes) = &mut self.lanes {
             lanes.restart(source.topic, !self.definition.filters.is_empty());
@@ -199,22 +199,22 @@ impl Backlog {
 
     pub(crate) fn shift_deferrals(&mut self, shift: TimeShift) {
         if let Some(lanes) = &mut self.lanes {
-            lanes.edit_all(|lane| lane.deferred_until_ms = shift.of_any(lane.deferred_until_ms));
+            lanes.edit_all(|lane| lane.deferred_until_ms = shift.shift_if_set(lane.deferred_until_ms));
         }
     }
 
     /// Prepares the lanes for a restore into a cluster with a different clock. Clears the rate windows, and schedules a
     /// recount.
-    pub(crate) fn forget_rates(&mut self) {
+    pub(crate) fn reset_rate_windows(&mut self) {
         if let Some(lanes) = &mut self.lanes {
             lanes.edit_all(|lane| (lane.window, lane.opens_ms) = Default::default());
-            lanes.window.keep_for(None);
+            lanes.window.clear_if_no_rate(None);
             lanes.sorting.review = Some((0, 0));
         }
     }
 
     /// Returns how many new jobs the cursor has reached since the last call, and resets that count.
-    pub(crate) fn take_found(&mut self) -> i64 {
+    pub(crate) fn take_found_count(&mut self) -> i64 {
         std::mem::take(&mut self.found)
     }
 
@@ -225,7 +225,7 @@ impl Backlog {
     /// Marks the backlog as idle if only a new matching record can create work. All of these must hold: the caller has
     /// found no work (`has_nothing_to_do`), the consumer has a filter but no locks or lanes, and the search is at the
     /// topic's end.
-    pub(crate) fn idle_if(&mut self, has_nothing_to_do: bool, source: Source<'_>) {
+    pub(crate) fn mark_idle_if(&mut self, has_nothing_to_do: bool, source: RecordSource<'_>) {
         self.is_idle = has_nothing_to_do
             && !self.definition.filters.is_empty()
             && self.locks.is_empty()
@@ -233,31 +233,33 @@ impl Backlog {
             && self.next == source.topic.high_watermark + 1;
     }
 
-    pub(crate) fn end_idling(&mut self, source: Source<'_>) {
+    pub(crate) fn end_idling(&mut self, source: RecordSource<'_>) {
         (self.next, self.is_idle) = (self.position(source), false);
     }
 
     /// Returns whether the stored record at `offset` is still in the backlog. That is true if the cursor has not
     /// reached the record, or if the record waits in its lane or for its key's lock. Cancelled records count too.
-    pub(crate) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
+    pub(crate) fn is_still_in_backlog(&self, offset: u64, source: RecordSource<'_>) -> bool {
         let passed_from = || {
-            let lock = self.locks.get(source.key_of(offset, None)?)?;
+            let lock = self.locks.get(source.record_key(offset, None)?)?;
             lock.has_passed
                 .then(|| lock.starts()[rank_of(self.priority_of(offset, source))])
         };
         offset >= self.position(source)
-            || (self.locks.passed_count() > 0 && passed_from().is_some_and(|from| offset >= from))
+            || (self.locks.skipped_key_count() > 0 && passed_from().is_some_and(|from| offset >= from))
             || self.waits_in_lane(offset, source)
     }
 
     /// Returns whether a stored record waits for its first delivery.
-    pub(crate) fn awaits(&self, offset: u64, source: Source<'_>) -> bool {
-        self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
+    pub(crate) fn awaits_first_delivery(&self, offset: u64, source: RecordSource<'_>) -> bool {
+        self.is_still_in_backlog(offset, source)
+            && !self.is_cancelled_ahead(offset)
+            && self.selects(offset, source)
     }
 
     /// Returns a lower bound for the offsets of the jobs that the cursor has skipped and that no lock blocks any more.
     /// Such a job waits in a lane or has an unlocked key. Returns `None` if there are no such jobs.
-    pub(crate) fn first_free(&self) -> Option<u64> {
+    pub(crate) fn first_unblocked_offset(&self) -> Option<u64> {
         self.locks
             .first_ready()
             .into_iter()
@@ -266,37 +268,37 @@ impl Backlog {
     }
 
     /// Returns a lower bound for the offsets of all jobs in the backlog.
-    pub(crate) fn first_waiting(&self, source: Source<'_>) -> u64 {
+    pub(crate) fn first_waiting(&self, source: RecordSource<'_>) -> u64 {
         let behind = self
             .locks
-            .first_passed()
+            .first_skipped_offset()
             .into_iter()
             .chain(self.lowest_in_lanes());
         behind.fold(self.position(source), u64::min)
     }
 
     fn lowest_in_lanes(&self) -> Option<u64> {
-        self.lanes.as_ref()?.low()
+        self.lanes.as_ref()?.lowest_offset_bound()
     }
 
     /// Returns the cost of counting the waiting jobs: the number of keys, lanes and cancelled jobs to visit.
     pub(crate) fn counting_work(&self) -> usize {
-        self.cancelled.len() + self.locks.passed_count() + self.lane_count().unwrap_or(0)
+        self.cancelled.len() + self.locks.skipped_key_count() + self.lane_count().unwrap_or(0)
     }
 
-    pub(crate) fn skips(&self) -> &Skips {
+    pub(crate) fn skips(&self) -> &SkippedRanges {
         &self.skips
     }
 
     /// Tells the members that the records from `first` to `last` were deleted before their delivery.
-    pub(crate) fn note_skip(&mut self, first: u64, last: u64) {
+    pub(crate) fn record_skipped_range(&mut self, first: u64, last: u64) {
         self.skips.add(first, last);
     }
 
     /// If `from` is below the topic's first stored offset, tells the members that the records in between were deleted
     /// before their delivery.
-    fn tell_skip(&mut self, from: u64, source: Source<'_>) {
-        self.skips.add_unless_told(from, source.topic.log_start_offset);
+    fn record_skip_if_deleted(&mut self, from: u64, source: RecordSource<'_>) {
+        self.skips.add_unless_covered(from, source.topic.log_start_offset);
     }
 }
 
@@ -313,30 +315,30 @@ impl Backlog {
     }
 
     /// Returns all offsets that are marked as cancelled, including those already skipped or deleted.
-    pub(crate) fn noted_cancelled(&self) -> &BTreeSet<u64> {
+    pub(crate) fn all_cancelled_offsets(&self) -> &BTreeSet<u64> {
         &self.cancelled
     }
 
     /// Returns the cancelled jobs that are still stored, and that the consumer has yet to skip.
-    pub(crate) fn cancelled(&self, source: Source<'_>) -> impl Iterator<Item = u64> {
+    pub(crate) fn cancelled(&self, source: RecordSource<'_>) -> impl Iterator<Item = u64> {
         let all = self.cancelled.iter().copied();
         all.filter(move |offset| self.is_stored_ahead(*offset, source))
     }
 
     /// Prunes `cancelled`: removes the offsets below `first`, and the offsets whose records are already skipped or
     /// deleted.
-    pub(crate) fn keep_cancelled_from(&mut self, first: u64, source: Source<'_>) {
+    pub(crate) fn prune_cancelled(&mut self, first: u64, source: RecordSource<'_>) {
         self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
     }
 
     /// Removes the offsets from the front of `cancelled` whose records are already skipped or deleted.
-    pub(crate) fn trim_cancelled(&mut self, source: Source<'_>) {
+    pub(crate) fn trim_cancelled(&mut self, source: RecordSource<'_>) {
         while (self.cancelled.first()).is_some_and(|first| !self.is_stored_ahead(*first, source)) {
             self.cancelled.pop_first();
         }
     }
 
-    fn is_stored_ahead(&self, offset: u64, source: Source<'_>) -> bool {
-        source.topic.size_of(offset).is_some() && self.is_ahead(offset, source)
+    fn is_stored_ahead(&self, offset: u64, source: RecordSource<'_>) -> bool {
+        source.topic.record_size(offset).is_some() && self.is_still_in_backlog(offset, source)
     }
 }

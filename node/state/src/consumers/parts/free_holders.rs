@@ -23,7 +23,7 @@ pub(crate) struct FreeHolders {
 }
 
 impl FreeHolders {
-    pub(crate) fn of(listed: impl IntoIterator<Item = (u64, u64)>) -> Self {
+    pub(crate) fn from_capacities(listed: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let next: VecDeque<_> = listed.into_iter().filter(|(_, capacity)| *capacity > 0).collect();
         Self {
             room: next.iter().map(|(_, capacity)| capacity).sum(),
@@ -34,7 +34,7 @@ impl FreeHolders {
 
     /// Builds the queue from the members that can take more records. Omits the member `left_out`, and any member that
     /// has not answered since its last timeout.
-    pub(crate) fn of_ready(holders: &Holders, left_out: Option<u64>) -> Self {
+    pub(crate) fn from_ready_members(holders: &Holders, left_out: Option<u64>) -> Self {
         let (count, room) = holders.ready_totals();
         let member = left_out
             .and_then(|number| holders.get(number))
@@ -55,8 +55,13 @@ impl FreeHolders {
 
     /// Chooses the holder for the next job, and returns its number. `last`, the job's previous holder, is chosen only
     /// if no other holder can take the job.
-    pub(crate) fn take(&mut self, holders: &Holders, last: Option<u64>, has_steps: bool) -> Option<u64> {
-        let fits = |number| !has_steps || knows_steps(holders, number);
+    pub(crate) fn choose_holder(
+        &mut self,
+        holders: &Holders,
+        last: Option<u64>,
+        has_steps: bool,
+    ) -> Option<u64> {
+        let fits = |number| !has_steps || supports_steps(holders, number);
         let other = self.find(holders, |number| Some(number) != last && fits(number));
         let at = other.or_else(|| self.find(holders, fits))?;
         let (number, capacity) = self.next.remove(at)?;
@@ -65,8 +70,8 @@ impl FreeHolders {
         Some(number)
     }
 
-    pub(crate) fn have_room_for_steps(&mut self, holders: &Holders) -> bool {
-        self.find(holders, |number| knows_steps(holders, number))
+    pub(crate) fn has_step_capable_holder(&mut self, holders: &Holders) -> bool {
+        self.find(holders, |number| supports_steps(holders, number))
             .is_some()
     }
 
@@ -74,25 +79,25 @@ impl FreeHolders {
     fn find(&mut self, holders: &Holders, fits: impl Fn(u64) -> bool) -> Option<usize> {
         let mut found = self.next.iter().position(|(number, _)| fits(*number));
         while found.is_none() {
-            let taker = self.advance(holders)?;
+            let taker = self.next_candidate(holders)?;
             found = fits(taker.0).then_some(self.next.len());
             self.next.push_back(taker);
         }
         found
     }
 
-    fn advance(&mut self, holders: &Holders) -> Option<(u64, u64)> {
+    fn next_candidate(&mut self, holders: &Holders) -> Option<(u64, u64)> {
         if self.unseen == 0 {
             return self.served.pop_front();
         }
         let (number, member) = holders
-            .ready(self.after)
+            .ready_members(self.after)
             .find(|(number, _)| Some(*number) != self.left_out)?;
         (self.after, self.unseen) = (number, self.unseen - 1);
         Some((number, member.capacity(u64::MAX)))
     }
 }
 
-fn knows_steps(holders: &Holders, number: u64) -> bool {
-    holders.get(number).is_some_and(Holder::knows_steps)
+fn supports_steps(holders: &Holders, number: u64) -> bool {
+    holders.get(number).is_some_and(Holder::supports_steps)
 }

@@ -20,7 +20,7 @@ use wiber_protocol::{
 
 use crate::{
     Invariant,
-    consumers::{job::Pending, transition::Transition},
+    consumers::{job::PendingJob, transition::Transition},
     mutant::{self, Mutant},
     sorted::reindex,
 };
@@ -53,7 +53,7 @@ pub struct Holder {
     pub(crate) silent_since_ms: Option<u64>,
     /// The delivery number of the holder's most recent timeout.
     pub(crate) last_timed_out: u64,
-    /// The value of `Skips::last_number` when the holder joined. A skip is a range of records that were deleted before
+    /// The value of `SkippedRanges::last_number` when the holder joined. A skip is a range of records that were deleted before
     /// their delivery. The holder is told only about skips with a higher number.
     pub skips_before: u64,
     /// The records, by the number of their delivery.
@@ -119,11 +119,11 @@ impl Holder {
             .unwrap_or("pull")
     }
 
-    pub fn running(&self) -> u64 {
+    pub fn running_count(&self) -> u64 {
         self.held.len() as u64
     }
 
-    pub fn knows_steps(&self) -> bool {
+    pub fn supports_steps(&self) -> bool {
         self.worker.as_ref().is_some_and(|worker| worker.knows_steps)
             || mutant::is_broken(Mutant::StepsToAnyWorker)
     }
@@ -133,7 +133,7 @@ impl Holder {
     }
 
     /// Returns a join request with the member's current limits. Sending that request after a drain resumes the member.
-    pub fn joiner(&self) -> Joiner {
+    pub fn join_request(&self) -> Joiner {
         Joiner {
             token: self.token,
             max_in_flight: self.max_in_flight,
@@ -144,7 +144,7 @@ impl Holder {
     }
 
     /// Returns `(count of the holder's ended deliveries, delivery number of its most recent timeout)`.
-    pub fn ends(&self) -> (u64, u64) {
+    pub fn ended_delivery_stats(&self) -> (u64, u64) {
         (self.received - self.held.len() as u64, self.last_timed_out)
     }
 
@@ -187,7 +187,7 @@ impl Holder {
 
     /// Returns `(is a silent member, free capacity)`. A member is silent from a timeout until its next answer. The
     /// capacity is 0 for a silent member and for a pull.
-    fn standing(&self) -> (bool, u64) {
+    fn silence_and_capacity(&self) -> (bool, u64) {
         match (self.node.is_some(), self.is_silent()) {
             (true, false) => (false, self.capacity(u64::MAX)),
             (is_member, _) => (is_member, 0),
@@ -218,26 +218,26 @@ impl Holders {
 
     /// Returns the members, beginning with the one whose turn is next.
     pub(crate) fn members(&self) -> impl Iterator<Item = (u64, &Holder)> + Clone {
-        self.in_turn(&self.members, self.last_served)
+        self.round_robin(&self.members, self.last_served)
     }
 
     /// Like [`Self::members`], but returns only the silent members: those that have not answered since a timeout.
-    pub(crate) fn silent(&self) -> impl Iterator<Item = (u64, &Holder)> {
-        self.in_turn(&self.silent, self.last_served)
+    pub(crate) fn silent_members(&self) -> impl Iterator<Item = (u64, &Holder)> {
+        self.round_robin(&self.silent, self.last_served)
     }
 
     /// Returns the members that have free capacity and no unanswered timeout. Starts after the member number `after`,
     /// and wraps around.
-    pub(crate) fn ready(&self, after: u64) -> impl Iterator<Item = (u64, &Holder)> {
-        self.in_turn(&self.ready, after)
+    pub(crate) fn ready_members(&self, after: u64) -> impl Iterator<Item = (u64, &Holder)> {
+        self.round_robin(&self.ready, after)
     }
 
-    /// Returns how many members are [`Self::ready`], and how many records they can take.
+    /// Returns how many members are [`Self::ready_members`], and how many records they can take.
     pub(crate) fn ready_totals(&self) -> (usize, u64) {
         (self.ready.len(), self.ready_room)
     }
 
-    fn in_turn<'a>(
+    fn round_robin<'a>(
         &'a self,
         numbers: &'a BTreeSet<u64>,
         after: u64,
@@ -247,8 +247,13 @@ impl Holders {
     }
 
     /// Updates `silent`, `ready` and `ready_room` for a changed holder. The two pairs are its old and new
-    /// [`Holder::standing`].
-    fn restand(&mut self, number: u64, (was_silent, had_room): (bool, u64), (is_silent, room): (bool, u64)) {
+    /// [`Holder::silence_and_capacity`].
+    fn update_readiness(
+        &mut self,
+        number: u64,
+        (was_silent, had_room): (bool, u64),
+        (is_silent, room): (bool, u64),
+    ) {
         for (list, was, is) in [
             (&mut self.silent, was_silent, is_silent),
             (&mut self.ready, had_room > 0, room > 0),
@@ -267,8 +272,8 @@ impl Holders {
     }
 
     /// Returns whether at least one member can take another job.
-    pub(crate) fn have_room(&self) -> bool {
-        !self.ready.is_empty() || self.silent().any(|(_, holder)| holder.has_room())
+    pub(crate) fn has_free_capacity(&self) -> bool {
+        !self.ready.is_empty() || self.silent_members().any(|(_, holder)| holder.has_room())
     }
 
     /// Returns the earliest deadline, and the number of its holder.
@@ -288,26 +293,26 @@ impl Holders {
         self.members.extend(holder.node.is_some().then_some(number));
         self.deadlines
             .extend(holder.next_deadline().map(|due_ms| (due_ms, number)));
-        self.restand(number, (false, 0), holder.standing());
+        self.update_readiness(number, (false, 0), holder.silence_and_capacity());
         self.by_number.insert(number, holder);
     }
 
     /// Removes a holder that has no records.
     pub(crate) fn remove(&mut self, number: u64) {
         if let Some(holder) = self.by_number.remove(&number) {
-            self.restand(number, holder.standing(), (false, 0));
+            self.update_readiness(number, holder.silence_and_capacity(), (false, 0));
             self.numbers.remove(&holder.token);
             self.members.remove(&number);
         }
     }
 
     /// Ends a membership. A holder that still has records keeps them, and is treated as a pull from now on.
-    pub(crate) fn detach(&mut self, number: u64) {
+    pub(crate) fn end_membership(&mut self, number: u64) {
         match self.by_number.get_mut(&number) {
             Some(holder) if !holder.held.is_empty() => {
-                let standing = holder.standing();
+                let standing = holder.silence_and_capacity();
                 (holder.node, holder.extends) = (None, false);
-                self.restand(number, standing, (false, 0));
+                self.update_readiness(number, standing, (false, 0));
                 self.members.remove(&number);
             }
             _ => self.remove(number),
@@ -315,7 +320,7 @@ impl Holders {
     }
 
     /// Returns the tokens of the holders that have a deadline at or before `until_ms`.
-    pub(crate) fn due_by(&self, until_ms: u64) -> impl Iterator<Item = u64> {
+    pub(crate) fn tokens_due_by(&self, until_ms: u64) -> impl Iterator<Item = u64> {
         let due = self.deadlines.range(..=(until_ms, u64::MAX));
         due.map(|(_, number)| self.by_number[number].token)
     }
@@ -325,21 +330,27 @@ impl Holders {
         let Some(holder) = self.by_number.get_mut(&number) else {
             return;
         };
-        let (old, before) = (holder.next_deadline(), holder.standing());
+        let (old, before) = (holder.next_deadline(), holder.silence_and_capacity());
         change(holder);
-        let after = holder.standing();
+        let after = holder.silence_and_capacity();
         let new = holder
             .next_deadline()
-            .filter(|_| !mutant::breaks(Invariant::Holders));
+            .filter(|_| !mutant::is_invariant_broken(Invariant::Holders));
         reindex(&mut self.deadlines, &number, old, new);
-        self.restand(number, before, after);
+        self.update_readiness(number, before, after);
     }
 
     /// Updates the holder of `job` before `transition` is applied. A worker's answer extends the deadlines of this job
     /// and the holder's later jobs to `renewed_ms`.
-    pub(crate) fn note(&mut self, transition: Transition<'_>, job: &Pending, now_ms: u64, renewed_ms: u64) {
+    pub(crate) fn record_transition(
+        &mut self,
+        transition: Transition<'_>,
+        job: &PendingJob,
+        now_ms: u64,
+        renewed_ms: u64,
+    ) {
         match transition {
-            _ if transition.is_answer() => self.note_answer(job.holder, job.delivery, renewed_ms),
+            _ if transition.is_answer() => self.record_answer(job.holder, job.delivery, renewed_ms),
             Transition::TimedOut { .. } => self.edit(job.holder, |holder| {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.last_timed_out = job.delivery;
@@ -354,7 +365,7 @@ impl Holders {
     }
 
     /// Adds a newly delivered job to the records of its holder.
-    pub(crate) fn hold(&mut self, job: &Pending, held: HeldJob) {
+    pub(crate) fn assign_job(&mut self, job: &PendingJob, held: HeldJob) {
         self.edit(job.holder, |holder| {
             holder.held.insert(job.delivery, held);
             (holder.received, holder.remaining) = (holder.received + 1, holder.remaining - 1);
@@ -383,7 +394,7 @@ impl Holders {
         });
     }
 
-    pub(crate) fn end_all_silence(&mut self) {
+    pub(crate) fn mark_all_responsive(&mut self) {
         while let Some(&number) = self.silent.first() {
             self.edit(number, |holder| holder.silent_since_ms = None);
         }
@@ -412,7 +423,7 @@ impl Holders {
 
     /// Notes that a holder has answered `delivery`. Extends the deadlines of that delivery and all later ones to at
     /// least `due_ms`.
-    pub(crate) fn note_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
+    pub(crate) fn record_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
         self.edit(number, |holder| {
             holder.silent_since_ms = None;
             if let Some((_, held)) = holder.held.range_mut(delivery..).next() {
@@ -456,7 +467,7 @@ impl Holders {
         Ok(())
     }
 
-    pub(crate) fn name_worker(&mut self, token: u64, worker: Option<&Arc<WorkerInfo>>) {
+    pub(crate) fn set_worker_info(&mut self, token: u64, worker: Option<&Arc<WorkerInfo>>) {
         if let Some(holder) = worker
             .and(self.numbers.get(&token))
             .and_then(|number| self.by_number.get_mut(number))

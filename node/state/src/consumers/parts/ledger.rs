@@ -8,7 +8,7 @@
 //! bound, and as cancelled beyond it. For example, if 10 jobs are gone and the topic has lost 7 records, 7 jobs count
 //! as lost and 3 as cancelled.
 //!
-//! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::settle`], or if
+//! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::classify_deleted_jobs`], or if
 //! the consumer's filter would have skipped some deleted records.
 
 use std::{collections::VecDeque, ops::Range};
@@ -20,19 +20,19 @@ use wiber_protocol::{
     put,
 };
 
-use super::backlog::{Backlog, plan_steps};
+use super::backlog::{Backlog, max_search_steps};
 use crate::{
     Topic,
-    consumers::{context::Source, job::Pending, key::Kind},
+    consumers::{context::RecordSource, job::PendingJob, key::Kind},
     mutant::{self, Mutant},
-    paged::Paged,
+    paged::PagedMap,
 };
 
 /// Maximum number of records that the cursor scans for the filter's next match, after each change of the consumer.
-const LOOKAHEAD: usize = 256;
+const MAX_LOOKAHEAD_RECORDS: usize = 256;
 /// Maximum number of dead jobs that the ledger lists. It keeps the jobs with the highest offsets.
 const MAX_LETTERS: usize = 262_144;
-const MISSED_RANGES: usize = 256;
+const MAX_MISSED_RANGES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
@@ -57,7 +57,7 @@ pub(crate) struct Ledger {
     first: u64,
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
-    letters: Paged<u64, u64>,
+    letters: PagedMap<u64, u64>,
     /// A baseline for counting lost dead letters: how many records the dead-letter topic had already lost when `dead`
     /// last rose from 0. Those losses happened before any letter that is open now was stored, so they are subtracted.
     letters_lost_before: u64,
@@ -68,7 +68,7 @@ pub(crate) struct Ledger {
     /// every offset that is now missing from this range was one of its jobs.
     whole_from: u64,
 
-    /// Collects the effects of the current change to the consumer, until `take_news` removes them.
+    /// Collects the effects of the current change to the consumer, until `take_change_effects` removes them.
     news: ChangeEffects,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct OpenJobs<'a> {
     /// The number of unended jobs outside the backlog: pending jobs that are not parked, plus messages that a NATS
     /// consumer has stopped redelivering.
     pub others: u64,
-    pub source: Source<'a>,
+    pub source: RecordSource<'a>,
 }
 
 /// The counts of ended jobs, by their final states.
@@ -104,13 +104,13 @@ pub(crate) struct EndCounts {
 }
 
 /// Counts the deleted offsets in `first..end`.
-fn gaps(topic: &Topic, first: u64, end: u64) -> i64 {
+fn count_deleted(topic: &Topic, first: u64, end: u64) -> i64 {
     let end = end.min(topic.high_watermark + 1);
     (end.saturating_sub(first) - topic.count(first..end)).cast_signed()
 }
 
 /// Returns the gap before each stored record among `offsets`, and then the gap after the last record. A gap may be empty.
-fn gaps_in(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+fn deleted_ranges(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = offsets.end.min(topic.high_watermark + 1);
     let stored = topic.records_from(offsets.start).map(|(offset, _)| offset);
     let ends = stored.take_while(move |offset| *offset < end).chain([end]);
@@ -145,12 +145,12 @@ impl Ledger {
         let end = topic.high_watermark + 1;
         let first = topic
             .next_stored(position)
-            .filter(|first| gaps(topic, *first, end) == 0);
+            .filter(|first| count_deleted(topic, *first, end) == 0);
         (self.missed, self.whole_from) = (VecDeque::new(), first.unwrap_or(end));
-        self.jobs -= self.gone(unended);
+        self.jobs -= self.uncounted_deleted_jobs(unended);
     }
 
-    pub(crate) fn first(&self) -> u64 {
+    pub(crate) fn start_offset(&self) -> u64 {
         self.first
     }
 
@@ -159,11 +159,11 @@ impl Ledger {
     }
 
     /// Sets the cursor to `offset`, where a record that matches the filter is about to be stored.
-    pub(crate) fn end_quiet(&mut self, offset: u64) {
+    pub(crate) fn resume_at(&mut self, offset: u64) {
         (self.cursor, self.is_quiet) = (offset, false);
     }
 
-    pub(crate) fn seen(&self) -> (u64, u64) {
+    pub(crate) fn last_deletion_counts(&self) -> (u64, u64) {
         self.seen
     }
 
@@ -173,8 +173,8 @@ impl Ledger {
     }
 
     /// Counts the end of the job at `offset`. `job` is `None` if the job is not pending.
-    pub(crate) fn count_end(&mut self, offset: u64, state: JobState, job: Option<&Pending>) {
-        let state = if job.is_some_and(Pending::is_cancelled) {
+    pub(crate) fn count_end(&mut self, offset: u64, state: JobState, job: Option<&PendingJob>) {
+        let state = if job.is_some_and(PendingJob::is_cancelled) {
             JobState::Cancelled
         } else {
             state
@@ -208,19 +208,19 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn letters(&self) -> &Paged<u64, u64> {
+    pub(crate) fn letters(&self) -> &PagedMap<u64, u64> {
         &self.letters
     }
 
     /// Remembers the dead letter of the job at `offset`, which is the newest record in the dead-letter topic `dead`.
     /// Must be called before that job is counted as dead.
-    pub(crate) fn list_letter(&mut self, offset: u64, dead: &Topic) {
+    pub(crate) fn record_dead_letter(&mut self, offset: u64, dead: &Topic) {
         if self.dead == 0 {
             self.letters_lost_before = dead.lost_and_cancelled().0;
         }
         self.letters.insert(offset, dead.high_watermark);
         while let Some((&first, letter)) = self.letters.first()
-            && (self.letters.len() > MAX_LETTERS || dead.size_of(*letter).is_none())
+            && (self.letters.len() > MAX_LETTERS || dead.record_size(*letter).is_none())
         {
             self.letters.remove(&first);
         }
@@ -228,13 +228,13 @@ impl Ledger {
 
     /// Clears the offsets of dead letters, because their topic was deleted and created again.
     pub(crate) fn forget_letters(&mut self) {
-        self.letters = Paged::default();
+        self.letters = PagedMap::default();
     }
 
     /// Notes that the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead letter, or `None`
     /// if the letter is deleted. Letters up to the offset `inherited` predate the consumer, and were never counted as
     /// dead.
-    pub(crate) fn count_settled(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
+    pub(crate) fn count_redriven_or_dropped(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
         if copy.is_none_or(|copy| copy > inherited) && self.dead > 0 {
             self.dead -= 1;
         } else {
@@ -250,7 +250,7 @@ impl Ledger {
     /// - The job is dropped. It counts as cancelled.
     /// - The job is redriven, but the same job is already waiting or pending. The total has then counted the job twice,
     ///   so it is decremented.
-    pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
+    pub(crate) fn count_not_requeued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
         } else {
@@ -263,13 +263,13 @@ impl Ledger {
         self.news.letters.extend(letters);
     }
 
-    pub(crate) fn take_news(&mut self) -> ChangeEffects {
+    pub(crate) fn take_change_effects(&mut self) -> ChangeEffects {
         std::mem::take(&mut self.news)
     }
 
     /// Recycles the allocation of `ends` for the next change, unless its capacity is large. Most acknowledgements then
     /// need no allocation.
-    pub(crate) fn reuse(&mut self, mut ends: Vec<(u64, JobState, u64)>) {
+    pub(crate) fn recycle_ends_buffer(&mut self, mut ends: Vec<(u64, JobState, u64)>) {
         if ends.capacity() <= 4 {
             ends.clear();
             self.news.ends = ends;
@@ -277,7 +277,7 @@ impl Ledger {
     }
 
     /// Returns the number of jobs that were deleted before their delivery, and are in no counter yet.
-    fn gone(
+    fn uncounted_deleted_jobs(
         &self,
         OpenJobs {
             backlog,
@@ -288,10 +288,10 @@ impl Ledger {
         let ahead = if self.is_quiet {
             0
         } else {
-            gaps(source.topic, self.cursor, u64::MAX)
+            count_deleted(source.topic, self.cursor, u64::MAX)
         };
         let ended = self.done + self.cancelled + self.lost + self.dead;
-        let open = backlog.passed_records(source).0 + others;
+        let open = backlog.count_skipped_records(source).0 + others;
         let twice = backlog.cancelled(source).count() as u64;
         self.jobs + ahead + twice.cast_signed() - (ended + open).cast_signed()
     }
@@ -312,8 +312,8 @@ impl Ledger {
     }
 
     /// Counts each gone job (a job in no known state) as either lost or cancelled.
-    pub(crate) fn settle(&mut self, unended: OpenJobs<'_>) {
-        let gone = self.gone(unended);
+    pub(crate) fn classify_deleted_jobs(&mut self, unended: OpenJobs<'_>) {
+        let gone = self.uncounted_deleted_jobs(unended);
         let (lost, cancelled) = self.lost_and_cancelled(gone, unended);
         (self.lost, self.cancelled) = (self.lost + lost, self.cancelled + cancelled);
         self.jobs += (lost + cancelled).cast_signed() - gone;
@@ -325,8 +325,13 @@ impl Ledger {
     }
 
     /// Counts the ended jobs by state. `open_letters` is the number of dead jobs that can still be redriven or dropped.
-    pub(crate) fn ends(&self, unended: OpenJobs<'_>, dead: Option<&Topic>, open_letters: u64) -> EndCounts {
-        let (lost, cancelled) = self.lost_and_cancelled(self.gone(unended), unended);
+    pub(crate) fn end_counts(
+        &self,
+        unended: OpenJobs<'_>,
+        dead: Option<&Topic>,
+        open_letters: u64,
+    ) -> EndCounts {
+        let (lost, cancelled) = self.lost_and_cancelled(self.uncounted_deleted_jobs(unended), unended);
         // If an open dead letter is deleted, its job counts as lost or cancelled.
         let deleted = self.dead.saturating_sub(open_letters);
         let all_lost = dead.map_or(0, |dead| dead.lost_and_cancelled().0);
@@ -343,48 +348,48 @@ impl Ledger {
     /// continues to the next matching record. The reason is that the ledger cannot test a deleted record against the
     /// filter. So every record that is deleted ahead of the cursor counts as a lost or cancelled job, even if it did
     /// not match.
-    pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
+    pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: RecordSource<'_>) {
         if self.is_quiet {
             return;
         }
         let (topic, selector, old) = (source.topic, backlog.selector(source.name), self.cursor);
         let (mut cursor, end) = (old.max(backlog.position(source)), topic.high_watermark + 1);
         if !selector.filters.is_empty() && cursor < end {
-            let most = selector.visits(LOOKAHEAD);
+            let most = selector.max_visits(MAX_LOOKAHEAD_RECORDS);
             let mut visits = selector.scan(topic, cursor).enumerate();
             cursor = match visits.find(|(at, (_, size))| size.is_some() || *at == most) {
                 Some((_, (offset, Some(_)))) => offset,
-                Some((_, (offset, None))) => selector.leap(topic, offset),
+                Some((_, (offset, None))) => selector.skip_unwanted(topic, offset),
                 None => end,
             };
         }
         let is_quiet = !selector.filters.is_empty() && cursor == end;
         if cursor > old || is_quiet {
-            let missed = gaps(topic, old, cursor);
+            let missed = count_deleted(topic, old, cursor);
             (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
             // For a NATS consumer, remember the skipped ranges only if the topic has lost records. Otherwise the ranges
             // are of no interest: a watcher of a key-value bucket constantly skips replaced records.
             let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
             if missed > 0 && backlog.selects_all() && is_of_interest() {
-                self.note_missed(old..cursor, topic);
+                self.record_deleted_ranges(old..cursor, topic);
             }
         }
     }
 
     /// Records which ranges of `offsets` were deleted before the ledger's cursor reached them.
-    fn note_missed(&mut self, offsets: Range<u64>, topic: &Topic) {
-        let gaps = gaps_in(topic, offsets.start.max(self.whole_from)..offsets.end);
+    fn record_deleted_ranges(&mut self, offsets: Range<u64>, topic: &Topic) {
+        let gaps = deleted_ranges(topic, offsets.start.max(self.whole_from)..offsets.end);
         for gap in gaps
-            .take(plan_steps().max(LOOKAHEAD))
-            .flat_map(|gap| topic.parts_of_gap(gap))
+            .take(max_search_steps().max(MAX_LOOKAHEAD_RECORDS))
+            .flat_map(|gap| topic.split_gap_by_state(gap))
             .filter(|gap| !gap.is_empty())
         {
-            let is_lost = topic.fate_of(gap.start) == JobState::Lost;
+            let is_lost = topic.deleted_job_state(gap.start) == JobState::Lost;
             match self.missed.back_mut() {
                 Some(((_, last), same)) if *last + 1 == gap.start && *same == is_lost => *last = gap.end - 1,
                 _ => self.missed.push_back(((gap.start, gap.end - 1), is_lost)),
             }
-            if self.missed.len() > MISSED_RANGES {
+            if self.missed.len() > MAX_MISSED_RANGES {
                 self.missed.pop_front();
             }
         }
@@ -393,7 +398,7 @@ impl Ledger {
     /// Returns `(offsets, state)` for the jobs that were deleted before their delivery, from the offset `first` on.
     /// Also yields an empty range for each stored record visited, so that the caller can bound its work. The consumer
     /// must have no filter.
-    pub(crate) fn missed<'a>(
+    pub(crate) fn missed_job_ranges<'a>(
         &'a self,
         first: u64,
         topic: &'a Topic,
@@ -408,19 +413,19 @@ impl Ledger {
         let behind =
             (self.missed.iter()).map(move |((from, last), is_lost)| (*from..last + 1, state(*is_lost)));
         let from = self.cursor.max(self.whole_from).max(first);
-        let most = if gaps(topic, from, u64::MAX) > 0 {
+        let most = if count_deleted(topic, from, u64::MAX) > 0 {
             usize::MAX
         } else {
             0
         };
-        let ahead = gaps_in(topic, from..u64::MAX).take(most).flat_map(|gap| {
+        let ahead = deleted_ranges(topic, from..u64::MAX).take(most).flat_map(|gap| {
             let parts = topic
-                .parts_of_gap(gap.clone())
+                .split_gap_by_state(gap.clone())
                 .into_iter()
                 .filter(|part| !part.is_empty());
             parts.chain(std::iter::once(gap.end..gap.end))
         });
-        behind.chain(ahead.map(|part| (part.clone(), topic.fate_of(part.start))))
+        behind.chain(ahead.map(|part| (part.clone(), topic.deleted_job_state(part.start))))
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct DeadLetterMarks {
 impl DeadLetterMarks {
     /// Returns the marks of a new consumer. All letters that are already in the topic `dead` count as inherited, that
     /// is, older than the consumer.
-    pub(crate) fn inheriting(dead: &Topic) -> Self {
+    pub(crate) fn for_new_consumer(dead: &Topic) -> Self {
         Self {
             scope: dead.created_index,
             inherited: dead.high_watermark,
@@ -40,7 +40,7 @@ impl DeadLetterMarks {
         }
     }
 
-    pub(crate) fn scope(&self) -> u64 {
+    pub(crate) fn topic_created_index(&self) -> u64 {
         self.scope
     }
 
@@ -51,7 +51,7 @@ impl DeadLetterMarks {
 
     /// Makes the marks refer to a restored dead-letter topic, which has the same offsets. `scope` is that topic's
     /// `created_index`.
-    pub(crate) fn move_to(&mut self, scope: u64) {
+    pub(crate) fn rebind_to_topic(&mut self, scope: u64) {
         self.scope = scope;
     }
 
@@ -59,7 +59,7 @@ impl DeadLetterMarks {
         self.count
     }
 
-    pub(crate) fn inherited(&self) -> u64 {
+    pub(crate) fn last_inherited_offset(&self) -> u64 {
         self.inherited
     }
 
@@ -77,7 +77,7 @@ impl DeadLetterMarks {
 
     /// Forgets the marks of deleted letters. Returns true if the topic `dead` was created anew, which invalidates all stored
     /// offsets.
-    pub(crate) fn follow(&mut self, dead: &Topic) -> bool {
+    pub(crate) fn sync_with_topic(&mut self, dead: &Topic) -> bool {
         let is_other = !self.belong_to(dead);
         if is_other {
             (self.scope, self.inherited) = (dead.created_index, 0);
@@ -95,7 +95,7 @@ impl DeadLetterMarks {
 
     /// Counts the stored dead letters that are not redriven or dropped, without the letters that are older than the
     /// consumer.
-    pub(crate) fn unmarked_in(&self, dead: &Topic) -> u64 {
+    pub(crate) fn count_unsettled(&self, dead: &Topic) -> u64 {
         if self.scope != dead.created_index {
             return dead.records();
         }
@@ -144,8 +144,8 @@ impl DeadLetterMarks {
         self.count += u64::from(offset > self.inherited);
     }
 
-    /// Sets [`Self::inherited`] while decoding. A checkpoint stores that field separately from the others.
-    pub(crate) fn restore(&mut self, inherited: u64) {
+    /// Sets [`Self::last_inherited_offset`] while decoding. A checkpoint stores that field separately from the others.
+    pub(crate) fn set_inherited(&mut self, inherited: u64) {
         self.inherited = inherited;
     }
 

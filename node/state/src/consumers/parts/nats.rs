@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::turns::NodeRotation;
 
-/// Maximum size of [`NatsState::kept`]. Beyond it, the oldest message counts as acknowledged.
+/// Maximum size of [`NatsState::kept_offsets`]. Beyond it, the oldest message counts as acknowledged.
 const MAX_KEPT: usize = 65_536;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct NatsState {
 impl NatsState {
     /// Returns the offsets of the messages that are neither pending nor acknowledged. There are two cases: the consumer
     /// has given up on the message, or the message needs no acknowledgement but has not been sent yet.
-    pub(crate) fn kept(&self) -> &BTreeSet<u64> {
+    pub(crate) fn kept_offsets(&self) -> &BTreeSet<u64> {
         &self.kept
     }
 
@@ -52,7 +52,7 @@ impl NatsState {
     }
 
     /// Sets the kept messages (neither pending nor acknowledged) from a checkpoint.
-    pub(crate) fn restore(&mut self, kept: BTreeSet<u64>) {
+    pub(crate) fn set_kept(&mut self, kept: BTreeSet<u64>) {
         self.kept = kept;
     }
 }

@@ -14,13 +14,13 @@ use wiber_protocol::{
 
 use self::{
     answered::RecentAnswers,
-    dismissal::Dismissal,
+    dismissal::DismissedWarnings,
     history::{History, HistoryEvent},
     meter::Meter,
 };
 use crate::consumers::{
     context::Context,
-    job::{Failure, Pending},
+    job::{Failure, PendingJob},
     transition::Transition,
 };
 
@@ -34,26 +34,31 @@ pub(crate) struct Observers {
     pub meter: Meter,
     /// The workers' answers to recent deliveries.
     pub answered: RecentAnswers,
-    pub dismissal: Dismissal,
+    pub dismissal: DismissedWarnings,
 }
 
 /// The data of a pending job that the history and statistics need.
 #[derive(Clone, Copy)]
 pub(crate) struct ObservedJob<'a> {
     pub offset: u64,
-    pub job: &'a Pending,
+    pub job: &'a PendingJob,
     /// The name of the job's lane, if the consumer has lanes.
     pub lane: Option<&'a Arc<str>>,
 }
 
 impl Observers {
     /// Records `transition` in the events, the history and the meter. Call it before the job is changed.
-    pub(crate) fn note(&mut self, transition: Transition<'_>, seen: ObservedJob<'_>, context: &Context<'_>) {
+    pub(crate) fn record_transition(
+        &mut self,
+        transition: Transition<'_>,
+        seen: ObservedJob<'_>,
+        context: &Context<'_>,
+    ) {
         let ObservedJob { offset, job, .. } = seen;
         let (date_ms, holder) = (context.date_ms, job.holder);
         let step = match transition {
             Transition::Delivered { holder: next, .. } => {
-                self.note_unseen_timeout(seen, context);
+                self.record_past_timeout(seen, context);
                 if next > 0 && job.attempts > 0 {
                     let has_left = matches!(job.failure, None | Some(Failure::MemberLeft)) && holder > 0;
                     let event = if has_left {
@@ -93,42 +98,42 @@ impl Observers {
             }
             Transition::Orphaned { .. } | Transition::Excused { .. } => StepKind::MemberLeft,
             Transition::Unsent => StepKind::Unsent,
-            Transition::Overdue => return self.note_unseen_timeout(seen, context),
+            Transition::Overdue => return self.record_past_timeout(seen, context),
             Transition::Dead { letter, .. } => {
-                self.note_unseen_timeout(seen, context);
+                self.record_past_timeout(seen, context);
                 self.add_event(date_ms, Event::DeadLettered, [0, 0], offset);
-                self.add_step(StepKind::DeadLettered, seen, context).number = letter;
+                self.add_job_event(StepKind::DeadLettered, seen, context).number = letter;
                 return;
             }
             Transition::GivenUp => {
-                self.note_unseen_timeout(seen, context);
+                self.record_past_timeout(seen, context);
                 StepKind::DeadLettered
             }
             // Add no history event here. Cancellations and losses reach the history through the ledger (the counts of
             // ended jobs), which also covers jobs that were never pending.
             _ => return,
         };
-        self.add_step(step, seen, context);
+        self.add_job_event(step, seen, context);
     }
 
     /// Adds an event of a job to the history and to the statistics in `meter`.
-    pub(crate) fn add_step(
+    pub(crate) fn add_job_event(
         &mut self,
         kind: StepKind,
         seen: ObservedJob<'_>,
         context: &Context<'_>,
     ) -> &mut HistoryEvent {
         self.meter
-            .note(kind, (seen.offset, seen.job), context.date_ms, seen.lane);
+            .record_event(kind, (seen.offset, seen.job), context.date_ms, seen.lane);
         self.history.add(kind, seen.offset, Some(seen.job), context)
     }
 
     /// Records the timeout of a NATS message after the fact. No code runs at its deadline, so the timeout is noticed
     /// only at the message's next transition.
-    fn note_unseen_timeout(&mut self, seen: ObservedJob<'_>, context: &Context<'_>) {
+    fn record_past_timeout(&mut self, seen: ObservedJob<'_>, context: &Context<'_>) {
         let job = seen.job;
         if job.holder == 0 && job.delivery > 0 && job.failure.is_none() {
-            let step = self.add_step(StepKind::TimedOut, seen, context);
+            let step = self.add_job_event(StepKind::TimedOut, seen, context);
             step.at_ms = step
                 .at_ms
                 .saturating_sub(context.now_ms.saturating_sub(job.due_ms));

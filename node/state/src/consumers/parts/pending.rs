@@ -17,10 +17,10 @@ use crate::{
     DeliveryTerms, Invariant,
     consumers::{
         compat::FormatRules,
-        job::{EndReason, Failure, Pending, PendingPlace, RareFields, StepUse},
+        job::{EndReason, Failure, PendingJob, PendingPlace, RareFields, StepUse},
     },
     mutant,
-    paged::{Paged, PagedSet},
+    paged::{PagedMap, PagedSet},
 };
 
 /// Pairs of a due time and an offset, the earliest first.
@@ -28,14 +28,14 @@ pub(crate) type Schedule = PagedSet<(u64, u64)>;
 
 /// What a job in [`PendingPlace::Waiting`] or [`PendingPlace::Watched`] waits for. Each variant has a [`Schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wait {
+pub(crate) enum WaitReason {
     /// The job waits for its next delivery, which may go to any holder.
     Retry,
     /// The job is isolated: it waits for a worker that has no other job.
     Alone,
     /// The job has had its last attempt, and waits for its dead letter to be stored.
     Letter,
-    /// The job is cancelled or its record is deleted ([`Pending::fate`]). It ends when it becomes due.
+    /// The job is cancelled or its record is deleted ([`PendingJob::fate`]). It ends when it becomes due.
     End,
     /// The job is running but has lost its worker ([`PendingPlace::Watched`]). Its attempt ends when it becomes due.
     Deadline,
@@ -47,7 +47,7 @@ pub(crate) enum Wait {
 
 /// Counts and totals for a consumer's pending jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct PendingCounts {
     states: [u64; 7],
     /// The number of running jobs that have a holder.
     pub held: u64,
@@ -60,12 +60,12 @@ pub(crate) struct Tally {
     pub woken: u64,
 }
 
-impl Tally {
-    pub(crate) fn of(&self, state: JobState) -> u64 {
+impl PendingCounts {
+    pub(crate) fn count_in_state(&self, state: JobState) -> u64 {
         self.states[state as usize]
     }
 
-    fn count(&mut self, pending: &Pending, adds: bool) {
+    fn count_job(&mut self, pending: &PendingJob, adds: bool) {
         const BYTES_PER_TEXT: u64 = 80;
         let change = |sum: &mut u64, by: u64| *sum = if adds { *sum + by } else { *sum - by };
         let state = pending.state();
@@ -93,19 +93,19 @@ impl Tally {
 pub(crate) struct PendingJobs {
     format_rules: FormatRules,
     max_attempts: Option<u64>,
-    all: Paged<u64, Pending>,
-    tally: Tally,
-    /// One schedule for each variant of [`Wait`].
+    all: PagedMap<u64, PendingJob>,
+    tally: PendingCounts,
+    /// One schedule for each variant of [`WaitReason`].
     schedules: [Schedule; 7],
     parked: BTreeSet<u64>,
-    /// The jobs for which [`Pending::sleeps_with_key`] holds.
+    /// The jobs for which [`PendingJob::sleeps_with_key`] holds.
     locked_sleepers: PagedSet<u64>,
     /// The number of redriven or parked jobs that refer to a dead letter through [`RareFields::copy`].
     copies: u64,
 }
 
 impl Deref for PendingJobs {
-    type Target = Paged<u64, Pending>;
+    type Target = PagedMap<u64, PendingJob>;
 
     fn deref(&self) -> &Self::Target {
         &self.all
@@ -121,35 +121,35 @@ impl PendingJobs {
         }
     }
 
-    pub(crate) fn tally(&self) -> &Tally {
+    pub(crate) fn tally(&self) -> &PendingCounts {
         &self.tally
     }
 
-    pub(crate) fn waiting(&self, wait: Wait) -> &Schedule {
+    pub(crate) fn schedule_for(&self, wait: WaitReason) -> &Schedule {
         &self.schedules[wait as usize]
     }
 
     /// Returns the offsets of the jobs in the schedule for `wait` that are due at `now_ms`, the earliest first.
-    pub(crate) fn due(&self, wait: Wait, now_ms: u64) -> impl Iterator<Item = u64> {
+    pub(crate) fn due_offsets(&self, wait: WaitReason, now_ms: u64) -> impl Iterator<Item = u64> {
         let due = self
-            .waiting(wait)
+            .schedule_for(wait)
             .iter()
             .take_while(move |(due_ms, _)| *due_ms <= now_ms);
         due.map(|(_, offset)| *offset)
     }
 
-    pub(crate) fn first_due(&self, wait: Wait, now_ms: u64) -> Option<u64> {
-        let &(due_ms, offset) = self.waiting(wait).first()?;
+    pub(crate) fn first_due(&self, wait: WaitReason, now_ms: u64) -> Option<u64> {
+        let &(due_ms, offset) = self.schedule_for(wait).first()?;
         (due_ms <= now_ms).then_some(offset)
     }
 
     /// Returns the earliest due time in the schedule for `wait`.
-    pub(crate) fn first_ms(&self, wait: Wait) -> Option<u64> {
-        self.waiting(wait).first().map(|(due_ms, _)| *due_ms)
+    pub(crate) fn earliest_due_ms(&self, wait: WaitReason) -> Option<u64> {
+        self.schedule_for(wait).first().map(|(due_ms, _)| *due_ms)
     }
 
-    pub(crate) fn last_ms(&self, wait: Wait) -> Option<u64> {
-        self.waiting(wait).last().map(|(due_ms, _)| *due_ms)
+    pub(crate) fn latest_due_ms(&self, wait: WaitReason) -> Option<u64> {
+        self.schedule_for(wait).last().map(|(due_ms, _)| *due_ms)
     }
 
     pub(crate) fn first_locked_sleeper(&self) -> Option<u64> {
@@ -161,7 +161,7 @@ impl PendingJobs {
     }
 
     /// Returns whether a redriven or parked job needs its dead letter.
-    pub(crate) fn has_copies(&self) -> bool {
+    pub(crate) fn needs_dead_letters(&self) -> bool {
         self.copies > 0
     }
 
@@ -170,11 +170,11 @@ impl PendingJobs {
     }
 
     /// Returns the offset of the dead letter that holds a copy of the redriven or parked job at `offset`.
-    pub(crate) fn copy_of(&self, offset: u64) -> Option<u64> {
+    pub(crate) fn dead_letter_offset(&self, offset: u64) -> Option<u64> {
         self.all.get(&offset)?.copy
     }
 
-    pub(crate) fn max_attempts_of(&self, job: &Pending) -> Option<u64> {
+    pub(crate) fn max_attempts_of(&self, job: &PendingJob) -> Option<u64> {
         job.terms
             .max_attempts
             .map(|own| own.get().into())
@@ -182,13 +182,13 @@ impl PendingJobs {
     }
 
     /// Returns whether a job must have no further attempt.
-    pub(crate) fn is_exhausted(&self, job: &Pending) -> bool {
+    pub(crate) fn is_exhausted(&self, job: &PendingJob) -> bool {
         job.failure == Some(Failure::Rejected)
             || self.max_attempts_of(job).is_some_and(|max| job.attempts >= max)
     }
 
     /// Returns the jobs that become exhausted, or stop being exhausted, if the limit of attempts changes to `new`.
-    pub(crate) fn concerned_by(&self, new: Option<u64>) -> impl Iterator<Item = u64> {
+    pub(crate) fn affected_by_attempt_limit(&self, new: Option<u64>) -> impl Iterator<Item = u64> {
         let [new, old] = [new, self.max_attempts].map(|max| max.unwrap_or(u64::MAX));
         let all = self.all.iter().take(if new == old { 0 } else { usize::MAX });
         all.filter(move |(_, job)| (new.min(old)..new.max(old)).contains(&job.attempts))
@@ -202,27 +202,27 @@ impl PendingJobs {
         (self.format_rules, self.max_attempts) = (format_rules, max_attempts);
     }
 
-    fn wait_of(&self, job: &Pending) -> Wait {
+    fn wait_reason(&self, job: &PendingJob) -> WaitReason {
         if job.place == PendingPlace::Watched {
-            Wait::Deadline
+            WaitReason::Deadline
         } else if job.fate.is_some() {
-            Wait::End
+            WaitReason::End
         } else if job.is_asleep() {
-            Wait::Sleep
+            WaitReason::Sleep
         } else if self.format_rules.has_receipts() && self.is_exhausted(job) {
-            Wait::Letter
+            WaitReason::Letter
         } else if job.steps == StepUse::SetAside {
-            Wait::KnowingWorker
+            WaitReason::KnowingWorker
         } else if job.is_isolated() {
-            Wait::Alone
+            WaitReason::Alone
         } else {
-            Wait::Retry
+            WaitReason::Retry
         }
     }
 
     /// Normalizes the fields of a job before it is inserted.
-    pub(crate) fn tidy(&self, job: &mut Pending) {
-        self.format_rules.reduce(job);
+    pub(crate) fn normalize_job(&self, job: &mut PendingJob) {
+        self.format_rules.strip_unstored_fields(job);
         // Take the job out of its lane's due jobs if it can no longer be delivered.
         if job.place == PendingPlace::Due && (job.fate.is_some() || self.is_exhausted(job)) {
             job.place = PendingPlace::Waiting;
@@ -234,17 +234,18 @@ impl PendingJobs {
         job.drop_empty_fields();
     }
 
-    /// Inserts a job. `offset` must not be pending yet, and [`Self::tidy`] must have normalized the job.
-    pub(crate) fn insert(&mut self, offset: u64, job: Pending) {
-        self.tally.count(&job, true);
+    /// Inserts a job. `offset` must not be pending yet, and [`Self::normalize_job`] must have normalized the job.
+    pub(crate) fn insert(&mut self, offset: u64, job: PendingJob) {
+        self.tally.count_job(&job, true);
         self.copies += u64::from(job.copy.is_some());
         if job.sleeps_with_key() {
             self.locked_sleepers.insert(offset);
         }
         match job.place {
-            PendingPlace::Waiting if job.attempts > 0 && mutant::breaks(Invariant::Schedules) => {}
+            PendingPlace::Waiting
+                if job.attempts > 0 && mutant::is_invariant_broken(Invariant::Schedules) => {}
             PendingPlace::Waiting | PendingPlace::Watched => {
-                self.schedules[self.wait_of(&job) as usize].insert((job.due_ms, offset));
+                self.schedules[self.wait_reason(&job) as usize].insert((job.due_ms, offset));
             }
             PendingPlace::Parked => _ = self.parked.insert(offset),
             PendingPlace::Held | PendingPlace::Queued | PendingPlace::Due => {}
@@ -252,16 +253,16 @@ impl PendingJobs {
         self.all.insert(offset, job);
     }
 
-    pub(crate) fn remove(&mut self, offset: u64) -> Option<Pending> {
+    pub(crate) fn remove(&mut self, offset: u64) -> Option<PendingJob> {
         let job = self.all.remove(&offset)?;
-        self.tally.count(&job, false);
+        self.tally.count_job(&job, false);
         self.copies -= u64::from(job.copy.is_some());
         if job.sleeps_with_key() {
             self.locked_sleepers.remove(&offset);
         }
         match job.place {
             PendingPlace::Waiting | PendingPlace::Watched => {
-                self.schedules[self.wait_of(&job) as usize].remove(&(job.due_ms, offset));
+                self.schedules[self.wait_reason(&job) as usize].remove(&(job.due_ms, offset));
             }
             PendingPlace::Parked => _ = self.parked.remove(&offset),
             PendingPlace::Held | PendingPlace::Queued | PendingPlace::Due => {}
@@ -270,12 +271,12 @@ impl PendingJobs {
     }
 
     /// Removes all jobs, and returns them.
-    pub(crate) fn clear(&mut self) -> Paged<u64, Pending> {
+    pub(crate) fn clear(&mut self) -> PagedMap<u64, PendingJob> {
         std::mem::replace(self, Self::new(self.format_rules, self.max_attempts)).all
     }
 
     /// Edits a job in place, without rescheduling it. So `change` may only give the job a key or a lane.
-    pub(crate) fn label(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
+    pub(crate) fn set_key_or_lane(&mut self, offset: u64, change: impl FnOnce(&mut PendingJob)) {
         if let Some(job) = self.all.get_mut(&offset) {
             change(job);
             if job.sleeps_with_key() {
@@ -290,7 +291,7 @@ impl PendingJobs {
         let mut rebuilt = Self::new(format_rules, max_attempts);
         for (offset, job) in self.all.iter() {
             let mut job = job.clone();
-            rebuilt.tidy(&mut job);
+            rebuilt.normalize_job(&mut job);
             rebuilt.insert(*offset, job);
         }
         let listed: usize = self.schedules.iter().map(Schedule::len).sum();
@@ -316,7 +317,7 @@ const FAILURES: [Option<Failure>; 8] = [
     Some(Failure::Sleeping),
     Some(Failure::Woken),
 ];
-const FATES: [Option<EndReason>; 4] = [
+const END_REASONS: [Option<EndReason>; 4] = [
     None,
     Some(EndReason::Cancelled),
     Some(EndReason::Purged),
@@ -327,11 +328,11 @@ const FATES: [Option<EndReason>; 4] = [
 const HAS_TERMS: u8 = 32;
 /// The multiplier that moves an index into `STEPS` to the top two bits of a byte. An encoded job stores its `steps` in
 /// those bits of its failure byte.
-const PER_STEPS: u8 = 64;
-const STEPS: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
+const STEP_USE_MULTIPLIER: u8 = 64;
+const STEP_USES: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
 
 /// Encodes and decodes the pending jobs. Log format 2 stores only what `put_base` writes. Later formats also store what
-/// `put_rest` writes.
+/// `put_format_3_fields` writes.
 impl PendingJobs {
     pub(crate) fn put_base(&self, out: &mut BytesMut) {
         put!(out, self.all.len() as u64);
@@ -340,17 +341,17 @@ impl PendingJobs {
         }
     }
 
-    pub(crate) fn put_rest(&self, out: &mut BytesMut) {
+    pub(crate) fn put_format_3_fields(&self, out: &mut BytesMut) {
         for job in self.all.values() {
             let has_terms = job.terms != DeliveryTerms::NONE;
             let failure = job.failure.map_or(0, |failure| failure as u8 + 1)
                 + 8 * job.fate.map_or(0, |fate| fate as u8 + 1)
                 + HAS_TERMS * u8::from(has_terms)
-                + PER_STEPS * job.steps as u8;
+                + STEP_USE_MULTIPLIER * job.steps as u8;
             put!(out, job.place, failure, job.delivery, job.holder);
             put!(out, job.losses, job.key, job.error, job.copy);
             if has_terms {
-                put!(out, job.terms.number());
+                put!(out, job.terms.to_number());
             }
         }
     }
@@ -359,27 +360,27 @@ impl PendingJobs {
         for _ in 0..reader.count("pending messages")? {
             let mut number = || reader.varint("pending message");
             let offset = number()?;
-            let job = Pending {
+            let job = PendingJob {
                 attempts: number()?,
                 sequence: number()?,
                 due_ms: number()?,
-                ..Pending::default()
+                ..PendingJob::default()
             };
             self.insert(offset, job);
         }
         Ok(())
     }
 
-    pub(crate) fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    pub(crate) fn read_format_3_fields(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         for offset in self.all.keys().copied().collect::<Vec<_>>() {
             let base = self.remove(offset).unwrap_or_default();
             let (place, both) = (reader.get("place")?, reader.u8("failure")?);
             let known = FAILURES
                 .get(usize::from(both % 8))
-                .zip(FATES.get(usize::from(both % HAS_TERMS / 8)))
-                .zip(STEPS.get(usize::from(both / PER_STEPS)));
+                .zip(END_REASONS.get(usize::from(both % HAS_TERMS / 8)))
+                .zip(STEP_USES.get(usize::from(both / STEP_USE_MULTIPLIER)));
             let ((&failure, &fate), &steps) = known.ok_or(DecodeError::unknown("failure", both))?;
-            let mut job = Pending {
+            let mut job = PendingJob {
                 place,
                 failure,
                 steps,
@@ -398,10 +399,10 @@ impl PendingJobs {
                         DeliveryTerms::from_number(number).ok_or(DecodeError::unknown("terms", number))?
                     },
                 }
-                .boxed(),
+                .boxed_if_set(),
                 ..base
             };
-            self.tidy(&mut job);
+            self.normalize_job(&mut job);
             self.insert(offset, job);
         }
         Ok(())

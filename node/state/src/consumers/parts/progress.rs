@@ -3,7 +3,7 @@
 
 use wiber_protocol::{codec::Compact, wire};
 
-use crate::consumers::{job::Pending, transition::Transition};
+use crate::consumers::{job::PendingJob, transition::Transition};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -30,22 +30,22 @@ impl Progress {
     }
 
     /// Counts the delivery that `job` has just had.
-    pub(crate) fn count_delivery(&mut self, offset: u64, job: &Pending) {
+    pub(crate) fn count_delivery(&mut self, offset: u64, job: &PendingJob) {
         self.delivered.0 += 1;
         self.redeliveries += u64::from(job.attempts > 1);
         // A redriven job is delivered out of order, so it does not advance the highest delivered offset.
         if job.copy.is_none() {
-            self.reach(offset);
+            self.advance_delivered_to(offset);
         }
     }
 
     /// Notes that the records up to `offset` are delivered or deleted.
-    pub(crate) fn reach(&mut self, offset: u64) {
+    pub(crate) fn advance_delivered_to(&mut self, offset: u64) {
         self.delivered.1 = self.delivered.1.max(offset);
     }
 
     /// Updates the counters for `transition`. Call it before `job` is changed.
-    pub(crate) fn note(&mut self, transition: Transition<'_>, job: &Pending) {
+    pub(crate) fn record_transition(&mut self, transition: Transition<'_>, job: &PendingJob) {
         match transition {
             Transition::Dead { .. } | Transition::GivenUp => self.exhausted += 1,
             // A group does not count a redelivery that was never sent. A NATS consumer (holder 0) does, like
@@ -60,7 +60,12 @@ impl Progress {
     /// Advances the acknowledgement floor after the job at `offset` has ended. The floor stays below `first`, the
     /// oldest pending job. It also stays below `passed`, the offset of the oldest undelivered job that waited for its
     /// key or lane.
-    pub(crate) fn move_floor(&mut self, offset: u64, first: Option<(u64, &Pending)>, passed: Option<u64>) {
+    pub(crate) fn advance_ack_floor(
+        &mut self,
+        offset: u64,
+        first: Option<(u64, &PendingJob)>,
+        passed: Option<u64>,
+    ) {
         match first {
             Some((first, _)) if first < offset => {}
             Some((first, job)) => self.ack_floor = (job.sequence - 1, first - 1),

@@ -10,12 +10,12 @@ use wiber_protocol::{
 
 use super::holders::Holders;
 use crate::consumers::{
-    job::{EndReason, Pending},
+    job::{EndReason, PendingJob},
     transition::Transition,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Report {
+pub(crate) enum CardReport {
     /// The group was created, or the log has switched to format 5. From now on, the queue's jobs get cards.
     Opened,
     Closed,
@@ -67,7 +67,11 @@ pub(crate) enum DueSince {
 
 impl JobEvent {
     /// Returns the event that `transition` causes on the job's card, if any. `job` is `None` before the first delivery.
-    pub(crate) fn of(transition: Transition<'_>, job: Option<&Pending>, holders: &Holders) -> Option<Self> {
+    pub(crate) fn from_transition(
+        transition: Transition<'_>,
+        job: Option<&PendingJob>,
+        holders: &Holders,
+    ) -> Option<Self> {
         Some(match transition {
             Transition::Delivered { holder, .. } => {
                 let holder = holders.get(holder)?;

@@ -10,8 +10,8 @@ use wiber_protocol::{
 
 use crate::consumers::{
     consumer::Consumer,
-    context::{Context, Source},
-    job::{Failure, Pending, PendingPlace},
+    context::{Context, RecordSource},
+    job::{Failure, PendingJob, PendingPlace},
     key::Kind,
     transition::Transition,
 };
@@ -27,21 +27,23 @@ impl Consumer {
 
     /// Checks that `receipt` belongs to the latest delivery of an open job. Otherwise returns why the receipt has
     /// expired.
-    pub fn check(&self, receipt: Receipt) -> Result<(), Expiry> {
+    pub fn check_receipt(&self, receipt: Receipt) -> Result<(), Expiry> {
         if receipt.consumer != self.receipt_id() {
             return Err(Expiry::Remade);
         }
         match self.pending().get(&receipt.offset) {
             _ if !(1..=self.progress.delivered.0).contains(&receipt.delivery) => Err(Expiry::Foreign),
             Some(pending) if pending.is_cancelled() => Err(Expiry::Cancelled),
-            Some(pending) if self.takes_answer(pending) && pending.delivery == receipt.delivery => Ok(()),
-            Some(pending) if self.takes_answer(pending) => Err(Expiry::Redelivered),
+            Some(pending) if self.job_accepts_answer(pending) && pending.delivery == receipt.delivery => {
+                Ok(())
+            }
+            Some(pending) if self.job_accepts_answer(pending) => Err(Expiry::Redelivered),
             _ => Err(Expiry::Done),
         }
     }
 
-    pub(super) fn takes_answer(&self, job: &Pending) -> bool {
-        job.is_open(self.format_rules.keeps_excused_receipts())
+    pub(super) fn job_accepts_answer(&self, job: &PendingJob) -> bool {
+        job.accepts_answer(self.format_rules.keeps_uncounted_attempt_receipts())
     }
 
     /// Applies a worker's answer to the job at `offset`. The caller has checked the receipt. Returns whether the job
@@ -63,36 +65,36 @@ impl Consumer {
             Verdict::Unsent => (Ack::Unsent(attempts), &None),
         };
         if let Some(error) = error {
-            let is_kept = !self.format_rules.limits_errors()
-                || context.room.has_place_for_error(self.load())
+            let is_kept = !self.format_rules.limits_error_bytes()
+                || context.room.can_store_error(self.shared_limit_usage())
                 || ack == Ack::Terminate
                 || self.pending().is_exhausted(&self.pending()[&offset]);
-            self.note_error(offset, is_kept.then_some(error), context);
+            self.set_job_error(offset, is_kept.then_some(error), context);
         }
         let is_done = self.acknowledge(offset, ack, context);
         if let Some(error) = error {
-            self.remember_error(offset, error, context);
+            self.add_error_to_history(offset, error, context);
         }
         is_done
     }
 
-    pub(crate) fn note_error(&mut self, offset: u64, error: Option<&str>, context: &Context<'_>) {
+    pub(crate) fn set_job_error(&mut self, offset: u64, error: Option<&str>, context: &Context<'_>) {
         if self
             .pending()
             .get(&offset)
-            .is_some_and(|job| self.takes_answer(job))
+            .is_some_and(|job| self.job_accepts_answer(job))
         {
-            self.pass(offset, Transition::Reported(error), context);
+            self.apply_transition(offset, Transition::Reported(error), context);
         }
     }
 
     /// Adds the worker's error text to the nack or rejection that was just recorded in the job's history.
-    pub(crate) fn remember_error(&mut self, offset: u64, error: &str, context: &Context<'_>) {
+    pub(crate) fn add_error_to_history(&mut self, offset: u64, error: &str, context: &Context<'_>) {
         (self.observers.history).add_error(
             offset,
             error,
             context.log_index,
-            self.format_rules.limits_errors(),
+            self.format_rules.limits_error_bytes(),
         );
     }
 
@@ -106,7 +108,11 @@ impl Consumer {
     }
 
     pub(super) fn acknowledge_pending(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
-        let Some(job) = self.pending().get(&offset).filter(|job| self.takes_answer(job)) else {
+        let Some(job) = self
+            .pending()
+            .get(&offset)
+            .filter(|job| self.job_accepts_answer(job))
+        else {
             return false;
         };
         let (now_ms, has_dead_letters) = (context.now_ms, self.definition.rules.has_dead_letters);
@@ -122,14 +128,14 @@ impl Consumer {
                 due_ms: now_ms.saturating_add(self.nack_delay_ms(job.attempts, delay_ms)),
             },
             Ack::InProgress => {
-                let due_ms = self.timeout_ms(job.attempts, now_ms);
+                let due_ms = self.attempt_deadline_ms(job.attempts, now_ms);
                 // If the holder (member or pull) still has the job, extend only the holder's deadlines and leave the
                 // job unchanged. Do the same if the holder has already nacked the job. The job's `due_ms` is then the
                 // end of the nack's delay, which a late extension must not overwrite.
                 if job.place == PendingPlace::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked))
                 {
                     let (holder, delivery) = (job.holder, job.delivery);
-                    self.holders.note_answer(holder, delivery, due_ms);
+                    self.holders.record_answer(holder, delivery, due_ms);
                     return false;
                 }
                 let is_late = matches!(job.failure, Some(Failure::Timeout | Failure::MemberLeft));
@@ -146,7 +152,7 @@ impl Consumer {
             Ack::Unsent(attempt) if attempt == job.attempts => Transition::Unsent,
             Ack::Unsent(_) => return false,
         };
-        self.pass(offset, transition, context);
+        self.apply_transition(offset, transition, context);
         transition.final_state().is_some()
     }
 
@@ -155,7 +161,7 @@ impl Consumer {
             return;
         };
         let due_ms = context.now_ms.saturating_add(delay_ms);
-        self.pass(offset, Transition::Deferred { due_ms }, context);
+        self.apply_transition(offset, Transition::Deferred { due_ms }, context);
         // Without lanes, a request to defer the job's lane defers the whole consumer.
         let is_done =
             scope == DeferScope::Job || (scope == DeferScope::Lane && self.backlog.defer_lane(lane, due_ms));
@@ -165,9 +171,9 @@ impl Consumer {
     }
 
     /// Returns whether the consumer has delivered the record at `offset`, or has skipped it permanently.
-    pub(crate) fn has_reached(&self, offset: u64, source: Source<'_>) -> bool {
+    pub(crate) fn has_reached(&self, offset: u64, source: RecordSource<'_>) -> bool {
         self.attempts(offset) > 0
-            || (offset <= self.progress.delivered.1 && !self.backlog.is_passed(offset, source))
+            || (offset <= self.progress.delivered.1 && !self.backlog.is_skipped_and_waiting(offset, source))
     }
 
     /// Acknowledges the delivered records among `offsets`.

@@ -1,8 +1,8 @@
-//! Chooses the jobs that a consumer delivers next. Members, pulls and NATS consumers all ask [`Consumer::choose`].
+//! Chooses the jobs that a consumer delivers next. Members, pulls and NATS consumers all ask [`Consumer::choose_jobs`].
 //!
 //! Jobs are chosen in one of three ways. A paused or deferred consumer chooses none.
 //!
-//! - Without lanes, limits and priorities, one [`Plan`] lists all chosen jobs: first the due retries, and then jobs
+//! - Without lanes, limits and priorities, one [`DeliveryPlan`] lists all chosen jobs: first the due retries, and then jobs
 //!   from the backlog.
 //! - With lanes, limits or priorities, the lanes pick one job at a time, because each delivery changes whose turn it
 //!   is.
@@ -14,24 +14,24 @@ use wiber_protocol::stream_op::AckPolicy;
 use crate::{
     consumers::{
         consumer::Consumer,
-        context::{Context, Source},
+        context::{Context, RecordSource},
         job::LaneId,
         key::Kind,
         parts::{
-            backlog::{Pick, Plan, plan_steps},
-            pending::Wait,
+            backlog::{DeliveryPlan, Pick, max_search_steps},
+            pending::WaitReason,
         },
-        room::{LaneRoom, SharedCapacity},
+        room::{LaneCapacity, SharedCapacity},
         transition::Transition,
     },
     mutant::{self, Mutant},
 };
 
 /// The size limit for one request: a plan stops adding messages once they total this many bytes.
-const PLAN_BYTES: u64 = 2 << 20;
+const MAX_PLAN_BYTES: u64 = 2 << 20;
 
 /// One dispatch makes at most this many deliveries from lanes.
-const MOST_IN_LANES: usize = 16_384;
+const MAX_LANE_DELIVERIES: usize = 16_384;
 
 /// Which jobs a receiver may get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,18 +55,18 @@ pub struct ChoiceLimits {
 }
 
 impl ChoiceLimits {
-    pub fn records(count: u64, skip_to: u64) -> Self {
+    pub fn for_record_count(count: u64, skip_to: u64) -> Self {
         Self {
             count,
             skip_to,
-            max_bytes: PLAN_BYTES,
+            max_bytes: MAX_PLAN_BYTES,
             takes: EligibleJobs::Any,
             weighs_filters: true,
         }
     }
 }
 
-/// The result of `Consumer::choose`. The jobs themselves go to its callback.
+/// The result of `Consumer::choose_jobs`. The jobs themselves go to its callback.
 #[derive(Default)]
 pub(crate) struct ChosenJobs {
     /// Whether calling `choose` again right away could find more jobs.
@@ -87,7 +87,7 @@ enum NextChoice {
 impl Consumer {
     /// Chooses the jobs to deliver next, and calls `take` with each job's offset and lane. `take` must deliver the job
     /// and return true. For an isolated job only, `take` may return false, and then no further job is chosen.
-    pub(crate) fn choose(
+    pub(crate) fn choose_jobs(
         &mut self,
         wanted: ChoiceLimits,
         context: &mut Context<'_>,
@@ -112,34 +112,37 @@ impl Consumer {
         }
     }
 
-    /// Returns what [`Self::choose`] would do at `now_ms`, ignoring isolated jobs. With lanes, the result is only an
+    /// Returns what [`Self::choose_jobs`] would do at `now_ms`, ignoring isolated jobs. With lanes, the result is only an
     /// estimate.
-    pub(crate) fn plan(
+    pub(crate) fn plan_deliveries(
         &self,
-        source: Source<'_>,
+        source: RecordSource<'_>,
         now_ms: u64,
         wanted: ChoiceLimits,
         room: SharedCapacity,
-    ) -> Plan {
+    ) -> DeliveryPlan {
         let (pending, mut plan) = (self.pending(), self.backlog.empty_plan(wanted.skip_to, source));
         if self.is_halted(now_ms) {
             return plan;
         }
         if self.backlog.has_lanes() {
-            let (most, takes_new) = ((wanted.count, wanted.max_bytes), self.lane_room(room).takes_new);
+            let (most, takes_new) = (
+                (wanted.count, wanted.max_bytes),
+                self.lane_capacity(room).takes_new,
+            );
             self.backlog
-                .foresee(&mut plan, most, takes_new, pending, now_ms, source);
+                .predict_picks(&mut plan, most, takes_new, pending, now_ms, source);
             return plan;
         }
         let most_retries = if wanted.takes == EligibleJobs::Any {
-            plan_steps()
+            max_search_steps()
         } else {
             0
         };
-        for offset in pending.due(Wait::Retry, now_ms).take(most_retries) {
+        for offset in pending.due_offsets(WaitReason::Retry, now_ms).take(most_retries) {
             let job = &pending[&offset];
             match source
-                .size_of(offset, job.copy)
+                .record_size(offset, job.copy)
                 .filter(|_| !pending.is_exhausted(job))
             {
                 None => plan.abandoned.push(offset),
@@ -151,17 +154,17 @@ impl Consumer {
         }
         let mut left = wanted.count - plan.offsets.len() as u64;
         if self.definition.ack_policy != AckPolicy::None {
-            let mut load = self.load();
+            let mut load = self.shared_limit_usage();
             load.pending = load.pending.saturating_sub(plan.abandoned.len() as u64);
-            left = left.min(room.for_new(load, self.definition.max_pending));
+            left = left.min(room.capacity_for_new_jobs(load, self.definition.max_pending));
         }
         let most_steps = if wanted.weighs_filters && self.kind == Kind::Nats {
-            self.selector(source.name).visits(plan_steps())
+            self.selector(source.name).max_visits(max_search_steps())
         } else {
-            plan_steps()
+            max_search_steps()
         };
         self.backlog
-            .plan_new(&mut plan, left, wanted.max_bytes, most_steps, source);
+            .plan_first_deliveries(&mut plan, left, wanted.max_bytes, most_steps, source);
         plan
     }
 
@@ -173,11 +176,11 @@ impl Consumer {
     ) -> ChosenJobs {
         let (source, is_group) = (context.source, self.kind == Kind::Group);
         let (plan, start) = (
-            self.plan(source, context.now_ms, wanted, context.room),
+            self.plan_deliveries(source, context.now_ms, wanted, context.room),
             source.topic.log_start_offset,
         );
         if is_group {
-            self.tell_deleted(&plan, start);
+            self.report_deleted_jobs(&plan, start);
         }
         let abandoned = plan
             .abandoned
@@ -186,14 +189,14 @@ impl Consumer {
         let exhausted = abandoned.filter(|(_, job)| self.pending().is_exhausted(job));
         let exhausted: Vec<_> = exhausted.map(|(offset, job)| (offset, job.attempts)).collect();
         self.progress.exhausted += exhausted.len() as u64;
-        self.backlog.follow_search(&plan, source);
+        self.backlog.apply_plan_search(&plan, source);
         for offset in &plan.abandoned {
-            self.abandon(*offset, context);
+            self.end_deleted_job(*offset, context);
         }
-        self.backlog.release_emptied(&plan, source);
+        self.backlog.release_emptied_keys(&plan, source);
         if is_group {
             self.backlog.advance_to(start);
-            self.progress.reach(start - 1);
+            self.progress.advance_delivered_to(start - 1);
         }
         for offset in &plan.offsets {
             take(self, *offset, 0, context);
@@ -212,12 +215,12 @@ impl Consumer {
     }
 
     /// Tells the members which jobs were deleted before they could be delivered. `start` is the topic's first offset.
-    fn tell_deleted(&mut self, plan: &Plan, start: u64) {
-        let next = self.backlog.next();
+    fn report_deleted_jobs(&mut self, plan: &DeliveryPlan, start: u64) {
+        let next = self.backlog.stored_position();
         let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
         let deleted = deleted.chain([next, start - 1].into_iter().filter(|_| next < start));
         if let Some((first, last)) = deleted.clone().min().zip(deleted.max()) {
-            self.backlog.note_skip(first, last);
+            self.backlog.record_skipped_range(first, last);
         }
     }
 
@@ -228,10 +231,11 @@ impl Consumer {
         context: &mut Context<'_>,
         mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
     ) -> bool {
-        let (source, mut steps, mut bytes, mut most) = (context.source, plan_steps(), 0, u64::MAX);
+        let (source, mut steps, mut bytes, mut most) = (context.source, max_search_steps(), 0, u64::MAX);
         if self.kind == Kind::Group {
-            self.progress.reach(source.topic.log_start_offset - 1);
-            most = MOST_IN_LANES as u64;
+            self.progress
+                .advance_delivered_to(source.topic.log_start_offset - 1);
+            most = MAX_LANE_DELIVERIES as u64;
         }
         for taken in 0..most {
             if taken >= wanted.count || bytes >= wanted.max_bytes {
@@ -244,7 +248,9 @@ impl Consumer {
                     NextChoice::Nothing => return false,
                 };
             if wanted.max_bytes < u64::MAX {
-                bytes += source.size_of(offset, self.copy_of(offset)).unwrap_or(0);
+                bytes += source
+                    .record_size(offset, self.dead_letter_offset(offset))
+                    .unwrap_or(0);
             }
             take(self, offset, lane, context);
             self.backlog.sort_after_start(lane, &mut steps, source);
@@ -256,29 +262,36 @@ impl Consumer {
     fn next_in_lanes(&mut self, takes_due: bool, steps: &mut usize, context: &Context<'_>) -> NextChoice {
         let (source, now_ms) = (context.source, context.now_ms);
         while !self.is_halted(now_ms) {
-            if !self.tend_lanes(steps, context) || *steps == 0 || self.backlog.can_drop_lanes() {
+            if !self.prepare_lanes(steps, context) || *steps == 0 || self.backlog.can_drop_lanes() {
                 return NextChoice::Unfinished;
             }
-            if self.allowance(now_ms) == 0 {
+            if self.allowed_starts(now_ms) == 0 {
                 break;
             }
-            match self
-                .backlog
-                .pick(takes_due, self.lane_room(context.room), steps, now_ms, source)
-            {
+            match self.backlog.pick_next_job(
+                takes_due,
+                self.lane_capacity(context.room),
+                steps,
+                now_ms,
+                source,
+            ) {
                 Pick::Nothing => break,
                 Pick::Unfinished => return NextChoice::Unfinished,
                 Pick::Again => {}
-                Pick::Due(offset, _) if source.size_of(offset, self.copy_of(offset)).is_none() => {
-                    self.abandon(offset, context);
+                Pick::Due(offset, _)
+                    if source
+                        .record_size(offset, self.dead_letter_offset(offset))
+                        .is_none() =>
+                {
+                    self.end_deleted_job(offset, context);
                     *steps -= 1;
                 }
                 Pick::Due(offset, _) if self.pending()[&offset].is_isolated() => {
-                    self.pass(offset, Transition::Returned, context);
+                    self.apply_transition(offset, Transition::Returned, context);
                     return NextChoice::Unfinished;
                 }
                 Pick::New(offset, lane) | Pick::Due(offset, lane) => {
-                    self.backlog.pass_turn(lane);
+                    self.backlog.advance_lane_turn(lane);
                     return NextChoice::Job(offset, lane);
                 }
             }
@@ -288,19 +301,19 @@ impl Consumer {
 
     /// Moves the due retries into their lanes. Also reopens each lane that is no longer deferred or blocked by its rate
     /// limit. Returns whether a job may be chosen now.
-    fn tend_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
-        if !self.backlog.ask_for_job() {
+    fn prepare_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
+        if !self.backlog.register_job_request() {
             return false;
         }
-        while let Some(offset) = self.pending().first_due(Wait::Retry, context.now_ms) {
+        while let Some(offset) = self.pending().first_due(WaitReason::Retry, context.now_ms) {
             if *steps == 0 {
                 return false;
             }
             *steps = steps.saturating_sub(2);
             self.end_overdue(offset, context);
-            self.pass(offset, Transition::Ready, context);
+            self.apply_transition(offset, Transition::Ready, context);
         }
-        self.backlog.release_lanes(context.now_ms, steps)
+        self.backlog.reopen_due_lanes(context.now_ms, steps)
     }
 
     /// Returns the offset of the first due job that is isolated (must run alone, because it has crashed workers), if
@@ -310,17 +323,21 @@ impl Consumer {
         loop {
             let offset = self
                 .pending()
-                .first_due(Wait::Alone, now_ms)
+                .first_due(WaitReason::Alone, now_ms)
                 .filter(|_| !self.is_halted(now_ms))?;
-            if context.source.size_of(offset, self.copy_of(offset)).is_none() {
-                self.abandon(offset, context);
+            if context
+                .source
+                .record_size(offset, self.dead_letter_offset(offset))
+                .is_none()
+            {
+                self.end_deleted_job(offset, context);
                 continue;
             }
             if !self.backlog.has_lanes() {
                 return Some(offset);
             }
             self.end_overdue(offset, context);
-            if !self.tend_lanes(&mut plan_steps(), context) || self.allowance(now_ms) == 0 {
+            if !self.prepare_lanes(&mut max_search_steps(), context) || self.allowed_starts(now_ms) == 0 {
                 return None;
             }
             if self.backlog.is_lane_open(self.pending()[&offset].lane) {
@@ -328,17 +345,17 @@ impl Consumer {
             }
             // This job is blocked only by its own lane. Move it into that lane to wait, so that it does not hold up the
             // isolated jobs of other lanes.
-            self.pass(offset, Transition::Ready, context);
+            self.apply_transition(offset, Transition::Ready, context);
         }
     }
 
     /// Returns how many more jobs may start now under the consumer's `max_running` and `rate`.
-    pub(crate) fn allowance(&self, now_ms: u64) -> u64 {
-        self.backlog.allowance(self.pending(), now_ms)
+    pub(crate) fn allowed_starts(&self, now_ms: u64) -> u64 {
+        self.backlog.allowed_starts(self.pending(), now_ms)
     }
 
-    pub(crate) fn lane_room(&self, room: SharedCapacity) -> LaneRoom {
-        room.for_lanes(self.load(), self.definition.max_pending)
+    pub(crate) fn lane_capacity(&self, room: SharedCapacity) -> LaneCapacity {
+        room.capacity_for_lanes(self.shared_limit_usage(), self.definition.max_pending)
     }
 
     /// Returns whether the consumer is paused or deferred, and so must deliver nothing.
@@ -353,8 +370,8 @@ impl Consumer {
     }
 
     /// Returns when the next pending job can be delivered again or times out.
-    pub fn due_ms(&self) -> Option<u64> {
-        let firsts = [Wait::Retry, Wait::Alone].map(|wait| self.pending().first_ms(wait));
+    pub fn next_due_ms(&self) -> Option<u64> {
+        let firsts = [WaitReason::Retry, WaitReason::Alone].map(|wait| self.pending().earliest_due_ms(wait));
         let due_ms = firsts
             .into_iter()
             .flatten()
@@ -365,23 +382,31 @@ impl Consumer {
 
     /// Returns the next time at which a job may become deliverable without any request, for example at the end of a
     /// backoff.
-    pub fn chance_ms(&self, now_ms: u64) -> Option<u64> {
+    pub fn next_deliverable_ms(&self, now_ms: u64) -> Option<u64> {
         if self.backlog.has_lanes() {
             // Ignore the jobs that are already due: they wait for a limit, not for a time.
-            self.later_ms(now_ms)
+            self.next_due_after_ms(now_ms)
         } else {
-            self.deferred_until_ms(now_ms).or(self.due_ms())
+            self.deferred_until_ms(now_ms).or(self.next_due_ms())
         }
     }
 
     /// Returns the next time after `now_ms` at which a job is due, a deferral ends or a rate allows more.
-    pub(crate) fn later_ms(&self, now_ms: u64) -> Option<u64> {
-        let later = |wait| Some(self.pending().waiting(wait).range((now_ms + 1, 0)..).next()?.0);
+    pub(crate) fn next_due_after_ms(&self, now_ms: u64) -> Option<u64> {
+        let later = |wait| {
+            Some(
+                self.pending()
+                    .schedule_for(wait)
+                    .range((now_ms + 1, 0)..)
+                    .next()?
+                    .0,
+            )
+        };
         let times = [
             self.deferred_until_ms(now_ms),
-            later(Wait::Retry),
-            later(Wait::Alone),
-            self.backlog.lanes_open_ms(now_ms),
+            later(WaitReason::Retry),
+            later(WaitReason::Alone),
+            self.backlog.next_lane_opening_ms(now_ms),
         ];
         times.into_iter().flatten().min()
     }

@@ -11,23 +11,23 @@ use crate::{
     Topics,
     consumers::{
         consumer::Consumer,
-        context::{Context, Source},
+        context::{Context, RecordSource},
         job::PendingPlace,
         key::{Key, Kind},
         parts::{
             ledger::{Ledger, OpenJobs},
-            pending::Wait,
-            reports::{JobEvent, Report},
+            pending::WaitReason,
+            reports::{CardReport, JobEvent},
         },
     },
 };
 
 /// Maximum number of cancelled or lost jobs that one change adds to the history.
-const REMEMBERED_ENDS: usize = 1_024;
+const MAX_ENDS_IN_HISTORY: usize = 1_024;
 
 /// The kinds of records that a consumer reports as no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum UnneededRecords {
     /// Jobs that are done or dead.
     Jobs,
     Cancelled,
@@ -42,60 +42,60 @@ pub(crate) enum Ended {
 
 impl Consumer {
     /// Creates the ledger of a new consumer, or of an existing consumer at the switch to log format 4.
-    pub(crate) fn open_ledger(&mut self, key: &Key, topics: &Topics) {
+    pub(crate) fn create_ledger(&mut self, key: &Key, topics: &Topics) {
         if !self.format_rules.counts_jobs() || self.ledger.is_some() {
             return;
         }
         let source = self.source(key, topics);
         // Count the records that wait for locked keys. Consumers from before log format 4 lack these counts.
-        self.backlog.count_all_passed(source);
+        self.backlog.init_skipped_counts(source);
         let reached = self
             .progress
             .delivered
             .0
             .saturating_sub(self.progress.redeliveries)
-            + self.backlog.passed_records(source).0;
+            + self.backlog.count_skipped_records(source).0;
         // Infer the consumer's start offset, which older log formats did not store. If the consumer has reached as many
         // jobs as there are offsets before its cursor, it must have started at offset 1, provided that no job was
         // counted twice. Otherwise use its current position as the start.
-        let first = if reached + 1 == self.backlog.next()
+        let first = if reached + 1 == self.backlog.stored_position()
             && self.marks.count() == 0
-            && !self.observers.history.has_begun_twice()
+            && !self.observers.history.has_duplicate_first_attempt()
         {
             1
         } else {
             self.backlog.position(source)
         };
         let dead = if self.definition.rules.has_dead_letters {
-            self.open_letters(key, topics).max(self.parked_count())
+            self.open_letter_count(key, topics).max(self.parked_count())
         } else {
             0
         };
-        self.ledger = Some(Ledger::open(dead, first, self.unended(source)).into());
+        self.ledger = Some(Ledger::open(dead, first, self.open_jobs(source)).into());
         self.configure_lanes(false, source);
         self.backlog.flush_lanes();
     }
 
     /// Resets the counters after the consumer was moved or its filter has changed.
-    pub(super) fn restart_counts(&mut self, source: Source<'_>) {
-        self.backlog.take_found();
-        self.observers.dismissal.restart();
+    pub(super) fn restart_counts(&mut self, source: RecordSource<'_>) {
+        self.backlog.take_found_count();
+        self.observers.dismissal.reset_lost_count();
         self.edit_ledger(source, Ledger::restart);
     }
 
     /// Adds the jobs that were deleted before their delivery to the counters.
-    pub(crate) fn settle_counts(&mut self, source: Source<'_>) {
-        self.edit_ledger(source, Ledger::settle);
+    pub(crate) fn count_deleted_jobs(&mut self, source: RecordSource<'_>) {
+        self.edit_ledger(source, Ledger::classify_deleted_jobs);
     }
 
-    fn edit_ledger(&mut self, source: Source<'_>, change: impl FnOnce(&mut Ledger, OpenJobs<'_>)) {
+    fn edit_ledger(&mut self, source: RecordSource<'_>, change: impl FnOnce(&mut Ledger, OpenJobs<'_>)) {
         if let Some(mut ledger) = self.ledger.take() {
-            change(&mut ledger, self.unended(source));
+            change(&mut ledger, self.open_jobs(source));
             self.ledger = Some(ledger);
         }
     }
 
-    fn unended<'a>(&'a self, source: Source<'a>) -> OpenJobs<'a> {
+    fn open_jobs<'a>(&'a self, source: RecordSource<'a>) -> OpenJobs<'a> {
         OpenJobs {
             backlog: &self.backlog,
             others: self.pending_count() - self.parked_count() + self.given_up_count(),
@@ -110,50 +110,54 @@ impl Consumer {
 
     /// Completes a change of the consumer, and reports the ended jobs to their cards and to the history. Calls `report`
     /// for the records that the consumer no longer needs.
-    pub(crate) fn close_change(&mut self, context: &Context<'_>, mut report: impl FnMut(Ended, u64)) {
-        self.end_unheld(context);
+    pub(crate) fn finish_change(
+        &mut self,
+        context: &Context<'_>,
+        mut report: impl FnMut(UnneededRecords, u64),
+    ) {
+        self.expire_unheld_jobs(context);
         let (source, Some(ledger)) = (context.source, &mut self.ledger) else {
             return;
         };
         ledger.look_ahead(&self.backlog, source);
         self.backlog.trim_cancelled(source);
-        let news = ledger.take_news();
+        let news = ledger.take_change_effects();
         let (deletes_done, forgotten) = (
             source.topic.deletes_done(),
-            news.ends.len().saturating_sub(REMEMBERED_ENDS),
+            news.ends.len().saturating_sub(MAX_ENDS_IN_HISTORY),
         );
         for (at, &(offset, state, attempts)) in news.ends.iter().enumerate() {
             if state != JobState::Dead {
-                self.tell_cards(Report::Job(offset, JobEvent::Ended(state)), context);
+                self.report_to_cards(CardReport::Job(offset, JobEvent::Ended(state)), context);
             }
             match state {
                 JobState::Cancelled if deletes_done || self.kind == Kind::Nats => {
-                    report(Ended::Cancelled, offset);
+                    report(UnneededRecords::Cancelled, offset);
                 }
                 _ if !deletes_done => {}
-                _ if self.definition.ack_policy == AckPolicy::None => report(Ended::Sent, offset),
-                _ => report(Ended::Jobs, offset),
+                _ if self.definition.ack_policy == AckPolicy::None => report(UnneededRecords::Sent, offset),
+                _ => report(UnneededRecords::Jobs, offset),
             }
             let step = match state {
                 JobState::Cancelled if at >= forgotten => Step::Cancelled,
                 JobState::Lost if at >= forgotten => Step::Lost,
                 _ => continue,
             };
-            if let Some(step) = self.remember(step, offset, context) {
+            if let Some(step) = self.add_history_event(step, offset, context) {
                 step.attempt = attempts;
             }
         }
         for offset in news.letters {
-            report(Ended::Letters, offset);
+            report(UnneededRecords::Letters, offset);
         }
         if news.has_other_needs {
-            self.tell_cards(Report::Moved, context);
+            self.report_to_cards(CardReport::Moved, context);
         }
         if news.has_other_needs && deletes_done {
-            report(Ended::Interest, 0);
+            report(UnneededRecords::Interest, 0);
         }
         if let Some(ledger) = &mut self.ledger {
-            ledger.reuse(news.ends);
+            ledger.recycle_ends_buffer(news.ends);
         }
     }
 
@@ -161,7 +165,9 @@ impl Consumer {
     /// number of matching records that the consumer has not reached yet. With `None`, all records that it has not
     /// reached count as waiting.
     pub fn counts(&self, key: &Key, topics: &Topics, now_ms: u64, backlog: Option<u64>) -> JobCounts {
-        let (source, tally) = (self.source(key, topics), |state| self.pending().tally().of(state));
+        let (source, tally) = (self.source(key, topics), |state| {
+            self.pending().tally().count_in_state(state)
+        });
         let (position, topic) = (self.backlog.position(source), source.topic);
         let stored = if self.is_quiet() {
             0
@@ -169,22 +175,25 @@ impl Consumer {
             topic.count(position..u64::MAX)
         };
         let backlog = backlog.filter(|_| !self.selector(source.name).wants_all_from(position));
-        let waiting = backlog.unwrap_or(stored).min(stored) + self.backlog.passed_records(source).0;
-        let timed_out = self.timed_out(now_ms);
+        let waiting = backlog.unwrap_or(stored).min(stored) + self.backlog.count_skipped_records(source).0;
+        let timed_out = self.timed_out_count(now_ms);
         let mut counts = JobCounts {
             waiting: waiting.saturating_sub(self.backlog.cancelled(source).count() as u64)
                 + tally(JobState::Waiting),
             running: tally(JobState::Running) - timed_out,
             retrying: tally(JobState::Retrying) + timed_out,
-            dead: self.open_letters(key, topics).max(self.parked_count()),
+            dead: self.open_letter_count(key, topics).max(self.parked_count()),
             ..JobCounts::default()
         };
         let Some(ledger) = &self.ledger else { return counts };
         let dead = ledger.has_dead().then(|| topics.get(&key.dead_topic())).flatten();
-        let is_deleted = |letter: u64| dead.is_none_or(|dead| dead.size_of(letter).is_none());
-        let without_letter = self.parked().filter(|(of, _)| is_deleted(of.dead_offset)).count() as u64;
-        let open_letters = dead.map_or(0, |dead| self.marks.unmarked_in(dead)) + without_letter;
-        let ends = ledger.ends(self.unended(source), dead, open_letters);
+        let is_deleted = |letter: u64| dead.is_none_or(|dead| dead.record_size(letter).is_none());
+        let without_letter = self
+            .parked_jobs()
+            .filter(|(of, _)| is_deleted(of.dead_offset))
+            .count() as u64;
+        let open_letters = dead.map_or(0, |dead| self.marks.count_unsettled(dead)) + without_letter;
+        let ends = ledger.end_counts(self.open_jobs(source), dead, open_letters);
         counts.dead = ends.dead + self.given_up_count();
         counts.done = ends.done;
         counts.lost = ends.lost + tally(JobState::Lost);
@@ -194,12 +203,15 @@ impl Consumer {
 
     /// Counts the running jobs that are past their deadlines and not assigned to a member or pull. Such a job stays
     /// marked as running until its next delivery.
-    fn timed_out(&self, now_ms: u64) -> u64 {
+    fn timed_out_count(&self, now_ms: u64) -> u64 {
         const MOST_VISITS: usize = 65_536;
-        if self.pending().tally().of(JobState::Running) == self.pending().tally().held {
+        if self.pending().tally().count_in_state(JobState::Running) == self.pending().tally().held {
             return 0;
         }
-        let due = self.pending().due(Wait::Retry, now_ms).take(MOST_VISITS);
+        let due = self
+            .pending()
+            .due_offsets(WaitReason::Retry, now_ms)
+            .take(MOST_VISITS);
         let pending = due.map(|offset| &self.pending()[&offset]);
         pending
             .filter(|of| of.place == PendingPlace::Waiting && of.state() == JobState::Running)

@@ -19,16 +19,16 @@ use crate::consumers::{
     consumer::{Consumer, Receiver},
     context::Context,
     job::StepUse,
-    parts::{backlog::plan_steps, free_holders::FreeHolders, holders::Holder, pending::Wait},
+    parts::{backlog::max_search_steps, free_holders::FreeHolders, holders::Holder, pending::WaitReason},
 };
 
 /// A grace period for a group's only worker, in acknowledgement timeouts. During this period the worker still gets its
 /// full number of jobs even though it does not answer, because it may be collecting a batch.
-const BATCH_TIMEOUTS: u64 = 3;
+const BATCH_GRACE_TIMEOUTS: u64 = 3;
 /// A group's only member counts as hung after it has been silent for about `RECORDS_TO_HANG * max_deliveries`
-/// acknowledgement timeouts. That is long enough for `RECORDS_TO_HANG` records to use up their attempts, one after
+/// acknowledgement timeouts. That is long enough for `HUNG_AFTER_RECORDS` records to use up their attempts, one after
 /// another.
-const RECORDS_TO_HANG: u64 = 4;
+const HUNG_AFTER_RECORDS: u64 = 4;
 /// One dispatch stops after it has *set aside* about this many jobs, and the next log entry continues. A job is set
 /// aside if it has stored steps and no worker that supports steps has free capacity.
 const MOST_SET_ASIDE: usize = 1_024;
@@ -44,7 +44,7 @@ impl Consumer {
         };
     }
 
-    pub(crate) fn join(&mut self, member: Holder, date_ms: u64) {
+    pub(crate) fn add_member(&mut self, member: Holder, date_ms: u64) {
         let address = member.address.as_deref().map(str::to_owned);
         let skips_before = self.backlog.skips().last_number();
         let number = self.holders.add(Holder {
@@ -59,17 +59,17 @@ impl Consumer {
     /// Handles the expired deadlines, and delivers jobs to the members that have free capacity. Returns the number of
     /// visited records.
     pub(crate) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
-        let before = (self.progress.delivered.0, self.backlog.next());
+        let before = (self.progress.delivered.0, self.backlog.stored_position());
         let sleepers = self.unlock_sleepers(context) + self.wake_due(context);
-        self.expire(context);
+        self.expire_attempts(context);
         let again_ms = (self.holders.member_count() > 0).then(|| self.serve_members(context));
         let deadline_ms = self.holders.next_deadline().map(|(due_ms, _)| due_ms);
         self.pace.wake_ms = earliest([again_ms.flatten(), deadline_ms]);
-        self.pace.has_capacity = self.holders.have_room();
+        self.pace.has_capacity = self.holders.has_free_capacity();
         let only_waits = self.pace.has_capacity && self.pace.wake_ms.is_none() && self.pending().is_empty();
-        self.backlog.idle_if(only_waits, context.source);
+        self.backlog.mark_idle_if(only_waits, context.source);
         sleepers + self.progress.delivered.0 - before.0
-            + (self.backlog.next() - before.1).min(plan_steps() as u64)
+            + (self.backlog.stored_position() - before.1).min(max_search_steps() as u64)
     }
 
     /// Delivers jobs to the members: first the isolated jobs (those that must run alone), then jobs for the responsive
@@ -77,33 +77,35 @@ impl Consumer {
     /// dispatch.
     fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
-        let pulled_until_ms = self.pulled_until_ms(now_ms);
+        let pulled_until_ms = self.puller_present_until_ms(now_ms);
         let has_other_worker = pulled_until_ms.is_some() || self.members().any(Holder::is_responsive);
 
-        let emptying = self.hand_out_isolated(has_other_worker, context);
-        let awaited = emptying.and_then(|_| self.pending().first_due(Wait::Alone, now_ms));
+        let emptying = self.deliver_isolated_jobs(has_other_worker, context);
+        let awaited = emptying.and_then(|_| self.pending().first_due(WaitReason::Alone, now_ms));
         self.reserve_lane_of(awaited, true);
-        let ready = FreeHolders::of_ready(&self.holders, emptying);
+        let ready = FreeHolders::from_ready_members(&self.holders, emptying);
         let mut again_ms = self
-            .hand_out(ready, EligibleJobs::Any, u64::MAX, context)
+            .deliver_round_robin(ready, EligibleJobs::Any, u64::MAX, context)
             .then_some(now_ms);
 
         // No responsive worker can run jobs with steps, so give those jobs to a silent member (one that has not
         // answered since a timeout). Otherwise the jobs would wait for ever.
         if has_other_worker && self.has_set_aside(now_ms) && !self.has_responsive_member_for_steps() {
-            let silent = self.silent_takers(emptying, true, now_ms, Holder::knows_steps);
+            let silent = self.free_silent_members(emptying, true, now_ms, Holder::supports_steps);
             if !silent.is_empty() {
                 let next_ms = self
-                    .redelivery_paused_until_ms(now_ms, |member| member.knows_steps() && member.is_silent())
+                    .redelivery_paused_until_ms(now_ms, |member| {
+                        member.supports_steps() && member.is_silent()
+                    })
                     .or_else(|| {
-                        self.hand_out(silent, EligibleJobs::Any, u64::MAX, context)
+                        self.deliver_round_robin(silent, EligibleJobs::Any, u64::MAX, context)
                             .then_some(now_ms)
                     });
                 again_ms = earliest([again_ms, next_ms]);
             }
         }
 
-        let silent = self.silent_takers(emptying, has_other_worker, now_ms, |_| true);
+        let silent = self.free_silent_members(emptying, has_other_worker, now_ms, |_| true);
         if !silent.is_empty() {
             let paused_ms = self.redelivery_paused_until_ms(now_ms, |_| true);
             let takes = if has_other_worker || paused_ms.is_some() {
@@ -111,7 +113,9 @@ impl Consumer {
             } else {
                 EligibleJobs::Any
             };
-            let more_ms = self.hand_out(silent, takes, u64::MAX, context).then_some(now_ms);
+            let more_ms = self
+                .deliver_round_robin(silent, takes, u64::MAX, context)
+                .then_some(now_ms);
             again_ms = earliest([again_ms, paused_ms, more_ms, pulled_until_ms]);
         }
         self.reserve_lane_of(awaited, false);
@@ -119,25 +123,25 @@ impl Consumer {
         // If no job is left to answer, treat all members as responsive again. A member that has timed out proves that
         // it is alive by answering a job, which it now cannot do. Parked and sleeping jobs do not count as left,
         // because they can stay pending for days.
-        if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping() {
-            self.holders.end_all_silence();
+        if (self.pending().len() - self.pending().parked().len()) as u64 == self.sleeping_count() {
+            self.holders.mark_all_responsive();
         }
-        earliest([again_ms, self.later_ms(now_ms)])
+        earliest([again_ms, self.next_due_after_ms(now_ms)])
     }
 
     /// A worker counts as present for two acknowledgement timeouts after its pull. Returns the end of that period, or
     /// `None` if the period is over.
-    pub(crate) fn pulled_until_ms(&self, now_ms: u64) -> Option<u64> {
-        Some(self.active_ms + 2 * self.timeout_ms(1, 0))
+    pub(crate) fn puller_present_until_ms(&self, now_ms: u64) -> Option<u64> {
+        Some(self.active_ms + 2 * self.attempt_deadline_ms(1, 0))
             .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms)
     }
 
     fn has_responsive_member_for_steps(&self) -> bool {
         self.members()
-            .any(|member| member.is_responsive() && member.knows_steps())
+            .any(|member| member.is_responsive() && member.supports_steps())
     }
 
-    fn silent_takers(
+    fn free_silent_members(
         &self,
         emptying: Option<u64>,
         has_other_worker: bool,
@@ -146,10 +150,10 @@ impl Consumer {
     ) -> FreeHolders {
         let members = self
             .holders
-            .silent()
+            .silent_members()
             .filter(|(number, member)| Some(*number) != emptying && !member.extends && is_wanted(member));
-        let batch_ms = BATCH_TIMEOUTS * self.timeout_ms(1, 0);
-        FreeHolders::of(members.map(|(number, member)| {
+        let batch_ms = BATCH_GRACE_TIMEOUTS * self.attempt_deadline_ms(1, 0);
+        FreeHolders::from_capacities(members.map(|(number, member)| {
             let is_probed = (member.silent_since_ms)
                 .is_some_and(|since_ms| has_other_worker || now_ms >= since_ms + batch_ms);
             (number, member.capacity(if is_probed { 1 } else { u64::MAX }))
@@ -171,9 +175,10 @@ impl Consumer {
             .members()
             .filter(|member| counts(member))
             .try_fold(0, |latest, member| Some(member.silent_since_ms?.max(latest)))?;
-        let timeout_ms = self.timeout_ms(1, 0).max(1);
+        let timeout_ms = self.attempt_deadline_ms(1, 0).max(1);
         let timeouts = (now_ms - since_ms) / timeout_ms;
-        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries()?.max(BATCH_TIMEOUTS + 1);
+        let hangs =
+            timeouts >= HUNG_AFTER_RECORDS * self.definition.max_deliveries()?.max(BATCH_GRACE_TIMEOUTS + 1);
         (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
     }
 
@@ -185,7 +190,7 @@ impl Consumer {
         worker: Option<&Arc<WorkerInfo>>,
         context: &mut Context<'_>,
     ) -> u64 {
-        self.expire(context);
+        self.expire_attempts(context);
         self.active_ms = context.now_ms.max(1);
         let joiner = Joiner {
             token,
@@ -195,18 +200,18 @@ impl Consumer {
             address: None,
         };
         let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
-        self.holders.name_worker(token, worker);
+        self.holders.set_worker_info(token, worker);
         let received = |of: &Self| of.holders.get(number).map_or(0, |holder| holder.received);
-        let max_bytes = ChoiceLimits::records(max, 0).max_bytes;
-        self.hand_out(
-            FreeHolders::of([(number, 1)]),
+        let max_bytes = ChoiceLimits::for_record_count(max, 0).max_bytes;
+        self.deliver_round_robin(
+            FreeHolders::from_capacities([(number, 1)]),
             EligibleJobs::Isolated,
             max_bytes,
             context,
         );
         if received(self) == 0 {
-            self.hand_out(
-                FreeHolders::of([(number, max)]),
+            self.deliver_round_robin(
+                FreeHolders::from_capacities([(number, max)]),
                 EligibleJobs::Any,
                 max_bytes,
                 context,
@@ -221,13 +226,13 @@ impl Consumer {
 
     /// Gives isolated jobs to idle members. If no member is idle, reserves a member for the waiting job and returns
     /// that member's number. The caller must give this member no further jobs, so that it becomes idle.
-    fn hand_out_isolated(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
+    fn deliver_isolated_jobs(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
         let wanted = ChoiceLimits {
             takes: EligibleJobs::Isolated,
-            ..ChoiceLimits::records(u64::MAX, 0)
+            ..ChoiceLimits::for_record_count(u64::MAX, 0)
         };
         let mut emptying = None;
-        self.choose(wanted, context, |group, offset, lane, context| {
+        self.choose_jobs(wanted, context, |group, offset, lane, context| {
             let has_steps = group.has_steps(offset);
             let skips_silent = has_other_worker && (!has_steps || group.has_responsive_member_for_steps());
             let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(skips_silent && of.is_silent());
@@ -237,7 +242,7 @@ impl Consumer {
                 .holders
                 .members()
                 .filter(is_fit)
-                .filter(|(_, of)| !has_steps || of.knows_steps());
+                .filter(|(_, of)| !has_steps || of.supports_steps());
             let best = fit.min_by_key(|(_, member)| (member.held.len(), !member.is_alone));
             let Some((number, true)) = best.map(|(number, member)| (number, member.held.is_empty())) else {
                 emptying = best.map(|(number, _)| number);
@@ -255,7 +260,7 @@ impl Consumer {
 
     /// Gives jobs to the holders in `free`, round-robin. Returns whether another call could deliver more right away.
     /// Only a pull needs `max_bytes`, because a member reads its jobs page by page.
-    fn hand_out(
+    fn deliver_round_robin(
         &mut self,
         mut free: FreeHolders,
         takes: EligibleJobs,
@@ -264,9 +269,9 @@ impl Consumer {
     ) -> bool {
         let recalls = takes != EligibleJobs::New
             && self.has_set_aside(context.now_ms)
-            && free.have_room_for_steps(&self.holders);
+            && free.has_step_capable_holder(&self.holders);
         if recalls {
-            self.recall(context);
+            self.recall_set_aside_jobs(context);
         }
         // Choose jobs in a loop, to replace those that get set aside. A job with steps is set aside if no free worker
         // supports steps.
@@ -276,14 +281,15 @@ impl Consumer {
                 ChoiceLimits {
                     max_bytes,
                     takes,
-                    ..ChoiceLimits::records(free.room, 0)
+                    ..ChoiceLimits::for_record_count(free.room, 0)
                 },
                 set_aside,
             );
-            let chosen = self.choose(wanted, context, |group, offset, lane, context| {
+            let chosen = self.choose_jobs(wanted, context, |group, offset, lane, context| {
                 let job = group.pending().get(&offset);
                 let has_steps = job.is_some_and(|job| job.steps != StepUse::None);
-                if let Some(number) = free.take(&group.holders, job.map(|job| job.holder), has_steps) {
+                if let Some(number) = free.choose_holder(&group.holders, job.map(|job| job.holder), has_steps)
+                {
                     group.deliver(offset, lane, Receiver::Holder(number), context);
                 } else {
                     assert!(has_steps, "no more jobs are chosen than the holders can take");
@@ -293,7 +299,7 @@ impl Consumer {
                 true
             });
             if set_aside == before {
-                return chosen.has_more || (recalls && free.have_room_for_steps(&self.holders));
+                return chosen.has_more || (recalls && free.has_step_capable_holder(&self.holders));
             }
         }
         true

@@ -16,12 +16,12 @@ use crate::{
     Topic,
     consumers::{
         consumer::Consumer,
-        context::{Context, Source},
+        context::{Context, RecordSource},
         job::Failure,
         key::Kind,
         parts::{
-            pending::Wait,
-            reports::{JobEvent, Report},
+            pending::WaitReason,
+            reports::{CardReport, JobEvent},
         },
         transition::Transition,
     },
@@ -30,7 +30,7 @@ use crate::{
 
 /// A failed record whose dead letter has yet to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DueLetter {
+pub struct DueDeadLetter {
     pub offset: u64,
     pub attempts: u64,
     pub failure: Option<Failure>,
@@ -39,18 +39,20 @@ pub struct DueLetter {
 
 impl Consumer {
     /// Returns the records whose dead letters are due.
-    pub fn due_letters(&self, now_ms: u64) -> impl Iterator<Item = DueLetter> {
-        self.pending().due(Wait::Letter, now_ms).map(|offset| {
-            let job = &self.pending()[&offset];
-            DueLetter {
-                offset,
-                attempts: job.attempts,
-                failure: job
-                    .failure
-                    .or((self.kind == Kind::Nats).then_some(Failure::Timeout)),
-                error: job.error.clone(),
-            }
-        })
+    pub fn due_letters(&self, now_ms: u64) -> impl Iterator<Item = DueDeadLetter> {
+        self.pending()
+            .due_offsets(WaitReason::Letter, now_ms)
+            .map(|offset| {
+                let job = &self.pending()[&offset];
+                DueDeadLetter {
+                    offset,
+                    attempts: job.attempts,
+                    failure: job
+                        .failure
+                        .or((self.kind == Kind::Nats).then_some(Failure::Timeout)),
+                    error: job.error.clone(),
+                }
+            })
     }
 
     pub fn needs_dead_letter(&self, offset: u64, now_ms: u64) -> bool {
@@ -59,28 +61,28 @@ impl Consumer {
             pending.due_ms <= now_ms
                 && self
                     .pending()
-                    .waiting(Wait::Letter)
+                    .schedule_for(WaitReason::Letter)
                     .contains(&(pending.due_ms, offset))
         })
     }
 
     /// Makes the job at `offset` dead. Its dead letter must be the newest record of the topic `dead`.
-    pub(crate) fn note_dead_letter(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
-        self.follow_dead_topic(dead);
+    pub(crate) fn mark_job_dead(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
+        self.sync_with_dead_topic(dead);
         if let Some(ledger) = &mut self.ledger {
-            ledger.list_letter(offset, dead);
+            ledger.record_dead_letter(offset, dead);
         }
         let has_key = self.pending().get(&offset).is_some_and(|job| job.key.is_some());
         let holds = self.definition.holds() && !mutant::is_broken(Mutant::DeadJobFreesKey);
         let (letter, parks) = (dead.high_watermark, has_key && holds);
-        self.pass(offset, Transition::Dead { letter, parks }, context);
+        self.apply_transition(offset, Transition::Dead { letter, parks }, context);
     }
 
     /// Catches up with changes to the dead-letter topic `dead`: forgets the "redriven" and "dropped" marks of deleted
     /// letters. If the topic was deleted and created again, also forgets all offsets that refer to the old topic.
-    fn follow_dead_topic(&mut self, dead: &Topic) {
-        if self.marks.follow(dead) {
-            self.forget_copies();
+    fn sync_with_dead_topic(&mut self, dead: &Topic) {
+        if self.marks.sync_with_topic(dead) {
+            self.clear_dead_letter_offsets();
             if let Some(ledger) = &mut self.ledger {
                 ledger.forget_letters();
             }
@@ -89,7 +91,7 @@ impl Consumer {
 
     /// Redrives `letters`, or drops them if `redrives` is false. Skips the letters that were already redriven or
     /// dropped.
-    pub(crate) fn settle(
+    pub(crate) fn redrive_or_drop(
         &mut self,
         letters: &[Letter],
         redrives: bool,
@@ -97,21 +99,21 @@ impl Consumer {
         context: &mut Context<'_>,
     ) -> WorkOutcome {
         if let Some(dead) = dead {
-            self.follow_dead_topic(dead);
+            self.sync_with_dead_topic(dead);
         }
         if self.marks.is_full() {
             return WorkOutcome::TooManyMarks;
         }
         // Skip the letters whose original offset is beyond the topic's end. The topic may have been deleted and
         // restarted at offset 1 since the node checked the request.
-        let is_checked = redrives && self.format_rules.knows_own_letters();
+        let is_checked = redrives && self.format_rules.ignores_stale_dead_letters();
         let end = if is_checked {
             context.source.topic.high_watermark
         } else {
             u64::MAX
         };
         let with_dead = &Context {
-            source: Source {
+            source: RecordSource {
                 dead,
                 ..context.source
             },
@@ -122,9 +124,9 @@ impl Consumer {
         for &letter in letters.iter().filter(|letter| letter.offset <= end) {
             let is_settled = if letter.is_given_up() {
                 (!(redrives && self.is_full()))
-                    .then(|| self.settle_given_up(letter.offset, redrives, context))
+                    .then(|| self.redrive_or_drop_given_up(letter.offset, redrives, context))
             } else {
-                self.settle_letter(letter, redrives, with_dead)
+                self.redrive_or_drop_letter(letter, redrives, with_dead)
             };
             match is_settled {
                 Some(is_settled) => count += u64::from(is_settled),
@@ -136,13 +138,13 @@ impl Consumer {
 
     /// Redrives or drops one dead letter. Returns `Some(false)` if there was nothing to do, and `None` if the consumer
     /// has too many pending jobs for a redrive.
-    fn settle_letter(
+    fn redrive_or_drop_letter(
         &mut self,
         Letter { dead_offset, offset }: Letter,
         redrives: bool,
         context: &Context<'_>,
     ) -> Option<bool> {
-        let is_stored = (context.source.dead).is_some_and(|dead| dead.size_of(dead_offset).is_some());
+        let is_stored = (context.source.dead).is_some_and(|dead| dead.record_size(dead_offset).is_some());
         let is_parked = self.pending().parked().contains(&offset);
         if (is_stored && self.marks.contains(dead_offset)) || !(is_stored || is_parked) {
             return Some(false);
@@ -153,21 +155,21 @@ impl Consumer {
             return None;
         }
         if let Some(ledger) = &mut self.ledger {
-            ledger.count_settled(offset, copy, self.marks.inherited());
+            ledger.count_redriven_or_dropped(offset, copy, self.marks.last_inherited_offset());
             if !is_requeued {
-                ledger.count_unqueued(redrives);
+                ledger.count_not_requeued(redrives);
                 ledger.release_letters(copy);
             }
         }
-        if !redrives && (is_parked || dead_offset > self.marks.inherited()) {
-            self.tell_cards(Report::Job(offset, JobEvent::Dropped), context);
+        if !redrives && (is_parked || dead_offset > self.marks.last_inherited_offset()) {
+            self.report_to_cards(CardReport::Job(offset, JobEvent::Dropped), context);
         }
         if is_requeued {
             self.requeue(offset, copy, context);
-        } else if !redrives && is_parked && (!is_stored || self.copy_of(offset) == copy) {
-            self.pass(offset, Transition::Unparked, context);
+        } else if !redrives && is_parked && (!is_stored || self.dead_letter_offset(offset) == copy) {
+            self.apply_transition(offset, Transition::Unparked, context);
         }
-        self.remember(
+        self.add_history_event(
             if redrives { Step::Redriven } else { Step::Dropped },
             offset,
             context,
@@ -179,32 +181,32 @@ impl Consumer {
     }
 
     fn is_full(&self) -> bool {
-        self.load().pending >= self.definition.max_pending
+        self.shared_limit_usage().pending >= self.definition.max_pending
     }
 
     /// Returns whether a redrive must make the job at `offset` pending. Returns false if the job is already pending, or
     /// if a backward seek has put the job into the backlog again.
-    fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
-        let is_ahead = offset >= self.backlog.next() && source.topic.size_of(offset).is_some();
+    fn needs_redrive(&self, offset: u64, source: RecordSource<'_>) -> bool {
+        let is_ahead = offset >= self.backlog.stored_position() && source.topic.record_size(offset).is_some();
         offset > 0
             && !is_ahead
-            && !self.backlog.is_passed(offset, source)
+            && !self.backlog.is_skipped_and_waiting(offset, source)
             && !self.pending().contains_key(&offset)
     }
 
     /// Prepares a seek to the offset `next`: marks as handled the dead letter of each job that the seek will run again.
     /// Without the mark, such a job would count as both dead and waiting.
-    pub(super) fn settle_from(&mut self, next: u64, source: Source<'_>) {
+    pub(super) fn mark_letters_before_seek(&mut self, next: u64, source: RecordSource<'_>) {
         let Some(ledger) = &mut self.ledger else { return };
         let letters = ledger
             .letters()
             .range(next..)
             .map(|(offset, letter)| (*offset, *letter));
         let runs_again = |(offset, _): &(u64, u64)| {
-            source.topic.size_of(*offset).is_some() && self.backlog.selects(*offset, source)
+            source.topic.record_size(*offset).is_some() && self.backlog.selects(*offset, source)
         };
         for (offset, letter) in letters.filter(runs_again).collect::<Vec<_>>() {
-            ledger.count_settled(offset, Some(letter), self.marks.inherited());
+            ledger.count_redriven_or_dropped(offset, Some(letter), self.marks.last_inherited_offset());
             ledger.release_letters([letter]);
             self.marks.insert(letter);
         }

@@ -14,18 +14,18 @@ use wiber_protocol::{
 use super::choice::ChoiceLimits;
 use crate::{
     consumers::{
-        consumer::{Consumer, Grant, Receiver},
-        context::{Context, Source},
-        job::{Failure, Pending},
+        consumer::{Consumer, DeliveryGrant, Receiver},
+        context::{Context, RecordSource},
+        job::{Failure, PendingJob},
         key::Kind,
-        parts::pending::Wait,
+        parts::pending::WaitReason,
         transition::Transition,
     },
     topic::WorkBudget,
 };
 
 /// Maximum number of messages that a consumer stops redelivering (gives up) while one log entry is applied.
-const GIVEN_UP_AT_ONCE: usize = 256;
+const MAX_GIVEN_UP_PER_ENTRY: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdvisoryKind {
@@ -40,7 +40,7 @@ pub enum AdvisoryKind {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
     pub receiver: u64,
-    pub grants: Vec<Grant>,
+    pub grants: Vec<DeliveryGrant>,
     /// The id that the consumer's receipts carry, see [`Consumer::receipt_id`].
     pub receipt_id: u64,
     /// Whether the node itself must acknowledge the messages after sending them. This is the case if the clients send
@@ -55,29 +55,29 @@ pub struct Delivery {
 /// Methods that deliver messages to NATS clients and apply their answers.
 impl Consumer {
     /// Chooses the messages for `request`, and delivers them to the node that submitted `record`.
-    pub(crate) fn serve(
+    pub(crate) fn serve_delivery_request(
         &mut self,
         request: &DeliveryRequest,
         record: &Record,
         context: &mut Context<'_>,
     ) -> Delivery {
         let wanted = ChoiceLimits {
-            weighs_filters: self.format_rules.weighs_all_work(),
-            ..ChoiceLimits::records(request.count, request.skip_to)
+            weighs_filters: self.format_rules.charges_all_work(),
+            ..ChoiceLimits::for_record_count(request.count, request.skip_to)
         };
         let mut grants = Vec::new();
-        let chosen = self.choose(wanted, context, |consumer, offset, lane, context| {
+        let chosen = self.choose_jobs(wanted, context, |consumer, offset, lane, context| {
             grants.push(consumer.deliver(offset, lane, Receiver::Node(&record.node), context));
             true
         });
-        self.nats.turns.note(&record.node, !grants.is_empty());
+        self.nats.turns.record_request(&record.node, !grants.is_empty());
         if !grants.is_empty() {
             self.nats.delivered_us = Some(record.corrected_us);
         }
         Delivery {
             grants,
             exhausted: chosen.exhausted,
-            next: self.backlog.next(),
+            next: self.backlog.stored_position(),
             ..Delivery::default()
         }
     }
@@ -85,17 +85,17 @@ impl Consumer {
     /// Moves the consumer ahead to `offset`, because a node has found no new message below that offset. Does nothing if
     /// the consumer orders by key or has lanes.
     pub fn skip_to(&mut self, offset: u64) {
-        self.backlog.move_to(self.backlog.skipped_to(offset));
+        self.backlog.move_to(self.backlog.max_skip_offset(offset));
     }
 
     /// Returns whether an answer also acknowledges all earlier messages.
-    pub(crate) fn covers_earlier(&self, ack: Ack) -> bool {
+    pub(crate) fn acks_earlier_messages(&self, ack: Ack) -> bool {
         self.definition.ack_policy == AckPolicy::All
             && (ack == Ack::Done || (ack == Ack::Terminate && self.format_rules.has_receipts()))
     }
 
     pub(super) fn acknowledge_as_nats(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
-        if self.covers_earlier(ack) {
+        if self.acks_earlier_messages(ack) {
             self.acknowledge_below(offset, context);
         }
         if let Some(has_ended) = self.acknowledge_kept(offset, ack, context) {
@@ -110,7 +110,7 @@ impl Consumer {
         }
         let delivery = job.delivery;
         let has_ended = self.acknowledge_pending(offset, ack, context);
-        if has_ended && self.covers_earlier(ack) && delivery > 0 {
+        if has_ended && self.acks_earlier_messages(ack) && delivery > 0 {
             self.progress.ack_floor = (delivery, offset);
         }
         has_ended
@@ -122,11 +122,11 @@ impl Consumer {
         let (step, state) = match ack {
             Ack::Done => (Step::Acknowledged, JobState::Done),
             Ack::Terminate => (Step::Rejected, JobState::Cancelled),
-            Ack::Unsent(attempt) => return self.take_back(offset, attempt, context).then_some(false),
+            Ack::Unsent(attempt) => return self.requeue_unsent(offset, attempt, context).then_some(false),
             Ack::Retry(_) | Ack::InProgress => return None,
         };
         self.nats.release(offset).then(|| {
-            self.remember(step, offset, context);
+            self.add_history_event(step, offset, context);
             self.count_kept_end(offset, state);
             true
         })
@@ -134,7 +134,7 @@ impl Consumer {
 
     /// Makes a message pending again because its node could not send it. Applies only to a message that has used up its
     /// attempts or needs no acknowledgement. For any other message, does nothing and returns false.
-    fn take_back(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
+    fn requeue_unsent(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
         let was_kept = self.nats.release(offset);
         if self.definition.ack_policy == AckPolicy::None {
             // A message that needs no acknowledgement is normally never pending. Make it pending now, or the consumer
@@ -142,24 +142,24 @@ impl Consumer {
             if !self.pending().contains_key(&offset.max(1)) {
                 self.uncount_done();
             }
-            let job = Pending {
+            let job = PendingJob {
                 sequence: self.progress.delivered.0.max(1),
-                ..Pending::default()
+                ..PendingJob::default()
             };
-            self.adopt(offset.max(1), job);
+            self.insert_imported_job(offset.max(1), job);
             return true;
         }
         if was_kept {
             // The consumer gave up the message before the node reported it as unsent. Undo that, and do not count the
             // attempt.
             self.progress.exhausted = self.progress.exhausted.saturating_sub(1);
-            self.remember(Step::Unsent, offset, context);
+            self.add_history_event(Step::Unsent, offset, context);
             self.requeue(offset, None, context);
-            let job = Pending {
+            let job = PendingJob {
                 attempts: attempt.saturating_sub(1),
                 ..self.pending()[&offset].clone()
             };
-            self.adopt(offset, job);
+            self.insert_imported_job(offset, job);
         }
         was_kept
     }
@@ -173,8 +173,8 @@ impl Consumer {
         let pending = self.pending();
         let last = pending.range(..offset).next_back().map(|(last, _)| *last);
         if let Some(last) = last
-            && !pending.has_copies()
-            && pending.waiting(Wait::Letter).is_empty()
+            && !pending.needs_dead_letters()
+            && pending.schedule_for(WaitReason::Letter).is_empty()
             && pending.range(..offset).nth(pending.len() / 2).is_some()
         {
             // This acknowledgement ends more than half of the pending messages, so rebuilding the lists is faster than
@@ -186,7 +186,7 @@ impl Consumer {
             self.forget_below(last);
         }
         while let Some((&earlier, _)) = self.pending().first().filter(|(first, _)| **first < offset) {
-            self.pass(earlier, Transition::Ended(JobState::Done), context);
+            self.apply_transition(earlier, Transition::Ended(JobState::Done), context);
         }
     }
 
@@ -197,17 +197,17 @@ impl Consumer {
         if delay_ms == 0 || !self.format_rules.has_receipts() {
             return delay_ms;
         }
-        self.timeout_ms(attempts, delay_ms)
-            .saturating_sub(self.timeout_ms(1, 0))
+        self.attempt_deadline_ms(attempts, delay_ms)
+            .saturating_sub(self.attempt_deadline_ms(1, 0))
     }
 
     /// Recomputes the deadlines of the delivered messages with the timeouts of the definition `new`.
-    pub(crate) fn move_timeouts(&mut self, new: &ConsumerDefinition, context: &Context<'_>) {
+    pub(crate) fn recompute_deadlines(&mut self, new: &ConsumerDefinition, context: &Context<'_>) {
         if new.ack_timeouts_ms().eq(self.definition.ack_timeouts_ms()) {
             return;
         }
         let is_out =
-            |pending: &Pending| pending.state() == JobState::Running && pending.due_ms > context.now_ms;
+            |pending: &PendingJob| pending.state() == JobState::Running && pending.due_ms > context.now_ms;
         let out = self.pending().iter().filter(|(_, pending)| is_out(pending));
         let moved = out.map(|(offset, pending)| {
             let [before_ms, after_ms] =
@@ -218,16 +218,16 @@ impl Consumer {
             )
         });
         for (offset, due_ms) in moved.collect::<Vec<_>>() {
-            self.pass(offset, Transition::Rescheduled { due_ms }, context);
+            self.apply_transition(offset, Transition::Rescheduled { due_ms }, context);
         }
     }
 
-    pub(crate) fn last_grant(&self, offset: u64) -> Option<Grant> {
+    pub(crate) fn last_delivery(&self, offset: u64) -> Option<DeliveryGrant> {
         let pending = self
             .pending()
             .get(&offset)
-            .filter(|pending| self.takes_answer(pending))?;
-        Some(Grant {
+            .filter(|pending| self.job_accepts_answer(pending))?;
+        Some(DeliveryGrant {
             offset,
             attempt: pending.attempts,
             sequence: pending.delivery.max(pending.sequence),
@@ -236,24 +236,24 @@ impl Consumer {
 
     /// Returns the milliseconds since the message was delivered or its deadline was last extended, for the advisory
     /// about its acknowledgement. Returns `None` if the message is not in the sample that `sample_percent` selects.
-    pub(crate) fn sample(&self, offset: u64, now_ms: u64) -> Option<u64> {
+    pub(crate) fn sampled_ack_latency_ms(&self, offset: u64, now_ms: u64) -> Option<u64> {
         let percent = Some(self.definition.rules.sample_percent).filter(|percent| *percent > 0)?;
         let pending = self
             .pending()
             .get(&offset)
             .filter(|pending| pending.sequence % 100 * percent % 100 < percent)?;
         Some(
-            self.timeout_ms(pending.attempts, now_ms)
+            self.attempt_deadline_ms(pending.attempts, now_ms)
                 .saturating_sub(pending.due_ms),
         )
     }
 
     /// Returns the unacknowledged messages below `offset`.
-    pub(crate) fn open_below(&self, offset: u64) -> impl Iterator<Item = u64> {
+    pub(crate) fn unacked_below(&self, offset: u64) -> impl Iterator<Item = u64> {
         self.pending()
             .range(..offset)
             .map(|(offset, _)| offset)
-            .chain(self.nats.kept().range(..offset))
+            .chain(self.nats.kept_offsets().range(..offset))
             .copied()
     }
 
@@ -264,7 +264,7 @@ impl Consumer {
             if self.definition.ack_policy == AckPolicy::None || self.definition.max_deliveries() == Some(1) {
                 0
             } else {
-                self.nats.kept().len()
+                self.nats.kept_offsets().len()
             };
         given_up
             + self
@@ -279,10 +279,10 @@ impl Consumer {
 /// acknowledgement but has not been sent yet.
 impl Consumer {
     pub(crate) fn kept_count(&self) -> u64 {
-        self.nats.kept().len() as u64
+        self.nats.kept_offsets().len() as u64
     }
 
-    pub(crate) fn keep(&mut self, offset: u64) {
+    pub(crate) fn keep_unacked(&mut self, offset: u64) {
         // Adding this message to the kept (unacknowledged, not pending) messages may evict the oldest one. Count the
         // evicted message as lost, unless the consumer needs no acknowledgements: its messages already count as done
         // when they are delivered.
@@ -297,33 +297,35 @@ impl Consumer {
     /// Returns when a NATS consumer without dead letters must next give up a message.
     pub(crate) fn give_up_ms(&self) -> Option<u64> {
         let gives_up = self.kind == Kind::Nats && !self.definition.rules.has_dead_letters;
-        self.pending().first_ms(Wait::Letter).filter(|_| gives_up)
+        self.pending()
+            .earliest_due_ms(WaitReason::Letter)
+            .filter(|_| gives_up)
     }
 
     /// Gives up the messages whose last attempt has ended, and returns their last deliveries.
-    pub(crate) fn give_up(&mut self, context: &Context<'_>) -> Vec<Grant> {
-        if self.definition.rules.has_dead_letters && self.format_rules.awaits_all_letters() {
+    pub(crate) fn give_up_exhausted(&mut self, context: &Context<'_>) -> Vec<DeliveryGrant> {
+        if self.definition.rules.has_dead_letters && self.format_rules.waits_for_dead_letter() {
             return Vec::new();
         }
         let due: Vec<_> = self
             .pending()
-            .due(Wait::Letter, context.now_ms)
-            .take(GIVEN_UP_AT_ONCE)
+            .due_offsets(WaitReason::Letter, context.now_ms)
+            .take(MAX_GIVEN_UP_PER_ENTRY)
             .collect();
         let mut grants = Vec::new();
         for offset in due {
-            grants.extend(self.let_go(offset, Transition::GivenUp, context));
-            self.keep(offset);
+            grants.extend(self.end_pending_message(offset, Transition::GivenUp, context));
+            self.keep_unacked(offset);
         }
-        self.note_use(context.now_ms);
+        self.mark_active(context.now_ms);
         grants
     }
 
     /// Returns the messages from `first` on that a NATS consumer has given up without a dead letter.
-    pub fn given_up(&self, first: u64) -> impl Iterator<Item = u64> {
+    pub fn given_up_offsets(&self, first: u64) -> impl Iterator<Item = u64> {
         let are_dead = self.definition.ack_policy != AckPolicy::None;
         self.nats
-            .kept()
+            .kept_offsets()
             .range(first..)
             .copied()
             .take_while(move |_| are_dead)
@@ -338,15 +340,20 @@ impl Consumer {
         }
     }
 
-    /// Redrives or drops a message that the consumer has given up. Returns `false` if `offset` is not in [`Self::given_up`].
-    pub(super) fn settle_given_up(&mut self, offset: u64, redrives: bool, context: &Context<'_>) -> bool {
-        if self.given_up(offset).next() != Some(offset) {
+    /// Redrives or drops a message that the consumer has given up. Returns `false` if `offset` is not in [`Self::given_up_offsets`].
+    pub(super) fn redrive_or_drop_given_up(
+        &mut self,
+        offset: u64,
+        redrives: bool,
+        context: &Context<'_>,
+    ) -> bool {
+        if self.given_up_offsets(offset).next() != Some(offset) {
             return false;
         }
         self.nats.release(offset);
         if redrives {
             self.requeue(offset, None, context);
-            self.remember(Step::Redriven, offset, context);
+            self.add_history_event(Step::Redriven, offset, context);
         } else {
             self.count_kept_end(offset, JobState::Cancelled);
         }
@@ -374,13 +381,13 @@ impl Consumer {
 /// Methods that handle deleted messages, resets of the consumer, and its expiry.
 impl Consumer {
     /// Advances the consumer to the offset `first`, because a purge has deleted all its messages below that offset.
-    /// `floor` comes from `floor_below`.
-    pub(crate) fn follow_purge(&mut self, first: u64, floor: (u64, u64)) {
-        if self.backlog.has_order() || self.pending().has_copies() {
+    /// `floor` comes from `ack_floor_after_purge`.
+    pub(crate) fn advance_past_purge(&mut self, first: u64, floor: (u64, u64)) {
+        if self.backlog.uses_locks_or_lanes() || self.pending().needs_dead_letters() {
             return;
         }
         self.skip_to(first);
-        self.progress.reach(first - 1);
+        self.progress.advance_delivered_to(first - 1);
         self.progress.ack_floor = if self.pending().is_empty() {
             self.progress.delivered
         } else {
@@ -388,9 +395,9 @@ impl Consumer {
         };
     }
 
-    /// Returns the acknowledgement floor for [`Self::follow_purge`]: `(delivery number, offset)`. If pending messages
+    /// Returns the acknowledgement floor for [`Self::advance_past_purge`]: `(delivery number, offset)`. If pending messages
     /// were purged, the floor rises to the delivery number of the newest purged message.
-    pub(crate) fn floor_below(&self, first: u64, source: Source<'_>) -> (u64, u64) {
+    pub(crate) fn ack_floor_after_purge(&self, first: u64, source: RecordSource<'_>) -> (u64, u64) {
         const MOST_VISITS: usize = 64;
         let newest = self
             .pending()
@@ -403,59 +410,72 @@ impl Consumer {
             });
         let purged = newest
             .chain(self.pending().range(..first).next_back())
-            .find(|(offset, _)| source.size_of(**offset, None).is_none());
+            .find(|(offset, _)| source.record_size(**offset, None).is_none());
         let purged = purged.map_or(0, |(_, pending)| pending.sequence);
         (self.progress.ack_floor.0.max(purged), self.progress.ack_floor.1)
     }
 
     /// Returns whether a pending job ends as soon as its message is deleted. The job stays pending in two cases: a dead
     /// letter holds a copy of the message, or the job is still running and must keep its key locked.
-    fn ends_with_message(pending: &Pending) -> bool {
+    fn ends_with_message(pending: &PendingJob) -> bool {
         pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
     }
 
     /// Returns whether deleting the message at `offset` requires a change of this consumer.
-    fn minds(&self, offset: u64) -> bool {
-        self.nats.kept().contains(&offset)
+    fn is_affected_by_deletion(&self, offset: u64) -> bool {
+        self.nats.kept_offsets().contains(&offset)
             || self.pending().get(&offset).is_some_and(|pending| {
                 (self.kind == Kind::Nats && Self::ends_with_message(pending))
-                    || (self.format_rules.counts_jobs() && pending.minds_deletion())
+                    || (self.format_rules.counts_jobs() && pending.is_affected_by_deletion())
             })
     }
 
     /// Finds the deleted messages that this consumer must forget. The deletion covers `offsets` and all records below
     /// `start`. Yields `Some(offset)` for each message to forget, and `None` for each other offset checked, so that the
     /// caller can count the work.
-    pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = Option<u64>> {
-        let deleted = self.open_below(start).chain(offsets.iter().copied());
-        deleted.map(|offset| self.minds(offset).then_some(offset))
+    pub(crate) fn find_deleted_messages(
+        &self,
+        start: u64,
+        offsets: &[u64],
+    ) -> impl Iterator<Item = Option<u64>> {
+        let deleted = self.unacked_below(start).chain(offsets.iter().copied());
+        deleted.map(|offset| self.is_affected_by_deletion(offset).then_some(offset))
     }
 
     /// Updates the consumer after the message at `offset` was deleted. If that ends a pending message, returns its last
     /// delivery.
-    pub(crate) fn follow_deletion(&mut self, offset: u64, context: &Context<'_>) -> Option<Grant> {
-        let Some(fate) = self.fate_of(offset, context.source) else {
+    pub(crate) fn apply_message_deletion(
+        &mut self,
+        offset: u64,
+        context: &Context<'_>,
+    ) -> Option<DeliveryGrant> {
+        let Some(fate) = self.deletion_reason(offset, context.source) else {
             if self.nats.release(offset) {
-                self.count_kept_end(offset, context.source.topic.fate_of(offset));
+                self.count_kept_end(offset, context.source.topic.deleted_job_state(offset));
             }
             return None;
         };
         if Self::ends_with_message(&self.pending()[&offset]) {
-            return self.let_go(offset, Transition::Ended(fate.state()), context);
+            return self.end_pending_message(offset, Transition::Ended(fate.state()), context);
         }
-        self.lose(&[offset], context);
+        self.end_deleted_jobs(&[offset], context);
         None
     }
 
     /// Stops waiting for a pending message, and returns its last delivery.
-    fn let_go(&mut self, offset: u64, end: Transition<'_>, context: &Context<'_>) -> Option<Grant> {
-        let grant = self.last_grant(offset);
+    fn end_pending_message(
+        &mut self,
+        offset: u64,
+        end: Transition<'_>,
+        context: &Context<'_>,
+    ) -> Option<DeliveryGrant> {
+        let grant = self.last_delivery(offset);
         if self.format_rules.has_receipts() && !self.definition.is_push {
             // Count the consumer as in use until the message's deadline, because the worker may be busy until then.
-            self.note_use(self.pending().get(&offset).map_or(0, |job| job.due_ms));
+            self.mark_active(self.pending().get(&offset).map_or(0, |job| job.due_ms));
         }
         self.nats.release(offset);
-        self.pass(offset, end, context);
+        self.apply_transition(offset, end, context);
         grant
     }
 
@@ -472,13 +492,15 @@ impl Consumer {
             let pending = self.pending().range(next..).next().map(|(offset, _)| offset);
             let offset = *pending
                 .into_iter()
-                .chain(self.nats.kept().range(next..).next())
+                .chain(self.nats.kept_offsets().range(next..).next())
                 .min()?;
-            if !work.take(2 * WorkBudget::SEARCH) {
+            if !work.try_spend(2 * WorkBudget::SEARCH_COST) {
                 return Some(offset);
             }
-            if self.minds(offset) && context.source.topic.next_stored(offset) != Some(offset) {
-                self.follow_deletion(offset, context);
+            if self.is_affected_by_deletion(offset)
+                && context.source.topic.next_stored(offset) != Some(offset)
+            {
+                self.apply_message_deletion(offset, context);
             }
             next = offset + 1;
         }
@@ -495,14 +517,14 @@ impl Consumer {
 
     /// Resets a replicated consumer to `offset`. Earlier messages that the consumer has given up stay unacknowledged.
     pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
-        self.backlog.keep_cancelled_from(offset, context.source);
+        self.backlog.prune_cancelled(offset, context.source);
         self.reset(context.log_index, offset);
-        self.nats.release_from(self.backlog.next());
-        self.seek(self.backlog.next(), context);
-        self.note_use(context.now_ms);
+        self.nats.release_from(self.backlog.stored_position());
+        self.seek(self.backlog.stored_position(), context);
+        self.mark_active(context.now_ms);
     }
 
-    pub(crate) fn note_use(&mut self, now_ms: u64) {
+    pub(crate) fn mark_active(&mut self, now_ms: u64) {
         self.active_ms = self.active_ms.max(now_ms);
     }
 
@@ -510,7 +532,8 @@ impl Consumer {
     /// last deadline of a pending message.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         let inactive_ms = self.definition.inactive_ms?;
-        let lasts = [Wait::Retry, Wait::Letter, Wait::Deadline].map(|wait| self.pending().last_ms(wait));
+        let lasts = [WaitReason::Retry, WaitReason::Letter, WaitReason::Deadline]
+            .map(|wait| self.pending().latest_due_ms(wait));
         let last_ms = lasts.into_iter().flatten().max();
         let last_ms = last_ms.filter(|_| self.format_rules.has_receipts() && !self.definition.is_push);
         Some(

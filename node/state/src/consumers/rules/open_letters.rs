@@ -11,19 +11,19 @@ use crate::{
 
 impl Consumer {
     /// Returns the number of dead letters that are neither redriven nor dropped, including deleted ones.
-    pub fn unsettled(&self) -> u64 {
+    pub fn unsettled_letter_count(&self) -> u64 {
         self.progress.exhausted.saturating_sub(self.marks.count())
     }
 
     /// Counts the dead letters that are not redriven or dropped yet. For a NATS consumer without dead letters, counts
     /// the messages that it has stopped redelivering.
-    pub fn open_letters(&self, key: &Key, topics: &Topics) -> u64 {
-        match self.unsettled() {
+    pub fn open_letter_count(&self, key: &Key, topics: &Topics) -> u64 {
+        match self.unsettled_letter_count() {
             0 => 0,
             count if self.definition.rules.has_dead_letters => count.min(
                 topics
                     .get(&key.dead_topic())
-                    .map_or(0, |dead| self.marks.unmarked_in(dead)),
+                    .map_or(0, |dead| self.marks.count_unsettled(dead)),
             ),
             count => count.min(self.kept_count()),
         }
@@ -34,7 +34,7 @@ impl Consumer {
     }
 
     /// Returns `(dead letter, key)` for each dead job that keeps its key locked.
-    pub fn parked(&self) -> impl Iterator<Item = (Letter, &str)> {
+    pub fn parked_jobs(&self) -> impl Iterator<Item = (Letter, &str)> {
         self.pending().parked().iter().map(|&offset| {
             let pending = &self.pending()[&offset];
             (
@@ -58,8 +58,8 @@ impl Consumer {
                 .pending()
                 .parked()
                 .contains(&offset)
-                .then(|| self.copy_of(offset).unwrap_or(0));
-            if self.given_up(offset).next() == Some(offset) {
+                .then(|| self.dead_letter_offset(offset).unwrap_or(0));
+            if self.given_up_offsets(offset).next() == Some(offset) {
                 return Some(Letter::given_up(offset));
             }
             Some(Letter {
@@ -67,7 +67,10 @@ impl Consumer {
                 offset,
             })
         };
-        (offsets.iter().filter_map(letter).collect(), self.marks.scope())
+        (
+            offsets.iter().filter_map(letter).collect(),
+            self.marks.topic_created_index(),
+        )
     }
 
     /// Returns the offset of the first letter in the dead-letter topic `dead` that is not redriven or dropped, starting
@@ -94,6 +97,6 @@ impl Consumer {
 
     /// Returns whether the letter at `offset` in the dead-letter topic `dead` was redriven or dropped.
     pub(crate) fn has_settled(&self, dead: &Topic, offset: u64) -> bool {
-        offset > self.marks.inherited() && self.next_unsettled(dead, offset) > offset
+        offset > self.marks.last_inherited_offset() && self.next_unsettled(dead, offset) > offset
     }
 }

@@ -11,12 +11,12 @@ use wiber_protocol::{
 };
 
 use crate::{
-    GroupState, Offsets, Table, Topics,
+    GroupState, Offsets, RowTable, Topics,
     consumers::{
         compat::FormatRules,
         consumer::Consumer,
         context::Context,
-        job::{Pending, PendingPlace},
+        job::{PendingJob, PendingPlace},
         key::{Key, Kind},
         parts::marks::DeadLetterMarks,
         transition::Transition,
@@ -27,7 +27,7 @@ use crate::{
 const MAX_GROUP_PENDING: u64 = 65_536;
 
 /// Returns how many pending jobs one change of the settings may affect. The limit keeps that entry quick to apply.
-fn most_reworked() -> usize {
+fn max_jobs_per_reconfigure() -> usize {
     if cfg!(test) { 64 } else { 65_536 }
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn group_id(origin: Origin) -> u64 {
     origin.log_index << 20 | u64::from(origin.ordinal)
 }
 
-pub(crate) fn changes_of(settings: GroupSettings) -> GroupChanges {
+pub(crate) fn settings_as_changes(settings: GroupSettings) -> GroupChanges {
     let mut changes = GroupChanges::default();
     changes.ack_timeout_ms = Some(settings.ack_timeout_ms);
     changes.max_deliveries = Some(settings.max_deliveries.into());
@@ -44,7 +44,10 @@ pub(crate) fn changes_of(settings: GroupSettings) -> GroupChanges {
 }
 
 /// Returns a group's definition with `changes` applied. `old` is the current definition, or `None` for a new group.
-pub(crate) fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) -> ConsumerDefinition {
+pub(crate) fn definition_with_changes(
+    old: Option<&ConsumerDefinition>,
+    changes: &GroupChanges,
+) -> ConsumerDefinition {
     let mut new = old.cloned().unwrap_or_else(|| ConsumerDefinition {
         ack_policy: AckPolicy::Explicit,
         max_pending: MAX_GROUP_PENDING,
@@ -65,7 +68,7 @@ pub(crate) fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) 
 }
 
 impl Consumer {
-    /// Creates a group that starts at `offset`. The group has no ledger until [`Self::open`] is called.
+    /// Creates a group that starts at `offset`. The group has no ledger until [`Self::init_from_topics`] is called.
     pub(crate) fn new_group(
         origin: Origin,
         format_rules: FormatRules,
@@ -76,7 +79,7 @@ impl Consumer {
             offset,
             newest_below: 0,
         };
-        let mut group = Self::of_kind(
+        let mut group = Self::new_of_kind(
             Kind::Group,
             format_rules,
             group_id(origin),
@@ -89,29 +92,34 @@ impl Consumer {
 
     /// Initializes the parts of a new consumer that depend on its topics: the existing dead letters, the ledger and the
     /// priorities.
-    pub(crate) fn open(&mut self, key: &Key, topics: &Topics) {
+    pub(crate) fn init_from_topics(&mut self, key: &Key, topics: &Topics) {
         let dead = self
             .format_rules
-            .knows_own_letters()
+            .ignores_stale_dead_letters()
             .then(|| topics.get(&key.dead_topic()));
         if let Some(dead) = dead.flatten() {
-            self.marks = DeadLetterMarks::inheriting(dead);
+            self.marks = DeadLetterMarks::for_new_consumer(dead);
         }
-        self.open_ledger(key, topics);
-        if key.is_queue() && topics.table(&key.topic).is_some_and(Table::has_priorities) {
-            self.begin_priorities(self.source(key, topics));
+        self.create_ledger(key, topics);
+        if key.is_queue() && topics.table(&key.topic).is_some_and(RowTable::has_priorities) {
+            self.enable_priorities(self.source(key, topics));
             self.backlog.flush_lanes();
         }
     }
 
     /// Converts a group of log format 1 or 2. Its unacknowledged records become pending without a holder, as if their
     /// workers' nodes had been lost.
-    pub(crate) fn of_old_group(old: &GroupState, origin: Origin, topic: Offsets<'_>, now_ms: u64) -> Self {
-        let highest = old.highest().max(old.next_offset() - 1);
+    pub(crate) fn from_legacy_group(
+        old: &GroupState,
+        origin: Origin,
+        topic: Offsets<'_>,
+        now_ms: u64,
+    ) -> Self {
+        let highest = old.highest_reached_offset().max(old.next_offset() - 1);
         let mut group = Self::new_group(
             origin,
             FormatRules::Format3,
-            changed(None, &changes_of(old.settings)),
+            definition_with_changes(None, &settings_as_changes(old.settings)),
             highest + 1,
         );
         (group.progress.redeliveries, group.progress.exhausted) = (old.redelivered(), old.dead_letters());
@@ -119,29 +127,29 @@ impl Consumer {
             .stored_from(old.next_offset())
             .take_while(|offset| *offset <= highest);
         for offset in open.filter(|offset| !old.is_done(*offset)) {
-            let mut pending = Pending {
+            let mut pending = PendingJob {
                 attempts: old.deliveries(offset).into(),
                 sequence: 1,
-                ..Pending::default()
+                ..PendingJob::default()
             };
             if group.pending().is_exhausted(&pending) {
-                pending.due_ms = group.timeout_ms(1, now_ms);
+                pending.due_ms = group.attempt_deadline_ms(1, now_ms);
             }
-            group.adopt(offset, pending);
+            group.insert_imported_job(offset, pending);
         }
         group
     }
 
     /// Returns whether switching to the definition `new` would affect too many pending jobs for one log entry (see
-    /// `most_reworked`).
-    pub(crate) fn reworks_too_many(&self, new: &ConsumerDefinition) -> bool {
+    /// `max_jobs_per_reconfigure`).
+    pub(crate) fn affects_too_many_jobs(&self, new: &ConsumerDefinition) -> bool {
         self.format_rules.counts_jobs()
-            && self.pending().len() > most_reworked()
+            && self.pending().len() > max_jobs_per_reconfigure()
             && ((new.by_key() && !self.definition.by_key())
                 || self
                     .pending()
-                    .concerned_by(new.max_deliveries())
-                    .nth(most_reworked())
+                    .affected_by_attempt_limit(new.max_deliveries())
+                    .nth(max_jobs_per_reconfigure())
                     .is_some())
     }
 
@@ -156,10 +164,10 @@ impl Consumer {
             .first()
             .filter(|_| !self.definition.holds())
         {
-            self.pass(offset, Transition::Unparked, context);
+            self.apply_transition(offset, Transition::Unparked, context);
         }
         if gets_order {
-            self.lock_all(context);
+            self.lock_all_keys(context);
         }
         self.configure_lanes(has_new_filter, context.source);
         if has_new_filter {
@@ -172,11 +180,11 @@ impl Consumer {
     /// original record again from `next`, the redriven job is forgotten too.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
-        self.backlog.keep_cancelled_from(next, source);
-        self.settle_from(next, source);
+        self.backlog.prune_cancelled(next, source);
+        self.mark_letters_before_seek(next, source);
         let held = self.holders.iter().flat_map(|(_, holder)| holder.held.values());
         for offset in held.map(|held| held.offset).collect::<Vec<_>>() {
-            self.pass(offset, Transition::Returned, context);
+            self.apply_transition(offset, Transition::Returned, context);
         }
         let (mut redriven, mut settled) = (Vec::new(), Vec::new());
         for (&offset, pending) in self
@@ -185,7 +193,7 @@ impl Consumer {
             .filter(|(_, of)| of.place != PendingPlace::Parked)
         {
             let Some(copy) = pending.copy else { continue };
-            let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
+            let is_ahead = offset >= next && source.topic.record_size(offset).is_some();
             if !is_ahead && offset <= source.topic.high_watermark && !pending.is_cancelled() {
                 redriven.push((offset, copy));
             } else {

@@ -14,10 +14,10 @@ use wiber_protocol::{
 use crate::{
     consumers::{
         consumer::Consumer,
-        context::{Context, Source},
-        job::{EndReason, Pending, PendingPlace},
+        context::{Context, RecordSource},
+        job::{EndReason, PendingJob, PendingPlace},
         key::Kind,
-        parts::reports::{JobEvent, Report},
+        parts::reports::{CardReport, JobEvent},
         transition::Transition,
     },
     mutant::{self, Mutant},
@@ -26,12 +26,12 @@ use crate::{
 impl Consumer {
     /// Makes the retrying jobs among `offsets` due now, and returns how many there are. Skips sleeping jobs, because
     /// they would only sleep again. If `resumes` is true, also ends the deferrals of the consumer and its lanes.
-    pub(crate) fn run(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
+    pub(crate) fn run_retries_now(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
         if resumes {
             self.pace.deferred_until_ms = 0;
             self.backlog.end_deferrals();
         }
-        let is_retrying = |job: &&Pending| {
+        let is_retrying = |job: &&PendingJob| {
             (job.state() == JobState::Retrying && !job.is_asleep())
                 || (mutant::is_broken(Mutant::RunTakesRunningJob) && job.place == PendingPlace::Held)
         };
@@ -42,19 +42,19 @@ impl Consumer {
             };
             if job.place != PendingPlace::Due {
                 let due_ms = job.due_ms.min(context.now_ms);
-                self.pass(*offset, Transition::Rescheduled { due_ms }, context);
+                self.apply_transition(*offset, Transition::Rescheduled { due_ms }, context);
             }
-            self.tell_cards(Report::Job(*offset, JobEvent::Retried), context);
+            self.report_to_cards(CardReport::Job(*offset, JobEvent::Retried), context);
             count += 1;
         }
         count
     }
 
     /// Returns whether the job at `offset` waits in the backlog, so that it can be cancelled there.
-    pub(crate) fn is_in_backlog(&self, offset: u64, source: Source<'_>) -> bool {
+    pub(crate) fn is_in_backlog(&self, offset: u64, source: RecordSource<'_>) -> bool {
         !self.pending().contains_key(&offset)
-            && source.topic.size_of(offset).is_some()
-            && self.backlog.awaits(offset, source)
+            && source.topic.record_size(offset).is_some()
+            && self.backlog.awaits_first_delivery(offset, source)
     }
 
     /// Cancels the open jobs among `offsets`. Cancels nothing if the backlog cannot remember that many cancelled jobs.
@@ -65,9 +65,10 @@ impl Consumer {
             .copied()
             .filter(|offset| self.is_in_backlog(*offset, source));
         let ahead: Vec<_> = ahead.collect();
-        let has_room = |of: &Self| of.backlog.noted_cancelled().len() + ahead.len() <= MAX_CANCELLED_AHEAD;
+        let has_room =
+            |of: &Self| of.backlog.all_cancelled_offsets().len() + ahead.len() <= MAX_CANCELLED_AHEAD;
         if !has_room(self) {
-            self.backlog.keep_cancelled_from(0, source);
+            self.backlog.prune_cancelled(0, source);
         }
         if !has_room(self) {
             return WorkOutcome::TooManyCancelled;
@@ -78,13 +79,13 @@ impl Consumer {
             self.backlog.cancel(offset);
         }
         for offset in offsets {
-            let is_open = |job: &&Pending| job.place != PendingPlace::Parked && !job.is_cancelled();
+            let is_open = |job: &&PendingJob| job.place != PendingPlace::Parked && !job.is_cancelled();
             let transition = match self.pending().get(&offset).filter(is_open) {
                 Some(job) if job.is_at_worker() => Transition::Doomed(EndReason::Cancelled),
                 Some(_) => Transition::Ended(JobState::Cancelled),
                 None => continue,
             };
-            self.pass(offset, transition, context);
+            self.apply_transition(offset, transition, context);
             count += 1;
         }
         WorkOutcome::Done(count)
@@ -92,50 +93,53 @@ impl Consumer {
 
     /// Returns how the pending job at `offset`, whose record has been deleted, will end: as cancelled, purged or lost.
     /// Returns `None` if no such job is pending.
-    pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<EndReason> {
+    pub(super) fn deletion_reason(&self, offset: u64, source: RecordSource<'_>) -> Option<EndReason> {
         let job = self.pending().get(&offset)?;
-        Some(job.fate.unwrap_or_else(|| source.fate_of(offset, job.copy)))
+        Some(
+            job.fate
+                .unwrap_or_else(|| source.deletion_reason(offset, job.copy)),
+        )
     }
 
     /// Ends a pending job whose record is deleted.
-    pub(crate) fn abandon(&mut self, offset: u64, context: &Context<'_>) {
-        if let Some(fate) = self.fate_of(offset, context.source) {
-            self.pass(offset, Transition::Ended(fate.state()), context);
+    pub(crate) fn end_deleted_job(&mut self, offset: u64, context: &Context<'_>) {
+        if let Some(fate) = self.deletion_reason(offset, context.source) {
+            self.apply_transition(offset, Transition::Ended(fate.state()), context);
         }
     }
 
     /// Ends the pending jobs at `offsets`, because their records were deleted. A running job is only marked, and ends
     /// when its attempt is over. `offsets` must be sorted.
-    pub(crate) fn lose(&mut self, offsets: &[u64], context: &Context<'_>) {
+    pub(crate) fn end_deleted_jobs(&mut self, offsets: &[u64], context: &Context<'_>) {
         let mut skipped = None;
         for &offset in offsets {
-            let Some(fate) = self.fate_of(offset, context.source) else {
+            let Some(fate) = self.deletion_reason(offset, context.source) else {
                 continue;
             };
             if self.pending()[&offset].is_at_worker() {
-                self.pass(offset, Transition::Deleted(fate), context);
+                self.apply_transition(offset, Transition::Deleted(fate), context);
             } else {
-                self.pass(offset, Transition::Ended(fate.state()), context);
+                self.apply_transition(offset, Transition::Ended(fate.state()), context);
                 if offset < context.source.topic.log_start_offset && self.kind == Kind::Group {
                     skipped = Some((skipped.map_or(offset, |(first, _)| first), offset));
                 }
             }
         }
         if let Some((first, last)) = skipped {
-            self.backlog.note_skip(first, last);
+            self.backlog.record_skipped_range(first, last);
         }
     }
 
     /// Cancels the redriven jobs that a purge has selected. `offsets` is sorted.
-    pub(crate) fn purge(&mut self, offsets: &[u64], context: &Context<'_>) {
+    pub(crate) fn cancel_purged_redrives(&mut self, offsets: &[u64], context: &Context<'_>) {
         for offset in offsets {
             let fate = self.pending().get(offset).and_then(|job| job.fate);
-            self.pass(
+            self.apply_transition(
                 *offset,
                 Transition::Doomed(fate.unwrap_or(EndReason::Purged)),
                 context,
             );
         }
-        self.lose(offsets, context);
+        self.end_deleted_jobs(offsets, context);
     }
 }

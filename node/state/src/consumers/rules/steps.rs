@@ -9,16 +9,16 @@ use crate::consumers::{
     consumer::Consumer,
     context::Context,
     job::{Failure, PendingPlace, StepUse},
-    parts::{holders::Holder, pending::Wait},
+    parts::{holders::Holder, pending::WaitReason},
     transition::Transition,
 };
 
-/// One dispatch wakes at most this many sleeping jobs. It also takes at most `MOST_RECALLED` jobs off the list of jobs
+/// One dispatch wakes at most this many sleeping jobs. It also takes at most `MAX_RECALLED_PER_DISPATCH` jobs off the list of jobs
 /// that wait for a worker with support for steps. The next log entry continues with the rest.
-const MOST_WOKEN: usize = 4_096;
-const MOST_RECALLED: usize = 64;
+const MAX_WOKEN_PER_DISPATCH: usize = 4_096;
+const MAX_RECALLED_PER_DISPATCH: usize = 64;
 /// Maximum number of sleeping jobs that unlock their keys in one dispatch. The next entry continues with the rest.
-const MOST_UNLOCKED: u64 = if cfg!(test) { 2 } else { 1_024 };
+const MAX_UNLOCKED_PER_DISPATCH: u64 = if cfg!(test) { 2 } else { 1_024 };
 
 impl Consumer {
     pub(crate) fn wake(&mut self, offset: u64, context: &Context<'_>) {
@@ -27,7 +27,7 @@ impl Consumer {
             .get(&offset)
             .is_some_and(|job| job.failure == Some(Failure::Sleeping))
         {
-            self.pass(
+            self.apply_transition(
                 offset,
                 Transition::Woken {
                     due_ms: context.now_ms,
@@ -41,8 +41,8 @@ impl Consumer {
     pub(super) fn wake_due(&mut self, context: &Context<'_>) -> u64 {
         let due: Vec<_> = self
             .pending()
-            .due(Wait::Sleep, context.now_ms)
-            .take(MOST_WOKEN)
+            .due_offsets(WaitReason::Sleep, context.now_ms)
+            .take(MAX_WOKEN_PER_DISPATCH)
             .collect();
         for offset in &due {
             self.wake(*offset, context);
@@ -61,7 +61,10 @@ impl Consumer {
     /// Unlocks the keys of sleeping jobs after `order: key` was turned off. Returns the number of these jobs.
     pub(super) fn unlock_sleepers(&mut self, context: &Context<'_>) -> u64 {
         let mut count = 0;
-        while let Some(offset) = self.sleeper_to_unlock().filter(|_| count < MOST_UNLOCKED) {
+        while let Some(offset) = self
+            .sleeper_to_unlock()
+            .filter(|_| count < MAX_UNLOCKED_PER_DISPATCH)
+        {
             self.unlock_sleeper(offset, context);
             count += 1;
         }
@@ -69,7 +72,7 @@ impl Consumer {
     }
 
     /// Returns the offsets of the jobs that workers may be processing. It visits all pending jobs.
-    pub(crate) fn at_workers(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn offsets_at_workers(&self) -> impl Iterator<Item = u64> {
         self.pending()
             .iter()
             .filter_map(|(offset, job)| job.is_at_worker().then_some(*offset))
@@ -77,21 +80,21 @@ impl Consumer {
 
     pub(super) fn set_aside(&mut self, offset: u64, context: &Context<'_>) {
         self.end_overdue(offset, context);
-        self.pass(offset, Transition::SetAside, context);
+        self.apply_transition(offset, Transition::SetAside, context);
     }
 
-    pub(super) fn recall(&mut self, context: &Context<'_>) {
+    pub(super) fn recall_set_aside_jobs(&mut self, context: &Context<'_>) {
         let first = self
             .pending()
-            .due(Wait::KnowingWorker, u64::MAX)
-            .take(MOST_RECALLED);
+            .due_offsets(WaitReason::KnowingWorker, u64::MAX)
+            .take(MAX_RECALLED_PER_DISPATCH);
         for offset in first.collect::<Vec<_>>() {
-            self.pass(offset, Transition::Recalled, context);
+            self.apply_transition(offset, Transition::Recalled, context);
         }
     }
 
     /// Returns the number of jobs that sleep. They also count as retrying.
-    pub fn sleeping(&self) -> u64 {
+    pub fn sleeping_count(&self) -> u64 {
         self.pending().tally().sleeping
     }
 
@@ -105,16 +108,16 @@ impl Consumer {
     /// Returns whether jobs are set aside for a worker that supports steps, and the consumer is neither paused nor
     /// deferred.
     pub fn has_set_aside(&self, now_ms: u64) -> bool {
-        !self.pending().waiting(Wait::KnowingWorker).is_empty() && !self.is_halted(now_ms)
+        !self.pending().schedule_for(WaitReason::KnowingWorker).is_empty() && !self.is_halted(now_ms)
     }
 
     /// Returns whether jobs wait for a worker that supports steps, while no member or pull supports them.
     pub fn lacks_worker_for_steps(&self, now_ms: u64) -> bool {
-        self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.knows_steps())
+        self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.supports_steps())
     }
 
     /// Returns the key whose lock the job at `offset` holds.
-    pub(crate) fn locked_by(&self, offset: u64) -> Option<&str> {
+    pub(crate) fn key_locked_by(&self, offset: u64) -> Option<&str> {
         let job = self.pending().get(&offset)?;
         job.key
             .as_deref()

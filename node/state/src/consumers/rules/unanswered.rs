@@ -3,8 +3,8 @@
 //! An attempt of a group times out like this:
 //!
 //! 1. The holder has the deadline (`parts/holders.rs`). Each dispatch sets the group's wake time to the earliest
-//!    deadline. At that time, the leader appends an entry, so that the next dispatch calls [`Consumer::expire`].
-//! 2. `expire` chooses the transition [`Transition::TimedOut`], and [`Consumer::pass`] tells all parts. The job no
+//!    deadline. At that time, the leader appends an entry, so that the next dispatch calls [`Consumer::expire_attempts`].
+//! 2. `expire` chooses the transition [`Transition::TimedOut`], and [`Consumer::apply_transition`] tells all parts. The job no
 //!    longer counts for `max_running`. The events, the history and the meter record the timeout.
 //! 3. The attempt was already counted at its delivery. The receipt stays valid until the next delivery, so a late
 //!    answer is accepted.
@@ -26,7 +26,7 @@
 //!
 //! A job without a holder can block other jobs, for example through `max_running`. [`Transition::Overdue`] then ends
 //! its attempt before the redelivery. A consumer with lanes applies that transition when it finds the job due.
-//! [`Consumer::end_unheld`] covers the remaining jobs.
+//! [`Consumer::expire_unheld_jobs`] covers the remaining jobs.
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event, jobs::JobState, work::backoff_after, work_op::Parting,
@@ -36,7 +36,7 @@ use crate::{
     consumers::{
         consumer::Consumer,
         context::Context,
-        parts::{holders::HeldJob, pending::Wait},
+        parts::{holders::HeldJob, pending::WaitReason},
         transition::Transition,
     },
     mutant::{self, Mutant},
@@ -48,7 +48,7 @@ const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
     /// Ends the attempts whose deadlines have passed.
-    pub(crate) fn expire(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn expire_attempts(&mut self, context: &mut Context<'_>) {
         while let Some((due_ms, number)) = self.holders.next_deadline()
             && due_ms <= context.now_ms
             && let Some(holder) = self.holders.get(number)
@@ -62,15 +62,15 @@ impl Consumer {
                     && attempts >= PULL_ATTEMPTS_TO_ISOLATE
                     && Some(attempts + 1) == self.max_attempts(offset),
             };
-            self.pass(offset, timed_out, context);
-            if extends && !self.format_rules.spares_neighbours() {
-                self.dismiss(number, context);
+            self.apply_transition(offset, timed_out, context);
+            if extends && !self.format_rules.holder_keeps_other_jobs() {
+                self.remove_frozen_member(number, context);
             } else if was_alone && !is_pull && !extends {
                 // An isolated job has timed out at this member. The member may answer only once it has collected a full
                 // batch of jobs. It never gets a full batch while each job is delivered alone, so end the isolation of
                 // all waiting jobs.
-                while let Some(offset) = self.pending().first_due(Wait::Alone, u64::MAX) {
-                    self.pass(offset, Transition::Cleared, context);
+                while let Some(offset) = self.pending().first_due(WaitReason::Alone, u64::MAX) {
+                    self.apply_transition(offset, Transition::Cleared, context);
                 }
             }
         }
@@ -79,45 +79,52 @@ impl Consumer {
         // first timeout.
         let frozen = self
             .holders
-            .silent()
+            .silent_members()
             .filter(|(_, member)| member.extends && member.held.is_empty());
         for number in frozen.map(|(number, _)| number).collect::<Vec<_>>() {
-            self.dismiss(number, context);
+            self.remove_frozen_member(number, context);
         }
-        self.end_watched(context);
+        self.expire_watched_jobs(context);
     }
 
     /// Removes a member whose process is frozen. The worker joins again when its process resumes.
-    fn dismiss(&mut self, number: u64, context: &mut Context<'_>) {
-        self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
+    fn remove_frozen_member(&mut self, number: u64, context: &mut Context<'_>) {
+        self.remove_holder(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
     /// Handles the expired deadlines of jobs that no member or pull holds, if they are cancelled, deleted or in
     /// `PendingPlace::Watched`. Runs after every change of a consumer, because the search for jobs to deliver never
     /// visits these jobs.
-    pub(super) fn end_unheld(&mut self, context: &Context<'_>) {
-        self.end_watched(context);
-        self.end_fated(context);
+    pub(super) fn expire_unheld_jobs(&mut self, context: &Context<'_>) {
+        self.expire_watched_jobs(context);
+        self.end_cancelled_or_deleted(context);
     }
 
     /// Ends the cancelled or deleted jobs whose workers have answered or run out of time.
-    fn end_fated(&mut self, context: &Context<'_>) {
-        if self.pending().first_due(Wait::End, context.now_ms).is_none() {
+    fn end_cancelled_or_deleted(&mut self, context: &Context<'_>) {
+        if self
+            .pending()
+            .first_due(WaitReason::End, context.now_ms)
+            .is_none()
+        {
             return;
         }
-        let mut offsets: Vec<_> = self.pending().due(Wait::End, context.now_ms).collect();
+        let mut offsets: Vec<_> = self
+            .pending()
+            .due_offsets(WaitReason::End, context.now_ms)
+            .collect();
         offsets.sort_unstable();
         for offset in &offsets {
-            self.pass(*offset, Transition::Lapsed, context);
+            self.apply_transition(*offset, Transition::Lapsed, context);
         }
-        self.lose(&offsets, context);
+        self.end_deleted_jobs(&offsets, context);
         self.schedule_dispatch(context.now_ms);
     }
 
     /// Ends the attempts of the jobs in `PendingPlace::Watched` whose deadlines have passed.
-    fn end_watched(&mut self, context: &Context<'_>) {
-        while let Some(offset) = self.pending().first_due(Wait::Deadline, context.now_ms) {
-            self.pass(offset, Transition::Overdue, context);
+    fn expire_watched_jobs(&mut self, context: &Context<'_>) {
+        while let Some(offset) = self.pending().first_due(WaitReason::Deadline, context.now_ms) {
+            self.apply_transition(offset, Transition::Overdue, context);
             self.schedule_dispatch(context.now_ms);
         }
     }
@@ -125,12 +132,12 @@ impl Consumer {
     /// Ends the attempt of a job that has no holder and is past its deadline, if the job still counts as running.
     pub(crate) fn end_overdue(&mut self, offset: u64, context: &Context<'_>) {
         if self.pending()[&offset].is_at_worker() {
-            self.pass(offset, Transition::Overdue, context);
+            self.apply_transition(offset, Transition::Overdue, context);
         }
     }
 
     /// Ends a membership or a pull, and makes its jobs wait for another holder.
-    pub(crate) fn leave(&mut self, number: u64, parting: Parting, context: &mut Context<'_>) {
+    pub(crate) fn remove_holder(&mut self, number: u64, parting: Parting, context: &mut Context<'_>) {
         let Some(holder) = self.holders.get(number) else {
             return;
         };
@@ -147,7 +154,7 @@ impl Consumer {
             .filter(|(delivery, _)| !keeps || *delivery > sent)
             .collect();
         let grace_ms = if holder.extends {
-            self.format_rules.grace_ms()
+            self.format_rules.node_loss_grace_ms()
         } else {
             0
         };
@@ -176,9 +183,9 @@ impl Consumer {
                     due_ms: due_ms.min(context.now_ms + grace_ms),
                 },
             };
-            self.pass(offset, transition, context);
+            self.apply_transition(offset, transition, context);
         }
-        self.holders.detach(number);
+        self.holders.end_membership(number);
     }
 
     /// Returns the delay after a failed attempt. The jitter is a hash of `offset` and `attempt`, so every node computes

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn waiting_in_a_buffer_costs_no_attempt_but_a_hung_job_times_out() {
-    let mut case = Case::new("------", |_| {});
+    let mut case = GroupFixture::new("------", |_| {});
     case.join(1, 64);
     for (offset, verdict) in [
         (1, Verdict::Ack),
@@ -16,16 +16,20 @@ fn waiting_in_a_buffer_costs_no_attempt_but_a_hung_job_times_out() {
         case.wait(TIMEOUT_MS - 1);
         case.answer(offset, verdict);
     }
-    assert_eq!(case.held(1), [(4, 1), (6, 1)]);
+    assert_eq!(case.held_records(1), [(4, 1), (6, 1)]);
     case.wait(1);
-    assert_eq!(case.held(1), [(6, 1), (4, 2)]);
+    assert_eq!(case.held_records(1), [(6, 1), (4, 2)]);
 }
 
 /// Processes the records of the member `token` until it reaches the record at the offset `poison`. Returns the highest
 /// attempt number among the healthy records.
-fn work_until(case: &mut Case, token: u64, poison: u64) -> u64 {
+fn work_until(case: &mut GroupFixture, token: u64, poison: u64) -> u64 {
     let mut highest = 0;
-    while let Some(&(offset, attempt)) = case.held(token).first().filter(|(offset, _)| *offset != poison) {
+    while let Some(&(offset, attempt)) = case
+        .held_records(token)
+        .first()
+        .filter(|(offset, _)| *offset != poison)
+    {
         highest = attempt.max(highest);
         case.answer(offset, Verdict::Ack);
     }
@@ -35,7 +39,7 @@ fn work_until(case: &mut Case, token: u64, poison: u64) -> u64 {
 #[test]
 fn a_crashing_job_costs_its_neighbours_at_most_two_attempts() {
     for (poison, max_deliveries) in [(1, 5), (7, 5), (1, 3)] {
-        let mut case = Case::new(&"-".repeat(20), |changes| {
+        let mut case = GroupFixture::new(&"-".repeat(20), |changes| {
             changes.max_deliveries = Some(max_deliveries);
         });
         let mut dead = Vec::new();
@@ -55,10 +59,10 @@ fn a_crashing_job_costs_its_neighbours_at_most_two_attempts() {
 #[test]
 fn a_job_that_crashes_or_hangs_a_puller_takes_no_neighbour_with_it() {
     for max_deliveries in [5, 4] {
-        let mut case = Case::new("------", |changes| changes.max_deliveries = Some(max_deliveries));
+        let mut case = GroupFixture::new("------", |changes| changes.max_deliveries = Some(max_deliveries));
         let mut dead = Vec::new();
         for token in 0..12 {
-            case.act(WorkAction::Pull { token, max: 6 });
+            case.apply_action(WorkAction::Pull { token, max: 6 });
             work_until(&mut case, token, 1);
             case.wait(TIMEOUT_MS);
             dead.extend(case.write_dead_letters());
@@ -69,7 +73,7 @@ fn a_job_that_crashes_or_hangs_a_puller_takes_no_neighbour_with_it() {
 
 #[test]
 fn a_frozen_member_spends_no_attempts_that_another_one_could_use() {
-    let mut case = Case::new("----", |_| {});
+    let mut case = GroupFixture::new("----", |_| {});
     case.join(1, 3);
     case.join(2, 1);
     for _ in 0..12 {
@@ -82,69 +86,72 @@ fn a_frozen_member_spends_no_attempts_that_another_one_could_use() {
 
 #[test]
 fn a_timeout_ends_the_isolation_and_a_lost_node_starts_none() {
-    let mut case = Case::new("---", |changes| changes.max_deliveries = Some(20));
+    let mut case = GroupFixture::new("---", |changes| changes.max_deliveries = Some(20));
     for token in 0..3 {
         case.join(token, 3);
-        case.act(WorkAction::Leave {
+        case.apply_action(WorkAction::Leave {
             token,
             parting: Parting::Dismissed { sent: u64::MAX },
         });
     }
     for token in 3..5 {
         case.join(token, 3);
-        assert_eq!(case.held(token).len(), 3);
+        assert_eq!(case.held_records(token).len(), 3);
         case.crash(token);
     }
     case.join(5, 3);
-    assert_eq!(case.held(5).len(), 1);
+    assert_eq!(case.held_records(5).len(), 1);
     case.wait(TIMEOUT_MS);
-    assert_eq!(case.held(5).len(), 3);
+    assert_eq!(case.held_records(5).len(), 3);
 }
 
 #[test]
 fn a_record_that_was_never_sent_keeps_its_attempt() {
-    let mut case = Case::new("--", |_| {});
+    let mut case = GroupFixture::new("--", |_| {});
     case.join(1, 2);
-    case.act(WorkAction::Leave {
+    case.apply_action(WorkAction::Leave {
         token: 1,
         parting: Parting::Left { sent: 1 },
     });
     case.join(2, 2);
-    assert_eq!(case.held(2), [(1, 2), (2, 1)]);
+    assert_eq!(case.held_records(2), [(1, 2), (2, 1)]);
 }
 
 #[test]
 fn a_detached_worker_keeps_what_it_was_sent_until_the_deadline() {
-    let mut case = Case::in_format_4("--", |_| {});
+    let mut case = GroupFixture::in_format_4("--", |_| {});
     case.join(1, 2);
-    case.act(WorkAction::Leave {
+    case.apply_action(WorkAction::Leave {
         token: 1,
         parting: Parting::Detached { sent: 1 },
     });
     case.join(2, 2);
     case.wait(TIMEOUT_MS - 1);
-    assert_eq!((case.held(1), case.held(2)), (vec![(1, 1)], vec![(2, 1)]));
+    assert_eq!(
+        (case.held_records(1), case.held_records(2)),
+        (vec![(1, 1)], vec![(2, 1)])
+    );
     case.answer(2, Verdict::Ack);
     case.wait(1);
-    assert_eq!(case.held(2), [(1, 2)]);
+    assert_eq!(case.held_records(2), [(1, 2)]);
 }
 
 #[test]
 fn a_full_disk_does_not_cost_a_job_its_last_attempt() {
-    let mut case = Case::in_format_4("-", |changes| changes.max_deliveries = Some(1));
+    let mut case = GroupFixture::in_format_4("-", |changes| changes.max_deliveries = Some(1));
     case.join(1, 1);
-    case.act(WorkAction::Leave {
+    case.apply_action(WorkAction::Leave {
         token: 1,
         parting: Parting::Excused,
     });
     case.wait(TIMEOUT_MS);
     case.join(2, 1);
-    assert_eq!(case.held(2), [(1, 1)]);
+    assert_eq!(case.held_records(2), [(1, 1)]);
 }
 
 #[test]
 fn a_nack_waits_for_its_delay_or_else_for_the_backoff() {
-    let mut case = Case::new("-", |changes| changes.backoff_ms = Some(vec![10, 5_000]));
+    let mut case = GroupFixture::new("-", |changes| changes.backoff_ms = Some(vec![10, 5_000]));
     case.join(1, 1);
     for (attempt, (delay_ms, waits_ms)) in (2..).zip([(None, 10), (None, 5_000), (Some(7), 7), (None, 5_000)])
     {
@@ -156,9 +163,9 @@ fn a_nack_waits_for_its_delay_or_else_for_the_backoff() {
             },
         );
         case.wait(waits_ms - 1);
-        assert_eq!(case.held(1), []);
+        assert_eq!(case.held_records(1), []);
         case.wait(1);
-        assert_eq!(case.held(1), [(1, attempt)]);
+        assert_eq!(case.held_records(1), [(1, attempt)]);
     }
     case.answer(1, NACK);
     assert_eq!(case.write_dead_letters(), [1]);
@@ -166,26 +173,29 @@ fn a_nack_waits_for_its_delay_or_else_for_the_backoff() {
 
 #[test]
 fn one_stuck_record_stops_no_other() {
-    let mut case = Case::new(&"-".repeat(3_001), |_| {});
+    let mut case = GroupFixture::new(&"-".repeat(3_001), |_| {});
     case.join(1, 101);
     for first in (2..3_001).step_by(100) {
-        case.act_as_released(GroupAction::Ack {
+        case.apply_legacy_action(GroupAction::Ack {
             offsets: vec![first..=first + 99],
         });
     }
-    assert_eq!((case.held(1), case.group().next_offset()), (vec![(1, 1)], 3_002));
+    assert_eq!(
+        (case.held_records(1), case.group().next_offset()),
+        (vec![(1, 1)], 3_002)
+    );
 }
 
 #[test]
 fn a_member_that_was_late_once_works_through_its_old_receipts_and_catches_up() {
-    let mut case = Case::new("--------", |_| {});
+    let mut case = GroupFixture::new("--------", |_| {});
     case.join(1, 64);
     let old: Vec<_> = (1..=8).map(|offset| case.receipt(offset)).collect();
     case.wait(TIMEOUT_MS);
     for receipt in old {
         case.wait(TIMEOUT_MS / 2);
         assert_eq!(
-            case.act(WorkAction::Answer {
+            case.apply_action(WorkAction::Answer {
                 receipt,
                 verdict: Verdict::Ack
             }),
@@ -197,8 +207,8 @@ fn a_member_that_was_late_once_works_through_its_old_receipts_and_catches_up() {
 
 #[test]
 fn a_worker_that_extends_keeps_its_running_job_when_its_node_is_lost() {
-    let mut case = Case::new("--", |_| {});
-    case.act(WorkAction::Join(Joiner {
+    let mut case = GroupFixture::new("--", |_| {});
+    case.apply_action(WorkAction::Join(Joiner {
         token: 1,
         max_in_flight: 2,
         limit: u64::MAX,
@@ -206,19 +216,19 @@ fn a_worker_that_extends_keeps_its_running_job_when_its_node_is_lost() {
         address: None,
     }));
     case.join(2, 2);
-    case.act(WorkAction::Leave {
+    case.apply_action(WorkAction::Leave {
         token: 1,
         parting: Parting::Dismissed { sent: u64::MAX },
     });
     case.wait(TIMEOUT_MS - 1);
     case.answer(1, Verdict::Extend);
     case.wait(1);
-    assert_eq!(case.held(2), [(2, 2)]);
+    assert_eq!(case.held_records(2), [(2, 2)]);
 }
 
 #[test]
 fn a_sole_member_that_hangs_does_not_empty_its_queue() {
-    let mut case = Case::new(&"-".repeat(60), |_| {});
+    let mut case = GroupFixture::new(&"-".repeat(60), |_| {});
     case.join(1, 4);
     let mut dead = 0;
     for _ in 0..400 {
@@ -226,7 +236,7 @@ fn a_sole_member_that_hangs_does_not_empty_its_queue() {
         dead += case.write_dead_letters().len();
     }
     assert!((4..=8).contains(&dead), "{dead} dead letters");
-    case.fill("-");
+    case.publish_keys("-");
     work_until(&mut case, 1, 0);
     assert_eq!(
         (case.group().pending_count(), case.write_dead_letters()),
@@ -236,8 +246,8 @@ fn a_sole_member_that_hangs_does_not_empty_its_queue() {
 
 #[test]
 fn a_retry_that_is_due_hides_no_later_one_from_the_leader() {
-    let mut case = Case::new("--", |_| {});
-    case.act(WorkAction::Pull { token: 1, max: 2 });
+    let mut case = GroupFixture::new("--", |_| {});
+    case.apply_action(WorkAction::Pull { token: 1, max: 2 });
     for (offset, delay_ms) in [(1, Some(1_000)), (2, Some(9_000))] {
         case.answer(
             offset,
@@ -247,6 +257,6 @@ fn a_retry_that_is_due_hides_no_later_one_from_the_leader() {
             },
         );
     }
-    let retries_ms = [0, 1_000, 9_000].map(|clock_ms| case.state.consumers.retry_ms(clock_ms));
+    let retries_ms = [0, 1_000, 9_000].map(|clock_ms| case.state.consumers.upcoming_retry_ms(clock_ms));
     assert_eq!(retries_ms, [Some(1_000), Some(9_000), None]);
 }

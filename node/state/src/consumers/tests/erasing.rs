@@ -3,20 +3,20 @@
 use super::*;
 use crate::Packer;
 
-fn in_format(format: u32, keys: &str) -> Case {
-    let mut case = Case::new(keys, by_key);
+fn case_in_format(format: u32, keys: &str) -> GroupFixture {
+    let mut case = GroupFixture::new(keys, set_order_by_key);
     case.change(&Change::Upkeep(Upkeep::Format(format, ClusterLimits::default())));
     case.join(1, 1_000);
     case
 }
 
-fn fail(case: &mut Case, offset: u64, error: String) {
+fn fail(case: &mut GroupFixture, offset: u64, error: String) {
     let (delay_ms, error) = (Some(3_600_000), Some(error));
     case.answer(offset, Verdict::Nack { delay_ms, error });
 }
 
 /// Returns those of the `texts` that a snapshot contains.
-fn stored<'a>(case: &Case, texts: &[&'a str]) -> Vec<&'a str> {
+fn texts_in_snapshot<'a>(case: &GroupFixture, texts: &[&'a str]) -> Vec<&'a str> {
     let snapshot = String::from_utf8_lossy(&case.state.snapshot().encode().unwrap()).into_owned();
     texts
         .iter()
@@ -31,32 +31,34 @@ fn an_erasure_removes_the_errors_and_keys_of_deleted_jobs() {
     for (format, kept) in [(3, &TEXTS[..]), (4, &["②", "③", "④", "error 5"])] {
         // Two keys must survive the erasure below: the worker still has the job with the key ②, and the key ③ also has
         // a later job.
-        let mut case = in_format(format, "①②③①④③");
+        let mut case = case_in_format(format, "①②③①④③");
         for offset in [1, 3, 5] {
             fail(&mut case, offset, format!("error {offset}"));
         }
         case.purge(5);
-        let life = case.group().life(&Key::group("t", "g"), &case.state.topics, 1);
+        let life = case
+            .group()
+            .job_history(&Key::group("t", "g"), &case.state.topics, 1);
         assert!(life.steps.len() >= 2 && life.steps.iter().all(|step| step.text.is_none()));
-        let held = case.held(1);
+        let held = case.held_records(1);
         case.change(&Change::Upkeep(Upkeep::Erase));
         case.wait(1);
-        assert_eq!(stored(&case, &TEXTS), kept);
-        assert_eq!(case.held(1), held, "no job is delivered earlier");
+        assert_eq!(texts_in_snapshot(&case, &TEXTS), kept);
+        assert_eq!(case.held_records(1), held, "no job is delivered earlier");
     }
 }
 
 #[test]
 fn a_segment_has_only_what_has_changed_of_a_large_group() {
     let keys: String = ('\u{100}'..'\u{200}').collect();
-    let mut case = in_format(4, &keys);
+    let mut case = case_in_format(4, &keys);
     for offset in 2..=256 {
         fail(&mut case, offset, format!("{offset:e>300}"));
     }
     let mut packer = Packer::default();
-    let mut seal = |case: &mut Case| {
+    let mut seal = |case: &mut GroupFixture| {
         case.change(&Change::Upkeep(Upkeep::Erase));
-        let segment = case.state.index.unsaved().last().unwrap();
+        let segment = case.state.index.unsaved_segments().last().unwrap();
         packer.pack(segment).unwrap().concat().len()
     };
     let whole = seal(&mut case);

@@ -10,7 +10,7 @@ use wiber_protocol::{
 
 use super::*;
 
-impl Case {
+impl GroupFixture {
     /// Makes a group whose lanes are the first parts of the keys.
     fn with_lanes(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
         Self::in_format_4(keys, |group| {
@@ -22,7 +22,7 @@ impl Case {
     fn set_lane(&mut self, lane: &str, set: impl FnOnce(&mut LaneChanges)) -> PublishOutcome {
         let (lane, mut changes) = (lane.to_owned(), LaneChanges::default());
         set(&mut changes);
-        self.act(WorkAction::SetLane { lane, changes })
+        self.apply_action(WorkAction::SetLane { lane, changes })
     }
 
     fn key_at(&self, offset: u64) -> String {
@@ -31,8 +31,8 @@ impl Case {
     }
 
     /// Pulls, and returns the keys.
-    fn take_keys(&mut self, max: u64) -> String {
-        let offsets = self.take(max);
+    fn pull_keys(&mut self, max: u64) -> String {
+        let offsets = self.pull_offsets(max);
         offsets.into_iter().map(|offset| self.key_at(offset)).collect()
     }
 
@@ -48,14 +48,20 @@ impl Case {
             .collect()
     }
 
-    fn whys(&self) -> Vec<Option<LaneWait>> {
+    fn lane_wait_reasons(&self) -> Vec<Option<LaneWait>> {
         self.lanes().into_iter().map(|lane| lane.3).collect()
     }
 
     /// Applies `records`, and then the empty entries that become due. Skips the slow check of the encoding.
     fn apply_quickly(&mut self, mut records: Vec<Record>) {
         let clock_ms = self.clock_ms;
-        while !records.is_empty() || self.state.consumers.wake_ms().is_some_and(|ms| ms <= clock_ms) {
+        while !records.is_empty()
+            || self
+                .state
+                .consumers
+                .next_wake_ms()
+                .is_some_and(|ms| ms <= clock_ms)
+        {
             let records = std::mem::take(&mut records);
             self.change(&Change::Records(Batch { clock_ms, records }));
         }
@@ -71,7 +77,7 @@ impl Case {
 
     /// Lets members process the given number of jobs. Returns, for each key, the number of its jobs that ran and their
     /// total run time.
-    fn work(
+    fn run_jobs(
         &mut self,
         workers: u64,
         jobs: u64,
@@ -86,14 +92,14 @@ impl Case {
                 extends: false,
                 address: None,
             };
-            work("g", WorkAction::Join(joiner))
+            work_record("g", WorkAction::Join(joiner))
         };
         self.apply_quickly((1..=workers).map(join).collect());
         let mut free: Vec<_> = (1..=workers).collect();
         for _ in 0..jobs {
             for token in free.drain(..) {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                let offset = self.held(token)[0].0;
+                let offset = self.held_records(token)[0].0;
                 let ms = time_ms(&self.key_at(offset), random >> 33);
                 ends.push(std::cmp::Reverse((self.clock_ms + ms, token, offset, ms)));
             }
@@ -101,7 +107,7 @@ impl Case {
             let sum = sums.entry(self.key_at(offset)).or_default();
             (*sum, self.clock_ms) = ((sum.0 + 1, sum.1 + ms), end_ms);
             let (receipt, verdict) = (self.receipt(offset), Verdict::Ack);
-            self.apply_quickly(vec![work("g", WorkAction::Answer { receipt, verdict })]);
+            self.apply_quickly(vec![work_record("g", WorkAction::Answer { receipt, verdict })]);
             free.push(token);
         }
         sums
@@ -115,13 +121,13 @@ const fn rate(count: u64, per_ms: u64) -> Rate {
 #[test]
 fn a_new_lane_starts_within_a_round_and_a_backlog_takes_no_place_in_the_group() {
     let sizes = [10, 1_000].map(|backlog| {
-        let mut case = Case::with_lanes("", |_| {});
+        let mut case = GroupFixture::with_lanes("", |_| {});
         for key in ["a.1", "b.1", "c.1"] {
             case.fill_quickly(key, backlog);
         }
-        assert_eq!(case.take_keys(4), "a.1b.1c.1a.1");
-        case.fill("z");
-        assert_eq!(case.take_keys(5), "b.1c.1za.1b.1");
+        assert_eq!(case.pull_keys(4), "a.1b.1c.1a.1");
+        case.publish_keys("z");
+        assert_eq!(case.pull_keys(5), "b.1c.1za.1b.1");
         case.group().encoded_bytes()
     });
     assert_eq!(sizes[0], sizes[1]);
@@ -130,12 +136,12 @@ fn a_new_lane_starts_within_a_round_and_a_backlog_takes_no_place_in_the_group() 
 #[test]
 fn weights_share_the_jobs_with_any_number_of_workers() {
     for (workers, spread_ms) in [(1, 40), (2, 40), (3, 40), (3, 1), (40, 40)] {
-        let mut case = Case::with_lanes("", |_| {});
+        let mut case = GroupFixture::with_lanes("", |_| {});
         case.set_lane("a", |lane| lane.weight = Some(3));
         for key in ["b", "a"] {
             case.fill_quickly(key, 3_200);
         }
-        let sums = case.work(workers, 4_000, |_, random| 1 + random % spread_ms);
+        let sums = case.run_jobs(workers, 4_000, |_, random| 1 + random % spread_ms);
         assert!((965..1_040).contains(&sums["b"].0), "{workers} workers: {sums:?}");
     }
 }
@@ -143,13 +149,13 @@ fn weights_share_the_jobs_with_any_number_of_workers() {
 #[test]
 fn a_heavy_lane_gets_its_share_among_more_lanes_than_workers() {
     for (workers, weight, others) in [(3, 3, "bc"), (2, 5, "bcdefghij"), (5, 5, "bcd")] {
-        let mut case = Case::with_lanes("", |_| {});
+        let mut case = GroupFixture::with_lanes("", |_| {});
         case.set_lane("a", |lane| lane.weight = Some(weight));
         case.fill_quickly("a", 600);
         for key in others.chars() {
             case.fill_quickly(&key.to_string(), 130);
         }
-        let sums = case.work(workers, 100 * (weight + others.len() as u64), |_, random| {
+        let sums = case.run_jobs(workers, 100 * (weight + others.len() as u64), |_, random| {
             20 + random % 9
         });
         assert!(
@@ -161,15 +167,15 @@ fn a_heavy_lane_gets_its_share_among_more_lanes_than_workers() {
 
 #[test]
 fn a_job_whose_node_is_lost_does_not_use_up_the_share_of_its_lane() {
-    let mut case = Case::with_lanes("b", |_| {});
-    case.act(WorkAction::Join(Joiner {
+    let mut case = GroupFixture::with_lanes("b", |_| {});
+    case.apply_action(WorkAction::Join(Joiner {
         token: 9,
         max_in_flight: 1,
         limit: 1,
         extends: true,
         address: None,
     }));
-    case.act(WorkAction::Leave {
+    case.apply_action(WorkAction::Leave {
         token: 9,
         parting: Parting::Dismissed { sent: u64::MAX },
     });
@@ -177,50 +183,53 @@ fn a_job_whose_node_is_lost_does_not_use_up_the_share_of_its_lane() {
     for key in ["b", "a"] {
         case.fill_quickly(key, 400);
     }
-    let sums = case.work(3, 400, |_, random| 1 + random % 9);
+    let sums = case.run_jobs(3, 400, |_, random| 1 + random % 9);
     assert!((96..105).contains(&sums["b"].0), "{sums:?}");
 }
 
 #[test]
 fn a_heavy_lane_need_not_wait_for_the_rest_of_a_round() {
-    let mut case = Case::with_lanes("abcdabcd", |_| {});
+    let mut case = GroupFixture::with_lanes("abcdabcd", |_| {});
     case.set_lane("u", |lane| lane.weight = Some(2));
-    case.take(1);
-    case.fill("uuu");
-    assert_eq!(case.take_keys(5), "ubcdu");
+    case.pull_offsets(1);
+    case.publish_keys("uuu");
+    assert_eq!(case.pull_keys(5), "ubcdu");
 }
 
 #[test]
 fn a_mistyped_filter_can_be_corrected_until_a_worker_asks() {
-    let mut case = Case::with_lanes("aab", |_| {});
-    case.take(2);
+    let mut case = GroupFixture::with_lanes("aab", |_| {});
+    case.pull_offsets(2);
     for keys in ["typo", ">"] {
-        case.set(|group| group.keys = Some(keys.into()));
-        case.fill("c");
+        case.configure_group(|group| group.keys = Some(keys.into()));
+        case.publish_keys("c");
     }
     assert_eq!(
-        (case.counts(), case.take(9).len()),
+        (case.counts(), case.pull_offsets(9).len()),
         ("3 waiting, 2 running".into(), 3)
     );
 }
 
 #[test]
 fn a_paused_lane_stays_paused_when_it_is_split_and_a_locked_key_is_named() {
-    let mut case = Case::with_lanes("12aa", by_key);
+    let mut case = GroupFixture::with_lanes("12aa", set_order_by_key);
     case.set_lane("n", |lane| lane.paused = Some(true));
-    case.set(|group| (group.lanes, group.ack_timeout_ms) = (Some(2), None));
-    assert_eq!(case.take(1), [3]);
+    case.configure_group(|group| (group.lanes, group.ack_timeout_ms) = (Some(2), None));
+    assert_eq!(case.pull_offsets(1), [3]);
     let paused = Some(LaneWait::LanePaused);
-    assert_eq!(case.whys(), [Some(LaneWait::Order), None, paused, paused]);
+    assert_eq!(
+        case.lane_wait_reasons(),
+        [Some(LaneWait::Order), None, paused, paused]
+    );
 }
 
 #[test]
 fn a_lane_with_slow_jobs_gets_no_more_workers() {
-    let mut case = Case::with_lanes("", |_| {});
+    let mut case = GroupFixture::with_lanes("", |_| {});
     for key in ["slow", "quick"] {
         case.fill_quickly(key, 1_500);
     }
-    let sums = case.work(
+    let sums = case.run_jobs(
         8,
         1_400,
         |key, random| if key == "slow" { 200 } else { 10 } + random % 3,
@@ -233,12 +242,12 @@ fn a_lane_with_slow_jobs_gets_no_more_workers() {
 
 #[test]
 fn a_job_that_may_not_start_holds_no_place_and_the_list_says_why() {
-    let mut case = Case::with_lanes("aaabbbccc-", |group| {
+    let mut case = GroupFixture::with_lanes("aaabbbccc-", |group| {
         (group.max_running, group.lane_max_running) = (Some(Some(4)), Some(Some(1)));
     });
     case.set_lane("b", |lane| lane.paused = Some(true));
     case.set_lane("c", |lane| lane.max_running = Some(Some(3)));
-    assert_eq!(case.take_keys(9), "ac-c");
+    assert_eq!(case.pull_keys(9), "ac-c");
     let lane = |name: &str, waiting, running, why| (name.to_owned(), waiting, running, why);
     let expected = [
         lane("(none)", 0, 1, None),
@@ -251,57 +260,62 @@ fn a_job_that_may_not_start_holds_no_place_and_the_list_says_why() {
         (expected.into(), "6 waiting, 4 running".into())
     );
     case.cancel(&[10]);
-    assert_eq!(case.take_keys(9), "");
+    assert_eq!(case.pull_keys(9), "");
     let (receipt, verdict) = (case.receipt(10), Verdict::Ack);
-    case.act(WorkAction::Answer { receipt, verdict });
-    assert_eq!(case.take_keys(9), "c");
+    case.apply_action(WorkAction::Answer { receipt, verdict });
+    assert_eq!(case.pull_keys(9), "c");
 }
 
 #[test]
 fn a_rate_counts_repeats_and_outlives_an_empty_lane() {
-    let mut case = Case::with_lanes("a", |group| group.lane_rate = Some(Some(rate(2, 1_000))));
+    let mut case = GroupFixture::with_lanes("a", |group| group.lane_rate = Some(Some(rate(2, 1_000))));
     case.join(1, 9);
     case.answer(1, NACK);
     case.answer(1, Verdict::Ack);
-    case.pass(500);
-    case.fill("ab");
+    case.advance_time(500);
+    case.publish_keys("ab");
     assert_eq!(
-        (case.held(1), case.whys()),
+        (case.held_records(1), case.lane_wait_reasons()),
         (vec![(3, 1)], vec![Some(LaneWait::LaneRate), None])
     );
-    case.pass(500);
-    assert_eq!(case.held(1).len(), 1);
-    case.pass(1);
-    assert_eq!(case.held(1).len(), 2);
+    case.advance_time(500);
+    assert_eq!(case.held_records(1).len(), 1);
+    case.advance_time(1);
+    assert_eq!(case.held_records(1).len(), 2);
     for offset in [2, 3] {
         case.answer(offset, Verdict::Ack);
     }
-    case.pass(2_000);
-    case.fill("-");
+    case.advance_time(2_000);
+    case.publish_keys("-");
     assert_eq!(case.group().backlog.lane_count(), Some(1));
 }
 
 #[test]
 fn a_group_without_lanes_keeps_its_order_under_a_rate_and_pays_nothing_after_it() {
-    let mut case = Case::in_format_4(&"ab-".repeat(7), |group| group.rate = Some(Some(rate(3, 100))));
+    let mut case = GroupFixture::in_format_4(&"ab-".repeat(7), |group| group.rate = Some(Some(rate(3, 100))));
     for first in [1, 4] {
         assert_eq!(
-            (case.take(9), case.take(9)),
+            (case.pull_offsets(9), case.pull_offsets(9)),
             (vec![first, first + 1, first + 2], vec![])
         );
         assert_eq!(case.lanes()[0].1, 19 - first);
-        case.pass(101);
+        case.advance_time(101);
     }
-    case.set(|group| group.rate = Some(None));
+    case.configure_group(|group| group.rate = Some(None));
     case.join(1, 99);
-    assert!(case.held(1).into_iter().map(|(offset, _)| offset).eq(7..=21));
+    assert!(
+        case.held_records(1)
+            .into_iter()
+            .map(|(offset, _)| offset)
+            .eq(7..=21)
+    );
     assert!(!case.group().backlog.has_lanes());
 }
 
 #[test]
 fn a_deferred_lane_holds_back_no_other() {
-    let mut case = Case::with_lanes("aabb", |_| {});
-    case.take(1);
+    let mut case = GroupFixture::with_lanes("aabb", |_| {});
+    case.pull_offsets(1);
     case.answer(
         1,
         Verdict::Defer {
@@ -310,28 +324,28 @@ fn a_deferred_lane_holds_back_no_other() {
         },
     );
     assert_eq!(
-        (case.take(9), case.whys()[0]),
+        (case.pull_offsets(9), case.lane_wait_reasons()[0]),
         (vec![3, 4], Some(LaneWait::LaneDeferred))
     );
-    case.pass(500);
-    assert_eq!(case.take(9), [1, 2]);
+    case.advance_time(500);
+    assert_eq!(case.pull_offsets(9), [1, 2]);
 }
 
 #[test]
 fn each_job_starts_once_and_in_the_order_of_its_key_while_the_lanes_change() {
     for has_order in [false, true] {
-        let mut case = Case::queue(0, |group| group.order = has_order.then_some(Order::Key));
-        case.fill(&"1111122a2-bb3311a-".repeat(3));
+        let mut case = GroupFixture::queue(0, |group| group.order = has_order.then_some(Order::Key));
+        case.publish_keys(&"1111122a2-bb3311a-".repeat(3));
         let keys: Vec<_> = (0..=54).map(|offset| case.key_at(offset)).collect();
         let mut done = Vec::new();
         for parts in [1, 2, 1, 0, 2, 2, 0].into_iter().cycle().take(60) {
-            let running = case.take(3);
-            case.set(|group| group.lanes = Some(parts));
+            let running = case.pull_offsets(3);
+            case.configure_group(|group| group.lanes = Some(parts));
             for offset in running {
                 case.answer(offset, Verdict::Ack);
                 done.push(usize::try_from(offset).unwrap());
             }
-            assert_eq!(case.stored("t").len(), 54 - done.len());
+            assert_eq!(case.stored_offsets("t").len(), 54 - done.len());
         }
         assert_eq!((done.len(), case.counts()), (54, "54 done".into()));
         assert!(
@@ -343,9 +357,9 @@ fn each_job_starts_once_and_in_the_order_of_its_key_while_the_lanes_change() {
 
 #[test]
 fn beyond_the_limit_the_further_lanes_share_one() {
-    let mut case = Case::with_lanes("abcdefghijkl", |group| group.lane_max_running = Some(Some(1)));
-    case.fill("abcxyz");
-    assert_eq!(case.take_keys(99), "abcdefghijklx");
+    let mut case = GroupFixture::with_lanes("abcdefghijkl", |group| group.lane_max_running = Some(Some(1)));
+    case.publish_keys("abcxyz");
+    assert_eq!(case.pull_keys(99), "abcdefghijklx");
     assert_eq!(
         case.lanes()[0],
         ("(rest)".to_owned(), 2, 1, Some(LaneWait::LaneMaxRunning))
@@ -354,78 +368,84 @@ fn beyond_the_limit_the_further_lanes_share_one() {
         case.answer(offset, Verdict::Ack);
     }
     assert_eq!(
-        (case.take_keys(99), case.counts()),
+        (case.pull_keys(99), case.counts()),
         ("y".into(), "4 waiting, 12 running, 2 done".into())
     );
 }
 
 #[test]
 fn a_crashing_job_goes_alone_but_not_past_a_limit() {
-    let mut case = Case::with_lanes("a", |group| group.lane_rate = Some(Some(rate(2, 1_000))));
+    let mut case = GroupFixture::with_lanes("a", |group| group.lane_rate = Some(Some(rate(2, 1_000))));
     for token in 1..=2 {
         case.join(token, 9);
         case.crash(token);
     }
-    case.fill("ab");
+    case.publish_keys("ab");
     case.join(3, 9);
-    case.pass(1_001);
-    assert_eq!(case.held(3), [(3, 1)]);
+    case.advance_time(1_001);
+    assert_eq!(case.held_records(3), [(3, 1)]);
     case.answer(3, Verdict::Ack);
-    assert_eq!(case.held(3), [(1, 3)]);
+    assert_eq!(case.held_records(3), [(1, 3)]);
 }
 
 #[test]
 fn a_crashing_job_is_not_overtaken_by_its_lane_for_ever() {
-    let mut case = Case::with_lanes("a", |group| group.lane_max_running = Some(Some(1)));
+    let mut case = GroupFixture::with_lanes("a", |group| group.lane_max_running = Some(Some(1)));
     for token in 1..=2 {
         case.join(token, 9);
         case.crash(token);
     }
     case.set_lane("a", |lane| lane.paused = Some(true));
-    case.fill("aabc");
+    case.publish_keys("aabc");
     case.join(3, 1);
     case.join(4, 2);
     case.set_lane("a", |lane| lane.paused = Some(false));
-    assert_eq!((case.held(3), case.held(4)), (vec![(4, 1)], vec![(5, 1)]));
+    assert_eq!(
+        (case.held_records(3), case.held_records(4)),
+        (vec![(4, 1)], vec![(5, 1)])
+    );
     case.answer(4, Verdict::Ack);
-    assert_eq!(case.held(3), [(1, 3)]);
+    assert_eq!(case.held_records(3), [(1, 3)]);
 }
 
 #[test]
 fn a_plan_offers_only_jobs_and_members_hear_only_of_lost_ones() {
-    let mut case = Case::with_lanes("1231", |group| group.keys = Some("n.1".into()));
-    assert_eq!([case.take(1), case.take(1)].concat(), [1]);
-    let plan = case.state.plan(
+    let mut case = GroupFixture::with_lanes("1231", |group| group.keys = Some("n.1".into()));
+    assert_eq!([case.pull_offsets(1), case.pull_offsets(1)].concat(), [1]);
+    let plan = case.state.plan_deliveries(
         &Key::group("t", "g"),
         case.group(),
         0,
-        ChoiceLimits::records(9, 0),
+        ChoiceLimits::for_record_count(9, 0),
     );
     assert_eq!(plan.offsets, [4]);
 
-    let mut case = Case::with_lanes("abbaa", |group| group.lane_max_running = Some(Some(1)));
+    let mut case = GroupFixture::with_lanes("abbaa", |group| group.lane_max_running = Some(Some(1)));
     case.join(1, 9);
     for offset in [2, 3] {
         case.answer(offset, Verdict::Ack);
     }
     case.purge(4);
     case.answer(1, Verdict::Ack);
-    assert_eq!((case.held(1), case.group().skips(0).count()), (vec![(4, 1)], 0));
+    assert_eq!(
+        (case.held_records(1), case.group().skipped_ranges(0).count()),
+        (vec![(4, 1)], 0)
+    );
     case.purge(6);
     case.answer(4, Verdict::Ack);
-    assert_eq!(case.group().skips(0).collect::<Vec<_>>(), [[1, 5, 5]]);
+    assert_eq!(case.group().skipped_ranges(0).collect::<Vec<_>>(), [[1, 5, 5]]);
 }
 
 #[test]
 fn a_wrong_setting_is_refused() {
-    let mut case = Case::in_format_4("", |_| {});
+    let mut case = GroupFixture::in_format_4("", |_| {});
     let weigh = |lane: &mut LaneChanges| lane.weight = Some(2);
     let refusals = [
-        case.set(|group| group.lane_rate = Some(Some(rate(1, 1)))),
+        case.configure_group(|group| group.lane_rate = Some(Some(rate(1, 1)))),
         case.set_lane("a", weigh),
     ];
     assert_eq!(refusals, [PublishOutcome::Work(WorkOutcome::NeedsLanes); 2]);
-    case.set(|group| group.lanes = Some(1));
+    case.configure_group(|group| group.lanes = Some(1));
     assert_eq!(
         case.set_lane("a.b", weigh),
         PublishOutcome::Work(WorkOutcome::NoLane)
@@ -433,7 +453,7 @@ fn a_wrong_setting_is_refused() {
     let special = (0..1_000).map(|number| {
         let mut changes = LaneChanges::default();
         weigh(&mut changes);
-        work(
+        work_record(
             "g",
             WorkAction::SetLane {
                 lane: number.to_string(),
@@ -451,12 +471,12 @@ fn a_wrong_setting_is_refused() {
 #[test]
 fn a_lane_that_is_left_from_other_parts_has_the_same_settings_after_a_restart() {
     let per_ms = 60_000;
-    let mut case = Case::with_lanes("1", |group| {
+    let mut case = GroupFixture::with_lanes("1", |group| {
         (group.lanes, group.lane_rate) = (Some(2), Some(Some(Rate { count: 1, per_ms })));
     });
     case.change(&Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())));
-    assert_eq!(case.take(1), [1]);
-    case.set(|group| group.lanes = Some(1));
+    assert_eq!(case.pull_offsets(1), [1]);
+    case.configure_group(|group| group.lanes = Some(1));
     case.set_lane("n", |lane| lane.max_running = Some(Some(1)));
     assert_eq!(
         (case.group().backlog.lane_count(), case.state.check()),
@@ -468,16 +488,16 @@ fn a_lane_that_is_left_from_other_parts_has_the_same_settings_after_a_restart() 
 fn the_jobs_behind_a_deleted_backlog_run_under_a_limit() {
     for (format, taken) in [(4, ""), (5, "c")] {
         for erases in [false, true] {
-            let mut case = Case::in_format_4("ab", |group| group.max_running = Some(Some(1)));
+            let mut case = GroupFixture::in_format_4("ab", |group| group.max_running = Some(Some(1)));
             case.change(&Change::Upkeep(Upkeep::Format(format, ClusterLimits::default())));
-            case.fill("c");
+            case.publish_keys("c");
             case.purge(3);
             if erases {
                 case.change(&Change::Upkeep(Upkeep::Erase));
             }
             case.wait(if erases { 1 } else { 2_000 });
             case.wait(1);
-            assert_eq!(case.take_keys(1), taken, "format {format}, erases: {erases}");
+            assert_eq!(case.pull_keys(1), taken, "format {format}, erases: {erases}");
         }
     }
 }

@@ -9,12 +9,17 @@ use super::*;
 #[test]
 fn the_backlog_of_a_locked_key_costs_neither_entries_nor_state() {
     let costs = [200, 20_000].map(|backlog| {
-        let mut case = Case::new(&format!("{}b--", "a".repeat(backlog)), by_key);
+        let mut case = GroupFixture::new(&format!("{}b--", "a".repeat(backlog)), set_order_by_key);
         case.join(1, 8);
         let end = backlog as u64;
-        assert_eq!(case.held(1), [(1, 1), (end + 1, 1), (end + 2, 1), (end + 3, 1)]);
         assert_eq!(
-            case.group().line(&Key::group("t", "g"), &case.state.topics).lag,
+            case.held_records(1),
+            [(1, 1), (end + 1, 1), (end + 2, 1), (end + 3, 1)]
+        );
+        assert_eq!(
+            case.group()
+                .status_line(&Key::group("t", "g"), &case.state.topics)
+                .lag,
             end + 3
         );
         (case.state.next_index(), case.group().encoded_bytes())
@@ -24,37 +29,37 @@ fn the_backlog_of_a_locked_key_costs_neither_entries_nor_state() {
 
 #[test]
 fn a_filter_leaves_out_other_keys_and_records_without_one() {
-    let mut case = Case::new("a-tbt", |changes| changes.keys = Some("t".to_owned()));
+    let mut case = GroupFixture::new("a-tbt", |changes| changes.keys = Some("t".to_owned()));
     case.join(1, 8);
-    assert_eq!(case.held(1), [(3, 1), (5, 1)]);
+    assert_eq!(case.held_records(1), [(3, 1), (5, 1)]);
 }
 
 #[test]
 fn a_waiting_group_with_a_filter_rests_until_a_record_matches() {
-    let mut case = Case::new("a", |changes| changes.keys = Some("t".to_owned()));
+    let mut case = GroupFixture::new("a", |changes| changes.keys = Some("t".to_owned()));
     case.join(1, 8);
-    case.fill("ab-");
+    case.publish_keys("ab-");
     let (key, group) = (Key::group("t", "g"), case.group());
     assert_eq!((group.next_offset(), case.state.position(&key, group)), (2, 5));
-    assert_eq!(group.line(&key, &case.state.topics).lag, 0);
-    case.fill("atbt");
-    assert_eq!(case.held(1), [(6, 1), (8, 1)]);
+    assert_eq!(group.status_line(&key, &case.state.topics).lag, 0);
+    case.publish_keys("atbt");
+    assert_eq!(case.held_records(1), [(6, 1), (8, 1)]);
 }
 
 #[test]
 fn an_acknowledgement_by_offset_is_refused_for_a_record_that_waits_for_its_key() {
-    let mut case = Case::new("aab", by_key);
+    let mut case = GroupFixture::new("aab", set_order_by_key);
     case.join(1, 8);
     for offsets in [2..=2, 1..=2] {
         assert_eq!(
-            case.act_as_released(GroupAction::Ack {
+            case.apply_legacy_action(GroupAction::Ack {
                 offsets: vec![offsets]
             }),
             PublishOutcome::OutOfGroupRange
         );
     }
-    case.act_as_released(GroupAction::Ack { offsets: vec![1..=3] });
-    assert_eq!(case.held(1), [(2, 1)]);
+    case.apply_legacy_action(GroupAction::Ack { offsets: vec![1..=3] });
+    assert_eq!(case.held_records(1), [(2, 1)]);
 }
 
 proptest! {
@@ -67,13 +72,13 @@ proptest! {
         changes_order: bool,
         steps in proptest::collection::vec((0..12_u8, 0..3_u64, "a{0,12}[a-d]{1,4}"), 1..50),
     ) {
-        let mut case = Case::new("", by_key);
-        case.set(|changes| changes.max_deliveries = Some(1_000));
+        let mut case = GroupFixture::new("", set_order_by_key);
+        case.configure_group(|changes| changes.max_deliveries = Some(1_000));
         (0..3).for_each(|token| case.join(token, 1 + 2 * token));
         let (mut keys, mut open) = (" ".to_owned(), BTreeMap::new());
         let rest = (0..3).cycle().take(3_000).map(|token| (0, token, String::new()));
         for (step, token, letters) in steps.into_iter().chain(rest) {
-            match (step, case.held(token).pop()) {
+            match (step, case.held_records(token).pop()) {
                 (0..4, Some((offset, _))) => {
                     case.answer(offset, Verdict::Ack);
                     prop_assert!(open.remove(&offset).is_some(), "{offset} is done twice");
@@ -84,18 +89,18 @@ proptest! {
                     case.crash(token);
                     case.join(token, 2);
                 }
-                (7, _) if changes_order => _ = case.set(|changes| changes.order = Some(if token == 0 { Order::Key } else { Order::None })),
+                (7, _) if changes_order => _ = case.configure_group(|changes| changes.order = Some(if token == 0 { Order::Key } else { Order::None })),
                 (8.., _) => {
                     open.extend((keys.len() as u64..).zip(letters.chars()));
                     keys += &letters;
-                    case.fill(&letters);
+                    case.publish_keys(&letters);
                 }
                 _ => continue,
             }
-            for (offset, _) in (0..3).flat_map(|token| case.held(token)).filter(|_| !changes_order) {
+            for (offset, _) in (0..3).flat_map(|token| case.held_records(token)).filter(|_| !changes_order) {
                 prop_assert!(open.range(..offset).all(|(_, key)| *key != open[&offset]), "{offset} overtakes");
             }
-            prop_assert_eq!(case.group().line(&Key::group("t", "g"), &case.state.topics).lag, open.len() as u64);
+            prop_assert_eq!(case.group().status_line(&Key::group("t", "g"), &case.state.topics).lag, open.len() as u64);
         }
         prop_assert!(open.is_empty() && case.group().backlog.lock_count() == 0, "{open:?}");
     }
@@ -104,10 +109,10 @@ proptest! {
 #[test]
 fn members_are_told_of_records_that_were_deleted_behind_a_locked_key() {
     for (before, skips) in [(3, vec![]), (4, vec![[1, 3, 3]]), (5, vec![[1, 3, 4]])] {
-        let mut case = Case::new("abaa", by_key);
+        let mut case = GroupFixture::new("abaa", set_order_by_key);
         case.join(1, 10);
         case.purge(before);
         case.answer(1, Verdict::Ack);
-        assert_eq!(case.group().skips(0).collect::<Vec<_>>(), skips);
+        assert_eq!(case.group().skipped_ranges(0).collect::<Vec<_>>(), skips);
     }
 }

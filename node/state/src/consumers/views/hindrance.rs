@@ -10,7 +10,7 @@ use crate::{
 impl Consumer {
     /// Returns why an open job does not start, as a phrase such as "waits for its next attempt". Returns `None` if
     /// nothing special blocks the job.
-    pub(crate) fn hindrance(
+    pub(crate) fn wait_explanation(
         &self,
         key: &Key,
         topics: &Topics,
@@ -23,7 +23,7 @@ impl Consumer {
         );
         let own_key = self
             .source(key, topics)
-            .key_of(offset, self.copy_of(offset))
+            .record_key(offset, self.dead_letter_offset(offset))
             .map(AsRef::as_ref);
         let causes = [
             (settings.paused, "cannot start, because its queue is paused"),
@@ -32,7 +32,7 @@ impl Consumer {
                 "cannot start, because its queue is deferred",
             ),
             (
-                self.workers(now_ms) == 0,
+                self.worker_count(now_ms) == 0,
                 "cannot start, because its queue has no worker",
             ),
             (
@@ -59,7 +59,7 @@ impl Consumer {
         let lane = lane_of(own_key, settings.lanes);
         causes
             .into_iter()
-            .chain(self.backlog.limits(lane, self.pending(), now_ms))
+            .chain(self.backlog.limit_explanations(lane, self.pending(), now_ms))
             .find_map(|(is_so, cause)| (is_idle && is_so).then_some(cause))
     }
 }

@@ -14,14 +14,14 @@ use crate::{
     Topics,
     consumers::{
         consumer::Consumer,
-        context::Source,
-        job::{Failure, Pending, PendingPlace},
+        context::RecordSource,
+        job::{Failure, PendingJob, PendingPlace},
         key::Key,
     },
 };
 
 /// Maximum number of offsets that one call of `FoundJobs::add` visits. This bounds the work of a listing step.
-const VISITS: usize = 8_192;
+const MAX_VISITS: usize = 8_192;
 
 /// The jobs that one step of a listing has found.
 struct FoundJobs {
@@ -42,7 +42,7 @@ impl FoundJobs {
     fn add(&mut self, visits: impl Iterator<Item = (u64, Option<ListedJob>)>) {
         let mut added = 0;
         for (at, (offset, job)) in visits.enumerate() {
-            if offset >= self.end || at == VISITS || added == self.limit {
+            if offset >= self.end || at == MAX_VISITS || added == self.limit {
                 self.end = self.end.min(offset);
                 return;
             }
@@ -54,7 +54,7 @@ impl FoundJobs {
     }
 }
 
-fn job(offset: u64, state: JobState) -> ListedJob {
+fn listed_job(offset: u64, state: JobState) -> ListedJob {
     let mut job = ListedJob::default();
     (job.offset, job.state) = (offset, state);
     job
@@ -73,11 +73,11 @@ impl Consumer {
         wanted: (Option<JobState>, RangeInclusive<u64>, usize),
         list: &mut Vec<ListedJob>,
     ) -> Option<u64> {
-        self.list_with(std::iter::empty(), (key, topics, now_ms), wanted, list)
+        self.list_jobs_with_cards(std::iter::empty(), (key, topics, now_ms), wanted, list)
     }
 
     /// Like [`Self::list_jobs`]. `recorded` supplies further ended jobs from the cards of a queue.
-    pub(crate) fn list_with(
+    pub(crate) fn list_jobs_with_cards(
         &self,
         recorded: impl Iterator<Item = (u64, Option<ListedJob>)>,
         (key, topics, now_ms): (&Key, &Topics, u64),
@@ -93,15 +93,18 @@ impl Consumer {
         };
         if state != Some(JobState::Done) {
             let pending = self.pending().range(first..);
-            found
-                .add(pending.map(|(offset, pending)| (*offset, Some(self.listed(*offset, pending, now_ms)))));
+            found.add(
+                pending.map(|(offset, pending)| {
+                    (*offset, Some(self.describe_pending(*offset, pending, now_ms)))
+                }),
+            );
         }
         if found.wants(&[JobState::Waiting]) {
             let from = self.backlog.first_waiting(source);
             let records = self.selector(source.name).scan(source.topic, from.max(first));
             found.add(records.map(|(offset, size)| {
-                let is_waiting = size.is_some() && self.backlog.awaits(offset, source);
-                (offset, is_waiting.then(|| job(offset, JobState::Waiting)))
+                let is_waiting = size.is_some() && self.backlog.awaits_first_delivery(offset, source);
+                (offset, is_waiting.then(|| listed_job(offset, JobState::Waiting)))
             }));
         }
         if found.wants(&[JobState::Dead]) {
@@ -121,15 +124,15 @@ impl Consumer {
     /// Returns the job at `offset` if it is pending or waits in the backlog.
     pub(crate) fn open_job(&self, key: &Key, topics: &Topics, offset: u64, now_ms: u64) -> Option<ListedJob> {
         match self.pending().get(&offset) {
-            Some(pending) => Some(self.listed(offset, pending, now_ms)),
+            Some(pending) => Some(self.describe_pending(offset, pending, now_ms)),
             None => self
                 .is_in_backlog(offset, self.source(key, topics))
-                .then(|| job(offset, JobState::Waiting)),
+                .then(|| listed_job(offset, JobState::Waiting)),
         }
     }
 
     /// Returns the offset of the last pending or dead job below `end`, even if that job's record is deleted.
-    pub(crate) fn last_reached_below(&self, end: u64) -> Option<u64> {
+    pub(crate) fn last_pending_or_dead_below(&self, end: u64) -> Option<u64> {
         let dead = self
             .ledger
             .as_ref()
@@ -150,8 +153,8 @@ impl Consumer {
         end: u64,
     ) -> Option<u64> {
         /// After skipping this many pending jobs, the search returns the next one as a candidate, to bound its work.
-        const PASSED: usize = 64;
-        let may_be = |job: &Pending| match job.state() {
+        const MAX_SKIPPED_JOBS: usize = 64;
+        let may_be = |job: &PendingJob| match job.state() {
             _ if job.is_asleep() => state == JobStatus::Sleeping,
             // A running job may have timed out, and then counts as retrying.
             JobState::Running => matches!(state, JobStatus::Running | JobStatus::Retrying),
@@ -170,28 +173,28 @@ impl Consumer {
             _ => None,
         };
         let mut pending = self.pending().range(other.unwrap_or(0)..end).rev().enumerate();
-        let found = pending.find(|(passed, (_, job))| *passed == PASSED || may_be(job));
+        let found = pending.find(|(passed, (_, job))| *passed == MAX_SKIPPED_JOBS || may_be(job));
         found.map(|(_, (offset, _))| *offset).or(other)
     }
 
     /// Returns whether the backlog has room to remember `more` additional cancelled jobs.
     pub(crate) fn can_cancel(&self, more: usize, key: &Key, topics: &Topics) -> bool {
         let fits = |cancelled: usize| cancelled + more <= MAX_CANCELLED_AHEAD;
-        fits(self.backlog.noted_cancelled().len())
+        fits(self.backlog.all_cancelled_offsets().len())
             || fits(self.backlog.cancelled(self.source(key, topics)).count())
     }
 
     /// Returns whether the backlog's list of cancelled jobs is more than half full. The records of further cancelled
     /// jobs should then be deleted at once.
     pub(crate) fn has_many_cancelled(&self) -> bool {
-        self.backlog.noted_cancelled().len() > MAX_CANCELLED_AHEAD / 2
+        self.backlog.all_cancelled_offsets().len() > MAX_CANCELLED_AHEAD / 2
     }
 
-    fn listed(&self, offset: u64, pending: &Pending, now_ms: u64) -> ListedJob {
+    fn describe_pending(&self, offset: u64, pending: &PendingJob, now_ms: u64) -> ListedJob {
         let has_timed_out = pending.place == PendingPlace::Waiting && pending.due_ms <= now_ms;
         let mut job = match pending.state() {
-            JobState::Running if has_timed_out => job(offset, JobState::Retrying),
-            state => job(offset, state),
+            JobState::Running if has_timed_out => listed_job(offset, JobState::Retrying),
+            state => listed_job(offset, state),
         };
         (job.attempt, job.error) = (pending.attempts, pending.error.as_deref().map(str::to_owned));
         job.dead_offset = pending.copy.filter(|_| job.state == JobState::Dead);
@@ -208,8 +211,8 @@ impl Consumer {
         job.reason = matches!(job.state, JobState::Retrying | JobState::Dead).then(|| {
             match pending.failure {
                 Some(Failure::Deferred | Failure::Sleeping) => "deferred",
-                None if has_timed_out => Failure::reason(Some(Failure::Timeout)),
-                failure => Failure::reason(failure),
+                None if has_timed_out => Failure::dead_reason_header(Some(Failure::Timeout)),
+                failure => Failure::dead_reason_header(failure),
             }
             .to_owned()
         });
@@ -228,8 +231,8 @@ impl Consumer {
     }
 
     fn list_dead(&self, found: &mut FoundJobs, first: u64, key: &Key, topics: &Topics) {
-        found.add(self.given_up(first).map(|offset| {
-            let mut job = job(offset, JobState::Dead);
+        found.add(self.given_up_offsets(first).map(|offset| {
+            let mut job = listed_job(offset, JobState::Dead);
             job.attempt = self.definition.settings.max_deliveries;
             (offset, Some(job))
         }));
@@ -238,38 +241,41 @@ impl Consumer {
             .filter(|dead| self.marks.belong_to(dead));
         if let Some((ledger, dead)) = self.ledger.as_ref().zip(dead) {
             found.add(ledger.letters().range(first..).map(|(offset, letter)| {
-                let mut job = job(*offset, JobState::Dead);
+                let mut job = listed_job(*offset, JobState::Dead);
                 job.dead_offset = Some(*letter);
-                (*offset, dead.size_of(*letter).map(|_| job))
+                (*offset, dead.record_size(*letter).map(|_| job))
             }));
         }
     }
 
     fn list_ended(&self, found: &mut FoundJobs, first: u64, key: &Key, topics: &Topics) {
-        let source @ Source { topic, .. } = self.source(key, topics);
-        let ends = self.observers.history.ends(topic.created_index);
+        let source @ RecordSource { topic, .. } = self.source(key, topics);
+        let ends = self.observers.history.final_states(topic.created_index);
         found.add(ends.range(first..).map(|(&offset, &(state, attempt))| {
             // A job that has ended can be open again if the consumer was moved back. Do not list such a job as ended.
             let is_open = self.pending().contains_key(&offset)
-                || (topic.size_of(offset).is_some() && self.backlog.awaits(offset, source));
-            let mut job = job(offset, state);
+                || (topic.record_size(offset).is_some()
+                    && self.backlog.awaits_first_delivery(offset, source));
+            let mut job = listed_job(offset, state);
             job.attempt = attempt;
             (offset, (!is_open).then_some(job))
         }));
         let Some(ledger) = &self.ledger else { return };
-        let cancelled = self.backlog.noted_cancelled().range(first..);
-        found.add(cancelled.map(|offset| (*offset, Some(job(*offset, JobState::Cancelled)))));
+        let cancelled = self.backlog.all_cancelled_offsets().range(first..);
+        found.add(cancelled.map(|offset| (*offset, Some(listed_job(*offset, JobState::Cancelled)))));
         if !self.backlog.selects_all() || found.state == Some(JobState::Done) {
             return;
         }
 
         let wanted = found.state;
-        let visits = ledger.missed(first, topic).flat_map(|(offsets, state)| {
-            let is_wanted = !offsets.is_empty() && wanted.is_none_or(|wanted| wanted == state);
-            let from = offsets.start.max(first);
-            let end = if is_wanted { offsets.end } else { offsets.start + 1 };
-            (from..end).map(move |offset| (offset, is_wanted.then(|| job(offset, state))))
-        });
+        let visits = ledger
+            .missed_job_ranges(first, topic)
+            .flat_map(|(offsets, state)| {
+                let is_wanted = !offsets.is_empty() && wanted.is_none_or(|wanted| wanted == state);
+                let from = offsets.start.max(first);
+                let end = if is_wanted { offsets.end } else { offsets.start + 1 };
+                (from..end).map(move |offset| (offset, is_wanted.then(|| listed_job(offset, state))))
+            });
         found.add(visits.map(|(offset, job)| (offset, job.filter(|_| !ends.contains_key(&offset)))));
     }
 
@@ -289,7 +295,7 @@ impl Consumer {
 
     /// Returns the sorted offsets of the open jobs with the record key `of_key`, or `None` if there are too many to
     /// cancel.
-    pub fn open_of_key(&self, key: &Key, topics: &Topics, of_key: &str) -> Option<Vec<u64>> {
+    pub fn open_offsets_of_key(&self, key: &Key, topics: &Topics, of_key: &str) -> Option<Vec<u64>> {
         let source = self.source(key, topics);
         let versions = |range: Range<u64>| {
             let table = source.topic.table().into_iter();
@@ -313,15 +319,18 @@ impl Consumer {
             .map_or(position, |(offset, _)| position.min(*offset));
         offsets
             .extend(versions(first_pending..position).filter(|offset| self.pending().contains_key(offset)));
-        let redriven = self.pending().iter().take(if self.pending().has_copies() {
-            usize::MAX
-        } else {
-            0
-        });
+        let redriven = self
+            .pending()
+            .iter()
+            .take(if self.pending().needs_dead_letters() {
+                usize::MAX
+            } else {
+                0
+            });
         let redriven = redriven.filter(|(offset, pending)| {
             pending.copy.is_some()
                 && source
-                    .key_of(**offset, pending.copy)
+                    .record_key(**offset, pending.copy)
                     .is_some_and(|key| **key == *of_key)
         });
         offsets.extend(redriven.map(|(offset, _)| offset));

@@ -10,7 +10,7 @@ use crate::{
     Topics,
     consumers::{
         consumer::Consumer,
-        context::Source,
+        context::RecordSource,
         key::{Key, Kind},
         parts::backlog::SharedLaneFacts,
         room::SharedCapacity,
@@ -31,20 +31,20 @@ impl Consumer {
     /// Returns whether `job` belongs to `lane`. Returns false if the job's record is deleted, because its key is then
     /// unknown.
     pub fn is_in_lane(&self, key: &Key, topics: &Topics, job: &ListedJob, lane: &str) -> bool {
-        let copy = job.dead_offset.or_else(|| self.copy_of(job.offset));
+        let copy = job.dead_offset.or_else(|| self.dead_letter_offset(job.offset));
         let dead = copy.and_then(|_| topics.get(&key.dead_topic()));
-        let source = Source {
+        let source = RecordSource {
             dead,
             ..self.source(key, topics)
         };
-        let own = source.key_of(job.offset, copy).map(AsRef::as_ref);
-        source.size_of(job.offset, copy).is_some() && lane_of(own, self.definition.settings.lanes) == lane
+        let own = source.record_key(job.offset, copy).map(AsRef::as_ref);
+        source.record_size(job.offset, copy).is_some() && lane_of(own, self.definition.settings.lanes) == lane
     }
 
     /// Lists up to `limit` lanes whose names sort after `after`. All times in the list are by the replicated clock.
     pub(crate) fn list_lanes(
         &self,
-        source: Source<'_>,
+        source: RecordSource<'_>,
         room: SharedCapacity,
         now_ms: u64,
         after: &str,
@@ -53,9 +53,9 @@ impl Consumer {
         let standing = SharedLaneFacts {
             now_ms,
             pending: self.pending(),
-            room: self.lane_room(room),
+            room: self.lane_capacity(room),
             deferred_until_ms: self.pace.deferred_until_ms,
-            has_worker: self.kind == Kind::Nats || self.workers(now_ms) > 0,
+            has_worker: self.kind == Kind::Nats || self.worker_count(now_ms) > 0,
         };
         self.backlog.list_lanes(source, standing, after, limit)
     }
@@ -64,7 +64,7 @@ impl Consumer {
     /// running and its end was not recorded.
     pub fn lane_runs(&self) -> Vec<LaneRun> {
         let is_held = |delivery| self.holders.iter().any(|(_, of)| of.held.contains_key(&delivery));
-        self.observers.meter.runs(|delivery| {
+        self.observers.meter.recent_attempts(|delivery| {
             self.pending().tally().at_workers > 0 && (self.kind == Kind::Nats || is_held(delivery))
         })
     }

@@ -9,7 +9,7 @@ use crate::{
 
 impl Consumer {
     /// Returns the history of the record at `offset` in this consumer.
-    pub fn life(&self, key: &Key, topics: &Topics, offset: u64) -> GroupLife {
+    pub fn job_history(&self, key: &Key, topics: &Topics, offset: u64) -> GroupLife {
         let source = self.source(key, topics);
         let history = &self.observers.history;
 
@@ -18,8 +18,8 @@ impl Consumer {
             .get(&offset)
             .and_then(|pending| pending.key.as_deref());
         let awaited = source
-            .key_of(offset, None)
-            .filter(|_| self.backlog.is_passed(offset, source));
+            .record_key(offset, None)
+            .filter(|_| self.backlog.is_skipped_and_waiting(offset, source));
         GroupLife {
             group: key.listed_name(),
             steps: history.steps_of(
@@ -37,7 +37,7 @@ impl Consumer {
                         .0,
                 )
             }),
-            holds_up: own_key.map_or(0, |key| self.backlog.waiting_for(key, source)),
+            holds_up: own_key.map_or(0, |key| self.backlog.count_waiting_for_key(key, source)),
         }
     }
 
@@ -50,7 +50,7 @@ impl Consumer {
     /// Returns how the delivery with `receipt` was answered, as far as this node knows.
     pub fn last_answer(&self, receipt: Receipt) -> LastAnswer {
         if receipt.consumer == self.id {
-            self.observers.answered.of(receipt.delivery)
+            self.observers.answered.answer_to(receipt.delivery)
         } else {
             LastAnswer::Unknown
         }

@@ -12,10 +12,10 @@ use wiber_protocol::{
 use crate::{
     Topics,
     consumers::{
-        consumer::{Consumer, Grant},
+        consumer::{Consumer, DeliveryGrant},
         job::PendingPlace,
         key::{Key, Kind},
-        parts::{holders::Holder, pending::Wait},
+        parts::{holders::Holder, pending::WaitReason},
     },
 };
 
@@ -39,8 +39,8 @@ impl Consumer {
     }
 
     /// Counts the undelivered records below the consumer's position. They wait for a locked key or in a lane.
-    pub(crate) fn passed_count(&self, key: &Key, topics: &Topics) -> u64 {
-        self.backlog.passed_records(self.source(key, topics)).0
+    pub(crate) fn skipped_waiting_count(&self, key: &Key, topics: &Topics) -> u64 {
+        self.backlog.count_skipped_records(self.source(key, topics)).0
     }
 
     pub fn holder(&self, token: u64) -> Option<&Holder> {
@@ -54,27 +54,34 @@ impl Consumer {
 
     /// Returns the number of workers, which is the number of members. A group without members counts as having one
     /// worker if it had a pull within twice its acknowledgement timeout.
-    pub fn workers(&self, now_ms: u64) -> u64 {
-        (self.holders.member_count() as u64).max(self.pulled_until_ms(now_ms).is_some().into())
+    pub fn worker_count(&self, now_ms: u64) -> u64 {
+        (self.holders.member_count() as u64).max(self.puller_present_until_ms(now_ms).is_some().into())
     }
 
     /// Returns whether a worker other than the member `token` wants jobs.
     pub fn has_other_worker(&self, token: u64, now_ms: u64) -> bool {
         let is_other = |member: &Holder| member.token != token && member.is_responsive();
-        self.pulled_until_ms(now_ms).is_some() || self.members().any(is_other)
+        self.puller_present_until_ms(now_ms).is_some() || self.members().any(is_other)
     }
 
     /// Returns the deliveries that `holder` holds and whose numbers are above `after`, oldest first.
-    pub fn handouts<'a>(&'a self, holder: &'a Holder, after: u64) -> impl Iterator<Item = Grant> {
-        holder.held.range(after + 1..).map(|(&sequence, held)| Grant {
-            offset: held.offset,
-            attempt: self.attempts(held.offset),
-            sequence,
-        })
+    pub fn held_deliveries<'a>(
+        &'a self,
+        holder: &'a Holder,
+        after: u64,
+    ) -> impl Iterator<Item = DeliveryGrant> {
+        holder
+            .held
+            .range(after + 1..)
+            .map(|(&sequence, held)| DeliveryGrant {
+                offset: held.offset,
+                attempt: self.attempts(held.offset),
+                sequence,
+            })
     }
 
     /// Returns the delivery number of the record at `offset`, or `None` unless the holder with `token` has that record.
-    pub fn held_by(&self, token: u64, offset: u64) -> Option<u64> {
+    pub fn delivery_held_by(&self, token: u64, offset: u64) -> Option<u64> {
         let pending = self.pending().get(&offset)?;
         (pending.place == PendingPlace::Held && self.holders.number_of(token) == Some(pending.holder))
             .then_some(pending.delivery)
@@ -82,8 +89,8 @@ impl Consumer {
 
     /// Returns the ranges of records that were deleted before their delivery, as `[sequence number, first offset, last
     /// offset]`. Includes only sequence numbers above `after`.
-    pub fn skips(&self, after: u64) -> impl Iterator<Item = [u64; 3]> {
-        self.backlog.skips().after(after)
+    pub fn skipped_ranges(&self, after: u64) -> impl Iterator<Item = [u64; 3]> {
+        self.backlog.skips().ranges_after(after)
     }
 
     /// Returns the offset and the attempts of each pending record that is not parked.
@@ -97,8 +104,8 @@ impl Consumer {
 
     /// Returns whether a pull at `now_ms` would get an isolated job, or would find that a holder's deadline has passed.
     pub fn has_overdue(&self, now_ms: u64) -> bool {
-        let may_start = |offset| self.allowance(now_ms) > 0 || self.pending()[&offset].is_at_worker();
-        let isolated = self.pending().first_due(Wait::Alone, now_ms);
+        let may_start = |offset| self.allowed_starts(now_ms) > 0 || self.pending()[&offset].is_at_worker();
+        let isolated = self.pending().first_due(WaitReason::Alone, now_ms);
         isolated.is_some_and(|offset| !self.is_halted(now_ms) && may_start(offset))
             || self
                 .holders
@@ -108,14 +115,14 @@ impl Consumer {
 
     /// Returns whether an isolated job waits for its next delivery.
     pub fn has_isolated(&self) -> bool {
-        !self.pending().waiting(Wait::Alone).is_empty()
+        !self.pending().schedule_for(WaitReason::Alone).is_empty()
     }
 
     /// Returns whether a waiting pull must commit a request, so that the group learns that the pull exists. That is
     /// needed if members hold jobs and the group has seen no recent pull. If one of these members hangs, the group must
     /// know that a pull can take over the member's jobs.
-    pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
-        let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
+    pub fn must_announce_pull(&self, now_ms: u64) -> bool {
+        let is_known = self.active_ms > 0 && now_ms < self.attempt_deadline_ms(1, self.active_ms);
         !is_known && self.members().any(|member| !member.held.is_empty())
     }
 
@@ -170,9 +177,9 @@ impl Consumer {
 
     /// Builds the consumer's status line, without the list of members. Counts only the records before the consumer's
     /// position, whereas the method `line` also counts the later records.
-    pub fn searched_line(&self, key: &Key, topics: &Topics) -> GroupLine {
+    pub fn status_line_to_cursor(&self, key: &Key, topics: &Topics) -> GroupLine {
         let source = self.source(key, topics);
-        let (passed, first_passed) = self.backlog.passed_records(source);
+        let (passed, first_passed) = self.backlog.count_skipped_records(source);
         let first_open = self.open_records().next().map(|(offset, _)| offset);
         let open = self.pending_count() - self.pending().parked().len() as u64;
         let (mut lag, mut outstanding) = (open + passed, open);
@@ -182,8 +189,10 @@ impl Consumer {
                 .filter(|(_, pending)| pending.copy.is_none() && pending.place != PendingPlace::Parked)
                 .count() as u64;
             // As in earlier releases, `outstanding` includes the acknowledged records after the oldest pending record.
-            if self.definition.filters.is_empty() && !self.pending().has_copies() {
-                let delivered = first_open.map_or(0, |first| source.topic.count(first..self.backlog.next()));
+            if self.definition.filters.is_empty() && !self.pending().needs_dead_letters() {
+                let delivered = first_open.map_or(0, |first| {
+                    source.topic.count(first..self.backlog.stored_position())
+                });
                 outstanding = open.max(delivered.saturating_sub(passed));
             }
         }
@@ -221,8 +230,11 @@ impl Consumer {
     }
 
     /// Describes the consumer without its members. The lag counts all new records, even if a filter will skip some.
-    pub fn line(&self, key: &Key, topics: &Topics) -> GroupLine {
-        let (mut line, topic) = (self.searched_line(key, topics), topics.offsets(&key.topic));
+    pub fn status_line(&self, key: &Key, topics: &Topics) -> GroupLine {
+        let (mut line, topic) = (
+            self.status_line_to_cursor(key, topics),
+            topics.offsets(&key.topic),
+        );
         let next = self.backlog.position(self.source(key, topics));
         line.lag += topic
             .count_from(next)
@@ -233,7 +245,7 @@ impl Consumer {
 
     pub fn config(&self, key: &Key, topics: &Topics) -> GroupConfig {
         let (line, mut config) = (
-            self.line(key, topics),
+            self.status_line(key, topics),
             GroupConfig::from(self.definition.settings.clone()),
         );
         (config.topic, config.group, config.next_offset) = (line.topic, line.group, line.next_offset);
@@ -260,8 +272,8 @@ impl Consumer {
             .take(if has_marks { MAX_RANGES } else { 0 })
             .rev();
         let members = self.holders.iter().filter(|(_, holder)| holder.node.is_some());
-        let parked = self.parked().take(MAX_PARKED);
-        let (locked, locked_count) = self.backlog.passed_keys();
+        let parked = self.parked_jobs().take(MAX_PARKED);
+        let (locked, locked_count) = self.backlog.keys_with_skipped();
         let source = self.source(key, topics);
         GroupReport {
             undelivered_from: self.backlog.position(source),
@@ -282,7 +294,7 @@ impl Consumer {
             parked: parked
                 .map(|(letter, key)| ParkedKey {
                     key: key.to_owned(),
-                    waiting: self.backlog.waiting_for(key, source),
+                    waiting: self.backlog.count_waiting_for_key(key, source),
                     offset: letter.offset,
                     dead_offset: letter.dead_offset,
                 })
@@ -297,7 +309,7 @@ impl Consumer {
             locked_count: locked_count as u64,
             given_up: self
                 .nats
-                .kept()
+                .kept_offsets()
                 .iter()
                 .rev()
                 .take(if self.progress.exhausted > 0 {
@@ -307,7 +319,7 @@ impl Consumer {
                 })
                 .copied()
                 .collect(),
-            open_letters: Some(self.open_letters(key, topics)),
+            open_letters: Some(self.open_letter_count(key, topics)),
             settled: marks.map(|(&first, &last)| OffsetRange { first, last }).collect(),
             ..GroupReport::default()
         }

@@ -8,19 +8,19 @@ use crate::{
     Topics,
     consumers::{
         consumer::Consumer,
-        job::{Failure, Pending, PendingPlace},
+        job::{Failure, PendingJob, PendingPlace},
         key::{Key, Kind},
-        parts::{observers::meter::Attempts, pending::Wait},
+        parts::{observers::meter::AttemptTotals, pending::WaitReason},
     },
 };
 
-/// [`Consumer::signs`] looks at this many of the oldest pending records.
-const OLDEST: usize = 256;
+/// [`Consumer::progress_figures`] looks at this many of the oldest pending records.
+const SAMPLED_OLDEST_RECORDS: usize = 256;
 
 /// The figures of a consumer's progress. Times are by the replicated clock, unless a field says otherwise.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProgressFigures {
-    pub attempts: Attempts,
+    pub attempts: AttemptTotals,
     /// `(offset, cluster time of the start)` of the job that most recently began its first attempt.
     pub newest_start: Option<(u64, u64)>,
     /// `(delivery number, offset)` of the oldest delivery that is still at a worker.
@@ -34,29 +34,32 @@ pub struct ProgressFigures {
 impl Consumer {
     /// Collects the consumer's figures. Returns `None` if it has no pending job, and has done nothing since the node
     /// started.
-    pub fn signs(&self, now_ms: u64) -> Option<ProgressFigures> {
+    pub fn progress_figures(&self, now_ms: u64) -> Option<ProgressFigures> {
         let readings = self.observers.meter.read();
         if readings.is_none() && self.pending().is_empty() {
             return None;
         }
-        let oldest = || self.pending().iter().take(OLDEST);
+        let oldest = || self.pending().iter().take(SAMPLED_OLDEST_RECORDS);
         let held = self
             .holders
             .iter()
             .filter_map(|(_, of)| of.held.first_key_value());
         let sent =
             oldest().filter(|(_, of)| self.kind == Kind::Nats && of.is_at_worker() && of.due_ms > now_ms);
-        let failures = self.some_awake().filter_map(|(offset, of)| match of.state() {
-            JobState::Running => Some((offset, of.attempts.checked_sub(1)?)),
-            JobState::Retrying if of.failure != Some(Failure::Deferred) => Some((offset, of.attempts)),
-            _ => None,
-        });
+        let failures = self
+            .sample_awake_jobs()
+            .filter_map(|(offset, of)| match of.state() {
+                JobState::Running => Some((offset, of.attempts.checked_sub(1)?)),
+                JobState::Retrying if of.failure != Some(Failure::Deferred) => Some((offset, of.attempts)),
+                _ => None,
+            });
         let [retries, isolated, with_steps] =
-            [Wait::Retry, Wait::Alone, Wait::KnowingWorker].map(|wait| self.pending().waiting(wait));
+            [WaitReason::Retry, WaitReason::Alone, WaitReason::KnowingWorker]
+                .map(|wait| self.pending().schedule_for(wait));
         let mut due = with_steps
             .first()
             .into_iter()
-            .chain(retries.iter().take(OLDEST))
+            .chain(retries.iter().take(SAMPLED_OLDEST_RECORDS))
             .chain(isolated.first());
         let retry = due.find(|(due_ms, offset)| *due_ms <= now_ms || !self.pending()[offset].is_at_worker());
         Some(ProgressFigures {
@@ -73,22 +76,32 @@ impl Consumer {
     /// Returns a sample of the pending jobs that are not sleeping, possibly with duplicates. Normally the sample
     /// consists of the oldest jobs. If the queue has sleeping jobs, the oldest may all be asleep, so some running,
     /// retrying and parked jobs are added.
-    fn some_awake(&self) -> impl Iterator<Item = (u64, &Pending)> {
-        let (pending, more) = (self.pending(), if self.sleeping() > 0 { OLDEST } else { 0 });
+    fn sample_awake_jobs(&self) -> impl Iterator<Item = (u64, &PendingJob)> {
+        let (pending, more) = (
+            self.pending(),
+            if self.sleeping_count() > 0 {
+                SAMPLED_OLDEST_RECORDS
+            } else {
+                0
+            },
+        );
         let held = self
             .holders
             .iter()
             .flat_map(|(_, of)| of.held.values())
             .map(|held| held.offset);
-        let retries = [Wait::Retry, Wait::KnowingWorker]
+        let retries = [WaitReason::Retry, WaitReason::KnowingWorker]
             .into_iter()
-            .flat_map(move |wait| pending.waiting(wait).iter().take(more))
+            .flat_map(move |wait| pending.schedule_for(wait).iter().take(more))
             .map(|(_, offset)| *offset);
         let offsets = held
             .take(more)
             .chain(retries)
             .chain(pending.parked().iter().copied().take(more));
-        let oldest = pending.iter().take(OLDEST).map(|(offset, of)| (*offset, of));
+        let oldest = pending
+            .iter()
+            .take(SAMPLED_OLDEST_RECORDS)
+            .map(|(offset, of)| (*offset, of));
         oldest
             .chain(offsets.filter_map(|offset| Some((offset, pending.get(&offset)?))))
             .filter(|(_, of)| !of.is_asleep())
@@ -96,16 +109,21 @@ impl Consumer {
 
     /// Estimates how many of the `waiting` jobs are blocked because a sleeping job has locked their key. Also returns
     /// the offset of the oldest open job that is neither asleep nor blocked in this way.
-    pub fn behind_sleepers(&self, key: &Key, topics: &Topics, waiting: u64) -> (u64, Option<u64>) {
+    pub fn estimate_blocked_by_sleepers(
+        &self,
+        key: &Key,
+        topics: &Topics,
+        waiting: u64,
+    ) -> (u64, Option<u64>) {
         let (queued, active): (Vec<_>, Vec<_>) = self
-            .some_awake()
+            .sample_awake_jobs()
             .partition(|(_, of)| of.place == PendingPlace::Queued);
         let awake_keys: BTreeSet<_> = active.iter().filter_map(|(_, of)| of.key.as_deref()).collect();
         let sleeps = |key: &str| !awake_keys.contains(key);
-        let undelivered = waiting.saturating_sub(self.pending().tally().of(JobState::Waiting));
+        let undelivered = waiting.saturating_sub(self.pending().tally().count_in_state(JobState::Waiting));
         let (blocked, first) = self
             .backlog
-            .blocked(self.source(key, topics), undelivered, sleeps);
+            .estimate_blocked(self.source(key, topics), undelivered, sleeps);
         let queued = queued
             .iter()
             .filter(|(_, of)| of.key.as_deref().is_some_and(sleeps));
@@ -120,9 +138,9 @@ impl Consumer {
     }
 
     /// Returns `(warnings that are still dismissed, lost jobs since the dismissal)` at the cluster time `date_ms`.
-    pub fn dismissed(&self, lost: u64, date_ms: u64) -> (Vec<Harm>, u64) {
+    pub fn dismissed_warnings(&self, lost: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         self.observers
             .dismissal
-            .in_effect(lost, self.progress.exhausted, date_ms)
+            .still_dismissed(lost, self.progress.exhausted, date_ms)
     }
 }

@@ -7,11 +7,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::jobs::JobState;
 
-use super::{BATCH_BYTES, RestoreIo, Writer, batch_records, encoded};
+use super::{BATCH_BYTES, RestoreIo, Writer, encoded, max_batch_records};
 use crate::{
     Key,
-    jobs::{Child, Outcome},
-    restores::{FinalPart, Group, Part},
+    jobs::{Child, JoinOutcome},
+    restores::{FinalPart, Group, RestorePart},
 };
 
 impl<C: RestoreIo> Writer<'_, C> {
@@ -25,31 +25,31 @@ impl<C: RestoreIo> Writer<'_, C> {
             };
             opening.topics.insert(
                 new.clone(),
-                (topic.high_watermark, topic.shifted_ends(self.shift)),
+                (topic.high_watermark, topic.shifted_deletion_counts(self.shift)),
             );
             for (key, group) in export.groups(old) {
-                let (bytes, pending) = group.pack(self.shift);
-                for piece in pending.pieces(batch_records()) {
+                let (bytes, pending) = group.encode_for_restore(self.shift);
+                for piece in pending.encode_pieces(max_batch_records()) {
                     let group = key.name.clone();
-                    self.add(new, &Part::Pending { group, piece })?;
+                    self.add(new, &RestorePart::Pending { group, piece })?;
                     self.flush()?;
                 }
                 opening.groups.push(Group {
                     key: Key::group(new.clone(), key.name.clone()),
-                    has_letters: group.has_letters_in(key, topics),
+                    has_letters: group.has_current_dead_topic(key, topics),
                     bytes,
                 });
             }
         }
         let opening = encoded(&opening);
         for piece in opening.chunks(BATCH_BYTES) {
-            self.add(first, &Part::Stage(opening.slice_ref(piece)))?;
+            self.add(first, &RestorePart::Stage(opening.slice_ref(piece)))?;
         }
         self.flush()?;
-        self.add(first, &Part::Open)?;
+        self.add(first, &RestorePart::Open)?;
         tasks
             .into_iter()
-            .try_for_each(|id| self.add(first, &Part::Chore(id)))
+            .try_for_each(|id| self.add(first, &RestorePart::Chore(id)))
     }
 
     /// Adds the records that restore the joins. Returns the new ids of the joins with unfinished work (`Join::task`).
@@ -63,7 +63,7 @@ impl<C: RestoreIo> Writer<'_, C> {
         let translate = |(_, mut child): (u64, Child)| {
             if let Some(new) = queues.get(&child.number) {
                 if *new != jobs.register(child.number).queue {
-                    child.print = Child::ANY_PRINT;
+                    child.print = Child::ANY_FINGERPRINT;
                 }
                 child.number = names.partition_point(|name| *name < new) as u64;
             } else {
@@ -85,16 +85,16 @@ impl<C: RestoreIo> Writer<'_, C> {
             // The children in queues that are not restored were just marked as lost. If no other child is still open,
             // the join is now complete.
             if join.is_listed && !join.is_complete && children.iter().all(|child| child.end.is_some()) {
-                join.conclude();
+                join.schedule_final_task();
             }
             // Clear the join's outcome, because the receiving cluster may still use log format 5, which cannot store
             // it.
-            join.outcome = Outcome::default();
+            join.outcome = JoinOutcome::default();
             tasks.extend(join.task.and(Some(id)));
             let queue = &queues[&join.parent.0];
-            self.add(queue, &Part::Join { id, join })?;
-            for children in children.chunks(batch_records()).map(<[_]>::to_vec) {
-                self.add(queue, &Part::Children { id, children })?;
+            self.add(queue, &RestorePart::Join { id, join })?;
+            for children in children.chunks(max_batch_records()).map(<[_]>::to_vec) {
+                self.add(queue, &RestorePart::Children { id, children })?;
             }
         }
         Ok(tasks)

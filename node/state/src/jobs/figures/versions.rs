@@ -18,7 +18,7 @@ use crate::now::Now;
 const MEMBER_GRACE_MS: u64 = 15_000;
 const PULL_GRACE_MS: u64 = 600_000;
 /// Maximum number of live versions of a queue. At the limit, new versions are ignored.
-const MAX_LIVE: usize = 8;
+const MAX_LIVE_VERSIONS: usize = 8;
 const MAX_VERSION_BYTES: usize = 64;
 
 /// An observation of a worker's version, made when the worker receives a job.
@@ -58,7 +58,12 @@ pub(crate) fn short_version(version: &str) -> &str {
 impl Versions {
     /// Updates the versions when an attempt starts. `is_present` tells whether any holder still runs a given version.
     /// `is_present` is called only for a version whose grace period has expired.
-    pub(super) fn note(&mut self, seen: VersionSighting<'_>, now: Now, is_present: impl Fn(&str) -> bool) {
+    pub(super) fn record_sighting(
+        &mut self,
+        seen: VersionSighting<'_>,
+        now: Now,
+        is_present: impl Fn(&str) -> bool,
+    ) {
         let version = short_version(seen.version);
         let grace_ms = seen.member_ms.map_or(PULL_GRACE_MS, |_| MEMBER_GRACE_MS);
         let unseen_ms = self.live.last().map_or(0, |newest| now.clock_ms - newest.seen_ms);
@@ -73,16 +78,17 @@ impl Versions {
         });
         // Backdate the mark to when the change really happened. For a deploy, that is when the new version's first
         // worker joined. For a rollback, it is when the withdrawn version was last seen.
-        let ago_ms = if self.live.len() < MAX_LIVE && self.live.iter().all(|live| live.version != version) {
-            self.live.push(LiveVersion {
-                version: version.to_owned(),
-                seen_ms: now.clock_ms,
-                grace_ms,
-            });
-            seen.member_ms.unwrap_or(0)
-        } else {
-            unseen_ms.min(seen.member_ms.unwrap_or(u64::MAX))
-        };
+        let ago_ms =
+            if self.live.len() < MAX_LIVE_VERSIONS && self.live.iter().all(|live| live.version != version) {
+                self.live.push(LiveVersion {
+                    version: version.to_owned(),
+                    seen_ms: now.clock_ms,
+                    grace_ms,
+                });
+                seen.member_ms.unwrap_or(0)
+            } else {
+                unseen_ms.min(seen.member_ms.unwrap_or(u64::MAX))
+            };
         if let Some(newest) = self
             .live
             .last()

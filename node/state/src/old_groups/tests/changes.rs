@@ -27,9 +27,9 @@ fn changes_of_an_unknown_group_are_refused() {
     for record in [
         deliver(1..=1),
         ack(1..=1),
-        op(GroupAction::Delete),
-        op(GroupAction::Seek { next_offset: 1 }),
-        op(GroupAction::Skip { next_offset: 1 }),
+        op_record(GroupAction::Delete),
+        op_record(GroupAction::Seek { next_offset: 1 }),
+        op_record(GroupAction::Skip { next_offset: 1 }),
         dead_letter(1),
     ] {
         assert_eq!(log.apply_one(record), PublishOutcome::NoSuchGroup);
@@ -158,7 +158,7 @@ fn creating_an_existing_group_does_not_change_it() {
         (log.group().next_offset(), log.group().settings.max_deliveries),
         (1, 2)
     );
-    log.change(op(GroupAction::Delete));
+    log.change(op_record(GroupAction::Delete));
     log.change(create(7, 9));
     assert_eq!(
         log.group().next_offset(),
@@ -191,10 +191,10 @@ fn readers_skip_records_without_an_offset() {
     let batch = Batch { clock_ms: 0, records }.encode();
     let entry = Entry::encode(GroupId(0), log_id, EntryKind::Records, (0, false), &batch);
     for (topic, from, offsets) in [(TOPIC, 3, vec![3, 4]), ("dead.t.g", 1, vec![1])] {
-        let crate::FoundEntries::Positions(positions) = log.state.find(topic, from, 9) else {
+        let crate::FoundEntries::Positions(positions) = log.state.find_entries(topic, from, 9) else {
             unreachable!("no segment is saved")
         };
-        let read = crate::expand(&entry, &positions[0], topic).expect("the entry is whole");
+        let read = crate::decode_topic_records(&entry, &positions[0], topic).expect("the entry is whole");
         let read: Vec<_> = read
             .iter()
             .map(|committed| (committed.offset, committed.lamport))

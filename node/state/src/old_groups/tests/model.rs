@@ -19,7 +19,7 @@ enum RandomChange {
 
 const RECORDS: u64 = 1_100;
 
-fn step() -> impl Strategy<Value = RandomChange> {
+fn random_change() -> impl Strategy<Value = RandomChange> {
     let low = 1..40_u64;
     let any = prop_oneof![8 => 1..40_u64, 1 => 0..RECORDS + 3];
     prop_oneof![
@@ -76,7 +76,7 @@ impl Model {
         first.map_or(RECORDS + 1, |first| first as u64)
     }
 
-    fn highest(&self) -> u64 {
+    fn highest_reached_offset(&self) -> u64 {
         let last = self
             .records
             .iter()
@@ -85,17 +85,17 @@ impl Model {
     }
 
     /// Returns the statuses of the offsets `first..=last`, or `None` if `last` is above `bound`.
-    fn within(&mut self, first: u64, last: u64, bound: u64) -> Option<&mut [Status]> {
+    fn statuses_in(&mut self, first: u64, last: u64, bound: u64) -> Option<&mut [Status]> {
         let (first, last) = (usize::try_from(first).ok()?, usize::try_from(last).ok()?);
         (last as u64 <= bound).then(|| &mut self.records[first..=last])
     }
 
     /// Applies a change to the model. Returns whether the model accepts the change.
-    fn step(&mut self, step: &RandomChange) -> bool {
+    fn apply_change(&mut self, step: &RandomChange) -> bool {
         match *step {
             RandomChange::Deliver(first, last) => {
                 let bound = RECORDS.min(self.next_offset() + 1_023);
-                let Some(records) = self.within(first, last, bound) else {
+                let Some(records) = self.statuses_in(first, last, bound) else {
                     return false;
                 };
                 for status in records {
@@ -107,8 +107,8 @@ impl Model {
                 }
             }
             RandomChange::Ack(first, last) => {
-                let bound = self.highest();
-                let Some(records) = self.within(first, last, bound) else {
+                let bound = self.highest_reached_offset();
+                let Some(records) = self.statuses_in(first, last, bound) else {
                     return false;
                 };
                 records.fill(Status::Done);
@@ -154,16 +154,16 @@ fn apply_step(log: &mut Log, step: &RandomChange) -> bool {
         RandomChange::Deliver(first, last) => deliver(first..=last),
         RandomChange::Ack(first, last) => ack(first..=last),
         RandomChange::DeadLetter(offset) => dead_letter(offset),
-        RandomChange::Skip(next_offset) => op(GroupAction::Skip { next_offset }),
-        RandomChange::Seek(next_offset) => op(GroupAction::Seek { next_offset }),
-        RandomChange::Configure(max_deliveries) => op(GroupAction::Configure {
+        RandomChange::Skip(next_offset) => op_record(GroupAction::Skip { next_offset }),
+        RandomChange::Seek(next_offset) => op_record(GroupAction::Seek { next_offset }),
+        RandomChange::Configure(max_deliveries) => op_record(GroupAction::Configure {
             settings: GroupSettings {
                 max_deliveries,
                 ..GroupSettings::default()
             },
         }),
         RandomChange::Recreate(next_offset) => {
-            log.change(op(GroupAction::Delete));
+            log.change(op_record(GroupAction::Delete));
             create(next_offset, 2)
         }
     };
@@ -177,12 +177,12 @@ fn apply_step(log: &mut Log, step: &RandomChange) -> bool {
 
 proptest! {
     #[test]
-    fn a_group_behaves_like_the_model(steps in prop::collection::vec(step(), 1..60)) {
+    fn a_group_behaves_like_the_model(steps in prop::collection::vec(random_change(), 1..60)) {
         let mut log = Log::with_messages(usize::try_from(RECORDS).expect("a small number"));
         log.change(create(1, 2));
         let mut model = Model::new(1, 2);
         for step in &steps {
-            prop_assert_eq!(apply_step(&mut log, step), model.step(step), "{:?}", step);
+            prop_assert_eq!(apply_step(&mut log, step), model.apply_change(step), "{:?}", step);
             let group = log.group();
             prop_assert_eq!(group.next_offset(), model.next_offset(), "after {:?}", step);
             let mut undone = 0;

@@ -34,7 +34,7 @@ impl State {
 
     /// Returns the queue's job counts and durations for the 24 hours up to `date_ms`, or `None` if none are recorded.
     pub fn figures(&self, queue: &str, date_ms: u64) -> Option<QueueFigures> {
-        let (number, mut figures) = (self.jobs.number_of(queue)?, QueueFigures::default());
+        let (number, mut figures) = (self.jobs.register_number(queue)?, QueueFigures::default());
         queue.clone_into(&mut figures.queue);
         for (name, row) in self.jobs.figures.rows_of(number) {
             let listed = figures.names.push_mut(NameFigures::default());
@@ -51,7 +51,7 @@ impl State {
     }
 
     pub fn figure_totals(&self, queue: &str) -> Option<QueueTotals> {
-        let (number, figures) = (self.jobs.number_of(queue)?, &self.jobs.figures);
+        let (number, figures) = (self.jobs.register_number(queue)?, &self.jobs.figures);
         Some(QueueTotals {
             queue: queue.into(),
             version: figures
@@ -67,12 +67,12 @@ impl State {
 
     /// Returns the jobs that `holder` currently holds in the queue `key`, oldest first.
     pub fn running_jobs<'a>(&'a self, key: &'a Key, holder: &'a Holder) -> impl Iterator<Item = RunningJob> {
-        let number = self.jobs.number_of(&key.topic);
+        let number = self.jobs.register_number(&key.topic);
         let grants = self
             .consumers
             .get(key)
             .into_iter()
-            .flat_map(|group| group.handouts(holder, 0));
+            .flat_map(|group| group.held_deliveries(holder, 0));
         grants.map(move |grant| {
             let (slot, mut job) = (Slot::Offset(grant.offset), RunningJob::default());
             (job.queue, job.offset, job.attempt) = (key.topic.to_string(), grant.offset, grant.attempt);

@@ -16,12 +16,12 @@ use super::JobView;
 use crate::{
     State,
     consumers::Key,
-    jobs::{Card, Register, Slot, digest},
+    jobs::{Card, Register, Slot, hash_in_register},
     topic::Topic,
 };
 
 /// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
-const VISITS: usize = 1_024;
+const MAX_VISITS_PER_STEP: usize = 1_024;
 /// A search, which goes backwards in time, stops only at jobs that are this much older than the filter's `since_ms`.
 /// Cluster time can jump backwards, so the jobs' times are not strictly in order.
 const CLOCK_SLACK_MS: u64 = 60_000;
@@ -46,7 +46,7 @@ fn arrival_ms(card: &Card) -> u64 {
 impl State {
     /// Returns `(starting position of a search, estimated number of jobs to visit)`.
     pub fn start_of_search(&self, queue: &str) -> (SearchPosition, u64) {
-        let Some(number) = self.jobs.number_of(queue) else {
+        let Some(number) = self.jobs.register_number(queue) else {
             return ([0; 3], 0);
         };
         let end = self.topics.next_offset(queue);
@@ -68,18 +68,18 @@ impl State {
         range: (SearchPosition, usize),
         now_ms: u64,
     ) -> SearchStep<JobView> {
-        let Some(number) = self.jobs.number_of(queue) else {
+        let Some(number) = self.jobs.register_number(queue) else {
             return (Vec::new(), None);
         };
         let register = self.jobs.register(number);
         let matching = |slot, card: Option<Card>| {
             self.may_match(register, slot, card.as_ref(), filter)
                 .then_some(())?;
-            let standing = self.standing(number, slot, card.as_ref(), now_ms)?;
+            let standing = self.job_status_and_listing(number, slot, card.as_ref(), now_ms)?;
             filter
                 .state
                 .is_none_or(|state| state == standing.0)
-                .then(|| self.view(register, slot, card, standing))
+                .then(|| self.build_job_view(register, slot, card, standing))
         };
         self.visit_jobs(number, filter, range, matching)
     }
@@ -110,20 +110,20 @@ impl State {
             let newer = self
                 .jobs
                 .cards
-                .within(number, Slot::Offset(position[2])..Slot::Offset(end));
+                .cards_in_range(number, Slot::Offset(position[2])..Slot::Offset(end));
             for (visits, (slot, card)) in newer.enumerate() {
                 position[2] = slot.number() + 1;
                 if card.release.is_some_and(|(delayed, _)| delayed < position[1]) {
                     found.extend(matching(slot, Some(card)).map(|view| (view, position)));
                 }
-                if visits >= VISITS || found.len() >= most {
+                if visits >= MAX_VISITS_PER_STEP || found.len() >= most {
                     return (found, Some(position));
                 }
             }
         }
         position[2] = end;
         if let Some(name) = filter.held_name() {
-            return self.search_holders(number, name, (position, most), matching);
+            return self.search_unique_name_holders(number, name, (position, most), matching);
         }
         if let Some(state) = filter
             .state
@@ -131,12 +131,18 @@ impl State {
         {
             return self.search_candidates(number, state, (position, most), matching);
         }
-        let below = |end: Slot| self.jobs.cards.within(number, end.with(0)..end).rev().peekable();
+        let below = |end: Slot| {
+            self.jobs
+                .cards
+                .cards_in_range(number, end.with_number(0)..end)
+                .rev()
+                .peekable()
+        };
         let (mut stored, mut delayed) = (
             below(Slot::Offset(position[0])),
             below(Slot::Delayed(position[1])),
         );
-        for _ in 0..VISITS {
+        for _ in 0..MAX_VISITS_PER_STEP {
             if delayed.peek().is_none() {
                 position[1] = 0;
             }
@@ -171,7 +177,7 @@ impl State {
 
     /// Does one step of a search by unique name. Visits only the few jobs that hold the name or wait for it. A job that
     /// waits for the name is stored as a delayed job, and delayed jobs are visited first.
-    fn search_holders<T>(
+    fn search_unique_name_holders<T>(
         &self,
         number: u64,
         name: &str,
@@ -179,7 +185,9 @@ impl State {
         mut matching: impl FnMut(Slot, Option<Card>) -> Option<T>,
     ) -> SearchStep<T> {
         let (cards, mut found) = (&self.jobs.cards, Vec::new());
-        let mut slots: Vec<_> = cards.claiming(digest(number, name)).collect();
+        let mut slots: Vec<_> = cards
+            .slots_with_unique_name(hash_in_register(number, name))
+            .collect();
         slots.sort_unstable();
         for slot in slots.into_iter().rev() {
             let list = usize::from(slot.offset().is_none());
@@ -207,7 +215,7 @@ impl State {
             &self.jobs.cards,
         );
         let (group, mut found) = (self.consumers.get(&key), Vec::new());
-        for _ in 0..VISITS {
+        for _ in 0..MAX_VISITS_PER_STEP {
             let of_group =
                 group.and_then(|group| group.candidate_below(&key, &self.topics, state, position[0]));
             let of_card = cards

@@ -15,31 +15,31 @@ use wiber_protocol::{
 use super::JobView;
 use crate::{
     State,
-    jobs::{Card, ParentLink, Phase, Slot, StepStage, StoredStep},
+    jobs::{Card, ParentLink, ParentPhase, Slot, StepStage, StoredStep},
 };
 
 /// The three limits of a page of children: the bytes of results and errors, the number of children scanned, and the
 /// number of children looked up. The page ends as soon as any limit is reached.
-const PAGE_BYTES: u64 = 1 << 20;
-const PASSED_CHILDREN: usize = 65_536;
-const VISITED_CHILDREN: usize = 2_048;
+const MAX_PAGE_BYTES: u64 = 1 << 20;
+const MAX_SCANNED_CHILDREN: usize = 65_536;
+const MAX_LOOKED_UP_CHILDREN: usize = 2_048;
 /// Limits the search for the reason why a parent is blocked. The search examines this many open children at the start
 /// of a join. After those, it examines one child from each queue that it has not seen yet.
-const FIRST_CHILDREN: usize = 16;
-const EXAMINED_JOBS: usize = 64;
+const FIRST_EXAMINED_CHILDREN: usize = 16;
+const MAX_EXAMINED_JOBS: usize = 64;
 
 impl State {
     /// Returns three counts that the cluster limits: `[sleeping jobs, steps of open jobs, children of open jobs]`.
     pub fn step_usage(&self) -> [u64; 3] {
         [
-            self.consumers.sleepers(),
+            self.consumers.sleeping_job_count(),
             self.jobs.cards.open_steps(),
-            self.jobs.joins.open_children(),
+            self.jobs.joins.open_child_count(),
         ]
     }
 
     fn card_at(&self, queue: &str, serial: u64) -> Option<Card> {
-        let number = self.jobs.number_of(queue)?;
+        let number = self.jobs.register_number(queue)?;
         self.jobs.cards.get(number, self.jobs.slot_of(number, serial))
     }
 
@@ -50,11 +50,11 @@ impl State {
     }
 
     /// Returns how many children of a join are already stored, so that the parent need not send them again.
-    pub fn listed_children(&self, queue: &str, serial: u64, join: &str) -> u64 {
+    pub fn stored_child_count(&self, queue: &str, serial: u64, join: &str) -> u64 {
         let join = self
             .join_named(queue, serial, join)
             .and_then(|id| self.jobs.joins.get(id));
-        join.filter(|join| !join.renews())
+        join.filter(|join| !join.stores_children_again())
             .map_or(0, |join| join.counts.total)
     }
 
@@ -71,11 +71,11 @@ impl State {
         let card = self.card_at(queue, serial).unwrap_or_default();
         card.steps
             .iter()
-            .map(|step| (self.shown_step(&card, step), step.note))
+            .map(|step| (self.describe_step(&card, step), step.note))
             .collect()
     }
 
-    fn shown_step(&self, card: &Card, step: &StoredStep) -> JobStep {
+    fn describe_step(&self, card: &Card, step: &StoredStep) -> JobStep {
         let (mut shown, moment) = (JobStep::default(), |ms: u64| {
             (card.enqueued_ms + ms).cast_signed()
         });
@@ -90,8 +90,10 @@ impl State {
         shown.children = join.map(|join| join.counts);
         // For an ended join, show the time at which its last child ended. `step.end_ms` is later, because it includes
         // the wait for a free worker to continue the handler.
-        let ended =
-            join.filter(|join| join.is_complete || (join.is_listed && join.has_all_ends() && !join.renews()));
+        let ended = join.filter(|join| {
+            join.is_complete
+                || (join.is_listed && join.have_all_children_ended() && !join.stores_children_again())
+        });
         if let Some(date_ms) = ended.and_then(|join| join.outcome.date_ms) {
             shown.ended_ms = Some(date_ms.cast_signed().max(shown.started_ms));
         }
@@ -112,7 +114,7 @@ impl State {
             .steps
             .iter()
             .find(|step| step.sleeps && record.state == JobStatus::Sleeping);
-        record.sleeps_in = sleeping.map(|step| self.shown_step(card, step));
+        record.sleeps_in = sleeping.map(|step| self.describe_step(card, step));
     }
 
     /// Fills in the fields that only a job's full details have: its steps, its parent, and the reason why it is
@@ -126,7 +128,7 @@ impl State {
     ) {
         let Some((number, card)) = self
             .jobs
-            .number_of(queue)
+            .register_number(queue)
             .zip(record.serial.and_then(|serial| self.card_at(queue, serial)))
         else {
             return;
@@ -134,7 +136,7 @@ impl State {
         record.steps = card
             .steps
             .iter()
-            .map(|step| self.shown_step(&card, step))
+            .map(|step| self.describe_step(&card, step))
             .collect();
         record.parent = card
             .parent
@@ -144,11 +146,14 @@ impl State {
         // reason whenever the queue has sleeping jobs.
         let has_sleepers = self
             .consumers
-            .get(&self.key_of(number))
-            .is_some_and(|group| group.sleeping() > 0);
-        let offset = record.offset.filter(|_| card.begun_steps() > 0 || has_sleepers);
-        let found =
-            offset.and_then(|offset| self.hindrance((number, offset), &card, now_ms, &mut { EXAMINED_JOBS }));
+            .get(&self.queue_group_key(number))
+            .is_some_and(|group| group.sleeping_count() > 0);
+        let offset = record
+            .offset
+            .filter(|_| card.begun_step_count() > 0 || has_sleepers);
+        let found = offset.and_then(|offset| {
+            self.find_blocking_reason((number, offset), &card, now_ms, &mut { MAX_EXAMINED_JOBS })
+        });
         record.held_up = found.and_then(|((of, offset), cause)| {
             let (queue, child) = (
                 &self.jobs.register(of).queue,
@@ -166,10 +171,10 @@ impl State {
 
     /// Sets `record.held_up` to the reason why a waiting or retrying job cannot start. Does nothing if the job only
     /// needs a free worker.
-    pub fn add_hindrance(&self, queue: &str, record: &mut JobRecord, now_ms: u64) {
+    pub fn add_blocking_reason(&self, queue: &str, record: &mut JobRecord, now_ms: u64) {
         let key = crate::Key::queue(queue);
         if let Some((group, offset)) = self.consumers.get(&key).zip(record.offset)
-            && let Some(cause) = group.hindrance(&key, &self.topics, offset, now_ms)
+            && let Some(cause) = group.wait_explanation(&key, &self.topics, offset, now_ms)
         {
             record.held_up = Some(format!("the job {cause}"));
         }
@@ -180,7 +185,7 @@ impl State {
             .jobs
             .joins
             .get(link.join)
-            .filter(|join| join.phase != Phase::Removed)?
+            .filter(|join| join.phase != ParentPhase::Removed)?
             .parent;
         let card = self.jobs.cards.get(number, Slot::Offset(offset))?;
         let step = card.steps.iter().find(|step| step.join() == Some(link.join))?;
@@ -196,7 +201,7 @@ impl State {
 
     /// Finds out why `job` makes no progress. Returns `((register number, offset), cause)` for the blocked job, which
     /// is `job` itself or one of its descendants.
-    fn hindrance(
+    fn find_blocking_reason(
         &self,
         job @ (number, offset): (u64, u64),
         card: &Card,
@@ -205,12 +210,12 @@ impl State {
     ) -> Option<((u64, u64), &'static str)> {
         *visits = visits.checked_sub(1)?;
         if !self.open_job(number, offset, now_ms)?.sleeping {
-            let key = self.key_of(number);
+            let key = self.queue_group_key(number);
             return Some((
                 job,
                 self.consumers
                     .get(&key)?
-                    .hindrance(&key, &self.topics, offset, now_ms)?,
+                    .wait_explanation(&key, &self.topics, offset, now_ms)?,
             ));
         }
         let StepStage::Join { id } = card.steps.iter().find(|step| step.sleeps)?.stage else {
@@ -224,12 +229,14 @@ impl State {
             .filter(|(_, child)| child.end.is_none());
         let examined = open.enumerate().filter(|(at, (_, child))| {
             (last.replace(child.number) != Some(child.number) && queues.insert(child.number))
-                || *at < FIRST_CHILDREN
+                || *at < FIRST_EXAMINED_CHILDREN
         });
-        let found = examined.take(EXAMINED_JOBS).filter_map(|(_, (position, child))| {
-            let card = self.jobs.card_of_child(id, (position, child))?;
-            self.hindrance((child.number, child.offset), &card, now_ms, visits)
-        });
+        let found = examined
+            .take(MAX_EXAMINED_JOBS)
+            .filter_map(|(_, (position, child))| {
+                let card = self.jobs.card_of_child(id, (position, child))?;
+                self.find_blocking_reason((child.number, child.offset), &card, now_ms, visits)
+            });
         // Prefer a child that cannot start to one that is merely slow, because the former needs an operator.
         found.min_by_key(|(_, cause)| !cause.starts_with("cannot"))
     }
@@ -248,8 +255,9 @@ impl State {
         let join = self.jobs.joins.get(id)?;
         (page.counts, page.retry_due) = (join.counts, join.is_final() && join.outcome.is_retry_due);
         for (passed, (position, child)) in self.jobs.joins.children(id, query.from).enumerate() {
-            let is_full = views.len() as u64 >= query.limit.unwrap_or(MAX_LISTED_JOBS) || bytes >= PAGE_BYTES;
-            if is_full || passed >= PASSED_CHILDREN || visits >= VISITED_CHILDREN {
+            let is_full =
+                views.len() as u64 >= query.limit.unwrap_or(MAX_LISTED_JOBS) || bytes >= MAX_PAGE_BYTES;
+            if is_full || passed >= MAX_SCANNED_CHILDREN || visits >= MAX_LOOKED_UP_CHILDREN {
                 page.next = Some(position);
                 break;
             }

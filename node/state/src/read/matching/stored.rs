@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use wiber_protocol::pattern::Pattern;
 
-use super::{MAX_CANDIDATES, Matched};
+use super::{MAX_CANDIDATES, MatchedEntry};
 use crate::{ChunkPlace, State, Topic};
 
 /// If more topics than this match, a reader visits every chunk instead of looking up each topic's next chunk.
@@ -13,18 +13,18 @@ const MAX_SEARCHED_TOPICS: usize = 128;
 impl State {
     /// Returns a predicate for the records of the entry `log_index`. Given a topic and an offset, it says whether that
     /// record is still stored.
-    pub fn stored_in<'a>(&'a self, log_index: u64) -> impl FnMut(&'a Arc<str>, u64) -> bool {
+    pub fn stored_record_predicate<'a>(&'a self, log_index: u64) -> impl FnMut(&'a Arc<str>, u64) -> bool {
         // Cache the last lookup, because consecutive records often have the same topic.
         let mut last: Option<(&Arc<str>, Option<&Topic>)> = None;
         move |name, offset| {
             last.take_if(|(known, _)| *known != name);
             let (_, topic) = last.get_or_insert_with(|| (name, self.topics.get(name)));
-            topic.is_some_and(|topic| topic.holds(offset, log_index))
+            topic.is_some_and(|topic| topic.is_stored(offset, log_index))
         }
     }
 
     /// Removes entries whose matching records are known to be deleted, so that nobody reads them.
-    pub fn drop_dead(&self, entries: &mut Vec<Matched>) {
+    pub fn drop_deleted_entries(&self, entries: &mut Vec<MatchedEntry>) {
         // Visit the entries newest first, to learn where each entry's records end: a topic's records in one entry end
         // where its records in the next newer entry begin. For each topic, `ends` holds that offset, the lowest one
         // seen so far.
@@ -44,7 +44,7 @@ impl State {
             )
         };
         entries.reverse();
-        entries.retain(|Matched { note, topics }| {
+        entries.retain(|MatchedEntry { note, topics }| {
             topics
                 .iter()
                 .any(|(name, first)| may_be_stored(name, *first, note.log_index) == Some(true))
@@ -56,12 +56,12 @@ impl State {
     /// sealed segment or a chunk. Returns `None` if too many topics would have to be visited.
     pub fn matching_records(&self, pattern: &Pattern, from: u64) -> Option<u64> {
         let is_cleaned = from < self.upkeep.chunks.uncleaned;
-        let topics = self.written_since(pattern, from)?;
+        let topics = self.topics_written_since(pattern, from)?;
         let count = |topic: &&Topic| {
             let first = if is_cleaned {
                 self.offset_in_chunks(topic, from)
             } else {
-                self.offset_near(topic, from)
+                self.estimate_offset_at(topic, from)
             };
             topic.count(first..u64::MAX)
         };
@@ -70,8 +70,8 @@ impl State {
 
     /// Returns the first chunk that may contain matching records from the address `from` on.
     pub(super) fn next_matching_chunk(&self, pattern: &Pattern, from: u64) -> Option<ChunkPlace> {
-        let next = self.upkeep.chunks.starting_at(from).next()?;
-        match self.written_since(pattern, from) {
+        let next = self.upkeep.chunks.chunks_from(from).next()?;
+        match self.topics_written_since(pattern, from) {
             Some(topics) if topics.len() <= MAX_SEARCHED_TOPICS => topics
                 .into_iter()
                 .filter_map(|topic| self.chunk_from(topic, self.offset_in_chunks(topic, from)))
@@ -86,7 +86,7 @@ impl State {
 
     /// Returns the matching topics that may have records from the address `from` on, or `None` if there are too many
     /// candidates.
-    fn written_since<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Option<Vec<&'a Topic>> {
+    fn topics_written_since<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Option<Vec<&'a Topic>> {
         let topics = self.topics.candidates(pattern).filter(|(name, topic)| {
             topic.last_log_index >= from && topic.records() > 0 && pattern.matches(name)
         });
@@ -97,7 +97,7 @@ impl State {
     fn chunk_from(&self, topic: &Topic, offset: u64) -> Option<ChunkPlace> {
         self.upkeep
             .chunks
-            .covering(topic.chunk_index(topic.next_stored(offset)?)?)
+            .chunk_covering(topic.chunk_address(topic.next_stored(offset)?)?)
     }
 
     /// Converts the address `from` to an offset of `topic`, for the cleaned part of the log. A binary search skips the
@@ -120,7 +120,7 @@ impl State {
 
     /// Returns the offset of the topic's first record in or after the log entry `from`. If `from` is inside a sealed
     /// segment, the offset is a linear estimate.
-    fn offset_near(&self, topic: &Topic, from: u64) -> u64 {
+    fn estimate_offset_at(&self, topic: &Topic, from: u64) -> u64 {
         let segment = self.index.segment_at(from);
         match segment.and_then(|segment| Some((segment, topic.segment_range_from(segment.first_index)?))) {
             Some((segment, range)) if from > range.segment => {

@@ -11,10 +11,10 @@ use super::*;
 use crate::{Change, FoundEntries};
 
 /// A record's key, whether the record is a tombstone, and whether it has expired.
-type Written = (Option<String>, bool, bool);
+type RecordSpec = (Option<String>, bool, bool);
 
 /// Writes each record to a log entry of its own.
-fn state_of(written: &[Written]) -> State {
+fn state_of(written: &[RecordSpec]) -> State {
     let mut state = State::default();
     let mut apply = |change| {
         state.apply(
@@ -54,7 +54,7 @@ fn state_of(written: &[Written]) -> State {
 }
 
 /// Reads page by page, and checks that only the entries of selected records would be read.
-fn paged(state: &State, mut query: Query<'_>) -> Vec<u64> {
+fn read_in_pages(state: &State, mut query: Query<'_>) -> Vec<u64> {
     let mut all = Vec::new();
     loop {
         let selection = state.select(&query).expect("a start in range");
@@ -65,12 +65,12 @@ fn paged(state: &State, mut query: Query<'_>) -> Vec<u64> {
             .collect();
         assert!(page.len() as u64 <= query.limit);
         let FoundEntries::Positions(found) =
-            state.find("t", selection.next_offset(), selection.max_entries())
+            state.find_entries("t", selection.next_offset(), selection.max_entries())
         else {
             unreachable!("no segment is saved")
         };
         let entries: Vec<u64> = selection
-            .narrow(found)
+            .retain_selected_positions(found)
             .iter()
             .map(|entry| entry.base_offset)
             .collect();
@@ -87,7 +87,7 @@ proptest! {
     #[test]
     fn pages_contain_exactly_the_requested_records(
         written in prop::collection::vec((prop::option::of("a|[a-z]"), any::<bool>(), prop::bool::weighted(0.2)), 0..70),
-        (first, end, limit, count) in (1_u64..30, 1_u64..80, 1_u64..12, 0..selection_steps()),
+        (first, end, limit, count) in (1_u64..30, 1_u64..80, 1_u64..12, 0..max_selection_steps()),
     ) {
         let state = state_of(&written);
         let stored: Vec<_> = (1..end).zip(&written).filter(|(_, record)| !record.2).collect();
@@ -103,7 +103,7 @@ proptest! {
                     && !stored.iter().any(|(later, record)| later > offset && record.0 == *key),
             });
             let wanted: Vec<u64> = wanted.map(|(offset, _)| *offset).collect();
-            let read = |start| paged(&state, Query { end, limit, filter, ..Query::new("t", start) });
+            let read = |start| read_in_pages(&state, Query { end, limit, filter, ..Query::new("t", start) });
             prop_assert_eq!(read(Start::At(first)), &wanted[wanted.partition_point(|offset| *offset < first)..]);
             if matches!(filter, Filter::All | Filter::Key(_)) {
                 let older = wanted.len().saturating_sub(usize::try_from(count).expect("a small count"));

@@ -19,20 +19,20 @@ use wiber_protocol::{
 
 use super::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks};
 use crate::{
-    Advisory, AdvisoryKind, Grant, Key,
+    Advisory, AdvisoryKind, DeliveryGrant, Key,
     journal::Changes,
     mutant::{self, Mutant},
 };
 
 /// Selects an encoding of a consumer's key that omits the kind, which is always NATS here.
-struct Nats;
+struct NatsKeyEncoding;
 
 wire! { Compact:
-    struct Advisory { kind, serial, grant, consumer as Nats, reason }
-    struct Grant { offset, attempt, sequence }
+    struct Advisory { kind, serial, grant, consumer as NatsKeyEncoding, reason }
+    struct DeliveryGrant { offset, attempt, sequence }
 }
 wire_with!(
-    Nats,
+    NatsKeyEncoding,
     Key,
     |key, out| put!(out, key.topic, key.name),
     |reader, what| Ok(Self::nats(reader.string(what)?, reader.string(what)?))

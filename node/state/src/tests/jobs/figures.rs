@@ -7,7 +7,7 @@ use wiber_protocol::{
 
 use super::*;
 
-impl Case {
+impl QueueFixture {
     /// Returns the statistics of the job name `name`: the done jobs, the failures, the count and sum of the waiting
     /// times, and the count and sum of the running times.
     pub(super) fn figures(&self, name: &str) -> Option<[u64; 6]> {
@@ -25,7 +25,10 @@ impl Case {
 
 #[test]
 fn a_job_waits_from_the_end_of_its_delay_or_backoff_and_the_figures_go_with_the_queue() {
-    let (mut case, mut delayed) = (Case::new(), job_with("a", Some(Terms::default()), Some(60_000)));
+    let (mut case, mut delayed) = (
+        QueueFixture::new(),
+        job_with("a", Some(Terms::default()), Some(60_000)),
+    );
     delayed
         .headers
         .push((HEADER_JOB_NAME.to_owned(), "send".to_owned()));
@@ -53,11 +56,11 @@ fn a_job_waits_from_the_end_of_its_delay_or_backoff_and_the_figures_go_with_the_
 
 #[test]
 fn neither_an_unsent_delivery_nor_a_late_answer_counts_twice() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.send(job("a"));
     case.wait(7);
     let (receipt, verdict) = (case.pull(), Verdict::Unsent);
-    case.send(work(&key(), WorkAction::Answer { receipt, verdict }));
+    case.send(work_record(&queue_key(), WorkAction::Answer { receipt, verdict }));
     let receipt = case.pull();
     case.wait(30_000);
     case.answer(receipt, Verdict::Ack);
@@ -68,14 +71,14 @@ fn neither_an_unsent_delivery_nor_a_late_answer_counts_twice() {
 
 #[test]
 fn a_job_that_is_cancelled_while_it_is_delayed_is_counted_once() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.apply(vec![
         job("a"),
         job_with("b", Some(Terms::default()), Some(60_000)),
     ]);
-    case.steer(Steering::Cancel, &["a", "b", "b"]);
+    case.retry_or_cancel(Steering::Cancel, &["a", "b", "b"]);
     case.wait(86_400_000);
-    assert_eq!(case.state.jobs.cancelled_delayed("q"), 1);
+    assert_eq!(case.state.jobs.cancelled_delayed_count("q"), 1);
 }
 
 #[test]
@@ -90,7 +93,10 @@ fn a_schedule_knows_the_ends_of_its_runs_after_their_records_have_gone() {
         );
         record
     };
-    let (mut case, schedule) = (Case::new(), Schedule::cron("q", "0 3 * * *", "UTC").into());
+    let (mut case, schedule) = (
+        QueueFixture::new(),
+        Schedule::cron("q", "0 3 * * *", "UTC").into(),
+    );
     let plan = Plan {
         after_ms: 0,
         next_ms: 1,
@@ -105,7 +111,7 @@ fn a_schedule_knows_the_ends_of_its_runs_after_their_records_have_gone() {
     ));
     for (token, id, verdict) in [(1, "a", Verdict::Ack), (2, "b", Verdict::Reject { error: None })] {
         case.send(change(job_with(id, None, None), ScheduleAction::RunNow { token }));
-        case.run(verdict);
+        case.pull_and_answer(verdict);
     }
     case.wait(86_400_000);
     assert_eq!(case.states("a b"), "- dead");

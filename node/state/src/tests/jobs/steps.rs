@@ -16,15 +16,15 @@ use wiber_protocol::{
 
 use super::*;
 
-const VALUE: StepAction = StepAction::Value { ran_ms: 0 };
-const FOR_EVER: StepAction = StepAction::Wait { timeout_ms: None };
+const VALUE_STEP: StepAction = StepAction::Value { ran_ms: 0 };
+const WAIT_FOR_EVER: StepAction = StepAction::Wait { timeout_ms: None };
 const REJECT: Verdict = Verdict::Reject { error: None };
 const STORED: Answer = Ok(Stepped::Stored);
 const SLEEPING: Answer = Ok(Stepped::Sleeping);
 
 type Answer = Result<Stepped, StepRefusal>;
 
-fn answer(outcome: PublishOutcome) -> Answer {
+fn step_answer(outcome: PublishOutcome) -> Answer {
     match outcome {
         PublishOutcome::Published { .. } => STORED,
         PublishOutcome::Job(JobOutcome::Stepped(answer)) => Ok(answer),
@@ -33,7 +33,7 @@ fn answer(outcome: PublishOutcome) -> Answer {
     }
 }
 
-fn hidden(op: JobOp, body: &str) -> Record {
+fn hidden_topic_record(op: JobOp, body: &str) -> Record {
     Record {
         body: body.to_owned().into(),
         ..record(NOTES_TOPIC, |extras| extras.job_op = Some(op.into()))
@@ -51,9 +51,9 @@ fn step(receipt: Receipt, name: &str, action: StepAction, messages: Vec<Record>)
         stays: false,
     };
     let mut records = [
-        vec![hidden(
+        vec![hidden_topic_record(
             JobOp::Step(op.into()),
-            if action == VALUE { "value" } else { "" },
+            if action == VALUE_STEP { "value" } else { "" },
         )],
         messages,
     ]
@@ -78,7 +78,7 @@ fn children(ids: &str) -> Vec<Record> {
     ids.split_whitespace().map(child).collect()
 }
 
-fn piece(from: u64, has_more: bool) -> StepAction {
+fn children_piece(from: u64, has_more: bool) -> StepAction {
     StepAction::Join(Piece {
         from,
         has_more,
@@ -86,14 +86,14 @@ fn piece(from: u64, has_more: bool) -> StepAction {
     })
 }
 
-fn knowing(action: WorkAction) -> Record {
-    let (mut record, mut worker) = (work(&key(), action), WorkerInfo::default());
+fn from_step_capable_worker(action: WorkAction) -> Record {
+    let (mut record, mut worker) = (work_record(&queue_key(), action), WorkerInfo::default());
     worker.knows_steps = true;
     record.extras.get_or_insert_default().job_op = Some(JobOp::Worker(Arc::new(worker)).into());
     record
 }
 
-fn member(token: u64) -> WorkAction {
+fn join_action(token: u64) -> WorkAction {
     WorkAction::Join(Joiner {
         token,
         max_in_flight: 1,
@@ -103,26 +103,26 @@ fn member(token: u64) -> WorkAction {
     })
 }
 
-impl Case {
+impl QueueFixture {
     /// Returns a queue whose only job `p` runs.
     fn with_parent() -> (Self, Receipt) {
-        Self::running(6, job("p"))
+        Self::with_running_job(6, job("p"))
     }
 
-    fn running(format: u32, job: Record) -> (Self, Receipt) {
+    fn with_running_job(format: u32, job: Record) -> (Self, Receipt) {
         let mut case = Self::in_format(format, ClusterLimits::default());
         case.send(job);
-        let receipt = case.take();
+        let receipt = case.pull_with_steps();
         (case, receipt)
     }
 
-    fn switch(&mut self) {
+    fn switch_to_format_6(&mut self) {
         self.upkeep(Upkeep::Format(6, ClusterLimits::default()));
     }
 
     fn held_by(&self, token: u64) -> Option<Receipt> {
-        let group = self.state.consumers.get(&key())?;
-        let grant = group.handouts(group.holder(token)?, 0).next()?;
+        let group = self.state.consumers.get(&queue_key())?;
+        let grant = group.held_deliveries(group.holder(token)?, 0).next()?;
         Some(Receipt {
             consumer: group.id,
             offset: grant.offset,
@@ -130,18 +130,18 @@ impl Case {
         })
     }
 
-    fn take(&mut self) -> Receipt {
+    fn pull_with_steps(&mut self) -> Receipt {
         let token = self.state.next_index();
-        self.send(knowing(WorkAction::Pull { token, max: 1 }));
+        self.send(from_step_capable_worker(WorkAction::Pull { token, max: 1 }));
         self.held_by(token).expect("a job waits")
     }
 
     fn step(&mut self, receipt: Receipt, name: &str, action: StepAction, ids: &str) -> Answer {
-        answer(self.apply(step(receipt, name, action, children(ids)))[0])
+        step_answer(self.apply(step(receipt, name, action, children(ids)))[0])
     }
 
     fn join(&mut self, receipt: Receipt, ids: &str) -> Answer {
-        self.step(receipt, "j", piece(0, false), ids)
+        self.step(receipt, "j", children_piece(0, false), ids)
     }
 
     fn serial(&self) -> u64 {
@@ -155,10 +155,10 @@ impl Case {
             id: "p".to_owned(),
             name: name.to_owned(),
         };
-        answer(self.send(hidden(JobOp::Signal(op), data)))
+        step_answer(self.send(hidden_topic_record(JobOp::Signal(op), data)))
     }
 
-    fn joined(&self) -> String {
+    fn child_states(&self) -> String {
         let query = ChildQuery {
             join: "j".to_owned(),
             ..ChildQuery::default()
@@ -174,9 +174,9 @@ impl Case {
             .join(" ")
     }
 
-    fn assert_all_goes(&mut self) {
+    fn assert_everything_expires(&mut self) {
         self.wait(10 * KEEP_RESULT_MS);
-        assert_eq!(self.listed(None), "");
+        assert_eq!(self.listed_ids(None), "");
         assert_eq!(
             (
                 self.records(NOTES_TOPIC),
@@ -190,62 +190,68 @@ impl Case {
 
 #[test]
 fn a_step_and_its_messages_are_stored_once_and_only_under_the_current_receipt() {
-    let (mut case, stale) = Case::with_parent();
+    let (mut case, stale) = QueueFixture::with_parent();
     case.wait(30_000);
-    let receipt = case.take();
-    let refused = case.apply(step(stale, "s", VALUE, children("a")))[0];
+    let receipt = case.pull_with_steps();
+    let refused = case.apply(step(stale, "s", VALUE_STEP, children("a")))[0];
     assert!(matches!(refused, PublishOutcome::Work(WorkOutcome::Expired(_))));
     case.wait(20_000);
-    assert_eq!(case.step(receipt, "s", VALUE, "b"), STORED);
+    assert_eq!(case.step(receipt, "s", VALUE_STEP, "b"), STORED);
     case.wait(20_000);
     assert_eq!(case.states("p"), "running", "a step extends its delivery");
     case.answer(receipt, REJECT);
-    case.steer(Steering::Retry, &["p"]);
-    let receipt = case.take();
-    assert_eq!(case.step(receipt, "s", VALUE, "c"), Ok(Stepped::Known));
-    assert_eq!(case.step(receipt, "t", VALUE, "d b"), Err(StepRefusal::IdTaken));
-    assert_eq!(case.listed(None), "b p");
+    case.retry_or_cancel(Steering::Retry, &["p"]);
+    let receipt = case.pull_with_steps();
+    assert_eq!(case.step(receipt, "s", VALUE_STEP, "c"), Ok(Stepped::Known));
+    assert_eq!(
+        case.step(receipt, "t", VALUE_STEP, "d b"),
+        Err(StepRefusal::IdTaken)
+    );
+    assert_eq!(case.listed_ids(None), "b p");
     case.answer(receipt, Verdict::Ack);
-    case.run(Verdict::Ack);
-    case.assert_all_goes();
+    case.pull_and_answer(Verdict::Ack);
+    case.assert_everything_expires();
 }
 
 #[test]
 fn a_wait_takes_an_early_signal_or_a_later_one_and_costs_no_attempt() {
-    let mut case = Case::new();
+    let mut case = QueueFixture::new();
     case.send(job_with("p", Some(Terms::default()), Some(5)));
     assert_eq!(
         ["x", "x", "y"].map(|data| case.signal("early", data)),
         [STORED, Ok(Stepped::Known), Err(StepRefusal::OtherSignal)]
     );
     case.wait(5);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     assert_eq!(
-        ["early", "late"].map(|name| case.step(receipt, name, FOR_EVER, "")),
+        ["early", "late"].map(|name| case.step(receipt, name, WAIT_FOR_EVER, "")),
         [STORED, SLEEPING]
     );
     assert_eq!(
-        (case.signal("other", ""), case.steer(Steering::Retry, &["p"])),
+        (
+            case.signal("other", ""),
+            case.retry_or_cancel(Steering::Retry, &["p"])
+        ),
         (STORED, (0, 0))
     );
     assert_eq!(
-        (&*case.states("p"), case.state.consumers.wake_ms()),
+        (&*case.states("p"), case.state.consumers.next_wake_ms()),
         ("sleeping", None)
     );
     assert_eq!(case.signal("late", "z"), STORED);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     assert_eq!(case.view("p").unwrap().details.attempts[1].attempt, 1);
-    assert_eq!(case.step(receipt, "late", FOR_EVER, ""), Ok(Stepped::Known));
+    assert_eq!(case.step(receipt, "late", WAIT_FOR_EVER, ""), Ok(Stepped::Known));
     case.answer(receipt, Verdict::Ack);
     assert_eq!(case.signal("last", ""), Err(StepRefusal::JobEnded));
-    case.assert_all_goes();
+    case.assert_everything_expires();
 }
 
 #[test]
 fn the_first_run_fixes_the_deadline_of_a_wait() {
     const YEAR_MS: u64 = 365 * 86_400_000;
     let ((mut case, receipt), wait) = (
-        Case::with_parent(),
+        QueueFixture::with_parent(),
         StepAction::Wait {
             timeout_ms: Some(YEAR_MS),
         },
@@ -254,7 +260,7 @@ fn the_first_run_fixes_the_deadline_of_a_wait() {
     case.wait(YEAR_MS - 1);
     assert_eq!(case.states("p"), "sleeping");
     case.wait(1);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     assert_eq!(case.step(receipt, "w", wait, ""), STORED);
     assert_eq!(
         case.state.steps("q", case.serial())[0].0.state,
@@ -269,28 +275,28 @@ fn a_job_with_steps_goes_only_to_a_worker_that_knows_them() {
         .into_iter()
         .flat_map(|way| [(way, 0), (way, 1)])
     {
-        let ((mut case, receipt), mut changes) = (Case::with_parent(), QueueChanges::default());
+        let ((mut case, receipt), mut changes) = (QueueFixture::with_parent(), QueueChanges::default());
         changes.group.lanes = Some(lanes);
-        case.send(work(&key(), WorkAction::Declare(changes)));
-        assert_eq!(case.step(receipt, "s", VALUE, "a"), STORED);
+        case.send(work_record(&queue_key(), WorkAction::Declare(changes)));
+        assert_eq!(case.step(receipt, "s", VALUE_STEP, "a"), STORED);
         case.answer(receipt, if way == "redrive" { REJECT } else { NACK });
-        case.steer(Steering::Retry, &["p"]);
+        case.retry_or_cancel(Steering::Retry, &["p"]);
         if way == "move" {
             case.send(group_op("q", GroupAction::Seek { next_offset: 1 }));
         }
-        case.send(work(&key(), member(901)));
+        case.send(work_record(&queue_key(), join_action(901)));
         let other = case.held_by(901).unwrap();
         assert_eq!(other.offset, 2, "{way}");
         case.answer(other, Verdict::Ack);
         assert!(
             case.state
                 .consumers
-                .get(&key())
+                .get(&queue_key())
                 .unwrap()
                 .lacks_worker_for_steps(0),
             "{way}"
         );
-        case.send(knowing(member(902)));
+        case.send(from_step_capable_worker(join_action(902)));
         assert_eq!(
             [901, 902].map(|token| case.held_by(token).map(|of| of.offset)),
             [None, Some(1)],
@@ -301,20 +307,20 @@ fn a_job_with_steps_goes_only_to_a_worker_that_knows_them() {
 
 #[test]
 fn a_parent_wakes_at_the_last_end_of_any_kind_and_its_join_is_then_final() {
-    let (mut case, receipt) = Case::with_parent();
-    case.send(work(
+    let (mut case, receipt) = QueueFixture::with_parent();
+    case.send(work_record(
         &Key::queue("r"),
         WorkAction::Declare(QueueChanges::default()),
     ));
     let mut all = children("a b c d");
     all[3].topic = "r".into();
     assert_eq!(
-        answer(case.apply(step(receipt, "j", piece(0, false), all.clone()))[0]),
+        step_answer(case.apply(step(receipt, "j", children_piece(0, false), all.clone()))[0]),
         SLEEPING
     );
-    case.run(Verdict::Ack);
-    case.run(REJECT);
-    case.steer(Steering::Cancel, &["c"]);
+    case.pull_and_answer(Verdict::Ack);
+    case.pull_and_answer(REJECT);
+    case.retry_or_cancel(Steering::Cancel, &["c"]);
     case.wait(10 * KEEP_RESULT_MS);
     assert_eq!(
         case.states("p a c"),
@@ -328,36 +334,36 @@ fn a_parent_wakes_at_the_last_end_of_any_kind_and_its_join_is_then_final() {
         "the child d in r cannot start, because its queue has no worker"
     );
     case.change_topic("r", TopicAction::Delete);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     assert_eq!(
-        answer(case.apply(step(receipt, "j", piece(0, false), all))[0]),
+        step_answer(case.apply(step(receipt, "j", children_piece(0, false), all))[0]),
         STORED
     );
-    case.steer(Steering::Retry, &["b"]);
-    case.run(Verdict::Ack);
-    assert_eq!(case.joined(), "done dead cancelled cancelled");
+    case.retry_or_cancel(Steering::Retry, &["b"]);
+    case.pull_and_answer(Verdict::Ack);
+    assert_eq!(case.child_states(), "done dead cancelled cancelled");
     case.answer(receipt, Verdict::Ack);
-    case.assert_all_goes();
+    case.assert_everything_expires();
 }
 
 #[test]
 fn a_retried_parent_stores_only_its_missing_children_and_retries_the_dead_ones() {
-    let (mut case, receipt) = Case::with_parent();
-    assert_eq!(case.step(receipt, "j", piece(0, true), "a b c"), STORED);
+    let (mut case, receipt) = QueueFixture::with_parent();
+    assert_eq!(case.step(receipt, "j", children_piece(0, true), "a b c"), STORED);
     assert_eq!(
-        case.step(receipt, "j", piece(4, true), "e"),
+        case.step(receipt, "j", children_piece(4, true), "e"),
         Err(StepRefusal::Gap)
     );
-    case.run(Verdict::Ack);
-    case.run(REJECT);
+    case.pull_and_answer(Verdict::Ack);
+    case.pull_and_answer(REJECT);
     case.answer(receipt, REJECT);
     assert_eq!(case.states("p a b c"), "dead done dead waiting");
-    case.steer(Steering::Retry, &["p"]);
-    let receipt = case.take();
-    assert_eq!(case.step(receipt, "j", piece(0, true), "a b"), STORED);
-    assert_eq!(case.step(receipt, "j", piece(2, false), "c d"), SLEEPING);
+    case.retry_or_cancel(Steering::Retry, &["p"]);
+    let receipt = case.pull_with_steps();
+    assert_eq!(case.step(receipt, "j", children_piece(0, true), "a b"), STORED);
+    assert_eq!(case.step(receipt, "j", children_piece(2, false), "c d"), SLEEPING);
     assert_eq!(
-        (&*case.listed(None), &*case.joined()),
+        (&*case.listed_ids(None), &*case.child_states()),
         ("d c b a p", "done waiting waiting waiting")
     );
 }
@@ -365,22 +371,22 @@ fn a_retried_parent_stores_only_its_missing_children_and_retries_the_dead_ones()
 #[test]
 fn the_retry_of_a_parent_opens_its_join_again_unless_a_step_has_followed() {
     for (has_step, expected) in [(false, "done done waiting"), (true, "done dead dead")] {
-        let (mut case, receipt) = Case::with_parent();
+        let (mut case, receipt) = QueueFixture::with_parent();
         assert_eq!(case.join(receipt, "a b c"), SLEEPING);
         for verdict in [Verdict::Ack, REJECT, REJECT] {
-            case.run(verdict);
+            case.pull_and_answer(verdict);
         }
-        let receipt = case.take();
+        let receipt = case.pull_with_steps();
         assert_eq!(case.join(receipt, "a b c"), STORED);
         if has_step {
-            assert_eq!(case.step(receipt, "s", VALUE, ""), STORED);
+            assert_eq!(case.step(receipt, "s", VALUE_STEP, ""), STORED);
         }
         case.answer(receipt, REJECT);
-        case.steer(Steering::Retry, &["b"]);
-        case.run(Verdict::Ack);
-        case.steer(Steering::Retry, &["p"]);
-        assert_eq!(case.joined(), expected);
-        let receipt = case.take();
+        case.retry_or_cancel(Steering::Retry, &["b"]);
+        case.pull_and_answer(Verdict::Ack);
+        case.retry_or_cancel(Steering::Retry, &["p"]);
+        assert_eq!(case.child_states(), expected);
+        let receipt = case.pull_with_steps();
         assert_eq!(
             case.join(receipt, "a b c"),
             if has_step { Ok(Stepped::Known) } else { SLEEPING }
@@ -390,29 +396,29 @@ fn the_retry_of_a_parent_opens_its_join_again_unless_a_step_has_followed() {
 
 #[test]
 fn a_join_stays_complete_before_a_later_one_although_the_date_has_gone_back() {
-    let (mut case, receipt) = Case::with_parent();
+    let (mut case, receipt) = QueueFixture::with_parent();
     assert_eq!(case.join(receipt, "a"), SLEEPING);
-    case.run(REJECT);
-    let receipt = case.take();
+    case.pull_and_answer(REJECT);
+    let receipt = case.pull_with_steps();
     assert_eq!(case.join(receipt, "a"), STORED);
     // Simulate clocks that were an hour ahead until now, by moving the end of the first step an hour into the future.
     let (jobs, slot) = (&mut case.state.jobs, crate::jobs::Slot::Offset(receipt.offset));
-    let number = jobs.number_of("q").unwrap();
+    let number = jobs.register_number("q").unwrap();
     jobs.cards
         .edit(number, slot, |card| card.steps[0].end_ms = Some(3_600_000));
-    assert_eq!(case.step(receipt, "later", piece(0, false), ""), STORED);
+    assert_eq!(case.step(receipt, "later", children_piece(0, false), ""), STORED);
     case.answer(receipt, REJECT);
-    case.steer(Steering::Retry, &["p"]);
+    case.retry_or_cancel(Steering::Retry, &["p"]);
     assert_eq!(case.states("p a"), "waiting dead");
 }
 
 #[test]
 fn a_run_that_lists_other_children_makes_its_job_dead() {
     for other in ["a", "b a", "a b c", ""] {
-        let (mut case, receipt) = Case::with_parent();
+        let (mut case, receipt) = QueueFixture::with_parent();
         assert_eq!(case.join(receipt, "a b"), SLEEPING);
-        case.steer(Steering::Cancel, &["a", "b"]);
-        let receipt = case.take();
+        case.retry_or_cancel(Steering::Cancel, &["a", "b"]);
+        let receipt = case.pull_with_steps();
         assert_eq!(case.join(receipt, other), Err(StepRefusal::OtherChildren));
         assert_eq!(case.states("p c"), "dead -");
     }
@@ -420,31 +426,34 @@ fn a_run_that_lists_other_children_makes_its_job_dead() {
 
 #[test]
 fn the_end_of_a_parent_cancels_all_below_it_and_none_starts_meanwhile() {
-    let (mut case, receipt) = Case::with_parent();
+    let (mut case, receipt) = QueueFixture::with_parent();
     assert_eq!(case.join(receipt, "a b c"), SLEEPING);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     assert_eq!(case.join(receipt, "d e f g h i j k"), SLEEPING);
     let cancel = JobOp::Steer {
         steering: Steering::Cancel,
         serials: vec![case.serial()],
     };
-    let pull = knowing(WorkAction::Pull { token: 900, max: 4 });
+    let pull = from_step_capable_worker(WorkAction::Pull { token: 900, max: 4 });
     let outcomes = case.apply(vec![
         record("q", |extras| extras.job_op = Some(cancel.into())),
         pull,
-        knowing(member(901)),
+        from_step_capable_worker(join_action(901)),
     ]);
     assert_eq!(
         (outcomes[1], case.held_by(901)),
         (PublishOutcome::Work(WorkOutcome::Done(0)), None)
     );
-    assert_eq!(case.listed(Some(JobStatus::Cancelled)), "k j i h g f e d c b a p");
-    case.assert_all_goes();
+    assert_eq!(
+        case.listed_ids(Some(JobStatus::Cancelled)),
+        "k j i h g f e d c b a p"
+    );
+    case.assert_everything_expires();
 }
 
 #[test]
 fn children_that_nobody_waits_for_outlive_their_parent() {
-    let (mut case, receipt) = Case::with_parent();
+    let (mut case, receipt) = QueueFixture::with_parent();
     let detached = StepAction::Join(Piece {
         is_detached: true,
         ..Piece::default()
@@ -456,25 +465,25 @@ fn children_that_nobody_waits_for_outlive_their_parent() {
     case.answer(receipt, Verdict::Ack);
     case.wait(10 * KEEP_RESULT_MS);
     assert_eq!(case.states("p a"), "- waiting");
-    case.run(Verdict::Ack);
-    case.assert_all_goes();
+    case.pull_and_answer(Verdict::Ack);
+    case.assert_everything_expires();
 }
 
 #[test]
 fn each_limit_refuses_and_leaves_the_job_running() {
-    let (mut case, mut receipt) = Case::with_parent();
+    let (mut case, mut receipt) = QueueFixture::with_parent();
     for level in 0..MAX_LEVELS {
         assert_eq!(case.join(receipt, &format!("c{level}")), SLEEPING);
-        receipt = case.take();
+        receipt = case.pull_with_steps();
     }
     assert_eq!(case.join(receipt, "x"), Err(StepRefusal::TooDeep));
     for number in 0..4 {
-        assert_eq!(case.step(receipt, "w", FOR_EVER, ""), SLEEPING);
+        assert_eq!(case.step(receipt, "w", WAIT_FOR_EVER, ""), SLEEPING);
         case.send(job(&format!("s{number}")));
-        receipt = case.take();
+        receipt = case.pull_with_steps();
     }
     assert_eq!(
-        case.step(receipt, "w", FOR_EVER, ""),
+        case.step(receipt, "w", WAIT_FOR_EVER, ""),
         Err(StepRefusal::TooManySleepers)
     );
     let delayed = job_with(
@@ -486,7 +495,7 @@ fn each_limit_refuses_and_leaves_the_job_running() {
         Some(5),
     );
     assert_eq!(
-        answer(case.apply(step(receipt, "j", piece(0, true), vec![delayed]))[0]),
+        step_answer(case.apply(step(receipt, "j", children_piece(0, true), vec![delayed]))[0]),
         Err(StepRefusal::BadChild)
     );
     for number in 0..MAX_EARLY_SIGNALS {
@@ -495,11 +504,11 @@ fn each_limit_refuses_and_leaves_the_job_running() {
     assert_eq!(case.signal("more", ""), Err(StepRefusal::TooManySignals));
     let outcomes = case.apply(
         (0..=MAX_STEPS)
-            .flat_map(|number| step(receipt, &number.to_string(), VALUE, Vec::new()))
+            .flat_map(|number| step(receipt, &number.to_string(), VALUE_STEP, Vec::new()))
             .collect(),
     );
     assert_eq!(
-        [MAX_STEPS - 1, MAX_STEPS].map(|at| answer(outcomes[at])),
+        [MAX_STEPS - 1, MAX_STEPS].map(|at| step_answer(outcomes[at])),
         [STORED, Err(StepRefusal::TooManySteps)]
     );
     assert_eq!(case.states("s3 x"), "running -");
@@ -507,13 +516,13 @@ fn each_limit_refuses_and_leaves_the_job_running() {
 
 #[test]
 fn a_sleep_counts_neither_as_waiting_nor_as_running() {
-    let (mut case, receipt) = Case::with_parent();
+    let (mut case, receipt) = QueueFixture::with_parent();
     case.wait(20);
     case.join(receipt, "a").unwrap();
     case.wait(3_600_000);
-    case.steer(Steering::Cancel, &["a"]);
+    case.retry_or_cancel(Steering::Cancel, &["a"]);
     case.wait(5);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     case.wait(300);
     case.answer(receipt, Verdict::Ack);
     assert_eq!(case.figures(""), Some([1, 0, 2, 5, 2, 320]));

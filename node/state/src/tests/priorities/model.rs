@@ -35,37 +35,37 @@ struct Model {
 }
 
 impl Model {
-    fn by_key(&self) -> bool {
+    fn is_ordered_by_key(&self) -> bool {
         self.queue.group().definition.by_key()
     }
 
-    fn key(&mut self) -> &'static str {
+    fn random_key(&mut self) -> &'static str {
         self.dice.pick(KEYS).unwrap()
     }
 
-    fn any(&mut self, state: JobState) -> Option<u64> {
+    fn random_job_in_state(&mut self, state: JobState) -> Option<u64> {
         let jobs = self.jobs.iter().filter(|(_, job)| job.state == state);
         self.dice.pick(jobs.map(|(offset, _)| *offset))
     }
 
-    fn note(&mut self, offset: u64, state: JobState) -> &mut Job {
+    fn set_state(&mut self, offset: u64, state: JobState) -> &mut Job {
         let job = self.jobs.get_mut(&offset).unwrap();
         job.state = state;
         job
     }
 
     fn enqueue(&mut self, has_priorities: bool) {
-        let key = (!self.dice.one_in(6)).then(|| self.key());
+        let key = (!self.dice.one_in(6)).then(|| self.random_key());
         let priority = self
             .dice
             .pick(-2..=2)
-            .filter(|_| has_priorities && !self.by_key())
+            .filter(|_| has_priorities && !self.is_ordered_by_key())
             .unwrap_or(0);
         let may_be_locked = self
             .jobs
             .values()
             .any(|job| job.key == key && job.is_open() && job.may_be_locked);
-        self.queue.fill(key, &[priority]);
+        self.queue.enqueue_priorities(key, &[priority]);
         let job = Job {
             key,
             priority,
@@ -77,7 +77,7 @@ impl Model {
     }
 
     /// Returns the jobs that can certainly start.
-    fn ready(&self) -> impl Iterator<Item = (&u64, &Job)> {
+    fn startable_jobs(&self) -> impl Iterator<Item = (&u64, &Job)> {
         self.jobs.iter().filter(|(offset, job)| {
             let is_rival = |(at, other): (&u64, &Job)| {
                 at != *offset
@@ -85,7 +85,7 @@ impl Model {
                     && other.is_open()
                     && (at < *offset || other.state != JobState::Waiting)
             };
-            let is_locked = if self.by_key() {
+            let is_locked = if self.is_ordered_by_key() {
                 job.key.is_some() && self.jobs.iter().any(is_rival)
             } else {
                 job.may_be_locked
@@ -96,10 +96,14 @@ impl Model {
 
     fn start(&mut self) -> Result<(), String> {
         // Pull up to 100 times if a job is ready, because one pull can use up its work budget before it finds the job.
-        let pulls = if self.ready().next().is_some() { 100 } else { 1 };
+        let pulls = if self.startable_jobs().next().is_some() {
+            100
+        } else {
+            1
+        };
         let Some(offset) = (0..pulls).find_map(|_| self.queue.pull(1).pop()) else {
             return self
-                .ready()
+                .startable_jobs()
                 .next()
                 .map_or(Ok(()), |job| Err(format!("{job:?} does not start")));
         };
@@ -112,28 +116,28 @@ impl Model {
         let is_new = job.state == JobState::Waiting;
         let rank = |offset, job: &Job| {
             (
-                Reverse(job.priority * i8::from(!self.by_key())),
+                Reverse(job.priority * i8::from(!self.is_ordered_by_key())),
                 is_new.then_some(offset),
             )
         };
         let is_in_lane = |(_, other): &(&u64, &Job)| lane_of(other.key, parts) == lane_of(job.key, parts);
         let overtaken = self
-            .ready()
+            .startable_jobs()
             .filter(is_in_lane)
             .find(|(at, other)| rank(**at, other) < rank(offset, &job));
-        if let Some(other) = overtaken.filter(|_| self.by_key() || !job.may_be_locked) {
+        if let Some(other) = overtaken.filter(|_| self.is_ordered_by_key() || !job.may_be_locked) {
             return Err(format!("offset {offset}, {job:?}, starts before {other:?}"));
         }
-        self.note(offset, JobState::Running);
+        self.set_state(offset, JobState::Running);
         Ok(())
     }
 
     fn answer(&mut self) {
-        let Some(offset) = self.any(JobState::Running) else {
+        let Some(offset) = self.random_job_in_state(JobState::Running) else {
             return;
         };
         if self.dice.one_in(3) {
-            let (delay_ms, error) = (self.dice.below(200), None);
+            let (delay_ms, error) = (self.dice.random_below(200), None);
             self.queue.answer(
                 offset,
                 Verdict::Nack {
@@ -141,29 +145,29 @@ impl Model {
                     error,
                 },
             );
-            self.note(offset, JobState::Retrying).due_ms = self.queue.clock_ms + delay_ms;
+            self.set_state(offset, JobState::Retrying).due_ms = self.queue.clock_ms + delay_ms;
         } else {
             self.queue.answer(offset, Verdict::Ack);
-            self.note(offset, JobState::Done);
+            self.set_state(offset, JobState::Done);
         }
     }
 
     fn switch_order(&mut self) {
-        let had_order = self.by_key();
+        let had_order = self.is_ordered_by_key();
         self.queue
-            .set(|group| group.order = Some(if had_order { Order::None } else { Order::Key }));
+            .configure_group(|group| group.order = Some(if had_order { Order::None } else { Order::Key }));
         for job in self.jobs.values_mut() {
             job.may_be_locked = had_order && job.key.is_some();
         }
     }
 
     fn purge(&mut self) {
-        while self.any(JobState::Running).is_some() {
+        while self.random_job_in_state(JobState::Running).is_some() {
             self.answer();
         }
         let (before, key) = (
-            self.any(JobState::Waiting),
-            self.dice.one_in(2).then(|| self.key()),
+            self.random_job_in_state(JobState::Waiting),
+            self.dice.one_in(2).then(|| self.random_key()),
         );
         self.queue.purge(before, key.map(Into::into));
         self.jobs.retain(|offset, job| {
@@ -186,7 +190,7 @@ impl Model {
             return;
         };
         self.queue
-            .act_with(GroupAction::Seek { next_offset }, record("t", |_| ()));
+            .apply_group_action(GroupAction::Seek { next_offset }, record("t", |_| ()));
         self.jobs = self.jobs.split_off(&next_offset);
         for job in self.jobs.values_mut() {
             (job.state, job.due_ms, job.may_be_locked) = (JobState::Waiting, 0, false);
@@ -224,7 +228,7 @@ impl Model {
             counts.waiting + counts.running + counts.retrying,
             counts.lost,
             listed,
-            group.open_of_key(key, &state.topics, KEYS[0]),
+            group.open_offsets_of_key(key, &state.topics, KEYS[0]),
         );
         let expected = (open.len() as u64, 0, open, Some(of_key));
         if found == expected {
@@ -241,22 +245,22 @@ fn run(seed: u64) -> Result<(), String> {
         dice: RandomLog::new(seed),
         jobs: BTreeMap::new(),
     };
-    let first_priority = model.dice.below(100);
+    let first_priority = model.dice.random_below(100);
     for step in 0..400 {
-        model.queue.clock_ms += 1 + model.dice.below(30);
-        match model.dice.below(100) {
+        model.queue.clock_ms += 1 + model.dice.random_below(30);
+        match model.dice.random_below(100) {
             0..30 => model.enqueue(step >= first_priority),
             30..58 => model.start()?,
             58..62 => {
-                let parts = model.dice.below(3);
-                model.queue.set(|group| group.lanes = Some(parts));
+                let parts = model.dice.random_below(3);
+                model.queue.configure_group(|group| group.lanes = Some(parts));
             }
             62..67 if seed % 2 == 1 => model.switch_order(),
-            67..70 if let Some(offset) = model.any(JobState::Waiting) => {
-                model.queue.act(WorkAction::Cancel {
+            67..70 if let Some(offset) = model.random_job_in_state(JobState::Waiting) => {
+                model.queue.apply_action(WorkAction::Cancel {
                     offsets: vec![offset],
                 });
-                model.note(offset, JobState::Cancelled);
+                model.set_state(offset, JobState::Cancelled);
             }
             70 if model.dice.one_in(2) => model.purge(),
             71 if model.dice.one_in(2) => model.seek(),
@@ -280,6 +284,6 @@ fn within_a_lane_no_job_starts_before_a_higher_one_that_may_start() {
 
 #[test]
 fn the_model_notices_an_ignored_priority() {
-    mutant::break_promise(Some(Mutant::PriorityIgnored));
+    mutant::set_active_mutant(Some(Mutant::PriorityIgnored));
     assert!(run(0).is_err_and(|failure| failure.contains("starts before")));
 }

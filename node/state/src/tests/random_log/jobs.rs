@@ -11,7 +11,7 @@ use wiber_protocol::{
     work_op::{Joiner, Parting, Receipt, Verdict, WorkAction},
 };
 
-use super::{RandomLog, record, stream, terms, work};
+use super::{RandomLog, record, stream_record, terms, work_record};
 use crate::Key;
 
 impl RandomLog {
@@ -20,17 +20,17 @@ impl RandomLog {
         if key.is_queue() && self.state.log_format() >= 5 && self.one_in(3) {
             return self.records_of_single_jobs();
         }
-        let record = match self.below(100) {
+        let record = match self.random_below(100) {
             0..16 => Some(self.job()),
             16..22 => Some(self.settings(&key)),
             22..42 => self.worker(&key),
             42..68 => self.answer_of_any_holder(&key),
             68..76 => self.dead_letter("S"),
-            76..80 if self.state.log_format() >= 4 => self.steering("S"),
+            76..80 if self.state.log_format() >= 4 => self.format_4_request("S"),
             80..82 if self.state.log_format() >= 4 => self.lane_settings(&key),
             82..92 => self.consumer_change(),
             92..95 => self.nats_answer(),
-            95 => self.abandonment(&key),
+            95 => self.abandon_record(&key),
             96 if self.one_in(3) => self.topic_change("S"),
             97 if self.one_in(3) || self.state.streams.get("S").is_none() => self.stream_change(),
             98 if self.one_in(3) => self.seek(),
@@ -43,7 +43,7 @@ impl RandomLog {
     /// Returns a random job key. Depending on `lanes`, a log has either few keys, or more lanes than a consumer can
     /// have.
     fn job_key(&mut self) -> String {
-        format!("s.{}.{}", self.below(self.lanes), self.below(2))
+        format!("s.{}.{}", self.random_below(self.lanes), self.random_below(2))
     }
 
     pub(super) fn job(&mut self) -> Record {
@@ -59,9 +59,9 @@ impl RandomLog {
     fn settings(&mut self, key: &Key) -> Record {
         let mut changes = GroupChanges::default();
         let is_new = self.state.consumers.get(key).is_none();
-        match self.below(if self.state.log_format() >= 4 { 12 } else { 5 }) {
+        match self.random_below(if self.state.log_format() >= 4 { 12 } else { 5 }) {
             _ if is_new => changes.ack_timeout_ms = Some(400),
-            0 => changes.ack_timeout_ms = Some(100 + self.below(800)),
+            0 => changes.ack_timeout_ms = Some(100 + self.random_below(800)),
             1 => changes.max_deliveries = self.sometimes(1, 8),
             2 => {
                 changes.order = self.pick([Order::None, Order::Key]);
@@ -79,32 +79,35 @@ impl RandomLog {
             }
         }
         let start = Some(1);
-        work(key, WorkAction::Define { start, changes })
+        work_record(key, WorkAction::Define { start, changes })
     }
 
     fn lane_settings(&mut self, key: &Key) -> Option<Record> {
         let mut changes = LaneChanges::default();
         (changes.weight, changes.paused) = (self.sometimes(2, 4), Some(self.one_in(5)));
         (changes.max_running, changes.rate) = (Some(self.sometimes(3, 2)), Some(self.rate()));
-        let lane = format!("s.{}", self.below(self.lanes));
+        let lane = format!("s.{}", self.random_below(self.lanes));
         let lane = self.pick(["s".to_owned(), lane.clone(), lane])?;
-        Some(work(key, WorkAction::SetLane { lane, changes }))
+        Some(work_record(key, WorkAction::SetLane { lane, changes }))
     }
 
     fn worker(&mut self, key: &Key) -> Option<Record> {
-        let (token, sent) = (self.below(3), self.pick([0, u64::MAX, u64::MAX, u64::MAX])?);
+        let (token, sent) = (
+            self.random_below(3),
+            self.pick([0, u64::MAX, u64::MAX, u64::MAX])?,
+        );
         let leave = |parting| WorkAction::Leave { token, parting };
-        let action = match self.below(20) {
+        let action = match self.random_below(20) {
             0..9 => WorkAction::Join(Joiner {
                 token,
-                max_in_flight: 1 + self.below(4),
+                max_in_flight: 1 + self.random_below(4),
                 limit: self.sometimes(8, 4).unwrap_or(u64::MAX),
                 extends: self.one_in(2),
                 address: Some(format!("worker {token}")),
             }),
             9..11 => WorkAction::Pull {
                 token: 4 + self.state.next_index(),
-                max: 1 + self.below(3),
+                max: 1 + self.random_below(3),
             },
             11 => WorkAction::Drain { token },
             12 if self.state.log_format() >= 4 => {
@@ -113,7 +116,7 @@ impl RandomLog {
             13..15 => leave(Parting::Dismissed { sent }),
             _ => leave(Parting::Left { sent }),
         };
-        Some(work(key, action))
+        Some(work_record(key, action))
     }
 
     /// Answers the last delivery of a pending job, or an earlier delivery.
@@ -121,7 +124,7 @@ impl RandomLog {
         let consumer = self.state.consumers.get(key)?;
         let (id, open) = (consumer.receipt_id(), consumer.open_records());
         let grants: Vec<_> = open
-            .filter_map(|(offset, _)| consumer.last_grant(offset))
+            .filter_map(|(offset, _)| consumer.last_delivery(offset))
             .collect();
         let grant = self.pick(grants)?;
         let receipt = Receipt {
@@ -132,7 +135,7 @@ impl RandomLog {
         let error = self
             .sometimes(2, 150)
             .map(|length| format!("{:é>1$}", "!", length.try_into().unwrap()));
-        let verdict = match self.below(12) {
+        let verdict = match self.random_below(12) {
             0..5 => Verdict::Ack,
             5 | 6 => Verdict::Nack {
                 delay_ms: self.sometimes(2, 300),
@@ -142,23 +145,23 @@ impl RandomLog {
             9 => Verdict::Reject { error },
             10 => Verdict::Unsent,
             _ => Verdict::Defer {
-                delay_ms: self.below(200),
+                delay_ms: self.random_below(200),
                 scope: self.pick(DeferScope::ALL)?.1,
             },
         };
-        Some(work(key, WorkAction::Answer { receipt, verdict }))
+        Some(work_record(key, WorkAction::Answer { receipt, verdict }))
     }
 
     fn nats_answer(&mut self) -> Option<Record> {
         if self.one_in(2) {
             return self.answer_of_any_holder(&Key::nats("S", "c"));
         }
-        let (offset, reason) = (self.offset("S"), "no".to_owned());
+        let (offset, reason) = (self.random_recent_offset("S"), "no".to_owned());
         let op = ConsumerOp::Terminate { offset, reason };
-        (self.state.log_format() >= 3).then(|| stream(StreamOp::Consumer("c".into(), op)))
+        (self.state.log_format() >= 3).then(|| stream_record(StreamOp::Consumer("c".into(), op)))
     }
 
-    fn abandonment(&mut self, key: &Key) -> Option<Record> {
+    fn abandon_record(&mut self, key: &Key) -> Option<Record> {
         let offset = self
             .state
             .consumers
@@ -166,11 +169,11 @@ impl RandomLog {
             .due_letters(self.clock_ms)
             .next()?
             .offset;
-        Some(work(key, WorkAction::Abandon { offset }))
+        Some(work_record(key, WorkAction::Abandon { offset }))
     }
 
     fn seek(&mut self) -> Option<Record> {
-        let (group, next_offset) = (self.group.listed_name(), self.offset("S"));
+        let (group, next_offset) = (self.group.listed_name(), self.random_recent_offset("S"));
         let action = self.pick([
             GroupAction::Seek { next_offset },
             GroupAction::Ack {

@@ -7,11 +7,11 @@ use wiber_protocol::{
 };
 
 use super::{RandomLog, record};
-use crate::Due;
+use crate::DueTime;
 
 impl RandomLog {
     pub(super) fn records_of_single_jobs(&mut self) -> Vec<Record> {
-        match self.below(10) {
+        match self.random_below(10) {
             0..3 => vec![self.unique_job()],
             3..5 => self.due_jobs(),
             5 => {
@@ -67,12 +67,12 @@ impl RandomLog {
 
     fn unique_job(&mut self) -> Record {
         let unique = Some(Unique {
-            name: self.below(4).to_string(),
+            name: self.random_below(4).to_string(),
             replaces: !self.one_in(3),
             max_delay_ms: self.sometimes(3, 500),
         });
         let mut job = Record {
-            id: format!("u{}", self.below(200)),
+            id: format!("u{}", self.random_below(200)),
             client_id: true,
             ..self.job()
         };
@@ -93,7 +93,7 @@ impl RandomLog {
             .state
             .delayed
             .of_topic("S", "")
-            .filter(|(_, waiting)| waiting.due <= Due::ClockMs(self.clock_ms));
+            .filter(|(_, waiting)| waiting.due <= DueTime::ClockMs(self.clock_ms));
         due.map(|(id, waiting)| Record {
             id: id.to_owned(),
             ..record("S", |extras| extras.releases = Some(waiting.origin))

@@ -21,15 +21,15 @@ pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
 /// round trip.
 const FIRST_GRANT_BYTES: usize = 512;
 /// Writers wait while this many bytes of frames are unsent.
-const PAUSE_BYTES: usize = 256 << 10;
+const WRITER_PAUSE_BYTES: usize = 256 << 10;
 /// Maximum size of the unsent frames. The connection ends beyond this size.
 ///
-/// `PAUSE_BYTES` alone is not enough, because frames without data, such as pongs, are queued without waiting. They pile
+/// `WRITER_PAUSE_BYTES` alone is not enough, because frames without data, such as pongs, are queued without waiting. They pile
 /// up if the other side keeps sending but does not read.
 const MAX_UNSENT_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     Open = 1,
     /// Allows the other side to send one data frame. This frame's number is the maximum size in bytes.
     Grant = 2,
@@ -41,7 +41,7 @@ pub(super) enum Kind {
     Pong = 6,
 }
 
-impl Kind {
+impl FrameKind {
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
         let all = [
             Self::Open,
@@ -64,7 +64,7 @@ pub(super) struct Shared {
 
 #[derive(Default)]
 struct State {
-    channels: BTreeMap<u64, Side>,
+    channels: BTreeMap<u64, ChannelSide>,
     last_id: u64,
     unsent: Vec<u8>,
     /// The channels whose writers wait until `unsent` has space.
@@ -75,7 +75,7 @@ struct State {
 
 /// This side of a channel.
 #[derive(Default)]
-struct Side {
+struct ChannelSide {
     /// The last data frame, and how much of it was read.
     received: (Vec<u8>, usize),
     /// The unused grants for receiving and for sending, or 0.
@@ -94,7 +94,7 @@ fn wake(waker: &mut Option<Waker>) {
     }
 }
 
-impl Side {
+impl ChannelSide {
     fn close(&mut self) {
         self.is_closed = true;
         for waker in [&mut self.reader, &mut self.writer, &mut self.watcher] {
@@ -104,14 +104,14 @@ impl Side {
 }
 
 impl State {
-    fn side(&mut self, id: u64) -> &mut Side {
+    fn side(&mut self, id: u64) -> &mut ChannelSide {
         let side = self.channels.get_mut(&id);
         side.expect("a channel stays until its handle is dropped")
     }
 }
 
 impl Shared {
-    fn queue(&self, state: &mut State, kind: Kind, id: u64, number: usize) {
+    fn queue_frame(&self, state: &mut State, kind: FrameKind, id: u64, number: usize) {
         if state.unsent.is_empty() {
             self.has_frames.notify_one();
         }
@@ -121,11 +121,11 @@ impl Shared {
         state.unsent.extend_from_slice(&number.to_be_bytes());
     }
 
-    fn add(self: &Arc<Self>, state: &mut State, id: u64) -> Channel {
-        let side = Side {
+    fn add_channel(self: &Arc<Self>, state: &mut State, id: u64) -> Channel {
+        let side = ChannelSide {
             may_receive: FIRST_GRANT_BYTES,
             may_send: FIRST_GRANT_BYTES,
-            ..Side::default()
+            ..ChannelSide::default()
         };
         state.last_id = id;
         state.channels.insert(id, side);
@@ -137,12 +137,12 @@ impl Shared {
         let state = &mut *self.state.lock();
         let id = state.last_id + 1;
         state.ended.is_none().then(|| {
-            self.queue(state, Kind::Open, id, 0);
-            self.add(state, id)
+            self.queue_frame(state, FrameKind::Open, id, 0);
+            self.add_channel(state, id)
         })
     }
 
-    pub(super) fn count(&self) -> u32 {
+    pub(super) fn channel_count(&self) -> u32 {
         u32::try_from(self.state.lock().channels.len()).unwrap_or(u32::MAX)
     }
 
@@ -153,7 +153,7 @@ impl Shared {
             state.ended = Some(io::ErrorKind::UnexpectedEof);
             return false;
         }
-        self.queue(state, Kind::Ping, 0, 0);
+        self.queue_frame(state, FrameKind::Ping, 0, 0);
         true
     }
 
@@ -161,7 +161,7 @@ impl Shared {
     /// this side has closed.
     pub(super) fn receive(
         self: &Arc<Self>,
-        kind: Kind,
+        kind: FrameKind,
         id: u64,
         number: usize,
         data: Vec<u8>,
@@ -172,19 +172,21 @@ impl Shared {
         }
         let is_new = id > state.last_id;
         match (kind, state.channels.get_mut(&id)) {
-            (Kind::Open, _) if is_new => return Ok(Some(self.add(state, id))),
-            (Kind::Data, Some(side)) if (1..=side.may_receive).contains(&number) => {
+            (FrameKind::Open, _) if is_new => return Ok(Some(self.add_channel(state, id))),
+            (FrameKind::Data, Some(side)) if (1..=side.may_receive).contains(&number) => {
                 (side.received, side.may_receive) = ((data, 0), 0);
                 wake(&mut side.reader);
             }
-            (Kind::Open, _) | (Kind::Data, Some(_)) => return Err(io::ErrorKind::InvalidData.into()),
-            (Kind::Grant, Some(side)) => {
+            (FrameKind::Open, _) | (FrameKind::Data, Some(_)) => {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            (FrameKind::Grant, Some(side)) => {
                 side.may_send = number;
                 wake(&mut side.writer);
             }
-            (Kind::Close, Some(side)) => side.close(),
-            (Kind::Ping, _) => self.queue(state, Kind::Pong, 0, 0),
-            (Kind::Pong, _) | (Kind::Data | Kind::Grant | Kind::Close, None) => {}
+            (FrameKind::Close, Some(side)) => side.close(),
+            (FrameKind::Ping, _) => self.queue_frame(state, FrameKind::Pong, 0, 0),
+            (FrameKind::Pong, _) | (FrameKind::Data | FrameKind::Grant | FrameKind::Close, None) => {}
         }
         Ok(None)
     }
@@ -206,7 +208,7 @@ impl Shared {
     pub(super) fn end(&self, cause: io::ErrorKind) {
         let mut state = self.state.lock();
         (state.ended, state.unsent) = (Some(cause), Vec::new());
-        state.channels.values_mut().for_each(Side::close);
+        state.channels.values_mut().for_each(ChannelSide::close);
     }
 }
 
@@ -228,7 +230,7 @@ impl Drop for Handle {
             .remove(&self.id)
             .is_some_and(|side| !side.is_closed)
         {
-            self.shared.queue(state, Kind::Close, self.id, 0);
+            self.shared.queue_frame(state, FrameKind::Close, self.id, 0);
         }
     }
 }
@@ -278,7 +280,7 @@ impl AsyncRead for Channel {
         if side.may_receive == 0 {
             let bytes = into.remaining().min(MAX_DATA_BYTES);
             side.may_receive = bytes;
-            shared.queue(state, Kind::Grant, *id, bytes);
+            shared.queue_frame(state, FrameKind::Grant, *id, bytes);
         }
         Poll::Pending
     }
@@ -288,7 +290,7 @@ impl AsyncWrite for Channel {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let Handle { shared, id } = &*self.0;
         let state = &mut *shared.state.lock();
-        let is_full = state.unsent.len() >= PAUSE_BYTES;
+        let is_full = state.unsent.len() >= WRITER_PAUSE_BYTES;
         let side = state.side(*id);
         if side.is_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
@@ -304,7 +306,7 @@ impl AsyncWrite for Channel {
             return Poll::Pending;
         }
         let count = bytes.len().min(std::mem::take(&mut side.may_send));
-        shared.queue(state, Kind::Data, *id, count);
+        shared.queue_frame(state, FrameKind::Data, *id, count);
         state.unsent.extend_from_slice(&bytes[..count]);
         Poll::Ready(Ok(count))
     }

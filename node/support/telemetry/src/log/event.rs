@@ -13,7 +13,7 @@ use super::Line;
 impl Line {
     /// Returns the line for an event. A target that is a module path is shortened to the name of its crate. The field
     /// `emphasis = true` highlights the line.
-    pub fn of_event(event: &Event<'_>, at_us: i64) -> Self {
+    pub fn from_event(event: &Event<'_>, at_us: i64) -> Self {
         let target = event.metadata().target();
         let mut line = Self {
             at_us,
@@ -24,14 +24,14 @@ impl Line {
             emphasis: false,
             omitted: 0,
         };
-        event.record(&mut Fields(&mut line));
+        event.record(&mut FieldVisitor(&mut line));
         line
     }
 }
 
-struct Fields<'a>(&'a mut Line);
+struct FieldVisitor<'a>(&'a mut Line);
 
-impl Fields<'_> {
+impl FieldVisitor<'_> {
     fn put(&mut self, field: &Field, value: impl Into<Value>) {
         match (field.name(), value.into()) {
             ("message", Value::String(text)) => self.0.message = text,
@@ -41,7 +41,7 @@ impl Fields<'_> {
     }
 }
 
-impl Visit for Fields<'_> {
+impl Visit for FieldVisitor<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         self.put(field, format!("{value:?}"));
     }

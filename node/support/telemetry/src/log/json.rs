@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{Line, shortened};
+use super::{Line, truncate_text};
 
 #[derive(Serialize, Deserialize)]
 struct JsonLine {
@@ -29,7 +29,7 @@ impl Line {
     #[expect(clippy::missing_panics_doc, reason = "serialising cannot fail")]
     pub fn render_json(&self, node: Option<&str>, out: &mut String) {
         let fields = self.fields.iter().map(|(name, value)| match value {
-            Value::String(text) => (name.to_string(), shortened(text).into()),
+            Value::String(text) => (name.to_string(), truncate_text(text).into()),
             other => (name.to_string(), other.clone()),
         });
         let time = DateTime::from_timestamp_micros(self.at_us).unwrap_or_default();
@@ -38,7 +38,7 @@ impl Line {
             level: self.level.to_string(),
             node: node.map(str::to_owned),
             target: self.target.clone(),
-            message: shortened(&self.message),
+            message: truncate_text(&self.message),
             fields: fields.collect(),
             emphasis: self.emphasis,
             omitted: (self.omitted > 0).then_some(self.omitted),

@@ -7,16 +7,16 @@ use tracing::Level;
 
 use super::{Line, MAX_TEXT_CHARS};
 
-const RESET: &str = "\x1b[0m";
-const DIM: &str = "\x1b[2m";
-const EMPHASIS: &str = "\x1b[1;33m";
-const FAILURE: &str = "\x1b[1;31m";
+const ANSI_RESET: &str = "\x1b[0m";
+const ANSI_DIM: &str = "\x1b[2m";
+const ANSI_EMPHASIS: &str = "\x1b[1;33m";
+const ANSI_FAILURE: &str = "\x1b[1;31m";
 
 impl Line {
     /// Appends the formatted line and a line end to `out`.
     pub fn render(&self, coloured: bool, out: &mut String) {
         let paint = |style: &'static str| if coloured { style } else { "" };
-        let (dim, reset) = (paint(DIM), paint(RESET));
+        let (dim, reset) = (paint(ANSI_DIM), paint(ANSI_RESET));
         let level = match self.level {
             Level::ERROR => paint("\x1b[1;31m"),
             Level::WARN => paint("\x1b[33m"),
@@ -25,8 +25,8 @@ impl Line {
             Level::TRACE => paint("\x1b[35m"),
         };
         let text = match self.level {
-            Level::ERROR => paint(FAILURE),
-            _ if self.emphasis => paint(EMPHASIS),
+            Level::ERROR => paint(ANSI_FAILURE),
+            _ if self.emphasis => paint(ANSI_EMPHASIS),
             _ => "",
         };
         // Writing to a `String` cannot fail.
@@ -62,11 +62,15 @@ impl Line {
 
 /// Returns the local date at the time `at_us`. The log shows the date before the first line of each day.
 pub fn date(at_us: i64) -> String {
-    local(at_us).format("%Y-%m-%d").to_string()
+    local_time(at_us).format("%Y-%m-%d").to_string()
 }
 
 pub fn render_date(date: &str, coloured: bool, out: &mut String) {
-    let (dim, reset) = if coloured { (DIM, RESET) } else { ("", "") };
+    let (dim, reset) = if coloured {
+        (ANSI_DIM, ANSI_RESET)
+    } else {
+        ("", "")
+    };
     let _ = writeln!(out, "{dim}{date}{reset}");
 }
 
@@ -76,10 +80,10 @@ pub fn utc_offset_min() -> i32 {
 }
 
 fn time_of_day(at_us: i64) -> impl std::fmt::Display {
-    local(at_us).format("%H:%M:%S%.3f")
+    local_time(at_us).format("%H:%M:%S%.3f")
 }
 
-fn local(at_us: i64) -> DateTime<Local> {
+fn local_time(at_us: i64) -> DateTime<Local> {
     DateTime::from_timestamp_micros(at_us)
         .unwrap_or_default()
         .with_timezone(&Local)
@@ -128,7 +132,7 @@ fn push_clean(out: &mut String, text: &str) {
 mod tests {
     use super::*;
 
-    fn line() -> Line {
+    fn sample_line() -> Line {
         Line {
             at_us: 1_700_000_000_123_456,
             level: Level::INFO,
@@ -142,7 +146,7 @@ mod tests {
 
     /// Returns the formatted line. The time of day is replaced by `TIME`, because it depends on the time zone of the
     /// machine.
-    fn shown(line: &Line, coloured: bool) -> String {
+    fn rendered_without_time(line: &Line, coloured: bool) -> String {
         let mut out = String::new();
         line.render(coloured, &mut out);
         let time = time_of_day(line.at_us).to_string();
@@ -153,14 +157,14 @@ mod tests {
     #[test]
     fn a_line_without_colours_has_the_documented_format() {
         assert_eq!(
-            shown(&line(), false),
+            rendered_without_time(&sample_line(), false),
             "TIME  INFO raft follower term=7 leader=n2\n"
         );
     }
 
     #[test]
     fn colours_do_not_change_the_text() {
-        let coloured = shown(&line(), true);
+        let coloured = rendered_without_time(&sample_line(), true);
         assert!(
             coloured.starts_with("\x1b[2mTIME\x1b[0m \x1b[32m INFO\x1b[0m "),
             "{coloured:?}"
@@ -173,21 +177,24 @@ mod tests {
                 part.split_once('m').unwrap().1
             });
         }
-        assert_eq!(words, shown(&line(), false));
+        assert_eq!(words, rendered_without_time(&sample_line(), false));
     }
 
     #[test]
     fn highlighted_lines_and_errors_are_bold() {
         let leader = Line {
             emphasis: true,
-            ..line()
+            ..sample_line()
         };
-        assert!(shown(&leader, true).contains("\x1b[1;33mfollower\x1b[0m \x1b[1;33mterm=7\x1b[0m"));
+        assert!(
+            rendered_without_time(&leader, true)
+                .contains("\x1b[1;33mfollower\x1b[0m \x1b[1;33mterm=7\x1b[0m")
+        );
         let error = Line {
             level: Level::ERROR,
-            ..line()
+            ..sample_line()
         };
-        assert!(shown(&error, true).contains("\x1b[1;31mfollower"));
+        assert!(rendered_without_time(&error, true).contains("\x1b[1;31mfollower"));
     }
 
     #[test]
@@ -195,10 +202,10 @@ mod tests {
         let line = Line {
             message: "a\nb\x1b[2J\u{9b}c".into(),
             fields: vec![("topic".into(), "x y".into())],
-            ..line()
+            ..sample_line()
         };
         assert_eq!(
-            shown(&line, false),
+            rendered_without_time(&line, false),
             "TIME  INFO raft a b\\u{1b}[2J\\u{9b}c topic=\"x y\"\n"
         );
     }
@@ -208,10 +215,10 @@ mod tests {
         let line = Line {
             target: "audit".into(),
             fields: vec![("object".into(), "\"a\" user=b\n\x1b\u{202e}".into())],
-            ..line()
+            ..sample_line()
         };
         let expected = r#"TIME  INFO audit follower object="\"a\" user=b\n\u{1b}\u{202e}""#;
-        assert_eq!(shown(&line, false).trim_end(), expected);
+        assert_eq!(rendered_without_time(&line, false).trim_end(), expected);
     }
 
     #[test]
@@ -220,12 +227,12 @@ mod tests {
             message: "é".repeat(5_000),
             fields: Vec::new(),
             omitted: 3,
-            ..line()
+            ..sample_line()
         };
         let expected = format!(
             "TIME  INFO raft {}… (3 similar lines omitted)\n",
             "é".repeat(MAX_TEXT_CHARS)
         );
-        assert_eq!(shown(&line, false), expected);
+        assert_eq!(rendered_without_time(&line, false), expected);
     }
 }

@@ -11,7 +11,7 @@ use super::Page;
 
 /// The inclusive upper bounds of the buckets. They range from the duration of a flush on a fast disk to twice the
 /// timeout of a publish.
-const BOUNDS_US: [u64; 16] = [
+const BUCKET_BOUNDS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
@@ -20,7 +20,7 @@ const BOUNDS_US: [u64; 16] = [
 #[derive(Debug, Default)]
 pub struct Histogram {
     /// The number of durations in each bucket, not cumulative. The last bucket has no upper bound.
-    counts: [AtomicU64; BOUNDS_US.len() + 1],
+    counts: [AtomicU64; BUCKET_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
@@ -32,7 +32,7 @@ impl Histogram {
     /// Records the same duration `times` times.
     pub fn record_many(&self, duration: Duration, times: u64) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        self.counts[BOUNDS_US.partition_point(|bound| *bound < us)].fetch_add(times, Relaxed);
+        self.counts[BUCKET_BOUNDS_US.partition_point(|bound| *bound < us)].fetch_add(times, Relaxed);
         self.sum_us.fetch_add(us.saturating_mul(times), Relaxed);
     }
 
@@ -46,7 +46,10 @@ impl Histogram {
     /// Writes the samples `<name>_bucket`, `<name>_sum` and `<name>_count`, in seconds.
     pub fn render(&self, page: &mut Page, name: &str, labels: &[(&str, &str)]) {
         let seconds = |us| Duration::from_micros(us).as_secs_f64().to_string();
-        let bounds = BOUNDS_US.into_iter().map(seconds).chain(["+Inf".to_owned()]);
+        let bounds = BUCKET_BOUNDS_US
+            .into_iter()
+            .map(seconds)
+            .chain(["+Inf".to_owned()]);
         let bucket = format!("{name}_bucket");
         let mut total = 0;
         for (bound, count) in bounds.zip(&self.counts) {

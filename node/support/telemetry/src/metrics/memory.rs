@@ -22,7 +22,7 @@ pub struct Memory {
 impl Memory {
     /// Reads `/proc` and the control groups. Returns `None` on systems without them.
     pub fn measure() -> Option<Self> {
-        tightest(&|path| fs::read_to_string(path).unwrap_or_default())
+        tightest_limit(&|path| fs::read_to_string(path).unwrap_or_default())
     }
 
     /// Returns whether over 90% are in use. The alert `WiberMemoryLow` has the same threshold.
@@ -53,24 +53,24 @@ pub(super) fn render(page: &mut Page) {
 }
 
 /// Returns the text of a file, which is empty if the file is missing.
-type Read<'a> = &'a dyn Fn(&Path) -> String;
+type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 
-fn tightest(read: Read<'_>) -> Option<Memory> {
+fn tightest_limit(read: ReadFile<'_>) -> Option<Memory> {
     let info = read(Path::new("/proc/meminfo"));
     let bytes = |key| Some(number_after::<u64>(&info, key)? << 10);
     let machine = (bytes("MemTotal:").zip(bytes("MemAvailable:"))).map(|(total, available)| Memory {
         used_bytes: total.saturating_sub(available),
         limit_bytes: total,
     });
-    let groups = folders(read)
+    let groups = cgroup_folders(read)
         .into_iter()
-        .filter_map(|folder| of_group(read, &folder));
+        .filter_map(|folder| cgroup_memory(read, &folder));
     (machine.into_iter().chain(groups))
         .min_by_key(|memory| memory.limit_bytes.saturating_sub(memory.used_bytes))
 }
 
 /// Returns the folders of the process's control groups, and of their visible ancestors.
-fn folders(read: Read<'_>) -> Vec<PathBuf> {
+fn cgroup_folders(read: ReadFile<'_>) -> Vec<PathBuf> {
     let (own, mounts) = (
         read(Path::new("/proc/self/cgroup")),
         read(Path::new("/proc/self/mountinfo")),
@@ -97,7 +97,7 @@ fn folders(read: Read<'_>) -> Vec<PathBuf> {
 
 /// Returns the memory limit and usage of a control group. Returns `None` for a cgroup v2 without a limit. A cgroup v1
 /// reports a huge limit instead.
-fn of_group(read: Read<'_>, folder: &Path) -> Option<Memory> {
+fn cgroup_memory(read: ReadFile<'_>, folder: &Path) -> Option<Memory> {
     let number = |file: &str| read(&folder.join(file)).trim().parse::<u64>().ok();
     let stat = read(&folder.join("memory.stat"));
     let (limit_bytes, charged, cache) = match number("memory.current") {
@@ -130,7 +130,7 @@ fn of_group(read: Read<'_>, folder: &Path) -> Option<Memory> {
 mod tests {
     use super::*;
 
-    fn check(files: &[(&str, &str)], used_bytes: u64, limit_bytes: u64) {
+    fn assert_memory(files: &[(&str, &str)], used_bytes: u64, limit_bytes: u64) {
         let machine = [("/proc/meminfo", "MemTotal: 100 kB\nMemAvailable: 60 kB\n")];
         let read = |path: &Path| {
             let found = files
@@ -143,7 +143,7 @@ mod tests {
             used_bytes,
             limit_bytes,
         };
-        assert_eq!(tightest(&read), Some(expected));
+        assert_eq!(tightest_limit(&read), Some(expected));
     }
 
     #[test]
@@ -157,7 +157,7 @@ mod tests {
             ("/cg/pod/node/memory.current", "500\n"),
             ("/cg/pod/node/memory.max", "max\n"),
         ];
-        check(&files, 40 << 10, 100 << 10);
+        assert_memory(&files, 40 << 10, 100 << 10);
         files.extend([
             ("/cg/pod/memory.current", "990\n"),
             ("/cg/pod/memory.max", "1000\n"),
@@ -166,9 +166,9 @@ mod tests {
                 "anon 300\ninactive_file 600\nactive_file 90\n",
             ),
         ]);
-        check(&files, 300, 1_000);
+        assert_memory(&files, 300, 1_000);
         files.push(("/cg/pod/node/memory.high", "600\n"));
-        check(&files, 500, 600);
+        assert_memory(&files, 500, 600);
     }
 
     #[test]
@@ -184,12 +184,12 @@ mod tests {
                 ("/cg/memory.stat", stat),
             ]
         };
-        check(
+        assert_memory(
             &files("hierarchical_memory_limit 1000\ntotal_inactive_file 200\n"),
             700,
             1_000,
         );
-        check(
+        assert_memory(
             &files("hierarchical_memory_limit 9223372036854771712\n"),
             40 << 10,
             100 << 10,

@@ -19,19 +19,19 @@ pub struct Page {
 
 impl Page {
     pub fn gauge(&mut self, name: &str, help: &str) {
-        self.head(Kind::Gauge, name, help);
+        self.write_metric_header(Kind::Gauge, name, help);
     }
 
     pub fn counter(&mut self, name: &str, help: &str) {
-        self.head(Kind::Counter, name, help);
+        self.write_metric_header(Kind::Counter, name, help);
     }
 
-    pub fn single(&mut self, kind: Kind, name: &str, help: &str, value: impl Display) {
-        self.head(kind, name, help);
+    pub fn write_single_metric(&mut self, kind: Kind, name: &str, help: &str, value: impl Display) {
+        self.write_metric_header(kind, name, help);
         self.sample(name, &[], value);
     }
 
-    pub fn head(&mut self, kind: Kind, name: &str, help: &str) {
+    pub fn write_metric_header(&mut self, kind: Kind, name: &str, help: &str) {
         let kind = match kind {
             Kind::Gauge => "gauge",
             Kind::Counter => "counter",

@@ -21,7 +21,7 @@ pub fn render_process(page: &mut Page) {
     );
     super::memory::render(page);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "process_open_fds",
             "Open files and connections.",
@@ -29,7 +29,7 @@ pub fn render_process(page: &mut Page) {
         );
     }
     if let Some(limit) = getrlimit(Resource::Nofile).current {
-        page.single(
+        page.write_single_metric(
             Kind::Gauge,
             "process_max_fds",
             "Limit of open files and connections.",
@@ -52,7 +52,7 @@ fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
     };
     if let Some((user, kernel)) = seconds(14).zip(seconds(15)) {
         let help = "Processor time of the process, in seconds.";
-        page.single(Kind::Counter, "process_cpu_seconds_total", help, user + kernel);
+        page.write_single_metric(Kind::Counter, "process_cpu_seconds_total", help, user + kernel);
     }
     let bytes = |key| Some(number_after::<f64>(status, key)? * 1024.0);
     let started = number_after::<f64>(system, "btime").zip(seconds(22));
@@ -80,7 +80,7 @@ fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
     ];
     for (name, help, value) in gauges {
         if let Some(value) = value {
-            page.single(Kind::Gauge, name, help, value);
+            page.write_single_metric(Kind::Gauge, name, help, value);
         }
     }
 }

@@ -17,15 +17,17 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wiber_testkit::node_id;
 
-use super::{attempts, connect, create_consumer, create_orders, next, publish, start};
+use super::{
+    connect, create_consumer, create_orders, next_item, publish, sequences_and_attempts, start_cluster,
+};
 use crate::support::{TIMEOUT, wait_for};
 
 /// A client gives up on an answer after this time, and tries again.
-const ATTEMPT: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The acknowledgements and deliveries that the clients have received.
 #[derive(Default)]
-struct Ledger {
+struct ClientLog {
     /// The sequence of each acknowledged message, by id.
     stored: BTreeMap<String, u64>,
     /// The sequence and the attempt of each delivery.
@@ -34,14 +36,14 @@ struct Ledger {
     done: BTreeSet<u64>,
 }
 
-type Shared = Arc<Mutex<Ledger>>;
+type SharedClientLog = Arc<Mutex<ClientLog>>;
 
-fn with<T>(ledger: &Shared, change: impl FnOnce(&mut Ledger) -> T) -> T {
+fn with_locked<T>(ledger: &SharedClientLog, change: impl FnOnce(&mut ClientLog) -> T) -> T {
     change(&mut ledger.lock().expect("no panic"))
 }
 
 /// Publishes numbered messages, and repeats each under its id until it is acknowledged.
-async fn publish_until(stop: CancellationToken, context: Context, name: String, ledger: Shared) {
+async fn publish_until(stop: CancellationToken, context: Context, name: String, ledger: SharedClientLog) {
     for id in (0..)
         .map(|number| format!("{name}-{number}"))
         .take_while(|_| !stop.is_cancelled())
@@ -51,40 +53,40 @@ async fn publish_until(stop: CancellationToken, context: Context, name: String, 
             context.send_publish("orders.eu", message).await.ok()?.await.ok()
         };
         let sequence = loop {
-            match timeout(ATTEMPT, attempt()).await {
+            match timeout(ATTEMPT_TIMEOUT, attempt()).await {
                 Ok(Some(stored)) => break stored.sequence,
                 _ => sleep(Duration::from_millis(10)).await,
             }
         };
-        with(&ledger, |ledger| ledger.stored.insert(id, sequence));
+        with_locked(&ledger, |ledger| ledger.stored.insert(id, sequence));
     }
 }
 
-async fn consume(consumer: PullConsumer, ledger: Shared) {
+async fn consume(consumer: PullConsumer, ledger: SharedClientLog) {
     loop {
-        let batch = consumer.batch().max_messages(20).expires(ATTEMPT / 2);
+        let batch = consumer.batch().max_messages(20).expires(ATTEMPT_TIMEOUT / 2);
         let round = async {
             let mut messages = batch.messages().await.ok()?;
             while let Some(message) = messages.next().await {
                 let message = message.ok()?;
                 let info = message.info().expect("metadata");
-                with(&ledger, |ledger| {
+                with_locked(&ledger, |ledger| {
                     ledger.deliveries.push((info.stream_sequence, info.delivered));
                 });
                 message.double_ack().await.ok()?;
-                with(&ledger, |ledger| ledger.done.insert(info.stream_sequence));
+                with_locked(&ledger, |ledger| ledger.done.insert(info.stream_sequence));
             }
             Some(())
         };
-        if timeout(2 * ATTEMPT, round).await != Ok(Some(())) {
+        if timeout(2 * ATTEMPT_TIMEOUT, round).await != Ok(Some(())) {
             sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
 /// Waits until further messages were stored and consumed.
-fn await_progress(ledger: &Shared) {
-    let counts = || with(ledger, |ledger| [ledger.stored.len(), ledger.done.len()]);
+fn await_progress(ledger: &SharedClientLog) {
+    let counts = || with_locked(ledger, |ledger| [ledger.stored.len(), ledger.done.len()]);
     let before = counts();
     wait_for("progress", TIMEOUT, || {
         counts()
@@ -97,9 +99,9 @@ fn await_progress(ledger: &Shared) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
-    let mut cluster = start("lan");
+    let mut cluster = start_cluster("lan");
     create_orders(&connect(&cluster, 0).await).await;
-    let (ledger, stop) = (Shared::default(), CancellationToken::new());
+    let (ledger, stop) = (SharedClientLog::default(), CancellationToken::new());
     let (mut publishers, mut consumers) = (Vec::new(), Vec::new());
     for at in 0..3 {
         let context = connect(&cluster, at).await;
@@ -143,7 +145,7 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
 
     let context = connect(&cluster, 0).await;
     let stream = context.get_stream("ORDERS").await.unwrap();
-    let stored = with(&ledger, |ledger| ledger.stored.clone());
+    let stored = with_locked(&ledger, |ledger| ledger.stored.clone());
     assert_eq!(stream.cached_info().state.messages, stored.len() as u64);
     let reader = stream
         .create_consumer(pull::OrderedConfig::default())
@@ -151,7 +153,7 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
         .unwrap();
     let mut messages = reader.messages().await.unwrap();
     for sequence in 1..=stored.len() as u64 {
-        let id = String::from_utf8(next(&mut messages).await.payload.to_vec()).unwrap();
+        let id = String::from_utf8(next_item(&mut messages).await.payload.to_vec()).unwrap();
         assert_eq!(stored[&id], sequence, "{id}");
     }
 
@@ -173,7 +175,7 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
         sleep(Duration::from_millis(50)).await;
     }
     consumers.iter().for_each(tokio::task::JoinHandle::abort);
-    let deliveries = with(&ledger, |ledger| ledger.deliveries.clone());
+    let deliveries = with_locked(&ledger, |ledger| ledger.deliveries.clone());
     let distinct: BTreeSet<_> = deliveries.iter().collect();
     assert_eq!(distinct.len(), deliveries.len(), "an attempt was delivered twice");
     let sequences: BTreeSet<_> = deliveries.iter().map(|(sequence, _)| sequence).collect();
@@ -182,7 +184,7 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_refuses_instead_of_keeping_silent() {
-    let mut cluster = start("lan");
+    let mut cluster = start_cluster("lan");
     create_orders(&connect(&cluster, 0).await).await;
     // A busy machine can change the leader before the others are killed. The survivor must refuse in either role.
     let survivor = cluster.wait_for_leader();
@@ -206,7 +208,7 @@ async fn a_leader_without_a_majority_refuses_instead_of_keeping_silent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
-    let cluster = start("wan");
+    let cluster = start_cluster("wan");
     let context = connect(&cluster, 0).await;
     create_orders(&context).await;
     publish(&context, "orders.eu", "tea").await;
@@ -234,7 +236,10 @@ async fn a_delivery_whose_commit_timed_out_is_sent_when_it_is_applied() {
     let mut messages = batch.messages().await.unwrap();
     cluster.await_log_line(0, "cannot deliver for the consumer worker");
     slow_disks(0);
-    assert_eq!(attempts(&[next(&mut messages).await]), [(1, 1)]);
+    assert_eq!(
+        sequences_and_attempts(&[next_item(&mut messages).await]),
+        [(1, 1)]
+    );
 }
 
 #[cfg(target_os = "linux")]
@@ -257,7 +262,7 @@ async fn consuming_a_work_queue_frees_full_disks() {
     // A leader with a full disk hands over its leadership, so some attempts get no answer.
     let is_stored = async || {
         let attempt = async { context.publish("ORDERS", vec![0; 100_000].into()).await?.await };
-        matches!(timeout(ATTEMPT, attempt).await, Ok(Ok(_)))
+        matches!(timeout(ATTEMPT_TIMEOUT, attempt).await, Ok(Ok(_)))
     };
     let is_full = |at| {
         cluster
@@ -266,7 +271,7 @@ async fn consuming_a_work_queue_frees_full_disks() {
     };
     let filled_and_freed = async {
         while is_stored().await || !(0..3).all(is_full) {}
-        tokio::spawn(consume(consumer, Shared::default()));
+        tokio::spawn(consume(consumer, SharedClientLog::default()));
         while !is_stored().await {
             sleep(Duration::from_millis(50)).await;
         }

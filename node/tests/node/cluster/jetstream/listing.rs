@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream::{AckKind, consumer::pull};
 use serde_json::{Value, json};
 
-use super::{attempts, connect, create_consumer, create_orders, fetch, publish, start};
+use super::{connect, create_consumer, create_orders, fetch, publish, sequences_and_attempts, start_cluster};
 use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
 
 /// Waits until every node lists the consumer with this next offset, lag, outstanding, redelivered and given up.
@@ -23,7 +23,7 @@ fn await_figures(cluster: &Cluster, expected: [u64; 5]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_lag_of_a_consumer_counts_only_its_subjects() {
-    let mut cluster = start("wan");
+    let mut cluster = start_cluster("wan");
     let context = connect(&cluster, 0).await;
     let stream = create_orders(&context).await;
     let config = pull::Config {
@@ -60,7 +60,7 @@ async fn the_lag_of_a_consumer_counts_only_its_subjects() {
     messages[1].ack_with(AckKind::Nak(None)).await.unwrap();
     messages[2].double_ack().await.unwrap();
     let again = fetch(&consumer).await;
-    assert_eq!(attempts(&again), [(4, 2)]);
+    assert_eq!(sequences_and_attempts(&again), [(4, 2)]);
     again[0].ack_with(AckKind::Nak(None)).await.unwrap();
     // Once this acknowledgement is confirmed, the earlier answer has been applied, too.
     messages[2].double_ack().await.unwrap();

@@ -16,7 +16,7 @@ async fn ordered_consumer(context: &Context) -> PullConsumer {
 }
 
 /// Waits for the next message, and checks its sequence and its attempt.
-async fn take(consumer: &PullConsumer, expected: (u64, i64)) -> Message {
+async fn expect_delivery(consumer: &PullConsumer, expected: (u64, i64)) -> Message {
     let mut batch = consumer
         .batch()
         .max_messages(1)
@@ -44,7 +44,7 @@ async fn finish(context: &Context, job: &Message) -> Result<u64, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_finish_with_the_policy_all_deletes_the_earlier_messages_of_a_stream_by_interest() {
-    let cluster = start("lan");
+    let cluster = start_cluster("lan");
     let context = connect(&cluster, 0).await;
     let of_orders = async_nats::jetstream::stream::Config {
         name: "ORDERS".to_owned(),
@@ -61,7 +61,7 @@ async fn a_finish_with_the_policy_all_deletes_the_earlier_messages_of_a_stream_b
     let (consumer, mut jobs) = (create_consumer(&context, config).await, Vec::new());
     for sequence in 1..=3 {
         publish(&context, "orders.a", "job").await;
-        jobs.push(take(&consumer, (sequence, 1)).await);
+        jobs.push(expect_delivery(&consumer, (sequence, 1)).await);
     }
     finish(&context, &jobs[1]).await.unwrap();
     assert_eq!(stream.info().await.unwrap().state.messages, 1);
@@ -69,7 +69,7 @@ async fn a_finish_with_the_policy_all_deletes_the_earlier_messages_of_a_stream_b
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_only_its_dead_letter_holds_is_redriven_with_all_of_its_headers() {
-    let cluster = start("lan");
+    let cluster = start_cluster("lan");
     let context = connect(&cluster, 0).await;
     create_orders(&context).await;
     let mut headers = async_nats::HeaderMap::new();
@@ -79,7 +79,7 @@ async fn a_job_that_only_its_dead_letter_holds_is_redriven_with_all_of_its_heade
     let sent = context.publish_with_headers("orders.a", headers.clone(), "job".into());
     sent.await.unwrap().await.unwrap();
     let consumer = ordered_consumer(&context).await;
-    take(&consumer, (1, 1))
+    expect_delivery(&consumer, (1, 1))
         .await
         .ack_with(AckKind::Term)
         .await
@@ -89,12 +89,12 @@ async fn a_job_that_only_its_dead_letter_holds_is_redriven_with_all_of_its_heade
     assert!(letter.contains(r#""more_headers":true"#), "{letter}");
     context.get_stream("ORDERS").await.unwrap().purge().await.unwrap();
     cluster.await_answer(0, "REDRIVE ORDERS worker --all", r#"OK redriven {"count":1"#);
-    assert_eq!(take(&consumer, (1, 1)).await.headers, Some(headers));
+    assert_eq!(expect_delivery(&consumer, (1, 1)).await.headers, Some(headers));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.open_nats_ports();
     cluster.start();
     let context = connect(&cluster, 0).await;
@@ -136,16 +136,19 @@ async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished() {
-    let cluster = start("wan");
+    let cluster = start_cluster("wan");
     let context = connect(&cluster, cluster.follower()).await;
     let stream = create_orders(&context).await;
     for subject in ["orders.a", "orders.a", "orders.b"] {
         publish(&context, subject, "job").await;
     }
     let consumer = ordered_consumer(&context).await;
-    let (first, other) = (take(&consumer, (1, 1)).await, take(&consumer, (3, 1)).await);
+    let (first, other) = (
+        expect_delivery(&consumer, (1, 1)).await,
+        expect_delivery(&consumer, (3, 1)).await,
+    );
     first.ack_with(AckKind::Nak(None)).await.unwrap();
-    take(&consumer, (1, 2))
+    expect_delivery(&consumer, (1, 2))
         .await
         .ack_with(AckKind::Nak(None))
         .await
@@ -166,7 +169,7 @@ async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished()
         "REDRIVE ORDERS worker --offsets 1",
         r#"OK redriven {"count":1"#,
     );
-    let again = take(&consumer, (1, 1)).await;
+    let again = expect_delivery(&consumer, (1, 1)).await;
     assert!(
         finish(&context, &first)
             .await
@@ -185,16 +188,16 @@ async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished()
             .get("Wiber-Ack")
             .is_none()
     );
-    take(&consumer, (2, 1)).await;
+    expect_delivery(&consumer, (2, 1)).await;
 
     stream.delete_consumer("worker").await.unwrap();
-    take(&ordered_consumer(&context).await, (1, 1)).await;
+    expect_delivery(&ordered_consumer(&context).await, (1, 1)).await;
     assert!(finish(&context, &first).await.unwrap_err().contains("made anew"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lanes_and_limits_follow_from_the_metadata() {
-    let cluster = start("lan");
+    let cluster = start_cluster("lan");
     let context = connect(&cluster, 0).await;
     create_orders(&context).await;
     for subject in ["orders.busy", "orders.busy", "orders.busy", "orders.quiet"] {
@@ -217,7 +220,7 @@ async fn lanes_and_limits_follow_from_the_metadata() {
     assert!(refusal.to_string().contains("10/s"), "{refusal}");
     let consumer = create_consumer(&context, config("1/100ms")).await;
     for (pending, sequence) in [(3, 1), (2, 4), (1, 2), (0, 3)] {
-        let job = take(&consumer, (sequence, 1)).await;
+        let job = expect_delivery(&consumer, (sequence, 1)).await;
         assert_eq!(job.info().unwrap().pending, pending);
         let mut further = consumer.fetch().max_messages(9).messages().await.unwrap();
         assert!(further.try_next().await.unwrap().is_none());

@@ -3,18 +3,18 @@
 use serde_json::json;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
-use super::{await_status, switch};
+use super::{await_status, request_format_switch};
 use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
 
-const PIN: &str = "WIBER_MAX_LOG_FORMAT";
+const PIN_VARIABLE: &str = "WIBER_MAX_LOG_FORMAT";
 
 /// Starts three nodes, and pins the log format of the last to `pin`. Returns when one of the unpinned nodes is the
 /// leader.
 fn with_pinned_follower(pin: &str) -> Cluster {
-    let mut cluster = Cluster::of(3);
-    cluster.set_variable(2, PIN, pin);
+    let mut cluster = Cluster::with_nodes(3);
+    cluster.set_variable(2, PIN_VARIABLE, pin);
     cluster.start();
-    cluster.publish_surely("t", "1");
+    cluster.publish_until_acknowledged("t", "1");
     if cluster.wait_for_leader() == 2 {
         cluster.stop(2);
         cluster.wait_for_leader();
@@ -27,21 +27,21 @@ fn with_pinned_follower(pin: &str) -> Cluster {
 fn a_pinned_follower_holds_back_the_founding_and_the_operator_also_while_it_is_down() {
     let mut cluster = with_pinned_follower("3");
     await_status(&cluster, "/log_format", &3.into());
-    cluster.await_log_line(2, &format!("{PIN} allows log formats up to 3"));
-    let refusal = format!("{} runs with {PIN}=3", node_id(2));
-    let (code, text) = switch(&cluster);
+    cluster.await_log_line(2, &format!("{PIN_VARIABLE} allows log formats up to 3"));
+    let refusal = format!("{} runs with {PIN_VARIABLE}=3", node_id(2));
+    let (code, text) = request_format_switch(&cluster);
     assert!(code == 409 && text.contains(&refusal), "{code} {text}");
 
     // The unpinned nodes must remember the follower's pin after a restart.
     cluster.kill_all();
     (0..2).for_each(|at| cluster.start_node(at));
-    let (code, text) = switch(&cluster);
+    let (code, text) = request_format_switch(&cluster);
     assert!(code == 409 && text.contains(&refusal), "{code} {text}");
 
-    cluster.set_variable(2, PIN, "");
+    cluster.set_variable(2, PIN_VARIABLE, "");
     cluster.start_node(2);
     wait_for("the switch succeeds", TIMEOUT, || {
-        (switch(&cluster).0 == 200).then_some(())
+        (request_format_switch(&cluster).0 == 200).then_some(())
     });
     await_status(&cluster, "/log_format", &json!(NEWEST_LOG_FORMAT));
 }
@@ -50,10 +50,11 @@ fn a_pinned_follower_holds_back_the_founding_and_the_operator_also_while_it_is_d
 fn a_request_beyond_the_pin_is_refused_on_every_node() {
     let cluster = with_pinned_follower("2");
     for at in 0..3 {
-        let refusal = format!("ERR needs_upgrade this request needs log format 3, but n3 runs with {PIN}=2");
+        let refusal =
+            format!("ERR needs_upgrade this request needs log format 3, but n3 runs with {PIN_VARIABLE}=2");
         cluster.await_answer(at, "GROUP t g --set --order key", &refusal);
         let conn = &mut cluster.conn(at);
-        conn.check("BATCH 1\nPUBLISH t 0 --delay 1", "OK batch 1");
+        conn.check_answer("BATCH 1\nPUBLISH t 0 --delay 1", "OK batch 1");
         let answer = conn.line();
         assert!(
             answer.starts_with(&refusal.replace("format 3", "format 4")),
@@ -67,12 +68,12 @@ fn a_request_beyond_the_pin_is_refused_on_every_node() {
 #[test]
 fn a_node_does_not_start_with_a_wrong_pin_or_one_below_its_folder() {
     let mut cluster = Cluster::start(1);
-    cluster.publish_surely("t", "1");
+    cluster.publish_until_acknowledged("t", "1");
     cluster.stop(0);
-    let below = format!("the data folder has log format {NEWEST_LOG_FORMAT}, but {PIN} is 3");
-    let wrong = format!("{PIN} must be the number of a log format, such as 3, not `json`");
+    let below = format!("the data folder has log format {NEWEST_LOG_FORMAT}, but {PIN_VARIABLE} is 3");
+    let wrong = format!("{PIN_VARIABLE} must be the number of a log format, such as 3, not `json`");
     for (pin, reason) in [("3", below), ("json", wrong)] {
-        cluster.set_variable(0, PIN, pin);
+        cluster.set_variable(0, PIN_VARIABLE, pin);
         cluster.start_node(0);
         assert!(!cluster.wait_for_exit(0).success());
         let errors = std::fs::read_to_string(cluster.path("n1.stderr")).expect("a file");

@@ -12,8 +12,8 @@ use wiber_net::tls::Credentials;
 use super::*;
 
 /// Configures a single node. Returns it with its monitoring port and its WebSocket port.
-fn single(settings: &str) -> (Cluster, [SocketAddr; 2]) {
-    let cluster = Cluster::of(1);
+fn configure_single_node(settings: &str) -> (Cluster, [SocketAddr; 2]) {
+    let cluster = Cluster::with_nodes(1);
     cluster.open_nats_ports();
     let nats = cluster.nats_address(0);
     let ports @ [monitor, websocket] = [1, 2].map(|below| nats.port() - below);
@@ -26,7 +26,7 @@ fn single(settings: &str) -> (Cluster, [SocketAddr; 2]) {
     (cluster, ports.map(|port| SocketAddr::new(nats.ip(), port)))
 }
 
-fn run(cluster: &mut Cluster) {
+fn start_single_node(cluster: &mut Cluster) {
     cluster.start_node(0);
     cluster.wait_for_leader();
 }
@@ -50,10 +50,10 @@ fn clients_log_in_with_a_chosen_password_or_a_token() {
     // slow for the usual number.
     let slow = "pbkdf2-sha256:1000:07070707070707070707070707070707:0a2e2ca405aa702af0f1ca9106acd01f111884a88658088e1a91ec2f9a0804b7";
     let quick = bot.password_hash();
-    let (mut cluster, [monitor, _]) = single(&format!(
+    let (mut cluster, [monitor, _]) = configure_single_node(&format!(
         "insecure: true\nusers:\n  - {{ name: ann, password_hash: '{slow}', publish: [a] }}\n  - {{ name: bot, password_hash: '{quick}', token: true, monitor: true }}\n"
     ));
-    run(&mut cluster);
+    start_single_node(&mut cluster);
     let refused = "-ERR 'Authorization Violation'";
     for (login, expected) in [
         (r#""user":"ann","pass":"wrong""#, refused),
@@ -89,9 +89,10 @@ fn clients_log_in_with_a_chosen_password_or_a_token() {
 
 #[test]
 fn a_websocket_takes_allowed_origins_and_frames_of_any_size() {
-    let (mut cluster, [_, address]) =
-        single("nats: { origins: ['https://shop.example.org/'], domain: hub }\naliases: [own.example.org]\n");
-    run(&mut cluster);
+    let (mut cluster, [_, address]) = configure_single_node(
+        "nats: { origins: ['https://shop.example.org/'], domain: hub }\naliases: [own.example.org]\n",
+    );
+    start_single_node(&mut cluster);
     let open = |origin: &str| {
         let request = ClientRequestBuilder::new(format!("ws://{address}/nats").parse().unwrap())
             .with_header("Origin", origin);
@@ -161,9 +162,9 @@ fn a_websocket_takes_allowed_origins_and_frames_of_any_size() {
 
 #[test]
 fn the_monitoring_port_shows_clients_and_the_lag_of_consumers() {
-    let (mut cluster, [monitor, _]) = single("");
-    run(&mut cluster);
-    let mut client = Client::of(&cluster, 0);
+    let (mut cluster, [monitor, _]) = configure_single_node("");
+    start_single_node(&mut cluster);
+    let mut client = Client::connect_to(&cluster, 0);
     client.add_stream("S", json!({}));
     client.add_consumer("S", "c", json!({}));
     client.request("S", "", "x");
@@ -193,7 +194,7 @@ fn the_monitoring_port_shows_clients_and_the_lag_of_consumers() {
 
 #[test]
 fn a_taken_nats_port_stops_a_node_unless_it_is_optional() {
-    let (mut cluster, [monitor, websocket]) = single("");
+    let (mut cluster, [monitor, websocket]) = configure_single_node("");
     let _other = [cluster.nats_address(0), websocket].map(|port| TcpListener::bind(port).unwrap());
     assert!(
         !wiber_testkit::node_command(
@@ -207,7 +208,7 @@ fn a_taken_nats_port_stops_a_node_unless_it_is_optional() {
         .status
         .success()
     );
-    cluster.configure("nats: { optional: true }\n");
+    cluster.append_config("nats: { optional: true }\n");
     cluster.start_node_with(0, &["--nats-listen", ""]);
     cluster.wait_for_leader();
     cluster.await_log_line(0, "runs without its NATS port");

@@ -5,9 +5,9 @@ use super::*;
 const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c inbox 0\n";
 
 /// Returns a producer. No attempt times out during a test.
-fn prepare(cluster: &Cluster) -> Client {
-    let mut producer = Client::of(cluster, 0);
-    producer.sync("SUB stored 1");
+fn set_up_producer(cluster: &Cluster) -> Client {
+    let mut producer = Client::connect_to(cluster, 0);
+    producer.send_and_flush("SUB stored 1");
     producer.add_stream("S", json!({}));
     producer.add_consumer(
         "S",
@@ -24,9 +24,9 @@ fn publish(producer: &mut Client, body: &str) {
     assert!(producer.message()[1].contains("seq"));
 }
 
-fn leave_pull(worker: &mut Client) {
-    worker.sync(PULL);
-    worker.api("CONSUMER.INFO.S.c", &json!({}));
+fn leave_pull_waiting(worker: &mut Client) {
+    worker.send_and_flush(PULL);
+    worker.call_jetstream_api("CONSUMER.INFO.S.c", &json!({}));
 }
 
 fn finish_first_attempt(worker: &mut Client, expected: &str) {
@@ -42,8 +42,8 @@ fn finish_first_attempt(worker: &mut Client, expected: &str) {
 
 #[test]
 fn a_message_and_its_delivery_to_a_busy_worker_share_an_entry() {
-    let cluster = start();
-    let mut producer = prepare(&cluster);
+    let cluster = start_cluster();
+    let mut producer = set_up_producer(&cluster);
     let entries = || {
         (0..3)
             .map(|at| metric(&cluster, at, "wiber_last_log_index"))
@@ -51,40 +51,40 @@ fn a_message_and_its_delivery_to_a_busy_worker_share_an_entry() {
             .unwrap()
     };
     for at in 0..3 {
-        let mut worker = Client::of(&cluster, at);
-        worker.sync("SUB inbox 1");
+        let mut worker = Client::connect_to(&cluster, at);
+        worker.send_and_flush("SUB inbox 1");
         wait_for("ten jobs with fewer than three entries each", TIMEOUT, || {
             let before = entries();
             for _ in 0..10 {
-                leave_pull(&mut worker);
+                leave_pull_waiting(&mut worker);
                 publish(&mut producer, "job");
                 finish_first_attempt(&mut worker, "job");
             }
             (entries() - before <= 25).then_some(())
         });
-        worker.sync("UNSUB 1");
+        worker.send_and_flush("UNSUB 1");
     }
 }
 
 #[test]
 fn a_worker_that_leaves_its_pull_costs_no_attempt() {
-    let cluster = start();
-    let mut producer = prepare(&cluster);
+    let cluster = start_cluster();
+    let mut producer = set_up_producer(&cluster);
     for at in 0..3 {
-        let mut leaving = Client::of(&cluster, at);
-        leaving.sync("SUB inbox 1");
-        leave_pull(&mut leaving);
+        let mut leaving = Client::connect_to(&cluster, at);
+        leaving.send_and_flush("SUB inbox 1");
+        leave_pull_waiting(&mut leaving);
         publish(&mut producer, "first");
         finish_first_attempt(&mut leaving, "first");
-        leaving.sync("UNSUB 1\nSUB left 2\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c left 0\n");
-        leaving.api("CONSUMER.INFO.S.c", &json!({}));
-        leaving.sync("UNSUB 2");
+        leaving.send_and_flush("UNSUB 1\nSUB left 2\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c left 0\n");
+        leaving.call_jetstream_api("CONSUMER.INFO.S.c", &json!({}));
+        leaving.send_and_flush("UNSUB 2");
         publish(&mut producer, "second");
 
-        let mut next = Client::of(&cluster, (at + 1) % 3);
+        let mut next = Client::connect_to(&cluster, (at + 1) % 3);
         next.conn
             .send(format!("SUB inbox 1\n{PULL}\n").replace('\n', "\r\n"));
         finish_first_attempt(&mut next, "second");
-        next.sync("UNSUB 1");
+        next.send_and_flush("UNSUB 1");
     }
 }

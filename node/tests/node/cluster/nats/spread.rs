@@ -4,22 +4,22 @@ use super::*;
 
 #[test]
 fn each_member_of_a_queue_group_gets_its_share_on_any_node() {
-    let cluster = start();
-    let [mut near, mut far] = [0, 1].map(|at| Client::of(&cluster, at));
-    near.sync("SUB jobs workers 1");
-    far.sync("SUB jobs workers 1\nSUB jobs workers 2\nSUB jobs workers 3");
+    let cluster = start_cluster();
+    let [mut near, mut far] = [0, 1].map(|at| Client::connect_to(&cluster, at));
+    near.send_and_flush("SUB jobs workers 1");
+    far.send_and_flush("SUB jobs workers 1\nSUB jobs workers 2\nSUB jobs workers 3");
     near.await_subscriptions_of(&mut far);
-    let share = near.sync(&vec!["PUB jobs 0\n"; 2_000].join("\n")).len() / 2;
+    let share = near.send_and_flush(&vec!["PUB jobs 0\n"; 2_000].join("\n")).len() / 2;
     assert!((350..650).contains(&share), "{share} of 2,000");
 }
 
 #[test]
 fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
-    let cluster = start();
-    let mut readers = Vec::from([0, 1, 2].map(|at| Client::of(&cluster, at)));
-    let mut admins = [0, 1, 2].map(|at| Client::of(&cluster, at));
+    let cluster = start_cluster();
+    let mut readers = Vec::from([0, 1, 2].map(|at| Client::connect_to(&cluster, at)));
+    let mut admins = [0, 1, 2].map(|at| Client::connect_to(&cluster, at));
     for reader in &mut readers {
-        reader.sync("SUB out 1");
+        reader.send_and_flush("SUB out 1");
         for admin in &mut admins {
             admin.await_subscriptions_of(reader);
         }
@@ -36,7 +36,7 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
             let bodies = std::iter::repeat_with(|| reader.line()).filter_map(|line| line.parse::<u32>().ok());
             assert!(bodies.take(20).eq(0..20));
         }
-        readers.remove(0).sync("UNSUB 1");
+        readers.remove(0).send_and_flush("UNSUB 1");
     }
     admins[2].add_stream("COPY", json!({ "subjects": ["copy"] }));
     admins[2].add_consumer("S", "d", json!({ "deliver_subject": "copy" }));
@@ -54,21 +54,24 @@ fn every_subscriber_of_a_push_consumer_gets_every_message_in_order() {
 
 #[test]
 fn a_lame_duck_is_not_ready_and_not_named_until_it_is_back() {
-    let mut cluster = start();
-    let [mut staying, mut worker] = [0, 1].map(|at| Client::of(&cluster, at));
+    let mut cluster = start_cluster();
+    let [mut staying, mut worker] = [0, 1].map(|at| Client::connect_to(&cluster, at));
     staying.await_subscriptions_of(&mut worker);
-    staying.sync(r#"CONNECT {"verbose":false,"protocol":1,"name":null}"#);
+    staying.send_and_flush(r#"CONNECT {"verbose":false,"protocol":1,"name":null}"#);
     worker.add_stream("S", json!({}));
     worker.add_consumer("S", "c", json!({}));
-    worker.sync("SUB inbox 1\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c inbox 0\n");
-    assert_eq!(worker.api("CONSUMER.INFO.S.c", &json!({}))["num_waiting"], 1);
+    worker.send_and_flush("SUB inbox 1\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c inbox 0\n");
+    assert_eq!(
+        worker.call_jetstream_api("CONSUMER.INFO.S.c", &json!({}))["num_waiting"],
+        1
+    );
     let mut named = || serde_json::from_str::<Value>(&staying.line()[5..]).unwrap()["connect_urls"].take();
 
     cluster.signal(1, Signal::USR2);
     assert_eq!(named(), json!([cluster.nats_address(2)]));
     assert_eq!(cluster.get(1, "/readyz").unwrap().0, 503);
     cluster.stop(1);
-    worker.conn.until("NATS/1.0 409 Server Shutdown\r");
+    worker.conn.read_lines_until("NATS/1.0 409 Server Shutdown\r");
 
     // Give the stopped node a new NATS port. The other nodes keep running, so they do not read the changed file.
     let [old, new] = [1, 3].map(|at| format!("nats: {}", cluster.nats_address(0).port() - at));

@@ -2,11 +2,11 @@
 
 use super::*;
 
-const SECOND: u64 = 1_000_000_000;
+const SECOND_NS: u64 = 1_000_000_000;
 
 /// Waits for a message of a consumer of the stream `S`, and returns its first line.
 fn pull(cluster: &Cluster, consumer: &str) -> String {
-    let mut client = Client::of(cluster, 0);
+    let mut client = Client::connect_to(cluster, 0);
     client.conn.send(format!(
         "SUB _INBOX.p 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.{consumer} _INBOX.p 0\r\n\r\n"
     ));
@@ -15,14 +15,14 @@ fn pull(cluster: &Cluster, consumer: &str) -> String {
 
 #[test]
 fn a_description_has_the_versions_and_as_many_replicas_as_were_asked_for() {
-    let mut cluster = start();
+    let mut cluster = start_cluster();
     let leader = cluster.wait_for_leader();
-    let mut client = Client::of(&cluster, leader);
+    let mut client = Client::connect_to(&cluster, leader);
     client.add_stream("S", json!({ "num_replicas": 3, "allow_msg_ttl": true }));
     client.add_stream("TWO", json!({ "num_replicas": 2 }));
     client.add_consumer("S", "c", json!({}));
     let mut current = |name: &str| -> Vec<Value> {
-        let info = client.api(name, &json!({}));
+        let info = client.call_jetstream_api(name, &json!({}));
         let metadata = &info["config"]["metadata"];
         let needed = if name == "STREAM.INFO.S" { "1" } else { "0" };
         assert_eq!(
@@ -47,8 +47,8 @@ fn a_description_has_the_versions_and_as_many_replicas_as_were_asked_for() {
 
 #[test]
 fn a_fast_batch_a_dry_run_and_a_request_for_a_newer_server_store_nothing() {
-    let cluster = start();
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_cluster();
+    let mut client = Client::connect_to(&cluster, 0);
     client.add_stream("S", json!({ "allow_atomic": true, "allow_msg_schedules": true }));
     client
         .conn
@@ -72,8 +72,8 @@ fn a_fast_batch_a_dry_run_and_a_request_for_a_newer_server_store_nothing() {
 
 #[test]
 fn an_atomic_batch_takes_four_mebibytes_of_bodies_and_names_its_limit_at_the_commit() {
-    let cluster = start();
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_cluster();
+    let mut client = Client::connect_to(&cluster, 0);
     client.add_stream("S", json!({ "allow_atomic": true }));
     let mut commit = |count: usize, bytes: usize| {
         let (headers, body) = (
@@ -95,12 +95,12 @@ fn an_atomic_batch_takes_four_mebibytes_of_bodies_and_names_its_limit_at_the_com
 
 #[test]
 fn a_new_ack_wait_reaches_the_messages_that_are_out() {
-    let cluster = start();
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_cluster();
+    let mut client = Client::connect_to(&cluster, 0);
     client.add_stream("S", json!({}));
     client.request("S", "", "1");
     let config = |ack_wait: u64| json!({ "ack_policy": "explicit", "ack_wait": ack_wait });
-    for ack_wait in [3_600 * SECOND, SECOND] {
+    for ack_wait in [3_600 * SECOND_NS, SECOND_NS] {
         client.add_consumer("S", "c", config(ack_wait));
         assert!(pull(&cluster, "c").starts_with("HMSG S 1 $JS.ACK.S.c."));
     }
@@ -108,11 +108,11 @@ fn a_new_ack_wait_reaches_the_messages_that_are_out() {
 
 #[test]
 fn a_start_time_is_exact_to_the_nanosecond_and_a_single_attempt_is_no_redelivery() {
-    let cluster = start();
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_cluster();
+    let mut client = Client::connect_to(&cluster, 0);
     client.add_stream("S", json!({}));
     client.request("S", "", "1");
-    let stored = client.api("STREAM.INFO.S", &json!({}))["state"]["last_ts"].take();
+    let stored = client.call_jetstream_api("STREAM.INFO.S", &json!({}))["state"]["last_ts"].take();
     for (name, nanoseconds, pending) in [("at", "000Z", 1), ("after", "001Z", 0)] {
         let time = stored.as_str().expect("a time").replace('Z', nanoseconds);
         client.add_consumer(
@@ -121,32 +121,33 @@ fn a_start_time_is_exact_to_the_nanosecond_and_a_single_attempt_is_no_redelivery
             json!({ "deliver_policy": "by_start_time", "opt_start_time": time }),
         );
         assert_eq!(
-            client.api(&format!("CONSUMER.INFO.S.{name}"), &json!({}))["num_pending"],
+            client.call_jetstream_api(&format!("CONSUMER.INFO.S.{name}"), &json!({}))["num_pending"],
             pending
         );
     }
     client.add_consumer(
         "S",
         "once",
-        json!({ "ack_policy": "explicit", "max_deliver": 1, "ack_wait": SECOND / 10 }),
+        json!({ "ack_policy": "explicit", "max_deliver": 1, "ack_wait": SECOND_NS / 10 }),
     );
     pull(&cluster, "once");
     let info = wait_for("the end of the attempt", TIMEOUT, || {
-        Some(client.api("CONSUMER.INFO.S.once", &json!({}))).filter(|info| info["num_ack_pending"] == 0)
+        Some(client.call_jetstream_api("CONSUMER.INFO.S.once", &json!({})))
+            .filter(|info| info["num_ack_pending"] == 0)
     });
     assert_eq!(info["num_redelivered"], 0);
 }
 
 #[test]
 fn a_filter_counts_only_its_own_subjects_whether_or_not_the_stream_has_others() {
-    let cluster = start();
-    let mut client = Client::of(&cluster, 0);
+    let cluster = start_cluster();
+    let mut client = Client::connect_to(&cluster, 0);
     client.add_stream("S", json!({ "subjects": ["a", "a.>", "b.>"] }));
     client.add_consumer("S", "c", json!({ "filter_subject": "a.>" }));
     for (subject, pending) in [("a.1", 1), ("a.2.3", 2), ("b.1", 2), ("a", 2)] {
         client.request(subject, "", "x");
         assert_eq!(
-            client.api("CONSUMER.INFO.S.c", &json!({}))["num_pending"],
+            client.call_jetstream_api("CONSUMER.INFO.S.c", &json!({}))["num_pending"],
             pending
         );
     }

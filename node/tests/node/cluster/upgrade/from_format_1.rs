@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::released;
+use super::released_binary;
 use crate::support::{NODE, cluster::Cluster};
 
 /// Returns the files of a data folder, without those that every start writes before it opens the log.
@@ -32,12 +32,12 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn a_released_node_prevents_format_2_and_neither_opens_nor_joins_it() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     (1..3).for_each(|at| cluster.start_node(at));
-    cluster.use_binary(released());
+    cluster.use_binary(released_binary());
     cluster.start_node(0);
     // n1 founds the cluster and leads first. After its restart, it follows.
-    for next_binary in [released(), NODE.into()] {
+    for next_binary in [released_binary(), NODE.into()] {
         cluster.wait_for_leader();
         for at in 1..3 {
             let refusal = "ERR unavailable this request needs log format 2, but n1 runs an older version";
@@ -54,7 +54,7 @@ fn a_released_node_prevents_format_2_and_neither_opens_nor_joins_it() {
 
     cluster.kill(0);
     let before = files(&cluster.node_folder(0));
-    cluster.use_binary(released());
+    cluster.use_binary(released_binary());
     cluster.start_node(0);
     assert!(!cluster.wait_for_exit(0).success());
     cluster.await_log_line(0, "format version 2");

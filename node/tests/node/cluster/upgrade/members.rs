@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::support::{TIMEOUT, conn::Conn, wait_for};
 
 #[derive(Default)]
-struct Seen {
+struct DeliveryLog {
     /// The highest attempt of each offset.
     attempts: BTreeMap<u64, u64>,
     /// When each acknowledgement was confirmed.
@@ -19,11 +19,11 @@ struct Seen {
     is_over: bool,
 }
 
-pub(super) struct Members(Arc<Mutex<Seen>>);
+pub(super) struct Members(Arc<Mutex<DeliveryLog>>);
 
 impl Members {
     pub(super) fn start(addresses: &[SocketAddr]) -> Self {
-        let seen = Arc::<Mutex<Seen>>::default();
+        let seen = Arc::<Mutex<DeliveryLog>>::default();
         for first in 0..2 {
             let (seen, addresses) = (seen.clone(), addresses.to_vec());
             thread::spawn(move || {
@@ -33,7 +33,7 @@ impl Members {
                     .skip(first)
                     .take_while(|_| !seen.lock().is_over)
                 {
-                    if let Err(error) = take_part(*address, &seen) {
+                    if let Err(error) = run_member(*address, &seen) {
                         eprintln!("a member has lost {address}: {error}");
                     }
                     thread::park_timeout(Duration::from_millis(20));
@@ -51,7 +51,7 @@ impl Members {
     }
 
     /// Checks that the members get all `records`, and none of them after its acknowledgement.
-    pub(super) fn finish(self, records: usize) {
+    pub(super) fn verify_deliveries(self, records: usize) {
         wait_for("every record is delivered", TIMEOUT, || {
             (self.0.lock().attempts.len() == records).then_some(())
         });
@@ -62,7 +62,7 @@ impl Members {
 }
 
 /// Joins the group, and acknowledges its records until the node sends an unexpected line.
-fn take_part(address: SocketAddr, seen: &Mutex<Seen>) -> io::Result<()> {
+fn run_member(address: SocketAddr, seen: &Mutex<DeliveryLog>) -> io::Result<()> {
     let (joined, mut conn) = (Instant::now(), Conn::connect(address)?);
     conn.try_send(b"SUBSCRIBE t --group g --start --max-deliveries 100\n")?;
     loop {

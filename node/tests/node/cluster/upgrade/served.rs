@@ -7,34 +7,34 @@ use super::released_format;
 use crate::{
     cluster::nats::Client,
     released::{format_2::assert_includes, groups},
-    support::{TIMEOUT, cluster::Cluster, rows::record, wait_for},
+    support::{TIMEOUT, cluster::Cluster, rows::parse_record, wait_for},
 };
 
 /// The state that earlier rounds of requests have created. Each round has its own topics.
 #[derive(Default)]
-pub(super) struct Served {
+pub(super) struct FeatureRounds {
     rounds: usize,
     /// The receipt of the job that the last round has left running.
     receipt: Option<String>,
 }
 
-impl Served {
+impl FeatureRounds {
     /// Checks the data of the earlier rounds and finishes the running job. Then runs another round of requests.
-    pub(super) fn check_and_add(&mut self, cluster: &Cluster) {
+    pub(super) fn check_and_add_round(&mut self, cluster: &Cluster) {
         for at in cluster.running() {
             wait_for("the node answers a strong read", TIMEOUT, || {
-                cluster.conn(at).reads_strongly("served").then_some(())
+                cluster.conn(at).can_read_strongly("served").then_some(())
             });
         }
         for round in 0..self.rounds {
-            check(cluster, round);
+            check_round(cluster, round);
         }
         let (round, format) = (self.rounds, released_format());
         if let Some(receipt) = self.receipt.take() {
             let topic = format!("served.kept.{}", round - 1);
             wait_for("the running job is finished", TIMEOUT, || {
                 let mut conn = cluster.conn(0);
-                conn.check(
+                conn.check_answer(
                     &format!("BATCH 1 --ack {topic} g --receipt {receipt}"),
                     "OK batch 1",
                 );
@@ -47,7 +47,7 @@ impl Served {
         if format >= 2 {
             add_topic(cluster, &format!("served.kept.{round}"));
             let (name, [stream, consumer]) = (format!("served{round}"), nats_settings());
-            let mut client = Client::of(cluster, 0);
+            let mut client = Client::connect_to(cluster, 0);
             client.add_stream(&name, stream);
             client.add_consumer(&name, "c", consumer);
         }
@@ -105,11 +105,11 @@ fn start_job(cluster: &Cluster, topic: &str) -> String {
     ] {
         cluster.await_answer(0, &format!("GROUP {topic} g --set {settings}"), "OK group_set");
     }
-    let job = record(&cluster.conn(0).ask(&format!("PULL {topic} g --wait 10000")));
+    let job = parse_record(&cluster.conn(0).ask(&format!("PULL {topic} g --wait 10000")));
     job["receipt"].as_str().expect("a receipt").to_owned()
 }
 
-fn check(cluster: &Cluster, round: usize) {
+fn check_round(cluster: &Cluster, round: usize) {
     let (jobs, kept) = (format!("served.jobs.{round}"), format!("served.kept.{round}"));
     for at in cluster.running() {
         let group = groups(&mut cluster.conn(at))
@@ -125,16 +125,16 @@ fn check(cluster: &Cluster, round: usize) {
             "deny_delete": true, "description": "kept",
         }});
         assert_includes(
-            &answer(cluster, at, &format!("TOPICS {kept}"), "TOPIC "),
+            &await_json_answer(cluster, at, &format!("TOPICS {kept}"), "TOPIC "),
             &expected,
         );
-        let mut client = Client::of(cluster, at);
+        let mut client = Client::connect_to(cluster, at);
         let names = [
             format!("STREAM.INFO.served{round}"),
             format!("CONSUMER.INFO.served{round}.c"),
         ];
         for (name, expected) in names.iter().zip(nats_settings()) {
-            assert_includes(&client.api(name, &json!({}))["config"], &expected);
+            assert_includes(&client.call_jetstream_api(name, &json!({}))["config"], &expected);
         }
     }
     if released_format() >= 3 {
@@ -142,13 +142,13 @@ fn check(cluster: &Cluster, round: usize) {
             "created": false, "ack_timeout_ms": 3_600_000, "max_deliveries": 9, "backoff_ms": [1000, 60_000],
             "order": "key", "on_exhausted": "hold", "keys": "a.>",
         });
-        let settings = answer(cluster, 0, &format!("GROUP {kept} g --set"), "OK group_set ");
+        let settings = await_json_answer(cluster, 0, &format!("GROUP {kept} g --set"), "OK group_set ");
         assert_includes(&settings, &expected);
     }
 }
 
 /// Repeats a command until its answer begins with `prefix`, and returns the JSON behind that.
-fn answer(cluster: &Cluster, at: usize, command: &str, prefix: &str) -> Value {
+fn await_json_answer(cluster: &Cluster, at: usize, command: &str, prefix: &str) -> Value {
     wait_for(&format!("`{prefix}` to `{command}`"), TIMEOUT, || {
         serde_json::from_str(cluster.conn(at).ask(command).strip_prefix(prefix)?).ok()
     })

@@ -10,14 +10,18 @@ const LARGE_RECORDS: u64 = 14;
 fn check_node(cluster: &Cluster, at: usize, stored: &[String]) {
     let mut conn = wait_for("the node answers a strong read", TIMEOUT, || {
         let mut conn = Conn::connect(cluster.address(at)).ok()?;
-        conn.reads_strongly("s.plain").then_some(conn)
+        conn.can_read_strongly("s.plain").then_some(conn)
     });
     assert_eq!(read(&mut conn, "s.plain --from 1").0, [1, 2, 3]);
     assert_eq!(read(&mut conn, "s.keys --last 9").0, [2, 5, 6]);
     assert_eq!(read(&mut conn, "s.keys --table").0, [2, 5, 6]);
     assert_eq!(read(&mut conn, "s.keys --key b").0, [2]);
-    let after = |at: usize| format!("--after {}", record(&stored[at])["logical_time"]);
-    let seconds = |at: usize| record(&stored[at])["corrected_ts"].as_f64().expect("a time");
+    let after = |at: usize| format!("--after {}", parse_record(&stored[at])["logical_time"]);
+    let seconds = |at: usize| {
+        parse_record(&stored[at])["corrected_ts"]
+            .as_f64()
+            .expect("a time")
+    };
     expect_offsets(
         &mut subscriber(cluster, at, &format!("s.plain {}", after(1))),
         &[2, 3],
@@ -40,40 +44,40 @@ fn check_node(cluster: &Cluster, at: usize, stored: &[String]) {
 
 #[test]
 fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebuild() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let (leader, rebuilt) = (cluster.wait_for_leader(), cluster.follower());
     let mut conn = cluster.conn(leader);
     cluster.await_answer(leader, "TOPIC s.keys --create --keep-per-key 1", "OK ");
     cluster.kill(rebuilt);
     let large = "x".repeat(1_000_000);
-    put(&mut conn, "s.keys", "abac");
-    ok(&mut conn, "PUB s.plain first");
-    ok(&mut conn, "PUBLISH s.plain 1 --delay 6000000\nv");
+    publish_keys(&mut conn, "s.keys", "abac");
+    ask_ok(&mut conn, "PUB s.plain first");
+    ask_ok(&mut conn, "PUBLISH s.plain 1 --delay 6000000\nv");
     for _ in 0..LARGE_RECORDS {
-        ok(&mut conn, &format!("PUB large.kept {large}"));
+        ask_ok(&mut conn, &format!("PUB large.kept {large}"));
     }
-    put(&mut conn, "s.keys", "c");
-    ok(&mut conn, "PUB s.plain second");
+    publish_keys(&mut conn, "s.keys", "c");
+    ask_ok(&mut conn, "PUB s.plain second");
     let mut stored = lines(&mut subscriber(&cluster, leader, "s.* --start"), 5);
     let slow = ["large.kept --start", "large.* --start"].map(|start| subscriber(&cluster, leader, start));
     for n in LARGE_RECORDS..69 {
         cluster.await_answer(leader, &format!("PUB filler --id {n} {large}"), "OK ");
     }
-    ok(&mut conn, "TOPIC filler --delete");
+    ask_ok(&mut conn, "TOPIC filler --delete");
     for at in cluster.running() {
         wait_for("cleaning deletes the start of the log", TIMEOUT, || {
             (cluster.status(at)?["first_log_index"].as_u64()? > 1).then_some(())
         });
     }
-    ok(&mut conn, "PUB large.kept last");
+    ask_ok(&mut conn, "PUB large.kept last");
     for mut overtaken in slow {
         expect_offsets(&mut overtaken, &(1..=LARGE_RECORDS + 1).collect::<Vec<_>>());
     }
 
     // Replace a record that cleaning has copied into a chunk.
     let mut live = subscriber(&cluster, leader, "s.*");
-    put(&mut conn, "s.keys", "a");
-    ok(&mut conn, "PUB s.plain third");
+    publish_keys(&mut conn, "s.keys", "a");
+    ask_ok(&mut conn, "PUB s.plain third");
     stored.remove(1);
     stored.extend(lines(&mut live, 2));
     check_node(&cluster, leader, &stored);
@@ -90,17 +94,17 @@ fn copied_records_are_read_once_and_in_order_after_cleaning_a_restart_and_a_rebu
 
 #[test]
 fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config("retention: { max_bytes: 1MiB }\n");
     cluster.start();
     let mut conn = cluster.conn(0);
-    ok(&mut conn, "TOPIC s.kept --create --max-records 2");
-    put(&mut conn, "s.lost", "a");
-    put(&mut conn, "s.kept", "abc");
+    ask_ok(&mut conn, "TOPIC s.kept --create --max-records 2");
+    publish_keys(&mut conn, "s.lost", "a");
+    publish_keys(&mut conn, "s.kept", "abc");
     let mut idle = subscriber(&cluster, 0, "*.lost");
     let large = "x".repeat(1_000_000);
     for _ in 0..71 {
-        ok(&mut conn, &format!("PUB filler {large}"));
+        ask_ok(&mut conn, &format!("PUB filler {large}"));
     }
     wait_for("cleaning deletes the start of the log", TIMEOUT, || {
         (cluster.status(0)?["first_log_index"].as_u64()? > 1).then_some(())
@@ -123,6 +127,6 @@ fn a_pattern_is_out_of_range_only_for_records_that_retention_deleted() {
     }
     // Retention has deleted the log beyond the position of this idle subscription. The subscription has missed no
     // record, so it must continue.
-    put(&mut conn, "s.lost", "b");
+    publish_keys(&mut conn, "s.lost", "b");
     expect_offsets(&mut idle, &[2]);
 }

@@ -4,8 +4,8 @@ use super::*;
 
 #[test]
 fn reads_count_records_and_get_past_gaps() {
-    let (_cluster, mut conn) = keyed("abbbccdd");
-    ok(&mut conn, "TOPIC t --purge --key d");
+    let (_cluster, mut conn) = start_with_keys("abbbccdd");
+    ask_ok(&mut conn, "TOPIC t --purge --key d");
     for (arguments, offsets, next) in [
         ("t --from 1", vec![1, 4, 6], 9),
         ("t --from 1 --limit 2", vec![1, 4], 6),
@@ -23,11 +23,11 @@ fn reads_count_records_and_get_past_gaps() {
 
 #[test]
 fn a_key_has_a_value_until_its_tombstone_and_later_pages_of_the_table_show_the_tombstone() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
-    put(&mut conn, "t", "abacb");
-    ok(&mut conn, "PUBLISH t 0 --key c --end-key\n");
-    ok(&mut conn, "PUB t no key");
+    publish_keys(&mut conn, "t", "abacb");
+    ask_ok(&mut conn, "PUBLISH t 0 --key c --end-key\n");
+    ask_ok(&mut conn, "PUB t no key");
     for (arguments, offsets, next) in [
         ("t --key a", vec![3], 8),
         ("t --key c", vec![], 8),
@@ -45,8 +45,8 @@ fn a_key_has_a_value_until_its_tombstone_and_later_pages_of_the_table_show_the_t
 
 #[test]
 fn long_reads_continue_over_several_selections() {
-    let (cluster, mut conn) = keyed("aa");
-    all_ok(
+    let (cluster, mut conn) = start_with_keys("aa");
+    ask_all_ok(
         &mut conn,
         (0..17_000).map(|key| format!("PUBLISH t 1 --key {key}\nv")),
     );
@@ -56,14 +56,19 @@ fn long_reads_continue_over_several_selections() {
         read(&mut conn, "t --last 1500 --limit 1500").0,
         (15_503..=17_002).collect::<Vec<_>>()
     );
-    assert_eq!(subscriber(&cluster, 0, "t --table").until("LIVE t").len(), 17_001);
+    assert_eq!(
+        subscriber(&cluster, 0, "t --table")
+            .read_lines_until("LIVE t")
+            .len(),
+        17_001
+    );
 }
 
 #[test]
 fn records_that_are_replaced_during_a_read_do_not_leave_it_empty() {
-    let (cluster, mut conn) = keyed("ab");
-    ok(&mut conn, "TOPIC bounded --create --max-records 2");
-    put(&mut conn, "bounded", "ab");
+    let (cluster, mut conn) = start_with_keys("ab");
+    ask_ok(&mut conn, "TOPIC bounded --create --max-records 2");
+    publish_keys(&mut conn, "bounded", "ab");
     let mut publisher = cluster.conn(0);
     let reader = std::thread::spawn(move || {
         for _ in 0..100 {
@@ -74,8 +79,8 @@ fn records_that_are_replaced_during_a_read_do_not_leave_it_empty() {
         }
     });
     while !reader.is_finished() {
-        put(&mut publisher, "t", "abab");
-        put(&mut publisher, "bounded", "abab");
+        publish_keys(&mut publisher, "t", "abab");
+        publish_keys(&mut publisher, "bounded", "abab");
     }
     reader.join().expect("every read is complete");
 }

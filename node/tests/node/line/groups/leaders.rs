@@ -5,50 +5,59 @@ use std::io;
 use rustix::process::Signal;
 
 use super::*;
-use crate::support::rows::record;
+use crate::support::rows::parse_record;
 
 /// Starts a cluster whose leader coordinates the groups.
-fn before_format_3() -> Cluster {
-    let mut cluster = Cluster::steady();
+fn start_before_format_3() -> Cluster {
+    let mut cluster = Cluster::with_long_timeouts();
     (0..3).for_each(|at| cluster.start_node_with(at, &["--first-log-format", "1"]));
     cluster
 }
 
 #[test]
 fn a_member_of_a_follower_keeps_its_records_and_gets_those_of_a_frozen_leader() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let old = cluster.wait_for_leader();
-    let mut lost = member(&cluster, old, "--ack-timeout 600000");
-    let mut heir = member(&cluster, cluster.follower(), "");
+    let mut lost = join_group(&cluster, old, "--ack-timeout 600000");
+    let mut heir = join_group(&cluster, cluster.follower(), "");
     publish(&mut cluster.conn(old), 1..=2);
-    assert_eq!([next(&mut lost), next(&mut heir)], [(1, 1), (2, 1)]);
+    assert_eq!(
+        [next_delivery(&mut lost), next_delivery(&mut heir)],
+        [(1, 1), (2, 1)]
+    );
     cluster.signal(old, Signal::STOP);
-    assert_eq!(next(&mut heir), (1, 2));
+    assert_eq!(next_delivery(&mut heir), (1, 2));
     cluster.signal(old, Signal::CONT);
     lost.expect("ENDED t not_leader");
-    assert_eq!(next_after(&mut heir, "NACK t g 2", "OK nacked t g 2"), (2, 2));
+    assert_eq!(
+        ask_and_next_delivery(&mut heir, "NACK t g 2", "OK nacked t g 2"),
+        (2, 2)
+    );
 }
 
 #[test]
 fn before_format_3_a_follower_redirects_members_and_accepts_acknowledgements() {
-    let cluster = before_format_3();
+    let cluster = start_before_format_3();
     let (leader, follower) = (cluster.wait_for_leader(), cluster.follower());
     let redirect = format!("REDIRECT 127.0.0.1 {}", cluster.port(leader));
     let mut conn = cluster.conn(follower);
-    conn.check("SUBSCRIBE t --group g", &redirect);
-    let mut a = member(&cluster, leader, "");
+    conn.check_answer("SUBSCRIBE t --group g", &redirect);
+    let mut a = join_group(&cluster, leader, "");
     publish(&mut conn, 1..=2);
-    assert_eq!((next(&mut a), next(&mut a)), ((1, 1), (2, 1)));
+    assert_eq!((next_delivery(&mut a), next_delivery(&mut a)), ((1, 1), (2, 1)));
     ack(&mut conn, 2);
     ack(&mut conn, 1);
     await_next_offset(&mut conn, 3);
-    assert_eq!(listed(&mut conn).expect("the group")["members"], Value::Null);
-    conn.check("NACK t g 1", "ERR not_delivered 1");
+    assert_eq!(
+        listed_group(&mut conn).expect("the group")["members"],
+        Value::Null
+    );
+    conn.check_answer("NACK t g 1", "ERR not_delivered 1");
 }
 
 /// Joins the consumer group at the current leader. If the leader changes in the meantime, tries again.
 #[track_caller]
-fn member_anywhere(cluster: &Cluster) -> Conn {
+fn join_at_leader(cluster: &Cluster) -> Conn {
     wait_for("the leader accepts a member", TIMEOUT, || {
         let at = cluster.leader()?;
         let mut conn = cluster.conn(at);
@@ -59,19 +68,19 @@ fn member_anywhere(cluster: &Cluster) -> Conn {
 
 #[test]
 fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let first = cluster.wait_for_leader();
     let mut conn = cluster.conn(cluster.follower());
-    let mut a = member(&cluster, first, "--ack-timeout 60000");
+    let mut a = join_group(&cluster, first, "--ack-timeout 60000");
     publish(&mut conn, 1..=4);
-    assert_eq!((next(&mut a), next(&mut a)), ((1, 1), (2, 1)));
-    assert_eq!((next(&mut a), next(&mut a)), ((3, 1), (4, 1)));
+    assert_eq!((next_delivery(&mut a), next_delivery(&mut a)), ((1, 1), (2, 1)));
+    assert_eq!((next_delivery(&mut a), next_delivery(&mut a)), ((3, 1), (4, 1)));
     ack(&mut conn, 1);
     ack(&mut conn, 3);
     cluster.kill(first);
     assert!(matches!(a.try_line(), Err(error) if error.kind() != io::ErrorKind::WouldBlock));
-    let mut b = member_anywhere(&cluster);
-    assert_eq!((next(&mut b), next(&mut b)), ((2, 2), (4, 2)));
+    let mut b = join_at_leader(&cluster);
+    assert_eq!((next_delivery(&mut b), next_delivery(&mut b)), ((2, 2), (4, 2)));
     ack(&mut b, 2);
 
     cluster.kill_all();
@@ -79,14 +88,14 @@ fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes(
         cluster.start_node(at);
     }
     cluster.wait_for_leader();
-    let mut c = member_anywhere(&cluster);
+    let mut c = join_at_leader(&cluster);
     assert_eq!(
-        next(&mut c),
+        next_delivery(&mut c),
         (4, 3),
         "acknowledgements and delivery attempts must be kept"
     );
     ack(&mut c, 4);
-    let group = listed(&mut c).expect("the group");
+    let group = listed_group(&mut c).expect("the group");
     assert_eq!(
         (
             &group["next_offset"],
@@ -100,13 +109,17 @@ fn a_group_keeps_its_state_under_the_next_leader_and_after_a_crash_of_all_nodes(
 /// The old leader is suspended and not killed, so that its connections stay open while another node becomes the leader.
 #[test]
 fn before_format_3_a_membership_ends_with_its_leader_and_no_record_is_lost() {
-    let cluster = before_format_3();
+    let cluster = start_before_format_3();
     let old = cluster.wait_for_leader();
     let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
-    let mut a = member(&cluster, old, "--ack-timeout 60000");
+    let mut a = join_group(&cluster, old, "--ack-timeout 60000");
     publish(&mut cluster.conn(old), 1..=3);
     assert_eq!(
-        [next(&mut a), next(&mut a), next(&mut a)],
+        [
+            next_delivery(&mut a),
+            next_delivery(&mut a),
+            next_delivery(&mut a)
+        ],
         [(1, 1), (2, 1), (3, 1)]
     );
     ack(&mut a, 2);
@@ -115,10 +128,14 @@ fn before_format_3_a_membership_ends_with_its_leader_and_no_record_is_lost() {
     publish(&mut cluster.conn(new), 4..=4);
     cluster.signal(old, Signal::CONT);
     a.expect("ENDED t not_leader");
-    a.check("UNSUB t", "ERR not_subscribed t");
-    let mut b = member_anywhere(&cluster);
+    a.check_answer("UNSUB t", "ERR not_subscribed t");
+    let mut b = join_at_leader(&cluster);
     assert_eq!(
-        [next(&mut b), next(&mut b), next(&mut b)],
+        [
+            next_delivery(&mut b),
+            next_delivery(&mut b),
+            next_delivery(&mut b)
+        ],
         [(1, 2), (3, 2), (4, 1)]
     );
     // `a` is no longer a member of the group, but can still acknowledge a record that it received before.
@@ -132,36 +149,36 @@ fn before_format_3_a_membership_ends_with_its_leader_and_no_record_is_lost() {
 /// dead letter at once. The member could no longer acknowledge it.
 #[test]
 fn a_record_in_its_last_attempt_can_be_acknowledged_under_the_next_leader() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let first = cluster.wait_for_leader();
     let mut conn = cluster.conn(cluster.follower());
-    let mut a = member(&cluster, first, "--ack-timeout 60000 --max-deliveries 1");
+    let mut a = join_group(&cluster, first, "--ack-timeout 60000 --max-deliveries 1");
     publish(&mut conn, 1..=1);
-    assert_eq!(next(&mut a), (1, 1));
+    assert_eq!(next_delivery(&mut a), (1, 1));
     cluster.kill(first);
-    let mut b = member_anywhere(&cluster);
+    let mut b = join_at_leader(&cluster);
     publish(&mut cluster.conn(cluster.wait_for_leader()), 2..=2);
     // With the bug, record 1 became a dead letter at this moment.
-    assert_eq!(next(&mut b), (2, 1));
+    assert_eq!(next_delivery(&mut b), (2, 1));
     ack(&mut conn, 1);
     ack(&mut b, 2);
     await_next_offset(&mut conn, 3);
-    assert_eq!(listed(&mut conn).expect("the group")["dead_letters"], 0);
+    assert_eq!(listed_group(&mut conn).expect("the group")["dead_letters"], 0);
 }
 
 #[test]
 fn a_record_in_its_last_attempt_becomes_a_dead_letter_if_it_is_not_acknowledged() {
-    let mut cluster = Cluster::start_steady();
+    let mut cluster = Cluster::start_with_long_timeouts();
     let first = cluster.wait_for_leader();
     let mut conn = cluster.conn(cluster.follower());
-    let mut a = member(&cluster, first, "--ack-timeout 2000 --max-deliveries 1");
+    let mut a = join_group(&cluster, first, "--ack-timeout 2000 --max-deliveries 1");
     publish(&mut conn, 1..=1);
-    assert_eq!(next(&mut a), (1, 1));
+    assert_eq!(next_delivery(&mut a), (1, 1));
     cluster.kill(first);
-    let _b = member_anywhere(&cluster);
+    let _b = join_at_leader(&cluster);
     await_next_offset(&mut conn, 2);
     conn.send("READ dead.t.g --from 1\n");
-    let record = record(&conn.line());
+    let record = parse_record(&conn.line());
     assert_eq!(
         (&record["text"], &record["headers"]["dead-reason"]),
         (&"1".into(), &"not_acknowledged".into())
@@ -170,15 +187,15 @@ fn a_record_in_its_last_attempt_becomes_a_dead_letter_if_it_is_not_acknowledged(
 
 #[test]
 fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
-    let mut cluster = Cluster::steady();
+    let mut cluster = Cluster::with_long_timeouts();
     (0..3).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
     let old = cluster.wait_for_leader();
-    let _lost = member(&cluster, old, "--ack-timeout 600000");
-    let mut heir = member(&cluster, cluster.follower(), "");
+    let _lost = join_group(&cluster, old, "--ack-timeout 600000");
+    let mut heir = join_group(&cluster, cluster.follower(), "");
     publish(&mut cluster.conn(old), 1..=2);
-    assert_eq!(next(&mut heir), (2, 1));
+    assert_eq!(next_delivery(&mut heir), (2, 1));
     cluster.set_cut(old, 1);
-    assert_eq!(next(&mut heir), (1, 2));
+    assert_eq!(next_delivery(&mut heir), (1, 2));
     cluster.set_cut(old, 0);
     // Join the group at the old leader, and leave at once. This leave is committed after everything that the old leader
     // had decided before. So once the member is gone, all those decisions have been applied.
@@ -191,7 +208,10 @@ fn a_leader_that_was_cut_off_dismisses_nobody_afterwards() {
     }));
     let mut conn = cluster.conn(cluster.wait_for_leader());
     wait_for("only one member is left", TIMEOUT, || {
-        (listed(&mut conn)?["members"].as_u64()? < 2).then_some(())
+        (listed_group(&mut conn)?["members"].as_u64()? < 2).then_some(())
     });
-    assert_eq!(next_after(&mut heir, "NACK t g 2", "OK nacked t g 2"), (2, 2));
+    assert_eq!(
+        ask_and_next_delivery(&mut heir, "NACK t g 2", "OK nacked t g 2"),
+        (2, 2)
+    );
 }

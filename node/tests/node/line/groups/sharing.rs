@@ -4,15 +4,15 @@ use super::*;
 
 #[test]
 fn members_share_the_records_and_acknowledged_records_are_not_delivered_again() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut publisher = cluster.conn(0);
     publish(&mut publisher, 1..=3);
-    let (mut a, mut b) = (member(&cluster, 0, "--start"), member(&cluster, 0, ""));
+    let (mut a, mut b) = (join_group(&cluster, 0, "--start"), join_group(&cluster, 0, ""));
     publish(&mut publisher, 4..=20);
     // A record can also be acknowledged on another connection.
     let mut offsets = Vec::new();
     for _ in 0..3 {
-        let (offset, attempt) = next(&mut a);
+        let (offset, attempt) = next_delivery(&mut a);
         assert_eq!(attempt, 1);
         ack(&mut publisher, offset);
         offsets.push(offset);
@@ -23,10 +23,10 @@ fn members_share_the_records_and_acknowledged_records_are_not_delivered_again() 
         if line == "OK unsubscribed t" {
             break;
         }
-        delivery(&line);
+        parse_delivery(&line);
     }
     while offsets.len() < 20 {
-        let (offset, _) = next(&mut b);
+        let (offset, _) = next_delivery(&mut b);
         assert!(
             !offsets.contains(&offset),
             "record {offset} was delivered after its acknowledgement"
@@ -36,7 +36,7 @@ fn members_share_the_records_and_acknowledged_records_are_not_delivered_again() 
         // Records can arrive before the answer to `ACK`.
         let mut line = b.line();
         while line.starts_with("RECORD ") {
-            let offset = delivery(&line).offset;
+            let offset = parse_delivery(&line).offset;
             publisher.ask(&format!("ACK t g {offset}"));
             if !offsets.contains(&offset) {
                 offsets.push(offset);
@@ -52,51 +52,51 @@ fn members_share_the_records_and_acknowledged_records_are_not_delivered_again() 
 
 #[test]
 fn a_new_group_starts_with_the_next_record() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut publisher = cluster.conn(0);
     publish(&mut publisher, 1..=3);
-    let mut conn = member(&cluster, 0, "");
+    let mut conn = join_group(&cluster, 0, "");
     publish(&mut publisher, 4..=4);
-    assert_eq!(next(&mut conn), (4, 1));
+    assert_eq!(next_delivery(&mut conn), (4, 1));
     // The option `--from 1` has no effect, because the group exists already.
-    let mut other = member(&cluster, 0, "--from 1");
+    let mut other = join_group(&cluster, 0, "--from 1");
     publish(&mut publisher, 5..=6);
-    let mut offsets = vec![next(&mut other).0, next(&mut conn).0];
+    let mut offsets = vec![next_delivery(&mut other).0, next_delivery(&mut conn).0];
     offsets.sort_unstable();
     assert_eq!(offsets, [5, 6]);
 }
 
 #[test]
 fn a_record_that_was_never_delivered_cannot_be_acknowledged() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut conn = cluster.conn(0);
     publish(&mut conn, 1..=3);
-    conn.check("ACK t g 1", "ERR no_group t g");
-    let mut a = member(&cluster, 0, "--start --max-in-flight 2");
-    assert_eq!((next(&mut a), next(&mut a)), ((1, 1), (2, 1)));
-    conn.check("ACK t g 1 --through 3", "ERR not_delivered 3");
-    conn.check("ACK t g 1 --through 2", "OK acked t g 2");
-    conn.check("ACK t g 1", "OK acked t g 1");
-    assert_eq!(next(&mut a), (3, 1));
+    conn.check_answer("ACK t g 1", "ERR no_group t g");
+    let mut a = join_group(&cluster, 0, "--start --max-in-flight 2");
+    assert_eq!((next_delivery(&mut a), next_delivery(&mut a)), ((1, 1), (2, 1)));
+    conn.check_answer("ACK t g 1 --through 3", "ERR not_delivered 3");
+    conn.check_answer("ACK t g 1 --through 2", "OK acked t g 2");
+    conn.check_answer("ACK t g 1", "OK acked t g 1");
+    assert_eq!(next_delivery(&mut a), (3, 1));
 }
 
 #[test]
 fn a_member_that_does_not_read_does_not_delay_the_others() {
-    let cluster = one();
+    let cluster = start_single_node();
     let mut publisher = cluster.conn(0);
-    let _slow = member(
+    let _slow = join_group(
         &cluster,
         0,
         "--max-in-flight 4 --ack-timeout 500 --max-deliveries 1000",
     );
-    let mut fast = member(&cluster, 0, "");
+    let mut fast = join_group(&cluster, 0, "");
     let text = "x".repeat(100_000);
     for _ in 0..100 {
         publisher.ask(&format!("PUB t {text}"));
     }
     let mut done = std::collections::BTreeSet::new();
     while done.len() < 100 {
-        let (offset, _) = next(&mut fast);
+        let (offset, _) = next_delivery(&mut fast);
         ack(&mut publisher, offset);
         done.insert(offset);
     }
@@ -104,15 +104,15 @@ fn a_member_that_does_not_read_does_not_delay_the_others() {
 
 #[test]
 fn members_that_acknowledge_and_leave_cost_no_record_an_attempt_unseen() {
-    let cluster = one();
+    let cluster = start_single_node();
     publish(&mut cluster.conn(0), 1..=400);
     // This member takes only one record. It keeps the coordinator running.
-    let mut staying = member(&cluster, 0, "--start --max-deliveries 1 --limit 1");
-    assert_eq!(next(&mut staying), (1, 1));
+    let mut staying = join_group(&cluster, 0, "--start --max-deliveries 1 --limit 1");
+    assert_eq!(next_delivery(&mut staying), (1, 1));
     let mut seen = vec![1];
     for round in 0..40 {
-        let mut conn = member(&cluster, 0, "--max-in-flight 1");
-        let (offset, _) = next(&mut conn);
+        let mut conn = join_group(&cluster, 0, "--max-in-flight 1");
+        let (offset, _) = next_delivery(&mut conn);
         seen.push(offset);
         if round % 2 == 0 {
             ack(&mut conn, offset);
@@ -120,14 +120,14 @@ fn members_that_acknowledge_and_leave_cost_no_record_an_attempt_unseen() {
         } else {
             conn.send(format!("ACK t g {offset}\nUNSUB t\n"));
         }
-        let lines = conn.until("OK unsubscribed t");
+        let lines = conn.read_lines_until("OK unsubscribed t");
         let records = lines.iter().filter(|line| line.starts_with("RECORD "));
-        seen.extend(records.map(|line| delivery(line).offset));
+        seen.extend(records.map(|line| parse_delivery(line).offset));
     }
     // A record whose member has just left may come after a later one.
     let highest = *seen.iter().max().unwrap();
-    let mut last = member(&cluster, 0, "--max-in-flight 100");
+    let mut last = join_group(&cluster, 0, "--max-in-flight 100");
     while (1..=highest).any(|offset| !seen.contains(&offset)) {
-        seen.push(next(&mut last).0);
+        seen.push(next_delivery(&mut last).0);
     }
 }

@@ -5,8 +5,8 @@ use wiber_protocol::job::{Enqueued, JobStatus};
 use super::*;
 
 fn with_queues(configuration: &str) -> Cluster {
-    let mut cluster = Cluster::of(1);
-    cluster.configure(configuration);
+    let mut cluster = Cluster::with_nodes(1);
+    cluster.append_config(configuration);
     cluster.start();
     for line in ["QUEUE a", "QUEUE b"] {
         cluster.await_answer(0, line, "OK ");
@@ -14,12 +14,16 @@ fn with_queues(configuration: &str) -> Cluster {
     cluster
 }
 
-fn names(conn: &mut Conn, rest: &str) -> Vec<String> {
-    list(conn, rest).schedules.into_iter().map(|of| of.name).collect()
+fn schedule_names(conn: &mut Conn, rest: &str) -> Vec<String> {
+    list_schedules(conn, rest)
+        .schedules
+        .into_iter()
+        .map(|of| of.name)
+        .collect()
 }
 
-fn run(conn: &mut Conn, token: u64) -> Enqueued {
-    match ask(conn, &format!("SCHEDULE s --queue a --run --token {token}")) {
+fn trigger_schedule(conn: &mut Conn, token: u64) -> Enqueued {
+    match ask_with_retries(conn, &format!("SCHEDULE s --queue a --run --token {token}")) {
         ScheduleReply::Run(job) => job,
         other => panic!("{other:?}"),
     }
@@ -37,20 +41,20 @@ fn two_queues_share_a_name_and_the_older_verbs_reach_both() {
         "b/s --topic b",
         "m --topic a",
     ] {
-        set(conn, &format!("{start} --every 100 --text {}", start.len()));
+        set_schedule(conn, &format!("{start} --every 100 --text {}", start.len()));
     }
-    assert_eq!(names(conn, ""), ["a/s", "b/s", "m"]);
-    assert_eq!(names(conn, "--after a/s --limit 1"), ["b/s"]);
-    assert_eq!(names(conn, "--queue a"), ["m", "s"]);
+    assert_eq!(schedule_names(conn, ""), ["a/s", "b/s", "m"]);
+    assert_eq!(schedule_names(conn, "--after a/s --limit 1"), ["b/s"]);
+    assert_eq!(schedule_names(conn, "--queue a"), ["m", "s"]);
     for name in ["a/s", "s --queue b"] {
         await_schedule(conn, name, |of| of.stored > 1);
     }
-    conn.check(
+    conn.check_answer(
         "SCHEDULE s --delete",
         "ERR bad_schedule several queues have a schedule s: name it as <queue>/s",
     );
-    conn.check("SCHEDULE b/s --delete", "OK schedule_deleted b/s");
-    assert_eq!(names(conn, ""), ["m", "s"]);
+    conn.check_answer("SCHEDULE b/s --delete", "OK schedule_deleted b/s");
+    assert_eq!(schedule_names(conn, ""), ["m", "s"]);
     conn.ask("GROUP a workers --delete");
     await_schedule(conn, "s", |of| {
         of.runs[0]
@@ -59,22 +63,22 @@ fn two_queues_share_a_name_and_the_older_verbs_reach_both() {
             .is_some_and(|cause| cause.contains("declare the queue"))
     });
     conn.ask("TOPIC a --delete");
-    conn.check("SCHEDULES --queue a", "ERR no_group a workers");
-    conn.check("SCHEDULE s --queue a --every 100", "ERR no_group a workers");
+    conn.check_answer("SCHEDULES --queue a", "ERR no_group a workers");
+    conn.check_answer("SCHEDULE s --queue a --every 100", "ERR no_group a workers");
 }
 
 #[test]
 fn a_pause_outlasts_a_declaration_and_is_not_made_up_for() {
     let cluster = with_queues("");
     let conn = &mut cluster.conn(0);
-    let first_ms = set(conn, "s --queue a --every 200").next_run_ms;
-    assert!(set(conn, "s --queue a --pause").paused);
-    let stored = set(conn, "s --queue a --every 200 --declared").stored;
-    set(conn, "clock --queue b --every 200");
+    let first_ms = set_schedule(conn, "s --queue a --every 200").next_run_ms;
+    assert!(set_schedule(conn, "s --queue a --pause").paused);
+    let stored = set_schedule(conn, "s --queue a --every 200 --declared").stored;
+    set_schedule(conn, "clock --queue b --every 200");
     let resumed_ms = await_schedule(conn, "clock", |of| of.stored > 2)
         .last_run_ms
         .unwrap();
-    assert_eq!(set(conn, "s --queue a --resume").stored, stored);
+    assert_eq!(set_schedule(conn, "s --queue a --resume").stored, stored);
     let later = await_schedule(conn, "s", |of| of.stored > stored);
     for run in later
         .runs
@@ -92,21 +96,21 @@ fn a_pause_outlasts_a_declaration_and_is_not_made_up_for() {
 fn a_run_shows_the_state_of_its_job_also_after_the_record_has_gone() {
     let cluster = with_queues("limits: { max_ended_jobs: 1 }\n");
     let conn = &mut cluster.conn(0);
-    set(conn, "s --queue a --cron @yearly --job-name report");
-    let (first, again) = (run(conn, 1), run(conn, 1));
+    set_schedule(conn, "s --queue a --cron @yearly --job-name report");
+    let (first, again) = (trigger_schedule(conn, 1), trigger_schedule(conn, 1));
     assert!(!first.duplicate && again.duplicate && again.serial == first.serial);
     assert!(conn.ask("JOB a s@run1").contains(r#""name":"report""#));
-    set(conn, "s --queue a --cron @yearly --text other");
-    assert!(run(conn, 1).duplicate);
+    set_schedule(conn, "s --queue a --cron @yearly --text other");
+    assert!(trigger_schedule(conn, 1).duplicate);
     await_schedule(conn, "s", |of| {
         of.stored == 1 && of.runs[0].state == Some(JobStatus::Waiting)
     });
     for token in 1..=3 {
-        let id = run(conn, token).id;
+        let id = trigger_schedule(conn, token).id;
         conn.ask(&format!("JOB a {id} --cancel"));
     }
     cluster.await_answer(0, "JOB a s@run1", "OK job null");
-    let oldest = &list(conn, "s").schedules[0].runs[2];
+    let oldest = &list_schedules(conn, "s").schedules[0].runs[2];
     assert_eq!(
         (&oldest.job_id, oldest.state),
         (&Some(first.id), Some(JobStatus::Cancelled))
@@ -117,7 +121,7 @@ fn a_run_shows_the_state_of_its_job_also_after_the_record_has_gone() {
 fn a_schedule_is_abandoned_when_its_last_worker_has_gone() {
     let cluster = with_queues("");
     let conn = &mut cluster.conn(0);
-    set(conn, "s --queue a --cron @yearly --declared");
+    set_schedule(conn, "s --queue a --cron @yearly --declared");
     let [declaring, _other] = ["s", "other"].map(|name| {
         let mut worker = cluster.conn(0);
         assert!(
@@ -131,16 +135,16 @@ fn a_schedule_is_abandoned_when_its_last_worker_has_gone() {
     await_schedule(conn, "s", |of| of.declared && !of.abandoned);
     drop(declaring);
     await_schedule(conn, "s", |of| of.abandoned);
-    assert!(!set(conn, "s --queue a --cron @yearly").abandoned);
+    assert!(!set_schedule(conn, "s --queue a --cron @yearly").abandoned);
 }
 
 #[test]
 fn format_4_refuses_them_and_does_not_switch() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::with_nodes(1);
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "4");
     cluster.start();
     cluster.await_answer(0, "QUEUE a", "OK ");
-    let before = set(&mut cluster.conn(0), "s --topic a --every 900000");
+    let before = set_schedule(&mut cluster.conn(0), "s --topic a --every 900000");
     cluster.stop(0);
     cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "");
     cluster.start();
@@ -149,5 +153,8 @@ fn format_4_refuses_them_and_does_not_switch() {
     }
     cluster.switch_format();
     cluster.await_log_format(wiber_protocol::upkeep::NEWEST_LOG_FORMAT);
-    assert_eq!(set(&mut cluster.conn(0), "s --queue a --every 900000"), before);
+    assert_eq!(
+        set_schedule(&mut cluster.conn(0), "s --queue a --every 900000"),
+        before
+    );
 }

@@ -1,52 +1,52 @@
 //! Tests `BATCH`.
 
-use super::{column, offset, publish};
-use crate::{line::one, support::cluster::Cluster};
+use super::{field_values, offset, publish};
+use crate::{line::start_single_node, support::cluster::Cluster};
 
 const MIB: usize = 1 << 20;
 
-fn large(bytes: usize) -> String {
+fn large_publish_command(bytes: usize) -> String {
     format!("PUBLISH large {bytes}\n{}\n", "x".repeat(bytes))
 }
 
 #[test]
 fn the_largest_batches_are_stored_in_one_entry_and_only_once() {
-    let cluster = Cluster::start_steady();
+    let cluster = Cluster::start_with_long_timeouts();
     let follower = &mut cluster.conn(cluster.follower());
     let leader = &mut cluster.conn(cluster.wait_for_leader());
     let parts: Vec<_> = (0..1_000)
         .map(|at| format!("PUBLISH t{} 0 --id m{at} --expect 0\n", at % 2))
         .collect();
-    follower.check("BATCH 1000", "OK batch 1000");
+    follower.check_answer("BATCH 1000", "OK batch 1000");
     follower.send(parts.concat());
     (0..1_000).for_each(|at| assert_eq!(offset(&follower.line()), at / 2 + 1));
     assert_eq!(
-        column(leader, "READ t0 --from 1 --limit 1", "log_index"),
-        column(leader, "READ t1 --last 1", "log_index")
+        field_values(leader, "READ t0 --from 1 --limit 1", "log_index"),
+        field_values(leader, "READ t1 --last 1", "log_index")
     );
-    leader.check("BATCH 1000", "OK batch 1000");
+    leader.check_answer("BATCH 1000", "OK batch 1000");
     leader.send(parts.concat());
     (0..1_000).for_each(|at| leader.expect(&format!("OK duplicate m{at} {}", at / 2 + 1)));
 
-    follower.check("BATCH 2", "OK batch 2");
-    follower.send(large(MIB).repeat(2));
+    follower.check_answer("BATCH 2", "OK batch 2");
+    follower.send(large_publish_command(MIB).repeat(2));
     assert_eq!([offset(&follower.line()), offset(&follower.line())], [1, 2]);
-    let entries = column(leader, "READ large", "log_index");
+    let entries = field_values(leader, "READ large", "log_index");
     assert_eq!(entries[0], entries[1]);
 }
 
 #[test]
 fn a_batch_and_a_finish_store_their_delayed_messages_with_the_others_and_only_once() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     conn.ask("GROUP jobs g --set --start");
-    conn.check(
+    conn.check_answer(
         "BATCH 2\nPUBLISH later 0 --id no --delay 1\nPUBLISH jobs 0 --id j --expect 9",
         "OK batch 2",
     );
     conn.expect("ERR batch_refused no");
     conn.expect("ERR offset_mismatch 0");
-    conn.check(
+    conn.check_answer(
         "BATCH 2\nPUBLISH later 0 --id soon --delay 1\nPUBLISH jobs 0 --id j",
         "OK batch 2",
     );
@@ -58,22 +58,22 @@ fn a_batch_and_a_finish_store_their_delayed_messages_with_the_others_and_only_on
     conn.line();
     let receipt = job["receipt"].as_str().expect("a receipt");
     for _ in 0..2 {
-        conn.check(
+        conn.check_answer(
             &format!("BATCH 1 --ack jobs g --receipt {receipt}\nPUBLISH later 0 --id far --delay 3600000"),
             "OK batch 1",
         );
         conn.expect("OK delayed far");
     }
     cluster.await_answer(0, "READ later --from 1", "RECORD");
-    assert_eq!(column(conn, "READ later", "id"), ["soon"]);
-    assert_eq!(column(conn, "TOPICS later", "delayed"), [1]);
+    assert_eq!(field_values(conn, "READ later", "id"), ["soon"]);
+    assert_eq!(field_values(conn, "TOPICS later", "delayed"), [1]);
 }
 
 #[test]
 fn one_refused_part_refuses_its_batch_and_no_other_publish() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    conn.check(
+    conn.check_answer(
         "TOPIC full --create --max-records 1 --discard new",
         "OK topic_created full",
     );
@@ -88,7 +88,7 @@ fn one_refused_part_refuses_its_batch_and_no_other_publish() {
             "PUBLISH t 4 --ttl 0\nPING\n",
             "ERR usage: --ttl is at least 1 millisecond",
         ),
-        (&large(MIB + 1), "ERR too_large 1048576"),
+        (&large_publish_command(MIB + 1), "ERR too_large 1048576"),
     ] {
         let batch = format!("BATCH 3\nPUBLISH t 0 --id a\n{part}PUBLISH u 0 --id b");
         let before = publish(conn, &format!("PUB single x\n{batch}\nPUB single y"));
@@ -97,20 +97,20 @@ fn one_refused_part_refuses_its_batch_and_no_other_publish() {
         }
         assert_eq!(offset(&conn.line()), before + 1);
     }
-    conn.check("BATCH 3", "OK batch 3");
-    conn.send([MIB, MIB, 1].map(large).concat());
+    conn.check_answer("BATCH 3", "OK batch 3");
+    conn.send([MIB, MIB, 1].map(large_publish_command).concat());
     conn.expect("ERR batch_refused -");
     conn.expect("ERR batch_refused -");
     assert!(
         conn.line()
             .starts_with("ERR usage: a batch has at most 2097152 bytes")
     );
-    assert_eq!(column(conn, "TOPICS", "topic"), ["full", "single"]);
+    assert_eq!(field_values(conn, "TOPICS", "topic"), ["full", "single"]);
 }
 
 #[test]
 fn batches_that_arrive_together_are_decided_and_answered_one_by_one() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     conn.ask("GROUP jobs g --set --start");
     publish(conn, "PUB jobs x");
@@ -150,7 +150,7 @@ fn batches_that_arrive_together_are_decided_and_answered_one_by_one() {
 
 #[test]
 fn a_batch_without_a_clear_end_stores_nothing() {
-    let cluster = one();
+    let cluster = start_single_node();
     for line in ["BATCH", "BATCH 0", "BATCH 1001", "BATCH two", "BATCH 1 2"] {
         let mut conn = cluster.conn(0);
         assert!(
@@ -161,7 +161,7 @@ fn a_batch_without_a_clear_end_stores_nothing() {
     }
     for line in ["", "PUB t x", "BATCH 1", "QUIT", "PUBLISH t many"] {
         let mut conn = cluster.conn(0);
-        conn.check(
+        conn.check_answer(
             &format!("BATCH 2\nPUBLISH t 1 --id a\nx\n{line}\nPUBLISH t 0"),
             "OK batch 2",
         );
@@ -170,7 +170,7 @@ fn a_batch_without_a_clear_end_stores_nothing() {
         conn.expect_end();
     }
     let mut conn = cluster.conn(0);
-    conn.check("BATCH 2\nPUBLISH t 0 --id a\nPUBLISH t 9\nhalf", "OK batch 2");
+    conn.check_answer("BATCH 2\nPUBLISH t 0 --id a\nPUBLISH t 9\nhalf", "OK batch 2");
     conn.end_sending();
     conn.expect("ERR batch_refused a");
     conn.expect_end();

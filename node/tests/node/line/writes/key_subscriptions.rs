@@ -6,7 +6,7 @@ use wiber_protocol::line::RecordDetails;
 
 use super::{offset, publish};
 use crate::{
-    line::one,
+    line::start_single_node,
     support::{cluster::Cluster, conn::Conn},
 };
 
@@ -33,7 +33,7 @@ fn publish_keys(conn: &mut Conn, keys: &[&str]) {
 
 #[test]
 fn stored_and_new_records_come_only_for_the_named_keys() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     let keys = ["a.1", "b.1", "a.%20", "a.>.x", "a.*"];
     publish_keys(conn, &keys);
@@ -56,11 +56,11 @@ fn stored_and_new_records_come_only_for_the_named_keys() {
 
 #[test]
 fn a_delayed_record_and_a_batch_wake_the_subscriber_of_their_key() {
-    let cluster = one();
+    let cluster = start_single_node();
     let (conn, subscriber) = (&mut cluster.conn(0), &mut subscribed(&cluster, "--key k"));
-    conn.check("PUBLISH t 0 --id d --key k --delay 1", "OK delayed d");
+    conn.check_answer("PUBLISH t 0 --id d --key k --delay 1", "OK delayed d");
     expect_offsets(subscriber, &[1]);
-    conn.check(
+    conn.check_answer(
         "BATCH 3\nPUBLISH u 0 --key k\nPUBLISH t 0 --key j\nPUBLISH t 0 --key k",
         "OK batch 3",
     );
@@ -69,7 +69,7 @@ fn a_delayed_record_and_a_batch_wake_the_subscriber_of_their_key() {
 
 #[test]
 fn a_table_by_key_begins_with_the_current_values() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     publish_keys(conn, &["a.1", "a.2", "b.1", "a.1", "a.3", "a.3 --end-key"]);
     let mut subscribers = [
@@ -90,24 +90,24 @@ fn a_table_by_key_begins_with_the_current_values() {
 
 #[test]
 fn deleting_the_records_of_other_keys_does_not_end_a_waiting_subscription() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
-    conn.check("TOPIC t --create --max-records 2", "OK topic_created t");
+    conn.check_answer("TOPIC t --create --max-records 2", "OK topic_created t");
     let subscriber = &mut subscribed(&cluster, "--key k");
     publish_keys(conn, &["k"]);
     expect_offsets(subscriber, &[1]);
     publish_keys(conn, &["a", "b", "c", "d", "k"]);
     expect_offsets(subscriber, &[6]);
 
-    conn.check("TOPIC t --delete", "OK topic_deleted t 2");
-    conn.check("TOPIC t --create --from-one", "OK topic_created t");
+    conn.check_answer("TOPIC t --delete", "OK topic_deleted t 2");
+    conn.check_answer("TOPIC t --create --from-one", "OK topic_created t");
     publish_keys(conn, &["k"]);
     subscriber.expect("ENDED t offset_out_of_range 1 1");
 }
 
 #[test]
 fn a_search_goes_on_behind_more_other_keys_than_one_step_visits() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     for thousand in 0..17 {
         let mut commands = String::new();
@@ -131,7 +131,7 @@ fn a_search_goes_on_behind_more_other_keys_than_one_step_visits() {
 
 #[test]
 fn keys_that_cannot_apply_are_refused_with_the_cause() {
-    let cluster = one();
+    let cluster = start_single_node();
     let conn = &mut cluster.conn(0);
     for (command, cause) in [
         ("t.* --key k", "need a single topic"),

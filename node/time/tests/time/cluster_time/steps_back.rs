@@ -13,7 +13,7 @@ const FOLLOWS_WITHIN_NS: i64 = 4 * SECOND;
 const FOLLOWS_WITHOUT_ONE_WITHIN_NS: i64 = 5 * SECOND;
 
 /// Starts a synchronised cluster of three nodes whose clocks are all ahead by about `ahead_ns`.
-fn ahead_by(seed: u64, net: Net, ahead_ns: i64) -> World {
+fn world_ahead_by(seed: u64, net: Net, ahead_ns: i64) -> World {
     let machines = [
         Machine::new(ahead_ns + 250 * MS, 0),
         Machine::new(ahead_ns - 40 * MS, 0),
@@ -30,7 +30,7 @@ fn ahead_by(seed: u64, net: Net, ahead_ns: i64) -> World {
 fn cluster_time_goes_back_when_a_majority_of_clocks_was_corrected() {
     let mut longest_ns = 0;
     for (seed, ahead_ns) in (0..).zip([2 * SECOND, HOUR_NS, 24 * HOUR_NS].repeat(10)) {
-        let mut world = ahead_by(seed, LOOPBACK, ahead_ns);
+        let mut world = world_ahead_by(seed, LOOPBACK, ahead_ns);
         let (first, second, third) = [(0, 1, 2), (1, 2, 0), (2, 0, 1)][usize::try_from(seed % 3).unwrap()];
         world.set_wall(first, -ahead_ns);
         world.run(10 * SECOND);
@@ -38,9 +38,9 @@ fn cluster_time_goes_back_when_a_majority_of_clocks_was_corrected() {
         assert!((world.cluster_error_ns(first) - ahead_ns).abs() < 500 * MS);
 
         world.set_wall(second, -ahead_ns);
-        longest_ns = longest_ns.max(world.run_until_right());
+        longest_ns = longest_ns.max(world.run_until_correct());
         assert_eq!(world.cluster_steps(), [1; 3]);
-        assert!(world.is_named(third));
+        assert!(world.is_reported_wrong(third));
 
         world.set_wall(third, -ahead_ns);
         world.run(10 * SECOND);
@@ -61,17 +61,17 @@ fn cluster_time_goes_back_when_a_majority_of_clocks_was_corrected() {
 fn cluster_time_goes_back_while_a_node_is_down() {
     let mut longest_ns = 0;
     for seed in 0..20 {
-        let mut world = ahead_by(seed, LOOPBACK, HOUR_NS);
+        let mut world = world_ahead_by(seed, LOOPBACK, HOUR_NS);
         world.stop(2);
         world.run(5 * SECOND);
         world.set_wall(0, -HOUR_NS);
         world.run(i64::try_from(seed).unwrap() * 300 * MS);
         world.set_wall(1, -HOUR_NS);
-        longest_ns = longest_ns.max(world.run_until_right());
+        longest_ns = longest_ns.max(world.run_until_correct());
         // The third clock is still wrong when its node returns.
         world.start(2);
         world.run(3 * SECOND);
-        assert!(world.run_until_right() < SECOND);
+        assert!(world.run_until_correct() < SECOND);
         assert_eq!(world.cluster_steps(), [1, 1, 0]);
     }
     println!("cluster time was right after {longest_ns} ns at most");
@@ -81,7 +81,7 @@ fn cluster_time_goes_back_while_a_node_is_down() {
 #[test]
 fn cluster_time_follows_clocks_that_are_set_ahead_and_back_again() {
     for seed in 0..10 {
-        let mut world = ahead_by(seed, LOOPBACK, 0);
+        let mut world = world_ahead_by(seed, LOOPBACK, 0);
         for (steps, by_ns) in [(1, HOUR_NS), (2, -HOUR_NS), (3, -HOUR_NS), (4, HOUR_NS)] {
             for node in 0..3 {
                 world.set_wall(node, by_ns);
@@ -106,16 +106,16 @@ fn cluster_time_follows_clocks_that_are_set_ahead_and_back_again() {
 #[test]
 fn a_node_that_restarts_during_the_correction_does_not_keep_the_wrong_time_alive() {
     for seed in 0..20 {
-        let mut world = ahead_by(seed, LOOPBACK, HOUR_NS);
+        let mut world = world_ahead_by(seed, LOOPBACK, HOUR_NS);
         (0..3).for_each(|node| world.set_wall(node, -HOUR_NS));
         world.stop(1);
         world.stop(2);
         world.run(i64::try_from(seed).unwrap() * 200 * MS);
         world.start(1);
-        world.run_until_right();
+        world.run_until_correct();
         world.start(2);
         world.run(5 * SECOND);
-        assert!(world.run_until_right() == 0);
+        assert!(world.run_until_correct() == 0);
         assert_eq!(world.cluster_steps(), [1, 0, 0]);
     }
 }
@@ -123,7 +123,7 @@ fn a_node_that_restarts_during_the_correction_does_not_keep_the_wrong_time_alive
 #[test]
 fn during_an_upgrade_cluster_time_goes_back_as_soon_as_a_majority_of_nodes_can_do_that() {
     for seed in 0..10 {
-        let mut world = ahead_by(seed, LOOPBACK, HOUR_NS);
+        let mut world = world_ahead_by(seed, LOOPBACK, HOUR_NS);
         world.nodes[1].is_older = true;
         world.nodes[2].is_older = true;
         (0..3).for_each(|node| world.set_wall(node, -HOUR_NS));
@@ -149,7 +149,7 @@ fn during_an_upgrade_cluster_time_goes_back_as_soon_as_a_majority_of_nodes_can_d
         world.nodes[1].is_older = false;
         world.start(1);
         world.run(2 * SECOND);
-        assert!(world.run_until_right() < 10 * SECOND);
+        assert!(world.run_until_correct() < 10 * SECOND);
         assert_eq!(world.cluster_steps()[2], 1, "the older node follows the majority");
     }
 }
@@ -167,7 +167,7 @@ proptest! {
         restarted in proptest::option::of(0_usize..3),
     ) {
         let net = Net { least_ns: 5 * MS, usual_ns: 30 * MS, worst_ns: 400 * MS, lost_one_in: 20 };
-        let mut world = ahead_by(seed, net, by_ns);
+        let mut world = world_ahead_by(seed, net, by_ns);
         for (node, pause_ns) in pauses_ns.into_iter().enumerate() {
             world.set_wall(node, -by_ns);
             if restarted == Some(node) {
@@ -178,8 +178,8 @@ proptest! {
         if let Some(node) = restarted {
             world.start(node);
         }
-        world.run_until_right();
+        world.run_until_correct();
         world.run(20 * SECOND);
-        prop_assert_eq!(world.run_until_right(), 0);
+        prop_assert_eq!(world.run_until_correct(), 0);
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-fn ask(
+fn check_source(
     public_url: Option<&Url>,
     peer: &str,
     method: &Method,
@@ -10,7 +10,7 @@ fn ask(
     for (name, value) in lines {
         headers.append(*name, value.parse().unwrap());
     }
-    Source {
+    RequestSource {
         peer: peer.parse().unwrap(),
         method,
         target_host: None,
@@ -23,21 +23,24 @@ fn ask(
     .check()
 }
 
-fn local(method: &Method, lines: &[(&'static str, &'static str)]) -> Result<RequestOrigin, Denied> {
-    ask(None, "127.0.0.1", method, lines)
+fn check_local_source(
+    method: &Method,
+    lines: &[(&'static str, &'static str)],
+) -> Result<RequestOrigin, Denied> {
+    check_source(None, "127.0.0.1", method, lines)
 }
 
 #[test]
 fn another_machine_is_remote_whatever_headers_it_sends() {
     for peer in ["192.168.1.7", "::ffff:10.0.0.1", "2001:db8::1"] {
         assert_eq!(
-            ask(None, peer, &Method::GET, &[("host", "localhost:8080")]),
+            check_source(None, peer, &Method::GET, &[("host", "localhost:8080")]),
             Ok(RequestOrigin::Remote)
         );
     }
     for peer in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"] {
         assert_eq!(
-            ask(None, peer, &Method::GET, &[("host", "localhost:8080")]),
+            check_source(None, peer, &Method::GET, &[("host", "localhost:8080")]),
             Ok(RequestOrigin::Local),
             "{peer}"
         );
@@ -55,7 +58,7 @@ fn scripts_are_accepted_under_every_own_name() {
         "127.0.0.1:9999",
     ] {
         assert_eq!(
-            local(&Method::POST, &[("host", host)]),
+            check_local_source(&Method::POST, &[("host", host)]),
             Ok(RequestOrigin::Local),
             "{host}"
         );
@@ -78,14 +81,14 @@ fn a_foreign_host_is_not_local_even_for_reads() {
         "",
     ] {
         assert_ne!(
-            local(&Method::GET, &[("host", host)]),
+            check_local_source(&Method::GET, &[("host", host)]),
             Ok(RequestOrigin::Local),
             "{host}"
         );
     }
-    assert!(local(&Method::GET, &[]).is_err(), "no host");
+    assert!(check_local_source(&Method::GET, &[]).is_err(), "no host");
     assert!(
-        local(&Method::GET, &[("host", "localhost"), ("host", "evil.example")]).is_err(),
+        check_local_source(&Method::GET, &[("host", "localhost"), ("host", "evil.example")]).is_err(),
         "two hosts"
     );
 }
@@ -113,32 +116,35 @@ fn only_the_own_page_may_change_anything_or_open_a_socket() {
     let host = ("host", "localhost:8080");
     for origin in own {
         assert_eq!(
-            local(&Method::POST, &[host, ("origin", origin)]),
+            check_local_source(&Method::POST, &[host, ("origin", origin)]),
             Ok(RequestOrigin::Local),
             "{origin}"
         );
         assert_eq!(
-            local(&Method::GET, &[host, upgrade, ("origin", origin)]),
+            check_local_source(&Method::GET, &[host, upgrade, ("origin", origin)]),
             Ok(RequestOrigin::Local),
             "{origin}"
         );
     }
     for origin in foreign {
         for method in [Method::POST, Method::PUT, Method::DELETE, Method::PATCH] {
-            assert!(local(&method, &[host, ("origin", origin)]).is_err(), "{origin}");
+            assert!(
+                check_local_source(&method, &[host, ("origin", origin)]).is_err(),
+                "{origin}"
+            );
         }
         assert!(
-            local(&Method::GET, &[host, upgrade, ("origin", origin)]).is_err(),
+            check_local_source(&Method::GET, &[host, upgrade, ("origin", origin)]).is_err(),
             "{origin}"
         );
         assert_eq!(
-            local(&Method::GET, &[host, ("origin", origin)]),
+            check_local_source(&Method::GET, &[host, ("origin", origin)]),
             Ok(RequestOrigin::Local),
             "reading: {origin}"
         );
     }
     assert_eq!(
-        local(&Method::GET, &[host, upgrade]),
+        check_local_source(&Method::GET, &[host, upgrade]),
         Ok(RequestOrigin::Local),
         "a script's socket"
     );
@@ -147,7 +153,7 @@ fn only_the_own_page_may_change_anything_or_open_a_socket() {
         ("origin", "http://localhost:8080"),
         ("origin", "http://evil.example"),
     ];
-    assert!(local(&Method::POST, &twice).is_err());
+    assert!(check_local_source(&Method::POST, &twice).is_err());
 }
 
 #[test]
@@ -155,27 +161,30 @@ fn other_sites_may_link_to_the_page_and_nothing_else() {
     let host = ("host", "localhost:8080");
     for site in ["cross-site", "same-site"] {
         let site = ("sec-fetch-site", site);
-        assert!(local(&Method::POST, &[host, site]).is_err());
-        assert!(local(&Method::GET, &[host, site]).is_err(), "an image, a script");
+        assert!(check_local_source(&Method::POST, &[host, site]).is_err());
+        assert!(
+            check_local_source(&Method::GET, &[host, site]).is_err(),
+            "an image, a script"
+        );
         let link = [
             host,
             site,
             ("sec-fetch-mode", "navigate"),
             ("sec-fetch-dest", "document"),
         ];
-        assert_eq!(local(&Method::GET, &link), Ok(RequestOrigin::Local));
-        assert!(local(&Method::POST, &link).is_err(), "a form");
+        assert_eq!(check_local_source(&Method::GET, &link), Ok(RequestOrigin::Local));
+        assert!(check_local_source(&Method::POST, &link).is_err(), "a form");
         let frame = [
             host,
             site,
             ("sec-fetch-mode", "navigate"),
             ("sec-fetch-dest", "iframe"),
         ];
-        assert!(local(&Method::GET, &frame).is_err());
+        assert!(check_local_source(&Method::GET, &frame).is_err());
     }
     for site in ["same-origin", "none"] {
         assert_eq!(
-            local(&Method::POST, &[host, ("sec-fetch-site", site)]),
+            check_local_source(&Method::POST, &[host, ("sec-fetch-site", site)]),
             Ok(RequestOrigin::Local)
         );
     }
@@ -183,7 +192,7 @@ fn other_sites_may_link_to_the_page_and_nothing_else() {
 
 #[test]
 fn the_origin_of_a_forwarded_port_is_compared_with_the_host() {
-    let post = |origin| local(&Method::POST, &[("host", "localhost:9000"), ("origin", origin)]);
+    let post = |origin| check_local_source(&Method::POST, &[("host", "localhost:9000"), ("origin", origin)]);
     assert_eq!(post("http://localhost:9000"), Ok(RequestOrigin::Local));
     assert!(
         post("http://localhost:8080").is_err(),
@@ -195,7 +204,7 @@ fn the_origin_of_a_forwarded_port_is_compared_with_the_host() {
 fn a_request_that_a_proxy_has_marked_is_remote() {
     for name in PROXY_HEADERS {
         assert_eq!(
-            local(&Method::GET, &[("host", "localhost"), (name, "127.0.0.1")]),
+            check_local_source(&Method::GET, &[("host", "localhost"), (name, "127.0.0.1")]),
             Ok(RequestOrigin::Remote)
         );
     }
@@ -205,7 +214,7 @@ fn a_request_that_a_proxy_has_marked_is_remote() {
 fn a_public_url_decides_hosts_and_origins_and_makes_everybody_remote() {
     let url = "https://wiber.example/path/".parse().unwrap();
     let post = |host, origin| {
-        ask(
+        check_source(
             Some(&url),
             "127.0.0.1",
             &Method::POST,

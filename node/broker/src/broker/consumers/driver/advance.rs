@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use wiber_protocol::stream_op::{AckPolicy, DeliveryRequest};
 use wiber_state::Consumer;
 
-use super::{DeliveryRound, Driver, NatsConsumer, ROUND_MESSAGES};
+use super::{DeliveryDriver, DeliveryRound, NatsConsumer, ROUND_MESSAGES};
 
 /// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
-const ACTIVE_US: i64 = 1_500_000;
+const ACTIVE_WINDOW_US: i64 = 1_500_000;
 /// An advance request is withdrawn this long before the client's pull, for which it was made, expires.
-const MARGIN: Duration = Duration::from_millis(20);
+const WITHDRAWAL_MARGIN: Duration = Duration::from_millis(20);
 
 /// An open advance request. It was made for the pull `serial` and for this `revision` of the consumer, and expires at
 /// `until`.
@@ -36,7 +36,7 @@ impl NatsConsumer {
     ///
     /// An advance request is not allowed if it could use a message's last delivery attempt. A grant spends an attempt,
     /// so if the node failed before sending, the message would have no attempt left.
-    pub(super) fn may_advance(&self, consumer: &Consumer) -> bool {
+    pub(super) fn may_request_in_advance(&self, consumer: &Consumer) -> bool {
         let definition = &consumer.definition;
         !self.is_local
             && !definition.is_push
@@ -47,13 +47,13 @@ impl NatsConsumer {
             && consumer
                 .nats
                 .delivered_us
-                .is_some_and(|us| (self.now_us() - us).abs() < ACTIVE_US)
+                .is_some_and(|us| (self.now_us() - us).abs() < ACTIVE_WINDOW_US)
     }
 }
 
-impl Driver<'_> {
+impl DeliveryDriver<'_> {
     /// Returns how long the advance request remains valid, or `Duration::MAX` if there is no such request.
-    pub(super) fn advance_lasts(&self, round: &DeliveryRound) -> Duration {
+    pub(super) fn advance_time_left(&self, round: &DeliveryRound) -> Duration {
         let Some(advance) = &self.advance else {
             return Duration::MAX;
         };
@@ -73,11 +73,14 @@ impl Driver<'_> {
         {
             return false;
         }
-        let (pull, latest) = (round.wants.first, now + served.replica.timings.advance());
+        let (pull, latest) = (
+            round.wants.first,
+            now + served.replica.timings.advance_request_lifetime(),
+        );
         let end = pull
             .expires
-            .map_or(latest, |expires| latest.min(expires - MARGIN));
-        let is_new_here = |consumer: &Consumer| !consumer.nats.turns.knows(served.broker.stamper.node());
+            .map_or(latest, |expires| latest.min(expires - WITHDRAWAL_MARGIN));
+        let is_new_here = |consumer: &Consumer| !consumer.nats.turns.contains(served.broker.stamper.node());
         let (count, until) = if end > now && !round.wants.has_byte_limit {
             (
                 pull.messages

@@ -5,14 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_protocol::work_op::Receipt;
 use wiber_state::{
-    Delivery, Grant, Selector,
+    Delivery, DeliveryGrant, Selector,
     mutant::{self, Mutant},
 };
 
-use super::{DeliveryError, DeliveryRound, Driver, NatsConsumer, Records};
+use super::{DeliveryDriver, DeliveryError, DeliveryRound, NatsConsumer, Records};
 use crate::{
     broker::consumers::{OfferedMessage, grants::Granted},
-    observe::counters::count_many,
+    observe::counters::increment_by,
 };
 
 /// How long an expensive count of the remaining messages is cached.
@@ -20,8 +20,12 @@ const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Pairs each planned, uncommitted grant with its record, as an offer to the waiting pulls. `remaining` is the number
 /// of messages after the last grant.
-pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<OfferedMessage<'a>> {
-    let offer = |(at, grant): (usize, &Grant)| {
+pub(super) fn planned_offers<'a>(
+    grants: &[DeliveryGrant],
+    records: &'a Records,
+    remaining: u64,
+) -> Vec<OfferedMessage<'a>> {
+    let offer = |(at, grant): (usize, &DeliveryGrant)| {
         Some(OfferedMessage {
             record: records[&grant.offset].as_ref()?,
             grant: *grant,
@@ -50,19 +54,19 @@ impl NatsConsumer {
         }
         let now_us = self.now_us();
         for offer in &offers[..self.send(round.wants.added, &offers)] {
-            consumer.grant(offer.grant.offset, 0);
+            consumer.deliver_unreplicated(offer.grant.offset, 0);
             consumer.nats.delivered_us = Some(now_us);
         }
     }
 
     fn send(&self, added: u64, offers: &[OfferedMessage<'_>]) -> usize {
         let sent = self.receivers.send(self, added, offers);
-        count_many(&self.broker.counters().nats_deliveries, sent);
+        increment_by(&self.broker.counters().nats_deliveries, sent);
         sent
     }
 }
 
-impl Driver<'_> {
+impl DeliveryDriver<'_> {
     /// Sends the messages of a committed request, and gives back the messages that no pull takes. `records` holds the
     /// records already loaded from the log; this function loads the rest.
     pub(super) async fn send(
@@ -79,7 +83,7 @@ impl Driver<'_> {
         // them.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
-        let mut remaining = match self.prepare(&delivery, new, &mut records).await {
+        let mut remaining = match self.load_and_count_remaining(&delivery, new, &mut records).await {
             Ok(remaining) => remaining + new as u64,
             Err(error) => {
                 self.grants.give_back(delivery.grants);
@@ -102,7 +106,7 @@ impl Driver<'_> {
                         offset: grant.offset,
                         delivery: grant.sequence,
                     };
-                    self.served.replica.put_off(&self.served.key, receipt);
+                    self.served.replica.defer_unreadable(&self.served.key, receipt);
                 }
                 None => self.grants.give_back([grant]),
             }
@@ -114,7 +118,7 @@ impl Driver<'_> {
         };
         let (sent, unsent) = offers.split_at(self.served.send(added, &offers));
         if delivery.awaits_sending {
-            self.grants.confirm(sent.iter().map(|offer| offer.grant));
+            self.grants.queue_acks(sent.iter().map(|offer| offer.grant));
         }
         self.grants.give_back(unsent.iter().map(|offer| offer.grant));
         Ok(())
@@ -123,7 +127,7 @@ impl Driver<'_> {
     /// Reads the delivery's records from the log into `records`, unless they are already there. Returns the number of
     /// messages that are still undelivered afterwards. `new` is how many of the delivery's messages are delivered for
     /// the first time.
-    async fn prepare(
+    async fn load_and_count_remaining(
         &mut self,
         delivery: &Delivery,
         new: usize,
@@ -131,35 +135,35 @@ impl Driver<'_> {
     ) -> Result<u64, DeliveryError> {
         let offsets = delivery.grants.iter().map(|grant| grant.offset);
         let unread = offsets.filter(|offset| !records.contains_key(offset)).collect();
-        records.extend(self.served.load(unread).await?);
+        records.extend(self.served.load_messages(unread).await?);
         let in_lanes = self
             .served
             .with_state(wiber_state::Consumer::backlog_of_lanes)
             .unwrap_or(0);
-        Ok(self.remaining(delivery.next, new).await? + in_lanes)
+        Ok(self.count_remaining(delivery.next, new).await? + in_lanes)
     }
 
     /// Counts the undelivered messages, starting at the offset `from`. `taken` is the number of messages delivered
     /// since the previous count.
-    pub(super) async fn remaining(&mut self, from: u64, taken: usize) -> Result<u64, DeliveryError> {
+    pub(super) async fn count_remaining(&mut self, from: u64, taken: usize) -> Result<u64, DeliveryError> {
         let (served, replica) = (self.served, &self.served.replica);
         let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below()));
         let (definition, newest_below) = selection.ok_or(DeliveryError::Deleted)?;
         let selector = Selector {
             newest_below,
-            ..Selector::of(&served.key.topic, &definition.filters)
+            ..Selector::for_subjects(&served.key.topic, &definition.filters)
         };
         // The cached count is only approximate. Use it only if it stays above 0 and at least one message is known to
         // remain. Clients treat 0 as the end of the stream, so the count must be 0 exactly when no message remains.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until
-            && replica.has_wanted_nearby(selector, from)
+            && replica.has_match_nearby(selector, from)
         {
             *left -= taken as u64;
             return Ok(*left);
         }
-        let (remaining, was_expensive) = replica.count_wanted(selector, from).await;
+        let (remaining, was_expensive) = replica.count_matching(selector, from).await;
         self.counted = was_expensive.then(|| (remaining, Instant::now() + COUNT_LIFETIME));
         Ok(remaining)
     }

@@ -14,13 +14,13 @@ use super::{Granted, Grants, OpenRequest};
 use crate::replica::leader::Leader;
 
 impl Grants<'_> {
-    pub(in crate::broker) fn has_advance(&self) -> bool {
+    pub(in crate::broker) fn has_advance_request(&self) -> bool {
         self.advanced_to.is_some()
     }
 
     /// Asks the leader to hold `request` until messages arrive. `added` is the number of pulls that have arrived so
     /// far. Returns false if the leader cannot hold the request. After `true`, the caller must call [`Self::withdraw`]
-    /// within [`crate::Timings::advance`], and must make no other request until then.
+    /// within [`crate::Timings::advance_request_lifetime`], and must make no other request until then.
     pub(in crate::broker) async fn request_in_advance(
         &mut self,
         request: DeliveryRequest,
@@ -29,34 +29,34 @@ impl Grants<'_> {
         let (replica, leader) = (&self.served.replica, self.served.replica.leader());
         // Make no advance request if the acknowledgement timeout is short. If this node were cut off from the leader, a
         // short timeout would expire before the node could give back the granted messages.
-        if self.must_catch_up || self.patience() < replica.timings.read_index {
+        if self.must_catch_up || self.apply_timeout() < replica.timings.read_index {
             return false;
         }
-        let receiver = self.mailbox.next_receiver();
+        let receiver = self.mailbox.next_request_id();
         let record = self
             .served
-            .record(ConsumerOp::Deliver(DeliveryRequest { receiver, ..request }));
+            .build_op_record(ConsumerOp::Deliver(DeliveryRequest { receiver, ..request }));
         let may_be_kept = match &leader {
-            Leader::Own { term } => replica.advances.keep(
+            Leader::Own { term } => replica.advances.store_request(
                 &replica.state.read(),
                 record,
                 *term,
-                Instant::now() + replica.timings.advance(),
+                Instant::now() + replica.timings.advance_request_lifetime(),
                 None,
             ),
             Leader::Other { member, term, .. }
                 if replica
                     .links
-                    .to(member)
+                    .link_to(member)
                     .connected()
-                    .is_some_and(|peer| peer.frames() >= ADVANCE_FRAMES) =>
+                    .is_some_and(|peer| peer.max_frame_version() >= ADVANCE_FRAMES) =>
             {
                 let records = Batch {
                     clock_ms: 0,
                     records: vec![record],
                 }
                 .encode();
-                self.ask(&leader, Request::Advance(ForwardRequest { term: *term, records }))
+                self.call_leader(&leader, Request::Advance(ForwardRequest { term: *term, records }))
                     .await
                     != Some(false)
             }
@@ -69,7 +69,7 @@ impl Grants<'_> {
     }
 
     /// Withdraws the advance request. Returns the result if this node has already applied the request. If the leader
-    /// may have appended the request, it stays open for [`Self::settle`].
+    /// may have appended the request, it stays open for [`Self::finish_outstanding`].
     pub(in crate::broker) async fn withdraw(&mut self) -> Option<Granted> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);
@@ -77,8 +77,8 @@ impl Grants<'_> {
         let (leader, OpenRequest { receiver, .. }) = self.advanced_to.take().zip(self.open)?;
         let is_over = match leader {
             Leader::Own { .. } => self.served.replica.advances.withdraw(receiver),
-            _ if self.served.replica.followed() == leader => {
-                self.ask(&leader, Request::Withdraw { receiver }).await == Some(true)
+            _ if self.served.replica.followed_leader() == leader => {
+                self.call_leader(&leader, Request::Withdraw { receiver }).await == Some(true)
             }
             // The leader has changed, so wait for the read index. After that, this node has either applied the request,
             // or the request will never be committed.
@@ -89,7 +89,7 @@ impl Grants<'_> {
         granted
     }
 
-    async fn ask(&self, leader: &Leader, request: Request) -> Option<bool> {
+    async fn call_leader(&self, leader: &Leader, request: Request) -> Option<bool> {
         let Leader::Other { id, member, .. } = leader else {
             return None;
         };

@@ -11,7 +11,7 @@ const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 
 /// The snapshot that is being received, if any. A new snapshot replaces an unfinished one.
 #[derive(Default)]
-pub(crate) struct Incoming(Option<PartialSnapshot>);
+pub(crate) struct IncomingSnapshot(Option<PartialSnapshot>);
 
 struct PartialSnapshot {
     from: RaftId,
@@ -19,10 +19,14 @@ struct PartialSnapshot {
     received: BytesMut,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Adds the next chunk. Returns the whole snapshot after the last chunk. After an error, the leader must start
     /// again with the first chunk.
-    pub(super) fn take(&mut self, from: RaftId, chunk: &SnapshotChunk) -> Result<Option<BytesMut>, Refusal> {
+    pub(super) fn add_chunk(
+        &mut self,
+        from: RaftId,
+        chunk: &SnapshotChunk,
+    ) -> Result<Option<BytesMut>, Refusal> {
         let term = chunk.vote.term;
         let mut received = match self.0.take() {
             _ if chunk.offset == 0 => BytesMut::new(),
@@ -48,7 +52,7 @@ impl Incoming {
     }
 
     /// Drops the unfinished snapshot of an earlier leader, whose term is below `term`.
-    pub(super) fn forget_before(&mut self, term: u64) {
+    pub(super) fn discard_before_term(&mut self, term: u64) {
         self.0.take_if(|partial| partial.term < term);
     }
 }
@@ -79,16 +83,16 @@ mod tests {
 
     #[test]
     fn chunks_are_joined() {
-        let mut incoming = Incoming::default();
-        assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
-        assert_eq!(incoming.take(FROM, &chunk(1, 2, "cd", 5)).unwrap(), None);
+        let mut incoming = IncomingSnapshot::default();
+        assert_eq!(incoming.add_chunk(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
+        assert_eq!(incoming.add_chunk(FROM, &chunk(1, 2, "cd", 5)).unwrap(), None);
         assert_eq!(
-            incoming.take(FROM, &chunk(1, 4, "e", 5)).unwrap(),
+            incoming.add_chunk(FROM, &chunk(1, 4, "e", 5)).unwrap(),
             Some("abcde".into())
         );
         assert!(incoming.0.is_none());
         assert_eq!(
-            incoming.take(FROM, &chunk(1, 0, "whole", 5)).unwrap(),
+            incoming.add_chunk(FROM, &chunk(1, 0, "whole", 5)).unwrap(),
             Some("whole".into())
         );
     }
@@ -96,20 +100,20 @@ mod tests {
     /// Regression test: if a leader failed in the middle of a snapshot, the chunks that had arrived stayed in memory.
     #[test]
     fn an_incomplete_snapshot_is_dropped_when_its_leader_is_replaced() {
-        let mut incoming = Incoming::default();
-        assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
-        incoming.forget_before(1);
+        let mut incoming = IncomingSnapshot::default();
+        assert_eq!(incoming.add_chunk(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
+        incoming.discard_before_term(1);
         assert!(incoming.0.is_some());
-        incoming.forget_before(2);
+        incoming.discard_before_term(2);
         assert!(incoming.0.is_none());
-        assert!(incoming.take(FROM, &chunk(1, 2, "cde", 5)).is_err());
+        assert!(incoming.add_chunk(FROM, &chunk(1, 2, "cde", 5)).is_err());
 
-        assert_eq!(incoming.take(FROM, &chunk(2, 0, "ab", 5)).unwrap(), None);
-        assert_eq!(incoming.take(FROM, &chunk(3, 0, "xyz", 5)).unwrap(), None);
-        assert!(incoming.take(FROM, &chunk(2, 2, "cde", 5)).is_err());
-        assert!(incoming.take(RaftId(2), &chunk(3, 3, "uv", 5)).is_err());
+        assert_eq!(incoming.add_chunk(FROM, &chunk(2, 0, "ab", 5)).unwrap(), None);
+        assert_eq!(incoming.add_chunk(FROM, &chunk(3, 0, "xyz", 5)).unwrap(), None);
+        assert!(incoming.add_chunk(FROM, &chunk(2, 2, "cde", 5)).is_err());
+        assert!(incoming.add_chunk(RaftId(2), &chunk(3, 3, "uv", 5)).is_err());
         assert_eq!(
-            incoming.take(FROM, &chunk(3, 3, "uv", 5)).unwrap(),
+            incoming.add_chunk(FROM, &chunk(3, 3, "uv", 5)).unwrap(),
             Some("xyzuv".into())
         );
     }
@@ -121,9 +125,9 @@ mod tests {
             chunk(1, 2, "cdef", 5),
             chunk(1, 2, "cd", MAX_SNAPSHOT_BYTES + 1),
         ] {
-            let mut incoming = Incoming::default();
-            assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
-            assert!(incoming.take(FROM, &wrong).is_err());
+            let mut incoming = IncomingSnapshot::default();
+            assert_eq!(incoming.add_chunk(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
+            assert!(incoming.add_chunk(FROM, &wrong).is_err());
             assert!(incoming.0.is_none());
         }
     }

@@ -12,7 +12,7 @@ impl Coordinator {
     /// Consumes the coordinator and returns its history of events and failed deliveries, which the group's next
     /// coordinator continues.
     pub(in crate::delivery::compat) fn into_history(mut self) -> History {
-        self.history.inherit(self.failed);
+        self.history.inherit_failures(self.failed);
         self.history
     }
 

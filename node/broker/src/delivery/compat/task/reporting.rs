@@ -7,7 +7,7 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 
-use super::{Coordinator, MemberId, MemberSlot, Proposer, Task};
+use super::{Coordinator, CoordinatorTask, MemberId, MemberSlot, Proposer};
 use crate::delivery::compat::report::{describe, to_cluster_time};
 
 impl MemberSlot {
@@ -18,7 +18,7 @@ impl MemberSlot {
 
 /// Records in the group's history that a member leaves, and which records it still holds. Call this before the
 /// coordinator removes the member.
-pub(super) fn note_leaving(
+pub(super) fn record_leave(
     core: &mut Coordinator,
     proposer: &Proposer,
     now: Duration,
@@ -28,27 +28,37 @@ pub(super) fn note_leaving(
     if let Some(view) = proposer.view(&proposer.replica.state.read()) {
         let held = core.held_by(id, view.group);
         core.history
-            .note_member(now, GroupEventKind::Left, id, slot.address(), &held);
+            .record_member_event(now, GroupEventKind::Left, id, slot.address(), &held);
     }
 }
 
-impl Task {
+impl CoordinatorTask {
     /// Adds the stored dead letters to the group's history. `outcomes` ends with one outcome for each of `offsets`,
     /// which says whether that record's dead letter was stored.
-    pub(super) fn note_dead_letters(&mut self, now: Duration, offsets: &[u64], outcomes: &[PublishOutcome]) {
+    pub(super) fn record_dead_letters(
+        &mut self,
+        now: Duration,
+        offsets: &[u64],
+        outcomes: &[PublishOutcome],
+    ) {
         let outcomes = &outcomes[outcomes.len().saturating_sub(offsets.len())..];
         for (offset, outcome) in offsets.iter().zip(outcomes) {
             if matches!(outcome, PublishOutcome::Published { .. }) {
                 self.core
                     .history
-                    .note(now, GroupEventKind::DeadLettered, None, None, *offset);
+                    .record_event(now, GroupEventKind::DeadLettered, None, None, *offset);
             }
         }
     }
 
     pub(super) fn report(&self) -> Option<GroupReport> {
         let (replica, history) = (&self.proposer.replica, &self.core.history);
-        let mut report = describe(&replica.state.read(), &self.proposer.key, &self.core, self.now())?;
+        let mut report = describe(
+            &replica.state.read(),
+            &self.proposer.key,
+            &self.core,
+            self.elapsed(),
+        )?;
         report.summary.members = Some(self.members.len() as u64);
         report
             .members
@@ -57,7 +67,7 @@ impl Task {
                 joined_ms: history.at_ms(slot.joined),
                 ..self.core.describe_member(*id)
             }));
-        to_cluster_time(&mut report, replica, history.coordinator_start + self.now());
+        to_cluster_time(&mut report, replica, history.coordinator_start + self.elapsed());
         Some(report)
     }
 }

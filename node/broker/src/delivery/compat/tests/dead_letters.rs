@@ -5,14 +5,14 @@ use wiber_state::Committed;
 
 use super::*;
 use crate::delivery::letter::with_origin;
-use wiber_state::{DueLetter, Key, dead_letter_topic};
+use wiber_state::{DueDeadLetter, Key, dead_letter_topic};
 
 #[test]
 fn a_record_becomes_a_dead_letter_after_its_last_failed_attempt() {
-    let mut case = Case::of(1);
+    let mut case = GroupFixture::with_records(1);
     let a = case.core.join(9);
     for delivery in 1..=MAX_DELIVERIES {
-        assert_eq!(case.round()[&a], [(1, delivery)]);
+        assert_eq!(case.run_delivery_round()[&a], [(1, delivery)]);
         case.core.nack(a, 1);
     }
     let plan = case.plan();
@@ -61,7 +61,7 @@ fn a_dead_letter_has_headers_that_describe_its_origin() {
         lamport: 9,
         log_id: LogId { term: 1, index: 4 },
     };
-    let due_letter = DueLetter {
+    let due_letter = DueDeadLetter {
         offset: 3,
         attempts: 5,
         failure: None,

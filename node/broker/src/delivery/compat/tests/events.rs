@@ -6,15 +6,15 @@ use super::*;
 
 #[test]
 fn the_next_coordinator_tells_who_took_over_from_the_last_member() {
-    let mut case = Case::of(3);
+    let mut case = GroupFixture::with_records(3);
     let lost = case.core.join(3);
-    case.round();
+    case.run_delivery_round();
     case.ack(1);
     assert_eq!(case.core.held_by(lost, case.group()), [2, 3]);
     case.core.leave(lost);
     case.core.history = std::mem::take(&mut case.core).into_history();
     case.core.join(3);
-    case.round();
+    case.run_delivery_round();
     let [event] = &case.core.history.events.0[..] else {
         panic!("expected one event")
     };
@@ -27,12 +27,12 @@ fn the_next_coordinator_tells_who_took_over_from_the_last_member() {
 
 #[test]
 fn an_acknowledged_record_does_not_time_out() {
-    let mut case = Case::of(2);
+    let mut case = GroupFixture::with_records(2);
     case.core.join(2);
-    case.round();
+    case.run_delivery_round();
     case.ack(1);
     case.now += TIMEOUT;
-    case.round();
+    case.run_delivery_round();
     let events: Vec<_> = case
         .core
         .history
@@ -47,9 +47,9 @@ fn an_acknowledged_record_does_not_time_out() {
 #[test]
 fn a_flood_of_timeouts_is_bounded_and_keeps_a_lost_member() {
     let mut history = Coordinator::default().history;
-    history.note_member(Duration::ZERO, Kind::Left, 1, None, &[1]);
+    history.record_member_event(Duration::ZERO, Kind::Left, 1, None, &[1]);
     for step in 0..10_000 {
-        history.note(
+        history.record_event(
             Duration::from_millis(step * 10),
             Kind::TimedOut,
             Some(2),

@@ -17,9 +17,9 @@ fn record(extras: Extras) -> Record {
     }
 }
 
-impl Case {
-    fn keyed() -> Self {
-        let mut case = Self::of(0);
+impl GroupFixture {
+    fn with_keyed_topic() -> Self {
+        let mut case = Self::with_records(0);
         case.index += 1;
         let limits = Change::Upkeep(Upkeep::Limits(ClusterLimits::default()));
         case.state.apply(
@@ -45,7 +45,7 @@ impl Case {
         case
     }
 
-    fn put(&mut self, keys: impl IntoIterator<Item = u32>) {
+    fn publish_keys(&mut self, keys: impl IntoIterator<Item = u32>) {
         let of_key = |key: u32| {
             record(Extras {
                 key: Some(key.to_string()),
@@ -62,13 +62,16 @@ impl Case {
 
 #[test]
 fn a_gap_takes_no_place_in_the_window_or_the_state() {
-    let mut case = Case::keyed();
+    let mut case = GroupFixture::with_keyed_topic();
     case.publish(1);
-    case.put(vec![0; 5_000]);
+    case.publish_keys(vec![0; 5_000]);
     case.publish(2_000);
     assert_eq!(case.lag(), 2_002);
     let member = case.core.join(9_999);
-    let offsets: Vec<_> = case.round()[&member].iter().map(|(offset, _)| *offset).collect();
+    let offsets: Vec<_> = case.run_delivery_round()[&member]
+        .iter()
+        .map(|(offset, _)| *offset)
+        .collect();
     assert_eq!(
         offsets,
         [1].into_iter()
@@ -85,27 +88,27 @@ fn a_gap_takes_no_place_in_the_window_or_the_state() {
 
 #[test]
 fn a_replaced_record_stays_with_its_member_but_is_not_redelivered() {
-    let mut case = Case::keyed();
+    let mut case = GroupFixture::with_keyed_topic();
     let member = case.core.join(1);
-    case.put([0]);
-    assert_eq!(case.round()[&member], [(1, 1)]);
-    case.put([0]);
+    case.publish_keys([0]);
+    assert_eq!(case.run_delivery_round()[&member], [(1, 1)]);
+    case.publish_keys([0]);
     assert!(case.plan().is_empty());
     case.now += TIMEOUT;
-    assert_eq!(case.round()[&member], [(2, 1)]);
+    assert_eq!(case.run_delivery_round()[&member], [(2, 1)]);
     assert_eq!((case.group().next_offset(), case.lag()), (2, 1));
     case.ack(1);
 }
 
 #[test]
 fn the_state_stays_small_while_keys_change_behind_an_unacknowledged_record() {
-    let mut case = Case::keyed();
+    let mut case = GroupFixture::with_keyed_topic();
     let member = case.core.join(9_999);
     case.publish(1);
-    case.round();
+    case.run_delivery_round();
     for round in 1..=12 {
-        case.put(0..500);
-        assert_eq!(case.round()[&member].len(), 500);
+        case.publish_keys(0..500);
+        assert_eq!(case.run_delivery_round()[&member].len(), 500);
         case.change(GroupAction::Ack {
             offsets: vec![2..=1 + round * 500],
         });

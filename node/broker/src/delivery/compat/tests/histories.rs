@@ -23,7 +23,7 @@ enum RandomEvent {
     Purge(u64),
 }
 
-fn step() -> impl Strategy<Value = RandomEvent> {
+fn random_event() -> impl Strategy<Value = RandomEvent> {
     prop_oneof![
         3 => (1..20_u64).prop_map(RandomEvent::Publish),
         2 => (1..6_usize).prop_map(RandomEvent::Join),
@@ -39,25 +39,29 @@ fn step() -> impl Strategy<Value = RandomEvent> {
 
 /// The test's own list of which member holds which record.
 #[derive(Default)]
-struct Ledger {
+struct DeliveryModel {
     members: BTreeMap<MemberId, usize>,
     /// For each offset, the number of the newest delivery attempt, and the member that holds the record, if any.
     last: BTreeMap<u64, (u32, Option<MemberId>)>,
 }
 
-impl Ledger {
+impl DeliveryModel {
     fn held(&self) -> Vec<(u64, MemberId)> {
         let held = self.last.iter();
         held.filter_map(|(offset, (_, member))| Some((*offset, (*member)?)))
             .collect()
     }
 
-    fn pick(&self, place: usize) -> Option<(u64, MemberId)> {
+    fn pick_held_record(&self, place: usize) -> Option<(u64, MemberId)> {
         let held = self.held();
         (!held.is_empty()).then(|| held[place % held.len()])
     }
 
-    fn take(&mut self, assignments: &BTreeMap<MemberId, Vec<DeliveredRecord>>, group: &GroupState) {
+    fn record_assignments(
+        &mut self,
+        assignments: &BTreeMap<MemberId, Vec<DeliveredRecord>>,
+        group: &GroupState,
+    ) {
         for (member, delivered) in assignments {
             for DeliveredRecord { offset, delivery } in delivered {
                 let before = self.last.get(offset).map_or(0, |(number, _)| *number);
@@ -72,9 +76,9 @@ impl Ledger {
     fn check(&self, core: &Coordinator) {
         for (member, max) in &self.members {
             assert!(
-                core.held(*member) <= *max,
+                core.held_count(*member) <= *max,
                 "{member} holds {}",
-                core.held(*member)
+                core.held_count(*member)
             );
         }
     }
@@ -83,10 +87,10 @@ impl Ledger {
 proptest! {
     #[test]
     fn every_record_is_acknowledged_or_becomes_a_dead_letter_and_no_finished_record_is_redelivered(
-        steps in prop::collection::vec(step(), 1..120)
+        steps in prop::collection::vec(random_event(), 1..120)
     ) {
-        let mut case = Case::of(5);
-        let mut ledger = Ledger::default();
+        let mut case = GroupFixture::with_records(5);
+        let mut ledger = DeliveryModel::default();
         for step in steps {
             match step {
                 RandomEvent::Publish(records) => case.publish(records),
@@ -100,12 +104,12 @@ proptest! {
                     }
                 }
                 RandomEvent::Ack(at) => {
-                    if let Some((offset, _)) = ledger.pick(at) {
+                    if let Some((offset, _)) = ledger.pick_held_record(at) {
                         case.ack(offset);
                     }
                 }
                 RandomEvent::Nack(at) => {
-                    if let Some((offset, member)) = ledger.pick(at) {
+                    if let Some((offset, member)) = ledger.pick_held_record(at) {
                         case.core.nack(member, offset);
                     }
                 }
@@ -114,12 +118,12 @@ proptest! {
                     let plan = case.plan();
                     let is_too_early = |(_, failure): &(DeliveredRecord, Option<DeliveryFailure>)| failure.is_none() && case.now < TIMEOUT;
                     prop_assert!(!plan.dead_letters.iter().any(is_too_early), "{:?}", plan.dead_letters);
-                    if let Some((offset, _)) = acked.and_then(|at| ledger.pick(at)) {
+                    if let Some((offset, _)) = acked.and_then(|at| ledger.pick_held_record(at)) {
                         case.ack(offset);
                     }
                     case.commit(&plan);
                     let assignments = case.deliver(&plan);
-                    ledger.take(&assignments, case.group());
+                    ledger.record_assignments(&assignments, case.group());
                 }
                 RandomEvent::NewLeader => {
                     case.core = Coordinator::default();
@@ -145,7 +149,7 @@ proptest! {
             let plan = case.plan();
             case.commit(&plan);
             let assignments = case.deliver(&plan);
-            ledger.take(&assignments, case.group());
+            ledger.record_assignments(&assignments, case.group());
             for delivered in assignments.into_values().flatten() {
                 case.ack(delivered.offset);
             }
@@ -155,8 +159,8 @@ proptest! {
         }
         prop_assert_eq!(case.group().next_offset(), case.state.topics.high_watermark("t") + 1);
         prop_assert_eq!(case.group().outstanding(), 0);
-        let view = Case::view(&case.state, case.log_start_offset);
-        case.core.observe(case.now, view);
-        prop_assert_eq!(case.core.held(member), 0);
+        let view = GroupFixture::view(&case.state, case.log_start_offset);
+        case.core.end_finished_deliveries(case.now, view);
+        prop_assert_eq!(case.core.held_count(member), 0);
     }
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use wiber_protocol::stream_op::AckPolicy;
 
-use super::{ConsumerConfig, DeliverPolicy, INVALID};
+use super::{ConsumerConfig, DeliverPolicy, INVALID_CONFIG_CODES};
 use crate::jetstream::{
     config::{
-        MAX_CONFIG_BYTES, MAX_DESCRIPTION, Retention, SECOND, SHORTEST_TIME, StreamConfig, is_name, limit,
-        pattern, refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown,
+        MAX_CONFIG_BYTES, MAX_CONFIG_DESCRIPTION_BYTES, MIN_DURATION_NS, Retention, SECOND_NS, StreamConfig,
+        is_name, parse_pattern, positive_limit, refuse_correction, refuse_negative_replicas, refuse_unknown,
+        take_unknown,
     },
     error::{ApiError, require, require_with},
     times::duration_text,
@@ -28,11 +29,15 @@ impl ConsumerConfig {
     }
 
     pub fn refuse_unknown(&mut self) -> Result<(), ApiError> {
-        refuse_unknown(&self.take_unknown(), INVALID)
+        refuse_unknown(&self.take_unknown(), INVALID_CONFIG_CODES)
     }
 
     /// Checks a client's configuration for a consumer of `stream`, and fills in the defaults.
-    pub fn complete(mut self, stream: &StreamConfig, is_pedantic: bool) -> Result<Self, ApiError> {
+    pub fn validate_and_complete(
+        mut self,
+        stream: &StreamConfig,
+        is_pedantic: bool,
+    ) -> Result<Self, ApiError> {
         self.refuse_unknown()?;
         require(
             self.sample_freq.is_empty() || self.sample_percent().is_some(),
@@ -60,8 +65,8 @@ impl ConsumerConfig {
 
         self.rules()?;
         require(
-            self.shown().to_string().len() <= MAX_CONFIG_BYTES,
-            INVALID,
+            self.to_client_json().to_string().len() <= MAX_CONFIG_BYTES,
+            INVALID_CONFIG_CODES,
             "a consumer's configuration has at most 16 KiB",
         )?;
         Ok(self)
@@ -132,13 +137,13 @@ impl ConsumerConfig {
         }
         or(&mut self.max_deliver, -1);
         if self.durable_name.is_empty() {
-            or(&mut self.inactive_threshold, 5 * SECOND);
+            or(&mut self.inactive_threshold, 5 * SECOND_NS);
         }
         if !self.is_push() {
             or(&mut self.max_waiting, 512);
         }
         if self.ack_policy != AckPolicy::None {
-            or(&mut self.ack_wait, 30 * SECOND);
+            or(&mut self.ack_wait, 30 * SECOND_NS);
             or(&mut self.max_ack_pending, 1_000);
         }
         let first = self.backoff.first().copied().unwrap_or(self.ack_wait);
@@ -173,21 +178,22 @@ impl ConsumerConfig {
             (400, 10183),
             "consumer ack wait needs to be positive",
         )?;
-        let has_attempts = limit(self.max_deliver).is_none_or(|max| max >= self.backoff.len() as u64);
+        let has_attempts =
+            positive_limit(self.max_deliver).is_none_or(|max| max >= self.backoff.len() as u64);
         require(
             has_attempts,
             (400, 10116),
             "max deliver is required to be > length of backoff values",
         )?;
         require(
-            self.description.len() <= MAX_DESCRIPTION,
+            self.description.len() <= MAX_CONFIG_DESCRIPTION_BYTES,
             (400, 10107),
             "consumer description is too long, maximum allowed is 4096",
         )
     }
 
     fn check_push(&self, stream: &StreamConfig) -> Result<(), ApiError> {
-        let subject = pattern(&self.deliver_subject).ok_or(ApiError::new(
+        let subject = parse_pattern(&self.deliver_subject).ok_or(ApiError::new(
             400,
             10112,
             "invalid push consumer deliver subject",
@@ -216,7 +222,7 @@ impl ConsumerConfig {
         )?;
         let beat = self.idle_heartbeat;
         require(
-            beat == 0 || beat >= SHORTEST_TIME,
+            beat == 0 || beat >= MIN_DURATION_NS,
             (400, 10083),
             "consumer idle heartbeat needs to be >= 100ms",
         )
@@ -245,7 +251,7 @@ impl ConsumerConfig {
             "consumer flow control requires a push based consumer",
         )?;
         require(
-            !(1..SECOND / 1_000).contains(&self.max_expires),
+            !(1..SECOND_NS / 1_000).contains(&self.max_expires),
             (400, 10115),
             "consumer max request expires needs to be >= 1ms",
         )
@@ -262,11 +268,11 @@ impl ConsumerConfig {
             (400, 10121),
             format_args!("consumer max ack pending exceeds system limit of {most}"),
         )?;
-        let Some(longest) = limit(limits.inactive_threshold).map(Duration::from_nanos) else {
+        let Some(longest) = positive_limit(limits.inactive_threshold).map(Duration::from_nanos) else {
             return Ok(());
         };
         require_with(
-            self.inactive_time() <= Some(longest),
+            self.inactivity_timeout() <= Some(longest),
             (400, 10153),
             format_args!(
                 "consumer inactive threshold exceeds system limit of {}",
@@ -284,7 +290,7 @@ impl ConsumerConfig {
         )?;
         require(
             self.filter_subjects.len() <= MAX_FILTERS,
-            INVALID,
+            INVALID_CONFIG_CODES,
             "a consumer has at most 256 filters",
         )?;
         require(
@@ -292,7 +298,7 @@ impl ConsumerConfig {
             (400, 10139),
             "consumer filter in FilterSubjects cannot be empty",
         )?;
-        let filters: Option<Vec<_>> = self.subjects().map(pattern).collect();
+        let filters: Option<Vec<_>> = self.subjects().map(parse_pattern).collect();
         let filters = filters.ok_or(ApiError::new(500, 10052, "invalid subject"))?;
         let is_needed = |subject| filters.iter().filter(|filter| filter.covers(subject)).count() == 1;
         require(
@@ -331,7 +337,7 @@ impl ConsumerConfig {
     /// Checks that an update from `old` to this configuration is allowed. `is_bound` says whether the consumer has a
     /// subscriber.
     pub fn check_update(&self, old: &Self, is_bound: bool) -> Result<(), ApiError> {
-        const FORBIDDEN: (u16, u16) = (500, 10012);
+        const FORBIDDEN_UPDATE_CODES: (u16, u16) = (500, 10012);
         for (is_same, what) in [
             (self.deliver_policy == old.deliver_policy, "deliver policy"),
             (self.mem_storage == old.mem_storage, "storage type"),
@@ -343,24 +349,28 @@ impl ConsumerConfig {
             (self.flow_control == old.flow_control, "flow control"),
             (self.is_local() == old.is_local(), "storage type"),
         ] {
-            require_with(is_same, FORBIDDEN, format_args!("{what} can not be updated"))?;
+            require_with(
+                is_same,
+                FORBIDDEN_UPDATE_CODES,
+                format_args!("{what} can not be updated"),
+            )?;
         }
         if self.deliver_subject != old.deliver_subject {
             require(
                 old.is_push(),
-                FORBIDDEN,
+                FORBIDDEN_UPDATE_CODES,
                 "can not update pull consumer to push based",
             )?;
             require(
                 self.is_push(),
-                FORBIDDEN,
+                FORBIDDEN_UPDATE_CODES,
                 "can not update push consumer to pull based",
             )?;
             require(!is_bound, (400, 10013), "consumer name already in use")?;
         }
         require(
             self.max_waiting == old.max_waiting,
-            FORBIDDEN,
+            FORBIDDEN_UPDATE_CODES,
             "max waiting can not be updated",
         )
     }

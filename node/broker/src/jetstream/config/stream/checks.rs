@@ -4,20 +4,21 @@
 use serde_json::json;
 use wiber_protocol::{import::MAX_SEQUENCE, pattern::Pattern, topic_op::Discard};
 
-use super::{CLOCK, Retention, StreamConfig};
+use super::{CLOCK_METADATA_KEY, Retention, StreamConfig};
 use crate::jetstream::{
     config::{
-        MAX_CONFIG_BYTES, MAX_DESCRIPTION, SECOND, SHORTEST_TIME, is_name, overlap, pattern,
-        refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown, transform::Transform,
+        MAX_CONFIG_BYTES, MAX_CONFIG_DESCRIPTION_BYTES, MIN_DURATION_NS, SECOND_NS, first_overlap, is_name,
+        parse_pattern, refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown,
+        transform::Transform,
     },
     error::{ApiError, require, require_with},
 };
 
-const INVALID: (u16, u16) = (500, 10052);
+const INVALID_CONFIG_CODES: (u16, u16) = (500, 10052);
 const MAX_SUBJECTS: usize = 256;
 
 fn check(condition: bool, text: &'static str) -> Result<(), ApiError> {
-    require(condition, INVALID, text)
+    require(condition, INVALID_CONFIG_CODES, text)
 }
 
 impl StreamConfig {
@@ -27,8 +28,8 @@ impl StreamConfig {
     }
 
     /// Checks a client's configuration for the stream `name`, and fills in the defaults.
-    pub fn complete(mut self, name: &str) -> Result<Self, ApiError> {
-        refuse_unknown(&self.take_unknown(), INVALID)?;
+    pub fn validate_and_complete(mut self, name: &str) -> Result<Self, ApiError> {
+        refuse_unknown(&self.take_unknown(), INVALID_CONFIG_CODES)?;
         if self.name != name {
             return Err(ApiError::OTHER_STREAM);
         }
@@ -42,12 +43,14 @@ impl StreamConfig {
             "a stream name has 1 to 249 bytes, without white space, '.', '*', '>' or path separators",
         )?;
         check(
-            self.description.len() <= MAX_DESCRIPTION,
+            self.description.len() <= MAX_CONFIG_DESCRIPTION_BYTES,
             "stream description is too long, maximum allowed is 4096",
         )?;
         refuse_negative_replicas(self.num_replicas)?;
         check(
-            self.metadata.get(CLOCK).is_none_or(|clock| clock == "cluster"),
+            self.metadata
+                .get(CLOCK_METADATA_KEY)
+                .is_none_or(|clock| clock == "cluster"),
             "the metadata wiber.clock can only be cluster",
         )?;
         self.metadata
@@ -87,12 +90,12 @@ impl StreamConfig {
             *limit = if *limit > 0 { *limit } else { -1 };
         }
         if self.duplicate_window == 0 {
-            let short_age = Some(self.max_age).filter(|age| (SHORTEST_TIME..120 * SECOND).contains(age));
+            let short_age = Some(self.max_age).filter(|age| (MIN_DURATION_NS..120 * SECOND_NS).contains(age));
             refuse_correction(
                 self.pedantic && short_age.is_some(),
                 "duplicate window cannot be bigger than max age",
             )?;
-            self.duplicate_window = short_age.unwrap_or(120 * SECOND);
+            self.duplicate_window = short_age.unwrap_or(120 * SECOND_NS);
         }
         Ok(())
     }
@@ -100,9 +103,12 @@ impl StreamConfig {
     fn check_limits(&self) -> Result<(), ApiError> {
         let (age, window) = (self.max_age, self.duplicate_window);
         check(age >= 0, "max age can not be negative")?;
-        check(age == 0 || age >= SHORTEST_TIME, "max age needs to be >= 100ms")?;
+        check(age == 0 || age >= MIN_DURATION_NS, "max age needs to be >= 100ms")?;
         check(window >= 0, "duplicates window can not be negative")?;
-        check(window >= SHORTEST_TIME, "duplicates window needs to be >= 100ms")?;
+        check(
+            window >= MIN_DURATION_NS,
+            "duplicates window needs to be >= 100ms",
+        )?;
         check(
             age == 0 || window <= age,
             "duplicates window can not be larger then max age",
@@ -142,7 +148,7 @@ impl StreamConfig {
         check(marker_ttl >= 0, "subject delete marker TTL must not be negative")?;
         if marker_ttl > 0 {
             check(
-                marker_ttl >= SECOND,
+                marker_ttl >= SECOND_NS,
                 "subject delete marker TTL must be at least 1 second",
             )?;
             check(
@@ -179,7 +185,7 @@ impl StreamConfig {
         let subjects = self.patterns();
         check(subjects.len() == self.subjects.len(), "invalid subject")?;
         let is_of_api = |subject: &&Pattern| {
-            pattern("$JS.>").is_some_and(|api| subject.overlaps(&api))
+            parse_pattern("$JS.>").is_some_and(|api| subject.overlaps(&api))
                 && !subject.as_str().starts_with("$JS.EVENT.")
         };
         if let Some(subject) = subjects.iter().find(is_of_api) {
@@ -196,10 +202,10 @@ impl StreamConfig {
                 "subjects that overlap with jetstream api require no-ack to be true",
             );
         }
-        overlap(&subjects).map_or(Ok(()), |(first, second)| {
+        first_overlap(&subjects).map_or(Ok(()), |(first, second)| {
             require_with(
                 false,
-                INVALID,
+                INVALID_CONFIG_CODES,
                 format_args!(r#"subject "{first}" overlaps with "{second}""#),
             )
         })
@@ -208,7 +214,7 @@ impl StreamConfig {
     fn complete_mappings(&mut self) -> Result<(), ApiError> {
         let subjects = self.patterns();
         if let Some(of) = &self.subject_transform {
-            let has_source = of.src.is_empty() || pattern(&of.src).is_some();
+            let has_source = of.src.is_empty() || parse_pattern(&of.src).is_some();
             require_with(
                 has_source,
                 (400, 10155),
@@ -241,15 +247,15 @@ impl StreamConfig {
         let results = transform
             .as_ref()
             .ok()
-            .map(Transform::results)
-            .or_else(|| pattern(destination));
+            .map(Transform::output_pattern)
+            .or_else(|| parse_pattern(destination));
         check(
             !results.is_some_and(|results| subjects.iter().any(|subject| subject.overlaps(&results))),
             "stream configuration for republish destination forms a cycle",
         )?;
         require_with(
             transform.is_ok() || destination.is_empty(),
-            INVALID,
+            INVALID_CONFIG_CODES,
             format_args!(
                 "stream configuration for republish with transform from '{source}' to '{destination}' not valid"
             ),
@@ -274,7 +280,7 @@ impl StreamConfig {
         for (is_changed, what) in forbidden {
             require_with(
                 !is_changed,
-                INVALID,
+                INVALID_CONFIG_CODES,
                 format_args!("stream configuration update can not {what}"),
             )?;
         }

@@ -33,7 +33,7 @@ impl FollowedKeys {
         }
         let watched = (Scope::Keys(topic.into()), parts.join("."));
         Self {
-            watch: replica.watermarks.patterns(vec![watched]),
+            watch: replica.watermarks.watch_patterns(vec![watched]),
             keys,
             is_at_end: false,
         }
@@ -44,7 +44,7 @@ impl TopicCursor {
     /// Returns the next records whose keys match the subscription. At the end of the topic, returns an empty list.
     pub(super) async fn keyed_records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         if let Some(followed) = &mut self.keys {
-            let first = followed.watch.take_first();
+            let first = followed.watch.take_first_match();
             if followed.is_at_end {
                 if first == u64::MAX {
                     return Ok(Vec::new());

@@ -47,7 +47,7 @@ impl Page {
         let (locators, state) = (&self.index.as_ref()?.locators, reader.state.read());
         let log_index = match state.chunk_of_next(&self.topic, &self.unread) {
             Some(chunk) => chunk.entry,
-            None => match state.find(&self.topic, self.unread.next_offset(), 1) {
+            None => match state.find_entries(&self.topic, self.unread.next_offset(), 1) {
                 FoundEntries::Positions(positions) => {
                     return locators.covering(positions.first()?.note.log_index);
                 }

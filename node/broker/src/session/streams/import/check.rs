@@ -11,7 +11,7 @@ use crate::jetstream::{
 
 impl Import<'_> {
     /// Checks whether an existing stream or topic with the same name blocks the import. If so, returns the reason.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    pub(super) fn name_conflict(&self) -> Option<String> {
         let Stream { replica, name, .. } = self.stream;
         let state = replica.state();
         let (topic, stream) = (state.topics.existing(name)?, state.streams.get(name));
@@ -20,11 +20,11 @@ impl Import<'_> {
         let used = consumers.find(|(_, consumer)| {
             consumer.nats.delivered_us.is_some()
                 && (deletes
-                    || !ConsumerConfig::stored(&consumer.definition)
+                    || !ConsumerConfig::from_definition(&consumer.definition)
                         .durable_name
                         .is_empty())
         });
-        let reason = match (state.streams.copy(name), used) {
+        let reason = match (state.streams.import_state(name), used) {
             (None, _) if topic.records() > 0 || stream.is_some_and(|stream| stream.last_us.is_some()) => {
                 "clients have stored messages under this name in Wiber".to_owned()
             }
@@ -47,7 +47,7 @@ impl Import<'_> {
             replica,
             name,
         } = self.stream;
-        let mut found = Vec::from_iter(self.obstacle());
+        let mut found = Vec::from_iter(self.name_conflict());
         if !replica.can_use_format(IMPORT_FORMAT) {
             found.push(session.format_refusal(IMPORT_FORMAT));
         }
@@ -63,7 +63,7 @@ impl Import<'_> {
             // other settings instead of failing on this one. Then restore the imported value, because each consumer's
             // `num_replicas` is compared with it.
             config.num_replicas = 1;
-            let mut config = ManagedStream(self.stream).checked(config)?;
+            let mut config = ManagedStream(self.stream).complete_and_check_config(config)?;
             config.num_replicas = replicas.max(1);
             Ok(config)
         });
@@ -78,7 +78,7 @@ impl Import<'_> {
             let own = stream
                 .subjects
                 .iter()
-                .filter_map(|subject| config::pattern(subject));
+                .filter_map(|subject| config::parse_pattern(subject));
             let mut shared = own.filter(|own| other.subjects.iter().any(|theirs| theirs.overlaps(own)));
             found.extend(
                 shared
@@ -96,7 +96,7 @@ impl Import<'_> {
             };
             let (durable, unknown) = (consumer.durable_name.clone(), consumer.take_unknown());
             let refusal = (!stream.name.is_empty())
-                .then(|| self.complete(consumer, &stream).err())
+                .then(|| self.complete_consumer_config(consumer, &stream).err())
                 .flatten();
             let reasons = unknown.iter().map(|setting| unsupported(setting));
             let reasons = reasons.chain(refusal.map(|error| error.description.into()));
@@ -106,13 +106,13 @@ impl Import<'_> {
     }
 
     /// Completes and checks an imported consumer's configuration, as if a client had sent it.
-    pub(super) fn complete(
+    pub(super) fn complete_consumer_config(
         &self,
         mut config: ConsumerConfig,
         stream: &StreamConfig,
     ) -> Result<ConsumerConfig, ApiError> {
         config.name.clone_from(&config.durable_name);
-        let config = config.complete(stream, false)?;
+        let config = config.validate_and_complete(stream, false)?;
         config.check_work_queue(stream)?;
         if config.is_push() {
             self.stream.session.check_destination(&config.deliver_subject)?;

@@ -12,7 +12,7 @@ use wiber_state::Selector;
 use super::{Import, Stream};
 use crate::{
     jetstream::{config, error::ApiError},
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
 };
 
 /// Maximum number of consumers imported in one commit. A commit takes fewer consumers if their positions together list
@@ -23,15 +23,17 @@ const MESSAGES_AT_ONCE: usize = 4_096;
 impl Import<'_> {
     /// Imports the consumers. Returns a warning for each consumer that will redeliver messages that were already
     /// acknowledged.
-    pub(super) async fn place_consumers(&self, all: Vec<SourceConsumer>) -> Result<Vec<String>, ApiError> {
+    pub(super) async fn import_consumers(&self, all: Vec<SourceConsumer>) -> Result<Vec<String>, ApiError> {
         let (stream, _) = self.stream.config()?;
         let (mut ops, mut messages, mut remarks) = (Vec::new(), 0, Vec::new());
         for consumer in all {
-            let config = self.complete(config::parse(consumer.config.as_bytes())?, &stream)?;
+            let config =
+                self.complete_consumer_config(config::parse(consumer.config.as_bytes())?, &stream)?;
             let (definition, mut position) =
                 (config.definition(self.stream.session.now_us()), consumer.position);
             if let Some(count) = consumer.unacknowledged_count {
-                self.reopen(&definition.filters, &mut position).await;
+                self.mark_delivered_unacknowledged(&definition.filters, &mut position)
+                    .await;
                 if position.unacknowledged.len() as u64 > count {
                     remarks.push(format!(
                         "consumer {}: the source does not tell which {count} of the messages from {} to {} are \
@@ -70,14 +72,14 @@ impl Import<'_> {
 
     /// Adds every delivered message above the acknowledgement floor to `position.unacknowledged`. Stops when the list
     /// exceeds `MAX_UNACKNOWLEDGED`, so that the caller can detect the overflow.
-    async fn reopen(&self, filters: &[Pattern], position: &mut Position) {
+    async fn mark_delivered_unacknowledged(&self, filters: &[Pattern], position: &mut Position) {
         let Stream { replica, name, .. } = self.stream;
         let (selector, mut next) = (
-            Selector::of(name, filters),
+            Selector::for_subjects(name, filters),
             position.ack_floor.1.saturating_add(1),
         );
         while position.unacknowledged.len() <= MAX_UNACKNOWLEDGED
-            && let Some(offset) = replica.next_wanted(selector, next).await
+            && let Some(offset) = replica.next_matching_offset(selector, next).await
             && offset <= position.delivered.1
         {
             let delivery = (position.ack_floor.0).saturating_add(1 + position.unacknowledged.len() as u64);
@@ -88,7 +90,7 @@ impl Import<'_> {
                 wait_ms: 0,
             });
             next = offset + 1;
-            share_thread().await;
+            yield_if_slice_used().await;
         }
     }
 

@@ -7,12 +7,12 @@ use wiber_protocol::{
     stream_op::{Rollup, StreamMessage},
 };
 
-use super::{Import, Stream, refused};
+use super::{Import, Stream, permanent_error};
 use crate::{
     clock::Moment,
     jetstream::{
         error::ApiError,
-        stream_target::{Draft, Target},
+        stream_target::{MessageDraft, StreamTarget},
     },
     write::{BATCH_BYTES, BATCH_RECORDS},
 };
@@ -25,7 +25,7 @@ const DELETED_AT_ONCE: usize = 4_096;
 
 /// The records of the next commit.
 #[derive(Default)]
-struct Pending {
+struct PendingCommit {
     records: Vec<Record>,
     bytes: usize,
     /// The stream's last sequence after these records.
@@ -67,13 +67,13 @@ impl Import<'_> {
             replica,
             name,
         } = self.stream;
-        let target = Target::new(name.into(), self.stream.config()?.0, Vec::new());
-        let mut pending = Pending {
+        let target = StreamTarget::new(name.into(), self.stream.config()?.0, Vec::new());
+        let mut pending = PendingCommit {
             end: replica.state().topics.high_watermark(name),
-            ..Pending::default()
+            ..PendingCommit::default()
         };
         if pending.end < after || last > MAX_SEQUENCE {
-            return Err(refused(format!(
+            return Err(permanent_error(format!(
                 "the copy ends at sequence {}, and cannot take {after} to {last}",
                 pending.end
             )));
@@ -98,7 +98,7 @@ impl Import<'_> {
         self.flush(&mut pending).await
     }
 
-    async fn flush(&self, pending: &mut Pending) -> Result<(), ApiError> {
+    async fn flush(&self, pending: &mut PendingCommit) -> Result<(), ApiError> {
         pending.bytes = 0;
         match std::mem::take(&mut pending.records) {
             records if records.is_empty() => Ok(()),
@@ -107,11 +107,13 @@ impl Import<'_> {
     }
 
     /// Advances the stream's sequence to `last` without storing messages.
-    async fn skip_to(&self, last: u64, pending: &mut Pending, moment: &Moment) -> Result<(), ApiError> {
+    async fn skip_to(&self, last: u64, pending: &mut PendingCommit, moment: &Moment) -> Result<(), ApiError> {
         let (end, stamper) = (pending.end, self.stream.session.broker.stamper());
         if last.saturating_sub(end) > MAX_FILLED_GAP {
             self.flush(pending).await?;
-            pending.records.push(self.record_of(ImportOp::Skip { end, last }));
+            pending
+                .records
+                .push(self.import_record(ImportOp::Skip { end, last }));
         } else {
             pending.records.extend((end..last).map(|previous| {
                 let extras = Extras {
@@ -132,7 +134,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    fn record(&self, target: &Target, message: Message, moment: &Moment) -> Result<Record, ApiError> {
+    fn record(&self, target: &StreamTarget, message: Message, moment: &Moment) -> Result<Record, ApiError> {
         let Message {
             sequence,
             time_us,
@@ -145,14 +147,14 @@ impl Import<'_> {
             self.stream.session.max_message_bytes(),
         );
         if bytes > most {
-            return Err(refused(format!(
+            return Err(permanent_error(format!(
                 "message {sequence} has {bytes} bytes, and Wiber takes {most}: raise limits.max_message in cluster.yaml \
                  (up to 8MiB), or delete the message in the source"
             )));
         }
         (target.check_size(&subject, headers.len(), 0))
-            .map_err(|error| refused(format!("message {sequence}: {}", error.description)))?;
-        let mut draft = Draft::new(subject, &headers[..], body);
+            .map_err(|error| permanent_error(format!("message {sequence}: {}", error.description)))?;
+        let mut draft = MessageDraft::new(subject, &headers[..], body);
         if target.config.allow_msg_ttl {
             // Ignore an invalid time to live, as the source did when it stored the message.
             drop(target.read_ttl(&mut draft));
@@ -162,7 +164,7 @@ impl Import<'_> {
         }
         let age_ms = u64::try_from(moment.corrected_us.saturating_sub(time_us) / 1_000).unwrap_or(0);
         (draft.expect, draft.rules.imported) = (Some(sequence - 1), Some(Imported::Message { age_ms }));
-        let mut record = target.record(draft, self.stream.session.broker.stamper(), moment);
+        let mut record = target.build_record(draft, self.stream.session.broker.stamper(), moment);
         (record.ts_us, record.corrected_us, record.synchronised) = (time_us, time_us, false);
         record.client_id &= age_ms <= target.config.duplicate_window.unsigned_abs() / 1_000_000;
         Ok(record)

@@ -30,7 +30,11 @@ impl Publisher {
         let delivery = delivery.ok_or(ApiError::new(400, 10003, text))?;
         self.session.check_consumer(delivery.stream, delivery.consumer)?;
         let key = Key::nats(delivery.stream, delivery.consumer);
-        Ok(self.session.broker.stamper().finish(&key, delivery.receipt))
+        Ok(self
+            .session
+            .broker
+            .stamper()
+            .finish_record(&key, delivery.receipt))
     }
 
     /// Handles an acknowledgement: a `message` that the client has sent to the reply subject of `delivery`.
@@ -47,7 +51,7 @@ impl Publisher {
         } else {
             let subject = if reply.is_empty() { "" } else { subject };
             self.batch
-                .answer_last(reply, Request::Acknowledge(subject.into()));
+                .register_last_request(reply, Request::Acknowledge(subject.into()));
             self.messages += 1;
         }
         Ok(())

@@ -7,9 +7,9 @@ use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
 use wiber_telemetry::audit::Entry;
 
 use crate::{
-    broker::{Pending, Route, Write},
-    jetstream::{error::ApiError, stream_target::Target},
-    observe::counters::{count, count_many},
+    broker::{PendingWrite, Route, Write},
+    jetstream::{error::ApiError, stream_target::StreamTarget},
+    observe::counters::{increment, increment_by},
     session::{Session, audit},
     write::PublishResult,
 };
@@ -35,12 +35,12 @@ pub enum Answer<'a> {
 
 /// What the client asked for with a record.
 pub(super) enum Request {
-    Store(Arc<Target>),
+    Store(Arc<StreamTarget>),
     /// Store a message that also acknowledges a job in the same commit (a finish). The preceding record is that
     /// acknowledgement.
-    Finish(Arc<Target>),
+    Finish(Arc<StreamTarget>),
     /// Commit an atomic batch, which ends with this record. The fields are `(stream, batch id, number of messages)`.
-    Commit(Arc<Target>, Box<str>, usize),
+    Commit(Arc<StreamTarget>, Box<str>, usize),
     /// Acknowledge a delivery. Holds the acknowledgement's subject, or an empty string if the client wants no answer.
     Acknowledge(Box<str>),
 }
@@ -64,13 +64,13 @@ pub struct Batch {
 /// to the log.
 pub struct Submitted {
     batch: Batch,
-    pending: Pending,
+    pending: PendingWrite,
 }
 
 impl Batch {
     /// Registers `request` for the most recently added record. Its answer goes to the subject `reply` once the outcome
     /// is known.
-    pub(super) fn answer_last(&mut self, reply: &str, request: Request) {
+    pub(super) fn register_last_request(&mut self, reply: &str, request: Request) {
         let place = self.replies.len()..self.replies.len() + reply.len();
         self.replies.push_str(reply);
         self.requests.push((self.records.len() - 1, place, request));
@@ -78,14 +78,14 @@ impl Batch {
     }
 
     /// Returns whether the batch has only acknowledgements that want no answer.
-    pub fn can_wait(&self) -> bool {
+    pub fn has_only_unanswered_acks(&self) -> bool {
         let mut requests = self.requests.iter();
         self.replies.is_empty() && requests.all(|(.., request)| matches!(request, Request::Acknowledge(_)))
     }
 
     /// Returns whether the batch may change any message of `stream`. If `subject` is given, only messages with that
     /// subject count.
-    pub fn concerns(&self, stream: &str, subject: Option<&str>) -> bool {
+    pub fn may_change(&self, stream: &str, subject: Option<&str>) -> bool {
         let mut records = self.records.iter().filter(|record| *record.topic == *stream);
         records.any(|record| {
             let extras = record.extras();
@@ -117,14 +117,14 @@ impl Submitted {
         let Self { mut batch, pending } = self;
         let (result, _) = pending.result().await;
         for (at, entry) in batch.audited.drain(..) {
-            entry.end(audit::of_record(&result, at));
+            entry.end(audit::record_audit_outcome(&result, at));
         }
         // If it is unknown whether the batch was committed, send no answer. The client then times out and retries with
         // the same id. An error would tell it that nothing was stored, which may be false.
         if result == PublishResult::Unknown {
             return;
         }
-        let committed = ApiError::unless_committed(result);
+        let committed = ApiError::require_committed(result);
         for (at, reply, request) in &batch.requests {
             let outcomes = committed.as_ref().map(|all| &all[..=*at]).map_err(Clone::clone);
             let result = match (request, outcomes) {
@@ -161,16 +161,16 @@ impl Submitted {
 /// Returns the sequence of a message, and whether it is a duplicate.
 fn store_result(
     session: &Session,
-    target: &Target,
+    target: &StreamTarget,
     outcome: PublishOutcome,
 ) -> Result<(u64, bool), ApiError> {
     match outcome {
         PublishOutcome::Published { offset, .. } => {
-            count(&session.counters().publishes);
+            increment(&session.counters().publishes);
             Ok((offset, false))
         }
         PublishOutcome::Duplicate { offset } => {
-            count(&session.counters().duplicates);
+            increment(&session.counters().duplicates);
             Ok((offset, true))
         }
         refusal => Err(session.refusal(&target.name, refusal)),
@@ -181,7 +181,7 @@ fn store_result(
 /// gets the same sequence as the first.
 fn finish_result(
     session: &Session,
-    target: &Target,
+    target: &StreamTarget,
     of_ack: PublishOutcome,
     of_message: PublishOutcome,
 ) -> Result<u64, ApiError> {
@@ -196,9 +196,13 @@ fn finish_result(
 }
 
 /// Returns the sequence of the last message of an atomic batch.
-fn batch_result(session: &Session, target: &Target, outcomes: &[PublishOutcome]) -> Result<u64, ApiError> {
+fn batch_result(
+    session: &Session,
+    target: &StreamTarget,
+    outcomes: &[PublishOutcome],
+) -> Result<u64, ApiError> {
     if let Some(PublishOutcome::Published { offset, .. }) = outcomes.last() {
-        count_many(&session.counters().publishes, outcomes.len());
+        increment_by(&session.counters().publishes, outcomes.len());
         return Ok(*offset);
     }
     let cause = outcomes

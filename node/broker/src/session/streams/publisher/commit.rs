@@ -4,15 +4,15 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{pattern::Pattern, record::Record, stream_op::Rollup};
-use wiber_state::WILDCARD_KEYS;
+use wiber_state::MAX_WILDCARD_KEYS;
 
 use crate::{
     clock::Moment,
     jetstream::{
         error::{ApiError, require},
-        stream_target::{Draft, Target},
+        stream_target::{MessageDraft, StreamTarget},
     },
-    platform::pauses::share_thread,
+    platform::pauses::yield_if_slice_used,
     session::Session,
 };
 
@@ -22,9 +22,9 @@ const MAX_WILDCARD_COST: u64 = 24 << 20;
 
 /// An atomic batch whose last message has arrived.
 pub(super) struct Commit {
-    pub target: Arc<Target>,
+    pub target: Arc<StreamTarget>,
     pub id: String,
-    pub drafts: Vec<Draft<'static>>,
+    pub drafts: Vec<MessageDraft<'static>>,
     pub moment: Moment,
     pub reply: String,
 }
@@ -40,20 +40,25 @@ impl Commit {
             let text = "the wildcards in the expectations and rollups of the batch cover too many subjects: split the batch";
             require(cost <= MAX_WILDCARD_COST, (400, 10003), text)?;
             subjects.insert(draft.subject.to_string());
-            let mut record = self.target.record(draft, session.broker.stamper(), &self.moment);
+            let mut record = self
+                .target
+                .build_record(draft, session.broker.stamper(), &self.moment);
             record.extras.get_or_insert_default().with_next = records.len() + 1 < count;
             records.push(record);
-            share_thread().await;
+            yield_if_slice_used().await;
         }
         Ok(records)
     }
 
-    fn wildcard_cost(&self, draft: &Draft<'_>, session: &Session) -> u64 {
+    fn wildcard_cost(&self, draft: &MessageDraft<'_>, session: &Session) -> u64 {
         let cost_of = |subjects: &Pattern| {
             let replica = session.broker.replica().filter(|_| !subjects.is_literal())?;
             let state = replica.state();
-            let keys = state.topics.get(&self.target.name)?.keys_near(subjects, None);
-            Some(keys.take(WILDCARD_KEYS).count() as u64 * subjects.cost())
+            let keys = state
+                .topics
+                .get(&self.target.name)?
+                .keys_with_filter_prefix(subjects, None);
+            Some(keys.take(MAX_WILDCARD_KEYS).count() as u64 * subjects.cost())
         };
         let expected = draft
             .rules

@@ -13,8 +13,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// The waits of one client poll one at a time, with this pause in between. So thousands of waits do not delay the client's
 /// other reads.
-const TURN_PAUSE: Duration = Duration::from_millis(5);
-const DELAYED_PAGE: u64 = 128;
+const PAUSE_BETWEEN_POLLS: Duration = Duration::from_millis(5);
+const DELAYED_PAGE_SIZE: u64 = 128;
 
 impl AwaitedResult {
     /// Waits until the job has ended, and returns the error to report if no result is stored. Never returns if the job
@@ -23,15 +23,15 @@ impl AwaitedResult {
         let (mut offset, mut pause) = (self.offset, FIRST_PAUSE);
         let mut delayed_at = None;
         if offset.is_none() {
-            delayed_at = Box::pin(self.end_while_delayed()).await.ok().flatten();
+            delayed_at = Box::pin(self.topic_end_if_delayed()).await.ok().flatten();
         }
         while offset.or(delayed_at).is_some() {
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(pause * 2);
             let _turn = self.client.inner.fate_turn.acquire().await;
-            sleep(TURN_PAUSE).await;
+            sleep(PAUSE_BETWEEN_POLLS).await;
             let fate = match offset {
-                Some(offset) => Box::pin(self.ask_fate(offset)).await,
+                Some(offset) => Box::pin(self.forecast_result(offset)).await,
                 None => Box::pin(self.follow_delayed(&mut delayed_at, &mut offset))
                     .await
                     .unwrap_or_else(|error| {
@@ -39,7 +39,7 @@ impl AwaitedResult {
                     }),
             };
             match fate {
-                ResultForecast::Open(known) => self.note(known),
+                ResultForecast::Open(known) => self.set_job_description(known),
                 ResultForecast::Ended(error) => return error,
             }
         }
@@ -48,7 +48,7 @@ impl AwaitedResult {
 
     /// If the job is still a delayed message, returns the offset at which the topic ends now. The job will get a higher
     /// offset.
-    async fn end_while_delayed(&self) -> Result<Option<u64>, ReadError> {
+    async fn topic_end_if_delayed(&self) -> Result<Option<u64>, ReadError> {
         let page = self
             .client
             .read(&self.topic, ReadFrom::Last, 0, Consistency::Strong)
@@ -58,7 +58,7 @@ impl AwaitedResult {
         loop {
             let listed = self
                 .client
-                .delayed(&self.topic, after.as_deref(), DELAYED_PAGE)
+                .delayed(&self.topic, after.as_deref(), DELAYED_PAGE_SIZE)
                 .await?;
             if let Some(next) = listed.iter().find(|delayed| delayed.id >= self.id) {
                 return Ok((next.id == self.id).then_some(page.high_watermark));
@@ -77,7 +77,7 @@ impl AwaitedResult {
         delayed_at: &mut Option<u64>,
         offset: &mut Option<u64>,
     ) -> Result<ResultForecast, ReadError> {
-        if let Some(end) = self.end_while_delayed().await? {
+        if let Some(end) = self.topic_end_if_delayed().await? {
             *delayed_at = Some(end);
             return Ok(ResultForecast::Open("the job is delayed".to_owned()));
         }
@@ -98,7 +98,7 @@ impl AwaitedResult {
         {
             if record.id == self.id {
                 *offset = Some(record.offset);
-                return Ok(Box::pin(self.ask_fate(record.offset)).await);
+                return Ok(Box::pin(self.forecast_result(record.offset)).await);
             }
             (is_whole, next) = (is_whole && record.offset == next, record.offset + 1);
         }
@@ -112,7 +112,7 @@ impl AwaitedResult {
         })
     }
 
-    async fn ask_fate(&self, offset: u64) -> ResultForecast {
+    async fn forecast_result(&self, offset: u64) -> ResultForecast {
         let Some(group) = self.find_group().await else {
             return ResultForecast::Open(format!(
                 "{} has no group, or several of which none was named, or its groups cannot be listed",

@@ -10,7 +10,7 @@ use crate::{JobHandle, JobStatus, RecordDetails, WorkError};
 
 /// How long to wait for a result after the job is done. A custom worker may publish its result only after its
 /// acknowledgement.
-const LATE_RESULT_TIME: Duration = Duration::from_millis(250);
+const LATE_RESULT_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl AwaitedResult {
     fn job(&self) -> JobHandle {
@@ -21,7 +21,7 @@ impl AwaitedResult {
 
     /// Waits until a node pushes the job's end. Returns `None` if no node will do so: the group is not the queue's, the
     /// log format is older, the job is unknown, or the user may only read the results.
-    pub(super) async fn pushed_end(&self) -> Option<JobRecord> {
+    pub(super) async fn await_pushed_end(&self) -> Option<JobRecord> {
         if self.group.get().is_some_and(|group| group != QUEUE_GROUP) {
             return None;
         }
@@ -39,20 +39,20 @@ impl AwaitedResult {
         if self.offset.is_some() {
             return None;
         }
-        self.pushed_end().await?;
+        self.await_pushed_end().await?;
         self.read().await.map(|(stored, _)| stored).transpose()
     }
 
     /// Returns the result of a job that has ended. Reading `results.<queue>` finds the result even if it is stored with
     /// the job itself.
-    pub(super) async fn result_after(&self, ended: JobRecord) -> Result<RecordDetails, ResultError> {
+    pub(super) async fn result_of_ended_job(&self, ended: JobRecord) -> Result<RecordDetails, ResultError> {
         let (stored, next_offset) = self.read().await?;
         match (stored, ended.state) {
             (Some(result), _) => Ok(result),
             (None, JobStatus::Dead) => Err(ResultError::Dead(self.last_error(ended.serial).await)),
             (None, JobStatus::Cancelled) => Err(ResultError::Cancelled),
             (None, JobStatus::Lost) => Err(ResultError::Lost),
-            (None, _) => timeout(LATE_RESULT_TIME, self.follow(next_offset))
+            (None, _) => timeout(LATE_RESULT_TIMEOUT, self.subscribe_for_result(next_offset))
                 .await
                 .unwrap_or(Err(ResultError::Missing)),
         }
@@ -64,7 +64,7 @@ impl AwaitedResult {
         let (job, mut backoff) = (self.job().with_serial(serial), self.client.inner.backoff());
         loop {
             match job.get().await {
-                Err(error @ WorkError::Unavailable(_)) => self.note(error.to_string()),
+                Err(error @ WorkError::Unavailable(_)) => self.set_job_description(error.to_string()),
                 answered => return answered.ok()??.error,
             }
             sleep(backoff.next()).await;
@@ -72,8 +72,8 @@ impl AwaitedResult {
     }
 
     /// Returns the error for a pushed wait whose time is over.
-    pub(super) async fn timed_out(&self) -> ResultError {
-        let asked = self.job().last_question().await;
+    pub(super) async fn timeout_error(&self) -> ResultError {
+        let asked = self.job().read_after_timeout().await;
         asked
             .err()
             .unwrap_or_else(|| ResultError::TimedOut("the job has just ended".to_owned()))

@@ -7,7 +7,7 @@ use wiber_client::{ClientOptions, GroupSetup, WorkError};
 use wiber_protocol::revocation::REVOCATIONS_FORMAT;
 
 use super::Program;
-use crate::{clients::Clients, say, topic_names::CALLS};
+use crate::{clients::Clients, say, topic_names::CALL_COUNTER_TOPIC};
 
 impl Clients {
     pub(super) fn start_calls(&self) {
@@ -15,19 +15,22 @@ impl Clients {
             attempt_timeout: Duration::from_millis(100),
             ..ClientOptions::default()
         };
-        tokio::spawn(self.program_with("wonce", 0, options).count_calls());
+        tokio::spawn(self.program_with("wonce", 0, options).send_numbered_calls());
     }
 }
 
 impl Program {
     /// Makes numbered calls: call N sets a group's `max_deliveries` to N, so the log shows which call took effect when.
     /// Begins once the log format supports revocations.
-    async fn count_calls(self) {
+    async fn send_numbered_calls(self) {
         self.clients.busy.fetch_add(1, Relaxed);
-        let group = self.client.group(CALLS, "g").deadline(Duration::from_secs(2));
+        let group = self
+            .client
+            .group(CALL_COUNTER_TOPIC, "g")
+            .deadline(Duration::from_secs(2));
         let mut number = 0;
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(20, 300)).await;
+            sleep(self.dice.duration_between(20, 300)).await;
             if self.oracle().log_format() < REVOCATIONS_FORMAT {
                 continue;
             }

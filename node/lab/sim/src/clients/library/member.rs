@@ -10,7 +10,7 @@ use crate::{
     clients::TOPICS,
     count::Count,
     say,
-    world::oracle::{HandOut, Shown},
+    world::oracle::{HandOut, ReceivedRecord},
 };
 
 const GROUP: &str = "lib";
@@ -25,17 +25,17 @@ impl Program {
             .max_in_flight(self.dice.pick(&[1, 4, 30]));
         loop {
             match self.client.join(topic, GROUP, options) {
-                Ok(member) => self.take_part(topic, member).await,
+                Ok(member) => self.consume_as_member(topic, member).await,
                 Err(error) => return self.fail(&format!("cannot join: {error}")),
             }
         }
     }
 
-    async fn take_part(&self, topic: &str, mut member: Member) {
+    async fn consume_as_member(&self, topic: &str, mut member: Member) {
         while let Some(event) = member.next().await {
             match event {
                 MemberEvent::Record(record) => {
-                    let Some(handed_out) = self.handed_out(topic, GROUP, (*record).clone()) else {
+                    let Some(handed_out) = self.report_delivery(topic, GROUP, (*record).clone()) else {
                         return;
                     };
                     say!(self.world(), self.name, "{handed_out:?}");
@@ -53,8 +53,9 @@ impl Program {
                 }
                 MemberEvent::Joined { node } => say!(self.world(), self.name, "joined at {node}"),
                 MemberEvent::Skipped { last, .. } => {
-                    self.clients.cluster.look();
-                    self.oracle().dropped(self.world(), topic, last + 1, &self.name);
+                    self.clients.cluster.run_oracle_checks();
+                    self.oracle()
+                        .record_reported_deletion(self.world(), topic, last + 1, &self.name);
                 }
                 MemberEvent::Disconnected { reason } => say!(self.world(), self.name, "{reason}"),
                 MemberEvent::Ended { reason } => self.fail(&format!("the group membership ended: {reason}")),
@@ -77,9 +78,9 @@ impl Program {
 
     /// Reports to the oracle that a group member received a record. If the record belongs to another group or topic,
     /// the simulation fails, and the function returns `None`.
-    pub(super) fn handed_out(&self, topic: &str, group: &str, record: RecordLine) -> Option<HandOut> {
+    pub(super) fn report_delivery(&self, topic: &str, group: &str, record: RecordLine) -> Option<HandOut> {
         let text = format!("{record:?}");
-        let Some((shown, of, delivery)) = Shown::handed_out_of(record) else {
+        let Some((shown, of, delivery)) = ReceivedRecord::split_delivery(record) else {
             self.fail(&format!("delivered without a group: {text}"));
             return None;
         };
@@ -93,8 +94,9 @@ impl Program {
             offset: shown.offset,
             delivery,
         };
-        self.oracle().handed_out(handed_out.clone(), &self.name);
-        self.oracle().shown(self.world(), shown, &self.name);
+        self.oracle().record_delivery(handed_out.clone(), &self.name);
+        self.oracle()
+            .check_received_record(self.world(), shown, &self.name);
         Some(handed_out)
     }
 }

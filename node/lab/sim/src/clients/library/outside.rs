@@ -32,7 +32,7 @@ impl SimulatedOutside {
         let cluster = &self.clients.cluster;
         let host = cluster.hosts.iter().position(|host| host.name == node.id);
         let host = host.ok_or(io::ErrorKind::NotFound)?;
-        sleep(self.dice.pause(0, 5)).await;
+        sleep(self.dice.duration_between(0, 5)).await;
         if cluster.network.is_silent(host) {
             // A host without power does not answer, so the connection attempt never ends.
             return std::future::pending().await;
@@ -41,7 +41,7 @@ impl SimulatedOutside {
         let (read, write) = tokio::io::split(stream.ok_or(io::ErrorKind::ConnectionRefused)?);
         let is_cut = !self.clients.is_winding_down() && self.dice.permille(200);
         let incoming: Incoming = if is_cut {
-            let at = Instant::now() + self.dice.pause(1, 2_000);
+            let at = Instant::now() + self.dice.duration_between(1, 2_000);
             Box::new(BreakingReader {
                 stream: read,
                 at: Box::pin(sleep_until(at)),
@@ -66,7 +66,7 @@ impl Outside for SimulatedOutside {
     }
 
     fn random_u64(&self) -> u64 {
-        self.dice.word()
+        self.dice.random_u64()
     }
 
     fn host_name(&self) -> Option<String> {

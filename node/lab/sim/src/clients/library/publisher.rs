@@ -7,10 +7,10 @@ use wiber_client::{Message, OrderedPublisher, PublishError, Published};
 
 use super::Program;
 use crate::{
-    clients::{TOPICS, publisher::body},
+    clients::{TOPICS, publisher::random_body},
     count::Count,
     say,
-    world::oracle::{AckedPosition, Headers, Ids, Publish},
+    world::oracle::{AckedPosition, Headers, IdSource, Publish},
 };
 
 /// Each ordered publish has fewer messages than this.
@@ -24,16 +24,18 @@ impl Program {
         let topic = self.dice.pick(&TOPICS);
         let mut ordered = self.client.publish_in_order(topic).ok();
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(5, 300)).await;
+            tokio::time::sleep(self.dice.duration_between(5, 300)).await;
             match &mut ordered {
-                Some(ordered) if self.dice.permille(400) => self.several(topic, ordered, &mut made).await,
-                _ => self.one(&mut made).await,
+                Some(ordered) if self.dice.permille(400) => {
+                    self.publish_several(topic, ordered, &mut made).await
+                }
+                _ => self.publish_one(&mut made).await,
             }
         }
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
-    fn key(&self, made: &mut u64) -> String {
+    fn next_message_id(&self, made: &mut u64) -> String {
         *made += 1;
         self.oracle().make_id(&self.name, *made)
     }
@@ -47,18 +49,18 @@ impl Program {
             .collect()
     }
 
-    async fn one(&self, made: &mut u64) {
-        let (key, topic) = (self.key(made), self.dice.pick(&TOPICS));
-        let ids = self.dice.pick(&[Ids::FirstWord, Ids::Library]);
+    async fn publish_one(&self, made: &mut u64) {
+        let (key, topic) = (self.next_message_id(made), self.dice.pick(&TOPICS));
+        let ids = self.dice.pick(&[IdSource::FirstWord, IdSource::Library]);
         let headers = self.headers(&key);
-        let body = body(&self.dice, &key, true);
+        let body = random_body(&self.dice, &key, true);
         let deadline_ms = self.dice.pick(&[200, 2_000, 10_000]);
         let mut publish =
             wiber_client::Publish::new(topic, body.clone()).deadline(Duration::from_millis(deadline_ms));
         for (name, value) in &headers {
             publish = publish.header(name, value);
         }
-        if ids == Ids::FirstWord {
+        if ids == IdSource::FirstWord {
             publish = publish.id(&key);
         }
         let expect = self.dice.permille(300).then(|| {
@@ -68,7 +70,7 @@ impl Program {
         if let Some(expect) = expect {
             publish = publish.expect(expect);
         }
-        self.asks(Publish {
+        self.register_publish(Publish {
             topic: topic.to_owned(),
             body,
             headers: Headers::These(headers),
@@ -78,7 +80,7 @@ impl Program {
         for _ in 0..MAX_ATTEMPTS {
             let sent = self.client.send(&publish).await;
             say!(self.world(), self.name, "{key}: {sent:?}");
-            self.clients.cluster.look();
+            self.clients.cluster.run_oracle_checks();
             match sent {
                 Err(PublishError::OffsetMismatch { end }) if expect.is_none_or(|expect| expect == end) => {
                     self.fail(&format!("{key} expected the topic to end at {expect:?} and was refused although it ends at {end}"));
@@ -95,28 +97,28 @@ impl Program {
                     if !wants {
                         self.fail(&format!("{key} was acknowledged without an offset"));
                     }
-                    return self.judge(topic, &key, sent);
+                    return self.report_publish_result(topic, &key, sent);
                 }
             }
             // Do not retry: the client library would give the message a new id, so it could be stored twice.
-            if ids == Ids::Library {
+            if ids == IdSource::Library {
                 return;
             }
         }
     }
 
     /// Publishes several messages to `topic` with the library's ordered publisher, and checks the results.
-    async fn several(&self, topic: &str, ordered: &mut OrderedPublisher, made: &mut u64) {
+    async fn publish_several(&self, topic: &str, ordered: &mut OrderedPublisher, made: &mut u64) {
         let mut messages = Vec::new();
         for _ in 0..self.dice.between(1, BATCH_LIMIT) {
-            let key = self.key(made);
+            let key = self.next_message_id(made);
             let text = format!("{key} {}", "m".repeat(self.dice.index(100) + 1));
             let headers = self.headers(&key);
-            self.asks(Publish {
+            self.register_publish(Publish {
                 topic: topic.to_owned(),
                 body: text.clone().into_bytes(),
                 headers: Headers::These(headers.clone()),
-                ids: Ids::FirstWord,
+                ids: IdSource::FirstWord,
             });
             messages.push(Message {
                 id: key,
@@ -128,7 +130,7 @@ impl Program {
         let results = ordered
             .publish(&messages, Duration::from_millis(patience_ms))
             .await;
-        self.clients.cluster.look();
+        self.clients.cluster.run_oracle_checks();
         let mut stored = Vec::new();
         for (message, result) in messages.into_iter().zip(results) {
             let key = message.id;
@@ -137,18 +139,23 @@ impl Program {
                 Err(PublishError::Unknown(_)) => {}
                 result => {
                     let is_stored = result.is_ok();
-                    self.judge(topic, &key, result);
+                    self.report_publish_result(topic, &key, result);
                     if is_stored {
                         stored.push(key);
                     }
                 }
             }
         }
-        self.oracle().in_order(self.world(), &stored);
+        self.oracle().check_publish_order(self.world(), &stored);
     }
 
     /// Reports the result of a publish to the oracle, which checks it.
-    pub(super) fn judge(&self, topic: &str, key: &str, sent: Result<Published, PublishError>) {
+    pub(super) fn report_publish_result(
+        &self,
+        topic: &str,
+        key: &str,
+        sent: Result<Published, PublishError>,
+    ) {
         match sent {
             Ok(published) => {
                 let told = AckedPosition {
@@ -156,14 +163,16 @@ impl Program {
                     logical_time: published.logical_time,
                 };
                 self.world().count(Count::LibraryPublished);
-                self.oracle().acknowledged(self.world(), key, told, &self.name);
+                self.oracle()
+                    .check_acknowledgement(self.world(), key, told, &self.name);
             }
             Err(PublishError::OffsetMismatch { .. } | PublishError::Unavailable(_)) => {
-                self.oracle().refused(self.world(), key, &self.name);
+                self.oracle().record_refusal(self.world(), key, &self.name);
             }
-            Err(PublishError::IdExpired { id }) if self.oracle().forgets() => {
-                self.oracle().expired(self.world(), topic, &id, &self.name);
-                self.oracle().refused(self.world(), key, &self.name);
+            Err(PublishError::IdExpired { id }) if self.oracle().ids_may_expire() => {
+                self.oracle()
+                    .record_expired_id(self.world(), topic, &id, &self.name);
+                self.oracle().record_refusal(self.world(), key, &self.name);
             }
             Err(error) => self.fail(&format!("{key}: {error}")),
         }

@@ -21,25 +21,30 @@ use crate::{
     clients::Clients,
     cluster::Cluster,
     say,
-    topic_names::{NEVER_MS, QUEUES, STUCK},
+    topic_names::{NEVER_MS, QUEUES, STUCK_JOB_KEY},
     wait::until,
     world::oracle::HandOut,
 };
 
-const NEW: &str = QUEUES[0];
-const OLD: &str = QUEUES[1];
+const DECLARED_QUEUE: &str = QUEUES[0];
+const CONVERTED_QUEUE: &str = QUEUES[1];
 /// The second group of each queue. Its order by key is turned on and off during the simulation.
-const AUDIT: &str = "audit";
-const GROUPS: [(&str, &str); 4] = [(NEW, QUEUE_GROUP), (NEW, AUDIT), (OLD, QUEUE_GROUP), (OLD, AUDIT)];
+const AUDIT_GROUP: &str = "audit";
+const GROUPS: [(&str, &str); 4] = [
+    (DECLARED_QUEUE, QUEUE_GROUP),
+    (DECLARED_QUEUE, AUDIT_GROUP),
+    (CONVERTED_QUEUE, QUEUE_GROUP),
+    (CONVERTED_QUEUE, AUDIT_GROUP),
+];
 const KEYS: [&str; 6] = ["a.1", "a.1", "a.2", "b.1", "b.2", "c"];
 const ACK_TIMEOUT_MS: u64 = 300;
-const NEVER: Duration = Duration::from_millis(NEVER_MS);
+const ENDLESS_DELAY: Duration = Duration::from_millis(NEVER_MS);
 
 impl Clients {
     /// Starts the clients. In log format 3, they wait for the switch to the next format, which their operator triggers after
     /// `delay`.
     pub(crate) fn start_queues(cluster: &Cluster, delay: Duration) -> Self {
-        let clients = Self::idle(cluster, 3);
+        let clients = Self::without_tasks(cluster, 3);
         tokio::spawn(clients.publisher(0).run());
         tokio::spawn(clients.reader(0).run());
         tokio::spawn(clients.program("qpub", 0).enqueue());
@@ -53,40 +58,49 @@ impl Clients {
 
 impl Program {
     /// Fails the simulation on an error that neither a fault nor the operator explains.
-    pub(super) fn allow<T>(&self, result: Result<T, WorkError>) -> Option<T> {
-        self.clients.operation();
+    pub(super) fn tolerate_queue_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+        self.clients.count_operation();
         match result {
             Err(WorkError::Cancelled | WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => None,
-            result => self.tolerate(result),
+            result => self.tolerate_fault_error(result),
         }
     }
 
     async fn enqueue(self) {
-        let queue = self.client.queue(NEW);
+        let queue = self.client.queue(DECLARED_QUEUE);
         for number in (1..).take_while(|_| !self.clients.is_winding_down()) {
             if number % 10 == 0 {
-                sleep(self.dice.pause(200, 1_000)).await;
+                sleep(self.dice.duration_between(200, 1_000)).await;
             }
             let (id, body) = (format!("job-{number}"), "j".repeat(self.dice.index(1_000)));
             let options = |job: Publish| match (job.id(&id), self.dice.between(0, 100)) {
-                (job, 0..3) => job.key(STUCK),
+                (job, 0..3) => job.key(STUCK_JOB_KEY),
                 (job, 3..25) => job,
-                (job, 25..35) => job.key(self.dice.pick(&KEYS)).ttl(self.dice.pause(1, 600)),
+                (job, 25..35) => job
+                    .key(self.dice.pick(&KEYS))
+                    .ttl(self.dice.duration_between(1, 600)),
                 (job, _) => job.key(self.dice.pick(&KEYS)),
             };
-            if let Some(topic) = self.queue_for_terms() {
-                self.enqueue_with_terms(topic, options(Publish::new(topic, body)))
+            if let Some(topic) = self.pick_priority_queue() {
+                self.enqueue_with_priority(topic, options(Publish::new(topic, body)))
                     .await;
                 continue;
             }
-            let (topic, sent) = if self.oracle().has_queue_group(NEW, QUEUE_GROUP) && self.dice.permille(500)
-            {
-                (NEW, queue.enqueue_with(body, options).await)
-            } else {
-                (OLD, self.client.send(&options(Publish::new(OLD, body))).await)
-            };
+            let (topic, sent) =
+                if self.oracle().has_queue_group(DECLARED_QUEUE, QUEUE_GROUP) && self.dice.permille(500) {
+                    (DECLARED_QUEUE, queue.enqueue_with(body, options).await)
+                } else {
+                    (
+                        CONVERTED_QUEUE,
+                        self.client
+                            .send(&options(Publish::new(CONVERTED_QUEUE, body)))
+                            .await,
+                    )
+                };
             match sent {
-                Ok(published) => self.oracle().job_named(topic, published.offset.unwrap_or(0), &id),
+                Ok(published) => self
+                    .oracle()
+                    .record_job_id(topic, published.offset.unwrap_or(0), &id),
                 Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
                 Err(error) => self.fail(&format!("{id}: {error}")),
             }
@@ -99,13 +113,13 @@ impl Program {
     }
 
     /// Randomly decides whether the next job gets a priority. If so, returns the queue for that job.
-    fn queue_for_terms(&self) -> Option<&'static str> {
-        let topic =
-            (self.has_priorities() && self.dice.permille(600)).then(|| self.dice.pick(&[NEW, OLD]))?;
+    fn pick_priority_queue(&self) -> Option<&'static str> {
+        let topic = (self.has_priorities() && self.dice.permille(600))
+            .then(|| self.dice.pick(&[DECLARED_QUEUE, CONVERTED_QUEUE]))?;
         self.oracle().has_queue_group(topic, QUEUE_GROUP).then_some(topic)
     }
 
-    async fn enqueue_with_terms(&self, topic: &str, message: Publish) {
+    async fn enqueue_with_priority(&self, topic: &str, message: Publish) {
         let mut job = NewJob::from(message)
             .keep_result(Duration::ZERO)
             .priority(self.dice.pick(&[-2, -1, 0, 1, 2]));
@@ -116,7 +130,7 @@ impl Program {
             Ok(_) | Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
             // This refusal is expected, because order by key is sometimes turned on for this queue and excludes
             // priorities.
-            Err(error) if topic == OLD && error.to_string().contains("bad_priority") => {}
+            Err(error) if topic == CONVERTED_QUEUE && error.to_string().contains("bad_priority") => {}
             Err(error) => self.fail(&format!("a job with a priority: {error}")),
         }
     }
@@ -128,7 +142,7 @@ impl Program {
         let group = self.client.group(topic, name);
         let pull = async || loop {
             let pulled = group.pull(self.dice.pick(&[1, 5]), Duration::from_secs(1)).await;
-            for job in self.allow(pulled).unwrap_or_default() {
+            for job in self.tolerate_queue_error(pulled).unwrap_or_default() {
                 self.do_job(&group, name, &job).await;
             }
         };
@@ -142,8 +156,8 @@ impl Program {
             let mut member = join();
             while let Some(event) = member.next_detailed().await {
                 if let Detailed::Record(job) = event {
-                    if self.crashes(&job) {
-                        self.receive(name, &job);
+                    if self.should_crash_on(&job) {
+                        self.report_queue_delivery(name, &job);
                         member = join();
                         continue;
                     }
@@ -163,11 +177,11 @@ impl Program {
             }
         };
         let handler = |job: RecordDetails| {
-            let (is_stuck, whim) = (self.receive(name, &job), self.whim());
+            let (is_stuck, whim) = (self.report_queue_delivery(name, &job), self.pick_job_behaviour());
             async move {
                 sleep(Duration::from_millis(if whim % 10 == 9 { 800 } else { whim })).await;
                 match whim {
-                    _ if is_stuck => Err(JobError::defer(NEVER)),
+                    _ if is_stuck => Err(JobError::defer(ENDLESS_DELAY)),
                     0..80 => Ok(()),
                     80..90 => Err(JobError::retry("not now")),
                     94..97 => Err(JobError::defer_lane(Duration::from_millis(whim))),
@@ -188,19 +202,19 @@ impl Program {
                 }
                 Ok::<_, String>(())
             };
-            if let Ok(ended) = timeout(self.dice.pause(500, 4_000), Box::pin(turn)).await {
+            if let Ok(ended) = timeout(self.dice.duration_between(500, 4_000), Box::pin(turn)).await {
                 return self.fail(&format!("a worker has ended: {ended:?}"));
             }
         }
     }
 
     /// Returns whether a job ends the connection of its worker. Some jobs do so twice, and must then be isolated.
-    fn crashes(&self, job: &RecordDetails) -> bool {
+    fn should_crash_on(&self, job: &RecordDetails) -> bool {
         self.world().settings().has_lanes && job.offset.is_multiple_of(5) && job.delivery < Some(3)
     }
 
     /// Reports a delivery to the oracle, and returns whether the job is stuck.
-    fn receive(&self, group: &str, job: &RecordDetails) -> bool {
+    fn report_queue_delivery(&self, group: &str, job: &RecordDetails) -> bool {
         let (offset, delivery) = (job.offset, job.delivery.unwrap_or(0));
         say!(
             self.world(),
@@ -209,8 +223,8 @@ impl Program {
             job.receipt
         );
         let (topic, group) = (job.topic.clone(), group.to_owned());
-        self.oracle().job_named(&topic, offset, &job.id);
-        self.oracle().handed_out(
+        self.oracle().record_job_id(&topic, offset, &job.id);
+        self.oracle().record_delivery(
             HandOut {
                 topic,
                 group,
@@ -219,25 +233,25 @@ impl Program {
             },
             &self.name,
         );
-        job.key.as_deref() == Some(STUCK)
+        job.key.as_deref() == Some(STUCK_JOB_KEY)
     }
 
     async fn do_job(&self, group: &Group, name: &str, job: &RecordDetails) {
-        let (is_stuck, whim) = (self.receive(name, job), self.whim());
+        let (is_stuck, whim) = (self.report_queue_delivery(name, job), self.pick_job_behaviour());
         let (receipt, can_defer) = (
             job.receipt.as_deref().unwrap_or_default(),
             self.oracle().log_format() >= 4,
         );
         // Sometimes choose a delay so long that only the operator's `run` command ends it.
         let delay = if self.dice.permille(100) {
-            NEVER
+            ENDLESS_DELAY
         } else {
-            self.dice.pause(0, 400)
+            self.dice.duration_between(0, 400)
         };
         sleep(Duration::from_millis(whim)).await;
-        self.allow(match whim {
-            _ if is_stuck && can_defer => group.defer(receipt, NEVER, DeferScope::Job).await,
-            _ if is_stuck => group.nack(receipt, Some(NEVER), None).await,
+        self.tolerate_queue_error(match whim {
+            _ if is_stuck && can_defer => group.defer(receipt, ENDLESS_DELAY, DeferScope::Job).await,
+            _ if is_stuck => group.nack(receipt, Some(ENDLESS_DELAY), None).await,
             68..72 if can_defer => group.defer(receipt, delay, DeferScope::Lane).await,
             60..68 if can_defer => group.defer(receipt, delay, DeferScope::Job).await,
             72..75 if can_defer => group.defer(receipt, delay, DeferScope::Group).await,
@@ -248,8 +262,8 @@ impl Program {
             }
             85..92 => group.reject(receipt, Some("never")).await,
             92..97 => {
-                self.allow(group.extend(receipt).await);
-                sleep(self.dice.pause(0, 2 * ACK_TIMEOUT_MS)).await;
+                self.tolerate_queue_error(group.extend(receipt).await);
+                sleep(self.dice.duration_between(0, 2 * ACK_TIMEOUT_MS)).await;
                 group.ack(receipt).await
             }
             97.. => Ok(()),
@@ -262,13 +276,13 @@ impl Program {
     async fn operate(self, delay: Duration) {
         let this = Arc::new(self);
         let steering = this.clone();
-        tokio::spawn(async move { steering.steer().await });
-        until(|| this.oracle().queue_end(OLD) >= 5).await;
+        tokio::spawn(async move { steering.send_operator_commands().await });
+        until(|| this.oracle().queue_end(CONVERTED_QUEUE) >= 5).await;
         // Let the group skip the existing records only from log format 4 on, because a group of format 3 does not store
         // its start offset.
         let skips = this.oracle().log_format() >= 4;
         this.create_audit(
-            OLD,
+            CONVERTED_QUEUE,
             if skips {
                 SubscribeStart::New
             } else {
@@ -277,17 +291,21 @@ impl Program {
         )
         .await;
         _ = timeout(delay, until(|| this.oracle().log_format() >= 4)).await;
-        this.declare(NEW).await;
-        this.create_audit(NEW, SubscribeStart::Beginning).await;
+        this.declare(DECLARED_QUEUE).await;
+        this.create_audit(DECLARED_QUEUE, SubscribeStart::Beginning).await;
         let declares_first = this.dice.permille(300);
         for declares in [declares_first, !declares_first] {
-            sleep(this.dice.pause(200, 2_000)).await;
+            sleep(this.dice.duration_between(200, 2_000)).await;
             let mut changes = TopicChanges::default();
             (changes.retention, changes.keep_done_ms) = (Some(Retention::Done), Some(this.keep_done_ms()));
             if declares {
-                this.declare(OLD).await;
+                this.declare(CONVERTED_QUEUE).await;
             }
-            while !declares && !this.change(OLD, TopicAction::Set(changes.values())).await {}
+            while !declares
+                && !this
+                    .change_queue_topic(CONVERTED_QUEUE, TopicAction::Set(changes.values()))
+                    .await
+            {}
         }
         this.clients.busy.fetch_sub(1, Relaxed);
     }
@@ -309,7 +327,7 @@ impl Program {
     async fn create_audit(&self, topic: &str, start: SubscribeStart) {
         let setup = GroupSetup::from(self.group_settings()).start(start);
         while self
-            .allow(self.client.group(topic, AUDIT).set(&setup).await)
+            .tolerate_queue_error(self.client.group(topic, AUDIT_GROUP).set(&setup).await)
             .is_none()
         {
             sleep(Duration::from_millis(100)).await;
@@ -320,7 +338,7 @@ impl Program {
         let mut changes = QueueChanges::default();
         (changes.group, changes.keep_done_ms) = (self.group_settings(), Some(self.keep_done_ms()));
         // With priorities, one queue never has order by key, and the other has it turned on and off.
-        let is_unordered = if topic == NEW {
+        let is_unordered = if topic == DECLARED_QUEUE {
             self.world().settings().has_priorities
         } else {
             self.has_priorities() && self.dice.permille(600)
@@ -335,7 +353,7 @@ impl Program {
         };
         (changes.group.order, changes.group.on_exhausted) = (Some(order), Some(on_exhausted));
         while self
-            .allow(self.client.declare_queue(topic, changes.clone()).await)
+            .tolerate_queue_error(self.client.declare_queue(topic, changes.clone()).await)
             .is_none()
         {
             sleep(Duration::from_millis(100)).await;
@@ -343,7 +361,7 @@ impl Program {
     }
 
     /// Returns whether the change is certainly made.
-    pub(super) async fn change(&self, topic: &str, op: TopicAction) -> bool {
+    pub(super) async fn change_queue_topic(&self, topic: &str, op: TopicAction) -> bool {
         let changed = self.client.change_topic(&TopicChange::new(topic, op)).await;
         if let Err(error) = &changed
             && !matches!(error, TopicError::Unknown(_) | TopicError::Unavailable(_))
@@ -353,28 +371,28 @@ impl Program {
         changed.is_ok()
     }
 
-    async fn steer(&self) {
+    async fn send_operator_commands(&self) {
         loop {
-            sleep(self.dice.pause(20, 200)).await;
+            sleep(self.dice.duration_between(20, 200)).await;
             let (topic, name) = self.dice.pick(&GROUPS);
             let group = self.client.group(topic, name);
             if !self.oracle().has_queue_group(topic, name) {
                 continue;
             }
             if self.oracle().log_format() < 4 {
-                self.allow(group.redrive(Letters::All).await);
+                self.tolerate_queue_error(group.redrive(Letters::All).await);
             } else if !self.clients.is_winding_down() {
                 if self.world().settings().has_lanes && self.dice.permille(300) {
                     self.change_lanes(&group).await;
                 }
-                self.use_verb(&group, topic, name).await;
+                self.send_random_command(&group, topic, name).await;
             } else if self.oracle().open_job().is_some() {
-                self.allow(group.resume().await);
+                self.tolerate_queue_error(group.resume().await);
                 if self.world().settings().has_lanes {
                     self.unpause_lanes(&group).await;
                 }
-                self.allow(group.run(JobsToRun::All).await);
-                self.allow(group.redrive(Letters::All).await);
+                self.tolerate_queue_error(group.run(JobsToRun::All).await);
+                self.tolerate_queue_error(group.redrive(Letters::All).await);
             }
         }
     }
@@ -395,7 +413,7 @@ impl Program {
             if changes.lanes > Some(0) {
                 (changes.lane_max_running, changes.lane_rate) = (most(), rate());
             }
-            self.allow(group.set(&changes.into()).await);
+            self.tolerate_queue_error(group.set(&changes.into()).await);
         } else {
             let mut changes = LaneChanges::default();
             (changes.weight, changes.paused) = (Some(dice.pick(&[1, 3])), Some(dice.permille(200)));
@@ -403,7 +421,7 @@ impl Program {
             self.set_lane(group, dice.pick(&["a", "b", "c", "a.1"]), changes)
                 .await;
         }
-        self.allow(group.lanes(None, 9).await);
+        self.tolerate_queue_error(group.lanes(None, 9).await);
     }
 
     /// Resumes all paused lanes. From log format 5 on, the lanes and limits stay, because every job must be able to end
@@ -413,9 +431,12 @@ impl Program {
         if self.oracle().log_format() < 5 {
             let mut changes = GroupChanges::default();
             (changes.lanes, changes.max_running) = (Some(0), Some(None));
-            self.allow(group.set(&changes.into()).await);
+            self.tolerate_queue_error(group.set(&changes.into()).await);
         }
-        let lanes = self.allow(group.lanes(None, 9).await).unwrap_or_default().lanes;
+        let lanes = self
+            .tolerate_queue_error(group.lanes(None, 9).await)
+            .unwrap_or_default()
+            .lanes;
         for paused in lanes.iter().filter(|lane| lane.settings.paused) {
             let mut changes = LaneChanges::default();
             changes.paused = Some(false);
@@ -427,11 +448,11 @@ impl Program {
         // The group may have no such lane.
         match group.set_lane(lane, changes).await {
             Err(WorkError::Refused(WorkRefusal::BadSettings, _)) => {}
-            set => _ = self.allow(set),
+            set => _ = self.tolerate_queue_error(set),
         }
     }
 
-    async fn use_verb(&self, group: &Group, topic: &str, name: &str) {
+    async fn send_random_command(&self, group: &Group, topic: &str, name: &str) {
         let (dice, end) = (&self.dice, self.oracle().queue_end(topic));
         let recent = || end.saturating_sub(dice.between(0, 12)) + 1;
         let offsets = |count| (0..count).map(|_| recent()).collect();
@@ -441,24 +462,24 @@ impl Program {
         say!(self.world(), self.name, "verb {verb} for {name} of {topic}");
         match verb {
             0..2 => {
-                self.allow(group.pause().await);
-                sleep(dice.pause(50, 500)).await;
-                self.allow(group.resume().await);
-                self.allow(
+                self.tolerate_queue_error(group.pause().await);
+                sleep(dice.duration_between(50, 500)).await;
+                self.tolerate_queue_error(group.resume().await);
+                self.tolerate_queue_error(
                     group
                         .dismiss(&[wiber_client::Harm::Lost, wiber_client::Harm::Behind])
                         .await,
                 );
             }
-            2..5 => _ = self.allow(group.run(JobsToRun::Offsets(offsets(12))).await),
-            5..7 => _ = self.allow(group.run(JobsToRun::All).await),
-            7..10 => _ = self.allow(group.cancel(JobsToCancel::Offsets(offsets(3))).await),
-            10 => _ = self.allow(group.cancel(JobsToCancel::Key(key)).await),
-            11..14 => _ = self.allow(group.redrive(Letters::All).await),
-            14 => _ = self.allow(group.drop_dead_letters(Letters::All).await),
+            2..5 => _ = self.tolerate_queue_error(group.run(JobsToRun::Offsets(offsets(12))).await),
+            5..7 => _ = self.tolerate_queue_error(group.run(JobsToRun::All).await),
+            7..10 => _ = self.tolerate_queue_error(group.cancel(JobsToCancel::Offsets(offsets(3))).await),
+            10 => _ = self.tolerate_queue_error(group.cancel(JobsToCancel::Key(key)).await),
+            11..14 => _ = self.tolerate_queue_error(group.redrive(Letters::All).await),
+            14 => _ = self.tolerate_queue_error(group.drop_dead_letters(Letters::All).await),
             15 => {
                 _ = self
-                    .change(
+                    .change_queue_topic(
                         topic,
                         TopicAction::Purge {
                             before: Some(recent()),
@@ -469,7 +490,7 @@ impl Program {
             }
             16 => {
                 _ = self
-                    .change(
+                    .change_queue_topic(
                         topic,
                         TopicAction::Purge {
                             before: None,
@@ -478,21 +499,25 @@ impl Program {
                     )
                     .await;
             }
-            17 | 18 => _ = self.change(topic, TopicAction::Set(limit.values())).await,
+            17 | 18 => {
+                _ = self
+                    .change_queue_topic(topic, TopicAction::Set(limit.values()))
+                    .await
+            }
             19 if name == QUEUE_GROUP => self.declare(topic).await,
             // Change the order only from log format 5 on. In older formats, that change takes running jobs from their
             // workers.
-            19 | 21 if name == AUDIT && self.oracle().log_format() >= 5 => {
+            19 | 21 if name == AUDIT_GROUP && self.oracle().log_format() >= 5 => {
                 let mut changes = GroupChanges::default();
                 changes.order = Some(dice.pick(&[Order::Key, Order::None]));
-                self.allow(group.set(&changes.into()).await);
+                self.tolerate_queue_error(group.set(&changes.into()).await);
             }
-            20 => _ = self.allow(self.client.queues().await),
+            20 => _ = self.tolerate_queue_error(self.client.queues().await),
             _ => {
-                let (committed, mut query) = (self.oracle().committed(), JobQuery::default());
+                let (committed, mut query) = (self.oracle().committed_entry_count(), JobQuery::default());
                 query.state = dice.permille(500).then(|| dice.pick(&JobState::ALL));
-                if let Some(list) = self.allow(group.jobs(query).await) {
-                    self.oracle().jobs_listed(topic, name, committed, &list);
+                if let Some(list) = self.tolerate_queue_error(group.jobs(query).await) {
+                    self.oracle().record_job_list(topic, name, committed, &list);
                 }
             }
         }

@@ -3,40 +3,46 @@
 use wiber_client::{Consistency, Read, ReadError, ReadFrom};
 
 use super::Program;
-use crate::{clients::TOPICS, count::Count, say, world::oracle::Shown};
+use crate::{clients::TOPICS, count::Count, say, world::oracle::ReceivedRecord};
 
 /// The number that identifies this reader in its reports to the oracle. No other reader has it.
-const NUMBER: usize = 100;
+const READER_NUMBER: usize = 100;
 
 impl Program {
     pub(super) async fn read(self) {
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(5, 300)).await;
+            tokio::time::sleep(self.dice.duration_between(5, 300)).await;
             let topic = self.dice.pick(&TOPICS);
             if self.dice.permille(500) {
-                self.last(topic).await;
+                self.read_newest_records(topic).await;
             } else {
-                self.all(topic).await;
+                self.read_whole_topic(topic).await;
             }
         }
     }
 
     /// Reads the newest records of a topic with strong consistency, and checks them.
-    async fn last(&self, topic: &str) {
+    async fn read_newest_records(&self, topic: &str) {
         let world = self.world();
-        let floor = self.oracle().strong_read_begins(topic, NUMBER);
+        let floor = self.oracle().strong_read_begins(topic, READER_NUMBER);
         let count = self.dice.between(1, 30);
         let read = Read::new(topic, ReadFrom::Last).limit(count);
         let page = match self.client.read_page(&read).await {
             Ok(page) => page,
             Err(error) => {
-                self.oracle().strong_read_failed(topic, NUMBER);
-                return self.excuse(&error);
+                self.oracle().strong_read_failed(topic, READER_NUMBER);
+                return self.check_read_error(&error);
             }
         };
-        self.clients.cluster.look();
-        self.oracle()
-            .strong_read(world, topic, NUMBER, floor, page.high_watermark, &self.name);
+        self.clients.cluster.run_oracle_checks();
+        self.oracle().check_strong_read(
+            world,
+            topic,
+            READER_NUMBER,
+            floor,
+            page.high_watermark,
+            &self.name,
+        );
         let first = page.first_of_last(count);
         for (expected, record) in (first..).zip(page.records) {
             if record.offset != expected {
@@ -45,13 +51,14 @@ impl Program {
                     record.offset
                 ));
             }
-            self.oracle().shown(world, Shown::of(record), &self.name);
+            self.oracle()
+                .check_received_record(world, ReceivedRecord::from_record_line(record), &self.name);
         }
     }
 
     /// Reads a topic page by page, from a random position to the end that the topic had when the read began, but at
     /// most a random number of records. Checks the records.
-    async fn all(&self, topic: &str) {
+    async fn read_whole_topic(&self, topic: &str) {
         let known = self.oracle().high_watermark(topic);
         let from = match self.dice.between(0, 3) {
             0 => ReadFrom::Last,
@@ -79,36 +86,44 @@ impl Program {
             let record = match records.next().await {
                 Ok(Some(record)) => record,
                 Ok(None) => break,
-                Err(error) => return self.excuse(&error),
+                Err(error) => return self.check_read_error(&error),
             };
-            self.look_for(topic, record.offset);
-            self.skipped(topic, next, record.offset);
+            self.ensure_oracle_knows(topic, record.offset);
+            self.check_skipped_offsets(topic, next, record.offset);
             next = Some(record.offset + 1);
             left -= 1;
-            self.oracle().shown(self.world(), Shown::of(record), &self.name);
+            self.oracle().check_received_record(
+                self.world(),
+                ReceivedRecord::from_record_line(record),
+                &self.name,
+            );
         }
         say!(self.world(), self.name, "read {topic} from {from:?} to {next:?}");
         self.world().count(Count::ReadThrough);
         if left > 0 && next.unwrap_or(1) <= floor {
-            self.clients.cluster.look();
-            self.oracle().dropped(self.world(), topic, floor + 1, &self.name);
+            self.clients.cluster.run_oracle_checks();
+            self.oracle()
+                .record_reported_deletion(self.world(), topic, floor + 1, &self.name);
         }
     }
 
     /// Checks the offset of a record that a read returned. `next` is the expected offset. A higher offset is allowed
     /// only if retention deleted the records in between.
-    fn skipped(&self, topic: &str, next: Option<u64>, offset: u64) {
+    fn check_skipped_offsets(&self, topic: &str, next: Option<u64>, offset: u64) {
         match next {
             Some(next) if offset < next => {
                 self.fail(&format!("read offset {offset} of {topic} instead of {next}"));
             }
-            Some(next) if offset > next => self.oracle().dropped(self.world(), topic, offset, &self.name),
+            Some(next) if offset > next => {
+                self.oracle()
+                    .record_reported_deletion(self.world(), topic, offset, &self.name)
+            }
             _ => {}
         }
     }
 
     /// Checks the error of a failed read. Only errors that failing nodes or retention can cause are allowed.
-    fn excuse(&self, error: &ReadError) {
+    fn check_read_error(&self, error: &ReadError) {
         say!(self.world(), self.name, "{error}");
         if !matches!(
             error,

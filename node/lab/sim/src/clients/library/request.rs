@@ -14,7 +14,7 @@ use crate::{
     clients::Clients,
     count::Count,
     say,
-    world::oracle::{Headers, Ids, Publish, Shown},
+    world::oracle::{Headers, IdSource, Publish, ReceivedRecord},
 };
 
 const TOPIC: &str = "ask.lib";
@@ -27,31 +27,31 @@ impl Clients {
         if !self.has_servers() {
             return;
         }
-        let program = self.program("lask", self.probe());
+        let program = self.program("lask", self.next_probe_number());
         let made = AtomicU64::new(0);
-        while !program.ask_once(&made).await {}
+        while !program.send_one_request(&made).await {}
     }
 }
 
 impl Program {
-    pub(super) async fn ask(self) {
+    pub(super) async fn send_requests(self) {
         let made = AtomicU64::new(0);
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(self.dice.pause(5, 800)).await;
-            self.ask_once(&made).await;
+            tokio::time::sleep(self.dice.duration_between(5, 800)).await;
+            self.send_one_request(&made).await;
         }
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
     /// Sends one request and checks its reply. Returns whether a reply arrived.
-    async fn ask_once(&self, made: &AtomicU64) -> bool {
+    async fn send_one_request(&self, made: &AtomicU64) -> bool {
         let key = format!("{}-{}", self.name, made.fetch_add(1, Relaxed));
         let text = format!("{key} what?");
-        self.asks(Publish {
+        self.register_publish(Publish {
             topic: TOPIC.to_owned(),
             body: text.clone().into_bytes(),
             headers: Headers::OfRequest,
-            ids: Ids::Library,
+            ids: IdSource::Library,
         });
         let timeout_ms = self.dice.pick(&[300, 2_000, 6_000]);
         let reply = self
@@ -59,19 +59,23 @@ impl Program {
             .request(TOPIC, text.clone(), Duration::from_millis(timeout_ms))
             .await;
         say!(self.world(), self.name, "{key}: {reply:?}");
-        self.clients.cluster.look();
+        self.clients.cluster.run_oracle_checks();
         match reply {
             Ok(reply) => {
                 if !reply.text.ends_with(&format!(" to {text}")) {
                     self.fail(&format!("the request {text} got the reply {reply:?}"));
                 }
                 self.world().count(Count::Replied);
-                self.oracle().shown(self.world(), Shown::of(reply), &self.name);
+                self.oracle().check_received_record(
+                    self.world(),
+                    ReceivedRecord::from_record_line(reply),
+                    &self.name,
+                );
                 return true;
             }
             Err(RequestError::NoReply) => self.world().count(Count::NoReply),
             Err(RequestError::NoInbox(_) | RequestError::NotPublished(PublishError::Unavailable(_))) => {
-                self.oracle().refused(self.world(), &key, &self.name);
+                self.oracle().record_refusal(self.world(), &key, &self.name);
             }
             Err(error) => self.fail(&format!("{text}: {error}")),
         }
@@ -95,8 +99,8 @@ impl Program {
 
     /// Returns a server's reply to a request. Sometimes returns `None` on purpose, so that the request gets no reply.
     fn answer(&self, request: &RecordLine, made: &AtomicU64) -> Option<String> {
-        self.look_for(TOPIC, request.offset);
-        let handed_out = self.handed_out(TOPIC, GROUP, request.clone())?;
+        self.ensure_oracle_knows(TOPIC, request.offset);
+        let handed_out = self.report_delivery(TOPIC, GROUP, request.clone())?;
         say!(self.world(), self.name, "{handed_out:?}");
         if !self.clients.is_winding_down() && self.dice.permille(50) {
             return None;
@@ -104,14 +108,14 @@ impl Program {
         let number = made.fetch_add(1, Relaxed);
         let text = format!("{}-{number} to {}", self.name, request.text);
         let header = |key: &str| request.headers.get(key).cloned().unwrap_or_default();
-        self.asks(Publish {
+        self.register_publish(Publish {
             topic: header(wiber_protocol::line::HEADER_REPLY_TO),
             body: text.clone().into_bytes(),
             headers: Headers::These(vec![(
                 HEADER_CORRELATION_ID.to_owned(),
                 header(HEADER_CORRELATION_ID),
             )]),
-            ids: Ids::Library,
+            ids: IdSource::Library,
         });
         Some(text)
     }

@@ -9,17 +9,17 @@ use wiber_protocol::job::JOBS_FORMAT;
 use super::Program;
 use crate::{
     say,
-    topic_names::{RUNS, SCHEDULED},
+    topic_names::{SCHEDULE_RUNS_TOPIC, SCHEDULED_QUEUES},
 };
 
 const NAMES: [&str; 2] = ["first", "second"];
 /// The name of the schedule of each queue.
-const SHARED: &str = "shared";
+const QUEUE_SCHEDULE_NAME: &str = "shared";
 
 impl Program {
     /// Waits until the log format supports schedules, so that the workers also run in older formats. At the end, deletes the
     /// schedules, so that the log stops growing.
-    pub(super) async fn keep_schedules(self) {
+    pub(super) async fn manage_schedules(self) {
         while !self.oracle().has_format_for_schedules() {
             if self.clients.is_winding_down() {
                 return;
@@ -36,7 +36,7 @@ impl Program {
                 self.declare_schedule(name, self.dice.permille(200).then_some(cron))
                     .await;
             }
-            sleep(self.dice.pause(100, 1_500)).await;
+            sleep(self.dice.duration_between(100, 1_500)).await;
         }
         let runs = self.oracle().stored_runs();
         while self.oracle().stored_runs() == runs {
@@ -44,7 +44,7 @@ impl Program {
             // was set back.
             self.declare_schedule(NAMES[0], None).await;
             sleep(Duration::from_millis(1_100)).await;
-            self.clients.cluster.look();
+            self.clients.cluster.run_oracle_checks();
         }
         for name in NAMES {
             while !self.delete_schedule(name).await {}
@@ -52,19 +52,19 @@ impl Program {
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
-    /// Like [`Self::keep_schedules`], for the schedules of queues.
-    pub(super) async fn steer_schedules(self) {
+    /// Like [`Self::manage_schedules`], for the schedules of queues.
+    pub(super) async fn manage_queue_schedules(self) {
         use ScheduleError::{NoSuchQueue, NoSuchSchedule, Unavailable, Unknown};
         self.clients.busy.fetch_add(1, Relaxed);
         let mut has_begun = false;
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(20, 300)).await;
+            sleep(self.dice.duration_between(20, 300)).await;
             has_begun = self.oracle().log_format() >= JOBS_FORMAT;
             if !has_begun {
                 continue;
             }
-            let queue = self.dice.pick(&SCHEDULED);
-            match self.steer_schedule(queue).await {
+            let queue = self.dice.pick(&SCHEDULED_QUEUES);
+            match self.send_random_schedule_request(queue).await {
                 Err(NoSuchQueue) => {
                     let result = self.client.declare_queue(queue, QueueChanges::default()).await;
                     say!(
@@ -78,15 +78,15 @@ impl Program {
                 Err(error) => self.fail(&error.to_string()),
             }
         }
-        for queue in SCHEDULED.into_iter().filter(|_| has_begun) {
+        for queue in SCHEDULED_QUEUES.into_iter().filter(|_| has_begun) {
             let schedules = self.client.queue_schedules(queue);
-            while let Err(Unknown(_) | Unavailable(_)) = schedules.delete(SHARED).await {}
+            while let Err(Unknown(_) | Unavailable(_)) = schedules.delete(QUEUE_SCHEDULE_NAME).await {}
         }
         self.clients.busy.fetch_sub(1, Relaxed);
     }
 
     /// Makes a random request, and then declares the schedule again, as a deploy does.
-    async fn steer_schedule(&self, queue: &str) -> Result<(), ScheduleError> {
+    async fn send_random_schedule_request(&self, queue: &str) -> Result<(), ScheduleError> {
         let schedules = self.client.queue_schedules(queue);
         let schedule =
             || Schedule::every(queue, Duration::from_millis(300)).text(self.dice.pick(&["a", "b", "c"]));
@@ -94,20 +94,27 @@ impl Program {
             .dice
             .pick(&["pause", "pause", "resume", "run", "run", "set", "delete"]);
         let result = match request {
-            "pause" => schedules.pause(SHARED).await.map(drop),
-            "resume" => schedules.resume(SHARED).await.map(drop),
-            "run" => schedules.run_now(SHARED).await.map(drop),
-            "set" => self.client.set_schedule(SHARED, &schedule()).await.map(drop),
-            _ => return schedules.delete(SHARED).await,
+            "pause" => schedules.pause(QUEUE_SCHEDULE_NAME).await.map(drop),
+            "resume" => schedules.resume(QUEUE_SCHEDULE_NAME).await.map(drop),
+            "run" => schedules.run_now(QUEUE_SCHEDULE_NAME).await.map(drop),
+            "set" => self
+                .client
+                .set_schedule(QUEUE_SCHEDULE_NAME, &schedule())
+                .await
+                .map(drop),
+            _ => return schedules.delete(QUEUE_SCHEDULE_NAME).await,
         };
         say!(self.world(), self.name, "{request} {queue}: {result:?}");
-        schedules.declare(SHARED, &schedule()).await.and(result)
+        schedules
+            .declare(QUEUE_SCHEDULE_NAME, &schedule())
+            .await
+            .and(result)
     }
 
     async fn declare_schedule(&self, name: &str, cron: Option<&str>) {
         let schedule = match cron {
-            Some(expression) => Schedule::cron(RUNS, expression, "UTC"),
-            None => Schedule::every(RUNS, Duration::from_millis(300)),
+            Some(expression) => Schedule::cron(SCHEDULE_RUNS_TOPIC, expression, "UTC"),
+            None => Schedule::every(SCHEDULE_RUNS_TOPIC, Duration::from_millis(300)),
         };
         let schedule = schedule.text(self.dice.pick(&["a", "a", "b"]));
         let result = self.client.set_schedule(name, &schedule).await;

@@ -21,34 +21,34 @@ use crate::{
     cluster::Cluster,
     count::Count,
     say,
-    topic_names::FLOWS,
+    topic_names::FLOW_QUEUES,
     world::oracle::{AwaitedInput, Report},
 };
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// The producer pauses while this many jobs are open or dead.
-const MOST_JOBS: usize = 30;
+const MAX_UNFINISHED_JOBS: usize = 30;
 
 impl Clients {
     pub(crate) fn start_steps(cluster: &Cluster) -> Self {
-        let clients = Self::idle(cluster, 2);
+        let clients = Self::without_tasks(cluster, 2);
         tokio::spawn(clients.publisher(0).run());
         let all = clients.clone();
         tokio::spawn(async move {
             let operator = all.flow_program("sop", 0, false);
-            for queue in FLOWS {
+            for queue in FLOW_QUEUES {
                 operator.declare_flows(queue).await;
             }
             tokio::spawn(all.flow_program("spub", 0, false).enqueue_flows());
             tokio::spawn(all.flow_program("ssig", 0, false).signal_flows());
-            for (number, queue) in (0..6).zip(FLOWS.into_iter().cycle()) {
+            for (number, queue) in (0..6).zip(FLOW_QUEUES.into_iter().cycle()) {
                 let knows_steps = number < 4;
                 tokio::spawn(
                     all.flow_program("swork", number, knows_steps)
                         .serve_flows(queue, knows_steps),
                 );
             }
-            operator.steer_flows().await;
+            operator.operate_flows().await;
             operator.clear_flows().await;
         });
         clients
@@ -66,7 +66,7 @@ impl Clients {
     }
 }
 
-fn is_explained(error: &PublishError) -> bool {
+fn is_expected_error(error: &PublishError) -> bool {
     match error {
         PublishError::Unknown(_) | PublishError::Unavailable(_) => true,
         PublishError::Rejected(why) => Refusal::of(why) == Some(Refusal::NoQueue),
@@ -76,16 +76,16 @@ fn is_explained(error: &PublishError) -> bool {
 
 impl Program {
     /// Fails the simulation on an error that neither a fault nor the operator explains. The oracle judges refusals in the log.
-    fn endure<T>(&self, result: Result<T, WorkError>) -> Option<T> {
-        self.clients.operation();
+    fn tolerate_flow_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+        self.clients.count_operation();
         match result {
             Err(
                 WorkError::Cancelled
                 | WorkError::NoSuchGroup
                 | WorkError::Refused(WorkRefusal::OtherChildren | WorkRefusal::SignalRefused, _),
             ) => None,
-            Err(WorkError::Message(refused)) if is_explained(&refused.error) => None,
-            result => self.tolerate(result),
+            Err(WorkError::Message(refused)) if is_expected_error(&refused.error) => None,
+            result => self.tolerate_fault_error(result),
         }
     }
 
@@ -101,7 +101,7 @@ impl Program {
             group.on_exhausted = Some(dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]));
         }
         while self
-            .allow(self.client.declare_queue(queue, changes.clone()).await)
+            .tolerate_queue_error(self.client.declare_queue(queue, changes.clone()).await)
             .is_none()
         {
             sleep(PAUSE).await;
@@ -110,24 +110,24 @@ impl Program {
 
     async fn enqueue_flows(self) {
         for number in (1..).take_while(|_| !self.clients.is_winding_down()) {
-            sleep(self.dice.pause(0, 500)).await;
-            if self.oracle().open_flows().len() >= MOST_JOBS {
+            sleep(self.dice.duration_between(0, 500)).await;
+            if self.oracle().open_flows().len() >= MAX_UNFINISHED_JOBS {
                 continue;
             }
             let id = format!("{number}f");
             let job = NewJob::new(id.clone()).id(&id);
             let kind = self.dice.between(0, 10);
             let job = match kind {
-                0..2 => job.delay(self.dice.pause(1, 800)),
+                0..2 => job.delay(self.dice.duration_between(1, 800)),
                 2..6 => job.key(self.dice.pick(&["a", "b", "c"])),
                 _ => job,
             };
-            match self.client.send_batch(&[job.to(FLOWS[0])], TIMEOUT).await {
-                Ok(_) if self.dice.permille(300) => self.signal_flow(FLOWS[0], id).await,
+            match self.client.send_batch(&[job.to(FLOW_QUEUES[0])], TIMEOUT).await {
+                Ok(_) if self.dice.permille(300) => self.signal_flow(FLOW_QUEUES[0], id).await,
                 // `id_conflict` is expected in one case: a delayed job was stored but the answer was lost, the operator
                 // cancelled the job, and the client library then sent it again.
                 Err(refused) if kind < 2 && refused.to_string().contains("id_conflict") => {}
-                Err(refused) if !is_explained(&refused.error) => self.fail(&format!("{id}: {refused}")),
+                Err(refused) if !is_expected_error(&refused.error) => self.fail(&format!("{id}: {refused}")),
                 _ => {}
             }
         }
@@ -136,7 +136,7 @@ impl Program {
 
     /// Returns the queue and the id of a job that is open or dead. If `need` is given, the job must be waiting for that
     /// input.
-    fn some_flow(&self, need: Option<AwaitedInput>) -> Option<(&'static str, String)> {
+    fn pick_unfinished_flow(&self, need: Option<AwaitedInput>) -> Option<(&'static str, String)> {
         let mut jobs = self.oracle().open_flows();
         jobs.retain(|job| need.is_none_or(|need| need == job.2));
         let at = self.dice.index(jobs.len());
@@ -144,15 +144,17 @@ impl Program {
     }
 
     fn flow_handle(&self, need: Option<AwaitedInput>) -> Option<JobHandle> {
-        let (queue, id) = self.some_flow(need)?;
+        let (queue, id) = self.pick_unfinished_flow(need)?;
         say!(self.world(), self.name, "chooses {id} in {queue}");
         Some(self.client.job(queue, &id))
     }
 
     async fn signal_flows(self) {
         loop {
-            sleep(self.dice.pause(20, 300)).await;
-            if let Some((queue, id)) = self.some_flow((self.whim() < 60).then_some(AwaitedInput::Signal)) {
+            sleep(self.dice.duration_between(20, 300)).await;
+            if let Some((queue, id)) =
+                self.pick_unfinished_flow((self.pick_job_behaviour() < 60).then_some(AwaitedInput::Signal))
+            {
                 self.signal_flow(queue, id).await;
             }
         }
@@ -167,7 +169,7 @@ impl Program {
         };
         let sent = self.client.job(queue, &id).signal(&signal).await;
         say!(self.world(), self.name, "signals {data}: {sent:?}");
-        if self.endure(sent) == Some(true) {
+        if self.tolerate_flow_error(sent) == Some(true) {
             self.oracle().report_step(Report::Signalled { id, data });
         }
     }
@@ -176,10 +178,10 @@ impl Program {
     async fn serve_flows(self, queue: &'static str, knows_steps: bool) {
         let group = self.client.group(queue, QUEUE_GROUP);
         loop {
-            sleep(self.dice.pause(1, 60)).await;
+            sleep(self.dice.duration_between(1, 60)).await;
             if self.dice.permille(850) {
                 let pulled = group.pull(2, Duration::from_secs(1)).await;
-                for job in self.endure(pulled).unwrap_or_default() {
+                for job in self.tolerate_flow_error(pulled).unwrap_or_default() {
                     Box::pin(Run::new(&self, queue, &job).work(knows_steps)).await;
                 }
                 continue;
@@ -207,21 +209,25 @@ impl Program {
         changed.is_ok()
     }
 
-    async fn steer_flows(&self) {
+    async fn operate_flows(&self) {
         let deletes = self.dice.permille(500) || mutant::is_broken(Mutant::DeletedChildNotCounted);
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(20, 300)).await;
+            sleep(self.dice.duration_between(20, 300)).await;
             let (queue, verb) = (
-                self.dice.pick(&[FLOWS[0], FLOWS[1], FLOWS[1]]),
+                self.dice.pick(&[FLOW_QUEUES[0], FLOW_QUEUES[1], FLOW_QUEUES[1]]),
                 self.dice.between(0, 100),
             );
             say!(self.world(), self.name, "verb {verb}");
             match verb {
                 0..40 if let Some(job) = self.flow_handle(Some(AwaitedInput::Operator)) => {
-                    _ = self.endure(job.retry().await);
+                    _ = self.tolerate_flow_error(job.retry().await);
                 }
-                40..45 if let Some(job) = self.flow_handle(None) => _ = self.endure(job.retry().await),
-                45..70 if let Some(job) = self.flow_handle(None) => _ = self.endure(job.cancel().await),
+                40..45 if let Some(job) = self.flow_handle(None) => {
+                    _ = self.tolerate_flow_error(job.retry().await)
+                }
+                45..70 if let Some(job) = self.flow_handle(None) => {
+                    _ = self.tolerate_flow_error(job.cancel().await)
+                }
                 70..73 => {
                     _ = self
                         .change_flows(
@@ -248,19 +254,19 @@ impl Program {
     async fn clear_flows(&self) {
         // Declare the queues once more, because a deletion that got no answer may have taken effect after the last
         // declaration.
-        for queue in FLOWS {
+        for queue in FLOW_QUEUES {
             self.declare_flows(queue).await;
         }
         loop {
             sleep(PAUSE).await;
-            self.clients.cluster.look();
+            self.clients.cluster.run_oracle_checks();
             if let Some(job) = self.flow_handle(Some(AwaitedInput::Operator)) {
-                self.endure(job.retry().await);
+                self.tolerate_flow_error(job.retry().await);
             } else if self.clients.busy.load(Relaxed) == 0
                 && self.oracle().open_flows().is_empty()
-                && self.oracle().step_debt().is_some()
+                && self.oracle().unfinished_step_work().is_some()
             {
-                for queue in FLOWS {
+                for queue in FLOW_QUEUES {
                     self.change_flows(queue, TopicAction::Delete).await;
                 }
                 sleep(TIMEOUT).await;

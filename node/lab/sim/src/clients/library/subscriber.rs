@@ -5,18 +5,18 @@ use wiber_client::{Subscribe, SubscribeStart, Subscription, SubscriptionEvent};
 use wiber_protocol::pattern::Pattern;
 
 use super::Program;
-use crate::{count::Count, host::LAG_RECORDS, say, world::oracle::Shown};
+use crate::{count::Count, host::LAG_RECORDS, say, world::oracle::ReceivedRecord};
 
 impl Program {
     async fn next(&self, subscription: &mut Subscription) -> SubscriptionEvent {
         if self.dice.permille(20) {
-            tokio::time::sleep(self.dice.pause(10, 1_500)).await;
+            tokio::time::sleep(self.dice.duration_between(10, 1_500)).await;
         }
         let event = subscription.next().await;
         match &event {
             SubscriptionEvent::Record(record) => {
                 self.world().count(Count::Subscription);
-                self.look_for(&record.topic, record.offset);
+                self.ensure_oracle_knows(&record.topic, record.offset);
             }
             SubscriptionEvent::Lagging { records } if *records <= LAG_RECORDS => {
                 self.fail(&format!("a lag of only {records} records was reported"));
@@ -34,7 +34,7 @@ impl Program {
 
     /// Decides at random whether the program ends its subscription now. The program then subscribes again and continues
     /// at the same position.
-    fn leaves(&self) -> bool {
+    fn should_resubscribe(&self) -> bool {
         self.dice.permille(5)
     }
 
@@ -42,7 +42,7 @@ impl Program {
         let mut next = 1;
         loop {
             let mut subscription = self.subscribe(&Subscribe::new(topic).start(SubscribeStart::From(next)));
-            while !self.leaves() {
+            while !self.should_resubscribe() {
                 match self.next(&mut subscription).await {
                     SubscriptionEvent::Record(record) => {
                         if record.offset != next || record.topic != topic {
@@ -51,12 +51,17 @@ impl Program {
                             ));
                         }
                         next += 1;
-                        self.oracle().shown(self.world(), Shown::of(*record), &self.name);
+                        self.oracle().check_received_record(
+                            self.world(),
+                            ReceivedRecord::from_record_line(*record),
+                            &self.name,
+                        );
                     }
                     SubscriptionEvent::Connected { next_offset, .. } if next_offset == next => {}
                     SubscriptionEvent::Skipped { from: Some(from), to } if from == next && to > next => {
                         next = to;
-                        self.oracle().dropped(self.world(), topic, to, &self.name);
+                        self.oracle()
+                            .record_reported_deletion(self.world(), topic, to, &self.name);
                     }
                     SubscriptionEvent::Disconnected { .. } | SubscriptionEvent::Lagging { .. } => {}
                     event => self.fail(&format!("unexpected {event:?} before offset {next} of {topic}")),
@@ -71,7 +76,7 @@ impl Program {
         loop {
             let mut subscription =
                 self.subscribe(&Subscribe::new(pattern).start(SubscribeStart::After(after)));
-            while !self.leaves() {
+            while !self.should_resubscribe() {
                 match self.next(&mut subscription).await {
                     SubscriptionEvent::Record(record) => {
                         let logical_time = record.logical_time;
@@ -80,10 +85,18 @@ impl Program {
                                 "received a wrong record after {after} of {pattern}: {record:?}"
                             ));
                         }
-                        self.oracle()
-                            .follows(&self.name, &matcher, (after, logical_time), skipped);
+                        self.oracle().check_no_record_missed(
+                            &self.name,
+                            &matcher,
+                            (after, logical_time),
+                            skipped,
+                        );
                         after = logical_time;
-                        self.oracle().shown(self.world(), Shown::of(*record), &self.name);
+                        self.oracle().check_received_record(
+                            self.world(),
+                            ReceivedRecord::from_record_line(*record),
+                            &self.name,
+                        );
                     }
                     SubscriptionEvent::ConnectedAfter { logical_time, .. }
                         if (after..=after.max(skipped)).contains(&logical_time) => {}
@@ -102,16 +115,16 @@ impl Program {
     }
 
     pub(super) async fn follow_by_origin(self, pattern: &str) {
-        let mut sorted = self.clients.sorted(pattern);
+        let mut sorted = self.clients.order_checker(pattern);
         loop {
-            let hold = self.dice.pause(1, 300);
+            let hold = self.dice.duration_between(1, 300);
             let start = SubscribeStart::After(sorted.after);
             let mut subscription = self.subscribe(&Subscribe::new(pattern).start(start).order(hold));
-            while !self.leaves() {
+            while !self.should_resubscribe() {
                 match self.next(&mut subscription).await {
                     SubscriptionEvent::Record(record) => {
                         self.world().count(Count::LibraryOrdered);
-                        if sorted.take(&self.name, *record).is_none() {
+                        if sorted.check_record(&self.name, *record).is_none() {
                             return;
                         }
                     }

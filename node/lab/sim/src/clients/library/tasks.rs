@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 impl Clients {
     pub(crate) fn start_tasks(cluster: &Cluster) -> Self {
-        let clients = Self::idle(cluster, 3);
+        let clients = Self::without_tasks(cluster, 3);
         tokio::spawn(clients.publisher(0).run());
         tokio::spawn(clients.reader(0).run());
         tokio::spawn(clients.program("tpat", 0).read_all_topics());
@@ -43,7 +43,7 @@ impl Clients {
             for number in 0..3 {
                 tokio::spawn(all.task_program("twork", number).serve_tasks());
             }
-            Arc::new(operator).steer_tasks().await;
+            Arc::new(operator).operate_tasks().await;
         });
         clients
     }
@@ -64,7 +64,7 @@ impl Clients {
 }
 
 impl Program {
-    fn has_records(&self) -> bool {
+    fn supports_job_records(&self) -> bool {
         self.oracle().log_format() >= JOBS_FORMAT
     }
 
@@ -73,12 +73,12 @@ impl Program {
     }
 
     /// Fails the simulation on an error that neither a fault nor the operator explains.
-    fn accept<T>(&self, result: Result<T, WorkError>) -> Option<T> {
-        self.clients.operation();
+    fn tolerate_task_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+        self.clients.count_operation();
         match result {
             Err(WorkError::Cancelled) => None,
             Err(WorkError::NoSuchGroup) if self.deletes_tasks() => None,
-            result => self.tolerate(result),
+            result => self.tolerate_fault_error(result),
         }
     }
 
@@ -86,18 +86,18 @@ impl Program {
         let dice = &self.dice;
         let mut job = NewJob::new("t".repeat(1 + dice.index(600))).id(id).name("task");
         if dice.permille(300) {
-            job = job.delay(dice.pause(1, 800));
+            job = job.delay(dice.duration_between(1, 800));
         }
-        if self.has_records() && dice.permille(200) {
+        if self.supports_job_records() && dice.permille(200) {
             job = job.max_deliveries(1);
         }
-        if self.has_records() && dice.permille(650) {
+        if self.supports_job_records() && dice.permille(650) {
             job = job.unique(dice.pick(&["a", "a", "b", "c"]));
             job = match dice.between(0, 4) {
                 0 => job,
                 1 => job
                     .on_duplicate(OnDuplicate::Replace)
-                    .max_delay(dice.pause(1, 400)),
+                    .max_delay(dice.duration_between(1, 400)),
                 _ => job.on_duplicate(OnDuplicate::Replace),
             };
         }
@@ -106,7 +106,7 @@ impl Program {
 
     async fn enqueue_tasks(self: Arc<Self>) {
         for number in (1..).take_while(|_| !self.clients.is_winding_down()) {
-            sleep(self.dice.pause(0, 300)).await;
+            sleep(self.dice.duration_between(0, 300)).await;
             let ids: Vec<_> = (0..self.dice.pick(&[1, 1, 3]))
                 .map(|part| format!("{number}.{part}t"))
                 .collect();
@@ -116,7 +116,7 @@ impl Program {
             let jobs: Vec<_> = ids.iter().map(|id| self.new_task(id)).collect();
             let sent = self.client.send_batch(&jobs, TIMEOUT).await;
             say!(self.world(), self.name, "{ids:?}: {sent:?}");
-            self.clients.operation();
+            self.clients.count_operation();
             match sent.map_err(|refused| refused.error) {
                 Ok(stored) => self.watch(self.client.job_of(TASKS, &stored[0]), RequestKind::End),
                 Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
@@ -132,13 +132,13 @@ impl Program {
     async fn serve_tasks(self) {
         loop {
             sleep(PAUSE).await;
-            let is_named = self.has_records();
+            let is_named = self.supports_job_records();
             let queue = self.client.queue(TASKS);
             if is_named
-                && let Some(Some(job)) = self.accept(queue.next_crash().await)
+                && let Some(Some(job)) = self.tolerate_task_error(queue.next_crash().await)
                 && self.dice.permille(500)
             {
-                self.accept(queue.crash_reported(&job).await);
+                self.tolerate_task_error(queue.crash_reported(&job).await);
             }
             if self.dice.permille(800) {
                 let pulled = self
@@ -146,7 +146,7 @@ impl Program {
                     .group(TASKS, QUEUE_GROUP)
                     .pull(2, Duration::from_secs(1))
                     .await;
-                for job in self.accept(pulled).unwrap_or_default() {
+                for job in self.tolerate_task_error(pulled).unwrap_or_default() {
                     self.do_task(&job, is_named).await;
                 }
                 continue;
@@ -167,7 +167,7 @@ impl Program {
 
     /// Works on a job. Returns false if the worker crashes.
     async fn do_task(&self, job: &RecordDetails, is_named: bool) -> bool {
-        let (group, whim) = (self.client.group(TASKS, QUEUE_GROUP), self.whim());
+        let (group, whim) = (self.client.group(TASKS, QUEUE_GROUP), self.pick_job_behaviour());
         let receipt = job.receipt.as_deref().unwrap_or_default();
         let delivery = receipt
             .rsplit('-')
@@ -188,7 +188,7 @@ impl Program {
             job.id,
             job.offset
         );
-        self.oracle().task_seen(SeenAttempt {
+        self.oracle().record_seen_attempt(SeenAttempt {
             offset: job.offset,
             delivery: delivery.expect("a receipt ends with its delivery"),
             attempt: job.delivery.unwrap_or(0).into(),
@@ -196,7 +196,7 @@ impl Program {
             outcome,
             text: text.clone(),
         });
-        sleep(self.dice.pause(
+        sleep(self.dice.duration_between(
             0,
             if whim % 8 == 7 {
                 3 * ACK_TIMEOUT_MS
@@ -206,7 +206,7 @@ impl Program {
         ))
         .await;
         let failure = JobFailure::new(&text).kind(self.dice.pick(&[None, Some("Whim")]));
-        self.accept(match outcome {
+        self.tolerate_task_error(match outcome {
             AttemptOutcome::Done => {
                 let next = (whim >= 40).then(|| self.new_task(&format!("after.{}t", job.offset)));
                 let (value, older) = (JobValue::new(text), Publish::result_of(job));
@@ -233,35 +233,38 @@ impl Program {
     async fn declare_tasks(&self) {
         let changes = self.task_settings();
         while self
-            .allow(self.client.declare_queue(TASKS, changes.clone()).await)
+            .tolerate_queue_error(self.client.declare_queue(TASKS, changes.clone()).await)
             .is_none()
         {
             sleep(PAUSE).await;
         }
     }
 
-    async fn steer_tasks(self: Arc<Self>) {
+    async fn operate_tasks(self: Arc<Self>) {
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(20, 200)).await;
-            let ids = self.oracle().notable_tasks();
-            let Some(id) = ids.get(self.dice.index(ids.len())).filter(|_| self.has_records()) else {
+            sleep(self.dice.duration_between(20, 200)).await;
+            let ids = self.oracle().newest_and_dead_tasks();
+            let Some(id) = ids
+                .get(self.dice.index(ids.len()))
+                .filter(|_| self.supports_job_records())
+            else {
                 continue;
             };
             let (job, verb) = (self.client.job(TASKS, id), self.dice.between(0, 100));
             say!(self.world(), self.name, "verb {verb} for {id}");
             match verb {
-                0..25 => _ = self.accept(job.retry().await),
-                25..35 => _ = self.accept(job.cancel().await),
+                0..25 => _ = self.tolerate_task_error(job.retry().await),
+                25..35 => _ = self.tolerate_task_error(job.cancel().await),
                 35..45 => match job.kill().await {
                     Err(WorkError::Refused(wiber_client::WorkRefusal::NeedsUpgrade, _)) => {
-                        _ = self.accept(job.cancel().await);
+                        _ = self.tolerate_task_error(job.cancel().await);
                     }
-                    answered => _ = self.accept(answered),
+                    answered => _ = self.tolerate_task_error(answered),
                 },
                 45..55 => self.watch(job, RequestKind::End),
                 55 => {
                     _ = self
-                        .change(
+                        .change_queue_topic(
                             TASKS,
                             TopicAction::Purge {
                                 before: None,
@@ -271,7 +274,7 @@ impl Program {
                         .await;
                 }
                 56..60 if self.deletes_tasks() => {
-                    self.change(TASKS, TopicAction::Delete).await;
+                    self.change_queue_topic(TASKS, TopicAction::Delete).await;
                     self.declare_tasks().await;
                 }
                 60..68 => self.declare_tasks().await,
@@ -283,7 +286,7 @@ impl Program {
                         Declarer::Use,
                         Declarer::Declare,
                     ]);
-                    self.allow(
+                    self.tolerate_queue_error(
                         self.client
                             .queue(TASKS)
                             .settings(self.task_settings())

@@ -20,7 +20,7 @@ use crate::{
     count::Count,
     say,
     topic_names::JOBS,
-    world::oracle::{self, Headers, Ids},
+    world::oracle::{self, Headers, IdSource},
 };
 
 const GROUP: &str = "crew";
@@ -33,7 +33,7 @@ impl Clients {
     /// Starts a publisher, a reader and group members that use the older, released commands. The workers start after
     /// `delay`, and their first request switches the log to format 3.
     pub(crate) fn start_workers(cluster: &Cluster, delay: Duration) -> Self {
-        let clients = Self::idle(cluster, 2);
+        let clients = Self::without_tasks(cluster, 2);
         tokio::spawn(clients.publisher(0).run());
         tokio::spawn(clients.reader(0).run());
         for member in clients.members() {
@@ -49,10 +49,10 @@ impl Clients {
             tokio::spawn(all.program("wmem", 0).take_jobs());
             tokio::spawn(Arc::new(all.program("wloop", 0)).run_worker());
             tokio::spawn(all.program("wset", 0).change_settings());
-            tokio::spawn(all.program("wcron", 0).keep_schedules());
-            tokio::spawn(all.program("wqcron", 0).steer_schedules());
+            tokio::spawn(all.program("wcron", 0).manage_schedules());
+            tokio::spawn(all.program("wqcron", 0).manage_queue_schedules());
             all.start_calls();
-            operator.settle_letters().await;
+            operator.resolve_dead_letters().await;
         });
         clients
     }
@@ -64,7 +64,7 @@ impl Program {
     }
 
     /// Fails the simulation on an error that no fault explains.
-    pub(super) fn tolerate<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+    pub(super) fn tolerate_fault_error<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         match &result {
             Ok(_) | Err(WorkError::Unknown(_) | WorkError::Unavailable(_) | WorkError::ReceiptExpired(_)) => {
             }
@@ -74,7 +74,7 @@ impl Program {
     }
 
     /// Chooses what to do with a job. 0 finishes it.
-    pub(super) fn whim(&self) -> u64 {
+    pub(super) fn pick_job_behaviour(&self) -> u64 {
         if self.clients.is_winding_down() {
             0
         } else {
@@ -99,16 +99,16 @@ impl Program {
     /// Keeps changes of settings in flight, also while the log switches its format.
     async fn change_settings(self) {
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(50, 600)).await;
+            sleep(self.dice.duration_between(50, 600)).await;
             let backoff = [0, self.dice.between(40, 120)].map(Duration::from_millis);
-            self.tolerate(self.group().set(&GroupSetup::new().backoff(backoff)).await);
+            self.tolerate_fault_error(self.group().set(&GroupSetup::new().backoff(backoff)).await);
         }
     }
 
-    async fn settle_letters(&self) {
+    async fn resolve_dead_letters(&self) {
         loop {
-            sleep(self.dice.pause(200, 1_500)).await;
-            self.tolerate(if self.dice.permille(750) {
+            sleep(self.dice.duration_between(200, 1_500)).await;
+            self.tolerate_fault_error(if self.dice.permille(750) {
                 self.group().redrive(Letters::All).await
             } else {
                 self.group().drop_dead_letters(Letters::All).await
@@ -119,14 +119,14 @@ impl Program {
     async fn publish_jobs(self) {
         for number in (1..).take_while(|_| !self.clients.is_winding_down()) {
             if number % 12 == 0 {
-                sleep(self.dice.pause(200, 1_200)).await;
+                sleep(self.dice.duration_between(200, 1_200)).await;
             }
             let id = format!("job-{number}");
-            self.asks(oracle::Publish {
+            self.register_publish(oracle::Publish {
                 topic: JOBS.to_owned(),
                 body: id.clone().into(),
                 headers: Headers::NONE,
-                ids: Ids::FirstWord,
+                ids: IdSource::FirstWord,
             });
             match self
                 .client
@@ -135,8 +135,8 @@ impl Program {
             {
                 Err(PublishError::Unknown(_)) => {}
                 sent => {
-                    self.clients.cluster.look();
-                    self.judge(JOBS, &id, sent);
+                    self.clients.cluster.run_oracle_checks();
+                    self.report_publish_result(JOBS, &id, sent);
                 }
             }
         }
@@ -149,8 +149,8 @@ impl Program {
                 .group()
                 .pull(self.dice.pick(&[1, 6]), Duration::from_secs(1))
                 .await;
-            for job in self.tolerate(pulled).unwrap_or_default() {
-                if !self.survives(&job).await {
+            for job in self.tolerate_fault_error(pulled).unwrap_or_default() {
+                if !self.work_on_job(&job).await {
                     break;
                 }
             }
@@ -167,7 +167,7 @@ impl Program {
                 .expect("the names are valid");
             while let Some(event) = member.next_detailed().await {
                 if let Detailed::Record(job) = event
-                    && !self.survives(&job).await
+                    && !self.work_on_job(&job).await
                 {
                     break;
                 }
@@ -178,7 +178,7 @@ impl Program {
     /// Runs the library's worker loop, and now and then drops it in the middle of its jobs.
     async fn run_worker(self: Arc<Self>) {
         let handler = |job: RecordDetails| {
-            let (result, whim) = (self.result_of(&job), self.whim());
+            let (result, whim) = (self.result_of(&job), self.pick_job_behaviour());
             async move {
                 sleep(Duration::from_millis(if whim % 10 == 9 {
                     2 * ACK_TIMEOUT_MS
@@ -195,7 +195,7 @@ impl Program {
         };
         loop {
             let worker = self.group().worker().parallel(2).on_event(drop);
-            if let Ok(ended) = timeout(self.dice.pause(300, 4_000), worker.run(handler)).await {
+            if let Ok(ended) = timeout(self.dice.duration_between(300, 4_000), worker.run(handler)).await {
                 return self.fail(&format!("the worker loop has ended: {ended:?}"));
             }
             self.world().count(Count::WorkerCrashed);
@@ -222,28 +222,29 @@ impl Program {
             offset: job.offset,
             delivery: job.delivery.unwrap_or(0),
         };
-        self.oracle().handed_out(hand_out, &self.name);
+        self.oracle().record_delivery(hand_out, &self.name);
         format!("{} {}", job.offset, job.receipt.as_deref().unwrap_or_default())
     }
 
     /// Works on a job. Returns false if the worker crashes.
-    async fn survives(&self, job: &RecordDetails) -> bool {
-        let (group, result, whim) = (self.group(), self.result_of(job), self.whim());
+    async fn work_on_job(&self, job: &RecordDetails) -> bool {
+        let (group, result, whim) = (self.group(), self.result_of(job), self.pick_job_behaviour());
         let receipt = job.receipt.as_deref().unwrap_or_default();
         let finish = async || {
             let finished = group
                 .finish(receipt, &[Publish::new(RESULTS, result.clone())])
                 .await;
             if matches!(finished, Ok(_) | Err(WorkError::ReceiptExpired(_))) {
-                self.oracle().finished(&result, finished.is_ok());
+                self.oracle().record_finish_outcome(&result, finished.is_ok());
             }
-            self.tolerate(finished);
+            self.tolerate_fault_error(finished);
         };
         let told = |answer, result: Result<(), WorkError>| {
             if matches!(result, Ok(()) | Err(WorkError::ReceiptExpired(_))) {
-                self.oracle().told_answer(receipt, answer, result.is_ok());
+                self.oracle()
+                    .record_answer_outcome(receipt, answer, result.is_ok());
             }
-            self.tolerate(result);
+            self.tolerate_fault_error(result);
         };
         sleep(Duration::from_millis(2 * whim)).await;
         match whim {
@@ -254,16 +255,19 @@ impl Program {
                 finish().await;
             }
             70..75 => {
-                self.tolerate(group.extend(receipt).await);
+                self.tolerate_fault_error(group.extend(receipt).await);
                 finish().await;
             }
             75..83 => {
                 self.world().count(Count::WorkerStalled);
-                sleep(self.dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await;
+                sleep(self.dice.duration_between(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await;
                 finish().await;
             }
             83..91 => {
-                let delay = self.dice.permille(500).then(|| self.dice.pause(0, 300));
+                let delay = self
+                    .dice
+                    .permille(500)
+                    .then(|| self.dice.duration_between(0, 300));
                 told(
                     LastAnswer::Nacked,
                     group.nack(receipt, delay, Some("not now")).await,

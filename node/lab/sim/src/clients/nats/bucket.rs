@@ -16,13 +16,13 @@ const WRONG_SEQUENCE: u64 = 10_071;
 impl Program {
     pub(super) async fn use_bucket(mut self) {
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(20, 300)).await;
+            sleep(self.dice.duration_between(20, 300)).await;
             let key = self.dice.pick(&KEYS);
             let Some(revision) = self.get(key).await else {
                 continue;
             };
             if self.dice.permille(600) {
-                sleep(self.dice.pause(0, 200)).await;
+                sleep(self.dice.duration_between(0, 200)).await;
                 self.put(key, self.dice.permille(700).then_some(revision)).await;
             }
         }
@@ -39,7 +39,7 @@ impl Program {
                 .await?;
             match answer.status() {
                 Some(404) => None,
-                _ => Some((answer.number("Nats-Sequence")?, answer.body)),
+                _ => Some((answer.numeric_header("Nats-Sequence")?, answer.body)),
             }
         } else {
             let request = json!({ "last_by_subj": key }).to_string();
@@ -59,7 +59,8 @@ impl Program {
         };
         let (world, revision) = (self.world(), found.as_ref().map_or(0, |(revision, _)| *revision));
         say!(world, self.name, "{key} through {}: {found:?}", conn.node);
-        self.oracle().nats_reads(world, &conn.node, key, floor, revision);
+        self.oracle()
+            .check_nats_strong_read(world, &conn.node, key, floor, revision);
         if let Some((_, body)) = found {
             let message = StreamMessage {
                 stream: BUCKET,
@@ -67,9 +68,9 @@ impl Program {
                 body,
             };
             self.oracle()
-                .nats_claims(world, &conn.node, &message, Some(revision));
+                .record_nats_claim(world, &conn.node, &message, Some(revision));
         }
-        self.clients.operation();
+        self.clients.count_operation();
         self.conn = Some(conn);
         Some(revision)
     }
@@ -98,23 +99,23 @@ impl Program {
                 .next()?
                 .parse()
                 .ok()?;
-            oracle.nats_reads(
+            oracle.check_nats_strong_read(
                 world,
                 &conn.node,
                 key,
                 floor.max(expected.map_or(u64::MAX, |old| old + 1)),
                 actual,
             );
-            oracle.nats_claims(world, &conn.node, &message, None);
+            oracle.record_nats_claim(world, &conn.node, &message, None);
         } else {
             let revision = answer["seq"].as_u64().filter(|revision| *revision > 0)?;
             if expected.is_some() {
                 world.count(Count::NatsCasStored);
             }
-            oracle.nats_reads(world, &conn.node, key, floor + 1, revision);
-            oracle.nats_claims(world, &conn.node, &message, Some(revision));
+            oracle.check_nats_strong_read(world, &conn.node, key, floor + 1, revision);
+            oracle.record_nats_claim(world, &conn.node, &message, Some(revision));
         }
-        self.clients.operation();
+        self.clients.count_operation();
         self.conn = Some(conn);
         Some(())
     }

@@ -28,10 +28,10 @@ impl Burst {
 impl Program {
     pub(super) async fn publish(mut self, stream: &'static str) {
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(20, 400)).await;
+            sleep(self.dice.duration_between(20, 400)).await;
             let mut burst = self.burst(stream, self.dice.between(1, 4));
             while !burst.is_stored() {
-                self.attempt(&mut burst).await;
+                self.send_burst_once(&mut burst).await;
             }
             if self.dice.permille(300) {
                 self.stream_state(stream).await;
@@ -52,7 +52,7 @@ impl Program {
     }
 
     /// Sends the messages once, without waiting between them. Removes those that are acknowledged.
-    pub(crate) async fn attempt(&mut self, burst: &mut Burst) -> Option<()> {
+    pub(crate) async fn send_burst_once(&mut self, burst: &mut Burst) -> Option<()> {
         let mut conn = self.connection().await;
         let mut sent = Vec::new();
         for message in &burst.messages {
@@ -89,8 +89,8 @@ impl Program {
                 ));
             }
             self.oracle()
-                .nats_claims(world, &conn.node, message, Some(sequence));
-            self.clients.operation();
+                .record_nats_claim(world, &conn.node, message, Some(sequence));
+            self.clients.count_operation();
             burst.messages.retain(|open| open != message);
         }
         self.conn = burst.is_stored().then_some(conn);

@@ -3,29 +3,29 @@
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{MS, Program};
+use super::{NANOS_PER_MS, Program};
 use crate::{
     clients::{Clients, TIMEOUT},
     cluster::Cluster,
-    world::oracle::shop::{ALARMS, BILLS, ORDERS, TIMED, TTL_US},
+    world::oracle::shop::{ALARMS, BILLS, ORDERS, TIMED_STREAM, TTL_US},
 };
 
 impl Clients {
     pub(crate) fn start_shop(cluster: &Cluster) -> Self {
-        let clients = Self::idle(cluster, 3);
+        let clients = Self::without_tasks(cluster, 3);
         tokio::spawn(clients.publisher(0).run());
         tokio::spawn(clients.reader(0).run());
         let all = clients.clone();
         tokio::spawn(async move {
-            all.nats("admin").open_shop().await;
+            all.nats_program("admin").open_shop().await;
             for _ in 0..2 {
-                tokio::spawn(all.nats("buyer").buy());
+                tokio::spawn(all.nats_program("buyer").publish_orders());
             }
             for consumer in ["bill", "bill", "audit"] {
-                let mut worker = all.nats(consumer);
+                let mut worker = all.nats_program(consumer);
                 tokio::spawn(async move {
                     loop {
-                        sleep(worker.dice.pause(0, 50)).await;
+                        sleep(worker.dice.duration_between(0, 50)).await;
                         worker.take_orders(consumer).await;
                     }
                 });
@@ -37,7 +37,7 @@ impl Clients {
 
 impl Program {
     async fn open_shop(&mut self) {
-        let day = 86_400_000 * MS;
+        let day = 86_400_000 * NANOS_PER_MS;
         for (name, mut config) in [
             (
                 ORDERS,
@@ -49,8 +49,8 @@ impl Program {
                 json!({ "subjects": ["$JS.EVENT.ADVISORY.CONSUMER.*.*.audit"] }),
             ),
             (
-                TIMED,
-                json!({ "subjects": ["timed.>"], "allow_msg_schedules": true, "subject_delete_marker_ttl": 1_000 * MS }),
+                TIMED_STREAM,
+                json!({ "subjects": ["timed.>"], "allow_msg_schedules": true, "subject_delete_marker_ttl": 1_000 * NANOS_PER_MS }),
             ),
         ] {
             (config["name"], config["duplicate_window"]) = (json!(name), json!(day));
@@ -61,7 +61,7 @@ impl Program {
             ("audit", json!({ "max_deliver": 1 })),
         ] {
             (config["durable_name"], config["ack_policy"], config["ack_wait"]) =
-                (json!(name), json!("explicit"), json!(300 * MS));
+                (json!(name), json!("explicit"), json!(300 * NANOS_PER_MS));
             self.create(
                 &format!("CONSUMER.CREATE.{ORDERS}.{name}"),
                 &json!({ "stream_name": ORDERS, "config": config }),
@@ -71,15 +71,15 @@ impl Program {
     }
 
     /// Publishes orders, alone or as atomic batches, schedules and sessions. Sometimes repeats an old order.
-    async fn buy(mut self) {
+    async fn publish_orders(mut self) {
         let mut orders = Vec::new();
         while !self
             .clients
             .winding_down
             .load(std::sync::atomic::Ordering::Relaxed)
         {
-            sleep(self.dice.pause(0, 300)).await;
-            let id = format!("{}@{}", self.unique(), self.world().now_us());
+            sleep(self.dice.duration_between(0, 300)).await;
+            let id = format!("{}@{}", self.next_unique_name(), self.world().now_us());
             let order = format!("orders.{}", self.dice.between(0, 16));
             let messages = match self.dice.between(0, 6) {
                 0 => vec![(format!("timed.session.{id}"), id, format!("Nats-TTL: {TTL_US}us"))],
@@ -118,8 +118,8 @@ impl Program {
                 .request(subject, &format!("Nats-Msg-Id: {id}\r\n{headers}"), id)
                 .await?;
             if let Some(sequence @ 1..) = answer.json()["seq"].as_u64() {
-                self.oracle().shop_acknowledges(subject, id, sequence);
-                self.clients.operation();
+                self.oracle().record_shop_ack(subject, id, sequence);
+                self.clients.count_operation();
             }
         }
         self.conn = Some(conn);
@@ -128,7 +128,7 @@ impl Program {
 
     async fn take_orders(&mut self, consumer: &str) -> Option<()> {
         let (mut conn, mut held) = (self.connection().await, Vec::new());
-        let request = json!({ "batch": 8, "expires": 100 * MS }).to_string();
+        let request = json!({ "batch": 8, "expires": 100 * NANOS_PER_MS }).to_string();
         let sid = conn
             .send(
                 &format!("$JS.API.CONSUMER.MSG.NEXT.{ORDERS}.{consumer}"),
@@ -148,7 +148,7 @@ impl Program {
                 (_, 0) => continue,
                 ("bill", luck) => {
                     // A stalled worker finishes an order that was redelivered to another worker meanwhile.
-                    sleep(self.dice.pause(0, if luck == 1 { 600 } else { 2 })).await;
+                    sleep(self.dice.duration_between(0, if luck == 1 { 600 } else { 2 })).await;
                     conn.request("bills", &format!("Wiber-Ack: {}", order.reply), &order.body)
                         .await?
                 }
@@ -157,7 +157,7 @@ impl Program {
                         .await?
                 }
             };
-            self.clients.operation();
+            self.clients.count_operation();
         }
         self.conn = Some(conn);
         Some(())

@@ -39,7 +39,7 @@ impl Received {
         self.headers.strip_prefix("NATS/1.0 ")?.get(..3)?.parse().ok()
     }
 
-    pub(super) fn number(&self, header: &str) -> Option<u64> {
+    pub(super) fn numeric_header(&self, header: &str) -> Option<u64> {
         let mut lines = self.headers.lines();
         lines.find_map(|line| line.strip_prefix(header)?.strip_prefix(": ")?.parse().ok())
     }
@@ -50,7 +50,7 @@ impl Received {
     }
 
     /// Returns `None` unless a consumer has delivered this message.
-    pub(super) fn delivered(&self, stream: &'static str) -> Option<Delivered> {
+    pub(super) fn to_delivery(&self, stream: &'static str) -> Option<Delivered> {
         let mut numbers = self.reply.strip_prefix("$JS.ACK.")?.split('.').skip(2);
         let mut next = || numbers.next()?.parse().ok();
         Some(Delivered {
@@ -75,7 +75,7 @@ impl Conn {
             prefix: format!("_INBOX.{name}."),
             last_sid: 0,
         };
-        let greeting = timeout(TIMEOUT, conn.line()).await.ok()??;
+        let greeting = timeout(TIMEOUT, conn.read_line()).await.ok()??;
         greeting.starts_with("INFO ").then_some(())?;
         conn.write("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n")
             .await?;
@@ -86,7 +86,7 @@ impl Conn {
         self.stream.write_all(text.as_bytes()).await.ok()
     }
 
-    async fn line(&mut self) -> Option<String> {
+    async fn read_line(&mut self) -> Option<String> {
         let mut line = String::new();
         self.stream.read_line(&mut line).await.ok()?;
         line.strip_suffix("\r\n").map(str::to_owned)
@@ -145,10 +145,10 @@ impl Conn {
     }
 
     async fn read_message(&mut self) -> Option<Received> {
-        let mut line = self.line().await?;
+        let mut line = self.read_line().await?;
         while line == "PING" {
             self.write("PONG\r\n").await?;
-            line = self.line().await?;
+            line = self.read_line().await?;
         }
         let (subject, sid, reply, header_bytes, bytes) = match line.split(' ').collect::<Vec<_>>()[..] {
             ["MSG", subject, sid, bytes] => (subject, sid, "", "0", bytes),

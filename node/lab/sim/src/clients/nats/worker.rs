@@ -3,7 +3,7 @@
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Consumer, MS, Program};
+use super::{Consumer, NANOS_PER_MS, Program};
 use crate::{clients::TIMEOUT, say};
 
 impl Program {
@@ -11,7 +11,7 @@ impl Program {
         // A worker that stays with one node pauses only briefly, so that it almost always has a pull waiting there.
         let longest_pause_ms = if self.home.is_some() { 10 } else { 400 };
         loop {
-            sleep(self.dice.pause(0, longest_pause_ms)).await;
+            sleep(self.dice.duration_between(0, longest_pause_ms)).await;
             self.pull(consumer, self.dice.between(1, 12), 100).await;
         }
     }
@@ -21,7 +21,7 @@ impl Program {
     pub(crate) async fn pull(&mut self, consumer: Consumer, batch: u64, careless: u64) -> Option<()> {
         let mut conn = self.connection().await;
         let (stream, name, world) = (consumer.stream(), consumer.name(), self.world());
-        let request = json!({ "batch": batch, "expires": self.dice.pick(&[20, 100, 150]) * MS });
+        let request = json!({ "batch": batch, "expires": self.dice.pick(&[20, 100, 150]) * NANOS_PER_MS });
         let (subject, asked_us) = (
             format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{name}"),
             world.now_us(),
@@ -30,13 +30,13 @@ impl Program {
         let mut held = Vec::new();
         for _ in 0..batch {
             let received = conn.next(TIMEOUT).await?;
-            let Some(delivered) = received.delivered(stream) else {
+            let Some(delivered) = received.to_delivery(stream) else {
                 break;
             };
             say!(world, self.name, "{name} through {}: {delivered:?}", conn.node);
             self.oracle()
-                .nats_delivers(world, &conn.node, name, &delivered, asked_us);
-            self.clients.operation();
+                .check_nats_delivery(world, &conn.node, name, &delivered, asked_us);
+            self.clients.count_operation();
             held.push((delivered.sequence, received.reply));
         }
         conn.unsubscribe(sid).await?;
@@ -45,7 +45,7 @@ impl Program {
                 let answer = conn.request(&subject, "", "+ACK").await?;
                 if answer.status().is_none() {
                     say!(world, self.name, "{name}: acknowledged {sequence}");
-                    self.oracle().nats_confirms(world, name, sequence);
+                    self.oracle().record_nats_confirmed_ack(world, name, sequence);
                 }
             } else if self.dice.permille(500) {
                 conn.request(&subject, "", "-NAK").await?;

@@ -13,14 +13,14 @@ pub(super) fn command(record: &Record) -> String {
     let Record { topic, id, body, .. } = record;
     let extras = record.extras();
     if let Some(op) = &extras.topic_op {
-        return format!("{} --id {id}", change(topic, op));
+        return format!("{} --id {id}", format_topic_change(topic, op));
     }
     let options = [
-        option("expect", record.expect),
-        option("key", extras.key.as_deref().map(encoded)),
-        flag("end-key", extras.ends_key),
-        option("expect-key", extras.expect_key),
-        option("ttl", extras.ttl_ms),
+        format_option("expect", record.expect),
+        format_option("key", extras.key.as_deref().map(percent_encode)),
+        format_flag("end-key", extras.ends_key),
+        format_option("expect-key", extras.expect_key),
+        format_option("ttl", extras.ttl_ms),
         match extras.delay {
             Some(Delay::ForMs(ms)) => format!(" --delay {ms}"),
             Some(Delay::UntilUs(us)) => format!(" --at {}.{:06}", us / 1_000_000, us % 1_000_000),
@@ -35,13 +35,13 @@ pub(super) fn command(record: &Record) -> String {
     )
 }
 
-fn change(topic: &str, op: &TopicAction) -> String {
-    let all = |settings: &Values| settings.0.iter().map(setting).collect::<String>();
+fn format_topic_change(topic: &str, op: &TopicAction) -> String {
+    let all = |settings: &Values| settings.0.iter().map(format_setting).collect::<String>();
     match op {
         TopicAction::Create { settings, from_one } => {
             format!(
                 "TOPIC {topic} --create{}{}",
-                flag("from-one", *from_one),
+                format_flag("from-one", *from_one),
                 all(&settings.chosen())
             )
         }
@@ -49,8 +49,8 @@ fn change(topic: &str, op: &TopicAction) -> String {
         TopicAction::Purge { before, key } => {
             format!(
                 "TOPIC {topic} --purge{}{}",
-                option("before", *before),
-                option("key", key.as_deref().map(encoded))
+                format_option("before", *before),
+                format_option("key", key.as_deref().map(percent_encode))
             )
         }
         TopicAction::Delete => format!("TOPIC {topic} --delete"),
@@ -58,21 +58,21 @@ fn change(topic: &str, op: &TopicAction) -> String {
     }
 }
 
-fn setting((field, value): &(&Field, Value)) -> String {
+fn format_setting((field, value): &(&Field, Value)) -> String {
     let word = match value {
         Value::Null => "none".to_owned(),
         Value::Bool(is_on) => if *is_on { "yes" } else { "no" }.to_owned(),
-        Value::String(text) => encoded(text),
+        Value::String(text) => percent_encode(text),
         number => number.to_string(),
     };
     format!(" --{} {word}", field.option)
 }
 
-pub(super) fn option(name: &str, value: Option<impl Display>) -> String {
+pub(super) fn format_option(name: &str, value: Option<impl Display>) -> String {
     value.map_or_else(String::new, |value| format!(" --{name} {value}"))
 }
 
-pub(super) fn flag(name: &str, is_set: bool) -> String {
+pub(super) fn format_flag(name: &str, is_set: bool) -> String {
     if is_set {
         format!(" --{name}")
     } else {
@@ -81,6 +81,6 @@ pub(super) fn flag(name: &str, is_set: bool) -> String {
 }
 
 /// Percent-encodes the only special character that these clients use.
-pub(super) fn encoded(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     text.replace(' ', "%20")
 }

@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{RecordDetails, Reply};
 
-use super::{KEYS, TABLE, TOPICS_WITH_GAPS, commands::encoded};
+use super::{KEYS, TABLE_TOPIC, TOPICS_WITH_GAPS, commands::percent_encode};
 use crate::{
     clients::{Clients, TIMEOUT},
     count::Count,
@@ -44,7 +44,7 @@ impl Clients {
                 .await
                 .is_none()
             {
-                tokio::time::sleep(reader.dice.pause(5, 100)).await;
+                tokio::time::sleep(reader.dice.duration_between(5, 100)).await;
             }
         }
     }
@@ -54,9 +54,9 @@ impl KeyReader {
     pub(super) async fn run(self) {
         let (dice, cluster) = (&self.dice, &self.clients.cluster);
         while !self.clients.is_winding_down() {
-            tokio::time::sleep(dice.pause(5, 150)).await;
+            tokio::time::sleep(dice.duration_between(5, 150)).await;
             let topic = if dice.permille(300) {
-                TABLE
+                TABLE_TOPIC
             } else {
                 dice.pick(&TOPICS_WITH_GAPS)
             };
@@ -88,13 +88,15 @@ impl KeyReader {
         let world = &self.clients.cluster.world;
         let mut wire = self.clients.connect_to(host)?;
         let (consistency, since) = if self.dice.permille(300) {
-            ("strong", world.oracle().committed().saturating_sub(1))
+            ("strong", world.oracle().committed_entry_count().saturating_sub(1))
         } else {
             ("local", wire.applied_at_start)
         };
         let (selection, count) = match query {
             Query::All => (String::new(), Count::ReadWithGaps),
-            Query::Value(key) | Query::Versions(key) => (format!(" --key {}", encoded(key)), Count::KeyRead),
+            Query::Value(key) | Query::Versions(key) => {
+                (format!(" --key {}", percent_encode(key)), Count::KeyRead)
+            }
             Query::Table { .. } => (" --table".to_owned(), Count::TableRead),
         };
         let (start, limit) = match range {
@@ -106,7 +108,7 @@ impl KeyReader {
         wire.send(&command).await?;
         let mut records = Vec::new();
         let line = loop {
-            let line = wire.line(TIMEOUT).await?;
+            let line = wire.read_line(TIMEOUT).await?;
             match RecordDetails::parse(&line) {
                 Ok(record) => records.push(record),
                 Err(_) => break line,
@@ -144,8 +146,8 @@ impl KeyReader {
                 return None;
             }
         };
-        self.clients.operation();
-        self.clients.cluster.hosts[host].look();
+        self.clients.count_operation();
+        self.clients.cluster.hosts[host].check_log();
         let page = Page {
             topic,
             query,
@@ -155,7 +157,7 @@ impl KeyReader {
         };
         world
             .oracle()
-            .read(world, &wire.node, &page, &records)
+            .check_page(world, &wire.node, &page, &records)
             .then(|| world.count(count))
     }
 }

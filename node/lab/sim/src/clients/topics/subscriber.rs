@@ -5,8 +5,8 @@ use std::time::Duration;
 use wiber_protocol::line::{Ended, RecordDetails, Reply};
 
 use super::{
-    TABLE,
-    commands::{flag, option},
+    TABLE_TOPIC,
+    commands::{format_flag, format_option},
 };
 use crate::{
     clients::{Clients, Wire},
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// If no record arrives for this long, the subscriber disconnects and connects to a random node.
-const BORED: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct TableSubscriber {
     clients: Clients,
@@ -39,7 +39,7 @@ impl Clients {
 impl TableSubscriber {
     pub(super) async fn run(mut self) {
         loop {
-            tokio::time::sleep(self.dice.pause(1, 500)).await;
+            tokio::time::sleep(self.dice.duration_between(1, 500)).await;
             self.follow().await;
         }
     }
@@ -52,14 +52,14 @@ impl TableSubscriber {
             self.next = 1;
         }
         let command = format!(
-            "SUBSCRIBE {TABLE}{}{}",
-            flag("table", is_table),
-            option("from", resumes.then_some(self.next))
+            "SUBSCRIBE {TABLE_TOPIC}{}{}",
+            format_flag("table", is_table),
+            format_option("from", resumes.then_some(self.next))
         );
         wire.send(&command).await?;
         let (mut query, mut since) = (Query::All, wire.applied_at_start);
         while !self.dice.permille(50) {
-            let line = wire.line(BORED).await?;
+            let line = wire.read_line(IDLE_TIMEOUT).await?;
             if let Ok(record) = RecordDetails::parse(&line) {
                 let log_index = record.log_index;
                 self.check(&wire, query, since, record.offset, &[record])?;
@@ -69,26 +69,26 @@ impl TableSubscriber {
             say!(world, "table", "{} {command}: {line}", wire.node);
             let words: Vec<_> = line.split(' ').collect();
             match (&words[..], query) {
-                (["OK", "subscribed", TABLE, _, "table", end], Query::All) if is_table => {
+                (["OK", "subscribed", TABLE_TOPIC, _, "table", end], Query::All) if is_table => {
                     query = Query::Table {
                         end: end.parse().ok()?,
                         has_tombstones: resumes,
                     };
                 }
-                (["OK", "subscribed", TABLE, _], _) if !is_table => {}
-                (["LAG", TABLE, _], _) => {}
-                (["LIVE", TABLE], Query::Table { end, .. }) => {
+                (["OK", "subscribed", TABLE_TOPIC, _], _) if !is_table => {}
+                (["LAG", TABLE_TOPIC, _], _) => {}
+                (["LIVE", TABLE_TOPIC], Query::Table { end, .. }) => {
                     self.check(&wire, query, since, end, &[])?;
                     world.count(Count::TableSubscription);
                     query = Query::All;
                 }
-                _ => return self.ended(&wire, &line),
+                _ => return self.handle_subscription_end(&wire, &line),
             }
         }
         Some(())
     }
 
-    fn ended(&mut self, wire: &Wire, line: &str) -> Option<()> {
+    fn handle_subscription_end(&mut self, wire: &Wire, line: &str) -> Option<()> {
         let world = &self.clients.cluster.world;
         match Reply::parse(line) {
             Some(
@@ -98,12 +98,14 @@ impl TableSubscriber {
                     ..
                 },
             ) if start > self.next => {
-                world.oracle().dropped(world, TABLE, start, "table");
+                world
+                    .oracle()
+                    .record_reported_deletion(world, TABLE_TOPIC, start, "table");
                 self.next = start;
             }
             Some(Reply::Unavailable { .. } | Reply::NotLeader) => {}
             _ => world.fail(format!(
-                "{} sent a subscriber of {TABLE} at offset {}: {line}",
+                "{} sent a subscriber of {TABLE_TOPIC} at offset {}: {line}",
                 wire.node, self.next
             )),
         }
@@ -120,9 +122,9 @@ impl TableSubscriber {
         records: &[RecordDetails],
     ) -> Option<()> {
         let cluster = &self.clients.cluster;
-        cluster.hosts[wire.host].look();
+        cluster.hosts[wire.host].check_log();
         let page = Page {
-            topic: TABLE,
+            topic: TABLE_TOPIC,
             query,
             offsets: self.next..=last,
             ends: None,
@@ -132,7 +134,7 @@ impl TableSubscriber {
         cluster
             .world
             .oracle()
-            .read(&cluster.world, &wire.node, &page, records)
+            .check_page(&cluster.world, &wire.node, &page, records)
             .then_some(())
     }
 }

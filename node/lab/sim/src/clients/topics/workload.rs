@@ -8,7 +8,10 @@ use wiber_protocol::{
     topic_op::{Discard, Setting, TopicOp},
 };
 
-use super::{AGING, BARE, BOUNDED, CHAT, KEYS, NEVER_MS, REUSED, TABLE};
+use super::{
+    CHAT_TOPIC, KEYS, MAX_AGE_TOPIC, NEVER_MS, NO_SETTINGS_TOPIC, RECREATED_TOPIC, SIZE_LIMITED_TOPIC,
+    TABLE_TOPIC,
+};
 use crate::{clients::TOPICS, clock::true_time_us, dice::Dice, world::World};
 
 pub(super) struct Workload {
@@ -34,78 +37,95 @@ impl Workload {
     /// Returns the requests that must be done before all others.
     pub(super) fn first_requests(&mut self) -> Vec<Vec<Record>> {
         let mut requests = vec![
-            self.change(TABLE, create(Setting::KeepPerKey(Some(1)), false)),
-            self.change(BOUNDED, create(Setting::MaxBytes(Some(4_000)), false)),
-            self.change(AGING, create(Setting::MaxAgeMs(Some(1_500)), false)),
+            self.topic_change_request(TABLE_TOPIC, create_topic_op(Setting::KeepPerKey(Some(1)), false)),
+            self.topic_change_request(
+                SIZE_LIMITED_TOPIC,
+                create_topic_op(Setting::MaxBytes(Some(4_000)), false),
+            ),
+            self.topic_change_request(
+                MAX_AGE_TOPIC,
+                create_topic_op(Setting::MaxAgeMs(Some(1_500)), false),
+            ),
         ];
         if self.dice.permille(300) {
             // Give one topic of the other clients its own settings. From then on, the cluster's retention must not
             // delete that topic's records, including those of format 1.
             let settings = vec![Setting::Description("kept for ever".to_owned())];
-            requests.push(self.change(TOPICS[2], TopicOp::Set(settings)));
+            requests.push(self.topic_change_request(TOPICS[2], TopicOp::Set(settings)));
         }
         requests
     }
 
-    pub(super) fn request(&mut self) -> Vec<Record> {
+    pub(super) fn random_request(&mut self) -> Vec<Record> {
         match self.dice.between(0, 100) {
             0..50 => vec![self.message(false)],
             50..65 => (0..self.dice.between(2, 6))
                 .rev()
-                .map(|left| self.part(left > 0))
+                .map(|left| self.batch_message(left > 0))
                 .collect(),
             65..75 => vec![self.delayed_message()],
             75..79 if !self.delayed.is_empty() => {
                 let age = self.dice.index(self.delayed.len().min(3));
                 let (topic, id) = self.delayed[self.delayed.len() - 1 - age].clone();
-                self.change(topic, TopicOp::Cancel { id })
+                self.topic_change_request(topic, TopicOp::Cancel { id })
             }
             _ => {
-                let (topic, op) = self.topic_op();
-                self.change(topic, op)
+                let (topic, op) = self.random_topic_op();
+                self.topic_change_request(topic, op)
             }
         }
     }
 
-    fn topic_op(&self) -> (&'static str, TopicOp) {
+    fn random_topic_op(&self) -> (&'static str, TopicOp) {
         let dice = &self.dice;
         let set = |setting| TopicOp::Set(vec![setting]);
         let max_records = Setting::MaxRecords(dice.pick(&[None, Some(3), Some(10)]));
         match dice.between(0, 18) {
-            0..3 => (REUSED, TopicOp::Delete),
-            3..7 => (REUSED, create(max_records, dice.permille(600))),
-            7 => (REUSED, set(Setting::DenyDelete(dice.permille(200)))),
+            0..3 => (RECREATED_TOPIC, TopicOp::Delete),
+            3..7 => (RECREATED_TOPIC, create_topic_op(max_records, dice.permille(600))),
+            7 => (RECREATED_TOPIC, set(Setting::DenyDelete(dice.permille(200)))),
             8 | 9 => (
-                dice.pick(&[TABLE, REUSED, AGING]),
+                dice.pick(&[TABLE_TOPIC, RECREATED_TOPIC, MAX_AGE_TOPIC]),
                 set(Setting::KeepPerKey(dice.pick(&[None, Some(1), Some(1), Some(3)]))),
             ),
-            10 => (BOUNDED, set(max_records)),
-            11 => (BOUNDED, set(Setting::MaxBytes(Some(dice.between(1_000, 6_000))))),
+            10 => (SIZE_LIMITED_TOPIC, set(max_records)),
+            11 => (
+                SIZE_LIMITED_TOPIC,
+                set(Setting::MaxBytes(Some(dice.between(1_000, 6_000)))),
+            ),
             12 | 13 => (
-                BOUNDED,
+                SIZE_LIMITED_TOPIC,
                 set(Setting::Discard(dice.pick(&[
                     Discard::Old,
                     Discard::Old,
                     Discard::New,
                 ]))),
             ),
-            14 => (AGING, set(Setting::MaxAgeMs(Some(dice.between(100, 2_000))))),
+            14 => (
+                MAX_AGE_TOPIC,
+                set(Setting::MaxAgeMs(Some(dice.between(100, 2_000)))),
+            ),
             _ => {
-                let topic = dice.pick(&[TABLE, BOUNDED, REUSED, BARE]);
+                let topic = dice.pick(&[
+                    TABLE_TOPIC,
+                    SIZE_LIMITED_TOPIC,
+                    RECREATED_TOPIC,
+                    NO_SETTINGS_TOPIC,
+                ]);
                 let end = self.world.oracle().high_watermark(topic);
                 let before = dice.permille(700).then(|| dice.between(end / 2 + 1, end + 3));
                 (
                     topic,
                     TopicOp::Purge {
                         before,
-                        key: self.key(600),
+                        key: self.random_key(600),
                     },
                 )
             }
         }
     }
 
-    fn key(&self, permille: u64) -> Option<String> {
+    fn random_key(&self, permille: u64) -> Option<String> {
         self.dice
             .permille(permille)
             .then(|| self.dice.pick(&KEYS).to_owned())
@@ -114,15 +134,28 @@ impl Workload {
     fn topic_and_extras(&self) -> (&'static str, Extras) {
         let dice = &self.dice;
         let busy = [
-            TABLE, TABLE, TABLE, TABLE, BOUNDED, BOUNDED, AGING, AGING, REUSED, BARE,
+            TABLE_TOPIC,
+            TABLE_TOPIC,
+            TABLE_TOPIC,
+            TABLE_TOPIC,
+            SIZE_LIMITED_TOPIC,
+            SIZE_LIMITED_TOPIC,
+            MAX_AGE_TOPIC,
+            MAX_AGE_TOPIC,
+            RECREATED_TOPIC,
+            NO_SETTINGS_TOPIC,
         ];
-        let topic = if dice.permille(30) { CHAT } else { dice.pick(&busy) };
-        let key = self.key(if topic == TABLE { 970 } else { 400 });
+        let topic = if dice.permille(30) {
+            CHAT_TOPIC
+        } else {
+            dice.pick(&busy)
+        };
+        let key = self.random_key(if topic == TABLE_TOPIC { 970 } else { 400 });
         let extras = Extras {
             ends_key: key.is_some() && dice.permille(150),
             key,
             ttl_ms: dice
-                .permille(if topic == BARE { 600 } else { 200 })
+                .permille(if topic == NO_SETTINGS_TOPIC { 600 } else { 200 })
                 .then(|| dice.between(1, 2_000)),
             ..Extras::default()
         };
@@ -138,7 +171,7 @@ impl Workload {
             .key
             .as_ref()
             .filter(|_| dice.permille(250))
-            .map(|key| oracle.value(topic, key) + error);
+            .map(|key| oracle.value_offset(topic, key) + error);
         Record {
             expect,
             ..self.record(
@@ -153,7 +186,7 @@ impl Workload {
     }
 
     /// Returns a message of an atomic batch.
-    fn part(&mut self, with_next: bool) -> Record {
+    fn batch_message(&mut self, with_next: bool) -> Record {
         if self.world.oracle().log_format() < 4 || !self.dice.permille(150) {
             return self.message(with_next);
         }
@@ -175,7 +208,7 @@ impl Workload {
         record
     }
 
-    fn change(&mut self, topic: &str, op: TopicOp) -> Vec<Record> {
+    fn topic_change_request(&mut self, topic: &str, op: TopicOp) -> Vec<Record> {
         vec![self.record(
             topic,
             Extras {
@@ -205,7 +238,7 @@ impl Workload {
     }
 }
 
-fn create(setting: Setting, from_one: bool) -> TopicOp {
+fn create_topic_op(setting: Setting, from_one: bool) -> TopicOp {
     TopicOp::Create {
         settings: [setting].into_iter().collect(),
         from_one,

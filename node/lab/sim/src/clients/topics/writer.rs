@@ -52,7 +52,7 @@ impl Writer {
     pub(super) async fn run(mut self) {
         while !self.clients.is_winding_down() {
             for _ in 0..self.dice.between(1, 6) {
-                let request = self.workload.request();
+                let request = self.workload.random_request();
                 self.add(request);
             }
             if self.dice.permille(200) {
@@ -66,18 +66,18 @@ impl Writer {
 
     fn add(&mut self, request: Vec<Record>) {
         let world = &self.clients.cluster.world;
-        world.oracle().requests(world, &request);
+        world.oracle().register_request(world, &request);
         self.open.push(request);
     }
 
     async fn finish(&mut self) {
         while !self.open.is_empty() {
-            sleep(self.dice.pause(5, 200)).await;
-            self.attempt().await;
+            sleep(self.dice.duration_between(5, 200)).await;
+            self.send_open_requests().await;
         }
     }
 
-    async fn attempt(&mut self) -> Option<()> {
+    async fn send_open_requests(&mut self) -> Option<()> {
         let world = self.clients.cluster.world.clone();
         let mut wire = self.clients.connect(&self.dice)?;
         for request in &self.open {
@@ -92,13 +92,13 @@ impl Writer {
             .dice
             .pick(&[IMPATIENT_TIMEOUT, IMPATIENT_TIMEOUT, IMPATIENT_TIMEOUT, TIMEOUT]);
         for request in self.open.clone() {
-            let lines = self.answer(&mut wire, &request, patience).await?;
-            if lines.iter().all(|line| is_open(line)) {
+            let lines = self.read_answer(&mut wire, &request, patience).await?;
+            if lines.iter().all(|line| is_retryable_answer(line)) {
                 world.count(Count::ClientRetry);
                 continue;
             }
-            self.clients.operation();
-            world.oracle().answered(&wire.node, &request[0].id, lines);
+            self.clients.count_operation();
+            world.oracle().record_answer(&wire.node, &request[0].id, lines);
             self.open.retain(|other| other[0].id != request[0].id);
             self.done.push(request);
         }
@@ -106,17 +106,25 @@ impl Writer {
     }
 
     /// Reads one line for each record of a request.
-    async fn answer(&self, wire: &mut Wire, request: &[Record], patience: Duration) -> Option<Vec<String>> {
+    async fn read_answer(
+        &self,
+        wire: &mut Wire,
+        request: &[Record],
+        patience: Duration,
+    ) -> Option<Vec<String>> {
         let world = &self.clients.cluster.world;
         if request.len() > 1 {
-            let line = wire.line(patience).await.filter(|line| !is_open(line))?;
+            let line = wire
+                .read_line(patience)
+                .await
+                .filter(|line| !is_retryable_answer(line))?;
             if line != format!("OK batch {}", request.len()) {
                 world.fail(format!("{} answered BATCH with: {line}", wire.node));
             }
         }
         let mut lines = Vec::new();
         for record in request {
-            let line = wire.line(patience).await?;
+            let line = wire.read_line(patience).await?;
             say!(
                 world,
                 self.name,
@@ -131,7 +139,7 @@ impl Writer {
 }
 
 /// Returns whether an answer tells the client to try again.
-fn is_open(line: &str) -> bool {
+fn is_retryable_answer(line: &str) -> bool {
     matches!(
         Reply::parse(line),
         Some(

@@ -12,7 +12,7 @@ use crate::{count::Count, world::World};
 
 impl Oracle {
     /// Compares the cluster times that the nodes read at the same moment. Leaves out nodes that are not synchronised.
-    pub fn moments(&self, world: &World, moments: &[(String, Moment)]) {
+    pub fn check_cluster_times(&self, world: &World, moments: &[(String, Moment)]) {
         let synchronised = || moments.iter().filter(|(_, moment)| moment.synchronised);
         for (place, (who, one)) in synchronised().enumerate() {
             for (other, another) in synchronised().take(place) {
@@ -30,7 +30,7 @@ impl Oracle {
     }
 
     /// Checks the node's measurements of its peers' clocks: each measured range must contain the true offset.
-    pub fn clocks(&self, world: &World, who: &str, clock: &ClockStatus) {
+    pub fn check_clock_measurements(&self, world: &World, who: &str, clock: &ClockStatus) {
         for peer in &clock.peers {
             if peer.truth_checked > 0 {
                 world.count(Count::TruthInBound);
@@ -51,7 +51,7 @@ impl Oracle {
 
     /// Fails the simulation if the node `who` received a message no later than it was sent, by Lamport time.
     /// `violations` is the number of such messages.
-    pub fn receives(&self, world: &World, who: &str, violations: u64) {
+    pub fn check_lamport_violations(&self, world: &World, who: &str, violations: u64) {
         world.count(Count::ReceivedLater);
         if violations > 0 {
             world.fail(format!(

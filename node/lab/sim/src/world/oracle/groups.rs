@@ -21,10 +21,10 @@ use crate::{count::Count, world::World};
 
 /// The size of a group's delivery window, in offsets. The window starts at the oldest record that is not done. Records
 /// after the window are not delivered yet.
-const WINDOW: u64 = 1_024;
+const DELIVERY_WINDOW: u64 = 1_024;
 
 /// The topic of a consumer group, and the group's name.
-type Name = (String, String);
+type TopicAndGroup = (String, String);
 
 /// A delivery of a record to a member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,10 +38,10 @@ pub struct HandOut {
 /// All consumer groups according to the log, and what clients reported about them.
 #[derive(Default)]
 pub(super) struct GroupOracle {
-    groups: BTreeMap<Name, Model>,
+    groups: BTreeMap<TopicAndGroup, Model>,
     /// Groups that were deleted or moved to another offset. Their acknowledgements are not checked, because the change
     /// may have undone them.
-    moved: Vec<Name>,
+    moved: Vec<TopicAndGroup>,
     /// How often the log contains each delivery.
     counted: BTreeMap<HandOut, u64>,
     /// How often members received each delivery. Only deliveries that were also found in the log are counted.
@@ -49,7 +49,7 @@ pub(super) struct GroupOracle {
     /// Received deliveries that the oracle has not found in the log yet, each with the node or client that reported it.
     unproven: Vec<(HandOut, String)>,
     /// The acknowledgements that nodes have confirmed to group members: the group, and the offset of the record.
-    acked: Vec<(Name, u64)>,
+    acked: Vec<(TopicAndGroup, u64)>,
     results: engine::Results,
     queues: queues::Queues,
 }
@@ -67,7 +67,7 @@ struct Model {
     /// The records from `start` on that were delivered or are done, by offset.
     records: BTreeMap<u64, Status>,
     dead_letters: u64,
-    account: engine::Account,
+    account: engine::GroupTracking,
 }
 
 impl Model {
@@ -75,7 +75,7 @@ impl Model {
         offset < self.start || self.records.get(&offset) == Some(&Status::Done)
     }
 
-    fn count(&self, offset: u64) -> u32 {
+    fn delivery_count(&self, offset: u64) -> u32 {
         match self.records.get(&offset) {
             Some(Status::Out(count)) => *count,
             _ => 0,
@@ -92,7 +92,7 @@ impl Model {
 
     /// Returns whether the group passes an offset without a log entry: its record was deleted before any delivery.
     fn ignores(&self, offset: u64, stored: &Topic) -> bool {
-        self.count(offset) == 0 && stored.is_gap(offset)
+        self.delivery_count(offset) == 0 && stored.is_gap(offset)
     }
 
     fn advance(&mut self, stored: &Topic) {
@@ -109,7 +109,7 @@ impl Model {
 }
 
 impl GroupOracle {
-    fn name(topic: &str, group: &str) -> Name {
+    fn name(topic: &str, group: &str) -> TopicAndGroup {
         (topic.to_owned(), group.to_owned())
     }
 
@@ -141,7 +141,7 @@ impl GroupOracle {
                 start: next_offset.clamp(1, high_watermark + 1),
                 records: BTreeMap::new(),
                 dead_letters: 0,
-                account: engine::Account::default(),
+                account: engine::GroupTracking::default(),
             });
             return;
         }
@@ -150,7 +150,7 @@ impl GroupOracle {
         };
         match &op.action {
             GroupAction::Deliver { offsets } => {
-                let end = high_watermark.min(model.next_offset() + WINDOW - 1);
+                let end = high_watermark.min(model.next_offset() + DELIVERY_WINDOW - 1);
                 if offsets.iter().any(|range| *range.end() > end) {
                     return;
                 }
@@ -158,7 +158,7 @@ impl GroupOracle {
                     if model.is_done(offset) || stored.is_gap(offset) {
                         continue;
                     }
-                    let delivery = model.count(offset) + 1;
+                    let delivery = model.delivery_count(offset) + 1;
                     model.records.insert(offset, Status::Out(delivery));
                     let hand_out = HandOut {
                         topic: topic.to_owned(),
@@ -205,7 +205,7 @@ impl GroupOracle {
     }
 
     /// Searches the log for the deliveries in `unproven`, and removes each one that is found from `unproven`.
-    fn look_again(&mut self, world: &World) {
+    fn confirm_deliveries(&mut self, world: &World) {
         let (counted, shown) = (&self.counted, &mut self.shown);
         self.unproven.retain(|(hand_out, _)| {
             let counted = counted.get(hand_out).copied().unwrap_or(0);
@@ -225,7 +225,7 @@ impl GroupOracle {
 
 impl Oracle {
     /// Notes that a group member received a delivery. The oracle looks for this delivery in the log later.
-    pub fn handed_out(&self, hand_out: HandOut, who: &str) {
+    pub fn record_delivery(&self, hand_out: HandOut, who: &str) {
         self.0.lock().book.unproven.push((hand_out, who.to_owned()));
     }
 
@@ -241,10 +241,10 @@ impl Oracle {
     /// Returns whether all consumer groups are done with all records of their topics.
     pub fn groups_are_done(&self) -> bool {
         let inner = self.0.lock();
-        let is_done = |((topic, _), model): (&Name, &Model)| {
-            let stored = inner.log.model.now(topic);
+        let is_done = |((topic, _), model): (&TopicAndGroup, &Model)| {
+            let stored = inner.log.model.current(topic);
             (model.start..=stored.high_watermark).all(|offset| match inner.reference.log_format() {
-                3.. => !model.owes(offset, stored),
+                3.. => !model.must_still_process(offset, stored),
                 _ => model.is_done(offset) || model.ignores(offset, stored),
             })
         };
@@ -252,12 +252,12 @@ impl Oracle {
     }
 
     /// Describes the positions of all consumer groups for an error message.
-    pub fn undone(&self) -> String {
+    pub fn describe_group_positions(&self) -> String {
         let inner = self.0.lock();
         let groups = inner.book.groups.iter();
         let of = groups.map(|((topic, group), model)| {
             let (next, end) = (model.next_offset(), inner.log.high_watermark(topic));
-            let count = model.count(next);
+            let count = model.delivery_count(next);
             format!("{group} of {topic} is at offset {next} of {end}, delivered {count} times")
         });
         of.collect::<Vec<_>>().join("; ")
@@ -269,7 +269,7 @@ impl Inner {
     /// also store as a message.
     pub(super) fn group_op(&mut self, world: &World, record: &Record, op: &GroupOp) -> bool {
         let GroupAction::DeadLetter { topic, offset } = &op.action else {
-            let stored = self.log.model.now(&record.topic);
+            let stored = self.log.model.current(&record.topic);
             if let GroupAction::Skip { next_offset } = op.action
                 && let Some(model) = self.book.groups.get(&GroupOracle::name(&record.topic, &op.group))
                 && let Some(lost) = stored
@@ -288,12 +288,12 @@ impl Inner {
         let Some(model) = self.book.groups.get_mut(&name) else {
             return false;
         };
-        if model.is_done(*offset) || model.count(*offset) < model.settings.max_deliveries {
+        if model.is_done(*offset) || model.delivery_count(*offset) < model.settings.max_deliveries {
             return false;
         }
-        let deliveries = model.settings.max_deliveries..=model.count(*offset);
+        let deliveries = model.settings.max_deliveries..=model.delivery_count(*offset);
         model.finish(*offset);
-        model.advance(self.log.model.now(topic));
+        model.advance(self.log.model.current(topic));
         model.dead_letters += 1;
         world.count(Count::DeadLetter);
         let Some(original) = self.log.record(topic, *offset) else {
@@ -302,7 +302,7 @@ impl Inner {
             ));
             return false;
         };
-        if !is_made_of(record, original, &op.group, deliveries) {
+        if !is_dead_letter_of(record, original, &op.group, deliveries) {
             world.fail(format!("{record:?} is not a valid dead letter for {original:?}"));
         }
         true
@@ -336,7 +336,7 @@ impl Inner {
             let next = model.next_offset();
             let is_same = |offset: u64| {
                 of_node.is_done(offset) == model.is_done(offset)
-                    && of_node.deliveries(offset) == model.count(offset)
+                    && of_node.deliveries(offset) == model.delivery_count(offset)
             };
             let differs = (next..=last).find(|offset| !is_same(*offset));
             if of_node.next_offset() != next
@@ -355,8 +355,8 @@ impl Inner {
         }
     }
 
-    pub(super) fn look_at_hand_outs(&mut self, world: &World) {
-        self.book.look_again(world);
+    pub(super) fn check_deliveries(&mut self, world: &World) {
+        self.book.confirm_deliveries(world);
         if let Some((hand_out, who)) = self.book.unproven.first().filter(|_| self.log.is_current()) {
             world.fail(format!(
                 "{who} made a delivery that is not counted in the log: {hand_out:?}"
@@ -365,9 +365,9 @@ impl Inner {
     }
 
     /// Runs the final check of the consumer groups: every acknowledged record must be done.
-    pub(super) fn settle_groups(&self, world: &World) {
-        self.book.results.settle(world);
-        self.book.queues.settle(world);
+    pub(super) fn check_groups_at_end(&self, world: &World) {
+        self.book.results.check_claims(world);
+        self.book.queues.check_client_reports(world);
         for (name, offset) in &self.book.acked {
             if self.book.moved.contains(name) {
                 continue;
@@ -389,7 +389,12 @@ impl Inner {
 
 /// Returns whether `record` is a correct dead letter for `original`. Its delivery count must be in the range
 /// `deliveries`.
-fn is_made_of(record: &Record, original: &RecordLine, group: &str, deliveries: RangeInclusive<u32>) -> bool {
+fn is_dead_letter_of(
+    record: &Record,
+    original: &RecordLine,
+    group: &str,
+    deliveries: RangeInclusive<u32>,
+) -> bool {
     let mut expected = original.headers.clone();
     for (key, value) in [
         ("dead-topic", original.topic.clone()),

@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 use wiber_storage::StoredEntry;
 
-use super::{Oracle, Shown, stored::Stored, topics::Topics};
+use super::{Oracle, ReceivedRecord, stored::Stored, topics::Topics};
 use crate::{count::Count, topic_names::TOPICS_WITH_GAPS, world::World};
 
 /// Maximum number of bytes in one read from a node's log.
@@ -82,7 +82,7 @@ impl CommittedLog {
     }
 
     /// Finds a received record, by its Lamport time if possible: a topic that was deleted can use its offsets again.
-    pub(super) fn find(&self, shown: &Shown) -> Option<&Stored> {
+    pub(super) fn find(&self, shown: &ReceivedRecord) -> Option<&Stored> {
         match shown.logical_time() {
             Some(logical_time) => self.at_time(logical_time),
             None => self.stored(&shown.topic, shown.offset),
@@ -96,19 +96,20 @@ impl CommittedLog {
 
     /// Returns whether the offset lies before the start of its topic.
     pub(super) fn is_dropped(&self, topic: &str, offset: u64) -> bool {
-        offset <= self.model.now(topic).trimmed
+        offset <= self.model.current(topic).trimmed
     }
 
     /// Returns whether the record still existed after the log entry `index` was applied.
-    pub(super) fn is_live(&self, record: &RecordLine, index: u64) -> bool {
+    pub(super) fn is_live_after(&self, record: &RecordLine, index: u64) -> bool {
         let stored = self.model.at(&record.topic, index).get(record.offset);
         stored.is_some_and(|stored| stored.line.logical_time == record.logical_time)
     }
 
     /// Returns whether a pattern subscription may leave the record out without a notice.
     pub(super) fn may_be_skipped(&self, record: &RecordLine) -> bool {
-        let has_settings = self.model.now(&record.topic).settings.is_some();
-        (has_settings || TOPICS_WITH_GAPS.contains(&record.topic.as_str())) && !self.is_live(record, u64::MAX)
+        let has_settings = self.model.current(&record.topic).settings.is_some();
+        (has_settings || TOPICS_WITH_GAPS.contains(&record.topic.as_str()))
+            && !self.is_live_after(record, u64::MAX)
     }
 
     /// Returns the size of the entries after `index`.
@@ -118,12 +119,12 @@ impl CommittedLog {
     }
 
     /// Lets the offsets of a deleted topic begin at 1 again.
-    pub(super) fn restart(&mut self, topic: &str) {
+    pub(super) fn restart_topic_offsets(&mut self, topic: &str) {
         self.topics.remove(topic);
     }
 
     /// Returns the Lamport time of the last record in the log.
-    pub(super) fn lamport(&self) -> u64 {
+    pub(super) fn last_lamport_time(&self) -> u64 {
         self.lamport
     }
 
@@ -164,7 +165,7 @@ impl CommittedLog {
 
     /// Finds a committed entry that the oracle could not read from a node, among the entries that leaders sent. `term`
     /// is the term of a later committed entry, so the entry at `index` has at most this term.
-    fn missed(&self, index: u64, term: u64) -> Option<StoredEntry> {
+    fn find_missed_entry(&self, index: u64, term: u64) -> Option<StoredEntry> {
         let versions = self.sent.get(&index)?.iter();
         let read = versions.filter_map(|bytes| Some((Entry::decode(bytes.clone()).ok()?.log_id.term, bytes)));
         let (term, bytes) = read.filter(|(of, _)| *of <= term).max_by_key(|(of, _)| *of)?;
@@ -214,7 +215,7 @@ impl CommittedLog {
     }
 
     /// Checks that all nodes have the same entry at this index and term. Returns the entry's checksum.
-    fn matches(&mut self, world: &World, who: &str, stored: &StoredEntry) -> u32 {
+    fn check_same_entry(&mut self, world: &World, who: &str, stored: &StoredEntry) -> u32 {
         let crc = crc32c::crc32c(&stored.bytes);
         let known = *self.seen.entry((stored.index, stored.term)).or_insert(crc);
         world.count(Count::LogMatching);
@@ -230,7 +231,7 @@ impl CommittedLog {
 
 impl Oracle {
     /// Stores the entries that a leader sends. `prev` is the position of the log entry directly before them.
-    pub fn sent(&self, prev: Option<LogId>, entries: &[Bytes]) {
+    pub fn record_sent_entries(&self, prev: Option<LogId>, entries: &[Bytes]) {
         let mut inner = self.0.lock();
         let known = inner.log.len();
         let first = prev.map_or(0, |prev| prev.index + 1);
@@ -244,7 +245,7 @@ impl Oracle {
 
     /// Compares the log of the node `who` with the oracle's log, starting at `cursor`. Adds the committed entries that
     /// are new to the oracle.
-    pub fn look(&self, world: &World, who: &str, replica: &Replica, cursor: &mut Cursor) {
+    pub fn compare_node_log(&self, world: &World, who: &str, replica: &Replica, cursor: &mut Cursor) {
         let mut inner = self.0.lock();
         let log = replica.log();
         let applied = replica.applied_index();
@@ -269,14 +270,14 @@ impl Oracle {
             }
             for stored in part {
                 cursor.next = stored.index + 1;
-                let crc = inner.log.matches(world, who, &stored);
-                inner.committed(world, who, &stored, crc);
+                let crc = inner.log.check_same_entry(world, who, &stored);
+                inner.add_committed_entry(world, who, &stored, crc);
             }
         }
         // Skip the comparison while the node applies an entry in several steps, because its state between the steps
         // matches no state of the reference.
         if applied < inner.log.len()
-            && !replica.state().is_walking()
+            && !replica.state().has_entry_steps_left()
             && std::mem::replace(&mut cursor.compared, applied) != applied
         {
             inner.compare_groups(world, who, replica);
@@ -295,7 +296,7 @@ impl Oracle {
         }
         let end = log.last().map_or(0, |(_, index)| index + 1);
         for stored in log.read(cursor.next, end, READ_BYTES).unwrap_or_default() {
-            inner.log.matches(world, who, &stored);
+            inner.log.check_same_entry(world, who, &stored);
         }
     }
 }
@@ -325,8 +326,10 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
             let mut line = Vec::new();
             committed.view().write_record(&mut line);
             let line = String::from_utf8_lossy(&line);
-            match Shown::record(line.trim_end()) {
-                Ok(record) if record.offset == next => world.oracle().shown(world, record, who),
+            match ReceivedRecord::parse_record_line(line.trim_end()) {
+                Ok(record) if record.offset == next => {
+                    world.oracle().check_received_record(world, record, who)
+                }
                 Ok(_) | Err(_) => {
                     return world.fail(format!("{who} has {line} instead of offset {next} of {topic}"));
                 }
@@ -353,7 +356,7 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
     // Check less often as ended jobs accumulate, so that the cost of the checks per entry stays constant.
     let is_due = state
         .applied
-        .is_none_or(|at| at.index.is_multiple_of(1 + state.ended_jobs() / 16));
+        .is_none_or(|at| at.index.is_multiple_of(1 + state.ended_job_count() / 16));
     if !is_due || own.into_iter().any(is_broken) {
         return Ok(());
     }

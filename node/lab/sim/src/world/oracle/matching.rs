@@ -20,7 +20,13 @@ impl Oracle {
     /// Checks that a subscriber missed no record between two records that it received one after the other. `after` and
     /// `until` are their Lamport times. The check is deferred until the oracle next reads the nodes' logs, which may
     /// show a deletion.
-    pub fn follows(&self, who: &str, pattern: &Pattern, (after, until): (u64, u64), skipped: u64) {
+    pub fn check_no_record_missed(
+        &self,
+        who: &str,
+        pattern: &Pattern,
+        (after, until): (u64, u64),
+        skipped: u64,
+    ) {
         let step = ConsecutiveRecords {
             who: who.to_owned(),
             pattern: pattern.clone(),
@@ -33,12 +39,12 @@ impl Oracle {
 
     /// Returns the Lamport time of the newest committed record.
     pub fn newest_lamport(&self) -> u64 {
-        self.0.lock().log.lamport()
+        self.0.lock().log.last_lamport_time()
     }
 
     /// Returns the upper limit for the lag that a node reports to a subscriber whose last record has the Lamport time
     /// `after`. The limit can be higher than the true lag, because nodes only estimate the lag.
-    pub fn most_matching(&self, pattern: &Pattern, after: u64) -> u64 {
+    pub fn max_pattern_lag(&self, pattern: &Pattern, after: u64) -> u64 {
         let inner = self.0.lock();
         let first_index = inner
             .log
@@ -68,26 +74,27 @@ impl Oracle {
             .log
             .matching(pattern, after, until)
             .find(|record| is_wanted(record));
-        (found.cloned(), inner.log.lamport() >= until)
+        (found.cloned(), inner.log.last_lamport_time() >= until)
     }
 }
 
 impl Inner {
-    pub(super) fn judge_open_steps(&mut self, world: &World) {
+    pub(super) fn retry_gap_checks(&mut self, world: &World) {
         let steps = std::mem::take(&mut self.open_steps);
-        let open = steps.into_iter().filter(|step| !self.judge_step(world, step));
+        let open = steps.into_iter().filter(|step| !self.check_gap(world, step));
         self.open_steps = open.collect();
     }
 
     /// Checks that the subscriber missed no record between the two records of `step`. Returns `false` if the check must
     /// be repeated, because the oracle has not read the log that far.
-    fn judge_step(&self, world: &World, step: &ConsecutiveRecords) -> bool {
-        if self.log.lamport() < step.until {
+    fn check_gap(&self, world: &World, step: &ConsecutiveRecords) -> bool {
+        if self.log.last_lamport_time() < step.until {
             return false;
         }
         let mut between = self.log.matching(&step.pattern, step.after, step.until - 1);
-        let is_reported =
-            |record: &RecordLine| record.logical_time <= step.skipped && !self.log.is_live(record, u64::MAX);
+        let is_reported = |record: &RecordLine| {
+            record.logical_time <= step.skipped && !self.log.is_live_after(record, u64::MAX)
+        };
         if let Some(left_out) =
             between.find(|record| !is_reported(record) && !self.log.may_be_skipped(record))
         {

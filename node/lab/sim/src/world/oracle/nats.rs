@@ -88,7 +88,7 @@ impl Streams {
         last.map_or(0, |(_, floor)| *floor)
     }
 
-    fn raise(&mut self, world: &World, name: &str, sequence: u64) {
+    fn raise_floor(&mut self, world: &World, name: &str, sequence: u64) {
         if sequence > self.floor_at(name, u64::MAX) {
             let rises = self.floors.entry(name.to_owned()).or_default();
             rises.push((world.now_us(), sequence));
@@ -96,7 +96,7 @@ impl Streams {
     }
 
     /// Compares everything that clients were told with the model.
-    pub(super) fn settle(&self, world: &World) {
+    pub(super) fn check_claims(&self, world: &World) {
         for (who, message, sequence) in &self.claims {
             world.count(Count::NatsStored);
             let stored = self.stored.get(message.stream).into_iter().flatten();
@@ -113,7 +113,7 @@ impl Streams {
 
 impl Oracle {
     /// Notes that a client is about to send a message for the first time.
-    pub(crate) fn nats_sends(&self, message: &StreamMessage) {
+    pub(crate) fn record_nats_publish(&self, message: &StreamMessage) {
         let sent = &mut self.0.lock().streams.sent;
         sent.insert(message.body.clone(), message.clone());
     }
@@ -124,7 +124,7 @@ impl Oracle {
     }
 
     /// Notes that the node `who` claims a sequence for a message. `None` means that the message is never stored.
-    pub(crate) fn nats_claims(
+    pub(crate) fn record_nats_claim(
         &self,
         world: &World,
         who: &str,
@@ -134,23 +134,30 @@ impl Oracle {
         let streams = &mut self.0.lock().streams;
         streams.claims.push((who.to_owned(), message.clone(), sequence));
         for name in [message.stream, &message.subject] {
-            streams.raise(world, name, sequence.unwrap_or(0));
+            streams.raise_floor(world, name, sequence.unwrap_or(0));
         }
     }
 
     /// Checks a strong read of a stream or a subject, whose floor was `floor` when the read began.
-    pub(crate) fn nats_reads(&self, world: &World, who: &str, name: &str, floor: u64, sequence: u64) {
+    pub(crate) fn check_nats_strong_read(
+        &self,
+        world: &World,
+        who: &str,
+        name: &str,
+        floor: u64,
+        sequence: u64,
+    ) {
         world.count(Count::NatsStrongRead);
         if sequence < floor {
             world.fail(format!(
                 "{who} said that {name} ends at {sequence}, but {floor} was known before the request"
             ));
         }
-        self.0.lock().streams.raise(world, name, sequence);
+        self.0.lock().streams.raise_floor(world, name, sequence);
     }
 
     /// Checks a delivery to a pull that began at `asked_us`.
-    pub(crate) fn nats_delivers(
+    pub(crate) fn check_nats_delivery(
         &self,
         world: &World,
         who: &str,
@@ -161,7 +168,7 @@ impl Oracle {
         let Delivered {
             sequence, attempt, ..
         } = *delivered;
-        self.nats_claims(world, who, &delivered.message, Some(sequence));
+        self.record_nats_claim(world, who, &delivered.message, Some(sequence));
         let streams = &mut self.0.lock().streams;
         world.count(if attempt == 1 {
             Count::NatsDelivered
@@ -184,7 +191,7 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn nats_confirms(&self, world: &World, consumer: &'static str, sequence: u64) {
+    pub(crate) fn record_nats_confirmed_ack(&self, world: &World, consumer: &'static str, sequence: u64) {
         let confirmed_us = &mut self.0.lock().streams.confirmed_us;
         confirmed_us.entry((consumer, sequence)).or_insert(world.now_us());
     }

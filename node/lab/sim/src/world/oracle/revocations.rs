@@ -12,7 +12,7 @@ use wiber_protocol::{
 };
 
 use super::Oracle;
-use crate::{count::Count, settings::STATE_LIMITS, topic_names::CALLS, world::World};
+use crate::{count::Count, settings::STATE_LIMITS, topic_names::CALL_COUNTER_TOPIC, world::World};
 
 #[derive(Default)]
 pub(super) struct Revocations {
@@ -28,7 +28,7 @@ pub(super) struct Revocations {
 impl Revocations {
     /// Checks the records of the entry `index`. Removes the records that are irrelevant to the other checks from `batch` and
     /// `outcomes`.
-    pub(super) fn screen(
+    pub(super) fn check_and_filter_batch(
         &mut self,
         world: &World,
         index: u64,
@@ -39,11 +39,11 @@ impl Revocations {
             .into_iter()
             .zip(std::mem::take(outcomes));
         (batch.records, *outcomes) = all
-            .filter(|(record, outcome)| !self.take(world, index, record, *outcome))
+            .filter(|(record, outcome)| !self.check_record(world, index, record, *outcome))
             .unzip();
     }
 
-    fn take(&mut self, world: &World, index: u64, record: &Record, outcome: PublishOutcome) -> bool {
+    fn check_record(&mut self, world: &World, index: u64, record: &Record, outcome: PublishOutcome) -> bool {
         let is_refused = outcome == PublishOutcome::SenderRevoked;
         match record.sender {
             Some(sender) if self.names.contains(&sender.name) => {
@@ -65,10 +65,10 @@ impl Revocations {
             self.indexes.extend(revocation.names.iter().map(|_| index));
             return true;
         }
-        if *record.topic == *CALLS && !is_refused {
+        if *record.topic == *CALL_COUNTER_TOPIC && !is_refused {
             self.call_applied(world, index, record);
         }
-        is_refused || *record.topic == *CALLS
+        is_refused || *record.topic == *CALL_COUNTER_TOPIC
     }
 
     /// Returns whether this connection may have been revoked without the nodes still knowing it. That needs a

@@ -21,9 +21,9 @@ use wiber_protocol::{
 use wiber_state::State;
 
 use super::Oracle;
-use crate::{count::Count, topic_names::SCHEDULED, world::World};
+use crate::{count::Count, topic_names::SCHEDULED_QUEUES, world::World};
 
-struct Declared {
+struct DeclaredSchedule {
     schedule: Arc<Schedule>,
     /// The time of the first run since the schedule's times last changed.
     first_ms: i64,
@@ -36,7 +36,7 @@ struct Declared {
 #[derive(Default)]
 pub(super) struct Schedules {
     /// By topic and name.
-    by_name: BTreeMap<(Arc<str>, Arc<str>), Declared>,
+    by_name: BTreeMap<(Arc<str>, Arc<str>), DeclaredSchedule>,
     /// The tokens of the requested runs that are stored.
     tokens: BTreeSet<u64>,
     runs: u64,
@@ -52,7 +52,7 @@ impl Schedules {
         lamport: &mut u64,
     ) -> bool {
         let Some(op) = &record.extras().schedule_op else {
-            return SCHEDULED.contains(&&*record.topic);
+            return SCHEDULED_QUEUES.contains(&&*record.topic);
         };
         let key = (record.topic.clone(), op.name.clone());
         match (&op.action, outcome) {
@@ -70,10 +70,10 @@ impl Schedules {
             }
             (_, PublishOutcome::Published { .. }) => {
                 *lamport = record.lamport.max(*lamport + 1);
-                self.runs += u64::from(!SCHEDULED.contains(&&*record.topic));
+                self.runs += u64::from(!SCHEDULED_QUEUES.contains(&&*record.topic));
                 world.count(Count::ScheduleRun);
                 let checked = self.by_name.get_mut(&key).ok_or("has no schedule");
-                if let Err(fault) = checked.and_then(|declared| declared.run(record)) {
+                if let Err(fault) = checked.and_then(|declared| declared.check_run(record)) {
                     world.fail(format!("the run {} {fault}", record.id));
                 }
             }
@@ -86,7 +86,7 @@ impl Schedules {
                 if !is_of_queue && !self.by_name.contains_key(&key) {
                     self.move_to(key.clone());
                 }
-                let declared = self.by_name.entry(key).or_insert(Declared {
+                let declared = self.by_name.entry(key).or_insert(DeclaredSchedule {
                     schedule: schedule.clone(),
                     first_ms: plan.next_ms,
                     stored_ms: 0,
@@ -149,8 +149,8 @@ fn earliest_ms(record: &Record) -> i64 {
     record.corrected_us.saturating_sub_unsigned(record.error_bound_us) / 1_000
 }
 
-impl Declared {
-    fn run(&mut self, record: &Record) -> Result<(), &'static str> {
+impl DeclaredSchedule {
+    fn check_run(&mut self, record: &Record) -> Result<(), &'static str> {
         let due = record
             .id
             .split_once('@')

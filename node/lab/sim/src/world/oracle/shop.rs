@@ -18,11 +18,11 @@ use crate::{count::Count, settings::Fault, world::World};
 pub(crate) const ORDERS: &str = "SHOP_ORDERS";
 pub(crate) const BILLS: &str = "SHOP_BILLS";
 pub(crate) const ALARMS: &str = "SHOP_ALARMS";
-pub(crate) const TIMED: &str = "SHOP_TIMED";
-const STREAMS: [&str; 4] = [ORDERS, BILLS, ALARMS, TIMED];
+pub(crate) const TIMED_STREAM: &str = "SHOP_TIMED";
+const STREAMS: [&str; 4] = [ORDERS, BILLS, ALARMS, TIMED_STREAM];
 pub(crate) const TTL_US: u64 = 3_000_000;
 /// Cluster time may gain or lose this much against the simulation's true time during a session's lifetime.
-const SLACK_US: u64 = 300_000;
+const CLOCK_SLACK_US: u64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct Shop {
@@ -86,7 +86,7 @@ impl Shop {
             .split_once('@')
             .and_then(|(_, us)| us.parse::<u64>().ok())
             .filter(|_| has_true_clocks && record.synchronised);
-        let slack_us = SLACK_US + 2 * record.error_bound_us.min(TTL_US * 100);
+        let slack_us = CLOCK_SLACK_US + 2 * record.error_bound_us.min(TTL_US * 100);
         self.known_us = self.known_us.max(sent_us.unwrap_or(0).saturating_sub(slack_us));
         match (&*record.topic, subject.split('.').nth(1)) {
             (ORDERS, _) => _ = self.unbilled.insert(offset, (subject.clone(), body.clone())),
@@ -147,7 +147,7 @@ impl Shop {
             world.fail(format!("order {lost} is deleted before its bill"));
         }
         self.sessions.retain(|offset, (earliest_us, latest_us)| {
-            let lives = has(TIMED, *offset);
+            let lives = has(TIMED_STREAM, *offset);
             if lives && self.known_us > *latest_us {
                 world.fail(format!("session {offset} outlives its time"));
             } else if !lives && world.now_us() < *earliest_us {
@@ -171,7 +171,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
         });
         (
             topics,
-            state.streams.tasks.in_order().collect::<Vec<_>>(),
+            state.streams.tasks.by_due_time().collect::<Vec<_>>(),
             &state.streams,
         )
     });
@@ -183,7 +183,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
 }
 
 impl Oracle {
-    pub(crate) fn shop_acknowledges(&self, subject: &str, body: &str, sequence: u64) {
+    pub(crate) fn record_shop_ack(&self, subject: &str, body: &str, sequence: u64) {
         self.0
             .lock()
             .shop
@@ -192,7 +192,7 @@ impl Oracle {
     }
 
     /// Returns something that the shop must still do before the simulation ends.
-    pub(crate) fn shop_debt(&self) -> Option<String> {
+    pub(crate) fn unfinished_shop_work(&self) -> Option<String> {
         let inner = self.0.lock();
         let (shop, orders) = (&inner.shop, inner.reference.topics.get(ORDERS)?);
         let lost = shop

@@ -8,14 +8,14 @@ use stateright::semantics::{ConsistencyTester, LinearizabilityTester, Sequential
 use crate::{count::Count, world::World};
 
 /// The number of operations in a history. It is small, because the tester's search takes longer with each operation.
-const OPERATIONS: usize = 24;
+const OPERATIONS_PER_HISTORY: usize = 24;
 
 /// The number of operations to skip between two histories. Checking all operations would take too long.
-const PASSED_OVER: usize = 176;
+const SKIPPED_BETWEEN_HISTORIES: usize = 176;
 
 /// Maximum number of operations without a known result in a history. A history with more of them is not checked,
 /// because the check would take too long.
-const OPEN: usize = 3;
+const MAX_OPEN_OPERATIONS: usize = 3;
 
 /// A client's operation on a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +68,7 @@ impl History {
 impl Histories {
     pub(super) fn begin(&mut self, topic: &str, operation: Operation) {
         let history = self.0.entry(topic.to_owned()).or_default();
-        let thread = (history.begun < OPERATIONS).then(|| history.invoke(&operation));
+        let thread = (history.begun < OPERATIONS_PER_HISTORY).then(|| history.invoke(&operation));
         history.begun += 1;
         history.open.insert(operation, thread);
     }
@@ -79,7 +79,7 @@ impl Histories {
         if let Some(history) = self.0.get_mut(topic)
             && let Some(Some(thread)) = history.open.remove(operation)
         {
-            if history.begun <= OPERATIONS {
+            if history.begun <= OPERATIONS_PER_HISTORY {
                 drop(history.tester.on_return(thread, offset));
             } else {
                 history.without_end += 1;
@@ -99,14 +99,14 @@ impl Histories {
     /// Checks the histories that are complete, and starts new ones. `known` returns the number of records in a topic,
     /// or `None` if the oracle does not know it. `held` returns whether the record of a publish is already in the
     /// topic.
-    pub(super) fn judge(
+    pub(super) fn check_complete_histories(
         &mut self,
         world: &World,
         held: impl Fn(&Operation) -> bool,
         known: impl Fn(&str) -> Option<u64>,
     ) {
         for (topic, history) in &mut self.0 {
-            if history.begun < OPERATIONS + PASSED_OVER {
+            if history.begun < OPERATIONS_PER_HISTORY + SKIPPED_BETWEEN_HISTORIES {
                 continue;
             }
             let Some(known) = known(topic) else { continue };
@@ -114,7 +114,7 @@ impl Histories {
             // without an answer may return an older state, so it is left out.
             let may_come = |open: &&Operation| matches!(open, Operation::Publish(_)) && !held(open);
             let open: Vec<Operation> = history.open.keys().filter(may_come).cloned().collect();
-            if open.len() > OPEN {
+            if open.len() > MAX_OPEN_OPERATIONS {
                 continue;
             }
             check(world, topic, history);
@@ -139,7 +139,7 @@ impl Histories {
 
 fn check(world: &World, topic: &str, history: &History) {
     let open = history.open.values().filter(|thread| thread.is_some()).count();
-    if open + history.without_end > OPEN {
+    if open + history.without_end > MAX_OPEN_OPERATIONS {
         return;
     }
     world.count(Count::ShortHistory);

@@ -7,7 +7,7 @@ use super::stored::Stored;
 
 /// A record that a client received, with its topic and its offset.
 #[derive(Clone, Debug)]
-pub struct Shown {
+pub struct ReceivedRecord {
     pub topic: String,
     pub offset: u64,
     form: Form,
@@ -20,14 +20,14 @@ enum Form {
     Fields(String),
 }
 
-impl Shown {
+impl ReceivedRecord {
     /// Parses a `RECORD` line.
-    pub fn record(line: &str) -> Result<Self, RecordLineError> {
-        RecordLine::parse(line).map(Self::of)
+    pub fn parse_record_line(line: &str) -> Result<Self, RecordLineError> {
+        RecordLine::parse(line).map(Self::from_record_line)
     }
 
     /// Creates a received record from a parsed `RECORD` line.
-    pub fn of(record: RecordLine) -> Self {
+    pub fn from_record_line(record: RecordLine) -> Self {
         Self {
             topic: record.topic.clone(),
             offset: record.offset,
@@ -45,20 +45,20 @@ impl Shown {
 
     /// Parses a `RECORD` line that a group member received. Returns the record, the group and the number of the
     /// delivery attempt.
-    pub fn handed_out(line: &str) -> Result<(Self, String, u32), RecordLineError> {
+    pub fn parse_delivery(line: &str) -> Result<(Self, String, u32), RecordLineError> {
         let record = RecordLine::parse(line)?;
-        Self::handed_out_of(record).ok_or_else(|| RecordLineError::Kind(line.to_owned()))
+        Self::split_delivery(record).ok_or_else(|| RecordLineError::Kind(line.to_owned()))
     }
 
     /// Splits a parsed `RECORD` line that a group member received into the record, the group and the number of the
     /// delivery attempt. Returns `None` if the line has no group.
-    pub fn handed_out_of(mut record: RecordLine) -> Option<(Self, String, u32)> {
+    pub fn split_delivery(mut record: RecordLine) -> Option<(Self, String, u32)> {
         let (group, delivery) = (record.group.take()?, record.delivery.take()?);
-        Some((Self::of(record), group, delivery))
+        Some((Self::from_record_line(record), group, delivery))
     }
 
     /// Parses a line of nine fields that begins with `kind`. Returns `None` if the line has another format.
-    pub fn fields(kind: &str, line: &str) -> Option<Self> {
+    pub fn parse_nine_fields(kind: &str, line: &str) -> Option<Self> {
         let mut fields = line.splitn(9, ' ');
         if fields.next()? != kind {
             return None;
@@ -74,7 +74,7 @@ impl Shown {
     }
 
     /// Returns whether the received record equals the record `stored` in the oracle's log.
-    pub(super) fn is_as(&self, stored: &Stored) -> bool {
+    pub(super) fn equals_stored(&self, stored: &Stored) -> bool {
         let known = &*stored.line;
         match &self.form {
             Form::Record(record) => **record == *known,

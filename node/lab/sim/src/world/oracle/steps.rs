@@ -37,12 +37,12 @@ use wiber_state::{Change, State};
 pub(crate) use self::reports::{AwaitedInput, JobInLog, Report};
 use self::{
     retries::Retry,
-    rivals::{Lease, Rules},
+    rivals::{Lease, QueueRules},
 };
 use crate::{
     count::Count,
     settings::Sweeps,
-    topic_names::{FLOWS, PAIRS},
+    topic_names::{FLOW_QUEUES, PAIRS},
     world::World,
 };
 
@@ -62,7 +62,7 @@ pub(super) struct StepOracle {
     batches: u64,
     clock_ms: u64,
     format: u32,
-    rules: BTreeMap<&'static str, Rules>,
+    rules: BTreeMap<&'static str, QueueRules>,
     keep_per_key: BTreeMap<&'static str, Option<u64>>,
     /// When the simulation began to fill all disks.
     filled_at: Option<Instant>,
@@ -81,7 +81,7 @@ struct Job {
     name: Option<String>,
     priority: i8,
     offset: Option<u64>,
-    life: Life,
+    life: JobLifecycle,
     /// The batch in which `life` last changed. The next field is the batch in which the job was last retried while
     /// dead.
     changed_at: u64,
@@ -126,7 +126,7 @@ struct Job {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Life {
+enum JobLifecycle {
     #[default]
     Open,
     Dead,
@@ -153,10 +153,10 @@ struct Join {
     is_detached: bool,
     is_listed: bool,
     /// The state of each child at the time when the parent's handler continued past the join.
-    ends: Option<Vec<Life>>,
+    ends: Option<Vec<JobLifecycle>>,
     /// The `ends` and `children` that retries of the parent have undone, keyed by the parent's last delivery before each
     /// retry.
-    former: BTreeMap<u64, (Vec<Life>, Vec<usize>)>,
+    former: BTreeMap<u64, (Vec<JobLifecycle>, Vec<usize>)>,
     /// The batch that last reopened the join.
     reopened_at: u64,
     /// Whether the children without results must be stored again when the parent next lists them.
@@ -173,30 +173,30 @@ struct Join {
 impl Job {
     /// Returns whether the job can never run again.
     fn is_over(&self) -> bool {
-        !matches!(self.life, Life::Open | Life::Dead)
+        !matches!(self.life, JobLifecycle::Open | JobLifecycle::Dead)
     }
 
     fn has_steps(&self) -> bool {
         !(self.values.is_empty() && self.waits.is_empty() && self.joins.is_empty())
     }
 
-    fn pass(&mut self, life: Life, batch: u64) {
+    fn transition_to(&mut self, life: JobLifecycle, batch: u64) {
         (self.life, self.changed_at) = (life, batch);
         (self.has_receipt, self.sleeps_in) = (false, None);
-        self.deaths += u64::from(life == Life::Dead);
-        if life == Life::Open {
+        self.deaths += u64::from(life == JobLifecycle::Dead);
+        if life == JobLifecycle::Open {
             (self.retried_at, self.retry) = (batch, Some(Retry::OfDead));
         }
     }
 
     /// Returns whether a join may show `status` for this job if the job ended as `life`.
-    fn may_show(&self, life: Life, status: JobStatus) -> bool {
+    fn may_show(&self, life: JobLifecycle, status: JobStatus) -> bool {
         match (life, status) {
-            (Life::Done, JobStatus::Done)
-            | (Life::Dead, JobStatus::Dead)
-            | (Life::Cancelled | Life::Gone, JobStatus::Cancelled) => true,
-            (Life::Dead, JobStatus::Cancelled) => self.is_purged,
-            (Life::Gone, JobStatus::Lost) => self.has_ttl,
+            (JobLifecycle::Done, JobStatus::Done)
+            | (JobLifecycle::Dead, JobStatus::Dead)
+            | (JobLifecycle::Cancelled | JobLifecycle::Gone, JobStatus::Cancelled) => true,
+            (JobLifecycle::Dead, JobStatus::Cancelled) => self.is_purged,
+            (JobLifecycle::Gone, JobStatus::Lost) => self.has_ttl,
             // If a child was purged, its join keeps showing the last end that it counted, which may be `Dead`.
             (_, JobStatus::Dead) => self.is_purged && self.deaths > 0,
             _ => false,
@@ -205,7 +205,7 @@ impl Job {
 }
 
 fn queues() -> impl Iterator<Item = &'static str> {
-    FLOWS.into_iter().chain(PAIRS)
+    FLOW_QUEUES.into_iter().chain(PAIRS)
 }
 
 /// Returns the queue to which a topic belongs, also as the topic of its dead letters.
@@ -213,7 +213,7 @@ fn queue_of(topic: &str) -> Option<&'static str> {
     queues().find(|queue| topic.split('.').any(|part| part == *queue))
 }
 
-pub(super) fn concerns(record: &Record) -> bool {
+pub(super) fn is_flow_record(record: &Record) -> bool {
     *record.topic == *NOTES_TOPIC || queue_of(&record.topic).is_some()
 }
 
@@ -244,11 +244,15 @@ impl StepOracle {
         let checked = requests.try_for_each(|records| {
             let outcomes = outcomes.split_off(..records.len()).unwrap_or_default();
             if !world.settings().pairs.is_empty() {
-                self.follow_rivals(world, &records[0], outcomes[0], state)?;
+                self.check_competing_jobs(world, &records[0], outcomes[0], state)?;
             }
             match records[0].extras().job_op.as_deref() {
-                Some(JobOp::Step(op)) => return self.step(world, op, (records, outcomes), state),
-                Some(JobOp::Signal(op)) => return self.signal(world, op, &records[0], outcomes[0]),
+                Some(JobOp::Step(op)) => {
+                    return self.check_step_request(world, op, (records, outcomes), state);
+                }
+                Some(JobOp::Signal(op)) => {
+                    return self.check_signal_request(world, op, &records[0], outcomes[0]);
+                }
                 _ => {}
             }
             for (record, outcome) in records.iter().zip(outcomes) {
@@ -291,7 +295,8 @@ impl StepOracle {
                     ..
                 }) = record.group_op
                 {
-                    self.job_mut(queue, serial_at(offset)).pass(Life::Dead, batch);
+                    self.job_mut(queue, serial_at(offset))
+                        .transition_to(JobLifecycle::Dead, batch);
                 }
             }
             PublishOutcome::Published { offset, .. } if extras.releases.is_some() => {
@@ -314,9 +319,9 @@ impl StepOracle {
             {
                 let job = self.job_mut(queue, serials[0]);
                 if *steering == Steering::Cancel {
-                    job.pass(Life::Cancelled, batch);
-                } else if job.life == Life::Dead {
-                    job.pass(Life::Open, batch);
+                    job.transition_to(JobLifecycle::Cancelled, batch);
+                } else if job.life == JobLifecycle::Dead {
+                    job.transition_to(JobLifecycle::Open, batch);
                     world
                         .counters()
                         .add_many(Count::StepsRedriven, job.has_steps().into());
@@ -330,7 +335,7 @@ impl StepOracle {
                     WorkAction::Answer { receipt, verdict } => {
                         let job = self.job_mut(queue, serial_at(receipt.offset));
                         match verdict {
-                            Verdict::Ack => job.pass(Life::Done, batch),
+                            Verdict::Ack => job.transition_to(JobLifecycle::Done, batch),
                             Verdict::Extend | Verdict::Nack { .. } => {}
                             _ => job.has_receipt = false,
                         }
@@ -350,7 +355,7 @@ impl StepOracle {
                     // Mark the result as deleted only with usual sweeps. With tiny sweeps, the deletion happens in some
                     // later entry.
                     job.lacks_result |=
-                        job.life == Life::Done && world.settings().steps == Some(Sweeps::Usual);
+                        job.life == JobLifecycle::Done && world.settings().steps == Some(Sweeps::Usual);
                 }
             }
             _ => {}
@@ -393,15 +398,15 @@ impl StepOracle {
     }
 
     /// Returns whether the job may leave its group without a request that names it.
-    fn may_go(&self, job: &Job) -> bool {
+    fn may_leave_group(&self, job: &Job) -> bool {
         let mut above = std::iter::successors(self.parent_of(job), |job| self.parent_of(job));
         job.is_purged || job.has_ttl || job.may_be_replaced || above.any(Job::is_over)
     }
 
-    /// Like [`Self::may_go`], in the middle of an entry. An ancestor of this job may have left its group since the last
+    /// Like [`Self::may_leave_group`], in the middle of an entry. An ancestor of this job may have left its group since the last
     /// audit.
-    fn may_have_gone(&self, job: &Job) -> bool {
-        std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_go(job))
+    fn may_have_left_group(&self, job: &Job) -> bool {
+        std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_leave_group(job))
     }
 
     /// Compares the steps of a node that has applied the same entries as the reference.

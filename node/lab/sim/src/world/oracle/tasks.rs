@@ -83,7 +83,7 @@ impl Job {
 
 /// Returns whether a record belongs to the tasks' queue, to its dead letters, or to the topic in which released clients
 /// expect its results.
-pub(super) fn concerns(record: &Record) -> bool {
+pub(super) fn is_task_record(record: &Record) -> bool {
     record.topic.split('.').any(|part| part == TASKS)
 }
 
@@ -103,7 +103,7 @@ pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State
             state.figure_totals(TASKS),
             state.figures(TASKS, date_ms.cast_unsigned()),
         );
-        (state.ended_jobs(), records, figures)
+        (state.ended_job_count(), records, figures)
     });
     if found != expected {
         world.fail(format!("{who} has other records of jobs than a node that never restarted: {found:?} instead of {expected:?}"));
@@ -125,7 +125,7 @@ impl Tasks {
                 .records
                 .iter()
                 .zip(outcomes)
-                .filter(|(record, _)| concerns(record))
+                .filter(|(record, _)| is_task_record(record))
             {
                 self.apply(world, record, *outcome, state);
                 if let Err(fault) = self.programs.follow(world, record, *outcome, state.clock_ms) {
@@ -191,7 +191,7 @@ impl Tasks {
             PublishOutcome::Job(JobOutcome::Delayed { serial }) => {
                 self.store(world, record, state).serial = Some(serial);
             }
-            PublishOutcome::Job(JobOutcome::Kept { serial }) => self.keep(world, record, serial),
+            PublishOutcome::Job(JobOutcome::Kept { serial }) => self.check_duplicate(world, record, serial),
             PublishOutcome::Job(JobOutcome::Steered { count: 1.., .. })
                 if let Some(JobOp::Steer { steering, serials }) = extras.job_op.as_deref() =>
             {
@@ -221,7 +221,7 @@ impl Tasks {
                     job.ends.insert(index, Some(JobStatus::Done));
                 }
                 let is_older = job.is_older;
-                self.figures.note(receipt, verdict, is_older, state);
+                self.figures.count_answer(receipt, verdict, is_older, state);
             }
             PublishOutcome::TopicChanged { .. } if self.changes.insert(record.id.clone()) => {
                 self.remove(extras.topic_op == Some(TopicAction::Delete));
@@ -247,7 +247,7 @@ impl Tasks {
     }
 
     /// Checks a duplicate. If the same duplicate is sent again, it must get the same answer as the first time.
-    fn keep(&mut self, world: &World, record: &Record, serial: u64) {
+    fn check_duplicate(&mut self, world: &World, record: &Record, serial: u64) {
         let unique = record.extras().terms().and_then(|terms| terms.unique.as_ref());
         let is_rival = |job: &Job| {
             job.end().is_none() && unique.is_some_and(|own| !own.replaces && job.name() == Some(&own.name))

@@ -54,7 +54,7 @@ impl Topics {
         version.map_or(&self.unknown, |(_, topic)| topic)
     }
 
-    pub(super) fn now(&self, name: &str) -> &Topic {
+    pub(super) fn current(&self, name: &str) -> &Topic {
         self.at(name, u64::MAX)
     }
 
@@ -83,13 +83,13 @@ impl Topics {
     fn names(&self, is_wanted: impl Fn(&Topic) -> bool) -> Vec<String> {
         self.versions
             .keys()
-            .filter(|name| is_wanted(self.now(name)))
+            .filter(|name| is_wanted(self.current(name)))
             .cloned()
             .collect()
     }
 
     /// Applies the cluster's retention to the records up to the log entry `last`.
-    pub(super) fn retain_after(&mut self, world: &World, index: u64, last: u64) {
+    pub(super) fn apply_retention(&mut self, world: &World, index: u64, last: u64) {
         let newest = |topic: &Topic| {
             let record = topic.live.iter().rfind(|record| record.line.log_index <= last);
             record.map(|record| record.line.offset)
@@ -152,7 +152,7 @@ impl Topic {
         self.live.iter().map(|record| record.body.len() as u64).sum()
     }
 
-    fn of_key(&self, key: &str) -> Vec<&Stored> {
+    fn records_with_key(&self, key: &str) -> Vec<&Stored> {
         self.live
             .iter()
             .map(Arc::as_ref)
@@ -161,8 +161,11 @@ impl Topic {
     }
 
     /// Returns the offset of a key's value, or 0 if the key has none.
-    fn value(&self, key: &str) -> u64 {
-        let value = self.of_key(key).pop().filter(|record| !record.line.ends_key);
+    fn value_offset(&self, key: &str) -> u64 {
+        let value = self
+            .records_with_key(key)
+            .pop()
+            .filter(|record| !record.line.ends_key);
         value.map_or(0, |record| record.line.offset)
     }
 

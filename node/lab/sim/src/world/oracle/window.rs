@@ -24,13 +24,13 @@ pub(super) struct Window {
     forgotten: BTreeMap<TopicAndName, u64>,
 }
 
-fn named(topic: &str, id: &str) -> TopicAndName {
+fn topic_and_name(topic: &str, id: &str) -> TopicAndName {
     (topic.to_owned(), id.to_owned())
 }
 
 /// Splits an id of the form `<producer>-<number>`. The producer must be 16 hexadecimal digits. Returns `None` if the id
 /// has another form.
-fn numbered(id: &str) -> Option<(&str, u64)> {
+fn split_numbered_id(id: &str) -> Option<(&str, u64)> {
     let (producer, number) = id.split_once('-')?;
     let is_producer = producer.len() == 16 && u64::from_str_radix(producer, 16).is_ok();
     number
@@ -50,23 +50,26 @@ impl Window {
     }
 
     pub(super) fn remember(&mut self, topic: &str, id: &str, result: u64) {
-        self.results.insert(named(topic, id), result);
-        self.ids.push_back((named(topic, id), self.clock_ms));
+        self.results.insert(topic_and_name(topic, id), result);
+        self.ids.push_back((topic_and_name(topic, id), self.clock_ms));
         self.forget(self.ids.len().saturating_sub(self.limits.ids));
     }
 
     fn forget(&mut self, count: usize) {
         for ((topic, id), _) in self.ids.drain(..count) {
-            self.results.remove(&named(&topic, &id));
-            if let Some((producer, number)) = numbered(&id) {
-                let highest = self.forgotten.entry(named(&topic, producer)).or_default();
+            self.results.remove(&topic_and_name(&topic, &id));
+            if let Some((producer, number)) = split_numbered_id(&id) {
+                let highest = self
+                    .forgotten
+                    .entry(topic_and_name(&topic, producer))
+                    .or_default();
                 *highest = number.max(*highest);
             }
         }
     }
 
     pub(super) fn result(&self, topic: &str, id: &str) -> Option<u64> {
-        self.results.get(&named(topic, id)).copied()
+        self.results.get(&topic_and_name(topic, id)).copied()
     }
 
     /// Checks that a node refuses the expired ids. The node must have applied the same entries as the oracle, and its
@@ -89,8 +92,8 @@ impl Window {
 
     /// Returns whether the id has expired. Nodes must refuse an expired id, because its record may already be stored.
     pub(super) fn is_too_old(&self, topic: &str, id: &str) -> bool {
-        numbered(id).is_some_and(|(producer, number)| {
-            let highest = self.forgotten.get(&named(topic, producer));
+        split_numbered_id(id).is_some_and(|(producer, number)| {
+            let highest = self.forgotten.get(&topic_and_name(topic, producer));
             highest.is_some_and(|highest| number <= *highest)
         })
     }
@@ -111,7 +114,7 @@ impl Oracle {
     /// Returns a unique record id for the client `name`. Nodes recognise an expired id only if it consists of 16
     /// hexadecimal digits, `-` and a number, so simulations in which ids expire use this form.
     pub fn make_id(&self, name: &str, number: u64) -> String {
-        if self.forgets() {
+        if self.ids_may_expire() {
             format!("{:016x}-{number}", u64::from(crc32c::crc32c(name.as_bytes())))
         } else {
             format!("{name}-{number}")
@@ -119,21 +122,21 @@ impl Oracle {
     }
 
     /// Returns whether record ids expire in this simulation.
-    pub fn forgets(&self) -> bool {
+    pub fn ids_may_expire(&self) -> bool {
         self.0.lock().window.limits != WindowLimits::DEFAULT
     }
 
     /// Notes that the client `who` was told that a record id has expired.
-    pub fn expired(&self, world: &World, topic: &str, id: &str, who: &str) {
+    pub fn record_expired_id(&self, world: &World, topic: &str, id: &str, who: &str) {
         let mut inner = self.0.lock();
         let told = (who.to_owned(), topic.to_owned(), id.to_owned());
         inner.open_expired.push(told);
-        inner.look_at_expired(world);
+        inner.confirm_expired_ids(world);
     }
 }
 
 impl Inner {
-    pub(super) fn look_at_expired(&mut self, world: &World) {
+    pub(super) fn confirm_expired_ids(&mut self, world: &World) {
         let window = &self.window;
         self.open_expired.retain(|(_, topic, id)| {
             let is_open = !window.is_too_old(topic, id);
@@ -144,7 +147,7 @@ impl Inner {
         });
     }
 
-    pub(super) fn settle_expired(&self, world: &World) {
+    pub(super) fn check_expired_at_end(&self, world: &World) {
         if let Some((who, topic, id)) = self.open_expired.first() {
             world.fail(format!(
                 "{who} was told that the id {id} in {topic} has expired, but it has not"

@@ -3,9 +3,9 @@
 use super::{
     super::{
         check_name,
-        words::{check, check_topic, decoded, next_word, number, push_option, push_words},
+        words::{check_topic, ensure, next_word, parse_number, percent_decode, push_option, push_words},
     },
-    syntax::{NO_LIMIT, USAGE_SET, check_schedule_name},
+    syntax::{USAGE_SET, ZERO_SCHEDULE_LIMIT, check_schedule_name},
 };
 use crate::{
     job::HEADER_JOB_NAME,
@@ -19,7 +19,7 @@ const USAGE: LineError = LineError::Usage(
 const USAGE_LIST: LineError =
     LineError::Usage("SCHEDULES (<name> --queue <queue> | --queue <queue> [--after <name>] [--limit <n>])");
 const BAD_TOKEN: LineError = LineError::Usage("the token of a run is a whole number below 2^64");
-const OTHER_TOPIC: LineError = LineError::Usage("the topic of a queue's schedule must be that queue");
+const TOPIC_NOT_QUEUE: LineError = LineError::Usage("the topic of a queue's schedule must be that queue");
 
 /// The options without a value.
 const FLAGS: [&str; 5] = ["--delete", "--pause", "--resume", "--run", "--declared"];
@@ -50,7 +50,7 @@ pub enum QueueScheduleCommand {
 }
 
 /// Splits the text behind the verb into the name and the options. A missing name or value is empty.
-fn split(text: &str) -> (&str, impl Iterator<Item = (&str, &str)>) {
+fn split_name_and_options(text: &str) -> (&str, impl Iterator<Item = (&str, &str)>) {
     let (name, mut rest) = Some(next_word(text))
         .filter(|(word, _)| !word.starts_with("--"))
         .unwrap_or(("", text));
@@ -67,12 +67,14 @@ fn split(text: &str) -> (&str, impl Iterator<Item = (&str, &str)>) {
     (name, options.take(MAX_OPTIONS))
 }
 
-pub(super) fn names_queue(text: &str) -> bool {
-    split(text).1.any(|(option, _)| option == "--queue")
+pub(super) fn has_queue_option(text: &str) -> bool {
+    split_name_and_options(text)
+        .1
+        .any(|(option, _)| option == "--queue")
 }
 
 /// Removes the first option with this name, and returns its value.
-fn take<'a>(options: &mut Vec<(&str, &'a str)>, name: &str) -> Option<&'a str> {
+fn take_option<'a>(options: &mut Vec<(&str, &'a str)>, name: &str) -> Option<&'a str> {
     let at = options.iter().position(|(option, _)| *option == name)?;
     Some(options.remove(at).1)
 }
@@ -80,18 +82,18 @@ fn take<'a>(options: &mut Vec<(&str, &'a str)>, name: &str) -> Option<&'a str> {
 /// Returns the queue and the command.
 pub(super) fn parse(verb: &str, text: &str) -> Result<(String, QueueScheduleCommand), LineError> {
     use QueueScheduleCommand::{Delete, List, Pause, Resume, Run, Set, Show};
-    let (name, options) = split(text);
+    let (name, options) = split_name_and_options(text);
     let (name, mut options) = (name.to_owned(), options.collect::<Vec<_>>());
-    let queue = take(&mut options, "--queue").ok_or(USAGE)?;
+    let queue = take_option(&mut options, "--queue").ok_or(USAGE)?;
     check_topic(queue)?;
     let command = match (verb, &options[..]) {
         ("SCHEDULES", []) if !name.is_empty() => Show(name),
         ("SCHEDULES", _) => {
-            let after = take(&mut options, "--after").map(str::to_owned);
-            let limit = take(&mut options, "--limit")
-                .map_or(Ok(MAX_LISTED), number)?
+            let after = take_option(&mut options, "--after").map(str::to_owned);
+            let limit = take_option(&mut options, "--limit")
+                .map_or(Ok(MAX_LISTED), parse_number)?
                 .min(MAX_LISTED);
-            check(name.is_empty() && options.is_empty(), USAGE_LIST)?;
+            ensure(name.is_empty() && options.is_empty(), USAGE_LIST)?;
             List { after, limit }
         }
         (_, [("--delete", _)]) => Delete(name),
@@ -104,7 +106,7 @@ pub(super) fn parse(verb: &str, text: &str) -> Result<(String, QueueScheduleComm
         }
         _ => Set {
             name,
-            by_worker: take(&mut options, "--declared").is_some(),
+            by_worker: take_option(&mut options, "--declared").is_some(),
             schedule: parse_schedule(queue, options)?,
         },
     };
@@ -112,7 +114,9 @@ pub(super) fn parse(verb: &str, text: &str) -> Result<(String, QueueScheduleComm
 }
 
 fn parse_schedule(queue: &str, mut options: Vec<(&str, &str)>) -> Result<Schedule, LineError> {
-    let job_name = take(&mut options, "--job-name").map(decoded).transpose()?;
+    let job_name = take_option(&mut options, "--job-name")
+        .map(percent_decode)
+        .transpose()?;
     let mut words = vec!["--topic", queue];
     words.extend(options.into_iter().flat_map(<[&str; 2]>::from));
     let schedule =
@@ -128,7 +132,7 @@ impl QueueScheduleCommand {
         check_topic(queue)?;
         match self {
             Self::Set { name, schedule, .. } => {
-                check(schedule.topic == queue, OTHER_TOPIC)?;
+                ensure(schedule.topic == queue, TOPIC_NOT_QUEUE)?;
                 check_headers(&schedule.job_headers())?;
                 schedule
                     .headers
@@ -141,9 +145,8 @@ impl QueueScheduleCommand {
             | Self::Resume(name)
             | Self::Run { name, .. }
             | Self::Show(name) => check_schedule_name(name),
-            Self::List { after, limit } => {
-                check(*limit > 0, NO_LIMIT).and(after.as_deref().map_or(Ok(()), check_schedule_name))
-            }
+            Self::List { after, limit } => ensure(*limit > 0, ZERO_SCHEDULE_LIMIT)
+                .and(after.as_deref().map_or(Ok(()), check_schedule_name)),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The names of schedules, and the options that describe a schedule in a command line.
 
 use super::super::words::{
-    check, check_id, check_key, check_topic, decoded, next_word, number, once, push_option, take_word,
+    check_id, check_key, check_topic, ensure, next_word, parse_number, percent_decode, push_option,
+    set_option_once, take_word,
 };
 use crate::{
     line::{
@@ -13,7 +14,7 @@ use crate::{
 
 /// Maximum length of a cron expression and of a time zone's name, in bytes. An expression that lists every value of
 /// every field needs about half of this.
-const MAX_TIMES_BYTES: usize = 1_024;
+const MAX_CRON_BYTES: usize = 1_024;
 
 pub(super) const USAGE_SET: LineError = LineError::Usage(
     "SCHEDULE <name> (--delete | --topic <topic> (--cron <expression> [--zone <zone>] | --every <ms>) [--text <text>] [--key <key>] [--header <key>=<value>]... [--overlap allow|skip])",
@@ -23,25 +24,27 @@ pub(super) const USAGE_LIST: LineError =
 const BAD_NAME: LineError = LineError::Usage(
     "a schedule's name has 1 to 128 bytes, no white space or control characters, and no -- at its start",
 );
-const ONE_KIND: LineError = LineError::Usage("a schedule needs either a cron expression or an interval");
+const NEEDS_CRON_OR_INTERVAL: LineError =
+    LineError::Usage("a schedule needs either a cron expression or an interval");
 const ZONE_NEEDS_CRON: LineError =
     LineError::Usage("an interval has no time zone; use a cron expression for local times");
 const BAD_CRON: LineError = LineError::Usage("a cron expression and its zone have 1 to 1024 bytes each");
 const BAD_EVERY: LineError =
     LineError::Usage("an interval is a whole number of milliseconds, from 100 to 31622400000 (366 days)");
-const LONG_TEXT: LineError = LineError::Usage("the text of a schedule has at most 65536 bytes");
-pub(super) const NO_LIMIT: LineError = LineError::Usage("--limit is a number of schedules from 1 up");
+const TEXT_TOO_LONG: LineError = LineError::Usage("the text of a schedule has at most 65536 bytes");
+pub(super) const ZERO_SCHEDULE_LIMIT: LineError =
+    LineError::Usage("--limit is a number of schedules from 1 up");
 
 /// Checks that `name` is a valid name of a schedule.
 pub fn check_schedule_name(name: &str) -> Result<(), LineError> {
     let is_word = check_id(name).is_ok() && !name.starts_with("--");
-    check(is_word && name.len() <= MAX_NAME_BYTES, BAD_NAME)
+    ensure(is_word && name.len() <= MAX_NAME_BYTES, BAD_NAME)
 }
 
 /// Like [`check_schedule_name`], but also accepts `<queue>/<name>`, which can be longer.
 pub fn check_listed_schedule_name(text: &str) -> Result<(), LineError> {
     let is_valid = |(queue, name)| check_topic(queue).is_ok() && check_schedule_name(name).is_ok();
-    check_schedule_name(text).or_else(|error| check(qualified_names(text).any(is_valid), error))
+    check_schedule_name(text).or_else(|error| ensure(qualified_names(text).any(is_valid), error))
 }
 
 impl Times {
@@ -51,9 +54,9 @@ impl Times {
         match (cron, every_ms) {
             (Some(expression), None) => Ok(Self::Cron { expression, zone }),
             (None, Some(ms)) => {
-                check(zone.eq_ignore_ascii_case(UTC), ZONE_NEEDS_CRON).map(|()| Self::EveryMs(ms))
+                ensure(zone.eq_ignore_ascii_case(UTC), ZONE_NEEDS_CRON).map(|()| Self::EveryMs(ms))
             }
-            _ => Err(ONE_KIND),
+            _ => Err(NEEDS_CRON_OR_INTERVAL),
         }
     }
 }
@@ -64,13 +67,13 @@ impl Schedule {
         check_topic(&self.topic)?;
         self.key.as_deref().map_or(Ok(()), check_key)?;
         check_headers(&self.header_list())?;
-        check(self.text.len() <= MAX_TEXT_BYTES, LONG_TEXT)?;
+        ensure(self.text.len() <= MAX_TEXT_BYTES, TEXT_TOO_LONG)?;
         match &self.times {
             Times::Cron { expression, zone } => {
-                let fits = |text: &str| (1..=MAX_TIMES_BYTES).contains(&text.len());
-                check(fits(expression) && fits(zone), BAD_CRON)
+                let fits = |text: &str| (1..=MAX_CRON_BYTES).contains(&text.len());
+                ensure(fits(expression) && fits(zone), BAD_CRON)
             }
-            Times::EveryMs(ms) => check(EVERY_MS.contains(ms), BAD_EVERY),
+            Times::EveryMs(ms) => ensure(EVERY_MS.contains(ms), BAD_EVERY),
         }
     }
 
@@ -83,15 +86,19 @@ impl Schedule {
             let value;
             (value, rest) = take_word(behind, USAGE_SET)?;
             match option {
-                "--topic" => once(&mut topic, value, USAGE_SET)?,
-                "--cron" => once(&mut cron, decoded(value)?, USAGE_SET)?,
-                "--zone" => once(&mut zone, decoded(value)?, USAGE_SET)?,
-                "--every" => once(&mut every_ms, number(value).map_err(|_| BAD_EVERY)?, USAGE_SET)?,
-                "--text" => once(&mut text, decoded(value)?, USAGE_SET)?,
-                "--key" => once(&mut key, decoded(value)?, USAGE_SET)?,
+                "--topic" => set_option_once(&mut topic, value, USAGE_SET)?,
+                "--cron" => set_option_once(&mut cron, percent_decode(value)?, USAGE_SET)?,
+                "--zone" => set_option_once(&mut zone, percent_decode(value)?, USAGE_SET)?,
+                "--every" => set_option_once(
+                    &mut every_ms,
+                    parse_number(value).map_err(|_| BAD_EVERY)?,
+                    USAGE_SET,
+                )?,
+                "--text" => set_option_once(&mut text, percent_decode(value)?, USAGE_SET)?,
+                "--key" => set_option_once(&mut key, percent_decode(value)?, USAGE_SET)?,
                 "--overlap" => {
                     let found = Overlap::WORDS.into_iter().find(|(word, _)| *word == value);
-                    once(&mut overlap, found.ok_or(USAGE_SET)?.1, USAGE_SET)?;
+                    set_option_once(&mut overlap, found.ok_or(USAGE_SET)?.1, USAGE_SET)?;
                 }
                 "--header" => {
                     headers.push(parse_header(value)?);

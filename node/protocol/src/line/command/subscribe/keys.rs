@@ -4,7 +4,7 @@
 use super::SubscribeCommand;
 use crate::{
     line::{
-        command::words::{check, check_key, next_word},
+        command::words::{check_key, ensure, next_word},
         error::LineError,
         headers::push_encoded_option,
     },
@@ -13,8 +13,8 @@ use crate::{
 
 const BAD_PATTERN: LineError =
     LineError::Usage("in a pattern of keys, > must be the last part; it matches one or more parts");
-const ONE_TOPIC: LineError = LineError::Usage("--key and --keys need a single topic, not a pattern");
-const IN_GROUP: LineError = LineError::Usage(
+const NEEDS_SINGLE_TOPIC: LineError = LineError::Usage("--key and --keys need a single topic, not a pattern");
+const KEYS_WITH_GROUP: LineError = LineError::Usage(
     "--key and --keys cannot be combined with --group; the group's own setting `keys` selects its records",
 );
 
@@ -50,10 +50,10 @@ impl Keys {
     /// Checks that the subscription `subscribe` may be limited to these keys.
     pub(super) fn check(&self, subscribe: &SubscribeCommand<'_>) -> Result<(), LineError> {
         check_key(self.as_str())?;
-        check(subscribe.group.is_none(), IN_GROUP)?;
-        check(
+        ensure(subscribe.group.is_none(), KEYS_WITH_GROUP)?;
+        ensure(
             Pattern::new(subscribe.pattern).is_ok_and(|topics| topics.is_literal()),
-            ONE_TOPIC,
+            NEEDS_SINGLE_TOPIC,
         )
     }
 }

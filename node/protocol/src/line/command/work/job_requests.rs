@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     super::words::{
-        check, check_id, check_key, check_topic, decoded, next_word, number, push_option, push_words,
-        take_topic, take_word,
+        check_id, check_key, check_topic, ensure, next_word, parse_number, percent_decode, push_option,
+        push_words, take_topic, take_word,
     },
     LineError, Options,
     job_words::{BAD_LIMIT, BAD_STATE, BAD_UNIQUE, check_name, push_text},
-    jobs::{BAD_FIND, push_given},
+    jobs::{BAD_FIND, push_option_if_set},
     steps::StepRequest,
 };
 use crate::{
@@ -115,26 +115,26 @@ pub enum JobRequest {
 }
 
 impl Options<'_> {
-    fn steering(&mut self) -> Option<Steering> {
+    fn take_steering(&mut self) -> Option<Steering> {
         let retry = self.take("--retry").map(|_| Steering::Retry);
         retry.or_else(|| self.take("--cancel").map(|_| Steering::Cancel))
     }
 }
 
 impl JobFilter {
-    fn read(options: &mut Options<'_>) -> Result<Self, LineError> {
+    fn from_options(options: &mut Options<'_>) -> Result<Self, LineError> {
         Ok(Self {
-            state: options.read("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
-            name: options.read("--name", decoded)?,
-            key: options.read("--key", decoded)?,
-            lane: options.read("--lane", decoded)?,
-            kind: options.read("--kind", decoded)?,
-            unique: options.read("--unique", decoded)?,
-            find: options.read("--find", decoded)?,
-            since_ms: options.millis("--since-ms")?,
-            until_ms: options.millis("--until-ms")?,
+            state: options.take_parsed("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
+            name: options.take_parsed("--name", percent_decode)?,
+            key: options.take_parsed("--key", percent_decode)?,
+            lane: options.take_parsed("--lane", percent_decode)?,
+            kind: options.take_parsed("--kind", percent_decode)?,
+            unique: options.take_parsed("--unique", percent_decode)?,
+            find: options.take_parsed("--find", percent_decode)?,
+            since_ms: options.take_millis("--since-ms")?,
+            until_ms: options.take_millis("--until-ms")?,
             next: options.take("--next").map(str::to_owned),
-            visits: options.number("--visits")?,
+            visits: options.take_number("--visits")?,
         })
     }
 
@@ -144,7 +144,7 @@ impl JobFilter {
         let Some(next) = &self.next else {
             return Ok([u64::MAX; 3]);
         };
-        let numbers: Result<Vec<_>, _> = next.splitn(3, '-').map(number).collect();
+        let numbers: Result<Vec<_>, _> = next.splitn(3, '-').map(parse_number).collect();
         numbers
             .ok()
             .and_then(|numbers| numbers.try_into().ok())
@@ -167,9 +167,9 @@ impl JobFilter {
         self.lane.as_deref().map_or(Ok(()), check_key)?;
         self.kind.as_deref().map_or(Ok(()), check_name)?;
         if let Some(name) = &self.unique {
-            check((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?;
+            ensure((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?;
         }
-        check(
+        ensure(
             self.find
                 .as_ref()
                 .is_none_or(|text| (1..=MAX_FIND_BYTES).contains(&text.len())),
@@ -180,17 +180,17 @@ impl JobFilter {
 
     fn write(&self, queue: &str, out: &mut Vec<u8>) {
         push_words(out, &["SEARCH", queue]);
-        push_given(out, "state", self.state.map(JobStatus::word));
+        push_option_if_set(out, "state", self.state.map(JobStatus::word));
         push_text(out, "name", self.name.as_deref());
         push_text(out, "key", self.key.as_deref());
         push_text(out, "lane", self.lane.as_deref());
         push_text(out, "kind", self.kind.as_deref());
         push_text(out, "unique", self.unique.as_deref());
         push_text(out, "find", self.find.as_deref());
-        push_given(out, "since-ms", self.since_ms);
-        push_given(out, "until-ms", self.until_ms);
-        push_given(out, "next", self.next.as_ref());
-        push_given(out, "visits", self.visits);
+        push_option_if_set(out, "since-ms", self.since_ms);
+        push_option_if_set(out, "until-ms", self.until_ms);
+        push_option_if_set(out, "next", self.next.as_ref());
+        push_option_if_set(out, "visits", self.visits);
     }
 }
 
@@ -199,31 +199,31 @@ impl JobRequest {
     pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
         let (verb, rest) = next_word(str::from_utf8(line).ok()?);
         let parsed = match verb {
-            "FORMAT" => Self::read(rest, USAGE_FORMAT, |_| Ok(Self::Format)),
-            "LEADER" => Self::read(rest, LineError::Usage("LEADER"), |_| Ok(Self::Leader)),
-            "WORKER" => Self::worker(rest),
-            "WORKERS" => Self::read(rest, USAGE_WORKERS, |options| {
+            "FORMAT" => Self::parse_with_options(rest, USAGE_FORMAT, |_| Ok(Self::Format)),
+            "LEADER" => Self::parse_with_options(rest, LineError::Usage("LEADER"), |_| Ok(Self::Leader)),
+            "WORKER" => Self::parse_worker(rest),
+            "WORKERS" => Self::parse_with_options(rest, USAGE_WORKERS, |options| {
                 Ok(Self::Workers {
                     queue: options.take("--queue").map(str::to_owned),
-                    name: options.read("--name", decoded)?,
+                    name: options.take_parsed("--name", percent_decode)?,
                 })
             }),
-            "FIGURES" => Self::read(rest, USAGE_FIGURES, |options| {
+            "FIGURES" => Self::parse_with_options(rest, USAGE_FIGURES, |options| {
                 let [queue, after] = ["--queue", "--after"].map(|name| options.take(name).map(str::to_owned));
                 Ok(Self::Figures { queue, after })
             }),
-            "JOB" => Self::of_job(rest, USAGE_JOB, |queue, job, options| {
-                Ok(match options.steering() {
+            "JOB" => Self::parse_job_request(rest, USAGE_JOB, |queue, job, options| {
+                Ok(match options.take_steering() {
                     Some(Steering::Cancel) if options.take("--kill").is_some() => Self::Kill { queue, job },
                     Some(steering) => Self::Steer { queue, job, steering },
                     None => Self::Get { queue, job },
                 })
             }),
-            "OUTLINE" => Self::outline(rest),
+            "OUTLINE" => Self::parse_outline(rest),
             "SEARCH" => take_topic(rest, USAGE_SEARCH).and_then(|(queue, rest)| {
-                Self::read(rest, USAGE_SEARCH, |options| {
-                    let (queue, filter) = (queue.to_owned(), JobFilter::read(options)?);
-                    Ok(match options.steering() {
+                Self::parse_with_options(rest, USAGE_SEARCH, |options| {
+                    let (queue, filter) = (queue.to_owned(), JobFilter::from_options(options)?);
+                    Ok(match options.take_steering() {
                         Some(steering) => Self::SteerAll {
                             queue,
                             filter,
@@ -232,14 +232,14 @@ impl JobRequest {
                         None => Self::Search {
                             queue,
                             filter,
-                            limit: options.number("--limit")?.unwrap_or(LISTED_JOBS),
+                            limit: options.take_number("--limit")?.unwrap_or(LISTED_JOBS),
                         },
                     })
                 })
             }),
-            "WAIT" => Self::of_job(rest, USAGE_WAIT, |queue, job, options| {
+            "WAIT" => Self::parse_job_request(rest, USAGE_WAIT, |queue, job, options| {
                 let (tag, is_ahead) = (
-                    options.number("--tag")?.ok_or(USAGE_WAIT)?,
+                    options.take_number("--tag")?.ok_or(USAGE_WAIT)?,
                     options.take("--ahead").is_some(),
                 );
                 Ok(Self::Wait {
@@ -250,17 +250,17 @@ impl JobRequest {
                 })
             }),
             "CRASHED" => take_topic(rest, USAGE_CRASHED).and_then(|(queue, rest)| {
-                Self::read(rest, USAGE_CRASHED, |options| {
+                Self::parse_with_options(rest, USAGE_CRASHED, |options| {
                     Ok(Self::Crashed {
                         queue: queue.to_owned(),
-                        reported: options.number("--reported")?,
+                        reported: options.take_number("--reported")?,
                     })
                 })
             }),
             "STEPS" | "CHILDREN" | "SIGNAL" => {
                 StepRequest::parse(verb, rest).map(|(queue, request)| Self::Steps { queue, request })
             }
-            "UNWAIT" => number(rest.trim())
+            "UNWAIT" => parse_number(rest.trim())
                 .map(|tag| Self::Unwait { tag })
                 .map_err(|_| USAGE_UNWAIT),
             _ => return None,
@@ -268,11 +268,11 @@ impl JobRequest {
         Some(parsed.and_then(|request| request.check().map(|()| request)))
     }
 
-    fn outline(rest: &str) -> Result<Self, LineError> {
+    fn parse_outline(rest: &str) -> Result<Self, LineError> {
         let (queue, rest) = take_topic(rest, USAGE_OUTLINE)?;
-        Self::read(rest, USAGE_OUTLINE, |options| {
+        Self::parse_with_options(rest, USAGE_OUTLINE, |options| {
             let id = options.take("--id").unwrap_or_default().to_owned();
-            let (queue, serial) = (queue.to_owned(), options.number("--serial")?);
+            let (queue, serial) = (queue.to_owned(), options.take_number("--serial")?);
             Ok(Self::Outline {
                 queue,
                 job: JobRef { id, serial },
@@ -280,10 +280,10 @@ impl JobRequest {
         })
     }
 
-    fn worker(rest: &str) -> Result<Self, LineError> {
+    fn parse_worker(rest: &str) -> Result<Self, LineError> {
         let mut words = rest.split_whitespace();
         let mut worker = WorkerInfo {
-            name: decoded(words.next().ok_or(USAGE_WORKER)?)?,
+            name: percent_decode(words.next().ok_or(USAGE_WORKER)?)?,
             ..WorkerInfo::default()
         };
         while let Some(option) = words.next() {
@@ -291,7 +291,7 @@ impl JobRequest {
                 worker.knows_steps = true;
                 continue;
             }
-            let value = decoded(words.next().ok_or(USAGE_WORKER)?)?;
+            let value = percent_decode(words.next().ok_or(USAGE_WORKER)?)?;
             match option {
                 "--version" if worker.version.is_none() => worker.version = Some(value),
                 "--host" if worker.host.is_none() => worker.host = Some(value),
@@ -302,30 +302,30 @@ impl JobRequest {
         Ok(Self::Worker(worker))
     }
 
-    fn of_job(
+    fn parse_job_request(
         rest: &str,
         usage: LineError,
         request: impl FnOnce(String, JobRef, &mut Options<'_>) -> Result<Self, LineError>,
     ) -> Result<Self, LineError> {
         let (queue, rest) = take_word(rest, usage)?;
         let (id, rest) = take_word(rest, usage)?;
-        Self::read(rest, usage, |options| {
+        Self::parse_with_options(rest, usage, |options| {
             let job = JobRef {
                 id: id.to_owned(),
-                serial: options.number("--serial")?,
+                serial: options.take_number("--serial")?,
             };
             request(queue.to_owned(), job, options)
         })
     }
 
-    fn read(
+    fn parse_with_options(
         rest: &str,
         usage: LineError,
         request: impl FnOnce(&mut Options<'_>) -> Result<Self, LineError>,
     ) -> Result<Self, LineError> {
         let mut options = Options::parse(rest, usage)?;
         let request = request(&mut options)?;
-        check(options.given.is_empty(), usage).map(|()| request)
+        ensure(options.given.is_empty(), usage).map(|()| request)
     }
 
     /// Checks the names and the ranges.
@@ -342,7 +342,7 @@ impl JobRequest {
             Self::Crashed { queue, .. } => check_topic(queue),
             Self::Steps { queue, request } => check_topic(queue).and(request.check()),
             Self::Worker(worker) => {
-                check(worker.schedules.len() <= MAX_WORKER_SCHEDULES, USAGE_WORKER)?;
+                ensure(worker.schedules.len() <= MAX_WORKER_SCHEDULES, USAGE_WORKER)?;
                 let mut texts = worker
                     .schedules
                     .iter()
@@ -352,7 +352,7 @@ impl JobRequest {
                 texts.try_for_each(|text| check_name(text))
             }
             Self::Outline { queue, job } if job.id.is_empty() => {
-                check_topic(queue).and(check(job.serial.is_some(), USAGE_OUTLINE))
+                check_topic(queue).and(ensure(job.serial.is_some(), USAGE_OUTLINE))
             }
             Self::Get { queue, job }
             | Self::Outline { queue, job }
@@ -360,7 +360,7 @@ impl JobRequest {
             | Self::Kill { queue, job }
             | Self::Wait { queue, job, .. } => check_topic(queue).and(check_id(&job.id)),
             Self::Search { queue, filter, limit } => {
-                check((1..=MAX_LISTED_JOBS).contains(limit), BAD_LIMIT)?;
+                ensure((1..=MAX_LISTED_JOBS).contains(limit), BAD_LIMIT)?;
                 check_topic(queue).and(filter.check())
             }
             Self::SteerAll { queue, filter, .. } => check_topic(queue).and(filter.check()),
@@ -387,7 +387,7 @@ impl JobRequest {
             }
             Self::Get { queue, job } | Self::Steer { queue, job, .. } | Self::Kill { queue, job } => {
                 push_words(out, &["JOB", queue, &job.id]);
-                push_given(out, "serial", job.serial);
+                push_option_if_set(out, "serial", job.serial);
             }
             Self::Search { queue, filter, limit } => {
                 filter.write(queue, out);
@@ -395,8 +395,8 @@ impl JobRequest {
             }
             Self::Outline { queue, job } => {
                 push_words(out, &["OUTLINE", queue]);
-                push_given(out, "id", Some(&job.id).filter(|id| !id.is_empty()));
-                push_given(out, "serial", job.serial);
+                push_option_if_set(out, "id", Some(&job.id).filter(|id| !id.is_empty()));
+                push_option_if_set(out, "serial", job.serial);
             }
             Self::SteerAll { queue, filter, .. } => filter.write(queue, out),
             Self::Wait {
@@ -407,24 +407,24 @@ impl JobRequest {
             } => {
                 push_words(out, &["WAIT", queue, &job.id]);
                 push_option(out, "tag", tag);
-                push_given(out, "serial", job.serial);
+                push_option_if_set(out, "serial", job.serial);
                 if *is_ahead {
                     push_words(out, &["", "--ahead"]);
                 }
             }
             Self::Workers { queue, name } => {
                 push_words(out, &["WORKERS"]);
-                push_given(out, "queue", queue.as_ref());
+                push_option_if_set(out, "queue", queue.as_ref());
                 push_text(out, "name", name.as_deref());
             }
             Self::Figures { queue, after } => {
                 push_words(out, &["FIGURES"]);
-                push_given(out, "queue", queue.as_ref());
-                push_given(out, "after", after.as_ref());
+                push_option_if_set(out, "queue", queue.as_ref());
+                push_option_if_set(out, "after", after.as_ref());
             }
             Self::Crashed { queue, reported } => {
                 push_words(out, &["CRASHED", queue]);
-                push_given(out, "reported", *reported);
+                push_option_if_set(out, "reported", *reported);
             }
             Self::Steps { queue, request } => request.write(queue, out),
             Self::Unwait { tag } => push_fmt(out, format_args!("UNWAIT {tag}")),
@@ -480,29 +480,29 @@ pub enum JobReply {
 impl JobReply {
     /// Appends the line, with its line end.
     pub fn write(&self, out: &mut Vec<u8>) {
-        fn line(out: &mut Vec<u8>, start: impl std::fmt::Display, document: &impl Serialize) {
+        fn write_json_line(out: &mut Vec<u8>, start: impl std::fmt::Display, document: &impl Serialize) {
             push_fmt(out, format_args!("{start} "));
             serde_json::to_writer(&mut *out, document).expect("the documents have only texts as keys");
             out.push(b'\n');
         }
         match self {
-            Self::Format(format) => line(out, "OK format", format),
-            Self::Leader(address) => line(out, "OK leader", address),
-            Self::Worker(terms) => line(out, "OK worker", terms),
-            Self::Workers(list) => line(out, "OK workers", list),
-            Self::Figures(page) => line(out, "OK figures", page),
-            Self::Enqueued(job) => line(out, "OK enqueued", job),
-            Self::Job(job) => line(out, "OK job", job),
-            Self::Crashed(job) => line(out, "OK crashed", job),
-            Self::Step(answer) => line(out, "OK step", answer),
-            Self::Steps(page) => line(out, "OK steps", page),
-            Self::Children(page) => line(out, "OK children", page),
-            Self::Signalled(is_known) => line(out, "OK signalled", is_known),
-            Self::Page(page) => line(out, "OK page", page),
-            Self::Steered(steered) => line(out, "OK steered", steered),
-            Self::Waiting(tag) => line(out, "OK waiting", tag),
-            Self::Unwaited(tag) => line(out, "OK unwaited", tag),
-            Self::Ended(tag, job) => line(out, format_args!("JOBEND {tag}"), job),
+            Self::Format(format) => write_json_line(out, "OK format", format),
+            Self::Leader(address) => write_json_line(out, "OK leader", address),
+            Self::Worker(terms) => write_json_line(out, "OK worker", terms),
+            Self::Workers(list) => write_json_line(out, "OK workers", list),
+            Self::Figures(page) => write_json_line(out, "OK figures", page),
+            Self::Enqueued(job) => write_json_line(out, "OK enqueued", job),
+            Self::Job(job) => write_json_line(out, "OK job", job),
+            Self::Crashed(job) => write_json_line(out, "OK crashed", job),
+            Self::Step(answer) => write_json_line(out, "OK step", answer),
+            Self::Steps(page) => write_json_line(out, "OK steps", page),
+            Self::Children(page) => write_json_line(out, "OK children", page),
+            Self::Signalled(is_known) => write_json_line(out, "OK signalled", is_known),
+            Self::Page(page) => write_json_line(out, "OK page", page),
+            Self::Steered(steered) => write_json_line(out, "OK steered", steered),
+            Self::Waiting(tag) => write_json_line(out, "OK waiting", tag),
+            Self::Unwaited(tag) => write_json_line(out, "OK unwaited", tag),
+            Self::Ended(tag, job) => write_json_line(out, format_args!("JOBEND {tag}"), job),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::LineError;
 use crate::{
     job::MAX_NAME_BYTES,
-    line::{command::words::check, headers::push_encoded_option},
+    line::{command::words::ensure, headers::push_encoded_option},
 };
 
 pub(super) const BAD_STATE: LineError = LineError::Usage(
@@ -20,7 +20,7 @@ pub(super) const BAD_UNIQUE: LineError = LineError::Usage("a unique name has 1 t
 
 /// Checks the name of a job or a worker, a version, the kind of an error, or a content type.
 pub fn check_name(name: &str) -> Result<(), LineError> {
-    check(
+    ensure(
         (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control),
         BAD_NAME,
     )

@@ -3,12 +3,14 @@
 use super::{
     super::{
         PublishCommand, PublishError, USAGE_PUBLISH,
-        publish::{check_batch, with_body},
-        words::{check, check_topic, decoded, next_word, push_option, push_words, take_topic, take_word},
+        publish::{check_batch, parse_body_command},
+        words::{
+            check_topic, ensure, next_word, percent_decode, push_option, push_words, take_topic, take_word,
+        },
     },
     BAD_ERROR, LineError, Options,
     job_words::{BAD_UNIQUE, check_name, push_text},
-    jobs::push_given,
+    jobs::push_option_if_set,
     steps::{StepCommand, USAGE_STEP},
 };
 use crate::{
@@ -84,7 +86,7 @@ pub struct FailCommand {
 }
 
 impl JobOptions {
-    const WORDS: [&str; 9] = [
+    const OPTION_NAMES: [&str; 9] = [
         "--sole",
         "--own",
         "--name",
@@ -96,22 +98,24 @@ impl JobOptions {
         "--keep-result",
     ];
 
-    fn read(options: &mut Options<'_>) -> Result<Self, LineError> {
+    fn from_options(options: &mut Options<'_>) -> Result<Self, LineError> {
         let on_duplicate = |word: &str| match word {
             "keep" => Ok(OnDuplicate::Keep),
             "replace" => Ok(OnDuplicate::Replace),
             _ => Err(BAD_ON_DUPLICATE),
         };
         Ok(Self {
-            name: options.read("--name", decoded)?,
+            name: options.take_parsed("--name", percent_decode)?,
             priority: options
-                .read("--priority", |word| word.parse().map_err(|_| BAD_PRIORITY))?
+                .take_parsed("--priority", |word| word.parse().map_err(|_| BAD_PRIORITY))?
                 .unwrap_or(0),
-            max_deliveries: options.number("--max-deliveries")?,
-            unique: options.read("--unique", decoded)?,
-            on_duplicate: options.read("--on-duplicate", on_duplicate)?.unwrap_or_default(),
-            max_delay_ms: options.millis("--max-delay")?,
-            keep_result_ms: options.millis("--keep-result")?,
+            max_deliveries: options.take_number("--max-deliveries")?,
+            unique: options.take_parsed("--unique", percent_decode)?,
+            on_duplicate: options
+                .take_parsed("--on-duplicate", on_duplicate)?
+                .unwrap_or_default(),
+            max_delay_ms: options.take_millis("--max-delay")?,
+            keep_result_ms: options.take_millis("--keep-result")?,
             is_sole: options.take("--sole").is_some(),
             only_own: options.take("--own").is_some(),
         })
@@ -120,7 +124,7 @@ impl JobOptions {
     /// Checks the values and their combination.
     pub fn check(&self) -> Result<(), LineError> {
         self.name.as_deref().map_or(Ok(()), check_name)?;
-        check(
+        ensure(
             (-MAX_PRIORITY..=MAX_PRIORITY).contains(&self.priority),
             BAD_PRIORITY,
         )?;
@@ -132,28 +136,28 @@ impl JobOptions {
             .check()?;
         }
         let replaces = self.on_duplicate == OnDuplicate::Replace;
-        check(!self.is_sole || self.unique.is_none(), USAGE_ENQUEUE)?;
+        ensure(!self.is_sole || self.unique.is_none(), USAGE_ENQUEUE)?;
         match &self.unique {
-            Some(name) => check((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?,
-            None => check(!replaces, NEEDS_UNIQUE)?,
+            Some(name) => ensure((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?,
+            None => ensure(!replaces, NEEDS_UNIQUE)?,
         }
-        check(replaces || self.max_delay_ms.is_none(), NEEDS_REPLACE)
+        ensure(replaces || self.max_delay_ms.is_none(), NEEDS_REPLACE)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         push_text(out, "name", self.name.as_deref());
-        push_given(
+        push_option_if_set(
             out,
             "priority",
             Some(self.priority).filter(|priority| *priority != 0),
         );
-        push_given(out, "max-deliveries", self.max_deliveries);
+        push_option_if_set(out, "max-deliveries", self.max_deliveries);
         push_text(out, "unique", self.unique.as_deref());
         if self.on_duplicate == OnDuplicate::Replace {
             push_option(out, "on-duplicate", "replace");
         }
-        push_given(out, "max-delay", self.max_delay_ms);
-        push_given(out, "keep-result", self.keep_result_ms);
+        push_option_if_set(out, "max-delay", self.max_delay_ms);
+        push_option_if_set(out, "keep-result", self.keep_result_ms);
         if self.only_own {
             out.extend_from_slice(b" --own");
         }
@@ -196,14 +200,14 @@ impl<'a> JobWrite<'a> {
         // the body.
         let is_text = chunk.invalid().is_empty();
         Some(match next_word(chunk.valid()) {
-            ("ENQUEUE", rest) => with_body(rest, USAGE_ENQUEUE, |queue, bytes, rest| {
-                check(is_text, USAGE_ENQUEUE).and_then(|()| Self::enqueue(queue, bytes, rest))
+            ("ENQUEUE", rest) => parse_body_command(rest, USAGE_ENQUEUE, |queue, bytes, rest| {
+                ensure(is_text, USAGE_ENQUEUE).and_then(|()| Self::parse_enqueue(queue, bytes, rest))
             }),
-            ("DONE", rest) => with_body(rest, USAGE_DONE, |queue, bytes, rest| {
-                check(is_text, USAGE_DONE).and_then(|()| Self::done(queue, bytes, rest))
+            ("DONE", rest) => parse_body_command(rest, USAGE_DONE, |queue, bytes, rest| {
+                ensure(is_text, USAGE_DONE).and_then(|()| Self::parse_done(queue, bytes, rest))
             }),
-            ("STEP", rest) => with_body(rest, USAGE_STEP, |queue, bytes, rest| {
-                check(is_text, USAGE_STEP)
+            ("STEP", rest) => parse_body_command(rest, USAGE_STEP, |queue, bytes, rest| {
+                ensure(is_text, USAGE_STEP)
                     .and_then(|()| StepCommand::parse(queue, bytes, rest))
                     .map(|(step, stays)| {
                         if stays {
@@ -213,7 +217,7 @@ impl<'a> JobWrite<'a> {
                         }
                     })
             }),
-            ("FAIL", rest) if is_text => Self::fail(rest).map_err(|error| PublishError {
+            ("FAIL", rest) if is_text => Self::parse_fail(rest).map_err(|error| PublishError {
                 error,
                 body_bytes: None,
             }),
@@ -221,11 +225,11 @@ impl<'a> JobWrite<'a> {
         })
     }
 
-    fn enqueue(queue: &'a str, bytes: u64, rest: &'a str) -> Result<Self, LineError> {
+    fn parse_enqueue(queue: &'a str, bytes: u64, rest: &'a str) -> Result<Self, LineError> {
         let mut own = Options::parse("", USAGE_ENQUEUE)?;
         let message = PublishCommand::parse_options(queue, bytes, rest, |of_message, option, rest| {
-            let Some(name) = JobOptions::WORDS.into_iter().find(|name| *name == option) else {
-                return of_message.take(option, rest);
+            let Some(name) = JobOptions::OPTION_NAMES.into_iter().find(|name| *name == option) else {
+                return of_message.parse_option(option, rest);
             };
             let (value, rest) = if matches!(name, "--sole" | "--own") {
                 ("", rest)
@@ -233,7 +237,7 @@ impl<'a> JobWrite<'a> {
                 take_word(rest, USAGE_ENQUEUE)?
             };
             own.given.push((name, value));
-            check(own.given.len() <= JobOptions::WORDS.len(), USAGE_ENQUEUE).map(|()| rest)
+            ensure(own.given.len() <= JobOptions::OPTION_NAMES.len(), USAGE_ENQUEUE).map(|()| rest)
         });
         let message = message.map_err(|error| {
             if error == USAGE_PUBLISH {
@@ -242,34 +246,34 @@ impl<'a> JobWrite<'a> {
                 error
             }
         })?;
-        Self::Enqueue(message, JobOptions::read(&mut own)?).complete(&own)
+        Self::Enqueue(message, JobOptions::from_options(&mut own)?).validate_parsed(&own)
     }
 
-    fn done(queue: &str, result_bytes: u64, rest: &str) -> Result<Self, LineError> {
+    fn parse_done(queue: &str, result_bytes: u64, rest: &str) -> Result<Self, LineError> {
         let mut options = Options::parse(rest, USAGE_DONE)?;
         let command = DoneCommand {
             queue: queue.to_owned(),
-            receipt: options.receipt()?,
+            receipt: options.take_receipt()?,
             result_bytes,
-            content_type: options.read("--type", decoded)?,
-            missing: options.read("--missing", lossy)?,
-            with: options.read("--with", |word| word.parse().map_err(|_| USAGE_DONE))?,
+            content_type: options.take_parsed("--type", percent_decode)?,
+            missing: options.take_parsed("--missing", decode_lossy)?,
+            with: options.take_parsed("--with", |word| word.parse().map_err(|_| USAGE_DONE))?,
         };
-        Self::Done(command).complete(&options)
+        Self::Done(command).validate_parsed(&options)
     }
 
-    fn fail(rest: &str) -> Result<Self, LineError> {
+    fn parse_fail(rest: &str) -> Result<Self, LineError> {
         let (queue, rest) = take_topic(rest, USAGE_FAIL)?;
         let mut options = Options::parse(rest, USAGE_FAIL)?;
         let command = FailCommand {
             queue: queue.to_owned(),
-            receipt: options.receipt()?,
-            error: options.read("--error", lossy)?.ok_or(USAGE_FAIL)?,
-            kind: options.read("--kind", decoded)?,
-            delay_ms: options.millis("--delay")?,
+            receipt: options.take_receipt()?,
+            error: options.take_parsed("--error", decode_lossy)?.ok_or(USAGE_FAIL)?,
+            kind: options.take_parsed("--kind", percent_decode)?,
+            delay_ms: options.take_millis("--delay")?,
             rejects: options.take("--reject").is_some(),
         };
-        Self::failure(command, options.read("--join", decoded)?).complete(&options)
+        Self::failure(command, options.take_parsed("--join", percent_decode)?).validate_parsed(&options)
     }
 
     /// Returns a `FAIL` with or without a join.
@@ -288,8 +292,8 @@ impl<'a> JobWrite<'a> {
         }
     }
 
-    fn complete(self, options: &Options<'_>) -> Result<Self, LineError> {
-        check(options.given.is_empty(), options.usage)?;
+    fn validate_parsed(self, options: &Options<'_>) -> Result<Self, LineError> {
+        ensure(options.given.is_empty(), options.usage)?;
         self.check().map(|()| self)
     }
 
@@ -299,12 +303,12 @@ impl<'a> JobWrite<'a> {
                 let expects = message.expect.or(message.options.expect_key).is_some();
                 options
                     .check()
-                    .and(check(!expects || options.unique.is_none(), UNIQUE_EXPECTATION))
+                    .and(ensure(!expects || options.unique.is_none(), UNIQUE_EXPECTATION))
             }
             Self::Step(step) | Self::StayingStep(step) => step.check(),
             Self::Done(done) => {
                 check_topic(&done.queue)?;
-                check(
+                ensure(
                     !done.receipt.is_empty() && done.missing.as_deref() != Some(""),
                     USAGE_DONE,
                 )?;
@@ -313,9 +317,9 @@ impl<'a> JobWrite<'a> {
             }
             Self::Fail(fail) | Self::FailInJoin(fail, _) => {
                 check_topic(&fail.queue)?;
-                check(!fail.receipt.is_empty() && !fail.error.is_empty(), USAGE_FAIL)?;
-                check(!fail.rejects || fail.delay_ms.is_none(), USAGE_FAIL)?;
-                check(fail.delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY)?;
+                ensure(!fail.receipt.is_empty() && !fail.error.is_empty(), USAGE_FAIL)?;
+                ensure(!fail.rejects || fail.delay_ms.is_none(), USAGE_FAIL)?;
+                ensure(fail.delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY)?;
                 self.failed_join().map_or(Ok(()), check_name)?;
                 fail.kind.as_deref().map_or(Ok(()), check_name)
             }
@@ -327,7 +331,7 @@ impl<'a> JobWrite<'a> {
         self.check()?;
         match self {
             Self::Enqueue(message, options) => {
-                message.write_as("ENQUEUE", out)?;
+                message.write_with_verb("ENQUEUE", out)?;
                 options.write(out);
             }
             Self::Step(step) => step.write(false, out),
@@ -337,7 +341,7 @@ impl<'a> JobWrite<'a> {
                 push_encoded_option(out, "receipt", &done.receipt);
                 push_text(out, "type", done.content_type.as_deref());
                 push_text(out, "missing", done.missing.as_deref().map(kept_error).as_deref());
-                push_given(out, "with", done.with);
+                push_option_if_set(out, "with", done.with);
             }
             Self::Fail(fail) | Self::FailInJoin(fail, _) => {
                 push_words(out, &["FAIL", &fail.queue]);
@@ -345,7 +349,7 @@ impl<'a> JobWrite<'a> {
                 push_encoded_option(out, "error", &kept_error(&fail.error));
                 push_text(out, "kind", fail.kind.as_deref());
                 push_text(out, "join", self.failed_join());
-                push_given(out, "delay", fail.delay_ms);
+                push_option_if_set(out, "delay", fail.delay_ms);
                 if fail.rejects {
                     push_words(out, &["", "--reject"]);
                 }
@@ -358,7 +362,7 @@ impl<'a> JobWrite<'a> {
 
 /// Decodes a percent-encoded error text. Invalid UTF-8 is replaced, because a worker may have truncated the text inside
 /// a character.
-fn lossy(word: &str) -> Result<String, LineError> {
+fn decode_lossy(word: &str) -> Result<String, LineError> {
     let bytes = decode_bytes(word).ok_or(BAD_ERROR)?;
     Ok(kept_error(&String::from_utf8_lossy(&bytes)))
 }

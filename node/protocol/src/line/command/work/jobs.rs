@@ -5,11 +5,11 @@ use super::{
     super::{
         settings::push_values,
         words::{
-            NATS_CONSUMER, check, check_group, check_id, check_key, check_topic, decoded, next_word,
-            push_option, push_words, take_topic, take_word,
+            GROUP_IS_NATS_CONSUMER, check_group, check_id, check_key, check_topic, ensure, next_word,
+            percent_decode, push_option, push_words, take_topic, take_word,
         },
     },
-    LineError, Options, list,
+    LineError, Options, format_number_list,
 };
 use crate::{
     jobs::{
@@ -46,8 +46,9 @@ const USAGE_TAKEN: LineError = LineError::Usage("TAKEN <topic> <group>");
 
 const BAD_LANE: LineError = LineError::Usage("a lane is the start of a key, of 1 to 256 bytes");
 const BAD_LANES: LineError = LineError::Usage("the limit of a list is 1 to 1000 lanes");
-const ONE_TOPIC: LineError = LineError::Usage("the name of a queue is a single topic, not a pattern");
-const NO_QUEUES: LineError = LineError::Usage("--limit is a number of queues from 1 up");
+const NEEDS_SINGLE_TOPIC: LineError =
+    LineError::Usage("the name of a queue is a single topic, not a pattern");
+const ZERO_QUEUE_LIMIT: LineError = LineError::Usage("--limit is a number of queues from 1 up");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of jobs");
 const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 0 to 1000 jobs");
 pub(super) const BAD_FIND: LineError = LineError::Usage("the text to find has 1 to 256 bytes");
@@ -140,23 +141,23 @@ impl GroupName {
 }
 
 impl Options<'_> {
-    fn offsets(&mut self) -> Result<Vec<u64>, LineError> {
-        self.numbers("--offsets")?.ok_or(self.usage)
+    fn take_offsets(&mut self) -> Result<Vec<u64>, LineError> {
+        self.take_numbers("--offsets")?.ok_or(self.usage)
     }
 
-    fn query(&mut self) -> Result<JobQuery, LineError> {
+    fn take_job_query(&mut self) -> Result<JobQuery, LineError> {
         let state = |word: &str| {
             let mut states = JobState::ALL.into_iter();
             states.find(|state| state.word() == word).ok_or(BAD_STATE)
         };
         Ok(JobQuery {
-            lane: self.read("--lane", decoded)?,
-            state: self.read("--state", state)?,
-            after: self.number("--after")?.unwrap_or(0),
-            after_letter: self.number("--after-letter")?,
-            find: self.read("--find", decoded)?,
-            offset: self.number("--offset")?,
-            limit: self.number("--limit")?,
+            lane: self.take_parsed("--lane", percent_decode)?,
+            state: self.take_parsed("--state", state)?,
+            after: self.take_number("--after")?.unwrap_or(0),
+            after_letter: self.take_number("--after-letter")?,
+            find: self.take_parsed("--find", percent_decode)?,
+            offset: self.take_number("--offset")?,
+            limit: self.take_number("--limit")?,
         })
     }
 }
@@ -173,10 +174,10 @@ impl JobsCommand {
         };
         Some(match verb {
             "QUEUE" => take_topic(rest, USAGE_QUEUE).and_then(|(name, rest)| {
-                Self::read(rest, USAGE_QUEUE, |options| {
+                Self::parse_with_options(rest, USAGE_QUEUE, |options| {
                     let changes = QueueChanges {
-                        group: options.changes()?,
-                        keep_done_ms: options.millis("--keep-done")?,
+                        group: options.take_group_changes()?,
+                        keep_done_ms: options.take_millis("--keep-done")?,
                     };
                     let name = name.to_owned();
                     let named = |word: &str| {
@@ -185,43 +186,46 @@ impl JobsCommand {
                             .find(|by| by.word() == word)
                             .ok_or(USAGE_QUEUE)
                     };
-                    Ok(match options.read("--by", named)? {
+                    Ok(match options.take_parsed("--by", named)? {
                         Some(by) => Self::QueueBy { name, changes, by },
                         None => Self::Queue { name, changes },
                     })
                 })
             }),
-            "QUEUES" => Self::read(rest, USAGE_QUEUES, |options| {
+            "QUEUES" => Self::parse_with_options(rest, USAGE_QUEUES, |options| {
                 if let Some(name) = options.take("--name") {
                     return Ok(Self::FindQueue(name.to_owned()));
                 }
                 Ok(Self::Queues {
                     after: options.take("--after").map(str::to_owned),
-                    limit: options.number("--limit")?.unwrap_or(MAX_LISTED).min(MAX_LISTED),
+                    limit: options
+                        .take_number("--limit")?
+                        .unwrap_or(MAX_LISTED)
+                        .min(MAX_LISTED),
                 })
             }),
-            "PAUSE" | "RESUME" => Self::of_group(rest, USAGE_PAUSE, |group, _| {
+            "PAUSE" | "RESUME" => Self::parse_group_command(rest, USAGE_PAUSE, |group, _| {
                 let paused = verb == "PAUSE";
                 Ok(Self::Pause { group, paused })
             }),
-            "RUN" => Self::of_group(rest, USAGE_RUN, |group, options| {
+            "RUN" => Self::parse_group_command(rest, USAGE_RUN, |group, options| {
                 let jobs = match options.take("--all") {
                     Some(_) => JobsToRun::All,
-                    None => JobsToRun::Offsets(options.offsets()?),
+                    None => JobsToRun::Offsets(options.take_offsets()?),
                 };
                 Ok(Self::Run(group, jobs))
             }),
-            "CANCEL" if names_jobs() => Self::of_group(rest, USAGE_CANCEL, |group, options| {
-                let jobs = match options.read("--key", decoded)? {
+            "CANCEL" if names_jobs() => Self::parse_group_command(rest, USAGE_CANCEL, |group, options| {
+                let jobs = match options.take_parsed("--key", percent_decode)? {
                     Some(key) => JobsToCancel::Key(key),
-                    None => JobsToCancel::Offsets(options.offsets()?),
+                    None => JobsToCancel::Offsets(options.take_offsets()?),
                 };
                 Ok(Self::Cancel(group, jobs))
             }),
-            "JOBS" => Self::of_group(rest, USAGE_JOBS, |group, options| {
-                Ok(Self::Jobs(group, options.query()?))
+            "JOBS" => Self::parse_group_command(rest, USAGE_JOBS, |group, options| {
+                Ok(Self::Jobs(group, options.take_job_query()?))
             }),
-            "DISMISS" => Self::of_group(rest, USAGE_DISMISS, |group, options| {
+            "DISMISS" => Self::parse_group_command(rest, USAGE_DISMISS, |group, options| {
                 let named = |words: &str| {
                     words
                         .split(',')
@@ -230,19 +234,19 @@ impl JobsCommand {
                 };
                 Ok(Self::Dismiss(
                     group,
-                    options.read("--harms", named)?.unwrap_or_default(),
+                    options.take_parsed("--harms", named)?.unwrap_or_default(),
                 ))
             }),
-            "LANES" => Self::of_group(rest, USAGE_LANES, |group, options| {
+            "LANES" => Self::parse_group_command(rest, USAGE_LANES, |group, options| {
                 let (after, limit) = (
-                    options.read("--after", decoded)?,
-                    options.number("--limit")?.unwrap_or(LISTED_LANES),
+                    options.take_parsed("--after", percent_decode)?,
+                    options.take_number("--limit")?.unwrap_or(LISTED_LANES),
                 );
                 Ok(Self::Lanes { group, after, limit })
             }),
-            "LANE" => Self::of_group(rest, USAGE_LANE, |group, options| {
-                let name = options.read("--lane", decoded)?.ok_or(USAGE_LANE)?;
-                let changes = (&options.values(LanePolicy::FIELDS)?).into();
+            "LANE" => Self::parse_group_command(rest, USAGE_LANE, |group, options| {
+                let name = options.take_parsed("--lane", percent_decode)?.ok_or(USAGE_LANE)?;
+                let changes = (&options.take_setting_values(LanePolicy::FIELDS)?).into();
                 Ok(Self::Lane {
                     group,
                     lane: name,
@@ -251,27 +255,31 @@ impl JobsCommand {
             }),
             "FIND" => take_topic(rest, USAGE_FIND).and_then(|(topic, rest)| {
                 let (id, rest) = take_word(rest, USAGE_FIND)?;
-                Self::read(rest, USAGE_FIND, |options| {
-                    let (topic, id, before) = (topic.to_owned(), id.to_owned(), options.number("--before")?);
+                Self::parse_with_options(rest, USAGE_FIND, |options| {
+                    let (topic, id, before) =
+                        (topic.to_owned(), id.to_owned(), options.take_number("--before")?);
                     Ok(Self::Find { topic, id, before })
                 })
             }),
-            "TAKEN" => Self::of_group(rest, USAGE_TAKEN, |group, _| Ok(Self::Taken(group))),
-            "HOLD" => Self::of_group(rest, USAGE_HOLD, |group, options| {
-                Ok(Self::Hold(group, options.millis("--for")?.ok_or(USAGE_HOLD)?))
+            "TAKEN" => Self::parse_group_command(rest, USAGE_TAKEN, |group, _| Ok(Self::Taken(group))),
+            "HOLD" => Self::parse_group_command(rest, USAGE_HOLD, |group, options| {
+                Ok(Self::Hold(
+                    group,
+                    options.take_millis("--for")?.ok_or(USAGE_HOLD)?,
+                ))
             }),
             _ => return None,
         })
     }
 
-    fn of_group(
+    fn parse_group_command(
         rest: &str,
         usage: LineError,
         command: impl FnOnce(GroupName, &mut Options<'_>) -> Result<Self, LineError>,
     ) -> Result<Self, LineError> {
         let (topic, rest) = take_topic(rest, usage)?;
         let (group, rest) = take_word(rest, usage)?;
-        Self::read(rest, usage, |options| {
+        Self::parse_with_options(rest, usage, |options| {
             let group = GroupName {
                 topic: topic.to_owned(),
                 group: group.to_owned(),
@@ -281,14 +289,14 @@ impl JobsCommand {
         })
     }
 
-    fn read(
+    fn parse_with_options(
         rest: &str,
         usage: LineError,
         command: impl FnOnce(&mut Options<'_>) -> Result<Self, LineError>,
     ) -> Result<Self, LineError> {
         let mut options = Options::parse(rest, usage)?;
         let command = command(&mut options)?;
-        check(options.given.is_empty(), usage)?;
+        ensure(options.given.is_empty(), usage)?;
         command.check().map(|()| command)
     }
 
@@ -297,7 +305,10 @@ impl JobsCommand {
         match self {
             Self::Queue { name, changes } | Self::QueueBy { name, changes, .. } => {
                 check_topic(name)?;
-                check(Pattern::new(name).is_ok_and(|name| name.is_literal()), ONE_TOPIC)?;
+                ensure(
+                    Pattern::new(name).is_ok_and(|name| name.is_literal()),
+                    NEEDS_SINGLE_TOPIC,
+                )?;
                 let of_topic = TopicChanges {
                     keep_done_ms: changes.keep_done_ms,
                     ..TopicChanges::default()
@@ -306,36 +317,38 @@ impl JobsCommand {
             }
             Self::Queues { after, limit } => {
                 after.as_deref().map_or(Ok(()), check_topic)?;
-                check(*limit > 0, NO_QUEUES)
+                ensure(*limit > 0, ZERO_QUEUE_LIMIT)
             }
             Self::FindQueue(name) => check_topic(name),
             Self::Find { topic, id, .. } => check_topic(topic).and(check_id(id)),
             Self::Pause { group, .. } | Self::Hold(group, _) | Self::Taken(group) => {
-                check(!group.is_nats, NATS_CONSUMER)?;
+                ensure(!group.is_nats, GROUP_IS_NATS_CONSUMER)?;
                 check_topic(&group.topic).and(check_group(&group.group))
             }
             Self::Run(group, JobsToRun::All) => group.check(),
-            Self::Dismiss(group, harms) => group.check().and(check(harms.len() <= Harm::ALL.len(), BAD_HARM)),
+            Self::Dismiss(group, harms) => group
+                .check()
+                .and(ensure(harms.len() <= Harm::ALL.len(), BAD_HARM)),
             Self::Run(group, JobsToRun::Offsets(offsets))
             | Self::Cancel(group, JobsToCancel::Offsets(offsets)) => {
                 group.check()?;
-                check((1..=MAX_NAMED_JOBS).contains(&offsets.len()), BAD_OFFSETS)
+                ensure((1..=MAX_NAMED_JOBS).contains(&offsets.len()), BAD_OFFSETS)
             }
             Self::Cancel(group, JobsToCancel::Key(key)) => group.check().and(check_key(key)),
             Self::Jobs(group, query) => {
                 group.check()?;
                 query.lane.as_deref().map_or(Ok(()), check_lane)?;
                 let fits = |text: &String| (1..=MAX_FIND_BYTES).contains(&text.len());
-                check(query.find.as_ref().is_none_or(fits), BAD_FIND)?;
+                ensure(query.find.as_ref().is_none_or(fits), BAD_FIND)?;
                 let is_alone = query.after == 0
                     && query.offset.is_none()
                     && query.state.is_none_or(|state| state == JobState::Dead);
-                check(query.after_letter.is_none() || is_alone, BAD_LETTER)?;
-                check(query.limit <= Some(MAX_LISTED_JOBS), BAD_LIMIT)
+                ensure(query.after_letter.is_none() || is_alone, BAD_LETTER)?;
+                ensure(query.limit <= Some(MAX_LISTED_JOBS), BAD_LIMIT)
             }
             Self::Lanes { group, after, limit } => {
                 group.check().and(after.as_deref().map_or(Ok(()), check_lane))?;
-                check((1..=LISTED_LANES).contains(limit), BAD_LANES)
+                ensure((1..=LISTED_LANES).contains(limit), BAD_LANES)
             }
             Self::Lane { group, lane, changes } => {
                 group.check().and(check_lane(lane)).and(changes.values().check())
@@ -350,14 +363,14 @@ impl JobsCommand {
             Self::Queue { name, changes } | Self::QueueBy { name, changes, .. } => {
                 push_words(out, &["QUEUE", name]);
                 push_values(out, &changes.group.values());
-                push_given(out, "keep-done", changes.keep_done_ms);
+                push_option_if_set(out, "keep-done", changes.keep_done_ms);
                 if let Self::QueueBy { by, .. } = self {
                     push_option(out, "by", by.word());
                 }
             }
             Self::Queues { after, limit } => {
                 push_words(out, &["QUEUES"]);
-                push_given(out, "after", after.as_ref());
+                push_option_if_set(out, "after", after.as_ref());
                 push_option(out, "limit", limit);
             }
             Self::FindQueue(name) => push_words(out, &["QUEUES", "--name", name]),
@@ -366,20 +379,22 @@ impl JobsCommand {
                 group.write("RUN", out);
                 match jobs {
                     JobsToRun::All => push_words(out, &["", "--all"]),
-                    JobsToRun::Offsets(offsets) => push_option(out, "offsets", list(offsets)),
+                    JobsToRun::Offsets(offsets) => push_option(out, "offsets", format_number_list(offsets)),
                 }
             }
             Self::Cancel(group, jobs) => {
                 group.write("CANCEL", out);
                 match jobs {
-                    JobsToCancel::Offsets(offsets) => push_option(out, "offsets", list(offsets)),
+                    JobsToCancel::Offsets(offsets) => {
+                        push_option(out, "offsets", format_number_list(offsets))
+                    }
                     JobsToCancel::Key(key) => push_encoded_option(out, "key", key),
                 }
             }
             Self::Dismiss(group, harms) => {
                 group.write("DISMISS", out);
                 let words: Vec<_> = harms.iter().map(|harm| harm.word()).collect();
-                push_given(
+                push_option_if_set(
                     out,
                     "harms",
                     Some(words.join(",")).filter(|words| !words.is_empty()),
@@ -387,14 +402,14 @@ impl JobsCommand {
             }
             Self::Jobs(group, query) => {
                 group.write("JOBS", out);
-                push_given(out, "after-letter", query.after_letter);
+                push_option_if_set(out, "after-letter", query.after_letter);
                 if let Some(text) = &query.find {
                     push_encoded_option(out, "find", text);
                 }
-                push_given(out, "state", query.state.map(JobState::word));
-                push_given(out, "after", Some(query.after).filter(|after| *after > 0));
-                push_given(out, "offset", query.offset);
-                push_given(out, "limit", query.limit);
+                push_option_if_set(out, "state", query.state.map(JobState::word));
+                push_option_if_set(out, "after", Some(query.after).filter(|after| *after > 0));
+                push_option_if_set(out, "offset", query.offset);
+                push_option_if_set(out, "limit", query.limit);
                 if let Some(lane) = &query.lane {
                     push_encoded_option(out, "lane", lane);
                 }
@@ -413,7 +428,7 @@ impl JobsCommand {
             }
             Self::Find { topic, id, before } => {
                 push_words(out, &["FIND", topic, id]);
-                push_given(out, "before", *before);
+                push_option_if_set(out, "before", *before);
             }
             Self::Taken(group) => group.write("TAKEN", out),
             Self::Hold(group, ms) => {
@@ -430,7 +445,7 @@ fn check_lane(lane: &str) -> Result<(), LineError> {
     check_key(lane).map_err(|_| BAD_LANE)
 }
 
-pub(super) fn push_given(out: &mut Vec<u8>, name: &str, value: Option<impl std::fmt::Display>) {
+pub(super) fn push_option_if_set(out: &mut Vec<u8>, name: &str, value: Option<impl std::fmt::Display>) {
     if let Some(value) = value {
         push_option(out, name, value);
     }

@@ -3,11 +3,11 @@
 use super::{
     super::{
         publish::check_batch,
-        words::{check, check_id, check_topic, decoded, push_option, push_words, take_word},
+        words::{check_id, check_topic, ensure, percent_decode, push_option, push_words, take_word},
     },
     LineError, Options,
     job_words::{BAD_LIMIT, BAD_STATE, check_name, push_text},
-    jobs::push_given,
+    jobs::push_option_if_set,
 };
 use crate::{
     job::{
@@ -35,7 +35,7 @@ const BAD_PROGRESS: LineError =
     LineError::Usage("progress is a number from 0 to 1, and its text has 1 to 256 bytes");
 const BAD_TIMEOUT: LineError =
     LineError::Usage("the timeout of a wait is at most 3650 days; leave it out to wait for ever");
-const LARGE_SIGNAL: LineError =
+const SIGNAL_TOO_LARGE: LineError =
     LineError::Usage("a signal has at most 256 KiB: store its data elsewhere, and send the address");
 
 /// `STEP` is a request of a running handler. The value follows like the message of a `PUBLISH`, and then `with` messages. All of
@@ -74,24 +74,24 @@ pub enum StepRequest {
 }
 
 impl Options<'_> {
-    fn step_action(&mut self) -> Result<(String, StepAction), LineError> {
-        Ok(if let Some(name) = self.read("--name", decoded)? {
+    fn take_step_action(&mut self) -> Result<(String, StepAction), LineError> {
+        Ok(if let Some(name) = self.take_parsed("--name", percent_decode)? {
             (
                 name,
                 StepAction::Value {
-                    ran_ms: self.millis("--ran")?.unwrap_or(0),
+                    ran_ms: self.take_millis("--ran")?.unwrap_or(0),
                 },
             )
-        } else if let Some(name) = self.read("--wait", decoded)? {
+        } else if let Some(name) = self.take_parsed("--wait", percent_decode)? {
             (
                 name,
                 StepAction::Wait {
-                    timeout_ms: self.millis("--timeout")?,
+                    timeout_ms: self.take_millis("--timeout")?,
                 },
             )
-        } else if let Some(name) = self.read("--join", decoded)? {
+        } else if let Some(name) = self.take_parsed("--join", percent_decode)? {
             let piece = Piece {
-                from: self.number("--from")?.unwrap_or(0),
+                from: self.take_number("--from")?.unwrap_or(0),
                 has_more: self.take("--more").is_some(),
                 is_detached: self.take("--no-wait").is_some(),
             };
@@ -106,17 +106,17 @@ impl Options<'_> {
         })
     }
 
-    fn job(&mut self) -> Result<JobRef, LineError> {
+    fn take_job_ref(&mut self) -> Result<JobRef, LineError> {
         Ok(JobRef {
             id: self.take("--id").ok_or(self.usage)?.to_owned(),
-            serial: self.number("--serial")?,
+            serial: self.take_number("--serial")?,
         })
     }
 
-    fn steps_of(&mut self) -> Result<StepsOf, LineError> {
-        match self.read("--receipt", decoded)? {
+    fn take_steps_target(&mut self) -> Result<StepsOf, LineError> {
+        match self.take_parsed("--receipt", percent_decode)? {
             Some(receipt) => Ok(StepsOf::Receipt(receipt)),
-            None => self.job().map(StepsOf::Job),
+            None => self.take_job_ref().map(StepsOf::Job),
         }
     }
 }
@@ -132,28 +132,29 @@ impl StepCommand {
     /// values.
     pub(super) fn parse(queue: &str, value_bytes: u64, rest: &str) -> Result<(Self, bool), LineError> {
         let mut options = Options::parse(rest, USAGE_STEP)?;
-        let (name, action) = options.step_action()?;
-        let progress = match options.read("--progress", |word| word.parse().map_err(|_| BAD_PROGRESS))? {
-            Some(fraction) => Some(JobProgress {
-                fraction,
-                text: options.read("--text", decoded)?,
-            }),
-            None => None,
-        };
+        let (name, action) = options.take_step_action()?;
+        let progress =
+            match options.take_parsed("--progress", |word| word.parse().map_err(|_| BAD_PROGRESS))? {
+                Some(fraction) => Some(JobProgress {
+                    fraction,
+                    text: options.take_parsed("--text", percent_decode)?,
+                }),
+                None => None,
+            };
         let command = Self {
             queue: queue.to_owned(),
-            receipt: options.receipt()?,
+            receipt: options.take_receipt()?,
             name,
             action,
             value_bytes,
-            content_type: options.read("--type", decoded)?,
+            content_type: options.take_parsed("--type", percent_decode)?,
             progress,
             with: options
-                .read("--with", |word| word.parse().map_err(|_| USAGE_STEP))?
+                .take_parsed("--with", |word| word.parse().map_err(|_| USAGE_STEP))?
                 .unwrap_or(0),
         };
         let stays = options.take("--stay").is_some();
-        check(options.given.is_empty(), USAGE_STEP)?;
+        ensure(options.given.is_empty(), USAGE_STEP)?;
         check_batch(command.with.max(1)).map(|()| (command, stays))
     }
 
@@ -165,7 +166,7 @@ impl StepCommand {
             let is_short = text
                 .as_ref()
                 .is_none_or(|text| (1..=MAX_NAME_BYTES).contains(&text.len()));
-            check((0.0..=1.0).contains(fraction) && is_short, BAD_PROGRESS)?;
+            ensure((0.0..=1.0).contains(fraction) && is_short, BAD_PROGRESS)?;
         }
         let has_value = self.value_bytes > 0 || self.content_type.is_some();
         let fits = match self.action {
@@ -175,7 +176,7 @@ impl StepCommand {
             StepAction::Join(_) => !has_value,
             StepAction::Progress { .. } => !has_value && self.with == 0 && self.progress.is_some(),
         };
-        check(fits && !self.receipt.is_empty(), USAGE_STEP)?;
+        ensure(fits && !self.receipt.is_empty(), USAGE_STEP)?;
         let name = Some(&self.name).filter(|_| !matches!(self.action, StepAction::Progress { .. }));
         self.content_type
             .iter()
@@ -193,7 +194,7 @@ impl StepCommand {
             }
             StepAction::Wait { timeout_ms } => {
                 push_encoded_option(out, "wait", &self.name);
-                push_given(out, "timeout", timeout_ms);
+                push_option_if_set(out, "timeout", timeout_ms);
             }
             StepAction::Join(piece) => {
                 push_encoded_option(out, "join", &self.name);
@@ -209,21 +210,21 @@ impl StepCommand {
             push_option(out, "progress", progress.fraction);
             push_text(out, "text", progress.text.as_deref());
         }
-        push_given(out, "with", Some(self.with).filter(|count| *count > 0));
+        push_option_if_set(out, "with", Some(self.with).filter(|count| *count > 0));
     }
 }
 
 impl JobRef {
     fn write(&self, out: &mut Vec<u8>) {
         push_option(out, "id", &self.id);
-        push_given(out, "serial", self.serial);
+        push_option_if_set(out, "serial", self.serial);
     }
 }
 
 impl StepsOf {
     fn check(&self, usage: LineError) -> Result<(), LineError> {
         match self {
-            Self::Receipt(receipt) => check(!receipt.is_empty(), usage),
+            Self::Receipt(receipt) => ensure(!receipt.is_empty(), usage),
             Self::Job(job) => check_id(&job.id),
         }
     }
@@ -248,32 +249,32 @@ impl StepRequest {
         let mut options = Options::parse(rest, usage)?;
         let request = match verb {
             "STEPS" => Self::Steps {
-                of: options.steps_of()?,
-                name: options.read("--name", decoded)?,
-                from: options.number("--from")?.unwrap_or(0),
+                of: options.take_steps_target()?,
+                name: options.take_parsed("--name", percent_decode)?,
+                from: options.take_number("--from")?.unwrap_or(0),
             },
             "CHILDREN" => Self::Children {
-                of: options.steps_of()?,
+                of: options.take_steps_target()?,
                 query: ChildQuery {
-                    join: options.read("--join", decoded)?.ok_or(usage)?,
-                    state: options.read("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
-                    from: options.number("--from")?.unwrap_or(0),
-                    limit: options.number("--limit")?,
+                    join: options.take_parsed("--join", percent_decode)?.ok_or(usage)?,
+                    state: options.take_parsed("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
+                    from: options.take_number("--from")?.unwrap_or(0),
+                    limit: options.take_number("--limit")?,
                 },
             },
             _ => Self::Signal {
-                job: options.job()?,
+                job: options.take_job_ref()?,
                 signal: JobSignal {
-                    name: options.read("--name", decoded)?.ok_or(usage)?,
+                    name: options.take_parsed("--name", percent_decode)?.ok_or(usage)?,
                     data: options
-                        .read("--data", |word| decode_bytes(word).ok_or(usage))?
+                        .take_parsed("--data", |word| decode_bytes(word).ok_or(usage))?
                         .unwrap_or_default()
                         .into(),
-                    content_type: options.read("--type", decoded)?,
+                    content_type: options.take_parsed("--type", percent_decode)?,
                 },
             },
         };
-        check(options.given.is_empty(), usage).map(|()| (queue.to_owned(), request))
+        ensure(options.given.is_empty(), usage).map(|()| (queue.to_owned(), request))
     }
 
     pub(super) fn check(&self) -> Result<(), LineError> {
@@ -282,7 +283,7 @@ impl StepRequest {
                 .check(USAGE_STEPS)
                 .and(name.as_deref().map_or(Ok(()), check_name)),
             Self::Children { of, query } => {
-                check(
+                ensure(
                     query
                         .limit
                         .is_none_or(|limit| (1..=MAX_LISTED_JOBS).contains(&limit)),
@@ -291,7 +292,7 @@ impl StepRequest {
                 of.check(USAGE_CHILDREN).and(check_name(&query.join))
             }
             Self::Signal { job, signal } => {
-                check(signal.data.len() <= MAX_SIGNAL_BYTES, LARGE_SIGNAL)?;
+                ensure(signal.data.len() <= MAX_SIGNAL_BYTES, SIGNAL_TOO_LARGE)?;
                 signal.content_type.as_deref().map_or(Ok(()), check_name)?;
                 check_id(&job.id).and(check_name(&signal.name))
             }
@@ -310,9 +311,9 @@ impl StepRequest {
                 push_words(out, &["CHILDREN", queue]);
                 of.write(out);
                 push_encoded_option(out, "join", &query.join);
-                push_given(out, "state", query.state.map(JobStatus::word));
+                push_option_if_set(out, "state", query.state.map(JobStatus::word));
                 push_option(out, "from", query.from);
-                push_given(out, "limit", query.limit);
+                push_option_if_set(out, "limit", query.limit);
             }
             Self::Signal { job, signal } => {
                 push_words(out, &["SIGNAL", queue]);

@@ -25,7 +25,7 @@ impl Eq for ReadAhead {}
 
 impl ReadAhead {
     /// A cached version of [`Topic::next_in_lane`]. Every call must pass the same `lane`.
-    pub(super) fn next(
+    pub(super) fn next_offset(
         &mut self,
         topic: &Topic,
         parts: u64,
@@ -39,7 +39,7 @@ impl ReadAhead {
             && let Some(known) = self.offsets.into_iter().find(is_next)
         {
             let known = Some(known).filter(|known| *known < offsets.end);
-            if crate::mutant::CHECKS_ITSELF {
+            if crate::mutant::SELF_CHECKS_ENABLED {
                 assert_eq!(known, topic.next_in_lane(parts, lane, offsets));
             }
             return known;
@@ -47,7 +47,7 @@ impl ReadAhead {
         if parts == 0 || &**lane == NO_KEY_LANE {
             return topic.next_in_lane(parts, lane, offsets);
         }
-        let mut rows = table?.of_lane(parts, lane)?.within(offsets.clone()).fuse();
+        let mut rows = table?.lane_offsets(parts, lane)?.within(offsets.clone()).fuse();
         (self.from, self.offsets) = (offsets.start, std::array::from_fn(|_| rows.next().unwrap_or(0)));
         Some(self.offsets[0]).filter(|first| *first > 0)
     }

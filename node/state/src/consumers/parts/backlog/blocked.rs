@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Backlog;
-use crate::consumers::context::Source;
+use crate::consumers::context::RecordSource;
 
 /// The number of records in each of the four samples.
-const SAMPLED: usize = 256;
+const SAMPLE_SIZE: usize = 256;
 
 impl Backlog {
     /// Returns `(number of blocked records, offset of the oldest unblocked record)`. A record is blocked if its key is
     /// locked and `blocks(key)` is true. `waiting` is the size of the backlog.
-    pub(crate) fn blocked(
+    pub(crate) fn estimate_blocked(
         &self,
-        source: Source<'_>,
+        source: RecordSource<'_>,
         waiting: u64,
         blocks: impl Fn(&str) -> bool,
     ) -> (u64, Option<u64>) {
@@ -30,18 +30,26 @@ impl Backlog {
             return (0, (waiting > 0).then_some(first));
         };
         let end = source.topic.high_watermark + 1;
-        let starts = [first, self.position(source), end.saturating_sub(SAMPLED as u64)];
-        let passed = self.locks.passed().take(SAMPLED).map(|(from, _)| *from);
+        let starts = [
+            first,
+            self.position(source),
+            end.saturating_sub(SAMPLE_SIZE as u64),
+        ];
+        let passed = self
+            .locks
+            .keys_with_skipped()
+            .take(SAMPLE_SIZE)
+            .map(|(from, _)| *from);
         let offsets = starts
             .into_iter()
-            .flat_map(|start| (start..end).take(SAMPLED))
+            .flat_map(|start| (start..end).take(SAMPLE_SIZE))
             .chain(passed);
         let (mut blocked, mut others) = (BTreeMap::new(), BTreeSet::new());
-        for offset in
-            offsets.filter(|offset| source.topic.size_of(*offset).is_some() && self.awaits(*offset, source))
-        {
-            let key = source.key_of(offset, None).filter(|key| blocks(key));
-            match key.and_then(|key| Some((key, self.locks.get(key)?, table.of_key(key)?))) {
+        for offset in offsets.filter(|offset| {
+            source.topic.record_size(*offset).is_some() && self.awaits_first_delivery(*offset, source)
+        }) {
+            let key = source.record_key(offset, None).filter(|key| blocks(key));
+            match key.and_then(|key| Some((key, self.locks.get(key)?, table.offsets_of_key(key)?))) {
                 Some((key, lock, records)) if lock.is_taken => {
                     _ = blocked.insert(key, records.count_from(lock.from));
                 }
@@ -49,7 +57,7 @@ impl Backlog {
             }
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
-        if blocked.len() >= SAMPLED / 4 {
+        if blocked.len() >= SAMPLE_SIZE / 4 {
             // Extrapolating from the samples can give too few blocked records, because the newest records are blocked
             // less often than the rest. So use a second lower bound: the records before the oldest unblocked record in
             // the samples all count as blocked.

@@ -2,24 +2,26 @@
 
 use super::{Backlog, cursors::Cursor, lane::Lane};
 use crate::{
-    consumers::{context::Source, job::LaneId},
+    consumers::{context::RecordSource, job::LaneId},
     table::Subset,
 };
 
-/// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `review_lanes`
+/// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `recount_lanes`
 /// runs.
 const MOST_COUNTED_LANES: usize = 8_192;
 /// Maximum number of records to inspect when counting a backlog. Records must be inspected if some are not waiting
 /// jobs, which happens with a filter or after the setting `lanes` was lowered. Beyond this limit, a deleted job may
 /// count as waiting until its lane advances to that job.
-pub(super) const COUNTED_RECORDS: u64 = 2_048;
+pub(super) const MAX_INSPECTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
     /// Returns `(is a waiting job, key)` for the stored record at `offset`. The offset must lie within its lane's
     /// backlog.
-    pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: Source<'a>) -> (bool, Option<&'a str>) {
+    pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: RecordSource<'a>) -> (bool, Option<&'a str>) {
         let row = source.topic.table().and_then(|table| table.get(offset));
-        let (key, size) = self.selector(source.name).visit(source.topic, offset, row);
+        let (key, size) = self
+            .selector(source.name)
+            .key_and_wanted_size(source.topic, offset, row);
         let priority = self.priority_of(offset, source);
         (
             size.is_some() && offset >= self.lanes().sorting.reached_earlier(key, priority),
@@ -29,7 +31,7 @@ impl Backlog {
 
     /// Returns whether every record within a lane's backlog is a waiting job. If so, the jobs can be counted without
     /// examining each record.
-    pub(super) fn has_plain_backlogs(&self) -> bool {
+    pub(super) fn all_records_are_jobs(&self) -> bool {
         let lanes = self.lanes();
         self.selects_all()
             && lanes
@@ -40,14 +42,25 @@ impl Backlog {
     }
 
     /// Counts the backlog of a lane without the deleted records.
-    pub(super) fn stored_backlog(&self, lane: &Lane, visits: &mut u64, source: Source<'_>) -> u64 {
+    pub(super) fn count_stored_backlog(
+        &self,
+        lane: &Lane,
+        visits: &mut u64,
+        source: RecordSource<'_>,
+    ) -> u64 {
         let waiting = lane.backlog.waiting();
         waiting
-            .map(|(priority, _)| self.stored_jobs(lane, priority, visits, source))
+            .map(|(priority, _)| self.count_stored_jobs(lane, priority, visits, source))
             .sum()
     }
 
-    fn stored_jobs(&self, lane: &Lane, priority: i8, visits: &mut u64, source: Source<'_>) -> u64 {
+    fn count_stored_jobs(
+        &self,
+        lane: &Lane,
+        priority: i8,
+        visits: &mut u64,
+        source: RecordSource<'_>,
+    ) -> u64 {
         let Cursor { from, jobs } = lane.backlog.get(priority);
         if jobs == 0 {
             return 0;
@@ -56,11 +69,11 @@ impl Backlog {
             Subset::Lane(self.lanes().parts, &lane.name),
             self.lanes().sorted_to(self.next),
         );
-        let mut stored = self.count_of(subset, priority, from..end, source);
-        if !self.has_plain_backlogs() && stored <= *visits {
+        let mut stored = self.count_records_in(subset, priority, from..end, source);
+        if !self.all_records_are_jobs() && stored <= *visits {
             *visits -= stored;
             stored = self
-                .records_of(subset, priority, from..end, source)
+                .offsets_in(subset, priority, from..end, source)
                 .filter(|offset| self.is_in_backlog(*offset, source).0)
                 .count() as u64;
         }
@@ -69,13 +82,13 @@ impl Backlog {
 
     /// Recounts the jobs with `priority` in the lane `id`. If some were deleted, lowers the lane's count and tells the
     /// group's members that records were skipped.
-    pub(super) fn recount(&mut self, id: LaneId, priority: i8, visits: &mut u64, source: Source<'_>) {
+    pub(super) fn recount(&mut self, id: LaneId, priority: i8, visits: &mut u64, source: RecordSource<'_>) {
         let lane = self.lanes().get(id);
         let Cursor { from, jobs } = lane.backlog.get(priority);
-        let deleted = jobs - self.stored_jobs(lane, priority, visits, source);
+        let deleted = jobs - self.count_stored_jobs(lane, priority, visits, source);
         if deleted > 0 {
-            self.lanes_mut().shorten(id, priority, deleted, from);
-            self.tell_skip(from, source);
+            self.lanes_mut().remove_from_backlog(id, priority, deleted, from);
+            self.record_skip_if_deleted(from, source);
         }
     }
 
@@ -88,13 +101,13 @@ impl Backlog {
     }
 
     /// Counts the jobs that must be sorted again because the lanes have changed. A large count is an estimate.
-    pub(super) fn unsorted(&self, source: Source<'_>) -> u64 {
+    pub(super) fn estimate_unsorted(&self, source: RecordSource<'_>) -> u64 {
         self.count_unsorted(source)
             .unwrap_or(self.lanes().sorting.unsorted.max(0).cast_unsigned())
     }
 
     /// Counts the unsorted jobs exactly. Returns `None` if that would visit too many records.
-    pub(super) fn count_unsorted(&self, source: Source<'_>) -> Option<u64> {
+    pub(super) fn count_unsorted(&self, source: RecordSource<'_>) -> Option<u64> {
         let Some(from) = self.lanes().sorting.again_from else {
             return Some(0);
         };
@@ -103,35 +116,35 @@ impl Backlog {
             .records_from(from)
             .take_while(|(offset, _)| *offset < self.next);
         let jobs = records.filter(|(offset, _)| self.is_in_backlog(*offset, source).0);
-        (source.topic.count(from..self.next) <= COUNTED_RECORDS).then(|| jobs.count() as u64)
+        (source.topic.count(from..self.next) <= MAX_INSPECTED_RECORDS).then(|| jobs.count() as u64)
     }
 
     /// Returns whether deleted jobs may still count as waiting, because an exact count would visit too many records.
-    pub(crate) fn counts_lanes_late(&self) -> bool {
+    pub(crate) fn may_count_deleted_jobs(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| {
-            let is_plain = lanes.sorting.again_from.is_none() && self.has_plain_backlogs();
+            let is_plain = lanes.sorting.again_from.is_none() && self.all_records_are_jobs();
             !is_plain
                 && lanes
-                    .low()
-                    .is_some_and(|low| self.next.saturating_sub(low) > COUNTED_RECORDS)
+                    .lowest_offset_bound()
+                    .is_some_and(|low| self.next.saturating_sub(low) > MAX_INSPECTED_RECORDS)
         })
     }
 
     /// Returns `(count, lowest offset)` of the jobs that wait in a lane or must be assigned to a lane again. Cancelled
     /// jobs are included.
-    pub(super) fn waiting_in_lanes(&self, source: Source<'_>) -> (u64, Option<u64>) {
+    pub(super) fn waiting_in_lanes(&self, source: RecordSource<'_>) -> (u64, Option<u64>) {
         let Some(lanes) = &self.lanes else {
             return (0, None);
         };
-        let (unsorted, mut visits) = (self.unsorted(source), COUNTED_RECORDS);
+        let (unsorted, mut visits) = (self.estimate_unsorted(source), MAX_INSPECTED_RECORDS);
         if lanes.len() > MOST_COUNTED_LANES {
-            return (self.backlog_of_lanes(), lanes.low());
+            return (self.backlog_of_lanes(), lanes.lowest_offset_bound());
         }
         let sorted = lanes
             .iter()
-            .map(|(_, lane)| self.stored_backlog(lane, &mut visits, source));
+            .map(|(_, lane)| self.count_stored_backlog(lane, &mut visits, source));
         let count = unsorted + sorted.sum::<u64>();
-        let lowest = lanes.lowest().filter(|_| count > 0);
+        let lowest = lanes.compute_lowest_offset().filter(|_| count > 0);
         (count, lowest.and_then(|offset| source.topic.next_stored(offset)))
     }
 }

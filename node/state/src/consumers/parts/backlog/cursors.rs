@@ -61,14 +61,14 @@ impl Cursors {
         (self.usual.jobs, self.others) = (0, None);
     }
 
-    pub(super) fn put_others(&self, out: &mut BytesMut) {
+    pub(super) fn put_other_priorities(&self, out: &mut BytesMut) {
         put!(out, self.others.is_some());
         for cursor in self.others.as_deref().into_iter().flatten() {
             put!(out, *cursor);
         }
     }
 
-    pub(super) fn read_others(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    pub(super) fn read_other_priorities(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.others = reader.flag("has cursors")?.then(Box::default);
         for cursor in self.others.as_deref_mut().into_iter().flatten() {
             *cursor = reader.get("cursor")?;

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     consumers::{
         compat::FormatRules,
-        job::{LaneId, Pending, PendingPlace},
+        job::{LaneId, PendingJob, PendingPlace},
         key::Kind,
         parts::pending::PendingJobs,
     },
@@ -80,7 +80,7 @@ impl Backlog {
         Ok(())
     }
 
-    pub(crate) fn put_starts(&self, out: &mut BytesMut) {
+    pub(crate) fn put_lock_starts(&self, out: &mut BytesMut) {
         if self.has_priorities() {
             let locks = || self.locks.iter().filter(|(_, lock)| lock.starts.is_some());
             put!(out, locks().count() as u64);
@@ -92,7 +92,7 @@ impl Backlog {
     }
 
     /// Decodes each lock's start offsets, one for each priority. Call it after `read_locks` and `read_lanes`.
-    pub(crate) fn read_starts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    pub(crate) fn read_lock_starts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         if self.has_priorities() {
             for _ in 0..reader.count("starts of locks")? {
                 let (key, mut starts) = (reader.get("locked key")?, OffsetsByPriority::default());
@@ -118,11 +118,11 @@ impl Backlog {
         Ok(())
     }
 
-    pub(crate) fn put_special_lanes(&self, out: &mut BytesMut) {
+    pub(crate) fn put_lane_overrides(&self, out: &mut BytesMut) {
         put!(out, self.special_lanes);
     }
 
-    pub(crate) fn read_special_lanes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+    pub(crate) fn read_lane_overrides(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.special_lanes = reader.get("settings of lanes")?;
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Backlog {
     pub(crate) fn read_counts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         for _ in 0..reader.count("passed keys")? {
             self.locks
-                .set_passed_count(&reader.get("passed key")?, reader.get("passed records")?);
+                .set_skipped_count(&reader.get("passed key")?, reader.get("passed records")?);
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl Backlog {
             );
             put!(out, lane.starves_since, lane.last_turn, lane.earlier_turns);
             if lanes.has_priorities {
-                lane.backlog.put_others(out);
+                lane.backlog.put_other_priorities(out);
             }
         }
         for pending in jobs.values() {
@@ -241,13 +241,13 @@ impl Backlog {
                 ..Lane::default()
             };
             if has_priorities {
-                lane.backlog.read_others(reader)?;
+                lane.backlog.read_other_priorities(reader)?;
             }
             lanes.all.push(Some(lane));
         }
         for offset in jobs.keys().copied().collect::<Vec<_>>() {
             let id: LaneId = reader.get("lane of a job")?;
-            jobs.label(offset, |job| job.lane = id);
+            jobs.set_key_or_lane(offset, |job| job.lane = id);
         }
         let jobs = arrived.unwrap_or(jobs);
         if let Some(job) = jobs
@@ -256,20 +256,20 @@ impl Backlog {
         {
             return Err(DecodeError::unknown("lane of a job", job.lane));
         }
-        self.lanes = Some(self.completed(lanes, jobs).into());
+        self.lanes = Some(self.with_derived_fields(lanes, jobs).into());
         Ok(())
     }
 
     /// Rebuilds the fields of `lanes` that are not saved, from the saved fields, the pending records and the settings.
-    fn completed(&self, mut lanes: Lanes, jobs: &PendingJobs) -> Lanes {
+    fn with_derived_fields(&self, mut lanes: Lanes, jobs: &PendingJobs) -> Lanes {
         lanes.turns.has_holders = self.kind == Kind::Group;
-        lanes.resolve(&self.definition.settings, &self.special_lanes);
+        lanes.compute_effective_settings(&self.definition.settings, &self.special_lanes);
         for (offset, pending) in jobs.iter() {
-            lanes.count(*offset, pending, true);
+            lanes.count_pending_job(*offset, pending, true);
         }
         let settings: Vec<_> = lanes
             .iter()
-            .map(|(id, lane)| (id, lanes.settings_of(&lane.name)))
+            .map(|(id, lane)| (id, lanes.effective_settings(&lane.name)))
             .collect();
         for (id, settings) in settings {
             lanes.edit(id).settings = settings;
@@ -281,14 +281,18 @@ impl Backlog {
             };
             lanes.ids.insert(lane.name.clone(), id);
             lanes.backlog += lane.backlog.jobs();
-            lanes.turns.index(id, lane);
+            lanes.turns.reindex_lane(id, lane);
         }
         lanes.changed = Vec::new();
         lanes
     }
 
     /// Returns whether the backlog's copies of the format and the definition equal `format_rules` and `definition`.
-    pub(crate) fn follows(&self, format_rules: FormatRules, definition: &Arc<ConsumerDefinition>) -> bool {
+    pub(crate) fn has_same_rules(
+        &self,
+        format_rules: FormatRules,
+        definition: &Arc<ConsumerDefinition>,
+    ) -> bool {
         self.format_rules == format_rules && self.definition == *definition
     }
 
@@ -296,7 +300,7 @@ impl Backlog {
     /// values.
     pub(crate) fn lanes_agree(&self, jobs: &PendingJobs) -> bool {
         if self.lanes.is_none() {
-            let is_in_lane = |job: &Pending| job.lane > 0 || job.place == PendingPlace::Due;
+            let is_in_lane = |job: &PendingJob| job.lane > 0 || job.place == PendingPlace::Due;
             return !jobs.values().any(is_in_lane);
         }
         let mut restored = Self {

@@ -14,7 +14,7 @@ use crate::mutant::{self, Mutant};
 
 /// The length of one round on the virtual clock that orders the lanes' turns. A lane gets `weight` turns per round, so
 /// this number is chosen to be divisible by every weight from 1 to 16.
-pub(super) const ROUND: u64 = 720_720;
+pub(super) const ROUND_LENGTH: u64 = 720_720;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lane {
@@ -26,7 +26,7 @@ pub(super) struct Lane {
     /// For each key that has been unlocked, the offset of its next job. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
     pub window: Window,
-    /// When the lane's deferral ends. `opens_ms` is when its rate allows the next job. `Lanes::release` resets each
+    /// When the lane's deferral ends. `opens_ms` is when its rate allows the next job. `Lanes::reopen_due_lanes` resets each
     /// field to 0 once its time has passed.
     pub deferred_until_ms: u64,
     pub opens_ms: u64,
@@ -87,12 +87,12 @@ impl Lane {
         !self.has_new_job() && self.pending == 0
     }
 
-    pub(super) fn held_until_ms(&self) -> u64 {
+    pub(super) fn blocked_until_ms(&self) -> u64 {
         self.deferred_until_ms.max(self.opens_ms)
     }
 
     /// Returns how many more jobs the lane's `max_running` allows to start.
-    pub(super) fn places(&self) -> u64 {
+    pub(super) fn free_running_slots(&self) -> u64 {
         let most = self
             .settings
             .max_running
@@ -101,8 +101,8 @@ impl Lane {
     }
 
     /// Returns whether the lane's own limits let a job start.
-    pub(super) fn is_open(&self) -> bool {
-        !self.settings.paused && self.places() > 0 && self.held_until_ms() == 0
+    pub(super) fn may_start_job(&self) -> bool {
+        !self.settings.paused && self.free_running_slots() > 0 && self.blocked_until_ms() == 0
     }
 
     /// Returns the oldest of the lane's last `weight` turns (one turn for each delivery), or 0 if the lane has had
@@ -135,13 +135,13 @@ pub(super) struct RotationKeys {
 }
 
 pub(super) fn stride(weight: u64) -> u64 {
-    ROUND.div_ceil(weight)
+    ROUND_LENGTH.div_ceil(weight)
 }
 
 impl RotationKeys {
     #[inline]
-    pub(super) fn of(lane: &Lane, running: u32) -> Self {
-        let (has_job, held_ms) = (lane.has_job(), Some(lane.held_until_ms()).filter(|ms| *ms > 0));
+    pub(super) fn from_lane(lane: &Lane, running: u32) -> Self {
+        let (has_job, held_ms) = (lane.has_job(), Some(lane.blocked_until_ms()).filter(|ms| *ms > 0));
         let window_ms = || lane.window.end_ms(lane.settings.rate).filter(|_| lane.is_empty());
         let waiting = Self {
             has_retries: lane.retrying > 0,
@@ -149,7 +149,7 @@ impl RotationKeys {
             fades_ms: held_ms.or_else(window_ms).filter(|_| !has_job),
             ..Self::default()
         };
-        if !(has_job && lane.is_open()) {
+        if !(has_job && lane.may_start_job()) {
             return waiting;
         }
         Self {

@@ -20,14 +20,14 @@ use wiber_protocol::{
 use super::{lane::Lane, split::LaneSorting, turns::LaneRotation, window::Window};
 use crate::{
     Invariant,
-    consumers::job::{LaneId, Pending, PendingPlace},
+    consumers::job::{LaneId, PendingJob, PendingPlace},
     mutant,
 };
 
 /// The lanes with settings of their own.
 pub(super) type LaneOverrides = BTreeMap<Arc<str>, LanePolicy>;
 
-fn most_lanes() -> usize {
+fn max_lanes() -> usize {
     if cfg!(test) { 12 } else { MAX_LANES }
 }
 
@@ -107,22 +107,22 @@ impl Lanes {
     }
 
     /// Returns the lane of `key`, and creates the lane if needed. Returns `None` if the limit of lanes forbids that.
-    pub(super) fn open(&mut self, key: Option<&str>) -> Option<LaneId> {
+    pub(super) fn find_or_create(&mut self, key: Option<&str>) -> Option<LaneId> {
         let name = lane_of(key, self.parts);
-        let has_room = || self.len() <= most_lanes() || self.special.contains_key(name);
+        let has_room = || self.len() <= max_lanes() || self.special.contains_key(name);
         match self.find(name) {
             None if has_room() => Some(self.add(name)),
             known => known,
         }
     }
 
-    pub(super) fn open_rest(&mut self) -> LaneId {
+    pub(super) fn overflow_lane(&mut self) -> LaneId {
         self.find(REST_LANE).unwrap_or_else(|| self.add(REST_LANE))
     }
 
     /// Returns the lane of `key`, or the shared overflow lane if the limit of lanes is reached.
-    pub(super) fn place(&mut self, key: Option<&str>) -> LaneId {
-        self.open(key).unwrap_or_else(|| self.open_rest())
+    pub(super) fn lane_or_overflow(&mut self, key: Option<&str>) -> LaneId {
+        self.find_or_create(key).unwrap_or_else(|| self.overflow_lane())
     }
 
     pub(super) fn add(&mut self, name: &str) -> LaneId {
@@ -132,11 +132,11 @@ impl Lanes {
         });
         let mut lane = Lane {
             name: name.into(),
-            settings: self.settings_of(name),
+            settings: self.effective_settings(name),
             ..Lane::default()
         };
         if lane.settings.weight == 1 {
-            self.turns.admit(&mut lane);
+            self.turns.schedule_new_lane(&mut lane);
         }
         self.ids.insert(lane.name.clone(), id);
         self.all[id as usize] = Some(lane);
@@ -166,7 +166,7 @@ impl Lanes {
         for at in 0..self.changed.len() {
             let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
-                self.turns.follow(id, lane);
+                self.turns.update_lane(id, lane);
                 // Remove an empty lane only if its weight is 1. A lane with a higher weight must remember its recent
                 // turns.
                 if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
@@ -179,13 +179,13 @@ impl Lanes {
     }
 
     /// Adds a pending job to its lane's counters, or subtracts the job if `adds` is false.
-    pub(super) fn count(&mut self, offset: u64, pending: &Pending, adds: bool) {
+    pub(super) fn count_pending_job(&mut self, offset: u64, pending: &PendingJob, adds: bool) {
         let (lane, state) = (self.edit(pending.lane), pending.state());
         for (sum, counts) in [
             (&mut lane.pending, true),
             (
                 &mut lane.waiting,
-                state == JobState::Waiting && (adds || !mutant::breaks(Invariant::Lanes)),
+                state == JobState::Waiting && (adds || !mutant::is_invariant_broken(Invariant::Lanes)),
             ),
             (&mut lane.running, pending.is_at_worker()),
             (
@@ -228,7 +228,7 @@ impl Lanes {
     }
 
     /// Computes `usual` and `special` by combining the group's limits for lanes with each lane's own settings.
-    pub(super) fn resolve(&mut self, group: &GroupPolicy, special: &LaneOverrides) {
+    pub(super) fn compute_effective_settings(&mut self, group: &GroupPolicy, special: &LaneOverrides) {
         let resolve = |own: &LanePolicy| {
             let mut settings = own.clone();
             if group.lanes > 0 {
@@ -249,7 +249,7 @@ impl Lanes {
 
     /// Returns the effective settings of a lane. A lane without its own settings inherits from the longest configured
     /// prefix of its name. The limits and the pause are inherited, but the weight is not.
-    pub(super) fn settings_of(&self, name: &str) -> Arc<LanePolicy> {
+    pub(super) fn effective_settings(&self, name: &str) -> Arc<LanePolicy> {
         let mut starts = (1..=self.parts).rev().map(|parts| lane_of(Some(name), parts));
         match starts.find_map(|start| self.special.get_key_value(start)) {
             None => self.usual.clone(),
@@ -271,12 +271,12 @@ impl Lanes {
     /// Gives a lane the settings that are in effect for it now.
     pub(super) fn apply_settings(&mut self, id: LaneId) {
         let lane = self.get(id);
-        let new = self.settings_of(&lane.name);
+        let new = self.effective_settings(&lane.name);
         if new != lane.settings {
             let lane = self.edit(id);
             if new.rate != lane.settings.rate {
-                lane.window.keep_for(new.rate);
-                lane.opens_ms = lane.window.opens_ms(new.rate);
+                lane.window.clear_if_no_rate(new.rate);
+                lane.opens_ms = lane.window.next_allowed_ms(new.rate);
             }
             lane.settings = new;
         }
@@ -289,7 +289,10 @@ impl Lanes {
     }
 
     pub(super) fn end_deferrals(&mut self) {
-        let deferred = self.turns.held().filter(|id| self.get(*id).deferred_until_ms > 0);
+        let deferred = self
+            .turns
+            .blocked_lanes()
+            .filter(|id| self.get(*id).deferred_until_ms > 0);
         for id in deferred.collect::<Vec<_>>() {
             self.edit(id).deferred_until_ms = 0;
         }
@@ -297,15 +300,15 @@ impl Lanes {
 
     /// Reopens the lanes that were deferred or rate-limited and whose wait is over. Also drops old deliveries from
     /// their rate windows. Returns false if the work budget `steps` runs out first.
-    pub(super) fn release(&mut self, now_ms: u64, steps: &mut usize) -> bool {
+    pub(super) fn reopen_due_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
         self.flush();
-        while let Some(id) = self.turns.due_by(now_ms) {
+        while let Some(id) = self.turns.lane_unblocked_by(now_ms) {
             let Some(left) = steps.checked_sub(1) else {
                 return false;
             };
             *steps = left;
             let lane = self.edit(id);
-            lane.window.forget(now_ms, lane.settings.rate);
+            lane.window.drop_expired(now_ms, lane.settings.rate);
             for until_ms in [&mut lane.deferred_until_ms, &mut lane.opens_ms] {
                 *until_ms *= u64::from(*until_ms > now_ms);
             }

@@ -7,23 +7,23 @@ use wiber_protocol::{
     settings::LanePolicy,
 };
 
-use super::{Backlog, counting::COUNTED_RECORDS, lane::Lane};
+use super::{Backlog, counting::MAX_INSPECTED_RECORDS, lane::Lane};
 use crate::consumers::{
-    context::Source,
-    parts::pending::{PendingJobs, Wait},
-    room::LaneRoom,
+    context::RecordSource,
+    parts::pending::{PendingJobs, WaitReason},
+    room::LaneCapacity,
 };
 
 /// Bounds the work of a listing: it visits at most this many keys with waiting jobs, and this many due retries of each
 /// kind.
-const MOST_VISITED: usize = 65_536;
+const MAX_LISTING_VISITS: usize = 65_536;
 
 /// The facts that all lanes of a consumer share at the time `now_ms`.
 #[derive(Clone, Copy)]
 pub(crate) struct SharedLaneFacts<'a> {
     pub now_ms: u64,
     pub pending: &'a PendingJobs,
-    pub room: LaneRoom,
+    pub room: LaneCapacity,
     pub deferred_until_ms: u64,
     pub has_worker: bool,
 }
@@ -37,7 +37,7 @@ impl Backlog {
     /// Lists up to `limit` lanes whose names sort after `after`. All times in the list are by the replicated clock.
     pub(crate) fn list_lanes(
         &self,
-        source: Source<'_>,
+        source: RecordSource<'_>,
         standing: SharedLaneFacts<'_>,
         after: &str,
         limit: usize,
@@ -63,35 +63,40 @@ impl Backlog {
         // Correct each lane's count of waiting jobs: add the jobs that wait for a locked key, and subtract the
         // cancelled jobs.
         let mut others: HashMap<_, _> = names.iter().map(|name| (*name, 0_i64)).collect();
-        for (from, key) in self.locks.passed().take(MOST_VISITED) {
+        for (from, key) in self.locks.keys_with_skipped().take(MAX_LISTING_VISITS) {
             if let Some(count) = others.get_mut(lane_of(Some(key), lanes.parts)) {
-                *count += self.passed_of(key, *from, source).cast_signed();
+                *count += self.count_skipped_of_key(key, *from, source).cast_signed();
             }
         }
         for offset in self
             .cancelled(source)
             .filter(|offset| lanes.parts == 0 || *offset < self.next)
         {
-            let key = source.key_of(offset, None).map(AsRef::as_ref);
+            let key = source.record_key(offset, None).map(AsRef::as_ref);
             others
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
         // Find the lanes that have a job whose retry is due. Look in `pending` for them, because a due job is not moved
         // to its lane until a worker has free capacity.
-        let due = [Wait::Retry, Wait::Alone, Wait::KnowingWorker]
+        let due = [WaitReason::Retry, WaitReason::Alone, WaitReason::KnowingWorker]
             .into_iter()
-            .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));
+            .flat_map(|wait| {
+                standing
+                    .pending
+                    .due_offsets(wait, standing.now_ms)
+                    .take(MAX_LISTING_VISITS)
+            });
         let with_due: HashSet<_> = due.map(|offset| standing.pending[&offset].lane).collect();
-        let mut visits = COUNTED_RECORDS;
+        let mut visits = MAX_INSPECTED_RECORDS;
         for name in names {
             let mut listed = ListedLane::default();
             name.clone_into(&mut listed.lane);
-            listed.settings = LanePolicy::clone(&lanes.settings_of(name));
+            listed.settings = LanePolicy::clone(&lanes.effective_settings(name));
             if let Some((id, lane)) = lanes.find(name).map(|id| (id, lanes.get(id))) {
-                let mut new = self.stored_backlog(lane, &mut visits, source);
+                let mut new = self.count_stored_backlog(lane, &mut visits, source);
                 if lane.has_rest || lanes.parts == 0 {
-                    new += source.topic.count(self.next..u64::MAX) + self.unsorted(source);
+                    new += source.topic.count(self.next..u64::MAX) + self.estimate_unsorted(source);
                 }
                 listed.waiting = (new + u64::from(lane.waiting)).saturating_add_signed(others[name]);
                 (listed.running, listed.retrying) =
@@ -106,7 +111,7 @@ impl Backlog {
                     } else {
                         LaneWait::Backoff
                     });
-                    let (why, until_ms) = self.wait_of(lane, (has_due, inner), standing);
+                    let (why, until_ms) = self.wait_reason(lane, (has_due, inner), standing);
                     (listed.why, listed.until_ms) =
                         (Some(why), Some(until_ms.cast_signed()).filter(|ms| *ms > 0));
                 }
@@ -124,7 +129,12 @@ impl Backlog {
     }
 
     /// Returns `(applies now, explanation for the user)` for each limit that can hold back a job of the lane `name`.
-    pub(crate) fn limits(&self, name: &str, pending: &PendingJobs, now_ms: u64) -> [(bool, &'static str); 5] {
+    pub(crate) fn limit_explanations(
+        &self,
+        name: &str,
+        pending: &PendingJobs,
+        now_ms: u64,
+    ) -> [(bool, &'static str); 5] {
         let (lanes, group) = (self.lanes.as_ref(), &self.definition.settings);
         let lane = lanes.and_then(|lanes| Some(lanes.get(lanes.find(name)?)));
         [
@@ -133,11 +143,11 @@ impl Backlog {
                 "waits, because a worker has deferred its lane",
             ),
             (
-                lane.is_some_and(|lane| lane.places() == 0),
+                lane.is_some_and(|lane| lane.free_running_slots() == 0),
                 "waits, because its lane runs as many jobs as it may",
             ),
             (
-                lane.is_some_and(|lane| lane.window.opens_ms(lane.settings.rate) > now_ms),
+                lane.is_some_and(|lane| lane.window.next_allowed_ms(lane.settings.rate) > now_ms),
                 "waits for the rate limit of its lane",
             ),
             (
@@ -147,7 +157,7 @@ impl Backlog {
                 "waits, because its queue runs as many jobs as it may",
             ),
             (
-                lanes.is_some_and(|lanes| lanes.window.opens_ms(group.rate) > now_ms),
+                lanes.is_some_and(|lanes| lanes.window.next_allowed_ms(group.rate) > now_ms),
                 "waits for the rate limit of its queue",
             ),
         ]
@@ -155,7 +165,7 @@ impl Backlog {
 
     /// Returns `(why the lane's jobs do not start, time at which that wait ends)`. The time is 0 if unknown. The caller
     /// sets `inner` if the jobs wait for a locked key or for their backoff.
-    fn wait_of(
+    fn wait_reason(
         &self,
         lane: &Lane,
         (has_due, inner): (bool, Option<LaneWait>),
@@ -173,11 +183,14 @@ impl Backlog {
             during(LaneWait::LanePaused, lane.settings.paused),
             until(LaneWait::LaneDeferred, lane.deferred_until_ms),
             inner.map(|why| (why, 0)),
-            during(LaneWait::LaneMaxRunning, lane.places() == 0),
-            until(LaneWait::LaneRate, lane.window.opens_ms(lane.settings.rate)),
+            during(LaneWait::LaneMaxRunning, lane.free_running_slots() == 0),
+            until(
+                LaneWait::LaneRate,
+                lane.window.next_allowed_ms(lane.settings.rate),
+            ),
             during(
                 LaneWait::TooManyRetrying,
-                !has_due && self.has_most_retries(lane, room),
+                !has_due && self.is_blocked_by_retries(lane, room),
             ),
             during(LaneWait::TooManyPending, !has_due && !room.takes_new),
             during(
@@ -186,7 +199,7 @@ impl Backlog {
                     .max_running
                     .is_some_and(|most| standing.pending.tally().at_workers >= most),
             ),
-            until(LaneWait::Rate, lanes.window.opens_ms(group.rate)),
+            until(LaneWait::Rate, lanes.window.next_allowed_ms(group.rate)),
             during(LaneWait::NoWorker, !standing.has_worker),
         ];
         causes.into_iter().flatten().next().unwrap_or((LaneWait::Turn, 0))

@@ -7,8 +7,8 @@
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
 use crate::{
-    Topic, Versions, mutant,
-    paged::{Paged, PagedSet, SearchKey},
+    KeyOffsets, Topic, mutant,
+    paged::{PagedMap, PagedSet, SearchKey},
     table::PRIORITIES,
 };
 
@@ -46,7 +46,7 @@ impl Lock {
 pub(super) struct Locks {
     /// The lock of each key, indexed by `(hash of the key, key)`. The hash comes first, so that a lookup compares few
     /// strings.
-    by_key: Paged<(u64, Arc<str>), Lock>,
+    by_key: PagedMap<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
     /// `(offset of the first skipped record, key)` for each key whose records the consumer's cursor has skipped because
     /// the key was locked.
@@ -89,26 +89,26 @@ impl Locks {
 
     /// Returns `(offset of the first skipped record, key)` for each key whose records the consumer's cursor has skipped
     /// because the key was locked.
-    pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
+    pub(super) fn keys_with_skipped(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
 
-    pub(super) fn passed_count(&self) -> usize {
+    pub(super) fn skipped_key_count(&self) -> usize {
         self.passed.len()
     }
 
-    pub(super) fn first_passed(&self) -> Option<u64> {
+    pub(super) fn first_skipped_offset(&self) -> Option<u64> {
         self.passed.first().map(|(from, _)| *from)
     }
 
-    pub(super) fn set_passed_count(&mut self, key: &Arc<str>, count: u32) {
+    pub(super) fn set_skipped_count(&mut self, key: &Arc<str>, count: u32) {
         if let Some(lock) = self.by_key.get_mut(&HashedKey::of(key)) {
             let old = std::mem::replace(&mut lock.passed_count, count);
             self.passed_sum = self.passed_sum + u64::from(count) - u64::from(old);
         }
     }
 
-    pub(super) fn passed_from(&self, key: &str) -> Option<u64> {
+    pub(super) fn first_skipped_of_key(&self, key: &str) -> Option<u64> {
         self.by_key
             .get(&HashedKey::of(key))
             .filter(|lock| lock.has_passed)
@@ -116,7 +116,7 @@ impl Locks {
     }
 
     /// Returns `(offset of the next record, key)` for each unlocked key with waiting records, lowest offset first.
-    pub(super) fn ready(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
+    pub(super) fn ready_keys(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.ready.iter()
     }
 
@@ -139,7 +139,7 @@ impl Locks {
     }
 
     /// Returns the total number of skipped records: the sum of [`Lock::passed_count`] over all keys.
-    pub(super) fn passed_sum(&self) -> u64 {
+    pub(super) fn total_skipped_records(&self) -> u64 {
         self.passed_sum
     }
 
@@ -181,7 +181,7 @@ impl<'a> SkippedKeys<'a> {
     ///
     /// Returns the offset at which the search may continue, or `None` if there is no jump. `count` returns the number
     /// of records in a range. The work done is added to `steps`.
-    pub(super) fn leap(
+    pub(super) fn skip_locked_run(
         &mut self,
         topic: &Topic,
         key: &'a str,
@@ -200,7 +200,11 @@ impl<'a> SkippedKeys<'a> {
         }
         self.records = 0;
         let table = topic.table()?;
-        let all: Vec<&Versions> = self.keys.iter().filter_map(|key| table.of_key(key)).collect();
+        let all: Vec<&KeyOffsets> = self
+            .keys
+            .iter()
+            .filter_map(|key| table.offsets_of_key(key))
+            .collect();
         let locked_from = |offset| {
             all.iter()
                 .map(|versions| versions.count_from(offset))

@@ -18,11 +18,11 @@ use super::{
 use crate::{
     Invariant,
     consumers::{
-        context::Source,
-        job::{Pending, PendingPlace},
+        context::RecordSource,
+        job::{PendingJob, PendingPlace},
     },
     mutant::{self, Mutant},
-    paged::Paged,
+    paged::PagedMap,
     table::{PRIORITIES, Subset, rank_of},
 };
 
@@ -33,23 +33,23 @@ const MOST_COUNTED_KEYS: usize = 8_192;
 impl Backlog {
     /// Returns, for each priority, the offset at which the skipped records of `key` begin ([`Lock::starts`]). `from`
     /// must be the key's `Lock::from`. Without priorities, `from` is the answer, which saves a lookup.
-    fn starts_of(&self, key: &str, from: u64) -> OffsetsByPriority {
+    fn start_offsets(&self, key: &str, from: u64) -> OffsetsByPriority {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
     }
 
     /// Returns `(priority, offsets)` for each priority. The range `offsets` contains the records of `key` with that
     /// priority that were skipped while the key was locked.
-    fn passed_ranges(
+    fn skipped_ranges(
         &self,
         key: &str,
         starts: OffsetsByPriority,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> impl Iterator<Item = (i8, Range<u64>)> {
         let range = move |&priority: &i8| {
             (
                 priority,
-                starts[rank_of(priority)]..self.reach(Some(key), priority),
+                starts[rank_of(priority)]..self.first_untouched_offset(Some(key), priority),
             )
         };
         let ranges = self.priorities().iter().map(range);
@@ -58,11 +58,16 @@ impl Backlog {
 
     /// Advances each offset in `starts`, which has one offset per priority. The new offset is that of the first skipped
     /// record of `key` that has this priority and is not cancelled. Returns the lowest offset found.
-    fn advance_starts(&self, key: &str, starts: &mut OffsetsByPriority, source: Source<'_>) -> Option<u64> {
+    fn advance_starts(
+        &self,
+        key: &str,
+        starts: &mut OffsetsByPriority,
+        source: RecordSource<'_>,
+    ) -> Option<u64> {
         let firsts = self
-            .passed_ranges(key, *starts, source)
+            .skipped_ranges(key, *starts, source)
             .filter_map(|(priority, offsets)| {
-                let passed = self.records_of(Subset::Key(key), priority, offsets.clone(), source);
+                let passed = self.offsets_in(Subset::Key(key), priority, offsets.clone(), source);
                 let mut passed = passed.filter(|offset| !self.is_cancelled_ahead(*offset));
                 let first = if mutant::is_broken(Mutant::KeyOvertaken) {
                     passed.last()
@@ -77,13 +82,18 @@ impl Backlog {
 
     /// Returns the offset of the first record of `key` that the search has skipped and that is not cancelled. `from` is
     /// the key's `Lock::from`.
-    pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
-        self.advance_starts(key, &mut self.starts_of(key, from), source)
+    pub(super) fn first_skipped_offset(&self, key: &str, from: u64, source: RecordSource<'_>) -> Option<u64> {
+        self.advance_starts(key, &mut self.start_offsets(key, from), source)
     }
 
     /// Builds a lock that no job holds, and that points to the next skipped record of `key` at or after `starts`.
     /// Returns `None` if there is no such record.
-    fn lock_of_passed(&self, key: &str, mut starts: OffsetsByPriority, source: Source<'_>) -> Option<Lock> {
+    fn free_lock_at_skipped(
+        &self,
+        key: &str,
+        mut starts: OffsetsByPriority,
+        source: RecordSource<'_>,
+    ) -> Option<Lock> {
         Some(Lock {
             from: self.advance_starts(key, &mut starts, source)?,
             has_passed: true,
@@ -94,12 +104,12 @@ impl Backlog {
 
     /// Notes that the search has skipped the record of `key` at `offset`. If the key has no lock yet, creates one and
     /// marks it as taken, because the current plan is about to deliver an earlier record of the key.
-    pub(super) fn note_passed(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
+    pub(super) fn record_skipped_record(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
         // Keep the lowest skipped offset. With priorities, records are not skipped in offset order, because each
         // priority has its own cursor. So `offset` can be lower than the offset that is already noted.
         if self
             .locks
-            .passed_from(key)
+            .first_skipped_of_key(key)
             .is_some_and(|from| from <= offset || !self.has_priorities())
         {
             return;
@@ -109,7 +119,7 @@ impl Backlog {
             ..Lock::default()
         });
         if self.has_priorities() && !lock.has_passed {
-            let mut starts = PRIORITIES.map(|priority| self.reach(Some(key), priority));
+            let mut starts = PRIORITIES.map(|priority| self.first_untouched_offset(Some(key), priority));
             starts[rank_of(priority)] = offset;
             lock.starts = Some(starts.into());
         } else if self.has_priorities() && !lock.is_taken {
@@ -121,39 +131,41 @@ impl Backlog {
 
     /// Removes and returns the lock of `key`. If retention has deleted records that waited for this key, tells the
     /// group's members that records were skipped.
-    fn take_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<Lock> {
+    fn take_lock(&mut self, key: &Arc<str>, source: RecordSource<'_>) -> Option<Lock> {
         let lock = self.locks.take(key)?;
         if lock.has_passed {
-            self.tell_skip(lock.from, source);
+            self.record_skip_if_deleted(lock.from, source);
         }
         Some(lock)
     }
 
     /// Returns whether a stored record still waits behind the lock of its key, or in its lane.
-    pub(crate) fn is_passed(&self, offset: u64, source: Source<'_>) -> bool {
-        let lock = source.key_of(offset, None).and_then(|key| self.locks.get(key));
+    pub(crate) fn is_skipped_and_waiting(&self, offset: u64, source: RecordSource<'_>) -> bool {
+        let lock = source
+            .record_key(offset, None)
+            .and_then(|key| self.locks.get(key));
         if lock.is_some() && self.has_priorities() {
-            return self.is_ahead(offset, source);
+            return self.is_still_in_backlog(offset, source);
         }
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
     /// Locks the key of a record that has just had its first delivery, and returns that key. If `order: key` has been
     /// turned off, only a key that still has an entry in `locks` is locked.
-    pub(crate) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) -> Option<Arc<str>> {
+    pub(crate) fn lock_delivered(&mut self, offset: u64, source: RecordSource<'_>) -> Option<Arc<str>> {
         let by_key = self.definition.by_key();
         if !by_key && self.locks.is_empty() {
             return None;
         }
         let key = source
-            .key_of(offset, None)
+            .record_key(offset, None)
             .filter(|key| by_key || self.locks.contains(key))?;
         let old = self.take_lock(key, source).unwrap_or_default();
         let mut starts = old.starts();
         starts[rank_of(self.priority_of(offset, source))] = offset + 1;
         let next = old
             .has_passed
-            .then(|| self.lock_of_passed(key, starts, source))
+            .then(|| self.free_lock_at_skipped(key, starts, source))
             .flatten();
         let has_passed = next.is_some();
         let mut lock = next.unwrap_or(Lock {
@@ -163,7 +175,7 @@ impl Backlog {
         (lock.is_taken, lock.queued) = (true, old.queued);
         self.locks.put(key.clone(), lock);
         if has_passed {
-            self.count_passed(key, source);
+            self.update_skipped_count(key, source);
         }
         Some(key.clone())
     }
@@ -172,7 +184,7 @@ impl Backlog {
     /// the job and returns false.
     pub(crate) fn lock_or_queue(&mut self, key: &Arc<str>, offset: u64) -> bool {
         let mut lock = self.locks.take(key).unwrap_or_else(|| Lock {
-            from: self.reach(Some(key), 0),
+            from: self.first_untouched_offset(Some(key), 0),
             ..Lock::default()
         });
         let was_taken = std::mem::replace(&mut lock.is_taken, true);
@@ -183,11 +195,11 @@ impl Backlog {
 
     /// Updates the lock of `key` when the job at `offset` has ended. The job either held the lock or waited for it.
     /// Returns the offset of the pending job that gets the lock next, if any.
-    pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) -> Option<u64> {
-        if self.locks.queue_of(key)?.remove(&offset) || mutant::breaks(Invariant::Locks) {
+    pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: RecordSource<'_>) -> Option<u64> {
+        if self.locks.queue_of(key)?.remove(&offset) || mutant::is_invariant_broken(Invariant::Locks) {
             return self.end_run_out_of_turn(key, offset, source);
         }
-        self.pass_lock(key, source)
+        self.hand_over_lock(key, source)
     }
 
     /// Adds the job at `offset` to the wait queue of the lock of `key`, even if the job has held that lock so far. If
@@ -209,15 +221,15 @@ impl Backlog {
         &mut self,
         key: &Arc<str>,
         offset: u64,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<u64> {
         let was_out_of_turn = self.out_of_turn.remove(&offset);
         let is_last = was_out_of_turn && self.locks.get(key)?.queued.is_disjoint(&self.out_of_turn);
-        is_last.then(|| self.pass_lock(key, source))?
+        is_last.then(|| self.hand_over_lock(key, source))?
     }
 
     /// Gives a lock to the oldest job in its queue, and returns that job's offset. Frees the key if the queue is empty.
-    fn pass_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<u64> {
+    fn hand_over_lock(&mut self, key: &Arc<str>, source: RecordSource<'_>) -> Option<u64> {
         let next = self.locks.queue_of(key)?.pop_first();
         if next.is_none() {
             self.release_key(key, source);
@@ -227,15 +239,15 @@ impl Backlog {
 
     /// Unlocks a key that has no pending job, so that its next skipped record can be delivered. Deletes the lock if
     /// there is no such record.
-    pub(crate) fn release_key(&mut self, key: &Arc<str>, source: Source<'_>) {
+    pub(crate) fn release_key(&mut self, key: &Arc<str>, source: RecordSource<'_>) {
         if let Some(lock) = self
             .take_lock(key, source)
             .filter(|lock| lock.has_passed)
-            .and_then(|lock| self.lock_of_passed(key, lock.starts(), source))
+            .and_then(|lock| self.free_lock_at_skipped(key, lock.starts(), source))
         {
             let from = lock.from;
             self.locks.put(key.clone(), lock);
-            self.count_passed(key, source);
+            self.update_skipped_count(key, source);
             if let Some(lanes) = &mut self.lanes {
                 lanes.add_free_key(key, from);
             }
@@ -243,15 +255,15 @@ impl Backlog {
     }
 
     /// Counts the records that wait for the lock of `key`.
-    pub(crate) fn waiting_for(&self, key: &str, source: Source<'_>) -> u64 {
+    pub(crate) fn count_waiting_for_key(&self, key: &str, source: RecordSource<'_>) -> u64 {
         let count = |lock: &Lock| {
-            source.topic.table()?.of_key(key)?;
+            source.topic.table()?.offsets_of_key(key)?;
             let mut starts = lock.starts();
             if !lock.has_passed || self.advance_starts(key, &mut starts, source).is_none() {
-                starts = PRIORITIES.map(|priority| self.reach(Some(key), priority));
+                starts = PRIORITIES.map(|priority| self.first_untouched_offset(Some(key), priority));
             }
             let stored = |&priority: &i8| {
-                self.count_of(
+                self.count_records_in(
                     Subset::Key(key),
                     priority,
                     starts[rank_of(priority)]..u64::MAX,
@@ -263,68 +275,68 @@ impl Backlog {
         self.locks.get(key).and_then(count).unwrap_or(0)
     }
 
-    pub(super) fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {
-        self.passed_ranges(key, self.starts_of(key, from), source)
-            .map(|(priority, offsets)| self.count_of(Subset::Key(key), priority, offsets, source))
+    pub(super) fn count_skipped_of_key(&self, key: &str, from: u64, source: RecordSource<'_>) -> u64 {
+        self.skipped_ranges(key, self.start_offsets(key, from), source)
+            .map(|(priority, offsets)| self.count_records_in(Subset::Key(key), priority, offsets, source))
             .sum()
     }
 
     /// Recounts the skipped records of `key`, and stores the result in [`Lock::passed_count`].
-    pub(super) fn count_passed(&mut self, key: &Arc<str>, source: Source<'_>) {
+    pub(super) fn update_skipped_count(&mut self, key: &Arc<str>, source: RecordSource<'_>) {
         if let Some(from) = self
             .locks
-            .passed_from(key)
+            .first_skipped_of_key(key)
             .filter(|_| self.format_rules.counts_jobs())
         {
-            let count = self.passed_of(key, from, source);
+            let count = self.count_skipped_of_key(key, from, source);
             self.locks
-                .set_passed_count(key, count.try_into().unwrap_or(u32::MAX));
+                .set_skipped_count(key, count.try_into().unwrap_or(u32::MAX));
         }
     }
 
     /// Initializes `Lock::passed_count` for all keys. Called when the consumer starts to count its jobs by state (gets
     /// its ledger).
-    pub(crate) fn count_all_passed(&mut self, source: Source<'_>) {
-        for (_, key) in self.locks.passed().cloned().collect::<Vec<_>>() {
-            self.count_passed(&key, source);
+    pub(crate) fn init_skipped_counts(&mut self, source: RecordSource<'_>) {
+        for (_, key) in self.locks.keys_with_skipped().cloned().collect::<Vec<_>>() {
+            self.update_skipped_count(&key, source);
         }
     }
 
     /// Counts the records that were skipped because their key was locked, including cancelled records. Also returns the
     /// lowest offset that still waits.
-    pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
+    pub(crate) fn count_skipped_records(&self, source: RecordSource<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = self.waiting_in_lanes(source);
-        if self.format_rules.counts_jobs() && self.locks.passed_count() > MOST_COUNTED_KEYS {
+        if self.format_rules.counts_jobs() && self.locks.skipped_key_count() > MOST_COUNTED_KEYS {
             return (
-                count + self.locks.passed_sum(),
-                lowest.into_iter().chain(self.locks.first_passed()).min(),
+                count + self.locks.total_skipped_records(),
+                lowest.into_iter().chain(self.locks.first_skipped_offset()).min(),
             );
         }
-        for (from, key) in self.locks.passed() {
-            count += self.passed_of(key, *from, source);
+        for (from, key) in self.locks.keys_with_skipped() {
+            count += self.count_skipped_of_key(key, *from, source);
             lowest = lowest
                 .into_iter()
-                .chain(self.first_passed(key, *from, source))
+                .chain(self.first_skipped_offset(key, *from, source))
                 .min();
         }
         (count, lowest)
     }
 
     /// Returns a lower bound for the offsets of the undelivered records of `key`.
-    pub(crate) fn first_of_key(&self, key: &str, source: Source<'_>) -> u64 {
+    pub(crate) fn first_of_key(&self, key: &str, source: RecordSource<'_>) -> u64 {
         let reached = self
             .priorities()
             .iter()
             .filter(|_| self.has_lanes())
-            .map(|priority| self.reach(Some(key), *priority));
+            .map(|priority| self.first_untouched_offset(Some(key), *priority));
         reached
-            .chain(self.locks.passed_from(key))
+            .chain(self.locks.first_skipped_of_key(key))
             .fold(self.position(source), u64::min)
     }
 
     /// Returns the keys that have skipped records, as `(first skipped offset, key)`, and the number of such keys.
-    pub(crate) fn passed_keys(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
-        (self.locks.passed(), self.locks.passed_count())
+    pub(crate) fn keys_with_skipped(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
+        (self.locks.keys_with_skipped(), self.locks.skipped_key_count())
     }
 
     pub(crate) fn lock_count(&self) -> usize {
@@ -334,13 +346,13 @@ impl Backlog {
     /// Returns the unlocked keys whose records wait: the search has skipped those records, and the key has no pending
     /// job.
     pub(crate) fn free_keys(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.locks.ready().map(|(_, key)| key)
+        self.locks.ready_keys().map(|(_, key)| key)
     }
 
     /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner, or none while
     /// jobs of its key run *out of turn*, that is, without holding the lock. All other pending jobs of the key must be
     /// in the lock's queue.
-    pub(crate) fn locks_agree(&self, jobs: &Paged<u64, Pending>) -> bool {
+    pub(crate) fn locks_agree(&self, jobs: &PagedMap<u64, PendingJob>) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
         let mut out_of_turn = BTreeSet::new();
         for (offset, pending) in jobs.iter() {
@@ -366,7 +378,7 @@ impl Backlog {
         are_expected
             && expected.is_empty()
             && out_of_turn == self.out_of_turn
-            && locks.ready().eq(&ready)
-            && locks.passed().eq(&passed)
+            && locks.ready_keys().eq(&ready)
+            && locks.keys_with_skipped().eq(&passed)
     }
 }

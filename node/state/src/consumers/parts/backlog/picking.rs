@@ -7,23 +7,23 @@ use std::{
     sync::Arc,
 };
 
-use super::{Backlog, cursors::Cursor, lane::Lane, locks::SkippedKeys, plan::Plan};
+use super::{Backlog, cursors::Cursor, lane::Lane, locks::SkippedKeys, plan::DeliveryPlan};
 use crate::{
     consumers::{
-        context::Source,
-        job::{LaneId, Pending},
-        parts::pending::{PendingJobs, Wait},
-        room::LaneRoom,
+        context::RecordSource,
+        job::{LaneId, PendingJob},
+        parts::pending::{PendingJobs, WaitReason},
+        room::LaneCapacity,
     },
     mutant::{self, Mutant},
     table::Subset,
 };
 
 /// If a lane has too many retrying jobs to start a new job, it is checked again after this time.
-const CROWDED_MS: u64 = 1_000;
+const RETRY_LIMIT_RECHECK_MS: u64 = 1_000;
 /// How many extra records to visit when predicting a lane's next jobs. The margin is needed because some records may be
 /// locked, cancelled or filtered out.
-const FORESEEN_RECORDS: usize = 16;
+const PREDICTION_MARGIN_RECORDS: usize = 16;
 
 /// The result of asking the next lane for a job.
 pub(crate) enum Pick {
@@ -41,9 +41,9 @@ pub(crate) enum Pick {
 /// Keeps the lanes' counts of pending jobs up to date.
 impl Backlog {
     /// Adds a pending job to its lane's counters, or subtracts the job if `adds` is false.
-    pub(crate) fn count_pending(&mut self, offset: u64, job: &Pending, adds: bool) {
+    pub(crate) fn count_pending(&mut self, offset: u64, job: &PendingJob, adds: bool) {
         if let Some(lanes) = &mut self.lanes {
-            lanes.count(offset, job, adds);
+            lanes.count_pending_job(offset, job, adds);
         }
     }
 
@@ -55,7 +55,7 @@ impl Backlog {
 
     /// Returns the lane for a job with `key`, and creates the lane if needed. Returns 0 if the consumer has no lanes.
     pub(crate) fn lane_for(&mut self, key: Option<&str>) -> LaneId {
-        self.lanes.as_mut().map_or(0, |lanes| lanes.place(key))
+        self.lanes.as_mut().map_or(0, |lanes| lanes.lane_or_overflow(key))
     }
 
     /// Returns the name of a lane, or `None` if the consumer does not split its jobs by key.
@@ -67,7 +67,7 @@ impl Backlog {
 /// Enforces `max_running`, rates and deferrals.
 impl Backlog {
     /// Returns how many more jobs may start now under the group's `max_running` and `rate`.
-    pub(crate) fn allowance(&self, pending: &PendingJobs, now_ms: u64) -> u64 {
+    pub(crate) fn allowed_starts(&self, pending: &PendingJobs, now_ms: u64) -> u64 {
         let Some(lanes) = &self.lanes else { return u64::MAX };
         let settings = &self.definition.settings;
         let most = settings
@@ -76,35 +76,35 @@ impl Backlog {
         let places = most
             .unwrap_or(u64::MAX)
             .saturating_sub(pending.tally().at_workers);
-        places.min(lanes.window.left(now_ms, settings.rate))
+        places.min(lanes.window.remaining_deliveries(now_ms, settings.rate))
     }
 
     /// Returns the next time after `now_ms` at which a rate allows another job or a lane's deferral ends.
-    pub(crate) fn lanes_open_ms(&self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn next_lane_opening_ms(&self, now_ms: u64) -> Option<u64> {
         let lanes = self
             .lanes
             .as_ref()
             .filter(|_| !mutant::is_broken(Mutant::RateWakesNobody))?;
         let times = [
-            lanes.turns.held_ms()[0],
-            Some(lanes.window.opens_ms(self.definition.settings.rate)),
+            lanes.turns.unblock_times_ms()[0],
+            Some(lanes.window.next_allowed_ms(self.definition.settings.rate)),
         ];
         times.into_iter().flatten().filter(|ms| *ms > now_ms).min()
     }
 
     /// Returns the time at which the last of the current rate-limit waits and lane deferrals ends.
-    pub(crate) fn lanes_end_ms(&self) -> Option<u64> {
+    pub(crate) fn last_lane_opening_ms(&self) -> Option<u64> {
         let lanes = self.lanes.as_ref()?;
-        lanes.turns.held_ms()[1].max(lanes.window.end_ms(self.definition.settings.rate))
+        lanes.turns.unblock_times_ms()[1].max(lanes.window.end_ms(self.definition.settings.rate))
     }
 
     /// Counts one delivery towards the rate limits of the group and of lane `id`.
-    pub(crate) fn note_start(&mut self, id: LaneId, now_ms: u64) {
+    pub(crate) fn count_towards_rates(&mut self, id: LaneId, now_ms: u64) {
         let Some(lanes) = &mut self.lanes else { return };
         lanes.window.add(now_ms, self.definition.settings.rate);
         let lane = lanes.edit(id);
         lane.window.add(now_ms, lane.settings.rate);
-        lane.opens_ms = Some(lane.window.opens_ms(lane.settings.rate))
+        lane.opens_ms = Some(lane.window.next_allowed_ms(lane.settings.rate))
             .filter(|ms| *ms > now_ms)
             .unwrap_or(0);
     }
@@ -122,19 +122,19 @@ impl Backlog {
     }
 
     /// Reopens the lanes whose deferral or rate wait has ended. Returns false if the budget `steps` runs out first.
-    pub(crate) fn release_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
-        self.lanes_mut().release(now_ms, steps)
+    pub(crate) fn reopen_due_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
+        self.lanes_mut().reopen_due_lanes(now_ms, steps)
     }
 
     pub(crate) fn is_lane_paused(&self, name: &str) -> bool {
         self.lanes
             .as_ref()
-            .is_some_and(|lanes| lanes.settings_of(name).paused)
+            .is_some_and(|lanes| lanes.effective_settings(name).paused)
     }
 
     /// Returns whether the lane's own limits let a job start.
     pub(crate) fn is_lane_open(&self, id: LaneId) -> bool {
-        self.lanes().get(id).is_open()
+        self.lanes().get(id).may_start_job()
     }
 
     /// Reserves a lane for an isolated job (one that must run alone on a worker), or ends the reservation if `reserves`
@@ -152,7 +152,7 @@ impl Backlog {
     /// Returns whether `lane` may not start new jobs because of its retries. That requires two things: the consumer has
     /// reached its limit of retrying jobs, and this lane has at least the average number of retrying jobs. The average
     /// is taken over the lanes that have any.
-    pub(super) fn has_most_retries(&self, lane: &Lane, room: LaneRoom) -> bool {
+    pub(super) fn is_blocked_by_retries(&self, lane: &Lane, room: LaneCapacity) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }
 }
@@ -160,7 +160,7 @@ impl Backlog {
 impl Backlog {
     /// Records that a worker has asked for a job. Returns false if more records must be sorted into lanes before a job
     /// may start.
-    pub(crate) fn ask_for_job(&mut self) -> bool {
+    pub(crate) fn register_job_request(&mut self) -> bool {
         let sorting = &mut self.lanes_mut().sorting;
         if std::mem::take(&mut sorting.awaits_worker) {
             (sorting.is_behind, sorting.holds_jobs) = (true, true);
@@ -169,28 +169,32 @@ impl Backlog {
     }
 
     /// Picks the next job from the lane whose turn it is: highest priority first, then oldest first. Redeliveries are
-    /// considered only if `takes_due` is true. The caller must call [`Self::pass_turn`] before it delivers the job.
-    pub(crate) fn pick(
+    /// considered only if `takes_due` is true. The caller must call [`Self::advance_lane_turn`] before it delivers the job.
+    pub(crate) fn pick_next_job(
         &mut self,
         takes_due: bool,
-        room: LaneRoom,
+        room: LaneCapacity,
         steps: &mut usize,
         now_ms: u64,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Pick {
-        let Some(id) = self.lanes_mut().choose(takes_due, room.takes_new) else {
+        let Some(id) = self.lanes_mut().choose_next_lane(takes_due, room.takes_new) else {
             return Pick::Nothing;
         };
-        let is_crowded = self.has_most_retries(self.lanes().get(id), room);
+        let is_crowded = self.is_blocked_by_retries(self.lanes().get(id), room);
         let takes_new = room.takes_new && !is_crowded;
         let found = self.tiers().find_map(|tier| {
             let due = self.lanes().get(id).first_due(tier).filter(|_| takes_due);
             let new = takes_new
-                .then(|| self.first_new(id, tier, due, steps, source))
+                .then(|| self.oldest_startable_job(id, tier, due, steps, source))
                 .flatten();
             new.or(due).map(|_| (new, due))
         });
-        let mut of_rest = || takes_new.then(|| self.first_of_rest(id, steps, source)).flatten();
+        let mut of_rest = || {
+            takes_new
+                .then(|| self.next_overflow_job(id, steps, source))
+                .flatten()
+        };
         match found.unwrap_or_else(|| (of_rest(), None)) {
             _ if *steps == 0 => Pick::Unfinished,
             (Some(offset), _) => {
@@ -199,68 +203,72 @@ impl Backlog {
             }
             (None, Some(offset)) => Pick::Due(offset, id),
             (None, None) => {
-                self.lanes_mut().edit(id).opens_ms = if is_crowded { now_ms + CROWDED_MS } else { 0 };
+                self.lanes_mut().edit(id).opens_ms = if is_crowded {
+                    now_ms + RETRY_LIMIT_RECHECK_MS
+                } else {
+                    0
+                };
                 *steps -= 1;
                 Pick::Again
             }
         }
     }
 
-    pub(crate) fn pass_turn(&mut self, id: LaneId) {
-        self.lanes_mut().pass_turn(id);
+    pub(crate) fn advance_lane_turn(&mut self, id: LaneId) {
+        self.lanes_mut().advance_lane_turn(id);
     }
 
     /// Returns the offset of the oldest undelivered job in lane `id` that can start. Considers only priorities in
     /// `tier`, and offsets below `before`. A job that has waited for its key is treated as having priority 0.
-    fn first_new(
+    fn oldest_startable_job(
         &mut self,
         id: LaneId,
         tier: &[i8],
         before: Option<u64>,
         steps: &mut usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<u64> {
         let of_key = tier
             .contains(&0)
-            .then(|| self.first_free_key(id, steps, source))
+            .then(|| self.oldest_unlocked_job(id, steps, source))
             .flatten();
         let mut oldest = of_key;
         for &priority in tier {
             let end = oldest.into_iter().chain(before).min().unwrap_or(u64::MAX);
-            oldest = self.first_of_backlog(id, priority, end, steps, source).or(oldest);
+            oldest = self.next_backlog_job(id, priority, end, steps, source).or(oldest);
         }
         if of_key.is_some() && self.has_priorities() {
             // Check the unlocked keys again, because the loop above may just have found an older record with an
             // unlocked key.
-            oldest = oldest.min(self.first_free_key(id, steps, source));
+            oldest = oldest.min(self.oldest_unlocked_job(id, steps, source));
         }
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
     }
 
     /// Returns the offset of the next job of the overflow lane, or `None` if `id` is another lane. When the limit of
     /// lanes is reached, sorting stops at the first job that needs a new lane. The overflow lane delivers that job.
-    fn first_of_rest(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) -> Option<u64> {
+    fn next_overflow_job(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;
         }
-        self.sort(steps, source);
+        self.sort_into_lanes(steps, source);
         let lanes = self.lanes();
         lanes.get(id).has_rest.then(|| lanes.sorted_to(self.next))
     }
 
     /// Returns the offset of the oldest job in lane `id` that has waited for its key, and whose key is now unlocked.
-    pub(super) fn first_free_key(
+    pub(super) fn oldest_unlocked_job(
         &mut self,
         id: LaneId,
         steps: &mut usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<u64> {
         while let Some(&offset) = self.lanes().get(id).free_keys.first().filter(|_| *steps > 0) {
             let ready = self.locks.ready_from(offset).filter(|(from, _)| *from == offset);
             let key = ready.map(|(_, key)| key.clone());
             if key
                 .as_ref()
-                .is_some_and(|key| self.first_passed(key, offset, source) == Some(offset))
+                .is_some_and(|key| self.first_skipped_offset(key, offset, source) == Some(offset))
             {
                 return Some(offset);
             }
@@ -275,13 +283,13 @@ impl Backlog {
 
     /// Advances the lane's cursor for `priority` to the first job that may start. Returns that job's offset if it is
     /// below `end`.
-    fn first_of_backlog(
+    fn next_backlog_job(
         &mut self,
         id: LaneId,
         priority: i8,
         end: u64,
         steps: &mut usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<u64> {
         let (topic, mut passed, mut locked) = (source.topic, SkippedKeys::default(), BTreeMap::new());
         if self.lanes().get(id).backlog.get(priority).from < topic.log_start_offset {
@@ -289,7 +297,7 @@ impl Backlog {
         }
         let found = loop {
             if self.lanes().sorts_lazily() && self.lanes().backlog == 0 {
-                self.sort(steps, source);
+                self.sort_into_lanes(steps, source);
             }
             let (lanes, lane) = (self.lanes(), self.lanes().get(id));
             let (Cursor { from, jobs }, sorted_to) = (lane.backlog.get(priority), lanes.sorted_to(self.next));
@@ -298,13 +306,14 @@ impl Backlog {
             }
             let parts = lanes.parts;
             let next = if lanes.has_priorities {
-                self.next_of(Subset::Lane(parts, &lane.name), priority, from..sorted_to, source)
+                self.next_offset_in(Subset::Lane(parts, &lane.name), priority, from..sorted_to, source)
             } else {
                 let Lane { name, ahead, .. } = self.lanes_mut().edit(id);
-                ahead.next(topic, parts, name, from..sorted_to)
+                ahead.next_offset(topic, parts, name, from..sorted_to)
             };
             let Some(offset) = next else {
-                self.lanes_mut().shorten(id, priority, u64::MAX, sorted_to);
+                self.lanes_mut()
+                    .remove_from_backlog(id, priority, u64::MAX, sorted_to);
                 continue;
             };
             let needs_key =
@@ -318,28 +327,31 @@ impl Backlog {
             if let Some(key) = key.filter(|key| is_job && self.locks.contains(key)) {
                 locked.entry(key).or_insert(offset);
                 let lane = Subset::Lane(parts, &self.lanes().get(id).name);
-                let count = |offsets| topic.count_of(lane, None, offsets);
-                if self.has_plain_backlogs()
-                    && let Some(behind) = passed.leap(topic, key, next..sorted_to, count, &mut 0)
+                let count = |offsets| topic.count_records_in(lane, None, offsets);
+                if self.all_records_are_jobs()
+                    && let Some(behind) = passed.skip_locked_run(topic, key, next..sorted_to, count, &mut 0)
                 {
-                    (jobs, next) = (jobs + self.count_of(lane, priority, next..behind, source), behind);
+                    (jobs, next) = (
+                        jobs + self.count_records_in(lane, priority, next..behind, source),
+                        behind,
+                    );
                 }
             } else if is_job && !self.is_cancelled_ahead(offset) {
-                self.lanes_mut().shorten(id, priority, 0, offset);
+                self.lanes_mut().remove_from_backlog(id, priority, 0, offset);
                 break Some(offset).filter(|offset| *offset < end);
             }
             *steps -= 1;
-            self.lanes_mut().shorten(id, priority, jobs, next);
+            self.lanes_mut().remove_from_backlog(id, priority, jobs, next);
         };
         for (key, offset) in locked {
             let key = Arc::from(key);
-            self.note_passed(&key, priority, offset);
-            self.count_passed(&key, source);
+            self.record_skipped_record(&key, priority, offset);
+            self.update_skipped_count(&key, source);
         }
         found
     }
 
-    /// Removes a job from its lane's backlog. `offset` comes from [`Self::first_new`].
+    /// Removes a job from its lane's backlog. `offset` comes from [`Self::oldest_startable_job`].
     fn take_new(&mut self, id: LaneId, priority: i8, offset: u64) {
         let lanes = self.lanes_mut();
         let lane = lanes.edit(id);
@@ -348,17 +360,17 @@ impl Backlog {
         }
         let cursor = lane.backlog.get(priority);
         if cursor.jobs == 0 || cursor.from != offset {
-            self.pass_record(offset, true);
+            self.advance_past_record(offset, true);
         } else {
-            lanes.shorten(id, priority, 1, offset + 1);
+            lanes.remove_from_backlog(id, priority, 1, offset + 1);
         }
     }
 
     /// Sorts more records into lanes after a delivery. That is needed in two cases: the consumer has a single lane,
     /// which is refilled only when it runs empty, or the sorting had stopped at the limit of lanes.
-    pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) {
+    pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: RecordSource<'_>) {
         if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
-            self.sort(steps, source);
+            self.sort_into_lanes(steps, source);
         }
     }
 
@@ -368,17 +380,17 @@ impl Backlog {
         &self,
         lane: &Lane,
         count: usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> impl Iterator<Item = u64> {
         let (parts, sorted_to) = (self.lanes().parts, self.lanes().sorted_to(self.next));
         let backlog = lane.backlog.waiting().flat_map(move |(priority, cursor)| {
-            self.records_of(
+            self.offsets_in(
                 Subset::Lane(parts, &lane.name),
                 priority,
                 cursor.from..sorted_to,
                 source,
             )
-            .take(count.saturating_add(FORESEEN_RECORDS))
+            .take(count.saturating_add(PREDICTION_MARGIN_RECORDS))
         });
         let backlog = backlog.filter(move |offset| {
             let (is_job, key) = self.is_in_backlog(*offset, source);
@@ -392,28 +404,33 @@ impl Backlog {
         free.chain(backlog).chain(lane.has_rest.then_some(sorted_to))
     }
 
-    /// Predicts what [`Self::pick`] would return, without changing the state. If the lanes must be updated first, sets
+    /// Predicts what [`Self::pick_next_job`] would return, without changing the state. If the lanes must be updated first, sets
     /// `must_apply`, so that the caller commits a request and plans again.
-    pub(crate) fn foresee(
+    pub(crate) fn predict_picks(
         &self,
-        plan: &mut Plan,
+        plan: &mut DeliveryPlan,
         (count, max_bytes): (u64, u64),
         takes_new: bool,
         pending: &PendingJobs,
         now_ms: u64,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) {
         let lanes = self.lanes();
-        let times = [pending.first_ms(Wait::Retry), lanes.turns.held_ms()[0]];
+        let times = [
+            pending.earliest_due_ms(WaitReason::Retry),
+            lanes.turns.unblock_times_ms()[0],
+        ];
         plan.must_apply = lanes.sorting.is_behind
             || lanes.sorting.awaits_worker
             || times.into_iter().flatten().any(|ms| ms <= now_ms);
-        let count = usize::try_from(count.min(self.allowance(pending, now_ms))).unwrap_or(usize::MAX);
+        let count = usize::try_from(count.min(self.allowed_starts(pending, now_ms))).unwrap_or(usize::MAX);
 
         let jobs_of = |id| {
             let lane = lanes.get(id);
             let new = self.new_jobs(lane, count, source);
-            let most = lane.places().min(lane.window.left(now_ms, lane.settings.rate));
+            let most = lane
+                .free_running_slots()
+                .min(lane.window.remaining_deliveries(now_ms, lane.settings.rate));
             let jobs = lane
                 .due
                 .iter()
@@ -421,7 +438,12 @@ impl Backlog {
                 .chain(new.take(if takes_new { usize::MAX } else { 0 }));
             jobs.take(usize::try_from(most).unwrap_or(usize::MAX))
         };
-        let mut turns: VecDeque<_> = lanes.turns.ready(!takes_new).take(count).map(jobs_of).collect();
+        let mut turns: VecDeque<_> = lanes
+            .turns
+            .ready_lanes(!takes_new)
+            .take(count)
+            .map(jobs_of)
+            .collect();
         let may_start = !turns.is_empty();
         while plan.offsets.len() < count
             && plan.bytes < max_bytes
@@ -429,7 +451,7 @@ impl Backlog {
         {
             if let Some((offset, size)) = jobs
                 .next()
-                .and_then(|job| Some((job, source.size_of(job, pending.copy_of(job))?)))
+                .and_then(|job| Some((job, source.record_size(job, pending.dead_letter_offset(job))?)))
             {
                 plan.add(offset, size);
                 turns.push_back(jobs);

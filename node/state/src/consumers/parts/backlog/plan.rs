@@ -10,13 +10,13 @@ use std::{
 
 use super::{Backlog, locks::SkippedKeys};
 use crate::{
-    consumers::context::Source,
+    consumers::context::RecordSource,
     mutant::{self, Mutant},
 };
 
 /// The deliveries and other changes that a consumer would make next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct DeliveryPlan {
     /// The records to deliver.
     pub offsets: Vec<u64>,
     /// The offsets of the pending jobs to end. A job ends if its record was deleted, or if it has no attempt left and
@@ -24,7 +24,7 @@ pub struct Plan {
     pub abandoned: Vec<u64>,
     /// A later search may start at this offset, because this search found no new record for the consumer below it.
     pub skip_to: u64,
-    /// Whether the search stopped at its limit of visited records ([`super::plan_steps`]). The next plan continues the
+    /// Whether the search stopped at its limit of visited records ([`super::max_search_steps`]). The next plan continues the
     /// search.
     pub is_unfinished: bool,
     /// Whether the search reached the end of the topic.
@@ -44,7 +44,7 @@ pub struct Plan {
     pub next: u64,
 }
 
-impl Plan {
+impl DeliveryPlan {
     /// Returns whether applying the plan has an effect besides its deliveries.
     pub fn has_other_effects(&self) -> bool {
         !self.abandoned.is_empty() || self.must_apply
@@ -59,39 +59,40 @@ impl Plan {
 impl Backlog {
     /// Creates a plan without jobs. Its search may start at `skip_to`, because the caller has found no new record for
     /// the consumer below that offset.
-    pub(crate) fn empty_plan(&self, skip_to: u64, source: Source<'_>) -> Plan {
-        let next = self.position(source).max(self.skipped_to(skip_to));
-        Plan {
+    pub(crate) fn empty_plan(&self, skip_to: u64, source: RecordSource<'_>) -> DeliveryPlan {
+        let next = self.position(source).max(self.max_skip_offset(skip_to));
+        DeliveryPlan {
             skip_to: next,
             next,
-            ..Plan::default()
+            ..DeliveryPlan::default()
         }
     }
 
     /// Adds up to `count` first deliveries to `plan`. Stops once the plan's records reach `max_bytes`.
-    pub(crate) fn plan_new(
+    pub(crate) fn plan_first_deliveries(
         &self,
-        plan: &mut Plan,
+        plan: &mut DeliveryPlan,
         count: u64,
         max_bytes: u64,
         most_steps: usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) {
         let redeliveries = plan.offsets.len();
-        let is_full =
-            |plan: &Plan| (plan.offsets.len() - redeliveries) as u64 >= count || plan.bytes >= max_bytes;
-        for (from, key) in self.locks.ready() {
+        let is_full = |plan: &DeliveryPlan| {
+            (plan.offsets.len() - redeliveries) as u64 >= count || plan.bytes >= max_bytes
+        };
+        for (from, key) in self.locks.ready_keys() {
             if is_full(plan) {
                 break;
             }
-            match self.first_passed(key, *from, source) {
-                Some(offset) => plan.add(offset, source.size_of(offset, None).unwrap_or(0)),
+            match self.first_skipped_offset(key, *from, source) {
+                Some(offset) => plan.add(offset, source.record_size(offset, None).unwrap_or(0)),
                 None => plan.emptied.push(key.clone()),
             }
         }
         self.search(source, plan, most_steps, is_full);
         plan.is_at_end = source.topic.next_stored(plan.next).is_none();
-        if self.has_order() {
+        if self.uses_locks_or_lanes() {
             plan.must_apply |= plan.is_unfinished || !plan.emptied.is_empty();
         } else {
             plan.skip_to = plan.offsets.get(redeliveries).copied().unwrap_or(plan.next);
@@ -102,10 +103,10 @@ impl Backlog {
     /// offset of each key.
     fn search(
         &self,
-        source: Source<'_>,
-        plan: &mut Plan,
+        source: RecordSource<'_>,
+        plan: &mut DeliveryPlan,
         most_steps: usize,
-        is_full: impl Fn(&Plan) -> bool,
+        is_full: impl Fn(&DeliveryPlan) -> bool,
     ) {
         let (by_key, selector) = (self.definition.by_key(), self.selector(source.name));
         let (mut steps, mut taken, mut passed) = (0, HashSet::new(), SkippedKeys::default());
@@ -125,7 +126,7 @@ impl Backlog {
                 if !plan.passed.contains_key(key) {
                     plan.passed.insert(key.into(), offset);
                 }
-                if let Some(end) = passed.leap(
+                if let Some(end) = passed.skip_locked_run(
                     topic,
                     key,
                     plan.next..topic.high_watermark + 1,
@@ -147,17 +148,17 @@ impl Backlog {
 
     /// Advances the cursor to `plan.next`, and records the locked keys whose records the plan has skipped. The backlog
     /// must not have changed since `plan` was made.
-    pub(crate) fn follow_search(&mut self, plan: &Plan, source: Source<'_>) {
+    pub(crate) fn apply_plan_search(&mut self, plan: &DeliveryPlan, source: RecordSource<'_>) {
         self.next = plan.next;
         self.found += plan.selected.cast_signed();
         for (key, offset) in &plan.passed {
-            self.note_passed(key, 0, *offset);
-            self.count_passed(key, source);
+            self.record_skipped_record(key, 0, *offset);
+            self.update_skipped_count(key, source);
         }
     }
 
     /// Releases the keys in `plan.emptied`, which have no waiting record left.
-    pub(crate) fn release_emptied(&mut self, plan: &Plan, source: Source<'_>) {
+    pub(crate) fn release_emptied_keys(&mut self, plan: &DeliveryPlan, source: RecordSource<'_>) {
         for key in &plan.emptied {
             self.release_key(key, source);
         }

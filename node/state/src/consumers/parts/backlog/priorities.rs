@@ -8,7 +8,7 @@ use std::{iter::from_fn, ops::Range};
 
 use super::Backlog;
 use crate::{
-    consumers::{context::Source, parts::pending::PendingJobs},
+    consumers::{context::RecordSource, parts::pending::PendingJobs},
     mutant::{self, Mutant},
     table::{PRIORITIES, Subset},
 };
@@ -19,7 +19,7 @@ impl Backlog {
     }
 
     /// Turns priorities on. Call it before the backlog's scan of the topic passes the first record that has a priority.
-    pub(crate) fn begin_priorities(&mut self, pending: &PendingJobs, source: Source<'_>) {
+    pub(crate) fn enable_priorities(&mut self, pending: &PendingJobs, source: RecordSource<'_>) {
         self.set_up_lanes(false, pending, source);
         self.lanes_mut().has_priorities = true;
     }
@@ -37,7 +37,7 @@ impl Backlog {
             .chunks(if are_ignored { PRIORITIES.len() } else { 1 })
     }
 
-    pub(super) fn priority_of(&self, offset: u64, source: Source<'_>) -> i8 {
+    pub(super) fn priority_of(&self, offset: u64, source: RecordSource<'_>) -> i8 {
         if self.has_priorities() {
             source.topic.priority_of(offset)
         } else {
@@ -46,50 +46,50 @@ impl Backlog {
     }
 
     /// Returns the first offset in `offsets` whose record has `priority` and belongs to `subset` (a lane or a key).
-    pub(super) fn next_of(
+    pub(super) fn next_offset_in(
         &self,
         subset: Subset<'_>,
         priority: i8,
         offsets: Range<u64>,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<u64> {
-        (source.topic).next_of(subset, self.has_priorities().then_some(priority), offsets)
+        (source.topic).next_offset_in(subset, self.has_priorities().then_some(priority), offsets)
     }
 
-    pub(super) fn records_of(
+    pub(super) fn offsets_in(
         &self,
         subset: Subset<'_>,
         priority: i8,
         offsets: Range<u64>,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> impl Iterator<Item = u64> {
         let mut from = offsets.start;
         from_fn(move || {
-            let next = self.next_of(subset, priority, from..offsets.end, source)?;
+            let next = self.next_offset_in(subset, priority, from..offsets.end, source)?;
             from = next + 1;
             Some(next)
         })
     }
 
-    pub(super) fn count_of(
+    pub(super) fn count_records_in(
         &self,
         subset: Subset<'_>,
         priority: i8,
         offsets: Range<u64>,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> u64 {
-        (source.topic).count_of(subset, self.has_priorities().then_some(priority), offsets)
+        (source.topic).count_records_in(subset, self.has_priorities().then_some(priority), offsets)
     }
 
     /// Adds all new records to the backlog, for a queue that has a single lane and no filter. The topic's index
     /// supplies the count for each priority, so no record is visited.
-    pub(super) fn sort_by_counting(&mut self, source: Source<'_>) {
+    pub(super) fn sort_by_counting(&mut self, source: RecordSource<'_>) {
         let (all, end) = (Subset::Lane(0, ""), source.topic.high_watermark + 1);
         for priority in PRIORITIES {
-            if let Some(first) = self.next_of(all, priority, self.next..end, source) {
-                let jobs = self.count_of(all, priority, first..end, source);
+            if let Some(first) = self.next_offset_in(all, priority, self.next..end, source) {
+                let jobs = self.count_records_in(all, priority, first..end, source);
                 let lanes = self.lanes_mut();
-                lanes.lengthen(0, priority, jobs, first);
+                lanes.add_to_backlog(0, priority, jobs, first);
                 lanes.sorting.low = lanes.sorting.low.min(first);
                 self.found += jobs.cast_signed();
             }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::consumers::{
     compat::FormatRules,
-    job::{Pending, PendingPlace},
+    job::{PendingJob, PendingPlace},
     parts::pending::PendingJobs,
 };
 
@@ -49,7 +49,7 @@ impl RestoredJobs {
     }
 
     /// Encodes the locks and jobs as one or more pieces, which [`Self::add`] decodes. A piece holds up to `most` items.
-    pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> {
+    pub(crate) fn encode_pieces(&self, most: usize) -> impl Iterator<Item = Bytes> {
         let (mut locks, mut jobs) = (self.locks.iter(), self.jobs.iter());
         (0..=(self.locks.len() + self.jobs.len()) / most).map(move |_| {
             let (mut piece, mut out) = (Self::new(self.max_attempts), BytesMut::new());
@@ -83,10 +83,10 @@ impl RestoredJobs {
         }
         let mut piece = PendingJobs::new(FormatRules::Format5, self.max_attempts);
         piece.read_base(reader)?;
-        piece.read_rest(reader)?;
+        piece.read_format_3_fields(reader)?;
         for (offset, job) in piece.iter() {
             let lane = reader.get("lane of a job")?;
-            self.add_job(*offset, Pending { lane, ..job.clone() })
+            self.add_job(*offset, PendingJob { lane, ..job.clone() })
                 .ok_or(DecodeError::unknown("restored job", *offset))?;
         }
         Ok(())
@@ -94,7 +94,7 @@ impl RestoredJobs {
 
     /// Adds a job, and enters it in the lock of its key. Returns `None` if the job is at a worker, or conflicts with
     /// the jobs and locks received so far.
-    fn add_job(&mut self, offset: u64, job: Pending) -> Option<()> {
+    fn add_job(&mut self, offset: u64, job: PendingJob) -> Option<()> {
         (!job.is_at_worker() && !self.jobs.contains_key(&offset)).then_some(())?;
         match (&job.key, job.place) {
             (None, PendingPlace::Queued | PendingPlace::Parked) => return None,
@@ -126,7 +126,7 @@ impl Wire for RestoredJobs {
             put!(out, *key, lock.from, lock.has_passed, lock.passed_count, starts);
         }
         self.jobs.put_base(out);
-        self.jobs.put_rest(out);
+        self.jobs.put_format_3_fields(out);
         for job in self.jobs.values() {
             put!(out, job.lane);
         }
@@ -140,7 +140,7 @@ impl Wire for RestoredJobs {
 
 impl Backlog {
     /// Moves the key locks out of this backlog, and bundles them with the group's pending `jobs` for the transfer.
-    pub(crate) fn depart(&mut self, jobs: PendingJobs) -> RestoredJobs {
+    pub(crate) fn export_jobs_for_restore(&mut self, jobs: PendingJobs) -> RestoredJobs {
         RestoredJobs {
             max_attempts: self.definition.max_deliveries(),
             jobs,
@@ -148,9 +148,9 @@ impl Backlog {
         }
     }
 
-    /// Takes over the key locks in `arrived`, and returns its pending jobs. The inverse of [`Self::depart`]. Returns
+    /// Takes over the key locks in `arrived`, and returns its pending jobs. The inverse of [`Self::export_jobs_for_restore`]. Returns
     /// `None` if the jobs do not fit this group, for example because its attempt limit or its lanes differ.
-    pub(crate) fn receive(&mut self, arrived: &RestoredJobs) -> Option<PendingJobs> {
+    pub(crate) fn import_restored_jobs(&mut self, arrived: &RestoredJobs) -> Option<PendingJobs> {
         let fits = arrived.max_attempts == self.definition.max_deliveries()
             && self.out_of_turn.is_empty()
             && (self.lanes.is_some() || self.lanes_agree(&arrived.jobs));

@@ -12,7 +12,7 @@
 //! weight `n` delivers at most `n` times. This rule overrides the turns and the shares.
 
 use super::{
-    lane::{ROUND, stride},
+    lane::{ROUND_LENGTH, stride},
     lanes::Lanes,
 };
 use crate::{
@@ -20,23 +20,23 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-const ROUNDS_TO_MAKE_UP: u64 = 1_024;
+const MAX_CATCH_UP_ROUNDS: u64 = 1_024;
 /// If a worker may take only new jobs, `choose` looks for such a job in at most this many lanes.
 const MOST_VISITS: usize = 64;
 
 impl Lanes {
     /// Returns the lane that delivers next. `takes_due` says whether the receiver accepts retries, and `takes_new`
     /// whether it accepts new jobs.
-    pub(super) fn choose(&mut self, takes_due: bool, takes_new: bool) -> Option<LaneId> {
+    pub(super) fn choose_next_lane(&mut self, takes_due: bool, takes_new: bool) -> Option<LaneId> {
         self.flush();
         match (takes_due, takes_new) {
             (true, true) => {}
             (false, false) => return None,
-            (true, false) => return self.turns.ready(true).next(),
+            (true, false) => return self.turns.ready_lanes(true).next(),
             (false, true) => {
                 return self
                     .turns
-                    .ready(false)
+                    .ready_lanes(false)
                     .take(MOST_VISITS)
                     .find(|id| self.get(*id).has_new_job());
             }
@@ -47,7 +47,10 @@ impl Lanes {
                 && (next.is_none() || self.turns.is_within_share(self.get(id).spot))
             {
                 let lane = self.edit(id);
-                lane.turn.0 = lane.turn.0.max(time.saturating_sub(ROUNDS_TO_MAKE_UP * ROUND));
+                lane.turn.0 = lane
+                    .turn
+                    .0
+                    .max(time.saturating_sub(MAX_CATCH_UP_ROUNDS * ROUND_LENGTH));
                 lane.is_above_share = false;
             } else {
                 let (id, turns) = (next?, &self.turns);
@@ -72,7 +75,7 @@ impl Lanes {
     }
 
     /// Records that the lane `id` has delivered a job, and moves the lane back in the delivery order.
-    pub(super) fn pass_turn(&mut self, id: LaneId) {
+    pub(super) fn advance_lane_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
         // Advance the virtual clock, but not beyond the earliest turn of the waiting lanes. The lane that was just
         // served may have been served ahead of its turn, so its turn can be later than theirs.
@@ -82,7 +85,7 @@ impl Lanes {
             .first()
             .map_or(time, |((first, _), _)| time.min(*first));
         self.turns.time = self.turns.time.max(first);
-        let (turn, lane) = (self.turns.at(time + stride(weight)), self.edit(id));
+        let (turn, lane) = (self.turns.new_turn_at(time + stride(weight)), self.edit(id));
         lane.turn = turn;
         let previous = std::mem::replace(&mut lane.last_turn, turn.1);
         if weight > 1 {

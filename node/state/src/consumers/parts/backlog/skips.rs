@@ -10,16 +10,16 @@ const MAX_SKIPS: usize = 16;
 
 /// The deleted ranges, oldest first, each as `[sequence number, first offset, last offset]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Skips(VecDeque<[u64; 3]>);
+pub(crate) struct SkippedRanges(VecDeque<[u64; 3]>);
 
-wire! { Compact: struct Skips { 0 } }
+wire! { Compact: struct SkippedRanges { 0 } }
 
-impl Skips {
+impl SkippedRanges {
     pub(crate) fn last_number(&self) -> u64 {
         self.0.back().map_or(0, |[number, ..]| *number)
     }
 
-    pub(crate) fn after(&self, number: u64) -> impl Iterator<Item = [u64; 3]> {
+    pub(crate) fn ranges_after(&self, number: u64) -> impl Iterator<Item = [u64; 3]> {
         self.0.iter().copied().filter(move |[own, ..]| *own > number)
     }
 
@@ -33,7 +33,7 @@ impl Skips {
     }
 
     /// Adds the range `first..end`, unless it is empty or the newest range already covers it.
-    pub(super) fn add_unless_told(&mut self, first: u64, end: u64) {
+    pub(super) fn add_unless_covered(&mut self, first: u64, end: u64) {
         let is_told = |[_, from, last]: &[u64; 3]| *from <= first && last + 1 >= end;
         if first < end && !self.0.back().is_some_and(is_told) {
             self.add(first, end - 1);

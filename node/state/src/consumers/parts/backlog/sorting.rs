@@ -17,23 +17,25 @@ use wiber_protocol::{
 
 use super::{
     Backlog,
-    counting::COUNTED_RECORDS,
+    counting::MAX_INSPECTED_RECORDS,
     lane::Lane,
     lanes::Lanes,
-    plan_steps,
+    max_search_steps,
     split::{LaneSorting, OffsetsBeforeSplit, hash_of},
 };
 use crate::{
     Topic,
-    consumers::{context::Source, job::LaneId, key::Kind, parts::pending::PendingJobs, selector::Selector},
+    consumers::{
+        context::RecordSource, job::LaneId, key::Kind, parts::pending::PendingJobs, selector::Selector,
+    },
 };
 
 /// Minimum time between two *reviews*, which recount the backlogs. Above 10,000 lanes, the time grows in proportion to
 /// the number of lanes.
-const REVIEW_MS: u64 = 1_000;
+const RECOUNT_INTERVAL_MS: u64 = 1_000;
 /// A NATS consumer with at most this many lanes keeps [`LaneSorting::low`] exact. The acknowledgement floor that NATS
 /// clients see depends on that value.
-const FEW_LANES: usize = 64;
+const MAX_LANES_EXACT_FLOOR: usize = 64;
 
 impl Lanes {
     /// Returns the offset below which all records are sorted into lanes. `next` is the consumer's cursor in the topic.
@@ -48,8 +50,8 @@ impl Lanes {
     }
 
     /// Adds jobs to a lane's backlog of one priority. The oldest of them is at the offset `first`.
-    pub(super) fn lengthen(&mut self, id: LaneId, priority: i8, jobs: u64, first: u64) {
-        if self.low().is_none() {
+    pub(super) fn add_to_backlog(&mut self, id: LaneId, priority: i8, jobs: u64, first: u64) {
+        if self.lowest_offset_bound().is_none() {
             self.sorting.low = first;
         }
         let cursor = self.edit(id).backlog.edit(priority);
@@ -62,14 +64,14 @@ impl Lanes {
 
     /// Subtracts `jobs` from the lane's backlog for `priority`, and moves the start of that backlog to the offset
     /// `from`.
-    pub(super) fn shorten(&mut self, id: LaneId, priority: i8, jobs: u64, from: u64) {
+    pub(super) fn remove_from_backlog(&mut self, id: LaneId, priority: i8, jobs: u64, from: u64) {
         let cursor = self.edit(id).backlog.edit(priority);
         let jobs = jobs.min(cursor.jobs);
         (cursor.jobs, cursor.from) = (cursor.jobs - jobs, from);
         self.backlog -= jobs;
     }
 
-    pub(super) fn lowest(&self) -> Option<u64> {
+    pub(super) fn compute_lowest_offset(&self) -> Option<u64> {
         let firsts = self
             .iter()
             .flat_map(|(_, lane)| lane.backlog.waiting())
@@ -79,13 +81,13 @@ impl Lanes {
 
     /// Returns a lower bound for the offsets of the jobs that wait in a lane or must be sorted again. Returns `None` if
     /// there are no such jobs.
-    pub(super) fn low(&self) -> Option<u64> {
+    pub(super) fn lowest_offset_bound(&self) -> Option<u64> {
         (self.backlog > 0 || self.sorting.again_from.is_some()).then_some(self.sorting.low)
     }
 
     /// Tells the lane of `key` that the key is unlocked, and that its next record is at `offset`.
     pub(super) fn add_free_key(&mut self, key: &str, offset: u64) {
-        let id = self.place(Some(key));
+        let id = self.lane_or_overflow(Some(key));
         self.edit(id).free_keys.insert(offset);
     }
 
@@ -109,8 +111,8 @@ impl Lanes {
 
     /// Empties the lanes and starts to sort their jobs again. The new lanes are named by the first `parts` parts of a
     /// key. `next` is the offset of the search, and `waiting` the number of jobs to sort.
-    fn split(&mut self, parts: u64, next: u64, waiting: u64) {
-        let again_from = self.lowest();
+    fn restart_with_key_parts(&mut self, parts: u64, next: u64, waiting: u64) {
+        let again_from = self.compute_lowest_offset();
         if again_from.is_some() {
             let from = self
                 .iter()
@@ -120,7 +122,8 @@ impl Lanes {
                 })
                 .collect();
             let (parts, end) = (self.parts, self.sorted_to(next));
-            self.sorting.remember(OffsetsBeforeSplit { parts, from, end });
+            self.sorting
+                .add_earlier_split(OffsetsBeforeSplit { parts, from, end });
         }
         self.edit_all(|lane| {
             lane.backlog.clear();
@@ -167,15 +170,19 @@ impl Backlog {
 
     /// Returns whether the lanes need sorting or a recount after the topic has changed. `end` is the topic's next
     /// offset.
-    pub(crate) fn lanes_have_news(&self, end: u64) -> bool {
-        self.needs_review()
+    pub(crate) fn lanes_need_update(&self, end: u64) -> bool {
+        self.needs_recount()
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
     /// Returns the offset that the consumer has reached among the records with this `key` and `priority`. From that
     /// offset on, these records are untouched: neither delivered, nor skipped because their key was locked.
-    pub(super) fn reach(&self, key: Option<&str>, priority: i8) -> u64 {
-        let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
+    pub(super) fn first_untouched_offset(&self, key: Option<&str>, priority: i8) -> u64 {
+        let Some(lanes) = self
+            .lanes
+            .as_ref()
+            .filter(|lanes| lanes.lowest_offset_bound().is_some())
+        else {
             return self.next;
         };
         let lane = lanes.find(lane_of(key, lanes.parts)).map(|id| lanes.get(id));
@@ -188,12 +195,12 @@ impl Backlog {
 
     /// Returns whether the record at `offset` waits in its lane's backlog. That is the case if the record is still
     /// stored, the consumer's cursor `next` has passed it, and the lane's own cursor has not.
-    pub(super) fn waits_in_lane(&self, offset: u64, source: Source<'_>) -> bool {
-        let low = self.lanes.as_ref().and_then(|lanes| lanes.low());
-        let key = || source.key_of(offset, None).map(AsRef::as_ref);
+    pub(super) fn waits_in_lane(&self, offset: u64, source: RecordSource<'_>) -> bool {
+        let low = self.lanes.as_ref().and_then(|lanes| lanes.lowest_offset_bound());
+        let key = || source.record_key(offset, None).map(AsRef::as_ref);
         low.is_some_and(|low| (low..self.next).contains(&offset))
-            && offset >= self.reach(key(), self.priority_of(offset, source))
-            && source.topic.size_of(offset).is_some()
+            && offset >= self.first_untouched_offset(key(), self.priority_of(offset, source))
+            && source.topic.record_size(offset).is_some()
     }
 
     /// Creates or updates the lanes according to the consumer's settings.
@@ -201,7 +208,7 @@ impl Backlog {
         &mut self,
         has_new_filter: bool,
         pending: &PendingJobs,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) {
         if self.format_rules.counts_jobs()
             && (self.lanes.is_some() || Lanes::are_needed(&self.definition.settings))
@@ -211,31 +218,36 @@ impl Backlog {
     }
 
     /// Like [`Self::configure_lanes`], but creates the lanes even if no setting needs them.
-    pub(super) fn set_up_lanes(&mut self, has_new_filter: bool, pending: &PendingJobs, source: Source<'_>) {
+    pub(super) fn set_up_lanes(
+        &mut self,
+        has_new_filter: bool,
+        pending: &PendingJobs,
+        source: RecordSource<'_>,
+    ) {
         let waiting = self.waiting_in_lanes(source).0;
         let (settings, tally) = (&self.definition.settings, pending.tally());
         let is_new = self.lanes.is_none();
         let lanes = self.lanes.get_or_insert_default();
-        lanes.resolve(settings, &self.special_lanes);
+        lanes.compute_effective_settings(settings, &self.special_lanes);
         if is_new {
             let narrow = |count| u32::try_from(count).expect("the number of pending records has a limit");
             let first = lanes.edit(0);
             (first.pending, first.running) = (narrow(pending.len() as u64), narrow(tally.at_workers));
             first.held = narrow(tally.held);
             [first.waiting, first.retrying] =
-                [JobState::Waiting, JobState::Retrying].map(|of| narrow(tally.of(of)));
+                [JobState::Waiting, JobState::Retrying].map(|of| narrow(tally.count_in_state(of)));
             first.sleeping = narrow(tally.sleeping);
             first.retrying -= first.sleeping;
             lanes.sorting.keys_from = Some(0);
             lanes.turns.has_holders = self.kind == Kind::Group;
         }
         if has_new_filter || settings.lanes != lanes.parts {
-            lanes.split(settings.lanes, self.next, waiting);
+            lanes.restart_with_key_parts(settings.lanes, self.next, waiting);
         }
         lanes.sorting.awaits_worker |= has_new_filter || is_new;
         lanes.sorting.awaits_worker &= !self.definition.filters.is_empty();
         lanes.apply_all_settings();
-        lanes.window.keep_for(settings.rate);
+        lanes.window.clear_if_no_rate(settings.rate);
         (lanes.sorting.is_behind, lanes.sorting.holds_jobs) = (true, true);
         let counted = self.count_unsorted(source);
         let sorting = &mut self.lanes_mut().sorting;
@@ -244,7 +256,7 @@ impl Backlog {
     }
 
     /// Changes the settings of one lane.
-    pub(crate) fn set_lane(&mut self, name: &str, changes: &LaneChanges) -> WorkOutcome {
+    pub(crate) fn change_lane_settings(&mut self, name: &str, changes: &LaneChanges) -> WorkOutcome {
         let group = &self.definition.settings;
         let special = &mut self.special_lanes;
         let new = special
@@ -262,7 +274,7 @@ impl Backlog {
             () => _ = special.insert(name.into(), new),
         }
         if let Some(lanes) = &mut self.lanes {
-            lanes.resolve(group, special);
+            lanes.compute_effective_settings(group, special);
             if group.lanes > 1 && lane_of(Some(name), group.lanes - 1) == name {
                 lanes.apply_all_settings();
             } else if self.format_rules.updates_former_lanes() {
@@ -286,7 +298,7 @@ impl Backlog {
     pub(crate) fn can_drop_lanes(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| {
             !(Lanes::are_needed(&self.definition.settings) || lanes.has_priorities || lanes.sorting.is_behind)
-                && lanes.low().is_none()
+                && lanes.lowest_offset_bound().is_none()
                 && lanes.get(0).due.is_empty()
         })
     }
@@ -298,8 +310,8 @@ impl Backlog {
             self.lanes = None;
         } else if let Some(lanes) = &mut self.lanes {
             lanes.flush();
-            if self.kind == Kind::Nats && lanes.all.len() <= FEW_LANES {
-                lanes.sorting.low = lanes.lowest().unwrap_or(0);
+            if self.kind == Kind::Nats && lanes.all.len() <= MAX_LANES_EXACT_FLOOR {
+                lanes.sorting.low = lanes.compute_lowest_offset().unwrap_or(0);
             }
         }
     }
@@ -312,16 +324,16 @@ impl Backlog {
         self.lanes.as_mut().expect("the caller has seen the lanes")
     }
 
-    /// Sorts records into lanes until the budget `steps` runs out. Sorts nothing until [`Self::sort_pending`] has
+    /// Sorts records into lanes until the budget `steps` runs out. Sorts nothing until [`Self::reassign_next_pending`] has
     /// finished.
-    pub(super) fn sort(&mut self, steps: &mut usize, source: Source<'_>) {
+    pub(super) fn sort_into_lanes(&mut self, steps: &mut usize, source: RecordSource<'_>) {
         let is_done = self.lanes().sorting.pending_from.is_none()
             && self.sort_free_keys(steps)
             && self.sort_records(steps, source);
         // With priorities, deliveries wait until everything is sorted, because any unsorted record may be the most
         // urgent.
         let must_wait =
-            self.has_priorities() || self.next + (plan_steps() as u64) < source.topic.high_watermark;
+            self.has_priorities() || self.next + (max_search_steps() as u64) < source.topic.high_watermark;
         let sorting = &mut self.lanes_mut().sorting;
         let is_again = sorting
             .pending_from
@@ -333,11 +345,11 @@ impl Backlog {
 
     /// Reassigns pending jobs after the lanes have changed, one job for each call.
     /// Returns `(offset, new lane)`, and the caller moves the job to that lane.
-    pub(crate) fn sort_pending(
+    pub(crate) fn reassign_next_pending(
         &mut self,
         pending: &PendingJobs,
         steps: &mut usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<(u64, LaneId)> {
         let lanes = self.lanes_mut();
         let from = lanes.sorting.pending_from.filter(|_| *steps > 0)?;
@@ -346,11 +358,11 @@ impl Backlog {
         lanes.sorting.pending_from = next.map(|(offset, _)| offset + 1);
         let (&offset, job) = next?;
         // A deleted record's key may be unknown, so the name of its old lane stands in for the key.
-        let old = (source.size_of(offset, job.copy).is_none()).then(|| lanes.get(job.lane).name.clone());
+        let old = (source.record_size(offset, job.copy).is_none()).then(|| lanes.get(job.lane).name.clone());
         let key = (job.key.as_ref())
-            .or_else(|| source.key_of(offset, job.copy))
+            .or_else(|| source.record_key(offset, job.copy))
             .or(old.as_ref());
-        Some((offset, lanes.place(key.map(AsRef::as_ref))))
+        Some((offset, lanes.lane_or_overflow(key.map(AsRef::as_ref))))
     }
 
     fn sort_free_keys(&mut self, steps: &mut usize) -> bool {
@@ -366,7 +378,7 @@ impl Backlog {
     }
 
     /// Sorts records into lanes, within the budget `steps`. Returns true if enough is sorted for jobs to start.
-    fn sort_records(&mut self, steps: &mut usize, source: Source<'_>) -> bool {
+    fn sort_records(&mut self, steps: &mut usize, source: RecordSource<'_>) -> bool {
         if self.lanes().sorting.awaits_worker {
             return true;
         }
@@ -375,7 +387,7 @@ impl Backlog {
             filters: &definition.filters,
             ..self.selector_without_filters(source.name)
         };
-        let cost = plan_steps() / selector.visits(plan_steps());
+        let cost = max_search_steps() / selector.max_visits(max_search_steps());
         let lanes = self.lanes_mut();
         // Remove the empty lanes first, so that they do not count against the limit of lanes.
         lanes.flush();
@@ -392,7 +404,7 @@ impl Backlog {
                 return true;
             }
             if !is_again {
-                self.tell_skip(from, source);
+                self.record_skip_if_deleted(from, source);
                 if self.has_priorities() && self.lanes().parts == 0 && self.selects_all() {
                     self.sort_by_counting(source);
                     return true;
@@ -416,13 +428,13 @@ impl Backlog {
                 let is_job = size.is_some()
                     && (!is_again || offset >= self.lanes().sorting.reached_earlier(key, priority));
                 if !is_job {
-                    self.pass_record(offset, false);
+                    self.advance_past_record(offset, false);
                 } else if !self.sort_job(offset, key, priority, source) {
                     return true;
                 }
             }
             if until > from {
-                self.pass_record(until - 1, false);
+                self.advance_past_record(until - 1, false);
             }
             if !is_again || until < self.next {
                 return until >= end;
@@ -436,27 +448,27 @@ impl Backlog {
 
     /// Adds a job to its lane. Returns false if the limit of lanes prevents creating that lane. Sorting then stops at
     /// this job.
-    fn sort_job(&mut self, offset: u64, key: Option<&str>, priority: i8, source: Source<'_>) -> bool {
+    fn sort_job(&mut self, offset: u64, key: Option<&str>, priority: i8, source: RecordSource<'_>) -> bool {
         let lanes = self.lanes_mut();
-        if let Some(id) = lanes.open(key) {
-            lanes.lengthen(id, priority, 1, offset);
+        if let Some(id) = lanes.find_or_create(key) {
+            lanes.add_to_backlog(id, priority, 1, offset);
         } else if let Some(key) = key.filter(|key| self.locks.contains(key)).map(Arc::from) {
-            self.pass_record(offset, true);
-            self.note_passed(&key, priority, offset);
-            self.count_passed(&key, source);
+            self.advance_past_record(offset, true);
+            self.record_skipped_record(&key, priority, offset);
+            self.update_skipped_count(&key, source);
             return true;
         } else if !self.is_cancelled_ahead(offset) {
-            self.pass_record(offset - 1, false);
-            let rest = self.lanes_mut().open_rest();
+            self.advance_past_record(offset - 1, false);
+            let rest = self.lanes_mut().overflow_lane();
             self.lanes_mut().edit(rest).has_rest = true;
             return false;
         }
-        self.pass_record(offset, true);
+        self.advance_past_record(offset, true);
         true
     }
 
     /// Advances the sorting to `offset + 1`, and counts the record at `offset` if `is_job` is set.
-    pub(super) fn pass_record(&mut self, offset: u64, is_job: bool) {
+    pub(super) fn advance_past_record(&mut self, offset: u64, is_job: bool) {
         let sorting = &mut self.lanes_mut().sorting;
         if let Some(from) = &mut sorting.again_from {
             (*from, sorting.unsorted) = (offset + 1, sorting.unsorted - i64::from(is_job));
@@ -468,13 +480,13 @@ impl Backlog {
 
     /// Subtracts deleted records from the lanes' backlogs, starting at the lane `first`. If the budget `steps` runs
     /// out, returns the lane at which to continue.
-    pub(crate) fn review_lanes(
+    pub(crate) fn recount_lanes(
         &mut self,
         first: LaneId,
         steps: &mut usize,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) -> Option<LaneId> {
-        let (next, mut visits) = (self.next, COUNTED_RECORDS);
+        let (next, mut visits) = (self.next, MAX_INSPECTED_RECORDS);
         for id in (first..).take(self.lanes().all.len().saturating_sub(first as usize)) {
             if *steps == 0 {
                 return Some(id);
@@ -485,15 +497,16 @@ impl Backlog {
             for &priority in self.priorities() {
                 self.recount(id, priority, &mut visits, source);
             }
-            self.first_free_key(id, steps, source);
+            self.oldest_unlocked_job(id, steps, source);
             *steps = steps.saturating_sub(4);
         }
-        let has_later_records = self.format_rules.sorts_after_review() && next <= source.topic.high_watermark;
+        let has_later_records =
+            self.format_rules.advances_past_deleted_jobs() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
         // A consumer with a single lane normally resumes sorting after each delivery. If the lane's whole backlog was
         // deleted, no delivery follows to trigger that. So set `is_behind` here, which makes the sorting resume.
         lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
-        let low = lanes.lowest().unwrap_or(next);
+        let low = lanes.compute_lowest_offset().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);
         lanes.sorting.low = low;
         None
@@ -501,7 +514,7 @@ impl Backlog {
 
     /// Returns whether a recount of the lanes must be scheduled: none is scheduled yet, and the lanes may refer to
     /// deleted records.
-    fn needs_review(&self) -> bool {
+    fn needs_recount(&self) -> bool {
         let lanes = self.lanes();
         lanes.sorting.review.is_none()
             && (lanes.backlog > 0 || self.locks.first_ready().is_some() || !lanes.sorting.earlier.is_empty())
@@ -516,17 +529,17 @@ impl Backlog {
         has_changed: bool,
         steps: &mut usize,
         now_ms: u64,
-        source: Source<'_>,
+        source: RecordSource<'_>,
     ) {
         self.lanes_mut().sorting.indexed_to = indexed_to;
-        self.sort(steps, source);
+        self.sort_into_lanes(steps, source);
         if let Some((review_ms, first)) = self.lanes().sorting.review.filter(|(ms, _)| *ms <= now_ms) {
-            let rest = self.review_lanes(first, steps, source);
+            let rest = self.recount_lanes(first, steps, source);
             self.lanes_mut().sorting.review = rest.map(|id| (review_ms, id));
         }
-        if has_changed && self.needs_review() {
+        if has_changed && self.needs_recount() {
             let lanes = self.lanes_mut();
-            let review_ms = now_ms + REVIEW_MS.max(lanes.len() as u64 / 10);
+            let review_ms = now_ms + RECOUNT_INTERVAL_MS.max(lanes.len() as u64 / 10);
             lanes.sorting.review.get_or_insert((review_ms, 0));
         }
     }

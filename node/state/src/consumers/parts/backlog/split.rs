@@ -65,7 +65,7 @@ pub(super) fn hash_of(lane: &str, priority: i8) -> (u64, u64) {
 }
 
 impl OffsetsBeforeSplit {
-    fn reach(&self, hash: (u64, u64)) -> u64 {
+    fn reached_offset(&self, hash: (u64, u64)) -> u64 {
         self.from.get(&hash).copied().unwrap_or(self.end)
     }
 }
@@ -79,19 +79,24 @@ impl LaneSorting {
             .iter()
             .filter(|_| !mutant::is_broken(Mutant::NewLanesRepeatJobs));
         splits
-            .map(|split| split.reach(hash_of(lane_of(key, split.parts), priority)))
+            .map(|split| split.reached_offset(hash_of(lane_of(key, split.parts), priority)))
             .max()
             .unwrap_or(0)
     }
 
-    pub(super) fn remember(&mut self, mut split: OffsetsBeforeSplit) {
+    pub(super) fn add_earlier_split(&mut self, mut split: OffsetsBeforeSplit) {
         if let Some(older) = self
             .earlier
             .extract_if(.., |older| older.parts == split.parts)
             .next()
         {
             let hashes = split.from.keys().chain(older.from.keys());
-            let from = hashes.map(|hash| (*hash, split.reach(*hash).max(older.reach(*hash))));
+            let from = hashes.map(|hash| {
+                (
+                    *hash,
+                    split.reached_offset(*hash).max(older.reached_offset(*hash)),
+                )
+            });
             (split.from, split.end) = (from.collect(), split.end.max(older.end));
         }
         self.earlier.push(split);

@@ -1,14 +1,14 @@
 //! Indexes the lanes, so that choosing the next lane needs no scan. A lane's *turn* is the virtual time of its next
 //! delivery. Its *share* is its part of the running jobs, in proportion to its weight. `rotation.rs` has the rules.
 
-use super::lane::{Lane, ROUND, RotationKeys, stride};
+use super::lane::{Lane, ROUND_LENGTH, RotationKeys, stride};
 use crate::{
     consumers::job::LaneId,
     mutant::{self, Mutant},
     paged::PagedSet,
 };
 
-type Order = PagedSet<((u64, u64), LaneId)>;
+type LaneOrder = PagedSet<((u64, u64), LaneId)>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LaneRotation {
@@ -22,12 +22,12 @@ pub(super) struct LaneRotation {
     /// consumer.
     pub has_holders: bool,
     /// The lanes that may start a job and run no more than their fair share of jobs, in delivery order.
-    pub next: Order,
+    pub next: LaneOrder,
     /// The lanes that may start a job but run more than their fair share of jobs, sorted by running jobs divided by
     /// weight.
-    pub above_share: Order,
+    pub above_share: LaneOrder,
     /// The lanes in `next` or `above_share` that have a due retry, sorted by their next turn.
-    with_due: Order,
+    with_due: LaneOrder,
     /// The total weight of the lanes in `next` and `above_share`. `running` is the total of their running jobs.
     weights: u64,
     running: u64,
@@ -44,45 +44,48 @@ pub(super) struct LaneRotation {
 
 impl LaneRotation {
     /// Returns a new turn at the virtual time `time`. It sorts after all existing turns with the same time.
-    pub(super) fn at(&mut self, time: u64) -> (u64, u64) {
+    pub(super) fn new_turn_at(&mut self, time: u64) -> (u64, u64) {
         self.count += 1;
         (time, self.count)
     }
 
     /// Returns the number of running jobs that count towards a lane's share. In a group, only jobs with a holder count.
     /// A job has no holder while its worker has lost the connection to its node.
-    fn running_of(&self, lane: &Lane) -> u32 {
+    fn running_count(&self, lane: &Lane) -> u32 {
         if self.has_holders { lane.held } else { lane.running }
     }
 
     /// Schedules a new lane's first turn after those of all waiting lanes. Otherwise a lane could jump the line by
     /// being removed after its turn and created again.
-    pub(super) fn admit(&self, lane: &mut Lane) {
+    pub(super) fn schedule_new_lane(&self, lane: &mut Lane) {
         let rounds = if mutant::is_broken(Mutant::NewLaneWaitsRounds) {
             3
         } else {
             1
         };
-        (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND, self.count + 1);
+        (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND_LENGTH, self.count + 1);
     }
 
     /// Reindexes a changed lane. If the lane has just become able to start a job, it gets a turn. That turn may lie up
     /// to one round in the past, so the lane keeps its unused turns of the current round, but no older ones.
-    pub(super) fn follow(&mut self, id: LaneId, lane: &mut Lane) {
-        if lane.has_job() && lane.is_open() {
+    pub(super) fn update_lane(&mut self, id: LaneId, lane: &mut Lane) {
+        if lane.has_job() && lane.may_start_job() {
             if lane.spot.turn.is_none() {
-                let earliest = (self.time + stride(lane.settings.weight)).saturating_sub(ROUND);
-                (lane.turn, lane.is_above_share) = (self.at(lane.turn.0.max(earliest)), false);
+                let earliest = (self.time + stride(lane.settings.weight)).saturating_sub(ROUND_LENGTH);
+                (lane.turn, lane.is_above_share) = (self.new_turn_at(lane.turn.0.max(earliest)), false);
             }
-            if self.running_of(lane) == 0 && lane.spot.starves_since.is_none() {
-                lane.starves_since = self.at(0).1;
+            if self.running_count(lane) == 0 && lane.spot.starves_since.is_none() {
+                lane.starves_since = self.new_turn_at(0).1;
             }
         }
-        self.index(id, lane);
+        self.reindex_lane(id, lane);
     }
 
-    pub(super) fn index(&mut self, id: LaneId, lane: &mut Lane) {
-        let (old, new) = (&lane.spot, RotationKeys::of(lane, self.running_of(lane)));
+    pub(super) fn reindex_lane(&mut self, id: LaneId, lane: &mut Lane) {
+        let (old, new) = (
+            &lane.spot,
+            RotationKeys::from_lane(lane, self.running_count(lane)),
+        );
         self.next.reindex(id, old.rank_in_next(), new.rank_in_next());
         self.above_share
             .reindex(id, old.rank_above_share(), new.rank_above_share());
@@ -104,7 +107,7 @@ impl LaneRotation {
 
     /// Returns the lanes that may start a job, roughly in the order of their turns. With `only_due`, returns only lanes with
     /// a due retry.
-    pub(super) fn ready(&self, only_due: bool) -> impl Iterator<Item = LaneId> {
+    pub(super) fn ready_lanes(&self, only_due: bool) -> impl Iterator<Item = LaneId> {
         let others = self
             .above_share
             .iter()
@@ -114,17 +117,17 @@ impl LaneRotation {
     }
 
     /// Returns the lanes that have a deferral or wait for a rate window, with or without jobs.
-    pub(super) fn held(&self) -> impl Iterator<Item = LaneId> {
+    pub(super) fn blocked_lanes(&self) -> impl Iterator<Item = LaneId> {
         self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
     }
 
     /// Returns `[earliest, latest]` of the times at which the lanes in `held` may start jobs again.
-    pub(super) fn held_ms(&self) -> [Option<u64>; 2] {
+    pub(super) fn unblock_times_ms(&self) -> [Option<u64>; 2] {
         [self.held.first(), self.held.last()].map(|held| Some(held?.0))
     }
 
     /// Returns a lane that was waiting because of a deferral or its rate limit, and whose wait has ended by `now_ms`.
-    pub(super) fn due_by(&self, now_ms: u64) -> Option<LaneId> {
+    pub(super) fn lane_unblocked_by(&self, now_ms: u64) -> Option<LaneId> {
         let mut firsts = self.held.first().into_iter().chain(self.fading.first());
         firsts.find(|(ms, _)| *ms <= now_ms).map(|(_, id)| *id)
     }

@@ -31,13 +31,13 @@ fn end_ms(delivered_ms: u64, rate: Rate) -> u64 {
 }
 
 impl Window {
-    pub(super) fn keep_for(&mut self, rate: Option<Rate>) {
+    pub(super) fn clear_if_no_rate(&mut self, rate: Option<Rate>) {
         if rate.is_none() {
             *self = Self::default();
         }
     }
 
-    pub(super) fn forget(&mut self, now_ms: u64, rate: Option<Rate>) {
+    pub(super) fn drop_expired(&mut self, now_ms: u64, rate: Option<Rate>) {
         let is_over =
             |(last_ms, _): &mut (u64, u64)| rate.is_none_or(|rate| end_ms(*last_ms, rate) <= now_ms);
         while self.slices.pop_front_if(is_over).is_some() {}
@@ -47,7 +47,7 @@ impl Window {
         let Some(width_ms) = rate.map(|rate| rate.per_ms.div_ceil(SLICES)) else {
             return;
         };
-        self.forget(now_ms, rate);
+        self.drop_expired(now_ms, rate);
         let is_full = self.slices.len() >= MAX_SLICES;
         let is_open = |(last_ms, _): &mut (u64, u64)| is_full || *last_ms / width_ms == now_ms / width_ms;
         let (_, count) = self.slices.pop_back_if(is_open).unwrap_or_default();
@@ -55,7 +55,7 @@ impl Window {
     }
 
     /// Returns how many more deliveries `rate` allows at `now_ms`.
-    pub(super) fn left(&self, now_ms: u64, rate: Option<Rate>) -> u64 {
+    pub(super) fn remaining_deliveries(&self, now_ms: u64, rate: Option<Rate>) -> u64 {
         rate.map_or(u64::MAX, |rate| {
             let recent = self
                 .slices
@@ -66,7 +66,7 @@ impl Window {
     }
 
     /// Returns the time from which the rate allows a delivery.
-    pub(super) fn opens_ms(&self, rate: Option<Rate>) -> u64 {
+    pub(super) fn next_allowed_ms(&self, rate: Option<Rate>) -> u64 {
         let Some(rate) = rate else { return 0 };
         let mut sum = 0;
         let filling = self.slices.iter().rfind(|(_, count)| {
@@ -95,8 +95,8 @@ mod tests {
             let (rate, mut window, mut times) = (Some(Rate { count, per_ms }), Window::default(), Vec::new());
             for now_ms in 0..20 * per_ms {
                 for _ in 0..per_step {
-                    prop_assert_eq!(window.opens_ms(rate) <= now_ms, window.left(now_ms, rate) > 0);
-                    if window.left(now_ms, rate) > 0 {
+                    prop_assert_eq!(window.next_allowed_ms(rate) <= now_ms, window.remaining_deliveries(now_ms, rate) > 0);
+                    if window.remaining_deliveries(now_ms, rate) > 0 {
                         window.add(now_ms, rate);
                         times.push(now_ms);
                     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Maximum number of nodes in `NodeRotation`. If another node is added, the node at the front is forgotten.
 const MAX_NODES: usize = 16;
 /// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
-const MAX_MISSED: u64 = 2;
+const MAX_MISSED_TURNS: u64 = 2;
 
 /// The nodes that have asked for messages, in the order of their turns, each with its number of missed turns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,21 +17,21 @@ pub struct NodeRotation(pub(crate) Vec<(Arc<str>, u64)>);
 
 impl NodeRotation {
     /// Returns how many nodes get their turn before `node`.
-    pub fn ahead_of(&self, node: &str) -> usize {
+    pub fn nodes_ahead_of(&self, node: &str) -> usize {
         self.position(node).unwrap_or(0)
     }
 
     /// Returns the number of nodes that want messages, including `node`.
-    pub fn count_with(&self, node: &str) -> usize {
+    pub fn count_including(&self, node: &str) -> usize {
         self.0.len() + usize::from(self.position(node).is_none())
     }
 
-    pub fn knows(&self, node: &str) -> bool {
+    pub fn contains(&self, node: &str) -> bool {
         self.position(node).is_some()
     }
 
     /// Notes that `node` has asked for messages.
-    pub(crate) fn note(&mut self, node: &Arc<str>, is_served: bool) {
+    pub(crate) fn record_request(&mut self, node: &Arc<str>, is_served: bool) {
         let at = self.position(node).unwrap_or_else(|| {
             self.0.drain(..(self.0.len() + 1).saturating_sub(MAX_NODES));
             self.0.insert(0, (node.clone(), 0));
@@ -41,7 +41,7 @@ impl NodeRotation {
         if is_served {
             self.0[..at].iter_mut().for_each(|(_, missed)| *missed += 1);
             self.0[at..].rotate_left(1);
-            self.0.retain(|(_, missed)| *missed < MAX_MISSED);
+            self.0.retain(|(_, missed)| *missed < MAX_MISSED_TURNS);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::mutant::{self, Mutant};
 /// its oldest deliveries.
 const FEWEST_RANGES: usize = 4;
 const MOST_RANGES: usize = 4_096;
-const ALL_RANGES: usize = 131_072;
+const CLUSTER_RANGE_BUDGET: usize = 131_072;
 
 /// The answers to the deliveries of one group, by the numbers of the deliveries.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ impl Eq for RecentAnswers {}
 impl RecentAnswers {
     /// Returns an empty value for a group that was just loaded. The answers to its first `deliveries` deliveries are
     /// unknown.
-    pub(crate) fn after(deliveries: u64) -> Self {
+    pub(crate) fn unknown_up_to(deliveries: u64) -> Self {
         Self {
             ranges: BTreeMap::new(),
             incomplete_to: deliveries,
@@ -48,7 +48,7 @@ impl RecentAnswers {
 
     /// Records the accepted answer to `delivery`. `pending` is the group's number of pending jobs, and `consumers` the
     /// number of consumers in the cluster. These two counts decide how many ranges are kept.
-    pub(crate) fn note_verdict(
+    pub(crate) fn record_verdict(
         &mut self,
         delivery: u64,
         verdict: &Verdict,
@@ -62,8 +62,8 @@ impl RecentAnswers {
             Verdict::Defer { .. } => LastAnswer::Deferred,
             Verdict::Extend | Verdict::Unsent => return,
         };
-        self.note(delivery, answer);
-        self.trim((ALL_RANGES / consumers.max(1)).clamp(FEWEST_RANGES, MOST_RANGES) + pending);
+        self.record_answer(delivery, answer);
+        self.trim((CLUSTER_RANGE_BUDGET / consumers.max(1)).clamp(FEWEST_RANGES, MOST_RANGES) + pending);
     }
 
     fn range_of(&self, delivery: u64) -> Option<(u64, u64, LastAnswer)> {
@@ -71,7 +71,7 @@ impl RecentAnswers {
         (delivery <= last).then_some((first, last, answer))
     }
 
-    fn note(&mut self, delivery: u64, answer: LastAnswer) {
+    fn record_answer(&mut self, delivery: u64, answer: LastAnswer) {
         // Replace any earlier answer. A receipt stays valid for a while after a nack, so a delivery can have two
         // answers.
         if let Some((first, last, earlier)) = self.range_of(delivery) {
@@ -96,7 +96,7 @@ impl RecentAnswers {
         }
     }
 
-    pub(crate) fn of(&self, delivery: u64) -> LastAnswer {
+    pub(crate) fn answer_to(&self, delivery: u64) -> LastAnswer {
         match self.range_of(delivery) {
             Some((.., answer)) => answer,
             None if mutant::is_broken(Mutant::ExpiryTakenForAnswer) => LastAnswer::Acked,
@@ -130,12 +130,12 @@ mod tests {
         ) {
             let (mut answered, mut all) = (RecentAnswers::default(), BTreeMap::new());
             for (delivery, answer) in answers {
-                answered.note(delivery, answer);
+                answered.record_answer(delivery, answer);
                 answered.trim(most);
                 all.insert(delivery, answer);
             }
             for delivery in 1..=20 {
-                let (told, truth) = (answered.of(delivery), all.get(&delivery).copied());
+                let (told, truth) = (answered.answer_to(delivery), all.get(&delivery).copied());
                 let is_forgotten = told == LastAnswer::Unknown && most < 20;
                 prop_assert!(is_forgotten || told == truth.unwrap_or(LastAnswer::Unanswered));
             }
@@ -144,13 +144,13 @@ mod tests {
 
     #[test]
     fn acknowledgements_in_any_order_become_one_range() {
-        let mut answered = RecentAnswers::after(3);
+        let mut answered = RecentAnswers::unknown_up_to(3);
         for delivery in [5, 9, 7, 6, 8] {
-            answered.note(delivery, LastAnswer::Acked);
+            answered.record_answer(delivery, LastAnswer::Acked);
         }
         assert_eq!(answered.ranges.len(), 1);
         assert_eq!(
-            [3, 4].map(|delivery| answered.of(delivery)),
+            [3, 4].map(|delivery| answered.answer_to(delivery)),
             [LastAnswer::Unknown, LastAnswer::Unanswered]
         );
     }

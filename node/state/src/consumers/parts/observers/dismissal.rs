@@ -6,7 +6,7 @@ use wiber_protocol::{
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Dismissal {
+pub(crate) struct DismissedWarnings {
     harms: Vec<Harm>,
     /// The cluster time at which the dismissal expires. The warnings about lost, dead and parked jobs ignore this time:
     /// they return when the number of those jobs rises.
@@ -17,9 +17,9 @@ pub(crate) struct Dismissal {
     exhausted: u64,
 }
 
-wiber_protocol::wire! { Compact: struct Dismissal { harms, until_ms, lost, exhausted } }
+wiber_protocol::wire! { Compact: struct DismissedWarnings { harms, until_ms, lost, exhausted } }
 
-impl Dismissal {
+impl DismissedWarnings {
     /// Dismisses the warnings in `harms`. `lost` and `exhausted` are the consumer's current counts of lost jobs and of
     /// jobs that have used up their attempts.
     pub(crate) fn new(harms: &[Harm], lost: u64, exhausted: u64, date_ms: u64) -> Self {
@@ -33,13 +33,13 @@ impl Dismissal {
     }
 
     /// Resets the number of dismissed lost jobs, because the consumer's own count of lost jobs has restarted from 0.
-    pub(crate) fn restart(&mut self) {
+    pub(crate) fn reset_lost_count(&mut self) {
         self.lost = 0;
     }
 
     /// Returns the warnings that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that
     /// are not dismissed.
-    pub(crate) fn in_effect(&self, lost: u64, exhausted: u64, date_ms: u64) -> (Vec<Harm>, u64) {
+    pub(crate) fn still_dismissed(&self, lost: u64, exhausted: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         let holds = |harm: &Harm| match harm {
             Harm::Lost => lost <= self.lost,
             Harm::Dead | Harm::Parked => exhausted <= self.exhausted,

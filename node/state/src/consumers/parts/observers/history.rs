@@ -17,14 +17,14 @@ use wiber_protocol::{
 
 use crate::{
     Topics,
-    consumers::{context::Context, job::Pending, key::Key},
+    consumers::{context::Context, job::PendingJob, key::Key},
 };
 
-/// Each consumer may store an equal share of [`ALL_STEPS`], clamped to `FEWEST_STEPS..=MOST_STEPS`. The limit applies
+/// Each consumer may store an equal share of [`CLUSTER_STEP_BUDGET`], clamped to `FEWEST_STEPS..=MOST_STEPS`. The limit applies
 /// separately to its two lists of steps, `plain` and `failed`.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
-const ALL_STEPS: usize = 32_768;
+const CLUSTER_STEP_BUDGET: usize = 32_768;
 const MAX_ERROR_BYTES: usize = 200;
 
 /// One event in a job's history, such as a delivery or a timeout. [`LifeStep`] explains the fields.
@@ -71,7 +71,7 @@ impl HistoryEvent {
         self.text.is_some() && matches!(self.kind, Kind::Nacked | Kind::Rejected)
     }
 
-    fn is_among(&self, errors: &BTreeSet<(u64, u64)>) -> bool {
+    fn has_error_in(&self, errors: &BTreeSet<(u64, u64)>) -> bool {
         self.has_error() && errors.contains(&(self.log_index, self.offset))
     }
 }
@@ -86,10 +86,10 @@ impl History {
         48 * self.len() + self.error_bytes
     }
 
-    /// Drops the oldest steps if this consumer has more than its share of `ALL_STEPS`. `consumers` is the number of
+    /// Drops the oldest steps if this consumer has more than its share of `CLUSTER_STEP_BUDGET`. `consumers` is the number of
     /// consumers in the cluster.
     pub(crate) fn trim(&mut self, consumers: usize) {
-        let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
+        let most = (CLUSTER_STEP_BUDGET / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
         for steps in [&mut self.plain, &mut self.failed] {
             if steps.len() > most {
                 for step in steps.drain(..steps.len() - most) {
@@ -103,7 +103,7 @@ impl History {
 
     /// Removes the errors of the steps that [`Self::outdated_errors`] has returned.
     pub(crate) fn forget_errors(&mut self, steps: &BTreeSet<(u64, u64)>) {
-        for step in self.failed.iter_mut().filter(|step| step.is_among(steps)) {
+        for step in self.failed.iter_mut().filter(|step| step.has_error_in(steps)) {
             self.error_bytes -= step.error_bytes();
             step.text = None;
         }
@@ -111,8 +111,8 @@ impl History {
 
     /// Maps the offset of each ended job to `(final state, attempts)`. Uses only the steps from the log index
     /// `first_index` on.
-    pub(crate) fn ends(&self, first_index: u64) -> BTreeMap<u64, (JobState, u64)> {
-        let mut steps: Vec<_> = self.since(first_index).collect();
+    pub(crate) fn final_states(&self, first_index: u64) -> BTreeMap<u64, (JobState, u64)> {
+        let mut steps: Vec<_> = self.events_since(first_index).collect();
         steps.sort_by_key(|step| (step.log_index, step.kind == Kind::Cancelled));
         let mut ends = BTreeMap::new();
         for step in steps {
@@ -130,15 +130,15 @@ impl History {
     }
 
     /// Returns whether the history shows two first attempts of the same record.
-    pub(crate) fn has_begun_twice(&self) -> bool {
+    pub(crate) fn has_duplicate_first_attempt(&self) -> bool {
         let mut begun = BTreeSet::new();
-        self.since(0)
+        self.events_since(0)
             .any(|step| step.kind == Kind::Delivered && step.attempt == 1 && !begun.insert(step.offset))
     }
 
     /// Returns the steps whose log index is at least `first_index`. Earlier steps may belong to a deleted topic of the
     /// same name.
-    fn since(&self, first_index: u64) -> impl Iterator<Item = &HistoryEvent> {
+    fn events_since(&self, first_index: u64) -> impl Iterator<Item = &HistoryEvent> {
         self.failed
             .iter()
             .chain(&self.plain)
@@ -150,7 +150,7 @@ impl History {
         &mut self,
         kind: Kind,
         offset: u64,
-        job: Option<&Pending>,
+        job: Option<&PendingJob>,
         context: &Context<'_>,
     ) -> &mut HistoryEvent {
         let attempt = job.map_or((kind == Kind::Delivered).into(), |job| job.attempts);
@@ -206,7 +206,7 @@ impl History {
         let holds = |name: &str, offset, step: &HistoryEvent| {
             topics
                 .get(name)
-                .is_some_and(|topic| topic.holds(offset, step.log_index))
+                .is_some_and(|topic| topic.is_stored(offset, step.log_index))
         };
         let steps = self.failed.iter();
         let deleted = steps
@@ -227,7 +227,7 @@ impl History {
     /// `created_index`, the log index at which `topic` was created.
     pub(crate) fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
         let mut results = self
-            .since(created_index)
+            .events_since(created_index)
             .filter(|step| step.kind == Kind::Produced);
         Some(
             results
@@ -245,7 +245,7 @@ impl History {
         outdated: &BTreeSet<(u64, u64)>,
     ) -> Vec<LifeStep> {
         let mut steps: Vec<_> = self
-            .since(first_index)
+            .events_since(first_index)
             .filter(|step| step.offset == offset)
             .collect();
         steps.sort_by_key(|step| step.log_index);
@@ -257,7 +257,7 @@ impl History {
             text: step
                 .text
                 .as_deref()
-                .filter(|_| !step.is_among(outdated))
+                .filter(|_| !step.has_error_in(outdated))
                 .map(str::to_owned),
         };
         steps.into_iter().map(shown).collect()

@@ -8,21 +8,21 @@ use std::{collections::VecDeque, sync::Arc};
 use wiber_protocol::{lanes::LaneRun, life::LifeStepKind as Step};
 
 use crate::{
-    consumers::job::{Pending, StepUse},
-    paged::Paged,
+    consumers::job::{PendingJob, StepUse},
+    paged::PagedMap,
 };
 
 /// Number of attempts that are timed at once. A free slot goes to the next attempt that starts, so long and short attempts
 /// are equally likely to be sampled.
-const TIMED: usize = 4;
+const TIMING_SLOTS: usize = 4;
 /// Maximum number of recent attempts that a consumer with lanes remembers. With many consumers the limit is lower,
-/// because they share [`ALL_RUNS`] equally.
+/// because they share [`CLUSTER_RUN_BUDGET`] equally.
 const MOST_RUNS: usize = 256;
-const ALL_RUNS: usize = 16_384;
+const CLUSTER_RUN_BUDGET: usize = 16_384;
 
 /// Sums over the attempts of a consumer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Attempts {
+pub struct AttemptTotals {
     pub started: u64,
     pub done: u64,
     /// The number of attempts that ended with the job going to sleep.
@@ -48,10 +48,10 @@ struct TimedAttempt {
 
 #[derive(Clone, Debug, Default)]
 struct Readings {
-    attempts: Attempts,
+    attempts: AttemptTotals,
     newest_start: Option<(u64, u64)>,
     /// The attempts being timed, each as `(offset, delivery number, start time in milliseconds)`.
-    timed: [Option<(u64, u64, u64)>; TIMED],
+    timed: [Option<(u64, u64, u64)>; TIMING_SLOTS],
     /// The recent attempts of jobs that belong to a lane, sorted by delivery number.
     runs: VecDeque<TimedAttempt>,
 }
@@ -86,10 +86,10 @@ impl Meter {
 
     /// Counts an event of the job at `offset` that happened at the cluster time `date_ms`. `lane` is `None` without
     /// lanes.
-    pub(crate) fn note(
+    pub(crate) fn record_event(
         &mut self,
         step: Step,
-        (offset, pending): (u64, &Pending),
+        (offset, pending): (u64, &PendingJob),
         date_ms: u64,
         lane: Option<&Arc<str>>,
     ) {
@@ -140,23 +140,23 @@ impl Meter {
         }
     }
 
-    /// Drops the oldest `runs` if this consumer has more than its share of `ALL_RUNS`, or more than `MOST_RUNS`. Also
+    /// Drops the oldest `runs` if this consumer has more than its share of `CLUSTER_RUN_BUDGET`, or more than `MOST_RUNS`. Also
     /// stops timing jobs that are no longer pending.
     /// `consumers` is the number of consumers in the cluster.
-    pub(crate) fn trim(&mut self, pending: &Paged<u64, Pending>, consumers: usize) {
+    pub(crate) fn trim(&mut self, pending: &PagedMap<u64, PendingJob>, consumers: usize) {
         /// The number of deliveries between two checks for timed jobs that are no longer pending. The check is rare,
         /// because it costs a lookup for each timed job.
-        const CHECK_EVERY: u64 = 64;
+        const DELIVERIES_PER_CHECK: u64 = 64;
         let Some(of) = &mut self.0 else { return };
         let surplus = of
             .runs
             .len()
-            .saturating_sub((ALL_RUNS / consumers.max(1)).min(MOST_RUNS));
+            .saturating_sub((CLUSTER_RUN_BUDGET / consumers.max(1)).min(MOST_RUNS));
         if surplus > 0 {
             of.runs.drain(..surplus);
             of.runs.shrink_to(2 * of.runs.len());
         }
-        if of.attempts.started.is_multiple_of(CHECK_EVERY) || pending.is_empty() {
+        if of.attempts.started.is_multiple_of(DELIVERIES_PER_CHECK) || pending.is_empty() {
             for timed in &mut of.timed {
                 timed.take_if(|(offset, ..)| !pending.contains_key(offset));
             }
@@ -165,13 +165,13 @@ impl Meter {
 
     /// Returns `(sums, newest start)`, or `None` before the first delivery. The newest start is `(offset, cluster
     /// time)` of the job that most recently began its first attempt.
-    pub(crate) fn read(&self) -> Option<(Attempts, Option<(u64, u64)>)> {
+    pub(crate) fn read(&self) -> Option<(AttemptTotals, Option<(u64, u64)>)> {
         self.0.as_deref().map(|of| (of.attempts, of.newest_start))
     }
 
     /// Returns the recent attempts of jobs that belong to a lane, oldest first. An attempt without a recorded end is
     /// included only if `is_running` is true for its delivery number.
-    pub(crate) fn runs(&self, is_running: impl Fn(u64) -> bool) -> Vec<LaneRun> {
+    pub(crate) fn recent_attempts(&self, is_running: impl Fn(u64) -> bool) -> Vec<LaneRun> {
         let runs = self.0.iter().flat_map(|of| &of.runs);
         runs.filter(|run| run.end.is_some() || is_running(run.delivery))
             .map(|run| LaneRun {

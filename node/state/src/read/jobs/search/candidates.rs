@@ -44,7 +44,7 @@ impl State {
         range: (SearchPosition, usize),
         mut has_text: impl FnMut(&str) -> bool,
     ) -> SearchStep<SearchCandidate> {
-        let Some(number) = self.jobs.number_of(queue) else {
+        let Some(number) = self.jobs.register_number(queue) else {
             return (Vec::new(), None);
         };
         let (register, topics) = (
@@ -80,7 +80,7 @@ impl State {
                 });
                 let errors = card.runs.iter().filter_map(|run| Some((1, run.error?)));
                 for (topic, offset) in errors.chain(result).chain([(0_usize, offset)]) {
-                    if let Some(bytes) = topics[topic].and_then(|topic| topic.size_of(offset)) {
+                    if let Some(bytes) = topics[topic].and_then(|topic| topic.record_size(offset)) {
                         candidate.records.push((topic, offset));
                         candidate.bytes += bytes;
                     }

@@ -10,27 +10,27 @@ use super::*;
 use crate::tests::random_log::RandomLog;
 
 fn random_job(dice: &mut RandomLog, number: u64) -> Record {
-    let unique = (dice.below(2) == 0).then(|| Unique {
-        name: dice.below(2).to_string(),
-        replaces: dice.below(2) == 0,
+    let unique = (dice.random_below(2) == 0).then(|| Unique {
+        name: dice.random_below(2).to_string(),
+        replaces: dice.random_below(2) == 0,
         max_delay_ms: None,
     });
     let terms = Terms {
         unique,
         ..Terms::default()
     };
-    job_with(&format!("{}-{number}", dice.below(4)), Some(terms), None)
+    job_with(&format!("{}-{number}", dice.random_below(4)), Some(terms), None)
 }
 
-fn of_worker(dice: &mut RandomLog, receipt: Receipt, number: u64) -> Vec<Record> {
-    let answer = |verdict| work(&key(), WorkAction::Answer { receipt, verdict });
+fn random_worker_request(dice: &mut RandomLog, receipt: Receipt, number: u64) -> Vec<Record> {
+    let answer = |verdict| work_record(&queue_key(), WorkAction::Answer { receipt, verdict });
     let body = "note".into();
-    match dice.below(10) {
+    match dice.random_below(10) {
         0 | 1 => vec![
             answer(Verdict::Ack),
             Record {
                 body,
-                ..note(receipt)
+                ..note_record(receipt)
             },
         ],
         2 => vec![answer(Verdict::Ack)],
@@ -38,12 +38,12 @@ fn of_worker(dice: &mut RandomLog, receipt: Receipt, number: u64) -> Vec<Record>
             answer(REJECT),
             Record {
                 body,
-                ..note(receipt)
+                ..note_record(receipt)
             },
         ],
         4 => vec![answer(NACK)],
         5 => vec![answer(Verdict::Extend)],
-        6 => step(receipt, "s", VALUE, vec![random_job(dice, number)]),
+        6 => step(receipt, "s", VALUE_STEP, vec![random_job(dice, number)]),
         7 => step(
             receipt,
             "w",
@@ -55,24 +55,24 @@ fn of_worker(dice: &mut RandomLog, receipt: Receipt, number: u64) -> Vec<Record>
         _ => step(
             receipt,
             "j",
-            piece(0, false),
+            children_piece(0, false),
             children(&format!("0.{0} 1.{0}", receipt.offset)),
         ),
     }
 }
 
-fn of_operator(dice: &mut RandomLog, offset: u64) -> Record {
+fn random_operator_request(dice: &mut RandomLog, offset: u64) -> Record {
     let steer = |steering| {
         let serials = vec![2 * offset];
         record("q", |extras| {
             extras.job_op = Some(JobOp::Steer { steering, serials }.into());
         })
     };
-    match dice.below(9) {
+    match dice.random_below(9) {
         0..4 => steer(Steering::Retry),
         4 | 5 => steer(Steering::Cancel),
         6 => {
-            let (before, key) = (None, Some(dice.below(4).to_string()));
+            let (before, key) = (None, Some(dice.random_below(4).to_string()));
             record("q", |extras| {
                 extras.topic_op = Some(TopicAction::Purge { before, key });
             })
@@ -83,7 +83,7 @@ fn of_operator(dice: &mut RandomLog, offset: u64) -> Record {
                 7 => (Some(Order::Key), Some(OnExhausted::Hold)),
                 _ => (Some(Order::None), Some(OnExhausted::default())),
             };
-            work(&key(), WorkAction::Define { start: None, changes })
+            work_record(&queue_key(), WorkAction::Define { start: None, changes })
         }
     }
 }
@@ -91,7 +91,7 @@ fn of_operator(dice: &mut RandomLog, offset: u64) -> Record {
 /// Returns the checksum of all outcomes and saved states. The log switches to format 6 before the request `switch_at`.
 fn checksum(seed: u64, switch_at: Option<u64>) -> u32 {
     let (mut case, dice) = (
-        Case::in_format(5, ClusterLimits::default()),
+        QueueFixture::in_format(5, ClusterLimits::default()),
         &mut RandomLog::new(seed),
     );
     let (mut receipts, mut sum) = (Vec::<Receipt>::new(), 0);
@@ -99,13 +99,13 @@ fn checksum(seed: u64, switch_at: Option<u64>) -> u32 {
         if switch_at == Some(number) {
             case.upkeep(Upkeep::Format(6, ClusterLimits::default()));
         }
-        case.clock_ms += dice.below(4_000);
-        let (token, age) = (case.state.next_index(), dice.below(3).try_into().unwrap());
-        let records = match (dice.below(10), receipts.iter().nth_back(age)) {
-            (0..4, Some(receipt)) => of_worker(dice, *receipt, number),
-            (4 | 5, Some(receipt)) => vec![of_operator(dice, receipt.offset)],
+        case.clock_ms += dice.random_below(4_000);
+        let (token, age) = (case.state.next_index(), dice.random_below(3).try_into().unwrap());
+        let records = match (dice.random_below(10), receipts.iter().nth_back(age)) {
+            (0..4, Some(receipt)) => random_worker_request(dice, *receipt, number),
+            (4 | 5, Some(receipt)) => vec![random_operator_request(dice, receipt.offset)],
             (6, _) => vec![random_job(dice, number)],
-            _ => vec![knowing(WorkAction::Pull { token, max: 1 })],
+            _ => vec![from_step_capable_worker(WorkAction::Pull { token, max: 1 })],
         };
         sum = crc32c::crc32c_append(sum, format!("{:?}", case.apply(records)).as_bytes());
         // Reverse the snapshot's bytes before adding them to the checksum. A snapshot ends with its own CRC, which
@@ -124,7 +124,7 @@ fn format_5_gives_the_released_outcomes_and_states() {
     assert_eq!(sum, 0x2b3b_cc42);
 }
 
-/// This test needs no assertion of its own, because `Case` checks the state after each entry.
+/// This test needs no assertion of its own, because `QueueFixture` checks the state after each entry.
 #[test]
 fn the_state_stays_consistent_through_a_switch_at_any_moment() {
     for seed in 0..8 {

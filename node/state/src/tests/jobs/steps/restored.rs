@@ -3,9 +3,9 @@
 use wiber_protocol::work::GroupChanges;
 
 use super::*;
-use crate::{Address, Export, OmittedQueueLinks, tests::restores::Post};
+use crate::{Address, Export, OmittedQueueLinks, tests::restores::CallbackRestoreIo};
 
-impl Case {
+impl QueueFixture {
     fn backup(&self, queues: &[&str], gap_ms: u64) -> Export {
         Export::new(
             self.state.clone(),
@@ -22,36 +22,44 @@ impl Case {
     fn restored(&self, export: &Export) -> Self {
         let mut target = Self::new();
         target.wait(777_000);
-        target.send(export.begin(1, false));
-        let begun = target.state.restores.begun(1).unwrap();
+        target.send(export.begin_record(1, false));
+        let begun = target.state.restores.begin_info(1).unwrap();
         let send = |batch| {
             let others = vec![
                 job_with("x", None, None),
-                work(&key(), WorkAction::Declare(QueueChanges::default())),
-                knowing(member(1)),
+                work_record(&queue_key(), WorkAction::Declare(QueueChanges::default())),
+                from_step_capable_worker(join_action(1)),
             ];
             assert_eq!(target.apply(others), [PublishOutcome::TopicBusy; 3]);
             target.apply(batch);
             Ok(())
         };
-        export.send(1, begun, &mut Post(&self.stored, send)).unwrap();
-        assert_eq!(target.send(export.begin(2, false)), PublishOutcome::TopicExists);
+        export
+            .send(1, begun, &mut CallbackRestoreIo(&self.stored, send))
+            .unwrap();
+        assert_eq!(
+            target.send(export.begin_record(2, false)),
+            PublishOutcome::TopicExists
+        );
         let mut changes = GroupChanges::default();
         changes.paused = Some(false);
-        target.send(work(&key(), WorkAction::Define { start: None, changes }));
+        target.send(work_record(
+            &queue_key(),
+            WorkAction::Define { start: None, changes },
+        ));
         target
     }
 }
 
 #[test]
 fn a_restored_job_keeps_its_steps_and_signals_and_its_wait_counts_the_gap() {
-    let (mut case, old) = Case::with_parent();
+    let (mut case, old) = QueueFixture::with_parent();
     let wait = StepAction::Wait {
         timeout_ms: Some(60_000),
     };
     assert_eq!(
         [
-            case.step(old, "charge", VALUE, ""),
+            case.step(old, "charge", VALUE_STEP, ""),
             case.signal("early", "data"),
             case.step(old, "w", wait, "")
         ],
@@ -71,37 +79,37 @@ fn a_restored_job_keeps_its_steps_and_signals_and_its_wait_counts_the_gap() {
     case.wait(9_990);
     assert_eq!(case.states("p"), "sleeping");
     case.wait(10);
-    let receipt = case.take();
+    let receipt = case.pull_with_steps();
     assert_eq!(
         [
-            case.step(receipt, "charge", VALUE, ""),
+            case.step(receipt, "charge", VALUE_STEP, ""),
             case.step(receipt, "w", wait, ""),
-            case.step(receipt, "early", FOR_EVER, "")
+            case.step(receipt, "early", WAIT_FOR_EVER, "")
         ],
         [Ok(Stepped::Known), STORED, STORED]
     );
     case.answer(receipt, Verdict::Ack);
-    case.assert_all_goes();
+    case.assert_everything_expires();
 }
 
 #[test]
 fn a_restored_parent_waits_only_for_restored_children() {
-    let (mut case, parent) = Case::with_parent();
-    case.send(work(
+    let (mut case, parent) = QueueFixture::with_parent();
+    case.send(work_record(
         &Key::queue("far"),
         WorkAction::Declare(QueueChanges::default()),
     ));
     let mut all = children("a b c");
     all[2].topic = "far".into();
-    case.apply(step(parent, "j", piece(0, false), all.clone()));
-    case.run(Verdict::Ack);
-    case.take();
-    assert_eq!(case.joined(), "done running waiting");
+    case.apply(step(parent, "j", children_piece(0, false), all.clone()));
+    case.pull_and_answer(Verdict::Ack);
+    case.pull_with_steps();
+    assert_eq!(case.child_states(), "done running waiting");
 
     let mut both = case.restored(&case.backup(&["q", "far"], 0));
-    both.run(Verdict::Ack);
+    both.pull_and_answer(Verdict::Ack);
     assert_eq!(
-        (&*both.joined(), &*both.states("p")),
+        (&*both.child_states(), &*both.states("p")),
         ("done done waiting", "sleeping")
     );
     both.change_topic("far", TopicAction::Delete);
@@ -109,31 +117,31 @@ fn a_restored_parent_waits_only_for_restored_children() {
 
     let export = case.backup(&["q"], 0);
     assert_eq!(
-        export.relatives()["far"],
+        export.omitted_related_queues()["far"],
         OmittedQueueLinks {
             open_children: 1,
             ..OmittedQueueLinks::default()
         }
     );
-    assert_eq!(case.backup(&["far"], 0).relatives()["q"].orphans, 1);
+    assert_eq!(case.backup(&["far"], 0).omitted_related_queues()["q"].orphans, 1);
     let mut alone = case.restored(&export);
-    alone.run(Verdict::Ack);
-    let parent = alone.take();
+    alone.pull_and_answer(Verdict::Ack);
+    let parent = alone.pull_with_steps();
     assert_eq!(
         (
-            answer(alone.apply(step(parent, "j", piece(0, false), all))[0]),
-            &*alone.joined()
+            step_answer(alone.apply(step(parent, "j", children_piece(0, false), all))[0]),
+            &*alone.child_states()
         ),
         (STORED, "done done lost")
     );
     alone.answer(parent, Verdict::Ack);
-    alone.assert_all_goes();
+    alone.assert_everything_expires();
 }
 
 #[test]
 fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
-    let (mut case, parent) = Case::with_parent();
-    case.send(work(
+    let (mut case, parent) = QueueFixture::with_parent();
+    case.send(work_record(
         &Key::queue("far"),
         WorkAction::Declare(QueueChanges::default()),
     ));
@@ -141,22 +149,24 @@ fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
     for child in &mut all {
         child.topic = "far".into();
     }
-    case.apply(step(parent, "j", piece(0, false), all));
+    case.apply(step(parent, "j", children_piece(0, false), all));
     // The children's queue is not restored, so the join gets a task that wakes the parent.
     assert_eq!(case.restored(&case.backup(&["q"], 0)).states("p"), "waiting");
     for queues in [&["q"][..], &["far", "q"]] {
-        let (export, mut target, mut records) = (case.backup(queues, 0), Case::new(), Vec::new());
-        target.send(export.begin(1, false));
+        let (export, mut target, mut records) = (case.backup(queues, 0), QueueFixture::new(), Vec::new());
+        target.send(export.begin_record(1, false));
         let keep = |batch| {
             records.extend(batch);
             Ok(())
         };
-        let begun = target.state.restores.begun(1).unwrap();
-        export.send(1, begun, &mut Post(&case.stored, keep)).unwrap();
+        let begun = target.state.restores.begin_info(1).unwrap();
+        export
+            .send(1, begun, &mut CallbackRestoreIo(&case.stored, keep))
+            .unwrap();
         for record in records {
-            let mut aborted = Case::new();
+            let mut aborted = QueueFixture::new();
             aborted.state.clone_from(&target.state);
-            aborted.send(export.abort(1));
+            aborted.send(export.abort_record(1));
             (0..30).for_each(|_| aborted.wait(1));
             assert_eq!(aborted.state.jobs.joins.iter().count(), 0);
             target.send(record);
@@ -168,22 +178,22 @@ fn a_restore_that_is_given_up_after_any_record_leaves_no_join() {
 #[test]
 fn a_restore_that_cannot_fit_replaces_nothing() {
     let (mut case, limits) = (
-        Case::new(),
+        QueueFixture::new(),
         ClusterLimits {
             delayed_records: 1,
             ..ClusterLimits::default()
         },
     );
-    let mut target = Case::in_format(5, limits);
+    let mut target = QueueFixture::in_format(5, limits);
     target.send(job_with("x", None, Some(9_000)));
     case.send(job_with("a", None, Some(9_000)));
     let fitting = case.backup(&["q"], 0);
     case.send(job_with("b", None, Some(9_000)));
     assert_eq!(
-        target.send(case.backup(&["q"], 0).begin(1, true)),
+        target.send(case.backup(&["q"], 0).begin_record(1, true)),
         PublishOutcome::TooManyDelayed
     );
     assert_eq!(target.states("x"), "delayed");
-    target.send(fitting.begin(2, true));
+    target.send(fitting.begin_record(2, true));
     assert_eq!(target.states("x"), "-");
 }

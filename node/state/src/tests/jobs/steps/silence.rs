@@ -5,12 +5,12 @@ use super::*;
 const PAST_DEADLINE_MS: u64 = 40_000;
 
 /// Returns a queue whose job `p` sleeps, and whose only member 902 has let the job `a` time out.
-fn with_silent_member() -> Case {
-    let (mut case, receipt) = Case::with_parent();
-    assert_eq!(case.step(receipt, "w", FOR_EVER, ""), SLEEPING);
-    case.send(knowing(member(902)));
+fn with_silent_member() -> QueueFixture {
+    let (mut case, receipt) = QueueFixture::with_parent();
+    assert_eq!(case.step(receipt, "w", WAIT_FOR_EVER, ""), SLEEPING);
+    case.send(from_step_capable_worker(join_action(902)));
     case.send(job("a"));
-    case.steer(Steering::Cancel, &["a"]);
+    case.retry_or_cancel(Steering::Cancel, &["a"]);
     case.wait(PAST_DEADLINE_MS);
     case
 }
@@ -25,12 +25,12 @@ fn a_sleeper_does_not_prolong_the_silence_of_a_member() {
 
 #[test]
 fn an_older_worker_does_not_keep_a_job_with_steps_from_a_silent_member() {
-    let mut case = Case::new();
-    case.send(knowing(member(902)));
+    let mut case = QueueFixture::new();
+    case.send(from_step_capable_worker(join_action(902)));
     case.send(job("p"));
     let first = case.held_by(902).unwrap();
-    assert_eq!(case.step(first, "s", VALUE, ""), STORED);
-    case.send(work(&key(), member(901)));
+    assert_eq!(case.step(first, "s", VALUE_STEP, ""), STORED);
+    case.send(work_record(&queue_key(), join_action(901)));
     case.wait(PAST_DEADLINE_MS);
     case.wait(5_000);
     assert!(case.held_by(902).is_some_and(|job| job.delivery > first.delivery));

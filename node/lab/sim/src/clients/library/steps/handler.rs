@@ -12,7 +12,7 @@ use wiber_client::{
 };
 use wiber_protocol::job::FLOWS_FORMAT;
 
-use crate::{clients::library::Program, count::Count, say, topic_names::FLOWS, world::oracle::Report};
+use crate::{clients::library::Program, count::Count, say, topic_names::FLOW_QUEUES, world::oracle::Report};
 
 pub(super) const ACK_TIMEOUT_MS: u64 = 400;
 /// The name of a job's only wait.
@@ -86,15 +86,15 @@ impl<'a> Run<'a> {
         let ended = if knows_steps {
             Box::pin(self.handle(actions)).await
         } else if actions.is_empty() || program.dice.permille(100) {
-            self.stumble().await
+            self.maybe_stall_or_fail().await
         } else {
             Err(Exit::Defer)
         };
-        Box::pin(self.answer(ended)).await
+        Box::pin(self.answer_job(ended)).await
     }
 
     /// Returns false if the worker crashes instead.
-    pub(super) async fn answer(&self, ended: Result<(), Exit>) -> bool {
+    pub(super) async fn answer_job(&self, ended: Result<(), Exit>) -> bool {
         let Self {
             program,
             group,
@@ -103,7 +103,7 @@ impl<'a> Run<'a> {
             ..
         } = self;
         let failure = JobFailure::new("a whim");
-        program.endure(match ended {
+        program.tolerate_flow_error(match ended {
             Ok(()) if result_ttl_of(record).is_none() => group.ack(receipt).await,
             Ok(()) => Box::pin(group.done(receipt, &JobValue::new(record.text.clone()), &[], None))
                 .await
@@ -145,9 +145,9 @@ impl<'a> Run<'a> {
             } else {
                 job
             };
-            let job = job.to(dice.pick(&[FLOWS[0], FLOWS[1], FLOWS[1]]));
+            let job = job.to(dice.pick(&[FLOW_QUEUES[0], FLOW_QUEUES[1], FLOW_QUEUES[1]]));
             if dice.permille(100) {
-                job.ttl(dice.pause(1, 200))
+                job.ttl(dice.duration_between(1, 200))
             } else {
                 job
             }
@@ -157,7 +157,7 @@ impl<'a> Run<'a> {
             if number == waits_at {
                 return (
                     SIGNAL.to_owned(),
-                    Action::Wait(dice.permille(600).then(|| dice.pause(1, 700))),
+                    Action::Wait(dice.permille(600).then(|| dice.duration_between(1, 700))),
                 );
             }
             let action = if level < 3 && dice.permille(450) {
@@ -175,13 +175,13 @@ impl<'a> Run<'a> {
     }
 
     /// Takes one action, unless its outcome is stored.
-    pub(super) async fn act(&self, name: &str, action: Action) -> Result<(), Exit> {
+    pub(super) async fn run_action(&self, name: &str, action: Action) -> Result<(), Exit> {
         Box::pin(self.handle(vec![(name.to_owned(), action)])).await
     }
 
     async fn handle(&self, actions: Vec<(String, Action)>) -> Result<(), Exit> {
         let stored = if self.record.steps {
-            self.read(None).await?
+            self.read_steps(None).await?
         } else {
             Vec::new()
         };
@@ -197,7 +197,8 @@ impl<'a> Run<'a> {
                     _,
                 ) => {
                     if ended.is_none() {
-                        self.list(&name, children, is_detached, old.is_some()).await?;
+                        self.list_children(&name, children, is_detached, old.is_some())
+                            .await?;
                     }
                     if !is_detached {
                         self.read_children(name).await?;
@@ -220,14 +221,14 @@ impl<'a> Run<'a> {
                 value,
             });
         }
-        self.stumble().await
+        self.maybe_stall_or_fail().await
     }
 
-    pub(super) async fn stumble(&self) -> Result<(), Exit> {
+    pub(super) async fn maybe_stall_or_fail(&self) -> Result<(), Exit> {
         let dice = &self.program.dice;
-        match self.program.whim() {
-            0..88 => sleep(dice.pause(0, 20)).await,
-            88..91 => sleep(dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await,
+        match self.program.pick_job_behaviour() {
+            0..88 => sleep(dice.duration_between(0, 20)).await,
+            88..91 => sleep(dice.duration_between(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await,
             // With `--pairs`, only the features under test may make jobs dead.
             94..98 if self.program.world().settings().pairs.is_empty() => return Err(Exit::Reject),
             91..98 => return Err(Exit::Fail),
@@ -239,16 +240,16 @@ impl<'a> Run<'a> {
     /// Sends a request, and sometimes again as if its answer was lost.
     async fn write(&self, step: &Step) -> Result<Stepped, Exit> {
         let (program, world) = (self.program, self.program.world());
-        self.stumble().await?;
+        self.maybe_stall_or_fail().await?;
         let mut staying = (!world.settings().pairs.is_empty()).then(|| step.clone().stay());
         let answer = loop {
             let answer = Box::pin(self.group.step(self.receipt, staying.as_ref().unwrap_or(step))).await;
             say!(world, program.name, "writes with {}: {answer:?}", self.receipt);
             if answer == Ok(Stepped::Leaving) {
                 staying = None;
-                self.stumble().await?;
-            } else if !matches!(answer, Err(WorkError::Unknown(_))) && program.whim() < 93 {
-                break program.endure(answer).ok_or(Exit::Leave)?;
+                self.maybe_stall_or_fail().await?;
+            } else if !matches!(answer, Err(WorkError::Unknown(_))) && program.pick_job_behaviour() < 93 {
+                break program.tolerate_flow_error(answer).ok_or(Exit::Leave)?;
             }
         };
         let mut hosts = program.clients.cluster.hosts.iter();
@@ -291,7 +292,7 @@ impl<'a> Run<'a> {
     }
 
     /// Lists the children in pieces whose sizes differ from run to run. A rerun sometimes lists a wrong child.
-    async fn list(
+    async fn list_children(
         &self,
         name: &str,
         mut children: Vec<Publish>,
@@ -300,9 +301,9 @@ impl<'a> Run<'a> {
     ) -> Result<(), Exit> {
         if let Some(first) = children
             .first_mut()
-            .filter(|_| is_rerun && self.program.whim() >= 92)
+            .filter(|_| is_rerun && self.program.pick_job_behaviour() >= 92)
         {
-            *first = NewJob::new("another child").to(FLOWS[1]);
+            *first = NewJob::new("another child").to(FLOW_QUEUES[1]);
         }
         let mut from = 0;
         loop {
@@ -323,13 +324,17 @@ impl<'a> Run<'a> {
     }
 
     /// Reads the job's stored steps with a single request: their values are so small that they fit into one page.
-    pub(super) async fn read(&self, name: Option<&str>) -> Result<Vec<JobStep>, Exit> {
+    pub(super) async fn read_steps(&self, name: Option<&str>) -> Result<Vec<JobStep>, Exit> {
         let page = self.group.steps(self.receipt, name, 0).await;
-        Ok(self.program.endure(page).ok_or(Exit::Leave)?.steps)
+        Ok(self.program.tolerate_flow_error(page).ok_or(Exit::Leave)?.steps)
     }
 
     async fn read_value(&self, name: &str) -> Result<Option<String>, Exit> {
-        Ok(self.read(Some(name)).await?.pop().and_then(|step| step.text))
+        Ok(self
+            .read_steps(Some(name))
+            .await?
+            .pop()
+            .and_then(|step| step.text))
     }
 
     pub(super) async fn read_children(&self, name: String) -> Result<(), Exit> {
@@ -342,7 +347,11 @@ impl<'a> Run<'a> {
                 limit: Some(4),
             };
             let page = self.group.children(self.receipt, &query).await;
-            let page = self.program.endure(page).ok_or(Exit::Leave)?.unwrap_or_default();
+            let page = self
+                .program
+                .tolerate_flow_error(page)
+                .ok_or(Exit::Leave)?
+                .unwrap_or_default();
             children.extend(page.children);
             next = page.next;
         }
@@ -357,7 +366,7 @@ impl<'a> Run<'a> {
         // which a retry of the parent can produce the missing results.
         let insists = !self.program.world().settings().pairs.is_empty()
             && self.program.oracle().log_format() >= FLOWS_FORMAT;
-        match self.program.whim() {
+        match self.program.pick_job_behaviour() {
             // Sometimes fail the parent without naming the join as the cause. A retry of the parent must still reopen
             // that join.
             _ if lacks_result && insists && self.program.dice.permille(300) => Err(Exit::Reject),

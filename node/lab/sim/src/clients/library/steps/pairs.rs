@@ -19,7 +19,7 @@ use wiber_client::{
 };
 use wiber_protocol::{job::FLOWS_FORMAT, settings::TopicPolicy};
 
-use super::{PAUSE, handler::ACK_TIMEOUT_MS, is_explained};
+use super::{PAUSE, handler::ACK_TIMEOUT_MS, is_expected_error};
 use crate::{
     clients::{Clients, TIMEOUT, library::Program},
     cluster::Cluster,
@@ -32,10 +32,10 @@ use crate::{
 };
 
 /// The ids of the main job and of its first child.
-const MAIN: &str = "main";
-const CHILD: &str = "child";
+const MAIN_JOB_ID: &str = "main";
+const CHILD_JOB_ID: &str = "child";
 /// The key of all jobs, and their unique name.
-const NAME: &str = "k";
+const KEY_AND_UNIQUE_NAME: &str = "k";
 
 struct FeaturePairRun {
     program: Program,
@@ -51,7 +51,7 @@ struct FeaturePairRun {
 
 impl Clients {
     pub(crate) fn start_pairs(cluster: &Cluster) -> Self {
-        let clients = Self::idle(cluster, 1);
+        let clients = Self::without_tasks(cluster, 1);
         tokio::spawn(clients.publisher(0).run());
         for ((number, queue), pair) in (0..).zip(PAIRS).zip(&cluster.world.settings().pairs) {
             let meeting = FeaturePairRun {
@@ -71,12 +71,12 @@ impl Clients {
 impl FeaturePairRun {
     async fn run(self) {
         let program = &self.program;
-        sleep(program.dice.pause(0, 6_000)).await;
+        sleep(program.dice.duration_between(0, 6_000)).await;
         self.declare().await;
         self.limit_versions().await;
         tokio::select! {
             biased;
-            () = Box::pin(self.direct()) => {}
+            () = Box::pin(self.start_both_features()) => {}
             () = Box::pin(self.serve()) => {}
             () = Box::pin(self.serve()) => {}
         }
@@ -86,12 +86,12 @@ impl FeaturePairRun {
         program.world().count(Count::PairEnded);
     }
 
-    async fn direct(&self) {
+    async fn start_both_features(&self) {
         let (program, [first, second]) = (&self.program, self.pair);
         self.configure(first).await;
         let priority = i8::from(first == Feature::Priority);
-        self.enqueue(vec![self.job(MAIN).priority(priority)]).await;
-        self.await_job(MAIN, |job| job.has_run).await;
+        self.enqueue(vec![self.job(MAIN_JOB_ID).priority(priority)]).await;
+        self.await_job(MAIN_JOB_ID, |job| job.has_run).await;
         Box::pin(self.begin(first)).await;
         if second.needs_handler() {
             self.let_handler_run().await;
@@ -103,11 +103,11 @@ impl FeaturePairRun {
         if self.has(Feature::FullDisk) {
             self.let_handler_run().await;
         } else {
-            self.add_rivals(first, "late").await;
+            self.enqueue_competing_jobs(first, "late").await;
         }
-        sleep(program.dice.pause(0, 4 * ACK_TIMEOUT_MS)).await;
+        sleep(program.dice.duration_between(0, 4 * ACK_TIMEOUT_MS)).await;
         self.is_over.store(true, Relaxed);
-        self.work_off().await;
+        self.drain_queue().await;
     }
 
     fn has(&self, feature: Feature) -> bool {
@@ -115,11 +115,11 @@ impl FeaturePairRun {
     }
 
     /// Returns the id of the job on which `feature` acts.
-    fn subject(&self, feature: Feature) -> &'static str {
+    fn target_job_id(&self, feature: Feature) -> &'static str {
         if self.pair == [Feature::Join, feature] {
-            CHILD
+            CHILD_JOB_ID
         } else {
-            MAIN
+            MAIN_JOB_ID
         }
     }
 
@@ -128,13 +128,15 @@ impl FeaturePairRun {
         let padding = ".".repeat(match (self.has(Feature::FullDisk), id) {
             (false, _) => 0,
             // Make the child's result so large that it rarely fits into the disk reserve.
-            (true, CHILD) => 600_000,
+            (true, CHILD_JOB_ID) => 600_000,
             (true, _) => 600,
         });
-        let job = NewJob::new(format!("{id}{padding}")).id(id).key(NAME);
+        let job = NewJob::new(format!("{id}{padding}"))
+            .id(id)
+            .key(KEY_AND_UNIQUE_NAME);
         self.pair.iter().fold(job, |job, feature| match feature {
-            Feature::Unique => job.unique(NAME),
-            Feature::Replace => job.unique(NAME).on_duplicate(OnDuplicate::Replace),
+            Feature::Unique => job.unique(KEY_AND_UNIQUE_NAME),
+            Feature::Replace => job.unique(KEY_AND_UNIQUE_NAME).on_duplicate(OnDuplicate::Replace),
             Feature::Priority => job.priority(-1),
             Feature::Limits => job.keep_result(Duration::ZERO),
             _ => job,
@@ -143,7 +145,7 @@ impl FeaturePairRun {
 
     /// Begins a feature, and waits for its effect.
     async fn begin(&self, feature: Feature) {
-        let (program, id) = (&self.program, self.subject(feature));
+        let (program, id) = (&self.program, self.target_job_id(feature));
         say!(
             program.world(),
             program.name,
@@ -153,7 +155,7 @@ impl FeaturePairRun {
         self.begun.fetch_add(1, Relaxed);
         match feature {
             Feature::Step => self.await_job(id, |job| job.values > 0).await,
-            Feature::Join => self.await_job(CHILD, |job| job.has_run).await,
+            Feature::Join => self.await_job(CHILD_JOB_ID, |job| job.has_run).await,
             Feature::Signal => self.await_job(id, |job| job.waits > 0).await,
             Feature::HeldKeys => {
                 self.rejects.store(true, Relaxed);
@@ -162,7 +164,7 @@ impl FeaturePairRun {
                 self.rejects.store(false, Relaxed);
             }
             Feature::Timeout => {
-                let before = self.sight(id).timeouts;
+                let before = self.job_in_log(id).timeouts;
                 self.await_job(id, |job| job.timeouts > before).await;
             }
             Feature::FullDisk => {
@@ -170,21 +172,23 @@ impl FeaturePairRun {
                 until(|| program.clients.cluster.is_full()).await;
             }
             Feature::Cancel => {
-                let job = program.client.job(self.queue, program.dice.pick(&[id, MAIN]));
-                while program.endure(job.cancel().await).is_none() {
+                let job = program
+                    .client
+                    .job(self.queue, program.dice.pick(&[id, MAIN_JOB_ID]));
+                while program.tolerate_flow_error(job.cancel().await).is_none() {
                     sleep(PAUSE).await;
                 }
             }
-            // These features show their effect through competing jobs; see `add_rivals`.
+            // These features show their effect through competing jobs; see `enqueue_competing_jobs`.
             Feature::Unique | Feature::Replace | Feature::Priority | Feature::Order | Feature::Limits => {}
         }
-        self.add_rivals(feature, "early").await;
+        self.enqueue_competing_jobs(feature, "early").await;
     }
 
     /// Enqueues the jobs that `feature` must drop, replace, sort or hold back.
-    async fn add_rivals(&self, feature: Feature, round: &str) {
+    async fn enqueue_competing_jobs(&self, feature: Feature, round: &str) {
         let [one, other] = ["a", "b"].map(|letter| format!("{round}-{feature:?}-{letter}"));
-        let plain = |id: &str| NewJob::new(id.to_owned()).id(id).key(NAME);
+        let plain = |id: &str| NewJob::new(id.to_owned()).id(id).key(KEY_AND_UNIQUE_NAME);
         let jobs = match feature {
             Feature::Unique => vec![self.job(&one).on_duplicate(OnDuplicate::Keep)],
             Feature::Replace => vec![self.job(&one), self.job(&other)],
@@ -198,28 +202,30 @@ impl FeaturePairRun {
     /// Wakes or retries the main job, if the first feature has made it sleep or die.
     async fn let_handler_run(&self) {
         if self.pair == [Feature::HeldKeys, Feature::Signal] {
-            self.program.signal_flow(self.queue, MAIN.to_owned()).await;
+            self.program.signal_flow(self.queue, MAIN_JOB_ID.to_owned()).await;
         }
-        while let Some(need @ (AwaitedInput::Signal | AwaitedInput::Operator)) = self.sight(MAIN).need {
-            self.help(MAIN.to_owned(), need).await;
+        while let Some(need @ (AwaitedInput::Signal | AwaitedInput::Operator)) =
+            self.job_in_log(MAIN_JOB_ID).need
+        {
+            self.unblock_job(MAIN_JOB_ID.to_owned(), need).await;
         }
     }
 
     /// Signals and retries the queue's jobs until all have ended.
-    async fn work_off(&self) {
+    async fn drain_queue(&self) {
         loop {
-            self.program.clients.cluster.look();
+            self.program.clients.cluster.run_oracle_checks();
             let mut jobs = self.program.oracle().open_flows();
             jobs.retain(|(queue, ..)| *queue == self.queue);
             let first = jobs
                 .into_iter()
                 .min_by_key(|(.., need)| *need == AwaitedInput::Nothing);
             let Some((_, id, need)) = first else { return };
-            self.help(id, need).await;
+            self.unblock_job(id, need).await;
         }
     }
 
-    async fn help(&self, id: String, need: AwaitedInput) {
+    async fn unblock_job(&self, id: String, need: AwaitedInput) {
         let (program, job) = (&self.program, self.program.client.job(self.queue, &id));
         match need {
             AwaitedInput::Nothing => {}
@@ -227,27 +233,30 @@ impl FeaturePairRun {
             AwaitedInput::Operator => {
                 // The cluster skips the retry if another job has taken this job's unique name. That job waits for the
                 // key that this dead job blocks, so cancel this job.
-                if program.endure(job.retry().await).is_some_and(|of| of.skipped > 0) {
-                    program.endure(job.cancel().await);
+                if program
+                    .tolerate_flow_error(job.retry().await)
+                    .is_some_and(|of| of.skipped > 0)
+                {
+                    program.tolerate_flow_error(job.cancel().await);
                 }
             }
         }
         sleep(PAUSE).await;
     }
 
-    fn sight(&self, id: &str) -> JobInLog {
-        self.program.oracle().sight(self.queue, id)
+    fn job_in_log(&self, id: &str) -> JobInLog {
+        self.program.oracle().job_in_log(self.queue, id)
     }
 
     async fn await_job(&self, id: &str, holds: impl Fn(JobInLog) -> bool) {
-        until(|| holds(self.sight(id))).await;
+        until(|| holds(self.job_in_log(id))).await;
     }
 
     async fn enqueue(&self, jobs: Vec<NewJob>) {
         let program = &self.program;
         let jobs: Vec<_> = jobs.into_iter().map(|job| job.to(self.queue)).collect();
         while let Err(refused) = Box::pin(program.client.send_batch(&jobs, TIMEOUT)).await {
-            if is_explained(&refused.error) {
+            if is_expected_error(&refused.error) {
                 sleep(PAUSE).await;
             } else if self.is_ordered() && refused.to_string().contains("bad_priority") {
                 return program.world().count(Count::PriorityRefused);
@@ -267,7 +276,9 @@ impl FeaturePairRun {
         let group = &mut changes.group;
         (group.ack_timeout_ms, group.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(1_000));
         (group.backoff_ms, group.lanes) = (Some(vec![0]), Some(program.dice.pick(&[0, 1])));
-        while (program.allow(program.client.declare_queue(self.queue, changes.clone()).await)).is_none() {
+        while (program.tolerate_queue_error(program.client.declare_queue(self.queue, changes.clone()).await))
+            .is_none()
+        {
             sleep(PAUSE).await;
         }
     }
@@ -310,7 +321,7 @@ impl FeaturePairRun {
             }
             _ => {}
         }
-        self.set(changes).await;
+        self.change_group_settings(changes).await;
         let ends_order = match self.pair {
             [Feature::Join, _] => feature.is_ordered() && is_older,
             [first, _] => feature == Feature::Join && first.is_ordered() && program.dice.permille(500),
@@ -318,13 +329,13 @@ impl FeaturePairRun {
         if ends_order && program.world().settings().reaches_newest_format() {
             let mut changes = GroupChanges::default();
             (changes.order, changes.on_exhausted) = (Some(Order::None), Some(OnExhausted::DeadLetter));
-            self.set(changes).await;
+            self.change_group_settings(changes).await;
         }
     }
 
     /// Changes the group's settings. The deadline is long, because a request that timed out could take effect late and
     /// undo the next change.
-    async fn set(&self, changes: GroupChanges) {
+    async fn change_group_settings(&self, changes: GroupChanges) {
         if changes == GroupChanges::default() {
             return;
         }
@@ -336,7 +347,7 @@ impl FeaturePairRun {
                 Err(WorkError::Refused(WorkRefusal::BadSettings, _)) if self.pair[0] == Feature::Join => {
                     return program.world().count(Count::OrderRefused);
                 }
-                failed => _ = program.endure(failed),
+                failed => _ = program.tolerate_flow_error(failed),
             }
             sleep(PAUSE).await;
         }

@@ -16,7 +16,7 @@ use crate::{
     count::Count,
     say,
     topic_names::{NEVER_MS, TASKS},
-    world::oracle::{RequestKind, Shown},
+    world::oracle::{ReceivedRecord, RequestKind},
 };
 
 impl Clients {
@@ -27,7 +27,7 @@ impl Clients {
             .oracle()
             .task_ids()
             .iter()
-            .filter(|_| program.has_records())
+            .filter(|_| program.supports_job_records())
         {
             program.read_task(id).await;
         }
@@ -35,32 +35,32 @@ impl Clients {
 }
 
 impl Program {
-    fn told(&self, tag: u64, record: Option<JobRecord>) {
+    fn report_job_details(&self, tag: u64, record: Option<JobRecord>) {
         let shown = record.as_ref().map(|record| (&record.id, record.state));
         say!(self.world(), self.name, "request {tag}: {shown:?}");
-        self.clients.cluster.look();
-        self.oracle().task_told(tag, record);
+        self.clients.cluster.run_oracle_checks();
+        self.oracle().record_task_answer(tag, record);
     }
 
     pub(super) async fn read_task(&self, id: &str) {
-        let tag = self.oracle().task_asked(id, RequestKind::Record);
-        if let Some(record) = self.accept(self.client.job(TASKS, id).get().await) {
-            self.told(tag, record);
+        let tag = self.oracle().record_task_request(id, RequestKind::Record);
+        if let Some(record) = self.tolerate_task_error(self.client.job(TASKS, id).get().await) {
+            self.report_job_details(tag, record);
         }
     }
 
     /// Starts waiting for a job to end, through the library or directly at any node. The wait has no timeout, because a
     /// timeout would hide a missed notification.
     pub(super) fn watch(self: &Arc<Self>, job: JobHandle, asked: RequestKind) {
-        if !self.has_records() {
+        if !self.supports_job_records() {
             return;
         }
-        self.clients.cluster.look();
-        let (this, tag) = (self.clone(), self.oracle().task_asked(job.id(), asked));
+        self.clients.cluster.run_oracle_checks();
+        let (this, tag) = (self.clone(), self.oracle().record_task_request(job.id(), asked));
         tokio::spawn(async move {
             if this.dice.permille(500) {
                 return match job.wait(Duration::from_millis(NEVER_MS)).await {
-                    ended @ (Ok(_) | Err(ResultError::NoSuchJob)) => this.told(tag, ended.ok()),
+                    ended @ (Ok(_) | Err(ResultError::NoSuchJob)) => this.report_job_details(tag, ended.ok()),
                     Err(error) => this.fail(&format!("the wait for {}: {error}", job.id())),
                 };
             }
@@ -84,15 +84,15 @@ impl Program {
         wire.send(&format!("WAIT {TASKS} {} --tag {tag}{serial}{ahead}", job.id()))
             .await?;
         loop {
-            let mut line = wire.line(TIMEOUT).await;
+            let mut line = wire.read_line(TIMEOUT).await;
             if line.is_none() {
                 wire.send("PING").await?;
-                line = wire.line(TIMEOUT).await;
+                line = wire.read_line(TIMEOUT).await;
             }
             if let Some(JobReply::Ended(_, record)) =
                 JobReply::parse(&line.filter(|line| !line.starts_with("ERR"))?)
             {
-                self.told(tag, record.map(|record| *record));
+                self.report_job_details(tag, record.map(|record| *record));
                 return Some(());
             }
         }
@@ -103,7 +103,7 @@ impl Program {
     pub(super) async fn read_all_topics(self) {
         let mut after = 0;
         while !self.clients.is_winding_down() {
-            sleep(self.dice.pause(100, 1_500)).await;
+            sleep(self.dice.duration_between(100, 1_500)).await;
             after = self.read_some_records(after).await.unwrap_or(after);
             if self.dice.permille(300) {
                 after = self.dice.between(0, after);
@@ -116,18 +116,19 @@ impl Program {
         let mut wire = self.clients.connect(&self.dice)?;
         wire.send(&format!("SUBSCRIBE > --after {after}")).await?;
         for _ in 0..100 {
-            let Some(line) = wire.line(5 * PAUSE).await else {
+            let Some(line) = wire.read_line(5 * PAUSE).await else {
                 break;
             };
             if line.contains(NOTES_TOPIC) {
                 self.fail(&format!("a pattern shows the hidden topic: {line}"));
             } else if let Some(Reply::OffsetOutOfRange { start, .. }) = Reply::parse(&line) {
                 return Some(start);
-            } else if let Ok(record) = Shown::record(&line) {
+            } else if let Ok(record) = ReceivedRecord::parse_record_line(&line) {
                 self.world().count(Count::NotesHidden);
                 after = record.logical_time()?;
                 if TOPICS.contains(&&*record.topic) {
-                    self.oracle().shown(self.world(), record, &wire.node);
+                    self.oracle()
+                        .check_received_record(self.world(), record, &wire.node);
                 }
             }
         }

@@ -17,9 +17,9 @@ use wiber_protocol::{
     work::LastAnswer,
     work_op::{Letter, Parting, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
 };
-use wiber_state::{Consumer, Grant, Key, State};
+use wiber_state::{Consumer, DeliveryGrant, Key, State};
 
-use super::{GroupOracle, HandOut, Inner, Model, Oracle, Status, is_made_of};
+use super::{GroupOracle, HandOut, Inner, Model, Oracle, Status, is_dead_letter_of};
 use crate::{
     count::Count,
     topic_names::JOBS,
@@ -31,7 +31,7 @@ use crate::{
 
 /// What the oracle tracks about a group besides the status of its records.
 #[derive(Default)]
-pub(super) struct Account {
+pub(super) struct GroupTracking {
     /// The number of the last checked delivery.
     checked: u64,
     /// The tokens of the current entry's pulls.
@@ -78,7 +78,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    fn note(&mut self, receipt: Receipt, verdict: &Verdict) {
+    fn record_answer(&mut self, receipt: Receipt, verdict: &Verdict) {
         self.answers
             .entry(receipt.delivery)
             .or_default()
@@ -91,7 +91,7 @@ impl Results {
             });
     }
 
-    pub(super) fn settle(&self, world: &World) {
+    pub(super) fn check_claims(&self, world: &World) {
         for (delivery, answer, took_effect) in &self.told {
             let accepted = self.answers.get(delivery);
             world.count(Count::AnswerTold);
@@ -114,7 +114,7 @@ impl Results {
 
 impl Oracle {
     /// Notes whether a worker was told that its answer took effect. The answer must be the only one with this `receipt`.
-    pub(crate) fn told_answer(&self, receipt: &str, answer: LastAnswer, took_effect: bool) {
+    pub(crate) fn record_answer_outcome(&self, receipt: &str, answer: LastAnswer, took_effect: bool) {
         let delivery = receipt
             .rsplit('-')
             .next()
@@ -128,7 +128,7 @@ impl Oracle {
     }
 
     /// Notes that a worker was told whether its finish has stored the result `body`.
-    pub(crate) fn finished(&self, body: &str, is_stored: bool) {
+    pub(crate) fn record_finish_outcome(&self, body: &str, is_stored: bool) {
         self.0
             .lock()
             .book
@@ -173,7 +173,7 @@ impl Model {
         }
     }
 
-    fn settle(&mut self, world: &World, letter: Letter, redrives: bool) {
+    fn resolve_dead_letter(&mut self, world: &World, letter: Letter, redrives: bool) {
         if self.account.settled.insert(letter.dead_offset) {
             self.account.parked.remove(&letter.offset);
             self.account.keys.retain(|_, last| *last != letter.offset);
@@ -186,7 +186,7 @@ impl Model {
     }
 
     /// Returns whether the group still has to process a record.
-    pub(super) fn owes(&self, offset: u64, stored: &Topic) -> bool {
+    pub(super) fn must_still_process(&self, offset: u64, stored: &Topic) -> bool {
         !self.is_done(offset) && (stored.get(offset).is_some() || self.account.redriven.contains(&offset))
     }
 
@@ -198,7 +198,8 @@ impl Model {
             .keys
             .insert(key.to_owned(), offset)
             .filter(|last| *last != offset);
-        if let Some(last) = last.filter(|last| self.owes(*last, stored) || self.account.parked.contains(last))
+        if let Some(last) =
+            last.filter(|last| self.must_still_process(*last, stored) || self.account.parked.contains(last))
         {
             world.fail(format!(
                 "two records of the key {key} are pending: {last} and {offset}"
@@ -206,7 +207,7 @@ impl Model {
         }
         let is_overtaken = |earlier: &u64| {
             *earlier < offset
-                && self.owes(*earlier, stored)
+                && self.must_still_process(*earlier, stored)
                 && !self.account.redriven.contains(earlier)
                 && stored
                     .get(*earlier)
@@ -224,14 +225,14 @@ impl Model {
         let open: BTreeMap<_, _> = group.open_records().collect();
         let mut out = self.records.iter().filter(|(_, status)| **status != Status::Done);
         if let Some((lost, _)) =
-            out.find(|(offset, _)| self.owes(**offset, stored) && !open.contains_key(offset))
+            out.find(|(offset, _)| self.must_still_process(**offset, stored) && !open.contains_key(offset))
         {
             world.fail(format!(
                 "offset {lost} is neither done nor pending nor a dead letter"
             ));
         }
         self.account.held.retain(|delivery, held| {
-            let is_held = group.held_by(held.token, held.offset) == Some(*delivery);
+            let is_held = group.delivery_held_by(held.token, held.offset) == Some(*delivery);
             if !is_held && group.holder(held.token).is_some() {
                 world.count(Count::TimedOut);
                 if now_ms < held.since_ms + group.definition.settings.ack_timeout_ms {
@@ -284,11 +285,11 @@ impl Inner {
             }
         }
         match (&first.extras().work_op, &first.group_op, outcomes[0]) {
-            (Some(op), ..) if is_accepted => self.accepted(world, &first.topic, op),
+            (Some(op), ..) if is_accepted => self.apply_accepted_op(world, &first.topic, op),
             (.., PublishOutcome::Work(WorkOutcome::Repeated)) => world.count(Count::FinishRepeated),
             (.., PublishOutcome::Work(WorkOutcome::Expired(_))) => world.count(Count::ReceiptExpired),
             (_, Some(op), PublishOutcome::GroupChanged | PublishOutcome::Published { .. }) => {
-                self.changed(world, first, op);
+                self.apply_older_format_op(world, first, op);
             }
             _ => {}
         }
@@ -301,7 +302,7 @@ impl Inner {
         }
     }
 
-    fn accepted(&mut self, world: &World, topic: &str, op: &WorkOp) {
+    fn apply_accepted_op(&mut self, world: &World, topic: &str, op: &WorkOp) {
         if let WorkAction::Define {
             start: Some(next_offset),
             ..
@@ -317,7 +318,7 @@ impl Inner {
                     group: op.group.clone(),
                     action,
                 },
-                self.log.model.now(topic),
+                self.log.model.current(topic),
             );
         }
         let Some(model) = self.book.groups.get_mut(&GroupOracle::name(topic, &op.group)) else {
@@ -339,18 +340,18 @@ impl Inner {
             WorkAction::Answer { receipt, verdict } => {
                 model.answer(world, *receipt, verdict, self.window.clock_ms);
                 if topic == JOBS {
-                    self.book.results.note(*receipt, verdict);
+                    self.book.results.record_answer(*receipt, verdict);
                 }
             }
             WorkAction::Settle {
                 redrives, letters, ..
             } => {
-                let dead = self.log.model.now(&format!("dead.{topic}.{}", op.group));
+                let dead = self.log.model.current(&format!("dead.{topic}.{}", op.group));
                 for letter in letters
                     .iter()
                     .filter(|letter| dead.get(letter.dead_offset).is_some())
                 {
-                    model.settle(world, *letter, *redrives);
+                    model.resolve_dead_letter(world, *letter, *redrives);
                 }
             }
             _ => {}
@@ -358,7 +359,7 @@ impl Inner {
     }
 
     /// Notes an accepted change in the form of the older log formats.
-    fn changed(&mut self, world: &World, record: &Record, op: &GroupOp) {
+    fn apply_older_format_op(&mut self, world: &World, record: &Record, op: &GroupOp) {
         match &op.action {
             GroupAction::DeadLetter { topic, offset } => {
                 let (Some(model), Some(original)) = (
@@ -373,7 +374,7 @@ impl Inner {
                 } else {
                     model.settings.max_deliveries
                 };
-                if !is_made_of(record, original, &op.group, least..=model.count(*offset)) {
+                if !is_dead_letter_of(record, original, &op.group, least..=model.delivery_count(*offset)) {
                     world.fail(format!("{record:?} is not a valid dead letter for {original:?}"));
                 }
                 model.finish(*offset);
@@ -400,7 +401,7 @@ impl Inner {
             }
             _ => self
                 .book
-                .apply(&record.topic, op, self.log.model.now(&record.topic)),
+                .apply(&record.topic, op, self.log.model.current(&record.topic)),
         }
     }
 
@@ -410,7 +411,7 @@ impl Inner {
         for ((topic, name), model) in &mut self.book.groups {
             let (key, stored) = (
                 Key::group(topic.as_str(), name.as_str()),
-                self.log.model.now(topic),
+                self.log.model.current(topic),
             );
             let Some(group) = self.reference.consumers.get(&key) else {
                 return world.fail(format!("the group {name} of {topic} has vanished"));
@@ -434,17 +435,17 @@ impl Inner {
                 .members()
                 .chain(pulls.iter().filter_map(|token| group.holder(*token)))
             {
-                for Grant {
+                for DeliveryGrant {
                     offset,
                     attempt,
                     sequence,
-                } in group.handouts(holder, checked)
+                } in group.held_deliveries(holder, checked)
                 {
                     let delivery = u32::try_from(attempt).unwrap_or(u32::MAX);
                     // Accept the same attempt number again, because an attempt that never reached a worker is repeated
                     // under its number.
-                    let count = model.count(offset);
-                    if !model.owes(offset, stored)
+                    let count = model.delivery_count(offset);
+                    if !model.must_still_process(offset, stored)
                         || !(count..=count + 1).contains(&delivery)
                         || delivery > model.settings.max_deliveries
                     {
@@ -488,11 +489,11 @@ impl Inner {
                 .topics
                 .get(&dead)
                 .and_then(|topic| topic.settings());
-            if settings != self.log.model.now(&dead).settings.as_ref() {
+            if settings != self.log.model.current(&dead).settings.as_ref() {
                 self.log.model.edit(&dead, index).settings = settings.cloned();
                 self.log
                     .model
-                    .retain_after(world, index, self.log.cut.unwrap_or(0));
+                    .apply_retention(world, index, self.log.cut.unwrap_or(0));
             }
         }
     }

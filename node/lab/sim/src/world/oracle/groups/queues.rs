@@ -86,7 +86,7 @@ fn offsets(topic: &Topic) -> impl Iterator<Item = u64> {
 }
 
 impl Records {
-    fn may_lack(&self, offset: u64) -> bool {
+    fn may_be_deleted(&self, offset: u64) -> bool {
         self.at_risk.contains(&offset) || !self.live.contains_key(&offset)
     }
 }
@@ -100,7 +100,7 @@ impl Queue {
         (self.settings.as_ref()).is_some_and(|settings| settings.retention == Retention::Done)
     }
 
-    fn begin(&mut self, state: &State) {
+    fn begin_entry(&mut self, state: &State) {
         let now_ms = state.clock_ms;
         let Records {
             live,
@@ -112,12 +112,12 @@ impl Queue {
             .filter(|(_, of)| of.ttl_ms.is_some_and(|ms| of.clock_ms + ms <= now_ms));
         (*purged, *at_risk) = (BTreeSet::new(), expired.map(|(offset, _)| *offset).collect());
         self.keep_ms = None;
-        self.follow_settings();
-        self.groups.values_mut().for_each(|jobs| jobs.begin(state));
+        self.mark_deletable_records();
+        self.groups.values_mut().for_each(|jobs| jobs.begin_entry(state));
     }
 
     /// Marks the records that the settings allow to be deleted now. Near a limit, done records are deleted at once.
-    fn follow_settings(&mut self) {
+    fn mark_deletable_records(&mut self) {
         let Some(settings) = &self.settings else { return };
         let (most, live) = (settings.max_records.unwrap_or(u64::MAX), &self.records.live);
         let beyond = live
@@ -177,7 +177,13 @@ impl Queue {
     }
 
     /// Applies an accepted request to a group. The request may create the group and the topic.
-    fn work(&mut self, step: CheckedEntry<'_>, topic: &str, op: &WorkOp, outcome: WorkOutcome) {
+    fn apply_group_request(
+        &mut self,
+        step: CheckedEntry<'_>,
+        topic: &str,
+        op: &WorkOp,
+        outcome: WorkOutcome,
+    ) {
         if matches!(outcome, WorkOutcome::NeedsLanes | WorkOutcome::NoLane) {
             return;
         }
@@ -231,7 +237,7 @@ impl Queue {
             let is_old = |keep_ms| offset <= self.hurried || since_ms + keep_ms <= step.state.clock_ms;
             let fault = if !record.is_ended {
                 "no group has ended it"
-            } else if self.groups.values().any(|jobs| jobs.needs(offset)) {
+            } else if self.groups.values().any(|jobs| jobs.needs_record(offset)) {
                 "a group needs it"
             } else if !self.keep_ms.is_some_and(is_old) {
                 "the settings keep it"
@@ -281,7 +287,7 @@ impl GroupOracle {
     ) {
         let (step, all) = (CheckedEntry { world, state }, &mut self.queues.all);
         for queue in all.values_mut() {
-            queue.begin(state);
+            queue.begin_entry(state);
         }
         let records = if let Change::Records(batch) = change {
             &batch.records[..]
@@ -296,11 +302,13 @@ impl GroupOracle {
                     if let (Some(jobs), GroupAction::DeadLetter { offset, .. }) =
                         (queue.groups.get_mut(group), action)
                     {
-                        jobs.bury(world, *offset, letter);
+                        jobs.record_dead_letter(world, *offset, letter);
                     }
                 }
                 (PublishOutcome::Published { offset, .. }, ..) => queue.store(step, record, offset),
-                (PublishOutcome::Work(outcome), _, Some(op), _) => queue.work(step, name, op, outcome),
+                (PublishOutcome::Work(outcome), _, Some(op), _) => {
+                    queue.apply_group_request(step, name, op, outcome)
+                }
                 (PublishOutcome::TopicChanged { .. }, .., Some(op))
                     if queue.changes.insert(record.id.clone()) =>
                 {
@@ -308,7 +316,7 @@ impl GroupOracle {
                 }
                 _ => {}
             }
-            queue.follow_settings();
+            queue.mark_deletable_records();
         }
         for (name, queue) in all {
             if matches!(change, Change::Upkeep(Upkeep::FreeDone)) {
@@ -372,7 +380,7 @@ impl Queues {
     }
 
     /// Checks what clients were told.
-    pub(super) fn settle(&self, world: &World) {
+    pub(super) fn check_client_reports(&self, world: &World) {
         for (topic, offset, id) in &self.named {
             if self.all.get(topic).and_then(|queue| queue.ids.get(offset)) != Some(id) {
                 world.fail(format!(
@@ -382,7 +390,7 @@ impl Queues {
         }
         for (key, since, counts) in &self.listed {
             world.count(Count::JobsListed);
-            if !self.all[&*key.topic].groups[&*key.name].had(*counts, *since) {
+            if !self.all[&*key.topic].groups[&*key.name].had_counts(*counts, *since) {
                 world.fail(format!(
                     "a client was told {counts:?}, which {key:?} has not had since entry {since}"
                 ));
@@ -403,7 +411,7 @@ impl Oracle {
     }
 
     /// Notes that a client was told the id of the job at `offset`.
-    pub(crate) fn job_named(&self, topic: &str, offset: u64, id: &str) {
+    pub(crate) fn record_job_id(&self, topic: &str, offset: u64, id: &str) {
         self.0
             .lock()
             .book
@@ -413,9 +421,9 @@ impl Oracle {
     }
 
     /// Notes the answer to a request that began when `committed` entries were committed.
-    pub(crate) fn jobs_listed(&self, topic: &str, group: &str, committed: u64, list: &JobList) {
+    pub(crate) fn record_job_list(&self, topic: &str, group: &str, committed: u64, list: &JobList) {
         for (job, id) in list.jobs.iter().filter_map(|job| Some((job, job.id.as_ref()?))) {
-            self.job_named(topic, job.offset, id);
+            self.record_job_id(topic, job.offset, id);
         }
         let listed = (Key::group(topic, group), committed - 1, list.counts);
         self.0.lock().book.queues.listed.push(listed);

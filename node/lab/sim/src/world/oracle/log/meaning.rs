@@ -11,22 +11,22 @@ use wiber_protocol::{
 use wiber_state::Change;
 use wiber_storage::StoredEntry;
 
-use super::super::{Ids, Inner, KnownPublish, groups::queues::queue_of, key_of, steps, tasks};
+use super::super::{IdSource, Inner, KnownPublish, groups::queues::queue_of, key_of, steps, tasks};
 use crate::{count::Count, world::World};
 
 impl Inner {
-    pub(super) fn committed(&mut self, world: &World, who: &str, stored: &StoredEntry, crc: u32) {
+    pub(super) fn add_committed_entry(&mut self, world: &World, who: &str, stored: &StoredEntry, crc: u32) {
         world.count(Count::LogEntry);
         while stored.index > self.log.len() {
             let len = self.log.len();
-            let Some(missed) = self.log.missed(len, stored.term) else {
+            let Some(missed) = self.log.find_missed_entry(len, stored.term) else {
                 return world.fail(format!(
                     "{who} has committed entry {}, but no node has committed entry {len}",
                     stored.index
                 ));
             };
-            let crc = self.log.matches(world, who, &missed);
-            self.committed(world, who, &missed, crc);
+            let crc = self.log.check_same_entry(world, who, &missed);
+            self.add_committed_entry(world, who, &missed, crc);
         }
         if let Some(known) = usize::try_from(stored.index)
             .ok()
@@ -73,7 +73,7 @@ impl Inner {
         }
         if let Change::Records(batch) = &mut change {
             self.revocations
-                .screen(world, stored.index, batch, &mut applied.outcomes);
+                .check_and_filter_batch(world, stored.index, batch, &mut applied.outcomes);
         }
         self.book
             .follow_queues(world, &change, &applied.outcomes, &self.reference);
@@ -86,10 +86,10 @@ impl Inner {
                 .follow(world, &change, &applied.outcomes, &self.reference);
         }
         match change {
-            Change::Records(batch) => self.batch(world, entry.log_id, &batch, &applied.outcomes),
+            Change::Records(batch) => self.apply_batch(world, entry.log_id, &batch, &applied.outcomes),
             Change::Cut(cut) if !self.log.is_format_2 => {
                 self.window.advance(cut.clock_ms);
-                self.cut(world, who, stored.index, cut.last_index);
+                self.apply_retention_cut(world, who, stored.index, cut.last_index);
             }
             Change::Upkeep(step) => match step {
                 Upkeep::Limits(_) | Upkeep::Format(..) => {
@@ -97,8 +97,10 @@ impl Inner {
                         world.count(Count::SwitchedAfterCut);
                     }
                 }
-                Upkeep::Policy(policy) => self.policy(world, who, policy),
-                Upkeep::Expire { last_index } => self.cut(world, who, stored.index, last_index),
+                Upkeep::Policy(policy) => self.check_retention_policy(world, who, policy),
+                Upkeep::Expire { last_index } => {
+                    self.apply_retention_cut(world, who, stored.index, last_index)
+                }
                 // Only count cleaning, and leave the model unchanged, because cleaning must change nothing that clients
                 // see.
                 Upkeep::Chunk(chunk) => {
@@ -130,7 +132,7 @@ impl Inner {
         Ok(())
     }
 
-    fn batch(&mut self, world: &World, at: LogId, batch: &Batch, mut outcomes: &[PublishOutcome]) {
+    fn apply_batch(&mut self, world: &World, at: LogId, batch: &Batch, mut outcomes: &[PublishOutcome]) {
         self.window.advance(batch.clock_ms);
         let clock_ms = self.window.clock_ms;
         if self.log.is_format_2
@@ -151,8 +153,8 @@ impl Inner {
             // Keep the records of queues and the jobs' hidden records (notes) out of this model: queues are checked
             // separately, and no reader may see a note. Both kinds still use up Lamport times.
             if queue_of(&records[0]).is_some()
-                || tasks::concerns(&records[0])
-                || steps::concerns(&records[0])
+                || tasks::is_task_record(&records[0])
+                || steps::is_flow_record(&records[0])
                 || records[0].extras().note().is_some()
             {
                 for (record, outcome) in records.iter().zip(own) {
@@ -175,11 +177,11 @@ impl Inner {
                 continue;
             }
             if records[0].group_op.is_none() && self.requests.contains(&records[0].id) {
-                self.request(world, at, records);
+                self.apply_request(world, at, records);
                 continue;
             }
             for record in records {
-                self.record(world, at, record.clone());
+                self.apply_record(world, at, record.clone());
             }
         }
         self.schedules.audit(world, &self.reference);
@@ -194,7 +196,7 @@ impl Inner {
     }
 
     /// Checks a committed record. Stores it in the oracle's log, unless it is a duplicate or the nodes must refuse it.
-    fn record(&mut self, world: &World, at: LogId, record: Record) {
+    fn apply_record(&mut self, world: &World, at: LogId, record: Record) {
         if let Some(op) = &record.group_op {
             if self.group_op(world, &record, op) {
                 self.log.store(at, self.window.clock_ms, record);
@@ -217,7 +219,8 @@ impl Inner {
         let asked_us = self.log.asked_us.entry(at.index).or_default();
         *asked_us = known.asked_us.max(*asked_us);
         if known.offset.is_some() {
-            let is_retried = record.id == key || (known.publish.ids == Ids::Library && record.id == known.id);
+            let is_retried =
+                record.id == key || (known.publish.ids == IdSource::Library && record.id == known.id);
             if !is_retried {
                 world.fail(format!(
                     "a record is in {} twice, but was sent once: {text}",
@@ -256,7 +259,7 @@ impl Inner {
         if !record.headers.is_empty() {
             world.count(Count::Headers);
         }
-        if !known.publish.headers.are_of(&record) {
+        if !known.publish.headers.match_record(&record) {
             return world.fail(format!(
                 "{text} has other headers than the client sent: {:?}",
                 record.headers
@@ -268,7 +271,7 @@ impl Inner {
         if known.refused {
             return world.fail(format!("{text} is stored, but a client was told that it is not"));
         }
-        real_time(world, known, offset);
+        check_real_time_order(world, known, offset);
         known.offset = Some(offset);
         known.id.clone_from(&record.id);
         if record.client_id {
@@ -280,7 +283,7 @@ impl Inner {
 
 impl Inner {
     /// Checks that a node's outdated `cluster.yaml` has not shortened the retention in the log.
-    fn policy(&self, world: &World, who: &str, policy: wiber_protocol::upkeep::Policy) {
+    fn check_retention_policy(&self, world: &World, who: &str, policy: wiber_protocol::upkeep::Policy) {
         world.count(Count::PolicyAgreed);
         let (max_age_ms, max_bytes) = (self.retention.max_age_ms, self.retention.max_bytes);
         let keeps = |logged: Option<u64>, wanted: Option<u64>| {
@@ -296,8 +299,8 @@ impl Inner {
 
     /// Applies a retention cut and checks it. A cut is allowed if all deleted records have reached the maximum age, or
     /// if the remaining log still has at least the maximum size.
-    fn cut(&mut self, world: &World, who: &str, index: u64, last: u64) {
-        self.log.model.retain_after(world, index, last);
+    fn apply_retention_cut(&mut self, world: &World, who: &str, index: u64, last: u64) {
+        self.log.model.apply_retention(world, index, last);
         self.log.cut = self.log.cut.max(Some(last));
         // The time at which the newest deleted record was sent.
         let asked_us = self
@@ -330,7 +333,7 @@ impl Inner {
 }
 
 /// Checks that the record's offset is higher than every offset that a client knew before the record was first sent.
-fn real_time(world: &World, known: &KnownPublish, offset: u64) {
+fn check_real_time_order(world: &World, known: &KnownPublish, offset: u64) {
     world.count(Count::RealTime);
     if offset <= known.floor {
         world.fail(format!(

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, State};
 
-use super::{Job, Life, StepOracle, Wait, queues, require};
+use super::{Job, JobLifecycle, StepOracle, Wait, queues, require};
 use crate::{count::Count, settings::Sweeps, world::World};
 
 /// The values of all jobs are looked up once in this many batches.
@@ -17,7 +17,7 @@ const BATCHES_PER_SEARCH: u64 = 16;
 
 /// Returns how many batches the state may take to update its job cards and joins after a deletion or the end of a
 /// parent.
-fn slack(world: &World) -> u64 {
+fn allowed_delay_batches(world: &World) -> u64 {
     if world.settings().steps == Some(Sweeps::Tiny) {
         200
     } else {
@@ -27,13 +27,13 @@ fn slack(world: &World) -> u64 {
 
 /// Tracks in `since` the batch since which `is_due` has been true without a break. Returns how many batches have passed
 /// since then.
-fn delay(since: &mut Option<u64>, is_due: bool, batch: u64) -> u64 {
+fn batches_since_due(since: &mut Option<u64>, is_due: bool, batch: u64) -> u64 {
     *since = since.or(Some(batch)).filter(|_| is_due);
     since.map_or(0, |first| batch - first)
 }
 
 /// Returns the open and dead jobs of the groups, by queue and offset.
-fn list(state: &State) -> BTreeMap<(&'static str, u64), ListedJob> {
+fn open_and_dead_jobs(state: &State) -> BTreeMap<(&'static str, u64), ListedJob> {
     let mut all = BTreeMap::new();
     for queue in queues() {
         let (key, mut jobs) = (Key::queue(queue), Vec::new());
@@ -56,7 +56,7 @@ fn list(state: &State) -> BTreeMap<(&'static str, u64), ListedJob> {
 
 impl StepOracle {
     pub(super) fn audit(&mut self, world: &World, state: &State) -> Result<(), String> {
-        let (starts, listed) = (self.check_starts(world, state)?, list(state));
+        let (starts, listed) = (self.check_starts(world, state)?, open_and_dead_jobs(state));
         let find = |job: &Job| listed.get(&(job.queue, job.offset?));
         for at in 0..self.jobs.len() {
             let job = &self.jobs[at];
@@ -64,7 +64,7 @@ impl StepOracle {
                 && !job.is_over()
                 && state.delayed.get(&job.queue.into(), &job.id).is_some();
             let found = find(job).map(|listed| listed.state);
-            self.follow_life(world, at, found.or(is_delayed.then_some(JobState::Waiting)))?;
+            self.apply_indirect_change(world, at, found.or(is_delayed.then_some(JobState::Waiting)))?;
             self.jobs[at].note_timeout(self.clock_ms);
             if let Some(retry) = self.jobs[at].retry.take() {
                 self.reopen_joins(world, at, retry, state)?;
@@ -72,7 +72,7 @@ impl StepOracle {
         }
         for (at, delivery) in starts {
             let job = &mut self.jobs[at];
-            (job.delivery, job.has_receipt, job.blamed) = (delivery, job.life == Life::Open, None);
+            (job.delivery, job.has_receipt, job.blamed) = (delivery, job.life == JobLifecycle::Open, None);
         }
         for at in 0..self.jobs.len() {
             self.check_sleep(
@@ -81,12 +81,12 @@ impl StepOracle {
                 find(&self.jobs[at]).is_some_and(|listed| listed.sleeping),
             )?;
             let (is_orphan, job) = (self.is_orphan(&self.jobs[at]), &mut self.jobs[at]);
-            let late = delay(&mut job.orphan_since, is_orphan, self.batches);
+            let late = batches_since_due(&mut job.orphan_since, is_orphan, self.batches);
             world
                 .counters()
                 .add_many(Count::OrphanAwaitsSweep, (late == 1).into());
             require(
-                late <= slack(world),
+                late <= allowed_delay_batches(world),
                 "a child goes on after the end of its parent",
                 job,
             )?;
@@ -103,7 +103,7 @@ impl StepOracle {
     fn is_orphan(&self, job: &Job) -> bool {
         let dooms =
             |parent: &Job| (parent.is_over() && job.retried_at < parent.changed_at) || self.is_orphan(parent);
-        job.life == Life::Open && self.parent_of(job).is_some_and(dooms)
+        job.life == JobLifecycle::Open && self.parent_of(job).is_some_and(dooms)
     }
 
     /// Checks the entry's deliveries, and returns the job and the number of each.
@@ -120,7 +120,7 @@ impl StepOracle {
                 .members()
                 .chain(pulls.iter().filter_map(|token| group.holder(*token)))
             {
-                for grant in group.handouts(holder, 0) {
+                for grant in group.held_deliveries(holder, 0) {
                     let at = self.places[&(queue, serial_at(grant.offset))];
                     let job = &self.jobs[at];
                     if grant.sequence <= job.delivery {
@@ -146,7 +146,12 @@ impl StepOracle {
     }
 
     /// Follows indirect changes of a job's state, which no request asked for. `found` is the state of the job in its group.
-    fn follow_life(&mut self, world: &World, at: usize, found: Option<JobState>) -> Result<(), String> {
+    fn apply_indirect_change(
+        &mut self,
+        world: &World,
+        at: usize,
+        found: Option<JobState>,
+    ) -> Result<(), String> {
         let job = &self.jobs[at];
         let join = job
             .child_of
@@ -155,20 +160,20 @@ impl StepOracle {
         let parent = join.map(|join| &self.jobs[join.parent]);
         let retried_at = join.map_or(0, |join| join.reopened_at.max(self.jobs[join.parent].retried_at));
         let life = match (job.life, found) {
-            (Life::Open | Life::Dead, None) => {
-                require(self.may_go(job), "a job has vanished", job)?;
+            (JobLifecycle::Open | JobLifecycle::Dead, None) => {
+                require(self.may_leave_group(job), "a job has vanished", job)?;
                 match parent {
                     Some(parent) if parent.is_over() => world.count(Count::OrphanCancelled),
                     Some(_) if job.is_purged => world.count(Count::ChildPurged),
                     _ => {}
                 }
-                Life::Gone
+                JobLifecycle::Gone
             }
-            (Life::Dead, Some(JobState::Dead)) => {
+            (JobLifecycle::Dead, Some(JobState::Dead)) => {
                 let is_forgotten = |parent: &Job| {
-                    parent.life == Life::Open
+                    parent.life == JobLifecycle::Open
                         && retried_at > job.changed_at
-                        && self.batches > retried_at + slack(world)
+                        && self.batches > retried_at + allowed_delay_batches(world)
                 };
                 return require(
                     !parent.is_some_and(is_forgotten),
@@ -176,19 +181,19 @@ impl StepOracle {
                     job,
                 );
             }
-            (Life::Dead, Some(_)) => {
+            (JobLifecycle::Dead, Some(_)) => {
                 require(
-                    retried_at > 0 && self.batches <= retried_at + slack(world),
+                    retried_at > 0 && self.batches <= retried_at + allowed_delay_batches(world),
                     "a dead job runs again by itself",
                     job,
                 )?;
                 world.count(Count::ChildRetried);
-                Life::Open
+                JobLifecycle::Open
             }
-            (Life::Open, Some(_)) | (_, None) => return Ok(()),
+            (JobLifecycle::Open, Some(_)) | (_, None) => return Ok(()),
             (_, Some(_)) => return require(false, "a job is open again after its end", job),
         };
-        self.jobs[at].pass(life, self.batches);
+        self.jobs[at].transition_to(life, self.batches);
         Ok(())
     }
 
@@ -209,10 +214,14 @@ impl StepOracle {
             // The parent must wake in the same commit in which its last child ends. Allow a delay only if a sweep (a
             // deletion over several entries) is involved.
             let has_sweep = world.settings().steps == Some(Sweeps::Tiny)
-                || lives().any(|life| matches!(life, Life::Gone));
+                || lives().any(|life| matches!(life, JobLifecycle::Gone));
             (
-                lives().all(|life| life != Life::Open),
-                if has_sweep { slack(world) } else { 0 },
+                lives().all(|life| life != JobLifecycle::Open),
+                if has_sweep {
+                    allowed_delay_batches(world)
+                } else {
+                    0
+                },
                 Count::ParentWoken,
                 [
                     "a parent wakes before its children have ended",
@@ -235,7 +244,7 @@ impl StepOracle {
             )
         };
         let job = &mut self.jobs[at];
-        let is_in_time = delay(&mut job.wakes_since, is_due && sleeps, self.batches) < allowed;
+        let is_in_time = batches_since_due(&mut job.wakes_since, is_due && sleeps, self.batches) < allowed;
         if sleeps {
             return require(!is_due || is_in_time, late, job);
         }
@@ -256,10 +265,10 @@ impl StepOracle {
     fn check_completed_joins(&mut self) -> Result<(), String> {
         for join in &mut self.joins {
             let ends = join.ends.iter_mut().flatten().zip(&join.children);
-            for (end, child) in ends.filter(|(end, _)| **end == Life::Open) {
+            for (end, child) in ends.filter(|(end, _)| **end == JobLifecycle::Open) {
                 *end = self.jobs[*child].life;
                 require(
-                    matches!(end, Life::Gone),
+                    matches!(end, JobLifecycle::Gone),
                     "a parent goes on before its children have ended",
                     &self.jobs[join.parent],
                 )?;
@@ -286,8 +295,12 @@ impl StepOracle {
                         .job_at(job.queue, serial_at(offset), state.clock_ms)
                         .is_none()
                 });
-                let late = delay(&mut job.removed_since, is_removed, self.batches);
-                require(late <= slack(world), "a value outlives its job", job)?;
+                let late = batches_since_due(&mut job.removed_since, is_removed, self.batches);
+                require(
+                    late <= allowed_delay_batches(world),
+                    "a value outlives its job",
+                    job,
+                )?;
             } else {
                 world.count(Count::StepsRemoved);
                 job.notes.clear();

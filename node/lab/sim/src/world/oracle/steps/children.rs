@@ -13,14 +13,14 @@ use wiber_protocol::{
 };
 use wiber_state::State;
 
-use super::{Job, Life, StepOracle, require};
+use super::{Job, JobLifecycle, StepOracle, require};
 use crate::{
     count::Count,
     world::{World, oracle::Oracle},
 };
 
 /// How long a child's result may wait for disk space according to the manual, while other results are deleted.
-const PATIENCE: Duration = Duration::from_secs(20);
+const MAX_RESULT_WAIT: Duration = Duration::from_secs(20);
 
 impl Oracle {
     pub(crate) fn note_filling_disks(&self) {
@@ -71,8 +71,8 @@ impl StepOracle {
             let steps = state.steps(parent.queue, serial_at(parent.offset?));
             let (step, _) = steps.iter().find(|(step, _)| step.name == name)?;
             let last_ms = join.children.iter().try_fold(step.started_ms, |last_ms, child| {
-                let child =
-                    Some(&self.jobs[*child]).filter(|child| child.life == Life::Done && !child.is_purged)?;
+                let child = Some(&self.jobs[*child])
+                    .filter(|child| child.life == JobLifecycle::Done && !child.is_purged)?;
                 let view = state.job_at(child.queue, serial_at(child.offset?), state.clock_ms)?;
                 Some(last_ms.max(view.details.ended_ms?))
             })?;
@@ -89,8 +89,8 @@ impl StepOracle {
         let child = &self.jobs[at];
         if note.headers.iter().any(|(name, _)| name == HEADER_RESULT_ERROR)
             && self.parent_of(child).is_some()
-            && !self.may_have_gone(child)
-            && self.filled_at.is_some_and(|at| at.elapsed() < PATIENCE)
+            && !self.may_have_left_group(child)
+            && self.filled_at.is_some_and(|at| at.elapsed() < MAX_RESULT_WAIT)
         {
             world.fail(format!(
                 "a full disk drops the result of a child before other results have made way: {} in {}",

@@ -6,7 +6,7 @@ use wiber_protocol::{
     job_op::{NOTES_TOPIC, serial_at},
 };
 
-use super::{Job, Life, StepOracle, Wait};
+use super::{Job, JobLifecycle, StepOracle, Wait};
 use crate::{
     count::Count,
     world::{World, oracle::Oracle},
@@ -59,9 +59,9 @@ pub(crate) struct JobInLog {
 }
 
 impl Job {
-    fn need(&self) -> Option<AwaitedInput> {
+    fn awaited_input(&self) -> Option<AwaitedInput> {
         (!self.is_over()).then(|| match self.life {
-            Life::Dead => AwaitedInput::Operator,
+            JobLifecycle::Dead => AwaitedInput::Operator,
             _ if self.waits.values().any(|wait| *wait == Wait::Until(u64::MAX)) => AwaitedInput::Signal,
             _ => AwaitedInput::Nothing,
         })
@@ -69,9 +69,9 @@ impl Job {
 }
 
 impl StepOracle {
-    pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
+    pub(in crate::world::oracle) fn check_reports(&mut self, world: &World) {
         for report in std::mem::take(&mut self.reports) {
-            match self.verdict(world, &report) {
+            match self.check_report(world, &report) {
                 None => self.reports.push(report),
                 Some(Ok(())) => {}
                 Some(Err(fault)) => world.fail(format!("{fault}: {report:?}")),
@@ -80,7 +80,7 @@ impl StepOracle {
     }
 
     /// Checks a report. Returns `None` if the oracle does not know enough of the log yet.
-    fn verdict(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
+    fn check_report(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
         let find = |(queue, offset): (&str, u64)| Some(&self.jobs[self.find(queue, serial_at(offset))?]);
         let fault = match report {
             // A stale worker may still run a step that a later delivery has stored.
@@ -156,12 +156,12 @@ impl Oracle {
     pub(crate) fn open_flows(&self) -> Vec<(&'static str, String, AwaitedInput)> {
         let inner = self.0.lock();
         let jobs = inner.steps.jobs.iter();
-        jobs.filter_map(|job| job.need().map(|need| (job.queue, job.id.clone(), need)))
+        jobs.filter_map(|job| job.awaited_input().map(|need| (job.queue, job.id.clone(), need)))
             .collect()
     }
 
     /// Describes the newest job with this id.
-    pub(crate) fn sight(&self, queue: &str, id: &str) -> JobInLog {
+    pub(crate) fn job_in_log(&self, queue: &str, id: &str) -> JobInLog {
         let inner = self.0.lock();
         let job = inner
             .steps
@@ -169,7 +169,7 @@ impl Oracle {
             .iter()
             .rfind(|job| job.queue == queue && job.id == id);
         job.map_or_else(JobInLog::default, |job| JobInLog {
-            need: job.need(),
+            need: job.awaited_input(),
             has_run: job.has_run,
             values: job.values.len(),
             waits: job.waits.len(),
@@ -178,11 +178,11 @@ impl Oracle {
     }
 
     /// Describes what must still happen before the simulation ends. The operator deletes the queues after their last job.
-    pub(crate) fn step_debt(&self) -> Option<String> {
+    pub(crate) fn unfinished_step_work(&self) -> Option<String> {
         let inner = self.0.lock();
         let (steps, state) = (&inner.steps, &inner.reference);
         let is_trapped = |job: &&Job| {
-            job.life == Life::Open
+            job.life == JobLifecycle::Open
                 && job.lease.is_none()
                 && steps.parent_of(job).is_some_and(|parent| parent.shares_key(job))
         };
@@ -199,7 +199,7 @@ impl Oracle {
             .topics
             .get(NOTES_TOPIC)
             .map_or(0, wiber_state::Topic::records);
-        let left = (notes, state.ended_jobs(), state.step_usage());
+        let left = (notes, state.ended_job_count(), state.step_usage());
         (left != (0, 0, [0; 3]))
             .then(|| format!("a note, card, sleeper, step or child outlives its job: {left:?}"))
     }

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 use wiber_state::{State, fingerprint};
 
-use super::{Job, Join, Life, StepOracle, Wait, require, text_of};
+use super::{Job, JobLifecycle, Join, StepOracle, Wait, require, text_of};
 use crate::{count::Count, world::World};
 
 type Answer = Result<Stepped, StepRefusal>;
@@ -19,7 +19,7 @@ fn is_stored(outcome: PublishOutcome) -> bool {
 }
 
 /// Returns whether a message is stored, is delayed, or is a duplicate by its unique name.
-fn is_taken(outcome: PublishOutcome) -> bool {
+fn is_accepted(outcome: PublishOutcome) -> bool {
     is_stored(outcome)
         || matches!(
             outcome,
@@ -64,7 +64,7 @@ impl Job {
 }
 
 impl StepOracle {
-    pub(super) fn step(
+    pub(super) fn check_step_request(
         &mut self,
         world: &World,
         op: &StepOp,
@@ -110,17 +110,17 @@ impl StepOracle {
                 (Ok(job.wait(world, &op.name, timeout_ms, self.clock_ms)), 0)
             }
             StepAction::Join(piece) => {
-                self.piece(world, at, (op, piece), (messages, &outcomes[1..]), answer)?
+                self.expected_piece_answer(world, at, (op, piece), (messages, &outcomes[1..]), answer)?
             }
             StepAction::Progress { .. } => (Ok(Stepped::Stored), 0),
         };
         if answer == Ok(Stepped::Stored) {
             self.check_join_time(&self.jobs[at], &op.name, state)?;
         }
-        let stays = self.check_stay(world, &self.jobs[at], op, answer.ok())?;
+        let stays = self.check_unique_job_sleep(world, &self.jobs[at], op, answer.ok())?;
         let job = &mut self.jobs[at];
         // Skip the messages before `first`. If they are the children of an open join, `piece` has already checked them.
-        let mut taken = outcomes[1..].iter().map(|outcome| is_taken(*outcome));
+        let mut taken = outcomes[1..].iter().map(|outcome| is_accepted(*outcome));
         let are_right = if matches!(expected, Ok(Stepped::Stored | Stepped::Sleeping)) {
             taken.skip(first).all(|is_so| is_so)
         } else {
@@ -173,7 +173,7 @@ impl StepOracle {
     }
 
     /// Returns the right answer to a piece of a join, and the number of its messages that are children already.
-    fn piece(
+    fn expected_piece_answer(
         &mut self,
         world: &World,
         parent: usize,
@@ -223,7 +223,8 @@ impl StepOracle {
         for (is_renewed, child) in renewals.zip(join.children.iter().skip(from)) {
             self.check_renewal(at, *child, is_renewed)?;
         }
-        let have_ended = children().all(|child| child.life != Life::Open || self.may_have_gone(child));
+        let have_ended =
+            children().all(|child| child.life != JobLifecycle::Open || self.may_have_left_group(child));
         let ends = children().map(|child| child.life).collect();
         self.joins[at].is_listed |= !piece.has_more;
         self.joins[at].renews &= piece.has_more;
@@ -249,7 +250,7 @@ impl StepOracle {
         Ok((answer, first))
     }
 
-    pub(super) fn signal(
+    pub(super) fn check_signal_request(
         &mut self,
         world: &World,
         op: &SignalOp,
@@ -259,7 +260,7 @@ impl StepOracle {
         let at = self
             .find(&op.queue, op.serial)
             .expect("a node signals only jobs that it has found");
-        let may_be_over = self.jobs[at].is_over() || self.may_have_gone(&self.jobs[at]);
+        let may_be_over = self.jobs[at].is_over() || self.may_have_left_group(&self.jobs[at]);
         let (job, data) = (&mut self.jobs[at], text_of(record));
         let answer = job.take_answer(outcome);
         let expected = match job.signals.get(&op.name) {

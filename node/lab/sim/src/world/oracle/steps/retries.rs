@@ -8,7 +8,7 @@ use wiber_protocol::{
 };
 use wiber_state::State;
 
-use super::{Life, StepOracle, require};
+use super::{JobLifecycle, StepOracle, require};
 use crate::{count::Count, world::World};
 
 /// In which state a job was retried.
@@ -65,10 +65,10 @@ impl StepOracle {
                 // Besides the job's last join, allow any join that was reopened before. Its second end can have made it
                 // the latest join in the reference state.
                 may |= (is_last || !join.former.is_empty()) && child.may_show(*end, JobStatus::Dead);
-                must |= is_last && *end == Life::Dead && !child.is_purged;
+                must |= is_last && *end == JobLifecycle::Dead && !child.is_purged;
             }
             if let Retry::Continued { is_sure } = retry {
-                let is_due = is_sure && is_blamed && job.life == Life::Open;
+                let is_due = is_sure && is_blamed && job.life == JobLifecycle::Open;
                 require(
                     !is_due || step.state == StepState::Open,
                     "a parent needs a second retry",
@@ -96,9 +96,9 @@ impl StepOracle {
     /// When a parent lists the child `at` again, checks that the child was stored anew exactly if it had to be.
     pub(super) fn check_renewal(&self, join: usize, at: usize, is_renewed: bool) -> Result<(), String> {
         let (renews, child) = (self.joins[join].renews, &self.jobs[at]);
-        let must = child.lacks_result || matches!(child.life, Life::Cancelled | Life::Gone);
+        let must = child.lacks_result || matches!(child.life, JobLifecycle::Cancelled | JobLifecycle::Gone);
         if is_renewed {
-            let may = must || self.may_have_gone(child) || self.joins[join].is_inherited;
+            let may = must || self.may_have_left_group(child) || self.joins[join].is_inherited;
             require(renews && may, "a child is stored twice", child)
         } else {
             require(

@@ -14,12 +14,12 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, State};
 
-use super::{Job, Life, StepOracle, queue_of, require};
+use super::{Job, JobLifecycle, StepOracle, queue_of, require};
 use crate::{count::Count, world::World};
 
 /// The settings of a queue, as the log has changed them.
 #[derive(Default)]
-pub(super) struct Rules {
+pub(super) struct QueueRules {
     settings: GroupPolicy,
     /// Whether the queue has ever had order by key. It matters because keys stay locked for a while after the order is
     /// turned off.
@@ -58,7 +58,7 @@ impl Job {
 
 impl StepOracle {
     /// Follows and checks the first record of a request. `state` is the reference after the whole entry.
-    pub(super) fn follow_rivals(
+    pub(super) fn check_competing_jobs(
         &mut self,
         world: &World,
         record: &Record,
@@ -100,7 +100,7 @@ impl StepOracle {
                     && let Some(group) = state.consumers.get(&Key::queue(queue))
                     && let Some(holder) = group.holder(*token) =>
             {
-                for grant in group.handouts(holder, 0) {
+                for grant in group.held_deliveries(holder, 0) {
                     let at = self.places[&(queue, serial_at(grant.offset))];
                     self.check_start(&self.jobs[at])?;
                     self.start(at, *token, grant.sequence);
@@ -178,19 +178,19 @@ impl StepOracle {
     }
 
     fn is_surely_open(&self, job: &Job) -> bool {
-        job.life == Life::Open && !self.may_have_gone(job)
+        job.life == JobLifecycle::Open && !self.may_have_left_group(job)
     }
 
     /// Returns whether a job is dead and blocks its key. Checking the current `on_exhausted` is enough, because no
     /// simulated job is already dead when its queue gets `on_exhausted: hold`.
-    fn parks(&self, job: &Job) -> bool {
-        job.life == Life::Dead && self.rules[job.queue].settings.on_exhausted == OnExhausted::Hold
+    fn is_parking_key(&self, job: &Job) -> bool {
+        job.life == JobLifecycle::Dead && self.rules[job.queue].settings.on_exhausted == OnExhausted::Hold
     }
 
     fn check_start(&self, job: &Job) -> Result<(), String> {
         let (
             now_ms,
-            Rules {
+            QueueRules {
                 settings,
                 has_had_order,
                 starts_ms,
@@ -212,7 +212,10 @@ impl StepOracle {
                     job.shares_name(other) && (runs || (is_open && other.has_run)),
                     "beside another of its unique name",
                 ),
-                (in_order && self.parks(other), "although a dead job holds its key"),
+                (
+                    in_order && self.is_parking_key(other),
+                    "although a dead job holds its key",
+                ),
                 (
                     in_order && (runs || (is_open && !job.has_started && other.offset < job.offset)),
                     "out of its key's order",
@@ -242,7 +245,7 @@ impl StepOracle {
 
     /// Checks that a unique job does not go to sleep while its handler still runs. Returns whether the sleep was
     /// postponed, so that the worker still holds the job.
-    pub(super) fn check_stay(
+    pub(super) fn check_unique_job_sleep(
         &self,
         world: &World,
         job: &Job,
@@ -265,7 +268,8 @@ impl StepOracle {
     fn check_skipped(&self, job: &Job) -> Result<(), String> {
         let waits =
             |other: &Job| self.is_surely_open(other) && job.shares_name(other) && job.shares_key(other);
-        let is_trapped = self.format >= FLOWS_FORMAT && self.parks(job) && self.jobs.iter().any(waits);
+        let is_trapped =
+            self.format >= FLOWS_FORMAT && self.is_parking_key(job) && self.jobs.iter().any(waits);
         require(
             !is_trapped,
             "a held key and a unique name wait for each other",
@@ -276,11 +280,12 @@ impl StepOracle {
     /// Notes that `new` replaces the open jobs with the same unique name that have not started. A job whose delivery
     /// reached no worker may or may not be replaced.
     pub(super) fn replace(&mut self, world: &World, new: &Job) {
-        for old in (self.jobs.iter_mut()).filter(|old| old.life == Life::Open && old.shares_name(new)) {
+        for old in (self.jobs.iter_mut()).filter(|old| old.life == JobLifecycle::Open && old.shares_name(new))
+        {
             old.may_be_replaced = !old.has_run;
             if !old.has_started {
                 world.count(Count::RivalReplaced);
-                old.pass(Life::Cancelled, self.batches);
+                old.transition_to(JobLifecycle::Cancelled, self.batches);
             }
         }
     }

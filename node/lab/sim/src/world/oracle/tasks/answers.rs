@@ -60,12 +60,12 @@ pub(super) struct Reports {
 }
 
 impl Oracle {
-    pub(crate) fn task_seen(&self, seen: SeenAttempt) {
+    pub(crate) fn record_seen_attempt(&self, seen: SeenAttempt) {
         self.0.lock().tasks.clients.seen.push(seen);
     }
 
     /// Notes that a request about a job begins, and returns its tag.
-    pub(crate) fn task_asked(&self, id: &str, asked: RequestKind) -> u64 {
+    pub(crate) fn record_task_request(&self, id: &str, asked: RequestKind) -> u64 {
         let Tasks { clients, index, .. } = &mut self.0.lock().tasks;
         let request = Request {
             id: id.to_owned(),
@@ -80,7 +80,7 @@ impl Oracle {
     }
 
     /// Notes an answer. The oracle must have read the nodes' logs since the answer arrived.
-    pub(crate) fn task_told(&self, tag: u64, record: Option<JobRecord>) {
+    pub(crate) fn record_task_answer(&self, tag: u64, record: Option<JobRecord>) {
         let inner = &mut *self.0.lock();
         if let Some(mut request) = inner.tasks.clients.open.remove(&tag) {
             request.until = inner.log.applied.max(inner.tasks.index);
@@ -89,7 +89,7 @@ impl Oracle {
     }
 
     /// Returns the ids of the newest jobs, and of the dead ones.
-    pub(crate) fn notable_tasks(&self) -> Vec<String> {
+    pub(crate) fn newest_and_dead_tasks(&self) -> Vec<String> {
         let inner = self.0.lock();
         let jobs = inner.tasks.jobs.iter().rev().enumerate();
         jobs.filter(|(at, job)| *at < 8 || job.end() == Some(JobStatus::Dead))
@@ -102,19 +102,22 @@ impl Oracle {
     }
 
     /// Returns what must still happen before the simulation ends.
-    pub(crate) fn task_debt(&self) -> Option<String> {
+    pub(crate) fn unfinished_task_work(&self) -> Option<String> {
         let inner = self.0.lock();
         let (tasks, state) = (&inner.tasks, &inner.reference);
         let open = tasks.jobs.iter().find(|job| job.end().is_none());
         let is_overdue = |request: &&Request| match request.asked {
             RequestKind::Record => false,
             RequestKind::End => true,
-            RequestKind::EndAhead => tasks.named(&request.id).any(|job| job.kept_until.is_none()),
+            RequestKind::EndAhead => tasks
+                .jobs_with_id(&request.id)
+                .any(|job| job.kept_until.is_none()),
         };
         let wait = tasks.clients.open.values().find(is_overdue);
         open.map(|job| format!("this job does not end: {job:?}"))
             .or(wait.map(|wait| format!("this wait outlasts its job: {wait:?}")))
-            .or((state.ended_jobs() > state.max_ended_jobs()).then(|| "too many ended jobs stay".to_owned()))
+            .or((state.ended_job_count() > state.max_ended_jobs())
+                .then(|| "too many ended jobs stay".to_owned()))
     }
 }
 
@@ -146,23 +149,23 @@ impl Job {
 
 impl Tasks {
     /// Returns the jobs of an id. There are several if an enqueue was sent again after the queue's deletion.
-    fn named(&self, id: &str) -> impl Iterator<Item = &Job> {
+    fn jobs_with_id(&self, id: &str) -> impl Iterator<Item = &Job> {
         self.jobs
             .iter()
             .filter(move |job| job.id == id || job.aliases.iter().any(|alias| alias == id))
     }
 
     /// Checks the answers. The oracle must know all entries that any node has applied.
-    pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
+    pub(in crate::world::oracle) fn check_answers(&mut self, world: &World) {
         for (request, record) in std::mem::take(&mut self.clients.answered) {
             world.count(if request.asked == RequestKind::Record {
                 Count::TaskRecord
             } else {
                 Count::TaskAwaited
             });
-            let jobs: Vec<_> = self.named(&request.id).collect();
+            let jobs: Vec<_> = self.jobs_with_id(&request.id).collect();
             let fault = if let Some(record) = &record {
-                let faults = jobs.iter().map(|job| self.fault(job, &request, record));
+                let faults = jobs.iter().map(|job| self.find_mismatch(job, &request, record));
                 faults.min().unwrap_or(Some("no such job is stored"))
             } else {
                 let has_gone = |job: &&Job| {
@@ -186,7 +189,7 @@ impl Tasks {
         }
     }
 
-    fn fault(&self, job: &Job, request: &Request, record: &JobRecord) -> Option<&'static str> {
+    fn find_mismatch(&self, job: &Job, request: &Request, record: &JobRecord) -> Option<&'static str> {
         let end = Some(record.state).filter(|state| state.has_ended());
         let is_own = |seen: &&SeenAttempt| job.offset == Some(seen.offset);
         let seen: Vec<_> = self.clients.seen.iter().filter(is_own).collect();

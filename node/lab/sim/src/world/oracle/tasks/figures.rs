@@ -21,7 +21,13 @@ pub(super) struct Figures {
 impl Figures {
     /// Counts an accepted answer. Failures of an `is_older` job are left out, because its attempt may have begun before
     /// the statistics did.
-    pub(super) fn note(&mut self, receipt: Receipt, verdict: &Verdict, is_older: bool, state: &State) {
+    pub(super) fn count_answer(
+        &mut self,
+        receipt: Receipt,
+        verdict: &Verdict,
+        is_older: bool,
+        state: &State,
+    ) {
         match verdict {
             Verdict::Ack if state.log_format() >= JOBS_FORMAT => _ = self.done.insert(receipt.offset),
             Verdict::Nack { .. } | Verdict::Reject { .. } if !is_older => {

@@ -88,7 +88,7 @@ impl Oracle {
             .model
             .versions
             .keys()
-            .map(|name| bytes(log.model.now(name)))
+            .map(|name| bytes(log.model.current(name)))
             .sum();
         let purged = replica.log().purged().map_or(0, |(_, index)| index);
         log.bytes_after(purged).saturating_sub(

@@ -37,10 +37,10 @@ pub struct Page<'a> {
 }
 
 impl Topic {
-    fn answer(&self, page: &Page<'_>) -> Vec<&RecordDetails> {
+    fn expected_records(&self, page: &Page<'_>) -> Vec<&RecordDetails> {
         let is_wanted = |record: &Stored| match page.query {
             Query::All => true,
-            Query::Value(key) => record.line.offset == self.value(key),
+            Query::Value(key) => record.line.offset == self.value_offset(key),
             Query::Versions(key) => record.key() == Some(key),
             Query::Table { end, has_tombstones } => {
                 record.key().is_some()
@@ -64,13 +64,16 @@ impl Topic {
 
 impl Oracle {
     /// Checks the records that the node `who` returned. Returns false if the oracle has not read the log that far.
-    pub fn read(&self, world: &World, who: &str, page: &Page<'_>, records: &[RecordDetails]) -> bool {
+    pub fn check_page(&self, world: &World, who: &str, page: &Page<'_>, records: &[RecordDetails]) -> bool {
         let inner = self.0.lock();
         if *page.entries.end() >= inner.log.len() {
             return false;
         }
         let versions = inner.log.model.during(page.topic, &page.entries);
-        let answers: Vec<_> = versions.iter().map(|topic| topic.answer(page)).collect();
+        let answers: Vec<_> = versions
+            .iter()
+            .map(|topic| topic.expected_records(page))
+            .collect();
         let is_possible = |record: &RecordDetails| answers.iter().any(|answer| answer.contains(&record));
         let is_certain = |record: &RecordDetails| answers.iter().all(|answer| answer.contains(&record));
         let had_ends = |ends| {
@@ -104,10 +107,10 @@ impl Oracle {
     }
 
     /// Checks that a delivered record was not deleted yet after the log entry `since`.
-    pub fn was_live(&self, world: &World, who: &str, logical_time: u64, since: u64) {
+    pub fn check_was_live(&self, world: &World, who: &str, logical_time: u64, since: u64) {
         let log = &self.0.lock().log;
         if let Some(Stored { line, .. }) = log.at_time(logical_time)
-            && !log.is_live(line, since.max(line.log_index))
+            && !log.is_live_after(line, since.max(line.log_index))
         {
             world.fail(format!(
                 "{who} delivered a deleted record after entry {since}: {line:?}"
@@ -116,6 +119,6 @@ impl Oracle {
     }
 
     pub fn log_start_offset(&self, topic: &str) -> u64 {
-        self.0.lock().log.model.now(topic).trimmed + 1
+        self.0.lock().log.model.current(topic).trimmed + 1
     }
 }

@@ -36,7 +36,7 @@ struct Request {
 
 impl Oracle {
     /// Notes that a client is about to send a request for the first time.
-    pub fn requests(&self, world: &World, records: &[Record]) {
+    pub fn register_request(&self, world: &World, records: &[Record]) {
         let asked = &mut self.0.lock().requests.asked;
         // Also register each delayed record under its own id, because the leader's later copy of it is looked up by
         // that id.
@@ -59,7 +59,7 @@ impl Oracle {
 
     /// Records the answer of the node `who` to a request. The answer is checked when the oracle next reads the nodes'
     /// logs.
-    pub fn answered(&self, who: &str, id: &str, lines: Vec<String>) {
+    pub fn record_answer(&self, who: &str, id: &str, lines: Vec<String>) {
         self.0
             .lock()
             .requests
@@ -68,8 +68,8 @@ impl Oracle {
     }
 
     /// Returns the offset of a key's value, or 0 if the key has none.
-    pub fn value(&self, topic: &str, key: &str) -> u64 {
-        self.0.lock().log.model.now(topic).value(key)
+    pub fn value_offset(&self, topic: &str, key: &str) -> u64 {
+        self.0.lock().log.model.current(topic).value_offset(key)
     }
 }
 
@@ -79,7 +79,7 @@ impl Requests {
     }
 
     /// Checks the answers. The oracle must know all entries that any node has applied.
-    pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
+    pub(in crate::world::oracle) fn check_answers(&mut self, world: &World) {
         for (who, id, lines) in self.unproven.drain(..) {
             world.count(Count::AnswerAsModel);
             if lines[0].starts_with("ERR id_expired") {
@@ -97,10 +97,10 @@ impl Requests {
 
 impl Inner {
     /// Applies a committed request.
-    pub(in crate::world::oracle) fn request(&mut self, world: &World, at: LogId, records: &[Record]) {
+    pub(in crate::world::oracle) fn apply_request(&mut self, world: &World, at: LogId, records: &[Record]) {
         let first = &records[0];
         if first.extras().releases.is_some() {
-            return self.release(world, at, first);
+            return self.apply_delayed_copy(world, at, first);
         }
         let sent = &self.requests.asked[&first.id].records;
         if !sent.iter().map(content).eq(records.iter().map(content)) {
@@ -120,8 +120,8 @@ impl Inner {
     fn publish(&mut self, world: &World, at: LogId, records: &[Record]) -> Vec<String> {
         let (mut refusals, mut earlier) = (Vec::new(), Vec::new());
         for record in records {
-            let refusal = self.repetition(record).or_else(|| {
-                let topic = self.log.model.now(&record.topic);
+            let refusal = self.duplicate_answer(record).or_else(|| {
+                let topic = self.log.model.current(&record.topic);
                 topic.unmet_expectation(world, record).or_else(|| {
                     earlier.push(record);
                     let of_topic = earlier
@@ -154,13 +154,13 @@ impl Inner {
 
     /// Returns the name under which the dedup window knows a topic. The name includes the topic's generation, because a
     /// topic that is deleted and created again does not remember the old topic's ids.
-    fn scope(&self, topic: &str) -> String {
-        format!("{topic} {}", self.log.model.now(topic).generation)
+    fn dedup_scope(&self, topic: &str) -> String {
+        format!("{topic} {}", self.log.model.current(topic).generation)
     }
 
-    fn repetition(&self, Record { topic, id, .. }: &Record) -> Option<String> {
-        let scope = self.scope(topic);
-        let is_waiting = self.log.model.now(topic).delayed.contains_key(id);
+    fn duplicate_answer(&self, Record { topic, id, .. }: &Record) -> Option<String> {
+        let scope = self.dedup_scope(topic);
+        let is_waiting = self.log.model.current(topic).delayed.contains_key(id);
         if self.window.result(&scope, &format!("cancelled {id}")).is_some() {
             return Some(format!("ERR id_conflict {id}"));
         }
@@ -175,7 +175,7 @@ impl Inner {
     }
 
     fn accept(&mut self, at: LogId, record: &Record) -> String {
-        let (id, scope, clock_ms) = (&record.id, self.scope(&record.topic), self.window.clock_ms);
+        let (id, scope, clock_ms) = (&record.id, self.dedup_scope(&record.topic), self.window.clock_ms);
         let topic = self.log.model.edit(&record.topic, at.index);
         topic.exists = true;
         if record.topic.starts_with("dm:") {
@@ -191,11 +191,11 @@ impl Inner {
         let offset = topic.high_watermark + 1;
         self.window.remember(&scope, id, offset);
         self.log.store(at, clock_ms, record.clone());
-        format!("OK published {id} {offset} {}", self.log.lamport())
+        format!("OK published {id} {offset} {}", self.log.last_lamport_time())
     }
 
     /// Applies the leader's copy of a delayed record. It has no effect after a cancellation or after another copy.
-    fn release(&mut self, world: &World, at: LogId, copy: &Record) {
+    fn apply_delayed_copy(&mut self, world: &World, at: LogId, copy: &Record) {
         let Some(waiting) = self
             .log
             .model
@@ -246,12 +246,12 @@ impl Inner {
             None if self.window.is_too_old(&scope, id) => return format!("ERR id_expired {id}"),
             None => {
                 let size = |topic: &Topic| (topic.live.len() + topic.delayed.len()) as u64;
-                let before = size(self.log.model.now(name));
+                let before = size(self.log.model.current(name));
                 match self.try_change(index, name, op) {
                     Ok(count) => world.count(count),
                     Err(refusal) => return refusal,
                 }
-                let removed = before - size(self.log.model.now(name));
+                let removed = before - size(self.log.model.current(name));
                 self.window.remember(&scope, id, removed);
                 removed
             }
@@ -291,7 +291,7 @@ impl Inner {
                     return Ok(Count::TopicCreated);
                 }
                 (topic.trimmed, topic.high_watermark) = (0, 0);
-                self.log.restart(name);
+                self.log.restart_topic_offsets(name);
                 self.book.restart_topic(name);
                 Ok(Count::TopicRestarted)
             }
@@ -321,7 +321,7 @@ impl Inner {
             TopicAction::Cancel { id } => match topic.delayed.remove(id) {
                 Some(_) => {
                     self.window
-                        .remember(&self.scope(name), &format!("cancelled {id}"), 0);
+                        .remember(&self.dedup_scope(name), &format!("cancelled {id}"), 0);
                     Ok(Count::Cancelled)
                 }
                 None => Err(format!("ERR not_delayed {id}")),
@@ -337,7 +337,7 @@ impl Topic {
         }
         let (expected, value) = (
             record.extras().expect_key?,
-            self.value(record.extras().key.as_ref()?),
+            self.value_offset(record.extras().key.as_ref()?),
         );
         world.count(if expected == value {
             Count::KeyAsExpected

@@ -6,7 +6,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use tokio::time::sleep;
 use wiber_client::{NewJob, Piece, QUEUE_GROUP, Step, Stepped, WorkError, WorkRefusal};
 
-use super::{CHILD, FeaturePairRun, MAIN};
+use super::{CHILD_JOB_ID, FeaturePairRun, MAIN_JOB_ID};
 use crate::{
     clients::library::steps::handler::{ACK_TIMEOUT_MS, Action, Exit, Run, SIGNAL},
     count::Count,
@@ -16,7 +16,7 @@ use crate::{
 const EXTENSION_PAUSE: Duration = Duration::from_millis(ACK_TIMEOUT_MS / 2);
 /// After its job is cancelled, a handler keeps running for this many extension requests. Together they last longer than
 /// the job's ack timeout.
-const LAST_EXTENSIONS: u32 = 5;
+const EXTENSIONS_AFTER_CANCEL: u32 = 5;
 /// The names of two joins. The children of the first have the pair's options. The second is used if the cluster refuses the
 /// first.
 const JOIN: &str = "parts";
@@ -35,21 +35,21 @@ impl FeaturePairRun {
             } else {
                 60
             };
-            sleep(program.dice.pause(1, longest_ms)).await;
+            sleep(program.dice.duration_between(1, longest_ms)).await;
             let pulled = group
                 .pull(
                     1,
                     Duration::from_millis(if self.has(Feature::Timeout) { 100 } else { 2_000 }),
                 )
                 .await;
-            for job in program.endure(pulled).unwrap_or_default() {
+            for job in program.tolerate_flow_error(pulled).unwrap_or_default() {
                 let run = Run::new(program, self.queue, &job);
-                let ended = if [MAIN, CHILD].contains(&job.id.as_str()) {
+                let ended = if [MAIN_JOB_ID, CHILD_JOB_ID].contains(&job.id.as_str()) {
                     Box::pin(self.handle(&run, &job.id)).await
                 } else {
-                    run.stumble().await
+                    run.maybe_stall_or_fail().await
                 };
-                Box::pin(run.answer(ended)).await;
+                Box::pin(run.answer_job(ended)).await;
             }
         }
     }
@@ -58,8 +58,8 @@ impl FeaturePairRun {
         let mut handled = 0;
         loop {
             while handled < self.begun.load(Relaxed) {
-                if self.subject(self.pair[handled]) == id {
-                    self.take_part(run, self.pair[handled]).await?;
+                if self.target_job_id(self.pair[handled]) == id {
+                    self.perform_feature(run, self.pair[handled]).await?;
                 }
                 handled += 1;
             }
@@ -67,39 +67,44 @@ impl FeaturePairRun {
                 break;
             }
             if self.pair[..handled].contains(&Feature::Timeout) && self.program.dice.permille(300) {
-                sleep(self.program.dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await;
+                sleep(
+                    self.program
+                        .dice
+                        .duration_between(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS),
+                )
+                .await;
             }
             self.extend(run).await?;
         }
         if self.has(Feature::Step) {
-            run.act("last", Action::Value(Vec::new())).await?;
+            run.run_action("last", Action::Value(Vec::new())).await?;
         }
-        run.stumble().await
+        run.maybe_stall_or_fail().await
     }
 
-    async fn take_part(&self, run: &Run<'_>, feature: Feature) -> Result<(), Exit> {
+    async fn perform_feature(&self, run: &Run<'_>, feature: Feature) -> Result<(), Exit> {
         let action = match feature {
             Feature::Step => ("first", Action::Value(vec![self.job("next").to(self.queue)])),
             Feature::Signal => {
                 let timeout = self
                     .has(Feature::Timeout)
-                    .then(|| self.program.dice.pause(1, 700));
+                    .then(|| self.program.dice.duration_between(1, 700));
                 (SIGNAL, Action::Wait(timeout))
             }
             Feature::Join => return Box::pin(self.join(run)).await,
             Feature::HeldKeys if self.rejects.load(Relaxed) => return Err(Exit::Reject),
             _ => return Ok(()),
         };
-        run.act(action.0, action.1).await
+        run.run_action(action.0, action.1).await
     }
 
     /// Lists children with the options of the pair, or plain children if the cluster refuses those.
     async fn join(&self, run: &Run<'_>) -> Result<(), Exit> {
-        let (program, ids) = (&self.program, [CHILD, "sibling"]);
+        let (program, ids) = (&self.program, [CHILD_JOB_ID, "sibling"]);
         // In log format 5, do not use children with a key if the second feature turns on order by key, because that can
         // block such a child.
         let is_safe = program.world().settings().reaches_newest_format() || !self.pair[1].is_ordered();
-        if is_safe && run.read(Some(PLAIN_JOIN)).await?.is_empty() {
+        if is_safe && run.read_steps(Some(PLAIN_JOIN)).await?.is_empty() {
             let piece = Piece {
                 from: 0,
                 has_more: false,
@@ -116,7 +121,7 @@ impl FeaturePairRun {
                 }
                 Ok(Stepped::Stored | Stepped::Known) => return run.read_children(JOIN.to_owned()).await,
                 other => {
-                    program.endure(other);
+                    program.tolerate_flow_error(other);
                     return Err(Exit::Leave);
                 }
             }
@@ -125,18 +130,18 @@ impl FeaturePairRun {
             children: ids.map(|id| NewJob::new(id).id(id).to(self.queue)).into(),
             is_detached: false,
         };
-        run.act(PLAIN_JOIN, join).await
+        run.run_action(PLAIN_JOIN, join).await
     }
 
     /// Extends the job's deadline once. After a cancellation, the handler is slow to stop, like a handler inside a long
     /// call.
     async fn extend(&self, run: &Run<'_>) -> Result<(), Exit> {
-        for _ in 0..LAST_EXTENSIONS {
+        for _ in 0..EXTENSIONS_AFTER_CANCEL {
             let extended = run.group.extend(run.receipt).await;
             sleep(EXTENSION_PAUSE).await;
             if extended != Err(WorkError::Cancelled) {
-                self.program.endure(extended).ok_or(Exit::Leave)?;
-                return run.stumble().await;
+                self.program.tolerate_flow_error(extended).ok_or(Exit::Leave)?;
+                return run.maybe_stall_or_fail().await;
             }
         }
         Err(Exit::Fail)

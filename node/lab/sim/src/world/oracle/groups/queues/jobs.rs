@@ -19,11 +19,11 @@ use wiber_protocol::{
 use wiber_state::{Key, State};
 
 use super::{CheckedEntry, Stored, is_stored, lanes::Lanes};
-use crate::{topic_names::STUCK, world::World};
+use crate::{topic_names::STUCK_JOB_KEY, world::World};
 
 type States = &'static [JobState];
-const OPEN: States = &[Waiting, Running, Retrying];
-const GONE: States = &[Cancelled, Lost];
+const OPEN_STATES: States = &[Waiting, Running, Retrying];
+const GONE_STATES: States = &[Cancelled, Lost];
 
 pub(super) struct Jobs {
     pub key: Key,
@@ -63,7 +63,7 @@ struct Job {
     receipt: u64,
     /// When the job was acknowledged. Set only for the job of a queue in log format 5 or later.
     done_ms: Option<u64>,
-    hold: Option<Hold>,
+    hold: Option<UnansweredDelivery>,
     /// The offset of the latest dead letter. After a redrive, it stands in for the record.
     letter: Option<u64>,
     /// Set if the job's stored message is deleted: the states in which the job may end without an acknowledgement, and
@@ -73,7 +73,7 @@ struct Job {
 
 /// A delivery without an answer.
 #[derive(Clone, Copy)]
-struct Hold {
+struct UnansweredDelivery {
     token: u64,
     since_ms: u64,
     /// Whether the worker has had the job for a whole timeout. Before log format 5, this is true if any of the worker's
@@ -100,7 +100,11 @@ impl Job {
     fn release(&mut self, is_unsent: bool) {
         (self.hold, self.may_be_unsent) = (None, is_unsent);
         if self.is_open() {
-            self.states = if is_unsent { OPEN } else { &[Running, Retrying] };
+            self.states = if is_unsent {
+                OPEN_STATES
+            } else {
+                &[Running, Retrying]
+            };
         }
     }
 }
@@ -129,13 +133,13 @@ impl Jobs {
                 jobs.add(*offset, record);
             } else {
                 jobs.unsure += 1;
-                jobs.all.entry(*offset).or_default().states = GONE;
+                jobs.all.entry(*offset).or_default().states = GONE_STATES;
             }
         }
         jobs
     }
 
-    pub(super) fn begin(&mut self, state: &State) {
+    pub(super) fn begin_entry(&mut self, state: &State) {
         for job in self.all.values_mut() {
             job.is_new = false;
         }
@@ -145,7 +149,7 @@ impl Jobs {
             .iter()
             .filter(|hold| hold.since_ms + self.settings.ack_timeout_ms <= now_ms);
         for hold in self.all.values_mut().filter_map(|job| job.hold.as_mut()) {
-            let is_cause = |other: &Hold| {
+            let is_cause = |other: &UnansweredDelivery| {
                 other.token == hold.token && (other.since_ms == hold.since_ms || !spares_neighbours)
             };
             hold.is_overdue = overdue.clone().any(is_cause);
@@ -169,7 +173,7 @@ impl Jobs {
 
     /// Returns whether the group had the counts `told` after the entry `since` or a later entry. A node whose clock is
     /// ahead of the log may count running jobs as retrying, so this difference is tolerated.
-    pub(super) fn had(&self, told: JobCounts, since: u64) -> bool {
+    pub(super) fn had_counts(&self, told: JobCounts, since: u64) -> bool {
         let merged = |counts: JobCounts| JobCounts {
             running: 0,
             retrying: counts.running + counts.retrying,
@@ -195,7 +199,7 @@ impl Jobs {
         self.all.get(&offset).filter(|job| job.letter.is_none())?.done_ms
     }
 
-    pub(super) fn needs(&self, offset: u64) -> bool {
+    pub(super) fn needs_record(&self, offset: u64) -> bool {
         self.all
             .get(&offset)
             .is_some_and(|job| job.is_open() && job.letter.is_none())
@@ -212,7 +216,7 @@ impl Jobs {
         let all = self
             .all
             .iter()
-            .filter(|(_, job)| job.key.as_deref() != Some(STUCK));
+            .filter(|(_, job)| job.key.as_deref() != Some(STUCK_JOB_KEY));
         all.filter(|(_, job)| job.is_open() || job.states == [Dead])
             .map(|(offset, _)| *offset)
     }

@@ -77,7 +77,7 @@ impl Lanes {
 
     /// Returns the limit that forbids a start in the lane of `key`. `running` has the keys of the running jobs. With
     /// `is_wary`, uncertain cases count towards the limits, too. Otherwise only certain ones do.
-    pub(super) fn obstacle(
+    pub(super) fn blocking_limit(
         &self,
         group: &GroupPolicy,
         key: Option<&str>,
@@ -168,13 +168,13 @@ impl Lanes {
     }
 
     /// Keeps only the jobs for which `waits` returns true, and forgets the others.
-    pub(super) fn keep_waiting(&mut self, waits: impl Fn(u64) -> bool) {
+    pub(super) fn retain_waiting(&mut self, waits: impl Fn(u64) -> bool) {
         self.passed_over.retain(|offset, _| waits(*offset));
     }
 
     /// Notes the jobs that may start while their lanes have no running job.
     pub(super) fn note_starving(&mut self, jobs: &BTreeMap<u64, &str>) {
-        self.keep_waiting(|offset| jobs.contains_key(&offset));
+        self.retain_waiting(|offset| jobs.contains_key(&offset));
         for (offset, lane) in jobs {
             self.passed_over
                 .entry(*offset)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wiber_protocol::jobs::JobState::{self, Cancelled, Dead, Lost, Retrying, Running, Waiting};
 use wiber_state::Consumer;
 
-use super::{super::Records, CheckedEntry, GONE, Job, Jobs, OPEN, States, is_stored};
+use super::{super::Records, CheckedEntry, GONE_STATES, Job, Jobs, OPEN_STATES, States, is_stored};
 use crate::count::Count;
 
 impl Jobs {
@@ -23,7 +23,7 @@ impl Jobs {
         let fate: States = match (records.purged.is_empty(), records.at_risk.is_empty()) {
             (true, _) if !is_late => &[Lost],
             (false, true) if !is_late => &[Cancelled],
-            _ => GONE,
+            _ => GONE_STATES,
         };
         for offset in records.purged.iter().chain(lost) {
             if let Some(job) = self
@@ -51,7 +51,7 @@ impl Jobs {
         let (mut faults, mut running) = (Vec::new(), Vec::new());
         for (&offset, job) in &mut self.all {
             match job.hold {
-                Some(hold) if group.held_by(hold.token, offset) == Some(job.receipt) => {
+                Some(hold) if group.delivery_held_by(hold.token, offset) == Some(job.receipt) => {
                     // Jobs that started before order by key was turned on may keep running concurrently.
                     let is_rival = |(key, is_in_order): &(Option<String>, bool)| {
                         *key == job.key && (*is_in_order || hold.is_in_order)
@@ -118,7 +118,7 @@ impl Jobs {
         for offset in queued {
             let job = self.all.entry(offset).or_default();
             job.states = if job.states.contains(&Running) {
-                OPEN
+                OPEN_STATES
             } else {
                 &[Waiting, Retrying]
             };

@@ -7,9 +7,9 @@ use wiber_protocol::{
     lanes::lane_of,
     settings::Order,
 };
-use wiber_state::{Consumer, Grant, Holder};
+use wiber_state::{Consumer, DeliveryGrant, Holder};
 
-use super::{super::Records, CheckedEntry, Hold, Job, Jobs};
+use super::{super::Records, CheckedEntry, Job, Jobs, UnansweredDelivery};
 use crate::{count::Count, world::World};
 
 impl Jobs {
@@ -22,15 +22,18 @@ impl Jobs {
         records: &Records,
     ) {
         let (now_ms, checked) = (step.state.clock_ms, self.checked);
-        let grants =
-            holders.flat_map(|holder| group.handouts(holder, checked).map(move |grant| (holder, grant)));
+        let grants = holders.flat_map(|holder| {
+            group
+                .held_deliveries(holder, checked)
+                .map(move |grant| (holder, grant))
+        });
         let mut grants: Vec<_> = grants.collect();
         grants.sort_by_key(|(_, grant)| grant.sequence);
-        let waits = |offset| self.all[&offset].states == [Waiting] && !records.may_lack(offset);
-        self.lanes.keep_waiting(waits);
+        let waits = |offset| self.all[&offset].states == [Waiting] && !records.may_be_deleted(offset);
+        self.lanes.retain_waiting(waits);
         for (
             holder,
-            Grant {
+            DeliveryGrant {
                 offset,
                 attempt,
                 sequence,
@@ -38,7 +41,7 @@ impl Jobs {
         ) in grants
         {
             self.lanes.note_unseen(sequence - self.checked - 1, now_ms);
-            if let Some(fault) = self.refusal(offset, attempt, now_ms, records) {
+            if let Some(fault) = self.forbidden_delivery_reason(offset, attempt, now_ms, records) {
                 return self.fail(
                     step.world,
                     offset,
@@ -48,7 +51,7 @@ impl Jobs {
             let job = self.all.entry(offset).or_default();
             (job.states, job.attempts, job.receipt) = (&[Running], attempt, sequence);
             (job.may_be_unsent, job.due_ms, job.has_started) = (false, 0, true);
-            job.hold = Some(Hold {
+            job.hold = Some(UnansweredDelivery {
                 token: holder.token,
                 since_ms: now_ms,
                 is_overdue: false,
@@ -88,7 +91,7 @@ impl Jobs {
         let rivals = self.all.iter().filter(|(at, other)| {
             other.states == [Waiting]
                 && other.fate.is_none()
-                && !(other.is_new || may_be_locked(other) || records.may_lack(**at))
+                && !(other.is_new || may_be_locked(other) || records.may_be_deleted(**at))
                 && lane_of(other.key.as_deref(), parts) == lane_of(job.key.as_deref(), parts)
         });
         for (&at, other) in rivals {
@@ -106,7 +109,13 @@ impl Jobs {
     }
 
     /// Returns why a job must not be delivered.
-    fn refusal(&self, offset: u64, attempt: u64, now_ms: u64, records: &Records) -> Option<&'static str> {
+    fn forbidden_delivery_reason(
+        &self,
+        offset: u64,
+        attempt: u64,
+        now_ms: u64,
+        records: &Records,
+    ) -> Option<&'static str> {
         let Some(job) = self.all.get(&offset).filter(|job| job.is_open()) else {
             return Some("it has ended");
         };
@@ -116,7 +125,7 @@ impl Jobs {
             other.key == job.key
                 && other.is_open()
                 && other.letter.is_none()
-                && !(keeps_lead || records.may_lack(*earlier))
+                && !(keeps_lead || records.may_be_deleted(*earlier))
         };
         let has_order = self.settings.order == Order::Key && job.key.is_some();
         let attempts = job.attempts + u64::from(!job.may_be_unsent)..=job.attempts + 1;
@@ -150,7 +159,7 @@ impl Jobs {
                     .filter(|job| job.hold.is_some_and(|hold| !hold.is_overdue));
                 let running = running.map(|job| job.key.as_deref()).collect();
                 self.lanes
-                    .obstacle(&self.settings, job.key.as_deref(), &running, now_ms, false)
+                    .blocking_limit(&self.settings, job.key.as_deref(), &running, now_ms, false)
             })
     }
 
@@ -177,18 +186,21 @@ impl Jobs {
         let is_locked = |key: &str| {
             self.has_had_order
                 && (pending.iter().any(|job| job.key.as_deref() == Some(key))
-                    || group.parked().any(|(_, parked)| parked == key))
+                    || group.parked_jobs().any(|(_, parked)| parked == key))
         };
         let waiting = self.all.iter().filter(|(offset, job)| {
             job.states == [Waiting]
                 && job.letter.is_none()
-                && !records.may_lack(**offset)
+                && !records.may_be_deleted(**offset)
                 && !job.key.as_deref().is_some_and(is_locked)
         });
-        let is_at_rest = state.consumers.wake_ms().is_none_or(|wake_ms| wake_ms > now_ms);
+        let is_at_rest = state
+            .consumers
+            .next_wake_ms()
+            .is_none_or(|wake_ms| wake_ms > now_ms);
         // Tolerate a bug of a released version, which log format 4 must reproduce: in a group with a limit but no
         // lanes, a deleted job can hold up the jobs after it.
-        let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_lack(first - 1);
+        let follows_deleted = |(first, _): (&u64, &Job)| *first > 1 && records.may_be_deleted(first - 1);
         let is_stuck_as_released = state.log_format() == 4
             && settings.lanes == 0
             && (settings.max_running.is_some() || settings.rate.is_some())
@@ -206,7 +218,7 @@ impl Jobs {
         (of_lanes.max_running, of_lanes.rate) = (None, None);
         for (offset, job) in waiting.filter(|_| !is_halted) {
             let (key, lane) = (job.key.as_deref(), lane_of(job.key.as_deref(), settings.lanes));
-            match self.lanes.obstacle(settings, key, &running, now_ms, true) {
+            match self.lanes.blocking_limit(settings, key, &running, now_ms, true) {
                 None if is_free => return self.fail(world, *offset, "may start, and a member is free"),
                 Some(_) if is_free => world.count(Count::JobHeldByLimit),
                 _ => {}
@@ -215,7 +227,7 @@ impl Jobs {
                 && running.iter().all(|key| lane_of(*key, settings.lanes) != lane)
                 && self
                     .lanes
-                    .obstacle(&of_lanes, key, &running, now_ms, true)
+                    .blocking_limit(&of_lanes, key, &running, now_ms, true)
                     .is_none()
             {
                 world.count(Count::LaneAwaitsTurn);

@@ -10,7 +10,7 @@ use wiber_protocol::{
     work_op::{Expiry, Letter, Parting, Receipt, Verdict, WorkAction, WorkOutcome},
 };
 
-use super::{super::Records, CheckedEntry, GONE, Jobs};
+use super::{super::Records, CheckedEntry, GONE_STATES, Jobs};
 use crate::{count::Count, world::World};
 
 impl Jobs {
@@ -30,8 +30,8 @@ impl Jobs {
                     redrives, letters, ..
                 },
                 _,
-            ) => self.settle(*redrives, letters),
-            _ => return self.note(step, action, outcome, records),
+            ) => self.resolve_dead_letters(*redrives, letters),
+            _ => return self.apply_uncounted_request(step, action, outcome, records),
         };
         if !matches!(outcome, WorkOutcome::Done(count) if (least..=most).contains(&count)) {
             let key = &self.key;
@@ -42,7 +42,13 @@ impl Jobs {
     }
 
     /// Applies a request whose outcome is not a count of jobs.
-    fn note(&mut self, step: CheckedEntry<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
+    fn apply_uncounted_request(
+        &mut self,
+        step: CheckedEntry<'_>,
+        action: &WorkAction,
+        outcome: WorkOutcome,
+        records: &Records,
+    ) {
         match (action, outcome) {
             (WorkAction::Define { changes, .. }, _) => {
                 self.configure(step.world, changes);
@@ -154,7 +160,7 @@ impl Jobs {
         }
     }
 
-    /// Applies a request to run jobs now. Like [`Self::cancel`] and [`Self::settle`], returns the minimum and the
+    /// Applies a request to run jobs now. Like [`Self::cancel`] and [`Self::resolve_dead_letters`], returns the minimum and the
     /// maximum number of jobs that the request affects.
     fn run(&mut self, world: &World, offsets: &[u64], resumes: bool, records: &Records) -> (u64, u64) {
         if resumes {
@@ -168,7 +174,7 @@ impl Jobs {
             .filter(|(offset, job)| offsets.contains(offset) && job.is_open())
         {
             job.due_ms = 0;
-            if job.states == [Retrying] && !records.may_lack(*offset) {
+            if job.states == [Retrying] && !records.may_be_deleted(*offset) {
                 world.count(Count::JobRun);
                 least += 1;
             }
@@ -188,15 +194,15 @@ impl Jobs {
             let is_sure = if job.letter.is_some() {
                 job.fate.is_none()
             } else {
-                !records.may_lack(*offset)
+                !records.may_be_deleted(*offset)
             };
             (least, most) = (least + u64::from(is_sure), most + 1);
-            job.end(if is_sure { &[Cancelled] } else { GONE });
+            job.end(if is_sure { &[Cancelled] } else { GONE_STATES });
         }
         (least, most)
     }
 
-    fn settle(&mut self, redrives: bool, letters: &[Letter]) -> (u64, u64) {
+    fn resolve_dead_letters(&mut self, redrives: bool, letters: &[Letter]) -> (u64, u64) {
         let mut count = 0;
         for Letter { dead_offset, offset } in letters {
             if let Some(job) = self
@@ -222,7 +228,7 @@ impl Jobs {
     }
 
     /// Notes the dead letter of the job at `offset`.
-    pub(in super::super) fn bury(&mut self, world: &World, offset: u64, letter: u64) {
+    pub(in super::super) fn record_dead_letter(&mut self, world: &World, offset: u64, letter: u64) {
         match self.all.get_mut(&offset) {
             Some(job) if job.is_open() && job.attempts >= job.max_attempts(&self.settings) => {
                 (job.letter, job.hold) = (Some(letter), None);
