@@ -23,7 +23,8 @@ bench_suite() {
     need_npm
     step typescript "Building the TypeScript library" build_typescript
   fi
-  step suite "Building the measuring suite" cargo build --release $locked -p wiber -p wiber-suite
+  # Built together with `wiber`, the suite would change the features of Tokio, and all programs would be compiled again.
+  step suite "Building the measuring suite" cargo build --release $locked -p wiber-suite
   [ -z "${WIBER_BENCH_DIR:-}" ] || WIBER_BENCH_DIR=$(from_caller "$WIBER_BENCH_DIR")
   exec target/release/wiber-bench-suite "$@"
 }
