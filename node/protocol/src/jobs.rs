@@ -260,20 +260,20 @@ impl DeferScope {
 pub struct Queue {
     pub name: String,
     pub counts: JobCounts,
-    /// The number of delayed messages, which become jobs when they are due.
+    /// The number of delayed jobs.
     pub scheduled: u64,
-    /// The number of members. Recent pulls count as one.
+    /// The number of connected workers. Recent pulls count as one.
     pub workers: u64,
     /// The retention mode of the queue's topic. Done jobs are deleted only if this is `done`.
     pub retention: Retention,
     pub keep_done_ms: u64,
     #[serde(flatten)]
     pub settings: GroupPolicy,
-    /// Whether this declaration has created the group.
+    /// Whether this declaration has created the queue.
     #[serde(default)]
     pub created: bool,
-    /// A notice for the user, present if the topic is older than the queue and keeps its done jobs, or if a deleted group
-    /// has left dead letters.
+    /// A notice for the user, present if the topic is older than the queue and keeps its done jobs, or if a deleted queue
+    /// of this name has left dead jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
     /// Present while a `defer` holds back the whole queue: until when, in milliseconds since the Unix epoch.

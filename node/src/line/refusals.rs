@@ -15,15 +15,16 @@ const TOO_MANY_RETRYING: &str =
     "this would change more than 65536 retrying jobs at once; let them run or cancel them first";
 const KEYED_CHILDREN: &str = "the queue has children that may have keys, and which could wait for their own parents under the order key; let those parents end or cancel them, also the dead ones, and give new children no key";
 const UNIQUE_JOBS_RUN: &str = "jobs with unique names are running, and a move would let other jobs of these names start beside them; pause the queue, and move it when they have ended";
-const NEEDS_LANES: &str = "this setting is about lanes, and the group has none; set lanes to 1, or use the group's rate or max_running";
-const NO_LANE: &str = "no job can be in this lane: a lane has only as many dot-separated parts as the group's setting lanes says";
+const NEEDS_LANES: &str = "this setting is about lanes, and there are none; set lanes to 1, or use rate or max_running, which limit all jobs together";
+const NO_LANE: &str =
+    "no job can be in this lane: a lane has only as many dot-separated parts as the setting lanes says";
 const TOO_MANY_LANES: &str =
-    "1000 lanes of the group have settings of their own; reset one, or use lane_rate and lane_max_running";
+    "1000 lanes already have settings of their own; reset one, or use lane_rate and lane_max_running";
 const HOLD_NEEDS_ORDER: &str =
     "on_exhausted hold parks a key, so it needs the order key: set both, or neither";
 const TOO_MANY_MARKS: &str =
     "the group has marked 65536 separate ranges of dead letters: purge the oldest from the dead-letter topic";
-const TOO_MANY_CANCELLED: &str = "the group would have more than 65536 cancelled jobs that it has not reached: let its workers catch up, or purge the jobs";
+const TOO_MANY_CANCELLED: &str = "there would be more than 65536 cancelled jobs that the workers have not reached: let the workers catch up, or purge the jobs";
 const NOT_OWNER: &str = "forbidden: the job with this unique name is another user's: replacing it needs the right manage for the queue";
 const PRIORITY_IN_ORDER: &str = "bad_priority the queue has the order key, which a priority would break: leave out the priority, or use another queue";
 const TOO_MANY_PENDING: &str = "the queue has 65536 retried or cancelled jobs that its workers have not reached: let them catch up, and repeat the request";

@@ -28,7 +28,7 @@ pub(super) struct Runs {
     /// The key of each run: any text of 1 to 256 bytes.
     key: Option<String>,
     headers: Option<BTreeMap<String, String>>,
-    /// `skip` leaves a run out while a group has not ended the previous one. The default is `allow`.
+    /// `skip` leaves a run out while the job of the previous run has not ended. The default is `allow`.
     overlap: Option<Overlap>,
 }
 
