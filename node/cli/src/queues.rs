@@ -60,7 +60,7 @@ enum Action {
     #[command(after_help = exit_codes!("if the queue exists", "if not"))]
     Set {
         /// The queue
-        #[arg(value_parser = topic::topic_name)]
+        #[arg(value_parser = topic::queue_name)]
         name: String,
         #[command(flatten)]
         settings: GroupValues,
@@ -77,7 +77,7 @@ const QUEUES: Listing<Queue> = Listing {
     columns: &[
         Column::text("queue"),
         Column::number("workers"),
-        Column::number("scheduled"),
+        Column::number("delayed"),
         Column::number("waiting"),
         Column::number("running"),
         Column::number("retrying"),
@@ -95,6 +95,7 @@ const QUEUES: Listing<Queue> = Listing {
 fn row(queue: &Queue) -> Vec<Cell> {
     let mut counts = queue.counts;
     counts.retrying = counts.retrying.saturating_sub(queue.sleeping);
+    counts.cancelled += queue.cancelled_delayed;
     let counts = counts.by_state().map(|(_, count)| count);
     let numbers = [queue.workers, queue.scheduled].into_iter().chain(counts);
     let mut cells = vec![Cell::from_untrusted_text(&queue.name)];

@@ -1,5 +1,6 @@
 //! `wiber schedules`: lists the schedules, or declares, steers or deletes one.
 
+use anyhow::anyhow;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 use wiber_client::{
@@ -36,7 +37,7 @@ pub(crate) struct SchedulesOptions {
     #[command(subcommand)]
     action: Option<Action>,
     /// Use the schedules of this queue, whose names hold only within it
-    #[arg(long, global = true, value_parser = topic::topic_name)]
+    #[arg(long, global = true, value_parser = topic::queue_name)]
     queue: Option<String>,
     /// Print JSON
     #[arg(long, global = true)]
@@ -47,6 +48,9 @@ pub(crate) struct SchedulesOptions {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
+    /// List the schedules. The word `list` can be left out
+    #[command(after_help = exit_codes!("if the schedules were listed", "if not"))]
+    List,
     /// List the last ten runs of a schedule, with the states of their jobs
     #[command(after_help = exit_codes!("if the runs were listed", "if not"))]
     Runs(ScheduleName),
@@ -108,7 +112,7 @@ struct Declaration {
     /// Add a header to each run; may be repeated
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// `skip` leaves a run out while a group has not ended the previous one
+    /// `skip` leaves a run out while the job of the previous run has not ended
     #[arg(long, value_name = "allow|skip", default_value = "allow", value_parser = overlap)]
     overlap: Overlap,
 }
@@ -146,9 +150,14 @@ impl Declaration {
 
 const SCHEDULES: Listing<ScheduleDetails> = Listing {
     noun: "schedule",
-    columns: &[
+    columns: &columns("topic"),
+    row,
+};
+
+const fn columns(target: &'static str) -> [Column; 9] {
+    [
         Column::text("name"),
-        Column::text("topic"),
+        Column::text(target),
         Column::text("times"),
         Column::text("next run"),
         Column::number("stored"),
@@ -156,9 +165,8 @@ const SCHEDULES: Listing<ScheduleDetails> = Listing {
         Column::number("refused"),
         Column::text("last run"),
         Column::text("warning"),
-    ],
-    row,
-};
+    ]
+}
 
 fn row(schedule: &ScheduleDetails) -> Vec<Cell> {
     let times = match (&schedule.cron, &schedule.zone) {
@@ -222,12 +230,16 @@ pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
         );
     }
     let nodes = options.nodes.resolve()?;
-    runtime::block_on(async {
+    let result: anyhow::Result<()> = runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         match &options.action {
-            None => {
+            None | Some(Action::List) => {
                 let schedules = client.schedules_of(queue).list().await?;
-                SCHEDULES.print_with_rare_column(&schedules, options.json, |of| {
+                let mut listing = SCHEDULES;
+                if queue.is_some() {
+                    listing.columns = &const { columns("queue") };
+                }
+                listing.print_with_rare_column(&schedules, options.json, |of| {
                     of.warning.is_some() || of.abandoned
                 })
             }
@@ -242,6 +254,17 @@ pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
                 Err(error) => Err(error.into()),
             },
         }
+    });
+    result.map_err(|error| match queue {
+        Some(queue)
+            if matches!(
+                error.downcast_ref::<ScheduleError>(),
+                Some(ScheduleError::NoSuchQueue)
+            ) =>
+        {
+            anyhow!("there is no queue {queue}; `wiber queues set {queue}` creates it")
+        }
+        _ => error,
     })
 }
 

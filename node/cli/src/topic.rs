@@ -21,6 +21,10 @@ pub(crate) fn topic_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+pub(crate) fn queue_name(text: &str) -> Result<String, String> {
+    topic_name(text).map_err(|error| error.replacen("a topic", "a name", 1))
+}
+
 /// Parses a topic name or a pattern of topics.
 pub(crate) fn pattern(text: &str) -> Result<String, String> {
     check_pattern(text).map_err(error_text)?;
@@ -145,5 +149,7 @@ mod tests {
         assert_eq!(topic_name("lobby").unwrap(), "lobby");
         let error = topic_name("two words").unwrap_err();
         assert!(error.starts_with("a topic has 1 to 249 bytes"), "{error}");
+        let error = queue_name("two words").unwrap_err();
+        assert!(error.starts_with("a name has 1 to 249 bytes"), "{error}");
     }
 }

@@ -8,12 +8,12 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use clap::Args;
+use clap::{Arg, Args};
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use wiber_client::{
-    Bytes, GroupSetup, JobError, JobResults, Publish, QueueChanges, RecordDetails, SubscribeStart, Worker,
-    WorkerEvent,
+    Bytes, GroupSetup, JobError, JobResults, Publish, QueueChanges, RecordDetails, SubscribeStart, WorkError,
+    Worker, WorkerEvent,
 };
 use wiber_protocol::{config::NodeSpec, line::check_key, work::stored_error};
 
@@ -32,28 +32,31 @@ use crate::{
 };
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "\
+#[command(mut_args = with_group_heading, after_help = "\
 Examples:
   wiber work images -- ./resize.sh
-  wiber work words --group shout --parallel 4 --output shouted -- tr a-z A-Z
+  wiber work words --parallel 4 --output shouted -- tr a-z A-Z
 
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
-and, if the job has them, WIBER_KEY, WIBER_JOB_NAME, TRACEPARENT and TRACESTATE. Exit code 0 acknowledges the job. Any other asks for another attempt, with \
-stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record. \
+and, if the job has them, WIBER_KEY, WIBER_JOB_NAME, TRACEPARENT and TRACESTATE. For a queue, WIBER_TOPIC is the queue, WIBER_ID the \
+job's id, and WIBER_DELIVERY the attempt, from 1.
+
+Exit code 0 acknowledges the job. Any other asks for another attempt, with \
+stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. \
 A cancelled job is killed.
 
-To run a job later without costing an attempt, end with `echo defer 30s >&2; exit 75`. `defer 30s group` also holds back the other jobs.
+To run a job later without costing an attempt, end with `echo defer 30s >&2; exit 75`. `defer 30s queue` also holds back the other jobs.
 
 Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the queue or group was deleted or cannot be joined, or the command \
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
 pub(crate) struct WorkOptions {
     /// The queue, which is created if it is missing. With --group, any topic
-    #[arg(value_name = "QUEUE", value_parser = topic::topic_name)]
+    #[arg(value_name = "QUEUE", value_parser = topic::queue_name)]
     topic: String,
     /// The program and its arguments, behind `--`
     #[arg(required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// Work for this consumer group of the topic, and declare no queue
+    /// Work for this consumer group of the topic, and declare no queue. By default, a new group starts with the oldest record
     #[arg(short, long, value_parser = topic::group)]
     group: Option<String>,
     /// Run this many jobs at once
@@ -78,6 +81,16 @@ pub(crate) struct WorkOptions {
     keep_done: Option<u64>,
     #[command(flatten)]
     nodes: NodesOptions,
+}
+
+/// Moves the options that a queue does not need under a heading of their own.
+fn with_group_heading(option: Arg) -> Arg {
+    match option.get_long() {
+        Some("group" | "from-start" | "new" | "offset" | "since") => {
+            option.help_heading("Options for consumer groups")
+        }
+        _ => option,
+    }
 }
 
 /// Where the jobs come from.
@@ -191,9 +204,21 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         ended = end.run_until_signal(&mut working).await;
     }
     let progress = "the running jobs were killed, and will run again";
-    ended.ok_or_else(|| Interrupted(progress.to_owned()))??;
+    match ended.ok_or_else(|| Interrupted(progress.to_owned()))? {
+        Err(error) if is_queue && is_deletion(&error) => bail!("the queue {} was deleted", options.topic),
+        result => result?,
+    }
     let fault = stop.borrow().clone().unwrap_or(Ok(()));
     fault.map_err(|text| anyhow!(text))
+}
+
+/// Returns whether a worker has ended because its queue or group was deleted.
+fn is_deletion(error: &WorkError) -> bool {
+    match error {
+        WorkError::NoSuchGroup => true,
+        WorkError::Rejected(reason) => reason.ends_with("the group was deleted"),
+        _ => false,
+    }
 }
 
 /// Removes the middle of a long error text. The command's whole stderr has already been printed.
@@ -262,7 +287,7 @@ fn parse_defer_request(stderr: &str) -> JobError {
         return JobError::retry(stderr);
     };
     let (time, defer): (_, fn(Duration) -> JobError) = match wish.rsplit_once(' ') {
-        Some((time, "group")) => (time, JobError::defer_group),
+        Some((time, "queue" | "group")) => (time, JobError::defer_group),
         Some((time, "lane")) => (time, JobError::defer_lane),
         _ => (wish, JobError::defer),
     };
@@ -278,10 +303,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_options_for_groups_have_their_own_heading() {
+        let help = WorkOptions::augment_args(clap::Command::new("work"))
+            .render_help()
+            .to_string();
+        let (_, of_groups) = help.split_once("Options for consumer groups:").unwrap();
+        assert!(
+            of_groups.contains("--from-start") && !of_groups.contains("--max-run"),
+            "{help}"
+        );
+    }
+
+    #[test]
     fn only_the_last_line_of_stderr_defers() {
         let time = Duration::from_secs(90);
         assert_eq!(parse_defer_request("429\ndefer 90"), JobError::defer(time));
         assert_eq!(parse_defer_request("curl: 429defer 90"), JobError::defer(time));
+        assert_eq!(parse_defer_request("defer 90 queue"), JobError::defer_group(time));
         assert_eq!(parse_defer_request("defer 90 lane"), JobError::defer_lane(time));
         assert_eq!(
             parse_defer_request("defer 1m30s group"),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use wiber_client::{
     Client, DEFAULT_PUBLISH_DEADLINE, Delay, GroupChanges, JobHandle, JobOptions, NewJob, OnDuplicate,
@@ -86,6 +86,17 @@ pub(super) struct AddOptions {
     /// Give up storing a job after this time, and likewise the wait [default: 10s, and never]
     #[arg(long, value_name = "TIME", value_parser = timeout)]
     timeout: Option<Duration>,
+}
+
+/// Rewords the errors that call a job a message.
+fn explain(error: PublishError) -> anyhow::Error {
+    match error {
+        PublishError::IdConflict { id } => anyhow!("id_conflict {id}: the id was used for another job"),
+        PublishError::TooLarge { max_bytes } => {
+            anyhow!("too_large: a job's data has at most {max_bytes} bytes")
+        }
+        other => other.into(),
+    }
 }
 
 impl AddOptions {
@@ -185,7 +196,8 @@ impl AddOptions {
             None if self.whole => read_whole(self.file()).await?,
             None => return self.add_lines(client, report).await,
         };
-        report(client.enqueue(&self.queue.name, self.job(data)).await?)
+        let added = client.enqueue(&self.queue.name, self.job(data)).await;
+        report(added.map_err(explain)?)
     }
 
     async fn add_lines(
@@ -215,7 +227,10 @@ impl AddOptions {
                 Some((_, error @ PublishError::Unknown(_))) => {
                     bail!("the lines {first} to {last} may be stored, and later ones are not: {error}")
                 }
-                Some((index, error)) => (index.map_or(first, |at| batch[at].number), error.to_string()),
+                Some((index, error)) => (
+                    index.map_or(first, |at| batch[at].number),
+                    explain(error).to_string(),
+                ),
                 None => (first, line.text.clone().err().unwrap_or_default().to_owned()),
             };
             bail!("line {number}: {cause}; the lines from {first} on are not stored");

@@ -9,7 +9,7 @@ use crate::topic;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct QueueName {
     /// The queue
-    #[arg(id = "topic", value_name = "QUEUE", value_parser = topic::topic_name)]
+    #[arg(id = "topic", value_name = "QUEUE", value_parser = topic::queue_name)]
     pub(crate) name: String,
 }
 

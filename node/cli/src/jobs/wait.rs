@@ -10,7 +10,7 @@ use clap::Args;
 use data_encoding::BASE64;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
-use wiber_client::{Client, JobHandle, JobRecord, JobStatus, ResultError};
+use wiber_client::{Client, JobHandle, JobRecord, JobStatus, ResultError, WorkError};
 
 use super::{list::error_cause_line, queue::QueueName};
 use crate::{
@@ -61,12 +61,17 @@ pub(super) async fn print_results(
 ) -> anyhow::Result<bool> {
     let until = Instant::now() + timeout.unwrap_or(NO_TIMEOUT);
     let mut ends = stream::iter(jobs)
-        .map(|job| async move { (job.id(), Box::pin(job.wait(until - Instant::now())).await) })
+        .map(|job| async move { (job, Box::pin(job.wait(until - Instant::now())).await) })
         .buffered(MAX_CONCURRENT_WAITS);
     let (mut failed, mut has_all) = (0, true);
-    while let Some((id, end)) = ends.next().await {
+    while let Some((handle, end)) = ends.next().await {
+        let id = handle.id();
         let problem = match end {
-            Err(ResultError::NoSuchJob) => Some(queue.job_not_found_text(id)),
+            // A wait does not tell an unknown queue from an unknown job, but a lookup does.
+            Err(ResultError::NoSuchJob) => Some(match Box::pin(handle.get()).await {
+                Err(WorkError::NoSuchGroup) => queue.queue_not_found_text(),
+                _ => queue.job_not_found_text(id),
+            }),
             end => {
                 let job = end.with_context(|| format!("the job {id}"))?;
                 if is_json {

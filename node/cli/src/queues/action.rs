@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum QueueAction {
-    /// Show the jobs by state, the workers and the settings of a queue
+    /// Show the jobs by state, the number of workers and the settings of a queue
     #[command(after_help = exit_codes!("if the queue was shown", "if it does not exist or no node answered"))]
     Show(QueueName),
     /// Start no further jobs. Running jobs end as usual, and new jobs are still accepted
@@ -77,15 +77,15 @@ pub(super) enum QueueAction {
 
 impl QueueAction {
     pub(super) fn check(&self) -> Result<(), UsageError> {
-        match self {
-            Self::Purge { queue, yes: false } | Self::Delete { queue, yes: false } => {
-                Err(usage_error(format!(
-                    "this deletes the jobs of {} for ever; add --yes to confirm",
-                    queue.name
-                )))
-            }
-            _ => Ok(()),
-        }
+        let (queue, deleted) = match self {
+            Self::Purge { queue, yes: false } => (queue, "jobs"),
+            Self::Delete { queue, yes: false } => (queue, "jobs, settings and schedules"),
+            _ => return Ok(()),
+        };
+        Err(usage_error(format!(
+            "this deletes the {deleted} of {} for ever; add --yes to confirm",
+            queue.name
+        )))
     }
 
     pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {

@@ -166,6 +166,10 @@ pub(super) fn lines(attention: &Attention) -> String {
     });
     let more = attention.count.saturating_sub(SHOWN_ITEMS as u64);
     shown
-        .chain((more > 0).then(|| format!("needs attention: {more} more\n")))
+        .chain(
+            (more > 0).then(|| {
+                format!("needs attention: {more} more; see `wiber status --json` or the dashboard\n")
+            }),
+        )
         .collect()
 }

@@ -213,6 +213,7 @@ fn a_wrong_command_line_changes_nothing() {
         expect_exit(&cluster, &format!("jobs {line}"), 2, "");
     }
     expect_exit(&cluster, "jobs show q a", 1, "there is no queue q");
+    expect_exit(&cluster, "jobs wait q a", 1, "there is no queue q");
 }
 
 #[test]

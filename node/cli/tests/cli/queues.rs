@@ -401,6 +401,25 @@ fn a_queue_is_paused_purged_and_deleted_with_its_dead_and_delayed_jobs() {
 }
 
 #[test]
+fn the_table_and_the_errors_of_a_queue_speak_of_its_jobs() {
+    let cluster = Cluster::start(1);
+    cluster.ok("jobs add q x --id a --delay 1h");
+    cluster.ok("jobs add q x --id b");
+    expect_exit(&cluster, "jobs add q y --id b", 1, "another job");
+    cluster.ok("jobs cancel q a");
+    let table = cluster.ok("queues");
+    let column = |at: usize| -> Vec<_> {
+        table
+            .lines()
+            .filter_map(|line| line.split_whitespace().nth(at))
+            .collect()
+    };
+    assert_eq!(column(2), ["delayed", "0"], "{table}");
+    assert_eq!(column(8), ["cancelled", "1"], "{table}");
+    expect_exit(&cluster, "queues delete q", 2, "settings and schedules");
+}
+
+#[test]
 fn a_lane_a_deferral_and_a_failing_job_need_no_command_for_groups() {
     let cluster = Cluster::start(1);
     cluster.ok("queues set q --lanes 1 --backoff 1ms,1ms,1h");

@@ -129,6 +129,8 @@ fn the_schedules_of_queues_are_steered_by_either_name() {
         "{all}"
     );
     assert!(cluster.ok("schedules --queue a").contains("paused"));
+    let table = cluster.ok("schedules list --queue a");
+    assert_eq!(table.split_whitespace().nth(1), Some("queue"), "{table}");
     let id = cluster.ok("schedules run s --queue a").replace("enqueued ", "");
     let runs = cluster.ok("schedules runs a/s");
     assert!(runs.contains(id.trim()) && runs.contains("waiting"), "{runs}");
@@ -136,7 +138,7 @@ fn the_schedules_of_queues_are_steered_by_either_name() {
         ("schedules delete s", 2, "<queue>/s"),
         ("schedules run s", 2, "--queue a"),
         ("schedules pause x --queue a", 1, "no such schedule"),
-        ("schedules set s --queue c --every 1h", 1, "no such queue"),
+        ("schedules set s --queue c --every 1h", 1, "`wiber queues set c`"),
         ("schedules set s --every 1h", 2, "a topic or --queue"),
     ] {
         let (code, _, stderr) = cluster.run(&line.split(' ').collect::<Vec<_>>());
