@@ -464,7 +464,8 @@ fn has_failed_job(facts: &GroupSample) -> bool {
 
 /// Returns whether a worker could start a job now, as far as the counts tell.
 fn can_start(facts: &GroupSample) -> bool {
-    let is_held = facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some());
+    let is_held = facts.held_by == Some(LaneWait::Deferred)
+        || (facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some()));
     (facts.counts.waiting > 0 && !is_held)
         || (facts.counts.retrying > 0 && facts.next_attempt_in_ms == Some(0))
 }

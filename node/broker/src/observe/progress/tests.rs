@@ -206,3 +206,13 @@ fn steady_failures_show_between_two_of_them_and_soon_after_a_lucky_run() {
     });
     assert_eq!([seldom, lucky], [[Harm::Unreliable]; 2]);
 }
+
+#[test]
+fn a_deferred_queue_needs_no_worker_until_the_deferral_ends() {
+    let deferred = |at: u64, facts: &mut GroupSample| {
+        (facts.counts.waiting, facts.has_worker) = (2, Some(false));
+        facts.held_by = (at <= 100).then_some(LaneWait::Deferred);
+    };
+    assert_eq!(harms_after(100, deferred), []);
+    assert_eq!(harms_after(101, deferred), [Harm::NoWorker]);
+}
