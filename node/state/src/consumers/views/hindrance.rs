@@ -21,12 +21,20 @@ impl Consumer {
             self.open_job(key, topics, offset, now_ms)?,
             &self.definition.settings,
         );
-        let own_key = self
+        let own_key: Option<&str> = self
             .source(key, topics)
             .record_key(offset, self.dead_letter_offset(offset))
             .map(AsRef::as_ref);
+        let waits_for_key = self.pending().get(&offset).map_or_else(
+            || own_key.is_some_and(|key| self.backlog.is_locked(key)),
+            |job| job.place == PendingPlace::Queued,
+        );
         let causes = [
             (settings.paused, "cannot start, because its queue is paused"),
+            (
+                waits_for_key && self.parked_jobs().any(|(_, parked)| Some(parked) == own_key),
+                "cannot start, because a dead job parks its key: retry or cancel the dead job",
+            ),
             (
                 self.is_halted(now_ms),
                 "cannot start, because its queue is deferred",
@@ -48,10 +56,7 @@ impl Consumer {
                 "waits for its next attempt",
             ),
             (
-                self.pending().get(&offset).map_or_else(
-                    || own_key.is_some_and(|key| self.backlog.is_locked(key)),
-                    |job| job.place == PendingPlace::Queued,
-                ),
+                waits_for_key,
                 "waits for the earlier jobs of its key, because its queue has the order key",
             ),
         ];
