@@ -2,7 +2,7 @@
 
 use leptos::prelude::*;
 use wiber_api::{board::cause_line, words::group_digits};
-use wiber_protocol::job::{Attempt, JobRecord, JobStatus, StepKind};
+use wiber_protocol::job::{Attempt, AttemptOutcome, JobRecord, JobStatus, StepKind};
 
 use crate::{
     live::use_live,
@@ -86,7 +86,7 @@ impl JobRow {
             queue,
             markup!(
                 r#"<b class="{}">{}</b> {}"#,
-                state_class(job.state),
+                state_class(job),
                 job.state.word(),
                 state_detail(job)
             ),
@@ -115,8 +115,14 @@ pub(crate) fn title(job: &JobRecord) -> String {
     }
 }
 
-pub(crate) fn state_class(state: JobStatus) -> &'static str {
-    match state {
+/// Returns whether the job's last attempt ended with a deferral, which is no failure.
+pub(crate) fn is_deferred(job: &JobRecord) -> bool {
+    job.attempts.last().and_then(|last| last.outcome) == Some(AttemptOutcome::Deferred)
+}
+
+pub(crate) fn state_class(job: &JobRecord) -> &'static str {
+    match job.state {
+        JobStatus::Retrying if is_deferred(job) => "q",
         JobStatus::Retrying | JobStatus::Dead | JobStatus::Lost => "alarm",
         JobStatus::Done => "committed",
         JobStatus::Running => "follower",

@@ -78,7 +78,7 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
       ['reports', /a worker hangs/, /restart it/],
       ['thumbnails', /no worker for 5\sjobs/, /next worker/],
       ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],
-      ['mails', /every job has failed for .*: ConnectionError: smtp is down/, /Next attempt in \d+\smin/],
+      ['mails', /every job has failed for .*: ConnectionError: smtp is down/, /next retrying job is due in \d+\smin/],
     ] as const) {
       await dashboard.open(`/queues/${name}`);
       await expect(dashboard.headline).toContainText(headline);

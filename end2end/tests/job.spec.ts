@@ -157,6 +157,15 @@ test('the page follows a job through a failure, its children and a signal', asyn
     expect(await mails.heldUp('b')).toContain('is paused');
   });
 
+  await test.step('a parked key names its dead job, and the jobs behind it say so', async () => {
+    const bills = await queue(request, 'bills', { order: 'key', on_exhausted: 'hold' });
+    await bills.add({ jobs: [{ id: 'b0', key: 'ada' }, { id: 'b1', key: 'ada' }] });
+    await (await bills.pull())('reject');
+    await expect.poll(() => bills.heldUp('b1')).toContain('a dead job parks its key');
+    await dashboard.open('/queues/bills');
+    await expect(region(page, 'Parked keys')).toContainText('job b0');
+  });
+
   await test.step('the search goes on by itself, can be stopped, and shows the match', async () => {
     let steps = 0;
     // A real search of so few jobs ends after one step. Simulate a long search with empty responses.

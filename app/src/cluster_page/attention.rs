@@ -8,6 +8,7 @@ use wiber_api::{
     role::UserRole,
     words::{count_with_noun, group_digits, rough_duration},
 };
+use wiber_protocol::jobs::QUEUE_GROUP;
 
 use crate::{
     markup::{Markup, inner_html_signal, markup},
@@ -27,11 +28,19 @@ const SHOWN_ITEMS: usize = 3;
 /// The page shows how old the attention report is only once the report is at least this old.
 const MIN_SHOWN_AGE_MS: u64 = 10_000;
 
+/// Returns the path to which an item links. The API names a queue by the path of its group, which is released.
+fn page_path(path: &str) -> String {
+    let queue = path
+        .strip_prefix("/topics/")
+        .and_then(|rest| rest.strip_suffix(QUEUE_GROUP)?.strip_suffix("/groups/"));
+    queue.map_or_else(|| path.to_owned(), |queue| format!("/queues/{queue}"))
+}
+
 fn attention_links(attention: &Attention) -> Markup {
     let mut links = attention
         .items
         .iter()
-        .map(|item| markup!("{}. ", anchor(&prefixed(&item.path), &item.text)));
+        .map(|item| markup!("{}. ", anchor(&prefixed(&page_path(&item.path)), &item.text)));
     let first: Markup = links.by_ref().take(SHOWN_ITEMS).collect();
     let age = attention
         .age_ms
@@ -141,4 +150,17 @@ pub(super) fn attention_section() -> AnyView {
         </div>
     }
     .into_any()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_is_linked_by_its_own_address() {
+        assert_eq!(page_path("/topics/a%20b/groups/workers"), "/queues/a%20b");
+        for path in ["/topics/workers", "/topics/a/groups/coworkers", "/groups"] {
+            assert_eq!(page_path(path), path);
+        }
+    }
 }

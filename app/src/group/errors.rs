@@ -8,7 +8,7 @@ use wiber_api::{
     role::UserRole,
     words::group_digits,
 };
-use wiber_protocol::jobs::JobState;
+use wiber_protocol::{error_kinds::DEFERRED_CAUSE, jobs::JobState};
 
 use super::{
     Group,
@@ -47,6 +47,22 @@ fn failed_job_count(group: Group) -> u64 {
             counts.retrying.saturating_sub(group.summary.progress().sleeping) + counts.dead
         })
     })
+}
+
+/// Leaves out the deferred jobs, because they have not failed.
+fn without_deferrals(errors: &Errors) -> Errors {
+    let (deferred, kinds): (Vec<_>, Vec<_>) = errors
+        .kinds
+        .iter()
+        .cloned()
+        .partition(|of| of.text == DEFERRED_CAUSE && of.dead == 0);
+    Errors {
+        kinds,
+        counted: errors
+            .counted
+            .saturating_sub(deferred.iter().map(|of| of.retrying).sum()),
+        is_complete: errors.is_complete,
+    }
 }
 
 /// Returns a tuple for each state that has jobs with this kind of error: the state, the number of jobs, and the `after`
@@ -102,8 +118,9 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
             INITIAL_ERROR_KINDS
         }
     };
+    let failures: Memo<Errors> = memo(move || loaded.read(without_deferrals));
     let rows: Memo<Vec<Row>> = memo(move || {
-        loaded.read(|errors| {
+        failures.with(|errors| {
             errors
                 .kinds
                 .iter()
@@ -134,7 +151,7 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
         }
     });
     let rest = memo(move || {
-        loaded.read(|errors| {
+        failures.with(|errors| {
             let listed: u64 = errors
                 .kinds
                 .iter()
@@ -152,7 +169,7 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
             } else {
                 format!(
                     "Counted {} of {} so far.",
-                    group_digits(errors.counted),
+                    group_digits(loaded.read(|all| all.counted)),
                     attention::format_job_count(failed_job_count(group))
                 )
             }
@@ -160,7 +177,7 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
     });
     let more = text(move || {
         text_if(
-            loaded.read(|errors| errors.kinds.len() > INITIAL_ERROR_KINDS),
+            failures.with(|errors| errors.kinds.len() > INITIAL_ERROR_KINDS),
             if shows_all.get() {
                 "list fewer"
             } else {
@@ -180,4 +197,25 @@ pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> 
     );
     view! { <div hidden=move || rows.read().is_empty() && loaded.error.read().is_none()>{section}</div> }
         .into_any()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deferral_is_no_kind_of_error() {
+        let kinds = [DEFERRED_CAUSE, "smtp is down"].map(|text| ErrorKind {
+            text: text.to_owned(),
+            retrying: 2,
+            ..ErrorKind::default()
+        });
+        let shown = without_deferrals(&Errors {
+            kinds: kinds.to_vec(),
+            counted: 4,
+            is_complete: true,
+        });
+        assert_eq!(shown.kinds, kinds[1..]);
+        assert_eq!(shown.counted, 2);
+    }
 }

@@ -29,6 +29,8 @@ pub(super) struct Causes {
     pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
+    /// For how many more milliseconds a worker has deferred the whole queue.
+    pub deferred_ms: Option<u64>,
     /// Whether the user's role may use the buttons that the advice mentions.
     pub may_operate: bool,
 }
@@ -69,6 +71,20 @@ fn progress(group: &GroupReport) -> Progress {
     progress
 }
 
+/// If a worker has deferred the whole group, says so, and for how long if that is known.
+fn describe_deferral(group: &str, of: &Progress, causes: &Causes) -> Option<String> {
+    let whole = if group == QUEUE_GROUP { "queue" } else { "group" };
+    let time = causes
+        .deferred_ms
+        .map(|ms| format!(" for another {}", rough_duration(ms)));
+    (of.held_by == Some(LaneWait::Deferred)).then(|| {
+        format!(
+            "worker has deferred the whole {whole}{}",
+            time.unwrap_or_default()
+        )
+    })
+}
+
 /// Returns two clauses: the problem that needs attention, and the group's state. The state is shown after the problem, or
 /// alone.
 pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
@@ -80,6 +96,9 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
     let Some(worst) = of.harms.first() else {
         let state = match (counts.waiting, counts.running, counts.retrying) {
             _ if group.summary.paused => "paused".to_owned(),
+            _ if let Some(deferral) = describe_deferral(&group.summary.group, &of, causes) => {
+                format!("a {deferral}")
+            }
             (0, 0, 0) if of.counts.retrying > 0 => {
                 count_with_noun(of.counts.retrying, "job sleeps", "jobs sleep")
             }
@@ -120,8 +139,8 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
         }
         Some(Harm::Lost) => format!("They were deleted before they were done. Raise the topic’s limit ({}), or add workers.", causes.limits),
         Some(Harm::Hung) if of.timeouts > 0 => "The list of running jobs names the worker: restart it, or raise the timeout.".to_owned(),
-        Some(Harm::Hung) if !causes.may_operate => "The job has not timed out, but is slower than expected.".to_owned(),
-        Some(Harm::Hung) => "The job has not timed out, but is slower than expected. If it is stuck, cancel it or restart its worker.".to_owned(),
+        Some(Harm::Hung) if !causes.may_operate => "The job has not timed out, and may only be slow.".to_owned(),
+        Some(Harm::Hung) => "The job has not timed out, and may only be slow. If it is stuck, cancel it or restart its worker.".to_owned(),
         Some(Harm::NoWorker) if of.lacks_worker_for_steps => "Jobs that have steps go only to such a worker. Upgrade the workers’ library.".to_owned(),
         Some(Harm::NoWorker) if group.nats.is_some() => "No client has asked for them lately.".to_owned(),
         Some(Harm::NoWorker) => {
@@ -143,7 +162,7 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
 
 /// Says what the waiting jobs wait for, and for how long.
 fn describe_wait(group: &GroupReport, of: &Progress) -> String {
-    if of.awake().waiting == 0 {
+    if of.awake().waiting == 0 || of.held_by == Some(LaneWait::Deferred) {
         return String::new();
     }
     let limit = match of.held_by {
@@ -211,9 +230,14 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         ),
     };
     let sentences = [
-        next.map(|ms| format!("Next attempt in {}.", rough_duration(ms)))
-            .unwrap_or_default(),
         advice(group, &of, causes),
+        next.map(|ms| format!("The next retrying job is due in {}.", rough_duration(ms)))
+            .unwrap_or_default(),
+        // Without a harm, the headline names the deferral.
+        describe_deferral(&summary.group, &of, causes)
+            .filter(|_| !of.harms.is_empty())
+            .map(|deferral| format!("A {deferral}."))
+            .unwrap_or_default(),
         others(of.harms.iter().skip(1).copied().collect(), "Also"),
         if summary.paused {
             format!(
@@ -257,3 +281,21 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
 /// The delivery window before log format 3: the nodes deliver no message that is more than this many messages ahead,
 /// counting from the oldest unacknowledged message.
 const LEGACY_DELIVERY_WINDOW: u64 = 1_024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deferral_of_the_whole_queue_is_named_with_its_end() {
+        let causes = Causes {
+            deferred_ms: Some(780_000),
+            ..Causes::default()
+        };
+        let mut of = Progress::default();
+        assert_eq!(describe_deferral(QUEUE_GROUP, &of, &causes), None);
+        of.held_by = Some(LaneWait::Deferred);
+        let told = describe_deferral(QUEUE_GROUP, &of, &causes).unwrap();
+        assert!(told.contains("the whole queue for another 13"), "{told}");
+    }
+}

@@ -39,6 +39,7 @@ const COLUMNS: Columns = &[
     ("lane-share", "share"),
     ("num", "running"),
     ("num", "waiting"),
+    ("num", "retrying"),
     ("lane-why", "waits for"),
     ("acts", "actions"),
 ];
@@ -175,7 +176,8 @@ fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Ro
             window.draw(runs_of(name)),
             markup!(r#"<span><b>{share:.0} %</b><i style="width:{share:.0}%"></i></span>"#; share),
             count(lane.running),
-            count(lane.waiting + lane.retrying),
+            count(lane.waiting),
+            count(lane.retrying),
             wait_reason(&group.name.read(), lane, now_ms),
             may_operate
                 .then(|| action(if lane.settings.paused { "resume" } else { "pause" }, name))

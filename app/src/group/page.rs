@@ -13,7 +13,12 @@ use wiber_api::{
     role::UserRole,
     words::{group_name, percent_encode},
 };
-use wiber_protocol::{job_op::serial_at, jobs::QUEUE_GROUP, progress::Harm};
+use wiber_protocol::{
+    job_op::serial_at,
+    jobs::{QUEUE_GROUP, Queue},
+    lanes::LaneWait,
+    progress::Harm,
+};
 
 use super::{
     Group, Groups,
@@ -126,9 +131,28 @@ fn load_harmed_job_id(group: Group, harm: Harm) -> Memo<Option<(Harm, String)>> 
     })
 }
 
+/// Loads for how many more milliseconds a worker has deferred the whole queue.
+fn load_deferred_ms(group: Group) -> Memo<Option<u64>> {
+    let is_deferred = memo(move || {
+        group.is_queue()
+            && group.read(|_, group| group.summary.progress().held_by == Some(LaneWait::Deferred))
+    });
+    let queue = rest::load::<Queue>(Refresh::Seconds(2), move || {
+        text_if(
+            is_deferred.get(),
+            format!("/api/queues/{}", percent_encode(&group.all.topic.get())),
+        )
+    });
+    memo(move || {
+        let until_ms = queue.read(|queue| queue.deferred_until_ms)?;
+        u64::try_from(until_ms - group.all.read(|topic| topic.at_ms)).ok()
+    })
+}
+
 fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
     let may_operate = has_role(UserRole::Operate);
     let ids = [Harm::Hung, Harm::Poison].map(|harm| load_harmed_job_id(group, harm));
+    let deferred_ms = load_deferred_ms(group);
     let worst = memo(move || group.read(|_, group| group.summary.progress().harms.first().copied()));
     let listing = rest::load::<Listing>(Refresh::Seconds(5), move || {
         text_if(
@@ -170,6 +194,7 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
             error: error.unwrap_or_default(),
             ids: ids.iter().filter_map(Get::get).collect(),
             limits: limits.unwrap_or_default(),
+            deferred_ms: deferred_ms.get(),
             may_operate,
         }
     })

@@ -6,7 +6,7 @@ use wiber_api::{
     role::UserRole,
     words::{group_digits, percent_encode},
 };
-use wiber_protocol::{jobs::JobState, line::RecordDetails};
+use wiber_protocol::{job::JobPage, jobs::JobState, line::RecordDetails};
 
 use super::{
     Group,
@@ -16,6 +16,7 @@ use crate::{
     markup::Markup,
     pages,
     reactive::memo,
+    rest::{self, Refresh},
     role::has_role,
     ui::{
         controls::button,
@@ -83,9 +84,33 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     )
 }
 
+/// Loads `(offset, id)` of a queue's newest dead jobs while it has parked keys. The group's report has no ids.
+fn load_dead_job_ids(group: Group) -> Memo<Vec<(u64, String)>> {
+    let may_read = has_role(UserRole::Publish);
+    let is_needed =
+        memo(move || may_read && group.has_records() && group.read(|_, group| !group.parked.is_empty()));
+    let dead = rest::load::<JobPage>(Refresh::Seconds(5), move || {
+        let queue = percent_encode(&group.all.topic.get());
+        text_if(
+            is_needed.get(),
+            format!("/api/queues/{queue}/jobs?state=dead&limit=100"),
+        )
+    });
+    memo(move || {
+        dead.read(|page| {
+            page.jobs
+                .iter()
+                .filter_map(|job| Some((job.offset?, job.id.clone())))
+                .collect::<Vec<_>>()
+        })
+    })
+}
+
 pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
     let may_operate = has_role(UserRole::Operate);
+    let ids = load_dead_job_ids(group);
     let rows: Memo<Vec<Row>> = memo(move || {
+        let ids = ids.get();
         let (job_href, verb) = (
             |offset| group.job_href(offset),
             action_verbs(JobState::Dead, group.is_queue())[0],
@@ -103,10 +128,13 @@ pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
                     Markup::from_part(&parked.key),
                     anchor(
                         &job_href(parked.offset),
-                        &if has_ids {
-                            "a dead job".to_owned()
-                        } else {
-                            format!("job {}", group_digits(parked.offset))
+                        &match ids
+                            .iter()
+                            .find(|(offset, id)| *offset == parked.offset && !id.is_empty())
+                        {
+                            Some((_, id)) => format!("job {id}"),
+                            None if has_ids => "a dead job".to_owned(),
+                            None => format!("job {}", group_digits(parked.offset)),
                         },
                     ),
                     anchor(&later, &format_job_count(parked.waiting)),

@@ -6,9 +6,10 @@ use wiber_protocol::job::JobStatus;
 
 use crate::ui::parts::link_rel;
 
-/// Returns whether jobs in this state indicate a problem.
+/// Returns whether jobs in this state need a person. A retrying job does not: it may be deferred, and it runs again by
+/// itself.
 pub(crate) fn is_problem_state(state: JobStatus) -> bool {
-    matches!(state, JobStatus::Retrying | JobStatus::Dead | JobStatus::Lost)
+    matches!(state, JobStatus::Dead | JobStatus::Lost)
 }
 
 pub(super) fn tab(state: JobStatus, count: Memo<u64>, href: Memo<String>, is_current: Memo<bool>) -> AnyView {

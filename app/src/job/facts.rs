@@ -40,7 +40,7 @@ fn values(job: Job) -> [(&'static str, Option<Markup>); FACT_COUNT] {
             "state",
             Some(markup!(
                 r#"<b class="{}">{}</b>"#,
-                state_class(record.state),
+                state_class(&record),
                 record.state.word()
             )),
         ),

@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 use crate::{
     api::ApiError,
-    job_table::{host, state_class},
+    job_table::{host, is_deferred, state_class},
     markup::{Markup, markup},
     pages,
     ui::{
@@ -154,9 +154,10 @@ pub(super) fn job_headline(
         ),
     };
     all.class = match all.verb.as_str() {
+        // A deferral ends by itself.
+        "cannot start" if all.rest.ends_with("is deferred") => "q",
         "cannot start" => "alarm",
-        "was put off" => "q",
-        _ => state_class(job.state),
+        _ => state_class(job),
     };
     all
 }
@@ -269,7 +270,7 @@ fn delayed_headline(job: &JobRecord, queue: Option<&Queue>, clock: Clock) -> Hea
 }
 
 fn retrying_headline(job: &JobRecord, ran: &Markup, clock: Clock) -> HeadlineParts {
-    let is_deferred = job.attempts.last().and_then(|last| last.outcome) == Some(AttemptOutcome::Deferred);
+    let is_deferred = is_deferred(job);
     let next = job
         .due_ms
         .map(|ms| format!("Its next attempt is due {}.", clock.until(ms)));
@@ -367,6 +368,6 @@ fn cancelled_headline(queue: &str, job: &JobRecord) -> HeadlineParts {
     headline_parts(
         "was cancelled",
         rest,
-        markup!("A person or a program has cancelled or deleted it{parent}."; parent),
+        markup!("A person, a program or a setting (<code>keys</code>, <code>keep_per_key</code>) has cancelled or deleted it{parent}."; parent),
     )
 }

@@ -198,3 +198,16 @@ fn an_action_that_changed_nothing_is_no_success() {
             .contains("unique name")
     );
 }
+
+#[test]
+fn a_deferral_is_not_red_and_a_parked_key_is() {
+    let class = |state, fields: Value| job_headline("q", &job(state, &fields), None, Clock::default()).class;
+    let (deferred, parked) = (
+        "the job cannot start, because its queue is deferred",
+        "the job cannot start, because a dead job parks its key: retry or cancel the dead job",
+    );
+    let put_off = json!({"attempts": [attempt(0, "deferred", None)]});
+    assert_eq!(class("retrying", put_off), "q");
+    assert_eq!(class("waiting", json!({"held_up": deferred})), "q");
+    assert_eq!(class("waiting", json!({"held_up": parked})), "alarm");
+}

@@ -1,6 +1,7 @@
 //! The rows of the workers. Each job has its own row, so that its link keeps the focus while its running time is updated.
 
 use wiber_api::{
+    bidi::isolate_bidi,
     sort::sort_by_key,
     words::{count_with_noun, group_digits, rough_duration},
 };
@@ -102,16 +103,25 @@ fn worker_cells(worker: &ListedWorker, most: usize, now_ms: i64) -> [Markup; 6] 
     ]
 }
 
+/// Returns the title of a job without a name. `id` is empty if the job has none, or the user may not see it.
+fn unnamed_job_title(queue: &str, id: &str) -> String {
+    if id.is_empty() {
+        format!("a job of {}", isolate_bidi(queue))
+    } else {
+        format!("job {} of {}", isolate_bidi(id), isolate_bidi(queue))
+    }
+}
+
 fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
     let id = job.id.as_deref().unwrap_or_default();
     let path = match job.serial {
         Some(_) => pages::job(&job.queue, id, job.serial),
         None => pages::record(&job.queue, job.offset),
     };
-    let name = job
-        .name
-        .clone()
-        .unwrap_or_else(|| format!("job {} of {}", job.offset, job.queue));
+    let (name, id) = match &job.name {
+        Some(name) => (name.clone(), id),
+        None => (unnamed_job_title(&job.queue, id), ""),
+    };
     let attempt = text_if(job.attempt > 1, format!(" attempt {}", job.attempt));
     [
         markup!(r#"{} <code class="q">{}</code><em>{attempt}</em>"#, anchor(&path, &name), bdi(id); attempt),
@@ -151,4 +161,15 @@ pub(super) fn rows(worker: &ListedWorker, find: &str, is_alone: bool, now_ms: i6
         (key, std::mem::take(&mut first).into_iter().chain(line).collect())
     };
     lines.into_iter().enumerate().map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_without_a_name_is_called_by_its_id_or_by_no_number() {
+        assert_eq!(unnamed_job_title("mails", "m7"), "job m7 of mails");
+        assert_eq!(unnamed_job_title("mails", ""), "a job of mails");
+    }
 }

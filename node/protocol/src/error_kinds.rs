@@ -11,6 +11,8 @@ use crate::{
 
 /// A kind has at most this many characters.
 const MAX_KIND_CHARS: usize = 160;
+/// The [`cause`] of a job that its worker has deferred.
+pub const DEFERRED_CAUSE: &str = "deferred by its worker";
 
 /// Returns the line of a job's error that names the cause, or else how its last attempt has ended.
 pub fn cause(job: &ListedJob) -> String {
@@ -25,7 +27,7 @@ pub fn cause(job: &ListedJob) -> String {
         error.as_deref().filter(|line| !line.is_empty()),
     ) {
         _ if job.sleeping => "sleeps in a wait or a join",
-        (Some("deferred"), _) => "deferred by its worker",
+        (Some("deferred"), _) => DEFERRED_CAUSE,
         (Some("ack_timeout"), _) => "no answer within the timeout",
         (Some("member_left"), _) => "its worker crashed or left",
         (_, Some(line)) => line,
