@@ -16,7 +16,7 @@ use wiber_api::{
 use self::player::Player;
 use crate::{
     live::use_live,
-    markup::inner_html_signal,
+    markup::markup_signal,
     message::links::{self, link},
     past::{election_link, is_in_recording},
     reactive::{derived, each_name, memo},
@@ -140,7 +140,7 @@ fn scene(story: Memo<ElectionStory>, player: Player) -> AnyView {
                     <p class="small q">"The technical name of this step: "<i>{text(|step| step.jargon.clone())}</i></p>
                 </div>
             </div>
-            <div class="replay-stage" aria-hidden="true" inner_html=inner_html_signal(move || step.with(stage::draw))></div>
+            <div class="replay-stage" aria-hidden="true" inner_html=markup_signal(move || step.with(stage::draw))></div>
         </section>
     }
     .into_any()
@@ -170,7 +170,7 @@ fn steps_figure(story: Memo<ElectionStory>, player: Player) -> AnyView {
                 <p>"Above, each step has the same width. Below is when it really happened."</p>
             </div>
             <div class="set replay-fan">
-                <div aria-hidden="true" inner_html=inner_html_signal(figure)></div>
+                <div aria-hidden="true" inner_html=markup_signal(figure)></div>
                 <nav aria-label="Steps">{player.step_links()}</nav>
             </div>
             <p class="way-key small q">{key}</p>

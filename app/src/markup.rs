@@ -1,7 +1,7 @@
 //! HTML and SVG as text, for figures that would be slow or large as views.
 //!
 //! Only [`markup!`] and string literals can create tags. All other text is escaped when it is inserted. Markup reaches
-//! the page only through [`inner_html_signal`] and [`append_to`].
+//! the page only through [`markup_signal`] and [`append_to`].
 
 use std::{
     borrow::Cow,
@@ -133,7 +133,7 @@ macro_rules! needs_no_escaping {
 needs_no_escaping!(bool, f64, i32, i64, u16, u32, u64, usize);
 
 /// Returns the value of an element's `inner_html`.
-pub fn inner_html_signal(read: impl Fn() -> Markup + Send + Sync + 'static) -> Signal<String> {
+pub fn markup_signal(read: impl Fn() -> Markup + Send + Sync + 'static) -> Signal<String> {
     derived(move || read().0)
 }
 

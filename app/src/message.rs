@@ -16,7 +16,7 @@ use wiber_api::{
 use self::links::{link, use_replace_query};
 use crate::{
     live::use_live,
-    markup::inner_html_signal,
+    markup::markup_signal,
     pages,
     prefix::prefixed,
     reactive::{derived, memo},
@@ -182,7 +182,7 @@ fn latency_breakdown(way: Memo<MessageWay>) -> AnyView {
                 <p>"The message waited for the strong steps. The faint steps ran in parallel."</p>
                 <p class="end">{derived(move || way.with(texts::latency_sum_text).unwrap_or_default())}</p>
             </div>
-            <div class="set" inner_html=inner_html_signal(move || way.with(figure::draw))></div>
+            <div class="set" inner_html=markup_signal(move || way.with(figure::draw))></div>
             <p class="way-key small q">
                 <b>{derived(move || way.read().notes.join(" "))}</b>" "{key}
             </p>

@@ -19,7 +19,7 @@ use self::charts::Span;
 pub use self::slowest::Slowest;
 use crate::{
     live::use_live,
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     pages,
     reactive::{each_name, memo},
     rest::{self, Loaded, Refresh},
@@ -94,10 +94,10 @@ fn row(rows: Memo<Vec<Row>>, key: String) -> AnyView {
     view! {
         <div class="name-row">
             <div>
-                <h3 inner_html=inner_html_signal(move || name.get())></h3>
+                <h3 inner_html=markup_signal(move || name.get())></h3>
                 {paragraph("small alarm", memo(move || row.read().finding.clone()))}
             </div>
-            <div class="board-charts" inner_html=inner_html_signal(move || row.read().charts.clone())></div>
+            <div class="board-charts" inner_html=markup_signal(move || row.read().charts.clone())></div>
         </div>
     }
     .into_any()

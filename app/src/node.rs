@@ -20,7 +20,7 @@ use self::charts::Measure;
 use crate::{
     cluster::{controls::NodeControls, facts::ClusterSignals, icons::state_icon},
     live::{Live, use_live},
-    markup::{Markup, inner_html_signal},
+    markup::{Markup, markup_signal},
     reactive::{derived, each_name, memo},
     rest::{Loaded, Refresh, load},
     terminal::terminal_of,
@@ -138,7 +138,7 @@ fn details(page: Page, id: String) -> AnyView {
         .into_any();
     let publish = "From receiving a message to its OK, on the same scale.".into_any();
     view! {
-        <ul class="node-rates small" inner_html=inner_html_signal(move || rates.get())></ul>
+        <ul class="node-rates small" inner_html=markup_signal(move || rates.get())></ul>
         <ErrorNote error=page.activity.error.into() />
         <div class="halves">
             {section("Whose disk is slow?", flush, comparison_charts(page, Measure::Flush))}
@@ -160,7 +160,7 @@ fn comparison_charts(page: Page, measure: Measure) -> AnyView {
     });
     let html =
         memo(move || charts::draw_node_panels(measure, &panels.get(), page.activity.value.read().as_ref()));
-    view! { <div class="multiples" inner_html=inner_html_signal(move || html.get())></div> }.into_any()
+    view! { <div class="multiples" inner_html=markup_signal(move || html.get())></div> }.into_any()
 }
 
 fn section(title: &'static str, how: AnyView, content: AnyView) -> AnyView {
@@ -175,7 +175,7 @@ fn section(title: &'static str, how: AnyView, content: AnyView) -> AnyView {
 
 /// Renders a table from the markup of each row's cells. Unchanged rows keep their focus and selection.
 fn table(class: &'static str, columns: &[(&'static str, Option<Word>)], rows: Memo<Vec<Markup>>) -> AnyView {
-    let row = |cells: Markup| view! { <tr inner_html=inner_html_signal(move || cells.clone())></tr> };
+    let row = |cells: Markup| view! { <tr inner_html=markup_signal(move || cells.clone())></tr> };
     let heads = columns.iter().map(|&(text, word)| {
         view! { <th scope="col">{word.map_or_else(|| text.into_any(), |word| explained(word, text))}</th> }
     });

@@ -34,7 +34,7 @@ const FIRST_ORDER: usize = 4_700;
 const FAILING_ORDER: usize = 4_711;
 /// The number of orders that are published right at the start.
 const EARLY_ORDERS: usize = 30;
-/// The busy customer's number of stores. This customer sends `BURST` orders at once every ten seconds. The quiet customer
+/// The busy customer's number of stores. This customer sends `BURST_ORDERS` orders at once every ten seconds. The quiet customer
 /// orders every two seconds.
 const STORE_COUNT: usize = 8;
 const BURST_ORDERS: usize = 24;

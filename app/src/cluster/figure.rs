@@ -20,7 +20,7 @@ use wiber_api::{
 use wiber_protocol::status::{NodeStatus, Role};
 
 use crate::{
-    markup::{Markup, inner_html_signal},
+    markup::{Markup, markup_signal},
     past::use_recording,
     reactive::{derived, memo},
     ui::{
@@ -130,7 +130,7 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
                     style:--x=move || percent(commit_x.get().unwrap_or(0.0))
                 ></i>
                 <Bars drawn />
-                <div class="term-ribbon" inner_html=inner_html_signal(move || ribbon.get())></div>
+                <div class="term-ribbon" inner_html=markup_signal(move || ribbon.get())></div>
                 <UpperMarks drawn replaced />
                 <PositionMarks drawn />
                 <p class="off-scale" hidden=move || off_scale.get().is_none()>

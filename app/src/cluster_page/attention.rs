@@ -11,7 +11,7 @@ use wiber_api::{
 use wiber_protocol::jobs::QUEUE_GROUP;
 
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     prefix::prefixed,
     reactive::memo,
     rest::{self, Refresh},
@@ -142,10 +142,10 @@ pub(super) fn attention_section() -> AnyView {
         <div class="to-do">
             <p class="to-queues" hidden=is_empty(count)>
                 <a href=prefixed("/queues")>{count}</a>
-                <span inner_html=inner_html_signal(move || queues_summary(&known.read()).1)></span>
+                <span inner_html=markup_signal(move || queues_summary(&known.read()).1)></span>
             </p>
             {controls}
-            <div class="alarm" inner_html=inner_html_signal(move || attention_links(&known.read()))></div>
+            <div class="alarm" inner_html=markup_signal(move || attention_links(&known.read()))></div>
             <div hidden=move || !known.with(|known| known.is_empty || known.items.is_empty())>{addresses()}</div>
         </div>
     }

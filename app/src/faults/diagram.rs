@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     cluster::icons::state_icon,
-    markup::inner_html_signal,
+    markup::markup_signal,
     pages::no_scroll_options,
     reactive::{derived, each_name, memo},
     ui::percent,
@@ -41,7 +41,7 @@ pub(super) fn diagram(studio: Studio) -> AnyView {
     };
     view! {
         <div class="fault-diagram" role="group" aria-label="Nodes">
-            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=inner_html_signal(move || svg.get())></div>
+            <div class="fault-arrows" aria-hidden="true" on:click=select inner_html=markup_signal(move || svg.get())></div>
             {each_name(ids, move |id| node(studio, ids, id))}
         </div>
     }

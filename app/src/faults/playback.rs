@@ -9,7 +9,7 @@ use wiber_api::{
 
 use super::{button, studio::Studio};
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::{derived, memo},
 };
 
@@ -46,7 +46,7 @@ pub(super) fn playback(studio: Studio) -> AnyView {
                 <p aria-live="polite">{watch}</p>
                 <p>{text(summary, String::new())}</p>
             </div>
-            <div aria-hidden="true" inner_html=inner_html_signal(move || bars.get())></div>
+            <div aria-hidden="true" inner_html=markup_signal(move || bars.get())></div>
         </div>
     }
     .into_any()

@@ -5,7 +5,7 @@ use wiber_api::{board::Charts, words::per_second};
 
 use super::Group;
 use crate::{
-    markup::{Markup, inner_html_signal},
+    markup::{Markup, markup_signal},
     reactive::memo,
     rest::{self, Refresh},
     ui::{
@@ -43,8 +43,7 @@ fn draw_all_charts(of: &Charts) -> Markup {
 pub(super) fn charts(group: Group) -> AnyView {
     let loaded = rest::load::<Charts>(Refresh::Seconds(5), move || group.api_path() + "/charts");
     let html = memo(move || loaded.read(draw_all_charts));
-    let content =
-        view! { <div class="set board-charts" inner_html=inner_html_signal(move || html.get())></div> };
+    let content = view! { <div class="set board-charts" inner_html=markup_signal(move || html.get())></div> };
     section(
         "",
         "Progress",

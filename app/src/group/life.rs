@@ -13,7 +13,7 @@ use wiber_protocol::{
 use super::{Group, Groups};
 use crate::{
     live::{Live, use_live},
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
@@ -103,7 +103,7 @@ fn steps(life: &GroupLife, group: &GroupReport, published_ms: i64, time: &dyn Fn
 }
 
 fn history_block(content: Memo<Markup>) -> AnyView {
-    view! { <div class="life" inner_html=inner_html_signal(move || content.get())></div> }.into_any()
+    view! { <div class="life" inner_html=markup_signal(move || content.get())></div> }.into_any()
 }
 
 impl MessageHistory {

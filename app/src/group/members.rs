@@ -46,7 +46,7 @@ pub(super) fn offsets_phrase(runs: &[&PendingRecords]) -> String {
     )
 }
 
-/// Draws a histogram of how long a member has held its messages. Each column covers one of the `STEPS` intervals of the
+/// Draws a histogram of how long a member has held its messages. Each column covers one of the `TIMEOUT_STEPS` intervals of the
 /// acknowledgement timeout.
 pub(super) fn columns(runs: &[&PendingRecords], timeout_ms: u64) -> Markup {
     let step_of = |run: &PendingRecords| {

@@ -24,7 +24,7 @@ use super::{
     tabs::{bar, tab},
 };
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     pages,
     reactive::memo,
     rest::{self, Loaded, Refresh},
@@ -133,7 +133,7 @@ fn notes(group: Group, queue: Loaded<Queue>) -> AnyView {
         });
         headline_job_link(group).into_iter().chain([of_queue]).collect()
     });
-    view! { <div class="queue-notes" inner_html=inner_html_signal(move || html.get())></div> }.into_any()
+    view! { <div class="queue-notes" inner_html=markup_signal(move || html.get())></div> }.into_any()
 }
 
 /// Returns the counts with the notes above them, and the list.

@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use super::{Groups, nats};
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::{each_name, memo},
     ui::parts::{link, span, text_if},
 };
@@ -171,7 +171,7 @@ pub fn squares(groups: Groups, offset: u64, key: Option<String>) -> AnyView {
         untrack(all).map(|(state, _)| state.square()).collect()
     };
     view! {
-        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=inner_html_signal(html)></span>
+        <span class="group-squares" role="img" aria-label=label title=label hidden=move || label.read().is_empty() inner_html=markup_signal(html)></span>
     }
     .into_any()
 }
@@ -203,7 +203,7 @@ pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String
         });
         view! {
             <div>
-                <span class="group-squares" inner_html=inner_html_signal(move || square.get())></span>
+                <span class="group-squares" inner_html=markup_signal(move || square.get())></span>
                 {link("", group.href(), group.name)}" "{span("q", words)}
                 {life.group_history(group)}
             </div>

@@ -15,7 +15,7 @@ use self::{
 };
 use super::{contents::step_value, state::Job};
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::{each_name, memo},
     ui::{
         clock::format_duration,
@@ -80,7 +80,7 @@ fn row_view(job: Job, Line { row, bar }: Line, skipped: RwSignal<Range<usize>>) 
         <li class=class>
             <div class="fall-name">{label}" "<span class="fall-remark">{move || row.read().remark.clone()}</span></div>
             <span class="num">{move || row.with(|row| format_duration(row.times.end - row.times.start))}</span>
-            <div class="fall-track" aria-hidden="true" inner_html=inner_html_signal(move || bar.get())></div>
+            <div class="fall-track" aria-hidden="true" inner_html=markup_signal(move || bar.get())></div>
             {move || title.get().1.filter(|_| is_shown.get()).map(|step| untrack(|| step_value(job, step)))}
         </li>
     }

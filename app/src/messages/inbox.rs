@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     live::use_live,
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::{derived, each_name, memo},
     ui::{
         clock::Clock,
@@ -121,7 +121,7 @@ fn row(side: PersonParams, feed: Feed, topic: String) -> AnyView {
                         focus_soon(side, "textarea");
                     }
                 }
-                inner_html=inner_html_signal(move || content.get())
+                inner_html=markup_signal(move || content.get())
             ></a>
         </li>
     }

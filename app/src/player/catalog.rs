@@ -3,7 +3,7 @@
 use leptos::prelude::*;
 
 use super::source::{LESSONS, Source};
-use crate::markup::{Markup, inner_html_signal, markup};
+use crate::markup::{Markup, markup, markup_signal};
 
 fn run_link(source: Source, class: &str, label: &str, title: &str) -> Markup {
     markup!(r#"<a class="btn {class}" href="{}" aria-label="{label}: {title}">{label}</a>"#, source.href(); class, label, title)
@@ -45,7 +45,7 @@ pub(super) fn catalog(open: AnyView) -> AnyView {
                 "A lesson is a short run of Wiber’s own nodes in its simulator. Watch it with the rule kept, then broken, and see which message is harmed."
             </p>
         </div>
-        <ol class="set lesson-list" inner_html=inner_html_signal(rows)></ol>
+        <ol class="set lesson-list" inner_html=markup_signal(rows)></ol>
     }
     .into_any()
 }

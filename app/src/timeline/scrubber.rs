@@ -12,7 +12,7 @@ use super::{
     state::State,
 };
 use crate::{
-    markup::{inner_html_signal, markup},
+    markup::{markup, markup_signal},
     reactive::{derived, each_name, memo},
     rest::{Refresh, load},
     ui::{
@@ -54,7 +54,7 @@ pub fn scrubber(state: State) -> AnyView {
     };
     view! {
         <div class="scrubber">
-            <div class="election-marks" inner_html=inner_html_signal(marks)></div>
+            <div class="election-marks" inner_html=markup_signal(marks)></div>
             {slider(state, start_ms)}
             <span>"10 min ago"</span>
             {links(state, won)}

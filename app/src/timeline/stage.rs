@@ -10,7 +10,7 @@ use super::{
     svg,
 };
 use crate::{
-    markup::{Markup, inner_html_signal},
+    markup::{Markup, markup_signal},
     reactive::{derived, memo},
 };
 
@@ -34,7 +34,7 @@ fn diagram(state: State) -> AnyView {
     };
     view! {
         <div class="diagram" tabindex="0" role="group" aria-label=LABEL node_ref=frame>
-            <div class="image" inner_html=inner_html_signal(image)></div>
+            <div class="image" inner_html=markup_signal(image)></div>
             <canvas node_ref=canvas hidden=move || !state.is_on_canvas.get()></canvas>
             {overlay(state)}
         </div>

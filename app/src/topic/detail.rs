@@ -22,7 +22,7 @@ use super::{
     state::Topic,
 };
 use crate::{
-    markup::inner_html_signal,
+    markup::markup_signal,
     pages,
     reactive::memo,
     rest::{Refresh, load},
@@ -208,7 +208,7 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
             {copy}
             <a class="word" download=file_name href=file>"download"</a>
         </div>
-        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=inner_html_signal(html)></div>
+        <div class="topic-body" role="group" aria-label="Body" tabindex="0" data-view=text(move || view.get().to_owned()) inner_html=markup_signal(html)></div>
         {button("word", rest, move || limit.set(usize::MAX))}
     }
     .into_any()

@@ -27,7 +27,7 @@ use super::{
     place::Start,
 };
 use crate::{
-    markup::inner_html_signal,
+    markup::markup_signal,
     reactive::{derived, memo},
     ui::parts::text_if,
 };
@@ -89,7 +89,7 @@ pub(super) fn messages(feed: Feed, publish: AnyView) -> AnyView {
                 <p class="end needs-wasm" data-tail=state>{state}</p>
             </div>
             {tools::tools(feed, finder)}
-            <p class="topic-shared topic-text small q" inner_html=inner_html_signal(move || finder.shared.read().note())></p>
+            <p class="topic-shared topic-text small q" inner_html=markup_signal(move || finder.shared.read().note())></p>
             {scroller(feed, finder)}
             <div role="alert">{note("alarm small", error)}</div>
             {publish}

@@ -5,7 +5,7 @@ use wiber_api::words::address;
 
 use crate::{
     live::use_live,
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::memo,
 };
 
@@ -26,5 +26,5 @@ pub(crate) fn addresses() -> AnyView {
             .map(|at| markup!(" or a NATS client at <code>{at}</code>"; at));
         own.into_iter().chain(nats).collect::<Markup>()
     });
-    view! { <p class="addresses q" inner_html=inner_html_signal(move || commands.get())></p> }.into_any()
+    view! { <p class="addresses q" inner_html=markup_signal(move || commands.get())></p> }.into_any()
 }

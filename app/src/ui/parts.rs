@@ -9,7 +9,7 @@ use wiber_api::{
 use crate::{
     api::ApiError,
     live::{Connection, Live, use_live},
-    markup::{Markup, inner_html_signal},
+    markup::{Markup, markup_signal},
     reactive::memo,
 };
 
@@ -48,7 +48,7 @@ pub(crate) fn link_navigator() -> impl Fn(&str) + Clone {
 
 /// Markup that is replaced only when it changes, so that a selection or the focus in it stays.
 pub(crate) fn block(class: &'static str, html: Memo<Markup>) -> AnyView {
-    view! { <div class=class inner_html=inner_html_signal(move || html.get())></div> }.into_any()
+    view! { <div class=class inner_html=markup_signal(move || html.get())></div> }.into_any()
 }
 
 /// Returns the value of `name` in a URL's query, or an empty text.
@@ -68,7 +68,7 @@ pub(crate) fn cell(class: &'static str, label: &'static str, text: Memo<String>)
 
 /// A drawing of facts that are also stated in words.
 pub(crate) fn drawing(class: &'static str, html: Memo<Markup>) -> AnyView {
-    view! { <div class=class aria-hidden="true" inner_html=inner_html_signal(move || html.get())></div> }
+    view! { <div class=class aria-hidden="true" inner_html=markup_signal(move || html.get())></div> }
         .into_any()
 }
 

@@ -4,7 +4,7 @@ use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use wiber_api::bidi::isolate_bidi;
 
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::{each_name, memo},
     ui::parts::{NONE, link_rel, paragraph, text_if},
 };
@@ -50,7 +50,7 @@ pub(crate) fn sheet(
                     .map(|row| row.1[at].clone())
                     .unwrap_or_default()
             });
-            view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=inner_html_signal(move || content.get())></td> }
+            view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=markup_signal(move || content.get())></td> }
         });
         let clicked = move |event: MouseEvent| {
             // Ignore the second click of a double click, because another row may be under the pointer by then.

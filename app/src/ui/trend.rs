@@ -7,7 +7,7 @@ use wiber_api::{
 };
 
 use crate::{
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::memo,
     rest::{self, Refresh},
     ui::parts::{drawing, paragraph, section},
@@ -92,5 +92,5 @@ pub(crate) fn spark(topic: String) -> AnyView {
             .unwrap_or_default()
     });
     let title = memo(move || caption(&trend.read()));
-    view! { <span class="spark" aria-hidden="true" title=title inner_html=inner_html_signal(move || chart(&trend.read()))></span> }.into_any()
+    view! { <span class="spark" aria-hidden="true" title=title inner_html=markup_signal(move || chart(&trend.read()))></span> }.into_any()
 }

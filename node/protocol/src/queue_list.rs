@@ -56,7 +56,7 @@ impl QueueCounts {
 pub struct QueueRow {
     pub name: String,
     pub counts: QueueCounts,
-    /// The number of members. Recent pulls count as one.
+    /// The number of connected workers. All recent pulls together count as one worker.
     pub workers: u64,
     pub paused: bool,
     /// Until when a `defer` holds back the whole queue, in milliseconds since the Unix epoch.
@@ -68,8 +68,9 @@ impl QueueRow {
     /// Creates a row. If the node has reported no `progress`, the row's problems are derived from the queue's counts.
     pub fn new(queue: Queue, progress: Option<Progress>) -> Self {
         let (of, paused) = (queue.counts, queue.settings.paused);
+        let is_held = paused || queue.deferred_until_ms.is_some();
         let harms = [
-            (queue.workers == 0 && of.waiting > 0 && !paused).then_some(Harm::NoWorker),
+            (queue.workers == 0 && of.waiting > 0 && !is_held).then_some(Harm::NoWorker),
             (of.dead > 0).then_some(Harm::Dead),
         ];
         Self {

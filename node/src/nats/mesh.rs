@@ -39,7 +39,7 @@ const KEEPALIVES_PER_TIMEOUT: u32 = 3;
 /// The first frame that an accepting node sends if it supports `TO`, `WEIGHT` and `NODE`. A node of an earlier release sends
 /// an empty first frame.
 const EXTENDED_OPS_GREETING: &[u8] = b"+";
-/// Like `EXTENDED`, for a node that also accepts the largest messages.
+/// Like `EXTENDED_OPS_GREETING`, for a node that also accepts the largest messages.
 const LARGE_MESSAGES_GREETING: &[u8] = b"++";
 
 const CONNECTION_REPLACED_REASON: &str = "the other node has opened a newer connection";

@@ -40,7 +40,7 @@ pub(crate) struct PageFeed {
     urgency: Urgency,
     nodes_sent_at: Instant,
     trace_sent_at: Instant,
-    /// The time at which the page may again get a full `BURST` of frames with log positions.
+    /// The time at which the page may again get a full `BURST_FRAMES` of frames with log positions.
     rested_at: Instant,
 }
 

@@ -29,10 +29,10 @@ const READ_AHEAD_BYTES: usize = 2 << 20;
 const SCARCE_READ_AHEAD_BYTES: usize = 8 << 10;
 /// A client that has read nothing for this long is disconnected if other clients need its memory or its connection.
 const STALL_GRACE: Duration = Duration::from_secs(2);
-/// Used instead of `PATIENCE` for a client that has resumed reading after a pause. It is longer, because TCP shows a
+/// Used instead of `STALL_GRACE` for a client that has resumed reading after a pause. It is longer, because TCP shows a
 /// slow reader's progress only in large steps, and the reader looks stalled in between.
 const SLOW_READER_STALL_GRACE: Duration = Duration::from_secs(8);
-/// The wait before a reader reconnects to a node grows by one step for every `CROWD` open connections.
+/// The wait before a reader reconnects to a node grows by one step for every `CONNECTIONS_PER_BACKOFF_STEP` open connections.
 const CONNECTIONS_PER_BACKOFF_STEP: usize = 1_000;
 /// The wait before reconnecting grows by at most this many steps. Further clients share their subscriptions, and do not
 /// reconnect one by one.

@@ -13,7 +13,7 @@ use wiber_protocol::status::{EntryMark, NodeStatus, RecoveredLog};
 
 use super::stage::Stage;
 
-/// The number of messages before the kill. `ALL` is the total number.
+/// The number of messages before the kill. `TOTAL_MESSAGES` is the total number.
 const MESSAGES_BEFORE_KILL: u64 = 3;
 const TOTAL_MESSAGES: u64 = 8;
 /// The figure gets at most this many found entries, and as many fetched ones.

@@ -11,7 +11,7 @@ use wiber_api::{
 use super::columns::SharedRowContent;
 use crate::{
     group,
-    markup::{Markup, inner_html_signal, markup},
+    markup::{Markup, markup, markup_signal},
     reactive::derived,
     topic::{body::reveal_control_chars, calendar::Zone, state::Topic},
 };
@@ -31,7 +31,7 @@ pub(super) fn message(
                 tabindex=tab_index
                 draggable="false"
                 data-noscroll
-                inner_html=inner_html_signal(move || html(&preview, &finder.needle.read(), &finder.shared.read(), topic.zone.get()))
+                inner_html=markup_signal(move || html(&preview, &finder.needle.read(), &finder.shared.read(), topic.zone.get()))
             ></a>
             {group::squares(topic.groups, offset, key)}
         </li>

@@ -25,7 +25,7 @@ use crate::{
 /// The shortest and the longest pause between two checks of all groups. An idle node uses the longest pause.
 const PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// After each round of sampling, the task pauses this many times as long as the round took, which limits its CPU use.
-/// `PAUSES` gives the shortest and longest pause.
+/// `PAUSE_RANGE` gives the shortest and longest pause.
 const PAUSE_FACTOR: u32 = 100;
 /// In one round, the leader reads at most `MAX_READS_PER_ROUND` records to learn their publish times, and stops after
 /// `READ_TIME_BUDGET`.
@@ -129,6 +129,10 @@ fn apply_lane_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
         .waiting
         .min(paused.iter().map(|lane| lane.waiting).sum());
     facts.counts.waiting -= facts.in_paused_lanes;
+    let deferred = others
+        .iter()
+        .filter(|lane| lane.why == Some(LaneWait::LaneDeferred));
+    facts.in_deferred_lanes = deferred.map(|lane| lane.waiting).sum();
     let why = others
         .iter()
         .max_by_key(|lane| lane.waiting)

@@ -182,7 +182,7 @@ impl OutputBudget {
         }
     }
 
-    /// Disconnects the client that has not read for the longest time, if it has stalled for at least `PATIENCE`.
+    /// Disconnects the client that has not read for the longest time, if it has stalled for at least `STALLED_CLIENT_TIMEOUT`.
     /// Returns the earliest time at which the next client could be disconnected.
     fn disconnect_stalled(&self, now: Instant) -> Instant {
         match self.clients_with_output().min_by_key(|(.., since)| *since) {

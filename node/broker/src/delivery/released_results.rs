@@ -19,7 +19,7 @@ use wiber_state::{Committed, JobView, State, StoredResult, WakeupHash};
 use super::job_details::DetailLevel;
 use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Replica};
 
-/// If a handler returns nothing, its result has the content type `JSON` and the body `NOTHING`.
+/// If a handler returns nothing, its result has the content type `JSON_CONTENT_TYPE` and the body `EMPTY_RESULT_BODY`.
 pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
 pub(crate) const EMPTY_RESULT_BODY: &[u8] = b"null";
 /// The minimum time between two warnings about readers that miss results.

@@ -152,7 +152,7 @@ fn uncounted_backlog(state: &State, key: &Key, consumer: &Consumer, known: Backl
 type VisitedConsumers = Vec<(Key, Option<GroupLine>)>;
 
 impl Replica {
-    /// Visits up to `STEP` consumers, and stops at the first topic for which `continues` is false. Returns
+    /// Visits up to `CONSUMERS_PER_LOCK` consumers, and stops at the first topic for which `continues` is false. Returns
     /// `(wanted consumers, start of the next step)`.
     fn visit_next_consumers(
         &self,

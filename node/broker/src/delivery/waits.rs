@@ -182,7 +182,7 @@ impl WaitSet {
                 Box::pin(self.confirm_waits()).await?;
                 continue;
             }
-            // Do not ask the leader if another check on this node, from any connection, succeeded within `QUIET`.
+            // Do not ask the leader if another check on this node, from any connection, succeeded within `IDLE_CHECK_INTERVAL`.
             let is_recent = self
                 .replica
                 .waits_confirmed_at

@@ -61,6 +61,8 @@ pub(crate) struct GroupSample {
     /// sleeping job, which `in_paused_lanes`, `sleeping` and `behind_sleepers` count.
     pub counts: JobCounts,
     pub in_paused_lanes: u64,
+    /// The waiting jobs in lanes that a worker has deferred. `counts` includes them.
+    pub in_deferred_lanes: u64,
     pub sleeping: u64,
     pub behind_sleepers: u64,
     pub signs: ProgressFigures,
@@ -466,7 +468,7 @@ fn has_failed_job(facts: &GroupSample) -> bool {
 fn can_start(facts: &GroupSample) -> bool {
     let is_held = facts.held_by == Some(LaneWait::Deferred)
         || (facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some()));
-    (facts.counts.waiting > 0 && !is_held)
+    (facts.counts.waiting > facts.in_deferred_lanes && !is_held)
         || (facts.counts.retrying > 0 && facts.next_attempt_in_ms == Some(0))
 }
 

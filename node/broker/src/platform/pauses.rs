@@ -29,7 +29,7 @@ thread_local! {
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Runs `step`, which polls a task once, and records its duration if that exceeds `TURN`. `origin` is the source
+/// Runs `step`, which polls a task once, and records its duration if that exceeds `TIME_SLICE`. `origin` is the source
 /// location that spawned the task.
 pub(super) fn measure<T>(origin: &'static Location<'static>, step: impl FnOnce() -> T) -> T {
     let began = Instant::now();
@@ -51,7 +51,7 @@ fn record(origin: &Location<'_>, pause: Duration) {
     }
 }
 
-/// Lets other tasks run if the current task has run for longer than `TURN`. Call this in every loop whose number of
+/// Lets other tasks run if the current task has run for longer than `TIME_SLICE`. Call this in every loop whose number of
 /// iterations depends on user input: awaiting a future that is already ready does not yield the thread.
 pub async fn yield_if_slice_used() {
     if BEGAN.get().is_some_and(|began| began.elapsed() > TIME_SLICE) {

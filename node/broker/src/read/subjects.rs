@@ -18,7 +18,7 @@ use crate::{
 const MAX_VISITS_PER_STEP: usize = 4_096;
 
 impl Replica {
-    /// Calls `visit` with each key that the selector's filters match. The scan runs in steps of at most `STEP` keys,
+    /// Calls `visit` with each key that the selector's filters match. The scan runs in steps of at most `MAX_VISITS_PER_STEP` keys,
     /// and returns how many steps it took.
     pub(crate) async fn visit_subjects(
         &self,
@@ -120,7 +120,7 @@ impl Replica {
         (count, steps > 0)
     }
 
-    /// Returns whether a message that matches `selector` is at or shortly after the offset `from`. `STEP` bounds the
+    /// Returns whether a message that matches `selector` is at or shortly after the offset `from`. `MAX_VISITS_PER_STEP` bounds the
     /// scan.
     pub(crate) fn has_match_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
         self.inspect_topic(selector.stream, |topic| {

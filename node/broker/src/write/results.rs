@@ -31,12 +31,12 @@ const SMALL_BYTES: usize = 256;
 /// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
 /// stores a tombstone in place of each result.
 const MAX_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
-/// Like `PATIENCE`, for a result that a parent job awaits. This time is longer, because ended jobs are kept for ten
+/// Like `MAX_WAIT_FOR_SPACE`, for a result that a parent job awaits. This time is longer, because ended jobs are kept for ten
 /// seconds on a full disk, and only then can cleaning free their space.
 const AWAITED_RESULT_MAX_WAIT: Duration = Duration::from_secs(20);
 /// A shortage of disk space counts as over when, for this long, every result that a parent job awaits has fitted.
 const SHORTAGE_RESET_TIME: Duration = Duration::from_secs(30);
-/// If no large result arrives for this long, the `PATIENCE` timer starts again with the next one.
+/// If no large result arrives for this long, the `MAX_WAIT_FOR_SPACE` timer starts again with the next one.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// The minimum time between two warnings about job results that were not stored.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
@@ -196,7 +196,7 @@ impl LargeResultTimers {
     }
 
     /// Records whether the current result `fits` into the reserve. Returns true once results have failed to fit for at
-    /// least `PATIENCE`.
+    /// least `MAX_WAIT_FOR_SPACE`.
     fn has_wait_expired(&mut self, fits: bool) -> bool {
         let now = Instant::now();
         let earlier = self.waiting.filter(|(_, seen)| now - *seen < LONGEST_PAUSE);

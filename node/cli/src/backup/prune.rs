@@ -35,7 +35,7 @@ impl Pruner {
         }
     }
 
-    /// Deletes files for one round, which lasts at most `TURN`.
+    /// Deletes files for one round, which lasts at most `MAX_ROUND_DURATION`.
     pub(super) fn delete_due_files(&mut self, store: &Store) {
         let began = Instant::now();
         while began.elapsed() < MAX_ROUND_DURATION

@@ -40,7 +40,7 @@ const SIGNATURE_VALIDITY: Duration = Duration::from_mins(15);
 pub(super) const WRITE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request is retried. A restore that takes hours should survive a restart of the server.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(2);
-/// Replaces `PATIENCE` if the caller retries by itself, or if the server has never answered.
+/// Replaces `RETRY_TIMEOUT` if the caller retries by itself, or if the server has never answered.
 pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const DOUBLED_SLASH_HINT: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
 

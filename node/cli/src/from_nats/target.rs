@@ -56,7 +56,7 @@ impl<'a> Target<'a> {
         };
         put!(&mut body, request);
         let (body, mut at) = (body.freeze(), self.current.get().unwrap_or(0));
-        // `lost` collects the names of the earlier attempts, which each retry revokes. `PATIENCE` and `PAUSE` limit the
+        // `lost` collects the names of the earlier attempts, which each retry revokes. `RETRY_TIMEOUT` and `PAUSE` limit the
         // number of attempts, so all names fit into one revocation.
         let (mut attempt, mut lost) = (0, Vec::new());
         loop {

@@ -43,7 +43,7 @@ const NEIGHBOUR_TOPIC: &str = "logs";
 const ARCHIVE_TOPIC: &str = "archive";
 const ARCHIVE_RECORDS: usize = 2_000;
 const ARCHIVE_RECORD_BYTES: usize = 4_000;
-/// One in this many seeds has the `ARCHIVE` topic. These seeds take longer.
+/// One in this many seeds has the `ARCHIVE_TOPIC` topic. These seeds take longer.
 const SEEDS_PER_ARCHIVE: u64 = 20;
 const KEYS: [&str; 5] = ["a.1", "a.2", "b.1", "b.2", "c"];
 /// The timeout of one request with all its repeats, and of the whole backlog.
@@ -295,7 +295,7 @@ impl Scenario<'_> {
         (timeout(BACKLOG_TIMEOUT, fill).await).map_err(|_| "the disks do not become full".to_owned())
     }
 
-    /// Publishes to the `NEIGHBOUR` topic whenever the disks have free space. Never returns.
+    /// Publishes to the `NEIGHBOUR_TOPIC` topic whenever the disks have free space. Never returns.
     async fn consume_free_space(&self) {
         let message = format!("PUB {NEIGHBOUR_TOPIC} {}", "n".repeat(1_000));
         loop {

@@ -122,8 +122,8 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 /// Measures the memory of remembered ids, and then that of delayed messages.
 ///
-/// The ids come first, and fill the node's table of ids. The ids of the delayed messages then only replace older ids, and add no
-/// memory.
+/// The ids come first. In a full run they fill the node's table of ids, so the ids of the delayed messages only replace
+/// older ones. In a shorter run, the figure for a delayed message includes its id.
 pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, total) = (connect_to_leader(bench)?, bench.plan.topics);
     for (topic, options, what) in [

@@ -15,7 +15,7 @@ const GUARANTEED_PENDING: u64 = 1_000;
 /// At 1.5 times the limit, every group with at least [`GUARANTEED_PENDING`] retrying jobs also stops.
 const MAX_RETRYING: u64 = 2_000_000;
 /// The bucket width of the histogram that ranks groups by their retrying jobs. A count is rounded down to a multiple of
-/// `STEP`, or to a power of two if the count is below `STEP`.
+/// `BUCKET_WIDTH`, or to a power of two if the count is below `BUCKET_WIDTH`.
 const BUCKET_WIDTH: u64 = 1_024;
 /// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
 /// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.

@@ -152,7 +152,7 @@ fn the_next_ceiling_is_written_before_a_caller_must_wait() {
     let held = disk.block_writes();
     clock.observe(VALUES_PER_BLOCK / 2 + 1);
     disk.wait_for_attempts(2);
-    // Writes to the disk are blocked, but the clock can still return values up to `BLOCK`.
+    // Writes to the disk are blocked, but the clock can still return values up to `VALUES_PER_BLOCK`.
     assert_eq!(clock.observe(VALUES_PER_BLOCK - 1), VALUES_PER_BLOCK);
     drop(held);
 }
@@ -182,7 +182,7 @@ fn wrong_values_of_one_peer_cannot_exhaust_the_clock() {
     assert_eq!(clock.observe(MAX_TRUSTED_VALUE + MAX_LEAP), 2);
     assert_eq!(clock.refused_count(), 2);
     assert_eq!(clock.observe(MAX_TRUSTED_VALUE), MAX_TRUSTED_VALUE + 1);
-    // Above `TRUSTED`, a peer's value is accepted only if it is at most `MAX_LEAP` ahead of this clock. Values above
+    // Above `MAX_TRUSTED_VALUE`, a peer's value is accepted only if it is at most `MAX_LEAP` ahead of this clock. Values above
     // `MAX_PEER_VALUE` are always rejected.
     assert_eq!(
         clock.observe(MAX_TRUSTED_VALUE + MAX_LEAP),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::{clock::BEAT_INTERVAL, replica::Replica};
 
-/// Once per `BEAT`, records that this process is running, and allows or forbids elections in the Raft engine. Never
+/// Once per `BEAT_INTERVAL`, records that this process is running, and allows or forbids elections in the Raft engine. Never
 /// returns.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut were_allowed = true;

@@ -216,3 +216,15 @@ fn a_deferred_queue_needs_no_worker_until_the_deferral_ends() {
     assert_eq!(harms_after(100, deferred), []);
     assert_eq!(harms_after(101, deferred), [Harm::NoWorker]);
 }
+
+#[test]
+fn a_queue_needs_a_worker_only_for_the_jobs_outside_its_deferred_lanes() {
+    let harms_with = |waiting: u64| {
+        harms_after(100, |_, facts: &mut GroupSample| {
+            (facts.counts.waiting, facts.has_worker) = (waiting, Some(false));
+            (facts.in_deferred_lanes, facts.held_by) = (2, Some(LaneWait::LaneDeferred));
+        })
+    };
+    assert_eq!(harms_with(2), []);
+    assert_eq!(harms_with(3), [Harm::NoWorker]);
+}

@@ -159,7 +159,7 @@ fn a_port_for_clients_gets_only_sessions() {
 fn markup_reaches_the_page_only_through_the_type_that_escapes() {
     let files = rust_files(&root().join("app/src"));
     for path in files.iter().filter(|path| !path.ends_with("markup.rs")) {
-        let code = code_without_tests(path).replace("inner_html=shown(", "");
+        let code = code_without_tests(path).replace("inner_html=markup_signal(", "");
         for way in ["inner_html", "outer_html", "adjacent_html", "from_macro"] {
             assert!(!code.contains(way), "{} uses {way}", path.display());
         }

@@ -326,7 +326,7 @@ const END_REASONS: [Option<EndReason>; 4] = [
 /// A flag in the byte that encodes a job's `failure` and `fate` fields. If it is set, the encoding also has the job's
 /// `terms`.
 const HAS_TERMS: u8 = 32;
-/// The multiplier that moves an index into `STEPS` to the top two bits of a byte. An encoded job stores its `steps` in
+/// The multiplier that moves an index into `STEP_USES` to the top two bits of a byte. An encoded job stores its `steps` in
 /// those bits of its failure byte.
 const STEP_USE_MULTIPLIER: u8 = 64;
 const STEP_USES: [StepUse; 3] = [StepUse::None, StepUse::Stored, StepUse::SetAside];
