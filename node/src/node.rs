@@ -78,10 +78,8 @@ pub(crate) async fn run(
     for (listener, transport) in listeners {
         if let Some(listener) = listener {
             let gate = Gate::new(access.for_nats(), broker.clone(), limits.clients);
-            runtime::spawn(
-                port.clone()
-                    .serve(Listener::from_socket(listener, &nats_host)?, gate, transport),
-            );
+            let listener = Listener::from_socket(listener, &nats_host)?;
+            runtime::spawn(port.clone().serve(listener, gate, transport));
         }
     }
     if let Some(listener) = ports.nats_monitor {
@@ -115,10 +113,8 @@ pub(crate) async fn run(
         ended.clone(),
     ));
 
-    let (listener, clients) = (
-        Listener::from_socket(ports.client, &host)?,
-        Clients::new(broker.session(Rights::none()), LAG_RECORDS),
-    );
+    let listener = Listener::from_socket(ports.client, &host)?;
+    let clients = Clients::new(broker.session(Rights::none()), LAG_RECORDS);
     runtime::spawn(line::serve(
         listener,
         gate(limits.clients),

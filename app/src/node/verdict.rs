@@ -318,7 +318,7 @@ mod tests {
             "{text}"
         );
         let text = headline_of_n2(|nodes| {
-            (nodes[1].slow_flush_us, nodes[2]) = (Some(31_000), killed_node("n3", true))
+            (nodes[1].slow_flush_us, nodes[2]) = (Some(31_000), killed_node("n3", true));
         });
         assert!(text.ends_with("publishers wait for it."), "{text}");
     }

@@ -283,7 +283,7 @@ impl Output {
                 }
             }
             SubscriptionEvent::Skipped { from, to } => {
-                warn(&skipped_records_warning(self.is_pattern, from, to))
+                warn(&skipped_records_warning(self.is_pattern, from, to));
             }
             SubscriptionEvent::Disconnected { reason } => self.connection.disconnected(&reason),
         }

@@ -517,7 +517,7 @@ impl Connection {
             }
             KnownFormat::Older(_) => held.answer_without_sending(|| Ok(Answer::from_line(OLDER_FORMAT))),
             KnownFormat::Unknown => {
-                held.answer_without_sending(|| Err(Failure::NotSent(Reason::from_error_line(line))))
+                held.answer_without_sending(|| Err(Failure::NotSent(Reason::from_error_line(line))));
             }
         }
     }

@@ -104,7 +104,7 @@ pub(super) fn write_group_refusal(refusal: GroupRefusal, key: &Key, session: &Se
         ),
         GroupRefusal::Start(error) => write_read_error(&error.into(), &key.topic, |reply| reply.write(out)),
         GroupRefusal::Refused(outcome) => {
-            write_group_change_refusal(outcome, (&key.topic, &key.name), session, out)
+            write_group_change_refusal(outcome, (&key.topic, &key.name), session, out);
         }
         GroupRefusal::Elsewhere(leader) => {
             let (host, port) = (&leader.host, leader.port);
@@ -167,7 +167,7 @@ pub(super) fn write_group_change_refusal(
             WorkRefusal::BadSettings.write(TOO_MANY_LANES, out);
         }
         PublishOutcome::Work(WorkOutcome::TooManyMembers) => {
-            Reply::Unavailable { reason: GROUP_FULL }.write(out)
+            Reply::Unavailable { reason: GROUP_FULL }.write(out);
         }
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {
             WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out);

@@ -215,17 +215,17 @@ impl Responder<'_> {
                 Some(PendingReply::Line(line)) => self.out.extend_from_slice(&line),
                 Some(PendingReply::Command(line)) => self.answer(&line, &mut deliveries).await?,
                 Some(PendingReply::Conversation(command)) => {
-                    Box::pin(self.answer_conversation_command(*command)).await?
+                    Box::pin(self.answer_conversation_command(*command)).await?;
                 }
                 Some(PendingReply::People(command)) => Box::pin(self.answer_people_command(*command)).await?,
                 Some(PendingReply::Jobs(command)) => {
-                    Box::pin(self.answer_jobs_command(*command, &mut deliveries)).await?
+                    Box::pin(self.answer_jobs_command(*command, &mut deliveries)).await?;
                 }
                 Some(PendingReply::Job(request)) => {
-                    Box::pin(self.answer_job_request(*request, &mut deliveries)).await?
+                    Box::pin(self.answer_job_request(*request, &mut deliveries)).await?;
                 }
                 Some(PendingReply::Receipt(asked)) => {
-                    Box::pin(self.answer_receipt(&asked.0, &asked.1)).await?
+                    Box::pin(self.answer_receipt(&asked.0, &asked.1)).await?;
                 }
                 Some(PendingReply::Schedule(command)) => {
                     let answer = Box::pin(schedules::answer(self.session, *command));

@@ -40,14 +40,14 @@ impl Drop for CountedBytes {
 }
 
 impl OutboxMemory {
-    fn into_counted_bytes(&self, bytes: Vec<u8>) -> Bytes {
+    fn counted_bytes(&self, bytes: Vec<u8>) -> Bytes {
         self.0.add(bytes.capacity());
         Bytes::from_owner(CountedBytes(bytes, self.clone()))
     }
 
     /// Returns a copy of `body` for [`Outbox::push_message`], if the body is large.
     pub(super) fn shared_copy_if_large(&self, body: &[u8]) -> Option<Bytes> {
-        (body.len() >= SHARED_BODY_BYTES).then(|| self.into_counted_bytes(body.to_vec()))
+        (body.len() >= SHARED_BODY_BYTES).then(|| self.counted_bytes(body.to_vec()))
     }
 }
 
@@ -85,7 +85,7 @@ impl Queue {
     fn end_chunk(&mut self, memory: &OutboxMemory) {
         let mut open = std::mem::take(&mut self.open);
         open.shrink_to_fit();
-        self.push(memory.into_counted_bytes(open));
+        self.push(memory.counted_bytes(open));
     }
 }
 

@@ -141,7 +141,7 @@ impl UpkeepState {
                         .is_none_or(|table| table.get(copied.offset).is_none())
             }) {
                 topics.edit(name, 0, |topic| {
-                    topic.record_chunk_copy(copied.offset, chunk.first_index)
+                    topic.record_chunk_copy(copied.offset, chunk.first_index);
                 });
             }
         }

@@ -24,7 +24,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .summary("read_lines", "Read the last lines")
         .details("The header `wiber-consistency` of the answer is `strong` or `local`.")
         .with_description_part(|operation| {
-            operation.add_answer_header::<Consistency>(CONSISTENCY_HEADER.as_str())
+            operation.add_answer_header::<Consistency>(CONSISTENCY_HEADER.as_str());
         })
         .for_publish("GET /api/history/{convo}", history_page::<true>)
         .summary("read_history", "Read a conversation")

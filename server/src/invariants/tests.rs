@@ -177,7 +177,7 @@ fn a_commit_needs_a_majority_of_disks() {
     check_violations(&[status_at(1, 9), status_at(2, 5), status_at(3, 6)], &[]);
     check_violations(
         &[modified(alone, |s| {
-            s.audit.as_mut().unwrap().voters_settled = false
+            s.audit.as_mut().unwrap().voters_settled = false;
         })],
         &[],
     );

@@ -64,6 +64,6 @@ pub(super) fn login_routes() -> Routes<GatewayState> {
         .declare(UserRole::Look, "POST /logout")
         .summary("log_out", "Log out")
         .with_description_part(|operation| {
-            operation.add_status(303, "Deletes the cookie and redirects to the dashboard.")
+            operation.add_status(303, "Deletes the cookie and redirects to the dashboard.");
         })
 }

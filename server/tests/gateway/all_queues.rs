@@ -133,14 +133,15 @@ fn the_id_of_a_duplicate_finds_the_stored_job() {
     assert_eq!(pluck(&found["exact"], "/job/id"), ["first"]);
 }
 
-#[test]
-fn the_lists_have_each_state_and_the_raised_error() {
+const STATES: [&str; 7] = [
+    "dead", "sleeping", "done", "retrying", "running", "waiting", "delayed",
+];
+
+/// Starts a node whose queue `q` has one job in each of [`STATES`]. Each job's id is its state.
+fn queue_with_a_job_in_each_state() -> TestGateway {
     let home = real_node("");
-    let states = [
-        "dead", "sleeping", "done", "retrying", "running", "waiting", "delayed",
-    ];
     call(&home, "PUT /api/queues/q", r#"{"ack_timeout_ms":600000}"#, 200);
-    for id in states {
+    for id in STATES {
         enqueue(
             &home,
             "q",
@@ -166,12 +167,18 @@ fn the_lists_have_each_state_and_the_raised_error() {
     }
     wait_for("each state has one job", TIMEOUT, || {
         let list = get_as_look_role(&home, "overview/queues");
-        states
+        STATES
             .iter()
             .all(|state| list["queues"][0]["counts"][state] == 1)
             .then_some(())
     });
-    for state in states {
+    home
+}
+
+#[test]
+fn the_lists_have_each_state_and_the_raised_error() {
+    let home = queue_with_a_job_in_each_state();
+    for state in STATES {
         assert_eq!(
             pluck(
                 &get(&home, &format!("queues/q/jobs?state={state}"))["jobs"],

@@ -160,7 +160,7 @@ impl Broker {
         let (local, files) = (self.local.clone(), self.kept_files.clone());
         let path = self.log_dir.with_file_name("peers.json");
         spawn_until(ended, async move {
-            local.peer_formats.load_and_persist(files, path).await
+            local.peer_formats.load_and_persist(files, path).await;
         });
         Arc::new(LogFormat {
             log: store.log().clone(),

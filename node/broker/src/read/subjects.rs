@@ -114,7 +114,7 @@ impl Replica {
         }
         let steps = self
             .visit_subjects(selector, |_, versions| {
-                count += selector.count_wanted(versions, from)
+                count += selector.count_wanted(versions, from);
             })
             .await;
         (count, steps > 0)

@@ -121,7 +121,7 @@ impl Session {
                 self.check_keys(topic, key)?;
             }
             ReadStart::Since(us) => {
-                query.start = Start::AtLeast(replica.first_offset_since(topic, us).await?)
+                query.start = Start::AtLeast(replica.first_offset_since(topic, us).await?);
             }
             ReadStart::From(offset) => query.start = Start::At(offset),
         }

@@ -196,7 +196,7 @@ impl Batcher {
                         batch.finish_each(outcomes, PublishResult::Committed);
                     }
                     ProposalOutcome::NotLeader | ProposalOutcome::NoLease => {
-                        batch.finish(&PublishResult::NotLeader)
+                        batch.finish(&PublishResult::NotLeader);
                     }
                     ProposalOutcome::Unknown => batch.finish(&PublishResult::Unknown),
                 }

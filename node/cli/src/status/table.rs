@@ -48,7 +48,7 @@ fn cells(row: &NodeRow<'_>, committed: u64, verdict: &Verdict) -> Vec<Cell> {
     ];
     match row.answer {
         Answer::Error(reason) => {
-            cells.push(Cell::from_untrusted_text(&format!("no answer: {reason}")).with_style(ERROR_STYLE))
+            cells.push(Cell::from_untrusted_text(&format!("no answer: {reason}")).with_style(ERROR_STYLE));
         }
         Answer::Status(status) => cells.extend(status_cells(row, status, committed, verdict)),
     }

@@ -235,7 +235,7 @@ impl Positions {
                 });
             }
             (PendingCommand::Subscribed, _, Some(Reply::OffsetOutOfRange { start, .. })) => {
-                self.skip_deleted(topic, start)
+                self.skip_deleted(topic, start);
             }
             _ => self.end_tail(topic, None),
         }

@@ -43,7 +43,7 @@ impl Responder<'_> {
                 }
                 // An empty queue name is enough here, because none of these refusals names the queue.
                 Err(refusal) => {
-                    refusals::write_group_refusal(refusal, &Key::queue(""), self.session, &mut self.out)
+                    refusals::write_group_refusal(refusal, &Key::queue(""), self.session, &mut self.out);
                 }
             },
             JobRequest::Unwait { tag } => {

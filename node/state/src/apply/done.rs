@@ -156,7 +156,7 @@ impl State {
                 .is_some_and(|topic| !is_dead_letter_topic(topic));
             match ended {
                 UnneededRecords::Letters => {
-                    self.delete_if_done(&key.dead_topic().into(), &offsets, (true, None), &mut work)
+                    self.delete_if_done(&key.dead_topic().into(), &offsets, (true, None), &mut work);
                 }
                 UnneededRecords::Sent => self.delete_if_done(name, &offsets, (false, Some(&key)), &mut work),
                 UnneededRecords::Jobs | UnneededRecords::Cancelled => {

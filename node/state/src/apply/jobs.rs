@@ -61,7 +61,7 @@ impl State {
                 (CardReport::Closed, _) => self.jobs.close_register(&queue),
                 (CardReport::Moved, _) => self.schedule_card_review(&queue),
                 (CardReport::Job(offset, event), Some(number)) => {
-                    self.apply_job_event(number, offset, &event)
+                    self.apply_job_event(number, offset, &event);
                 }
                 (CardReport::Opened | CardReport::Job(..), _) => {}
             }

@@ -152,13 +152,13 @@ impl State {
             }
             (RestorePart::Lanes { parts, end }, false) => self.topics.index_lanes(name, parts, end),
             (RestorePart::Card(card), false) => {
-                require(self.jobs.unpack(number?, card, self.clock_ms), INVALID_RECORD)?
+                require(self.jobs.unpack(number?, card, self.clock_ms), INVALID_RECORD)?;
             }
             (RestorePart::Note { serial, place, .. }, _) if **name == *NOTES_TOPIC => {
                 return Ok(self.restore_note(number?, serial, place, record));
             }
             (RestorePart::Join { id, join }, false) => {
-                require(self.restore_join(number?, id, join), INVALID_RECORD)?
+                require(self.restore_join(number?, id, join), INVALID_RECORD)?;
             }
             (RestorePart::Children { id, children }, false) => {
                 self.restore_children(token, number?, id, &children)?;
@@ -167,7 +167,7 @@ impl State {
                 self.restore_pending(token, Key::group(name.clone(), group), piece)?;
             }
             (RestorePart::Stage(piece), false) => {
-                self.reserve_staging_bytes(token, piece.len())?.staged.push(piece)
+                self.reserve_staging_bytes(token, piece.len())?.staged.push(piece);
             }
             (RestorePart::Open, false) => self.activate_restored_topics(origin, token)?,
             (RestorePart::Chore(id), true) => self.jobs.joins.edit(id, Join::release_task),
@@ -186,16 +186,14 @@ impl State {
                 if let Some(card) = card {
                     require(self.jobs.unpack(number?, card, self.clock_ms), INVALID_RECORD)?;
                 }
-                let bytes = record.body.len() as u64;
-                self.delayed.insert(
-                    (name.clone(), record.id.as_str().into()),
-                    DelayedEntry {
-                        due,
-                        origin,
-                        bytes,
-                        content,
-                    },
-                );
+                let entry = DelayedEntry {
+                    due,
+                    origin,
+                    bytes: record.body.len() as u64,
+                    content,
+                };
+                self.delayed
+                    .insert((name.clone(), record.id.as_str().into()), entry);
                 if let Some(slot) = unique {
                     self.release_if_unblocked(number?, slot);
                 }

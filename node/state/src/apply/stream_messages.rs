@@ -70,12 +70,7 @@ impl State {
         let mut patterns = rolled_up
             .iter()
             .chain(message.expect_subject.as_ref().map(|(subjects, _)| subjects));
-        if patterns.any(|subjects| {
-            topic
-                .keys_with_filter_prefix(subjects, None)
-                .nth(MAX_WILDCARD_KEYS)
-                .is_some()
-        }) {
+        if patterns.any(|subjects| is_too_wide(topic, subjects)) {
             return refused(StreamRefusal::WideWildcard);
         }
         if let Some((subjects, expected)) = &message.expect_subject {
@@ -209,6 +204,12 @@ impl State {
             self.purge(&record.topic, Purge::new(keys, offset, 0), false);
         }
     }
+}
+
+/// Returns whether matching the wildcard `subjects` would have to visit more than [`MAX_WILDCARD_KEYS`] keys.
+fn is_too_wide(topic: &Topic, subjects: &Pattern) -> bool {
+    let mut keys = topic.keys_with_filter_prefix(subjects, None);
+    keys.nth(MAX_WILDCARD_KEYS).is_some()
 }
 
 /// Returns whether a rollup keeps its topic within `max_bytes`, or at least does not make it much larger.

@@ -200,7 +200,7 @@ impl Selection {
         let (end, limit) = (self.end, query.limit);
         match (query.filter, topic.table()) {
             (Filter::All, _) => {
-                self.select_candidates(topic.stored_from(first).map(|stored| (stored, true)), limit)
+                self.select_candidates(topic.stored_from(first).map(|stored| (stored, true)), limit);
             }
             (Filter::Offsets(offsets), table) => {
                 let offsets = &offsets[offsets.partition_point(|offset| *offset < first)..];

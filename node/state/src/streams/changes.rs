@@ -68,7 +68,7 @@ impl Streams {
         if rules.by_cluster_time || (old.is_none() && now.format.at_least(3)) {
             let downtime_ms = self.time.downtime_ms;
             topics.edit(name, log_index, |topic| {
-                topic.start_aging_by_cluster_time(downtime_ms)
+                topic.start_aging_by_cluster_time(downtime_ms);
             });
         }
         let definition = Arc::new(definition.clone());

@@ -158,7 +158,7 @@ impl ConnectionWatch {
             let mut sockets = 0;
             match read.map_err(io::Error::other).flatten() {
                 Ok((counts, all)) => {
-                    (has_suspects, sockets) = (self.close_vanished(&counts, Instant::now()), all)
+                    (has_suspects, sockets) = (self.close_vanished(&counts, Instant::now()), all);
                 }
                 Err(error) if !std::mem::replace(&mut has_warned, true) => {
                     tracing::warn!(target: "net", "cannot read /proc/self/net/tcp, so the connection of a failed machine may stay open for 15 minutes: {error}");

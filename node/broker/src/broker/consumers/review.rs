@@ -49,7 +49,7 @@ impl Broker {
             match served.with_state(|consumer| consumer.revision) {
                 None => served.end(),
                 Some(revision) if served.reviewed.swap(revision, Relaxed) != revision => {
-                    served.notify_redefined()
+                    served.notify_redefined();
                 }
                 Some(_) => {}
             }

@@ -257,7 +257,7 @@ impl CleaningFixture {
             .map_or(20, |_| DELETED_TOPIC_TTL_MS);
         match self.rng.random_range(0..100) {
             0..3 if !self.model.state.is_format_2() => {
-                self.commit_upkeep(Upkeep::Limits(ClusterLimits::default()))
+                self.commit_upkeep(Upkeep::Limits(ClusterLimits::default()));
             }
             3..35 if self.model.state.is_format_2() => self.clean(),
             35..38 => self.run_retention(),

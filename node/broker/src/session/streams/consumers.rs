@@ -224,7 +224,7 @@ impl<'a> Stream<'a> {
                     .last_matching_offset(selector)
                     .await
                     .unwrap_or(end)
-                    .min(end)
+                    .min(end);
             }
             DeliverPolicy::ByStartSequence => offset = config.opt_start_seq.min(u64::MAX / 2).max(first),
             DeliverPolicy::ByStartTime => {

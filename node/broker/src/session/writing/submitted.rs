@@ -47,7 +47,7 @@ impl Session {
         }
         match &result {
             PublishResult::Committed(outcomes) => {
-                self.count_and_trace_outcomes(&named, outcomes, submitted.is_followed)
+                self.count_and_trace_outcomes(&named, outcomes, submitted.is_followed);
             }
             PublishResult::Forwarded(outcomes) => {
                 increment_by(&counters.forwarded, named.len());

@@ -75,7 +75,7 @@ impl<'a> BatchParts<'a> {
                 Ok(None) | Err(_) => {
                     self.handle_for_missing_queue(name)?
                         .declare_again(self.until)
-                        .await?
+                        .await?;
                 }
             }
         }

@@ -193,7 +193,7 @@ impl Publisher {
             for pending in burst {
                 match results.next().unwrap_or(PublishResult::Open) {
                     PublishResult::Acknowledged { told, .. } => {
-                        self.report_acknowledgement(pending, told).await
+                        self.report_acknowledgement(pending, told).await;
                     }
                     PublishResult::Open if pending.has_id => left.push(pending),
                     PublishResult::Open | PublishResult::Refused => {}

@@ -352,7 +352,7 @@ impl State {
                     .ok_or(position)?;
                 }
                 (ParentPhase::Ended | ParentPhase::Removed, None) if !join.is_detached => {
-                    open.push(child.offset)
+                    open.push(child.offset);
                 }
                 _ => {}
             }

@@ -25,7 +25,7 @@ impl State {
         let (slot, mut is_used) = (self.jobs.slot_of(number, serial), false);
         let note = (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64);
         self.jobs.cards.edit(number, slot, |card| {
-            is_used = card.attach_note(place, note).is_some()
+            is_used = card.attach_note(place, note).is_some();
         });
         if is_used {
             self.mark_empty_result(number, slot, record);

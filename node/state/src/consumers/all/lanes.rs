@@ -41,7 +41,7 @@ impl Consumers {
             .is_some_and(|queue| !queue.backlog.has_priorities())
         {
             self.edit_and_dispatch(&key, env, |queue, context| {
-                queue.enable_priorities(context.source)
+                queue.enable_priorities(context.source);
             });
         }
     }

@@ -65,7 +65,7 @@ impl Consumers {
             if key.kind == Kind::Group {
                 offsets.sort_unstable();
                 self.edit_and_dispatch(&key, env, |group, context| {
-                    group.end_deleted_jobs(&offsets, context)
+                    group.end_deleted_jobs(&offsets, context);
                 });
                 continue;
             }
@@ -135,7 +135,7 @@ impl Consumers {
             }
             if !deleted.is_empty() {
                 self.edit_and_dispatch(&key, env, |group, context| {
-                    group.end_deleted_jobs(&deleted, context)
+                    group.end_deleted_jobs(&deleted, context);
                 });
             }
             if let Some(rest) = rest {

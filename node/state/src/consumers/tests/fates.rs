@@ -679,7 +679,7 @@ impl Model {
             (20, _) => {
                 let most = (number > 5).then_some(2);
                 case.configure_group(|group| {
-                    (group.lanes, group.max_running) = (Some(number % 3), Some(most))
+                    (group.lanes, group.max_running) = (Some(number % 3), Some(most));
                 });
             }
             _ => {}

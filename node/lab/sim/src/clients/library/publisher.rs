@@ -27,7 +27,7 @@ impl Program {
             tokio::time::sleep(self.dice.duration_between(5, 300)).await;
             match &mut ordered {
                 Some(ordered) if self.dice.permille(400) => {
-                    self.publish_several(topic, ordered, &mut made).await
+                    self.publish_several(topic, ordered, &mut made).await;
                 }
                 _ => self.publish_one(&mut made).await,
             }

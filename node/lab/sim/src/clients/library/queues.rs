@@ -502,7 +502,7 @@ impl Program {
             17 | 18 => {
                 _ = self
                     .change_queue_topic(topic, TopicAction::Set(limit.values()))
-                    .await
+                    .await;
             }
             19 if name == QUEUE_GROUP => self.declare(topic).await,
             // Change the order only from log format 5 on. In older formats, that change takes running jobs from their

@@ -116,7 +116,7 @@ impl Program {
             }
             Some(next) if offset > next => {
                 self.oracle()
-                    .record_reported_deletion(self.world(), topic, offset, &self.name)
+                    .record_reported_deletion(self.world(), topic, offset, &self.name);
             }
             _ => {}
         }

@@ -223,10 +223,10 @@ impl Program {
                     _ = self.tolerate_flow_error(job.retry().await);
                 }
                 40..45 if let Some(job) = self.flow_handle(None) => {
-                    _ = self.tolerate_flow_error(job.retry().await)
+                    _ = self.tolerate_flow_error(job.retry().await);
                 }
                 45..70 if let Some(job) = self.flow_handle(None) => {
-                    _ = self.tolerate_flow_error(job.cancel().await)
+                    _ = self.tolerate_flow_error(job.cancel().await);
                 }
                 70..73 => {
                     _ = self

@@ -328,7 +328,7 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
             let line = String::from_utf8_lossy(&line);
             match ReceivedRecord::parse_record_line(line.trim_end()) {
                 Ok(record) if record.offset == next => {
-                    world.oracle().check_received_record(world, record, who)
+                    world.oracle().check_received_record(world, record, who);
                 }
                 Ok(_) | Err(_) => {
                     return world.fail(format!("{who} has {line} instead of offset {next} of {topic}"));

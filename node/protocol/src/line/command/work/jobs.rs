@@ -173,25 +173,7 @@ impl JobsCommand {
             options.any(|word| matches!(word, "--offsets" | "--key"))
         };
         Some(match verb {
-            "QUEUE" => take_topic(rest, USAGE_QUEUE).and_then(|(name, rest)| {
-                Self::parse_with_options(rest, USAGE_QUEUE, |options| {
-                    let changes = QueueChanges {
-                        group: options.take_group_changes()?,
-                        keep_done_ms: options.take_millis("--keep-done")?,
-                    };
-                    let name = name.to_owned();
-                    let named = |word: &str| {
-                        Declarer::ALL
-                            .into_iter()
-                            .find(|by| by.word() == word)
-                            .ok_or(USAGE_QUEUE)
-                    };
-                    Ok(match options.take_parsed("--by", named)? {
-                        Some(by) => Self::QueueBy { name, changes, by },
-                        None => Self::Queue { name, changes },
-                    })
-                })
-            }),
+            "QUEUE" => Self::parse_queue(rest),
             "QUEUES" => Self::parse_with_options(rest, USAGE_QUEUES, |options| {
                 if let Some(name) = options.take("--name") {
                     return Ok(Self::FindQueue(name.to_owned()));
@@ -269,6 +251,28 @@ impl JobsCommand {
                 ))
             }),
             _ => return None,
+        })
+    }
+
+    /// Parses the arguments of `QUEUE`.
+    fn parse_queue(rest: &str) -> Result<Self, LineError> {
+        let (name, rest) = take_topic(rest, USAGE_QUEUE)?;
+        Self::parse_with_options(rest, USAGE_QUEUE, |options| {
+            let changes = QueueChanges {
+                group: options.take_group_changes()?,
+                keep_done_ms: options.take_millis("--keep-done")?,
+            };
+            let name = name.to_owned();
+            let named = |word: &str| {
+                Declarer::ALL
+                    .into_iter()
+                    .find(|by| by.word() == word)
+                    .ok_or(USAGE_QUEUE)
+            };
+            Ok(match options.take_parsed("--by", named)? {
+                Some(by) => Self::QueueBy { name, changes, by },
+                None => Self::Queue { name, changes },
+            })
         })
     }
 
@@ -386,7 +390,7 @@ impl JobsCommand {
                 group.write("CANCEL", out);
                 match jobs {
                     JobsToCancel::Offsets(offsets) => {
-                        push_option(out, "offsets", format_number_list(offsets))
+                        push_option(out, "offsets", format_number_list(offsets));
                     }
                     JobsToCancel::Key(key) => push_encoded_option(out, "key", key),
                 }

@@ -307,7 +307,7 @@ impl GroupOracle {
                 }
                 (PublishOutcome::Published { offset, .. }, ..) => queue.store(step, record, offset),
                 (PublishOutcome::Work(outcome), _, Some(op), _) => {
-                    queue.apply_group_request(step, name, op, outcome)
+                    queue.apply_group_request(step, name, op, outcome);
                 }
                 (PublishOutcome::TopicChanged { .. }, .., Some(op))
                     if queue.changes.insert(record.id.clone()) =>

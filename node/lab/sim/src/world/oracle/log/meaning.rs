@@ -99,7 +99,7 @@ impl Inner {
                 }
                 Upkeep::Policy(policy) => self.check_retention_policy(world, who, policy),
                 Upkeep::Expire { last_index } => {
-                    self.apply_retention_cut(world, who, stored.index, last_index)
+                    self.apply_retention_cut(world, who, stored.index, last_index);
                 }
                 // Only count cleaning, and leave the model unchanged, because cleaning must change nothing that clients
                 // see.
