@@ -27,7 +27,8 @@ pub async fn start_cluster() -> Result<StartReport, ApiError> {
     to_api_result(on_server::cluster_service()?.start_cluster().await)
 }
 
-/// Stops every running node gracefully, all at once. A node that the gateway could not start again keeps running.
+/// Stops all running nodes gracefully and concurrently. Skips a node that has a `start_refusal`, because the gateway
+/// could not start that node again.
 #[server(prefix = "/api/fn", endpoint = "stop_cluster", protocol = Http<JsonOrForm, Json>)]
 pub async fn stop_cluster() -> Result<Vec<ActionReport>, ApiError> {
     let service = on_server::cluster_service()?;
@@ -51,7 +52,7 @@ pub async fn node_action(node: String, action: NodeAction) -> Result<ActionRepor
     to_api_result(on_server::cluster_service()?.act(node, action).await)
 }
 
-/// Adds the node `id` to the cluster, in place of the member `replaces` if it is given.
+/// Adds the node `id` to the cluster. If `replaces` names a member, the new node replaces that member.
 #[server(prefix = "/api/fn", endpoint = "add_member", protocol = Http<JsonOrForm, Json>)]
 pub async fn add_member(
     id: String,
@@ -132,7 +133,8 @@ impl ApiError {
         Self { detail, status: None }
     }
 
-    /// Returns true for a 4xx status or a full topic. The page does not retry such a publish request.
+    /// Returns true if the status is 4xx or 507 (the topic is full). The page does not retry a publish request after
+    /// these errors.
     pub fn is_refusal(&self) -> bool {
         matches!(self.status, Some(400..500 | 507))
     }
@@ -158,8 +160,8 @@ impl FromServerFnError for ApiError {
     }
 }
 
-/// Returns the error of a form that was sent to one of `paths`. Without wasm, the server puts such an error into the
-/// page's URL.
+/// Returns the error from submitting an HTML form to one of `paths`. Without wasm, the server passes the error to the
+/// page in the page's URL.
 pub fn submitted_form_error(paths: &[&str]) -> Option<ApiError> {
     let error = use_context::<ServerActionError>()?;
     paths
@@ -234,7 +236,8 @@ mod on_server {
         })
     }
 
-    /// Sets the HTTP status of a JSON answer. Does nothing if the browser gets a page instead.
+    /// Sets the HTTP status of a server function's JSON response. Does nothing while rendering a page, or if the
+    /// request accepts HTML.
     pub(super) fn set_status(status: u16) {
         let is_own_answer = use_context::<Parts>()
             .is_some_and(|parts| parts.uri.path().starts_with("/api/fn/") && !accepts_html(&parts.headers));

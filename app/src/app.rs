@@ -38,7 +38,8 @@ const EARLY_FONTS: [&str; 3] = [
 #[derive(Debug)]
 pub struct PageFiles {
     pub stylesheet: String,
-    /// `None` if the gateway was built without wasm. The page then stays as the server rendered it.
+    /// The paths of the script and the wasm file. `None` if the gateway was built without wasm, so the page stays as
+    /// the server rendered it.
     pub script_and_wasm: Option<(String, String)>,
 }
 
@@ -140,7 +141,8 @@ pub fn App() -> impl IntoView {
             <RoleNote />
             <main id="main" tabindex="-1" data-stale=derived(move || Cause::from_live(live).map(Cause::name))>
                 <Routes fallback=NotFound>
-                    // The server renders pages with a conversation completely, so that they are readable without wasm.
+                    // The server finishes rendering a page that shows a conversation before sending it, so that the
+                    // page is readable without wasm.
                     <Route path=path!("/") view=ClusterPage ssr=SsrMode::Async />
                     <Route path=path!("/messages") view=page(lazy::Messages) ssr=SsrMode::Async />
                     <Route path=path!("/queues") view=page(lazy::Queues) />

@@ -1,4 +1,5 @@
-//! The page `/clients`: who is connected, a live tail, and a request with its reply.
+//! The page `/clients`. It lists the connected clients, tails messages live, and lets the user send a request and see
+//! the reply.
 
 mod request;
 mod tail;

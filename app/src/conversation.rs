@@ -90,8 +90,8 @@ pub fn Conversation() -> impl IntoView {
     view! { <OneConversation convo /> }
 }
 
-/// Returns why no node can answer a history request, or `None` if a node can. The page checks this before each request,
-/// because the browser would log a failed request as an error.
+/// Returns an explanation if no node can answer a history request, and `None` otherwise. The page checks this before
+/// each request, because the browser would log a failed request as an error.
 fn unavailable_reason(live: Live) -> Option<String> {
     let nodes = live.nodes();
     let mut running = nodes.iter().filter(|node| node.process.is_running()).peekable();
@@ -114,7 +114,7 @@ fn unavailable_reason(live: Live) -> Option<String> {
 /// The context that the messenger (the Messages page) passes to a conversation that it embeds.
 #[derive(Clone, Copy)]
 pub struct MessengerContext {
-    /// Which messenger this is. A page can show two messengers ("seats") side by side, one for each person.
+    /// The number of this messenger. A page can show two messengers ("seats") side by side, one for each person.
     pub number: usize,
     pub person: StoredValue<String>,
     pub other: StoredValue<String>,
@@ -200,8 +200,8 @@ struct Context {
     consistency: RwSignal<Option<Consistency>>,
     sender: RwSignal<String>,
     draft: RwSignal<String>,
-    /// The reason why the user's last message was not added to the outbox; `None` if it was added. Without wasm, the
-    /// error of the publish request.
+    /// Why the user's last message was not added to the outbox; `None` if it was added. Without wasm there is no
+    /// outbox, and this holds the error of the publish request.
     send_error: RwSignal<Option<String>>,
     #[cfg(feature = "hydrate")]
     is_sending: StoredValue<bool>,
@@ -271,7 +271,7 @@ fn Loaded(
     }
 }
 
-/// Returns the link to the page of `convo`, which keeps the sender.
+/// Returns the link to the page of `convo`. The link passes the current sender in `?as=`.
 fn conversation_href(convo: &str, context: Context) -> String {
     prefixed(&format!(
         "/dm/{}?as={}",
@@ -280,7 +280,8 @@ fn conversation_href(convo: &str, context: Context) -> String {
     ))
 }
 
-/// Returns the link to the Messages page, with the open conversation if it is one of the sender's.
+/// Returns the link to the Messages page. If the sender is a participant of the open conversation, the link opens that
+/// conversation there.
 fn messenger_href(context: Context) -> String {
     let (convo, sender) = (context.convo.get_value(), context.sender.get());
     let query = side_of(&convo, &sender)

@@ -107,7 +107,8 @@ fn section(id: &'static str, title: &'static str, hint: &'static str, body: AnyV
     .into_any()
 }
 
-/// A button that stays focusable while it is disabled. `object` completes its name for screen readers.
+/// Renders a button that stays focusable while it is disabled. If `object` is not empty, screen readers announce the
+/// button as `<label>: <object>`.
 fn button(
     class: &str,
     label: &'static str,

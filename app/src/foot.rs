@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Copy)]
 pub struct GatewayCommit(pub &'static str);
 
-/// Names the running nodes that were built from another commit than the gateway.
+/// Lists the running nodes whose Git commit differs from `own`, the gateway's commit.
 fn commit_mismatch_note(nodes: &[NodeView], own: &str) -> String {
     let mut builds: Vec<(&str, Vec<&str>)> = Vec::new();
     for node in nodes.iter().filter(|node| node.live) {

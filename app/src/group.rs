@@ -107,8 +107,8 @@ impl Groups {
             )
         });
         let live = use_live();
-        // Once true, the value stays true, because the log format never decreases. So the board does not change while
-        // no node reports a format.
+        // Once true, the value stays true, because the log format never decreases. This keeps the board stable at times
+        // when no node reports its format.
         let has_records = Memo::new(move |before: Option<&bool>| {
             before == Some(&true)
                 || live
@@ -155,8 +155,8 @@ struct Group {
 }
 
 impl Group {
-    /// Calls `read` with the topic's report and this group's part of it. Returns the default value while the report
-    /// lacks this group.
+    /// Calls `read` with the topic's report and this group's entry in that report. Returns `T::default()` while the
+    /// report does not list this group.
     fn read<T: Default>(self, read: impl FnOnce(&TopicGroups, &GroupReport) -> T) -> T {
         let name = self.name.get();
         self.all.read(|topic| {

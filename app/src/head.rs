@@ -16,7 +16,7 @@ use crate::{
     ui::stale::{Cause, StaleBand, to_the_second},
 };
 
-/// Returns the path of the navigation item to which a page belongs.
+/// Returns the path of the navigation item that the page at `path` belongs to.
 fn nav_item_of(path: &str) -> &str {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     match parts[..] {

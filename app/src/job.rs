@@ -53,7 +53,8 @@ pub fn JobPage() -> impl IntoView {
                 _ => old.cloned().unwrap_or_default(),
             },
         );
-    // A new key creates new elements for the next job, so that open tracebacks and scroll positions do not carry over.
+    // Key the page by the job's address. Switching to another job then creates new elements, so open tracebacks and
+    // scroll positions do not carry over.
     each_name(memo(move || vec![address.read().href()]), move |_| {
         untrack(|| page(Job::load(address.get())))
     })
@@ -142,7 +143,7 @@ fn copy_notice(job: Job) -> AnyView {
     block("job-note", memo(move || href.iter().map(note).collect()))
 }
 
-/// Points to the newer job, if the id was used again.
+/// Shows a link to the newer job if this job's id was reused.
 fn id_reuse_notice(job: Job) -> AnyView {
     let note = memo(move || {
         let newer = job.outline.read(|outline| outline.newer_serial);

@@ -1,4 +1,4 @@
-//! The table of jobs that a queue's tabs, the search and a job's children share.
+//! The job table. It is used by a queue's tabs, by the job search and by the list of a job's children.
 
 use leptos::prelude::*;
 use wiber_api::{board::cause_line, words::group_digits};
@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// Up to this many rows, a table updates its texts on each clock tick. A larger table updates them only when its jobs
-/// change, because each tick would recompute all its cells.
+/// A table with at most this many rows updates its texts on each clock tick. A larger table updates them only when its
+/// jobs change, because a tick recomputes every cell.
 const MAX_TICKING_ROWS: usize = 30;
 const COLUMNS: Columns = &[
     ("job-name", "job"),
@@ -131,7 +131,7 @@ pub(crate) fn state_class(job: &JobRecord) -> &'static str {
     }
 }
 
-/// Returns the machine of an attempt, or else its worker.
+/// Returns the host that ran an attempt, or the worker's name if the host is unknown.
 pub(crate) fn host(attempt: &Attempt) -> &str {
     match &attempt.worker_host {
         Some(host) => host,

@@ -23,7 +23,7 @@ pub enum KeyAction {
     Publish,
     Pause,
     ListKeys,
-    /// Moves the focus to the node in this row, from 0. The node with the focus is the selected one.
+    /// Focuses the node in the row with this 0-based index. Focusing a node also selects it.
     SelectNode(u32),
     /// Presses the selected node's button with this name.
     Control(&'static str),
@@ -31,7 +31,7 @@ pub enum KeyAction {
     MoveInEvents(i32),
 }
 
-/// The keys besides those that open a page, as the dialog lists them.
+/// The shortcuts that the dialog lists, apart from the shortcuts that open a page.
 const LISTED_SHORTCUTS: [(&str, &str); 11] = [
     ("m", "write a message"),
     ("p", "pause and resume"),

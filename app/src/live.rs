@@ -27,7 +27,7 @@ pub const RENDERED_TRACE_EVENTS: usize = 200;
 /// The state of the page's connection to the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Connection {
-    /// The WebSocket is not open yet, or the tab is hidden. The page shows the data that it has.
+    /// The WebSocket is not open yet, or the tab is hidden. The page keeps showing its last data.
     #[default]
     Rendered,
     /// The WebSocket is open, and frames arrive.
@@ -38,8 +38,8 @@ pub enum Connection {
     Recorded,
 }
 
-/// Counts the trace events that have arrived, so that a component can tell which ones are new. `epoch` changes when the
-/// whole list of events is replaced.
+/// Counts the trace events that have arrived. A component compares two counts to find out which events are new. `epoch`
+/// changes when the whole list of events is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TraceMark {
     pub epoch: u32,
@@ -56,7 +56,7 @@ struct NodeCell {
 /// Gives access to the live view. Components get it from [`use_live`].
 #[derive(Clone, Copy)]
 pub struct Live {
-    /// The newest view. The page may still show an older one.
+    /// The newest view. The page can lag behind it, because the signals are updated only on a repaint.
     view: StoredValue<ClusterView>,
     cells: RwSignal<Vec<NodeCell>>,
     records_per_s: RwSignal<f64>,
@@ -75,9 +75,9 @@ pub struct Live {
     clock_offset_ms: StoredValue<Option<i64>>,
     seconds_shown: RwSignal<u32>,
     hidden: RwSignal<bool>,
-    /// The number of components that show trace events now.
+    /// The number of components that currently show trace events.
     trace_readers: RwSignal<u32>,
-    /// The number of players that show a recording in place of this view.
+    /// The number of players that currently show a recording instead of this view.
     players: RwSignal<u32>,
 }
 
@@ -142,7 +142,8 @@ impl Live {
         }
     }
 
-    /// Returns an empty view that a player fills with snapshots. It shares this view's time zone and visibility.
+    /// Returns an empty view for a player to fill with snapshots. The new view shares the time zone and the tab's
+    /// visibility with `self`.
     #[must_use]
     pub fn for_recording(self) -> Self {
         Self {
@@ -199,18 +200,19 @@ impl Live {
         self.cluster_events.get()
     }
 
-    /// Returns how many trace events have arrived. The caller is notified of new events at once, without waiting for
-    /// the next repaint.
+    /// Returns the count of trace events that have arrived. Subscribers are notified of each new event at once, without
+    /// waiting for the next repaint.
     pub fn trace_mark(self) -> TraceMark {
         self.trace.get()
     }
 
-    /// Calls `read` with the current trace events, oldest first. The caller is not notified of later events.
+    /// Calls `read` with the current trace events, oldest first. Does not subscribe the caller to later events.
     pub fn with_trace<R>(self, read: impl FnOnce(&VecDeque<TraceEvent>) -> R) -> R {
         self.view.with_value(|view| read(&view.trace))
     }
 
-    /// Makes the gateway send trace events, until the calling component is removed or the calling effect runs again.
+    /// Asks the gateway to send trace events. The subscription ends when the calling component is removed or the
+    /// calling effect runs again.
     pub fn subscribe_to_trace(self) {
         self.trace_readers.update(|count| *count += 1);
         on_cleanup(move || {
@@ -218,7 +220,7 @@ impl Live {
         });
     }
 
-    /// Counts the seconds in which the page was visible, connected and not paused.
+    /// Returns for how many seconds the page has been visible, connected and not paused.
     pub fn seconds_shown(self) -> u32 {
         self.seconds_shown.get()
     }
@@ -311,8 +313,8 @@ impl Live {
         }
     }
 
-    /// Applies one change from the gateway. Returns an error if an earlier change is missing. The caller must then get
-    /// a new snapshot.
+    /// Applies one change from the gateway. Returns an error if an earlier change is missing. The caller must then
+    /// request a new snapshot.
     pub fn apply_change(self, seq: u64, at_ms: i64, change: Change) -> Result<(), SequenceGap> {
         let events = change.trace.len() as u64;
         self.view
@@ -328,7 +330,7 @@ impl Live {
         Ok(())
     }
 
-    /// Sets the gateway's clock to `at_ms`, the time in the newest frame.
+    /// Sets the page's estimate of the gateway's clock to `at_ms`, the timestamp of the newest frame.
     fn set_clock(self, at_ms: i64) {
         self.heard_at_ms.set(at_ms);
         self.now_ms.set(at_ms);

@@ -16,8 +16,8 @@ use crate::reactive::derived;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Markup(String);
 
-/// Like `format!`, but escapes each value that is not [`Markup`]. The variables that the text names follow a semicolon:
-/// `markup!("<b title=\"{name}\">{}</b>", count + 1; name)`.
+/// Like `format!`, but escapes each value that is not [`Markup`]. If the format string names variables, list them after
+/// a semicolon: `markup!("<b title=\"{name}\">{}</b>", count + 1; name)`.
 macro_rules! markup {
     ($text:literal $(, $value:expr)* $(,)? $(; $($name:ident),+)?) => {
         // `concat!` prevents the format string from capturing variables implicitly, which would bypass the escaping.
@@ -132,7 +132,7 @@ macro_rules! needs_no_escaping {
 }
 needs_no_escaping!(bool, f64, i32, i64, u16, u32, u64, usize);
 
-/// Returns the value of an element's `inner_html`.
+/// Turns the markup from `read` into a signal that can be used as an element's `inner_html`.
 pub fn markup_signal(read: impl Fn() -> Markup + Send + Sync + 'static) -> Signal<String> {
     derived(move || read().0)
 }

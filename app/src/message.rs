@@ -104,8 +104,9 @@ pub fn MessagePage() -> impl IntoView {
     .into_any()
 }
 
-/// Polls for the message, and for steps that are recorded late. If the URL names no message, the page shows the newest
-/// one. This function then puts that message into the URL, so that a newer message does not replace it.
+/// Polls for the message, and for steps that are recorded late. If the URL names no message, the page shows the topic's
+/// newest message. This function then writes that message into the URL, so that the page does not switch when a newer
+/// message arrives.
 fn keep_current(loaded: Loaded<MessageTrace>, query: Memo<String>, message: Memo<Option<FollowedMessage>>) {
     let (live, replace_query) = (use_live(), use_replace_query());
     let waited_s = StoredValue::new(0);

@@ -82,11 +82,11 @@ fn seat(side: PersonParams) -> AnyView {
     .into_any()
 }
 
-/// Keeps the first person's name in the browser, and uses it when the address names nobody.
+/// Saves the first person's name in local storage. If the URL names no person, the page uses the saved name.
 #[cfg(feature = "hydrate")]
 fn remember_person(side: PersonParams, remembered: RwSignal<Option<String>>) {
     const STORAGE_KEY: &str = "wiber person";
-    // Without a storage, the page asks for the name each time.
+    // If local storage is unavailable, the page asks for the name each time.
     Effect::new(move |_| {
         let storage = window().local_storage().ok()??;
         if side.has("as") {

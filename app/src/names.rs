@@ -1,4 +1,4 @@
-//! Shows which job names have slowed down and since when: in words for all queues, and in charts for one queue.
+//! Shows which job names have slowed down, and since when. Describes all queues in text, and a single queue in charts.
 
 mod charts;
 pub mod slowest;
@@ -33,8 +33,7 @@ use crate::{
 
 /// The number of job names that are drawn until the user asks for more.
 const INITIAL_JOB_NAMES: usize = 6;
-/// The number of animation frames (about two seconds) for which the section is kept in view while the rest of the page
-/// loads.
+/// While the rest of the page loads, the section is kept in view for this many animation frames (about two seconds).
 const SETTLING_FRAMES: u32 = 120;
 
 #[derive(Clone, Default, PartialEq)]
@@ -45,8 +44,8 @@ struct Row {
     charts: Markup,
 }
 
-/// Builds the rows of the job names in this order: the `wanted` name, the names that have slowed down, and then the
-/// rest by how much of the workers' time they take.
+/// Builds one row per job name. The `wanted` name comes first, followed by the names that have slowed down. The rest
+/// are sorted by how much worker time they use.
 fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) -> Vec<Row> {
     let Some(of) = figures.queues.first() else {
         return Vec::new();
@@ -59,7 +58,8 @@ fn rows(figures: &Figures, span: Span, clock: Clock, wanted: &str, most: usize) 
     };
     let mut names: Vec<(&NameFigures, _)> = of.names.iter().map(judged).collect();
     sort_by_key(&mut names, |(name, time)| {
-        // Sort by the logarithm of the working time, so that job names with similar times do not keep swapping places.
+        // Sort by the logarithm of the total running time, so that job names with similar totals do not keep swapping
+        // places.
         let work = Span::DAY.total(name).ran.sum_ms.checked_ilog2();
         (
             name.name.as_deref() != Some(wanted),
@@ -133,8 +133,9 @@ fn scroll_when_drawn(keys: Memo<Vec<String>>) {
     });
 }
 
-/// Keeps the section in view for `frames` animation frames. `top` is the section's position in the previous frame. If a
-/// list above has loaded and moved the section since then, scrolls to the section again.
+/// Keeps the section in view for `frames` animation frames. A list above the section can load late and push the section
+/// down. So this function scrolls to the section again if its position differs from `top`, its position in the previous
+/// frame.
 fn keep_in_view(top: Option<i32>, frames: u32) {
     request_animation_frame(move || {
         if let Some(section) = document().get_element_by_id("names").filter(|_| frames > 0) {
@@ -173,7 +174,7 @@ fn worst_finding(figures: &Figures, clock: Clock) -> Option<Markup> {
     ))
 }
 
-/// The line below a queue's headline about the name that has slowed down most.
+/// Renders the line below a queue's headline. The line reports the job name that has slowed down most.
 pub(crate) fn slow_note(loaded: Loaded<Figures>) -> AnyView {
     let live = use_live();
     let note = move |of: &Figures| worst_finding(of, texts::clock(live, of.at_ms)).unwrap_or_default();

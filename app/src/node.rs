@@ -1,4 +1,5 @@
-//! The page of one node: a verdict, its times beside those of the other nodes, its log, its peers and its terminal.
+//! The page of one node: a verdict on its health, its latencies next to those of the other nodes, its log, its peers
+//! and its terminal.
 
 mod charts;
 mod entries;
@@ -99,7 +100,7 @@ fn lede(page: Page, known: Memo<Vec<String>>) -> AnyView {
     .into_any()
 }
 
-/// A link to another node that keeps the selected entry, so that two logs are easy to compare.
+/// Renders a link to another node's page. The link keeps the selected log index, so that two logs are easy to compare.
 fn node_link(page: Page, id: String) -> AnyView {
     let (name, index) = (StoredValue::new(id.clone()), log::use_index());
     let state = memo(move || NodeState::of(&page.live.node(&name.get_value())));

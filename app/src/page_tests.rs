@@ -73,7 +73,7 @@ impl ClusterService for FakeService {
         })
     }
 
-    /// Rejects every change, with a reason that shows the request.
+    /// Rejects every membership change. The error text contains the request, so that tests can check it.
     fn change_members(&self, change: MemberChange) -> ServiceFuture<'_, MembersReport> {
         Box::pin(async move { Err(ServiceError::MembersConflict(format!("{change:?}"))) })
     }
@@ -109,9 +109,9 @@ impl ClusterService for FakeService {
 
 /// Renders the page at `path`. Returns the HTML that a browser without wasm receives.
 async fn page(path: &str, nodes: &[NodeView]) -> String {
-    // Listing the routes has a side effect that the tests need: Leptos then spawns its tasks on tokio, as on the real
-    // server. List them only once. While a listing runs, Leptos loads no resources anywhere in the process, so a page
-    // that another test renders at that time would wait forever.
+    // List the routes for a side effect: Leptos then spawns its tasks on tokio, as on the real server. Do this only
+    // once. While Leptos lists routes, it loads no resources anywhere in the process, so another test that renders a
+    // page at that time would wait forever.
     static ROUTES_LISTED: std::sync::Once = std::sync::Once::new();
     ROUTES_LISTED.call_once(|| drop(leptos_axum::generate_route_list(App)));
     let service: Arc<dyn ClusterService> = FakeService::with_nodes(nodes);

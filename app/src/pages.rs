@@ -79,8 +79,8 @@ pub fn worker(name: &str) -> String {
     prefixed(&format!("/workers?name={}", percent_encode(name)))
 }
 
-/// Returns the decoded segments of a page's path after the prefix. Use this instead of the router's parameters, which
-/// are decoded twice.
+/// Splits a page's path into percent-decoded segments, without the gateway's prefix. Use this instead of the router's
+/// parameters, because the router decodes those twice.
 pub fn segments(path: &str) -> Vec<String> {
     let parts = path.strip_prefix(&prefixed("/")).unwrap_or(path).split('/');
     let decoded = parts.filter(|part| !part.is_empty()).map(|part| {
@@ -104,7 +104,7 @@ pub fn election(term: u64) -> String {
     prefixed(&format!("/timeline/election?term={term}"))
 }
 
-/// Returns the options for going to a link of this module without scrolling to the top.
+/// Returns the router options for navigating to a link from this module without scrolling to the top.
 pub fn no_scroll_options() -> NavigateOptions {
     NavigateOptions {
         resolve: false,

@@ -1,7 +1,8 @@
-//! The context that tells components whether they show a recording, and which one.
+//! The context that tells components whether they show a recording, and which recording.
 //!
-//! In a recording, components render no controls, `rest::load` requests nothing, and no link leads to a page of the live
-//! cluster. The live cluster has changed since the recording, or is not the recorded cluster at all.
+//! In a recording, components render no controls, `rest::load` requests nothing, and no link leads to a page of the
+//! live cluster. The reason is that the live cluster has changed since the recording, or is a different cluster
+//! altogether.
 
 use leptos::prelude::*;
 
@@ -10,12 +11,13 @@ use crate::{pages, prefix::prefixed};
 /// The context of all components inside the player.
 #[derive(Clone, Copy)]
 pub struct RecordingContext {
-    /// The start of a query that names this recording. It is empty or ends with `&`.
+    /// The query parameters that identify this recording. The string is empty or ends with `&`, so more parameters can
+    /// be appended.
     pub query: StoredValue<String>,
     /// Whether the recorded nodes followed the rules of Raft. If they did not, the page must not claim Raft's
     /// guarantees.
     pub is_intact: bool,
-    /// Renders what a lesson adds to the row of the named node.
+    /// Takes a node's name, and renders the extra content that a lesson shows in that node's row.
     pub row_note: Option<Callback<String, AnyView>>,
 }
 
@@ -45,7 +47,8 @@ pub fn event_link(at_ms: i64) -> String {
     }
 }
 
-/// Returns the link to the election of `term`. An election can be explained only if the nodes followed the rules of Raft.
+/// Returns the link to the election of `term`. Returns `None` in a recording whose nodes broke the rules of Raft,
+/// because their elections cannot be explained.
 pub fn election_link(term: u64) -> Option<String> {
     match use_recording() {
         Some(past) => past

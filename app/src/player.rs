@@ -35,7 +35,7 @@ pub fn LessonsPage() -> impl IntoView {
     player(Source::Nothing)
 }
 
-/// The whole app when a plain file server serves it instead of the gateway. It runs only in the browser.
+/// The root component when a plain file server serves the app instead of the gateway. It runs only in the browser.
 #[component]
 pub fn StaticPlayer() -> impl IntoView {
     provide_meta_context();

@@ -1,10 +1,10 @@
-//! The path prefix under which a proxy publishes the gateway: `/wiber` for `--public-url https://example.org/wiber`.
-//! Every link, form, WebSocket and server function of the page has to include it.
+//! The path prefix of a gateway behind a proxy. For example, `--public-url https://example.org/wiber` gives the prefix
+//! `/wiber`. Every link, form, WebSocket and server function of the page must include the prefix.
 
 use leptos::prelude::*;
 
-/// The context with which the gateway passes the prefix to the app. The prefix is empty, or it starts with a slash and
-/// does not end with one.
+/// The Leptos context that passes the prefix from the gateway to the app. The prefix is either empty, or has a leading
+/// slash and no trailing slash.
 #[cfg(feature = "ssr")]
 #[derive(Clone)]
 pub struct Prefix(pub String);
@@ -17,7 +17,7 @@ pub fn share_prefix() -> String {
     prefix
 }
 
-/// Returns the path under which a browser reaches the gateway's `path`.
+/// Prepends the gateway's prefix to `path`, so that a browser can request the result.
 pub fn prefixed(path: &str) -> String {
     prefix() + path
 }

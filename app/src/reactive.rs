@@ -23,7 +23,8 @@ pub fn memo<T: PartialEq + Send + Sync + 'static>(read: impl Fn() -> T + Send + 
     boxed(Box::new(read))
 }
 
-/// An action that calls the gateway. All such actions have the same type, again to keep the wasm file small.
+/// An action that calls the gateway. All these actions share one type, so that Leptos' generic code is compiled only
+/// once and the wasm file stays small.
 pub type Call = Action<(), Result<(), ApiError>>;
 
 /// Returns an action that calls the gateway with `run`, and keeps only the error.

@@ -39,7 +39,7 @@ impl Body {
     }
 }
 
-/// Sends a request from the browser and parses its JSON answer. `path` is without the gateway's prefix.
+/// Sends a request from the browser and parses its JSON answer. `path` must not include the gateway's prefix.
 pub async fn send<T: DeserializeOwned>(method: &str, path: &str, body: Option<Body>) -> Result<T, ApiError> {
     send_with_headers(method, path, &[], body).await
 }
@@ -58,7 +58,8 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
     send("GET", path, None).await
 }
 
-/// Returns the answer with which the server renders the page. The browser makes no request.
+/// Returns the answer for `path` that the server used to render the page, if there is one. Sends no request from the
+/// browser.
 pub fn get_server_rendered<T: DeserializeOwned>(path: &str) -> Option<Result<T, ApiError>> {
     rendered::answer(path).as_ref().map(parse)
 }
@@ -69,10 +70,11 @@ pub struct Listing {
     pub topics: Vec<wiber_protocol::line::TopicDetails>,
 }
 
-/// Returns the path of a topic-list request whose pattern matches `topic` as narrowly as possible. Unlike the route for
-/// one topic, the list route needs no majority and causes no messages between the nodes.
+/// Returns the path of a request that lists topics, with the narrowest pattern that matches `topic`. Unlike a request
+/// for a single topic, a list request needs no majority and causes no messages between the nodes.
 pub fn topic_listing_path(topic: &str) -> String {
-    // A topic name may contain `>` as any of its parts, but a pattern may not. Replace such parts with `*`.
+    // Any dot-separated part of a topic name can be `>`, but a pattern does not allow that. Replace these parts with
+    // the wildcard `*`.
     let parts: Vec<_> = topic
         .split('.')
         .map(|part| if part == ">" { "*" } else { part })
@@ -126,7 +128,8 @@ async fn request(method: &str, path: &str, headers: &[(String, String)], body: O
     attempt.await.unwrap_or_default()
 }
 
-/// A stub for the server, which runs no event handlers and no effects, and so sends no requests.
+/// A stub for the server build that never completes. The server runs no event handlers or effects, so it sends no
+/// requests.
 #[cfg(not(feature = "hydrate"))]
 fn request(_: &str, _: &str, _: &[(String, String)], _: Option<Body>) -> impl Future<Output = Answer> {
     std::future::pending()

@@ -5,7 +5,8 @@ use wiber_api::role::UserRole;
 
 use crate::prefix::prefixed;
 
-/// A context: whether `wiber up` or `./dev run` has started the gateway, so that its cluster is for trying things.
+/// A Leptos context. True if the gateway was started by `wiber up` or `./dev run`, which means that the cluster is for
+/// experiments.
 #[derive(Clone, Copy)]
 pub struct IsPlayground(pub bool);
 

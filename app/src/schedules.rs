@@ -56,7 +56,7 @@ fn times(of: &ScheduleDetails) -> Markup {
     [times].into_iter().chain(warnings).collect()
 }
 
-/// Returns the handler of the rows' buttons.
+/// Returns the callback that handles the buttons in the schedule rows.
 fn button_handler(page: Loaded<SchedulePage>, operation: Operation) -> Callback<(String, String)> {
     Callback::new(move |(pressed, path): (String, String)| {
         let (verb, told) = match pressed.as_str() {
@@ -72,8 +72,8 @@ fn button_handler(page: Loaded<SchedulePage>, operation: Operation) -> Callback<
     })
 }
 
-/// Shows the schedules of `topic`. An empty `topic` means all topics. `queues` lists the topics that are known to be
-/// queues whose job details the cluster keeps.
+/// Shows the schedules of `topic`, or of all topics if `topic` is empty. `queues` lists the topics that are known to be
+/// queues with stored job details.
 pub(crate) fn schedules(topic: String, queues: Memo<Vec<String>>) -> AnyView {
     let (live, may_operate, shows_topic) = (use_live(), has_role(UserRole::Operate), topic.is_empty());
     let (after, operation) = (RwSignal::new(None::<String>), Operation::default());

@@ -82,7 +82,7 @@ struct Search {
     first: Loaded<JobSearch>,
     /// The combined results of all search requests so far.
     found: Memo<Option<JobSearch>>,
-    /// The search goes on while it has fewer jobs than this.
+    /// The search continues until it has found this many jobs.
     wanted: RwSignal<usize>,
     error: RwSignal<Option<ApiError>>,
 }
@@ -127,7 +127,7 @@ impl Search {
         search
     }
 
-    /// Returns the weighted count of the matches so far (see `weight`), or `None` if no jobs are left to search.
+    /// Returns the `weighted_match_count` of the results so far, or `None` if no jobs are left to search.
     fn found_if_unfinished(self) -> Option<usize> {
         self.found
             .read()
@@ -143,8 +143,8 @@ impl Search {
                 .is_some_and(|count| count < self.wanted.get())
     }
 
-    /// Renders the button that stops, continues or repeats the search. It is a single button, so that it keeps the
-    /// focus.
+    /// Renders the button that stops, continues or repeats the search. One button serves all three actions, so that it
+    /// keeps the focus when its action changes.
     fn control(self, repeats: RwSignal<u32>) -> AnyView {
         let has_expired = move || self.error.get().is_some_and(|error| error.status == Some(410));
         let resumable = move || {

@@ -38,10 +38,11 @@ use crate::{
 pub struct ClockFigureData {
     pub clocks: Clocks,
     pub scale: Scale,
-    /// The range in which the majority's clocks agree: its left and right end, in percent of the scale. `None` if
-    /// the range reaches beyond the scale, because it would shade the whole figure.
+    /// The left and right end of the range where the majority of clocks agree, in percent of the scale. `None` if the
+    /// range extends beyond the scale, because the band would then shade the whole figure.
     pub band: Option<(f64, f64)>,
-    /// A line that shows how many clocks' intervals overlap at each offset: its SVG path, and the text beside it.
+    /// The SVG path and the caption of the step line. The line shows, for each offset, how many clock intervals contain
+    /// that offset.
     pub line: Option<(String, String)>,
 }
 

@@ -1,4 +1,4 @@
-//! A node in one line, for places other than its row: its name, its role, and the buttons that kill and restart it.
+//! A one-line summary of a node: its name, its role, and Kill and Restart buttons. Used outside the node's own row.
 
 use leptos::prelude::*;
 use wiber_api::{node_state::NodeState, service::NodeAction, view::NodeView};

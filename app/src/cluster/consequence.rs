@@ -29,7 +29,7 @@ pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
     |_| NodeAction::Kill,
 ];
 
-/// Returns false if `action` needs a process and the node has none.
+/// Returns whether `action` can be applied to `node`. A node that is down can only be started or restarted.
 pub fn is_possible(action: NodeAction, node: &NodeView) -> bool {
     node.is_up() || matches!(action, NodeAction::Start | NodeAction::Restart)
 }
@@ -118,7 +118,7 @@ pub fn consequence_of_stop_all(summary: &ClusterSummary) -> String {
     )
 }
 
-/// Counts the voters that are left, and says what they can do.
+/// Returns a sentence that says how many voters remain and whether the cluster still works.
 fn describe_remaining_voters(after: &Verdict) -> String {
     let left = after.voters.iter().filter(|voter| voter.is_present()).count();
     let effect = match after.outlook {

@@ -16,14 +16,14 @@ const EXPLAINED_TERMS: [(&str, Word); 2] = [("φ", Word::Phi), ("Lamport", Word:
 /// A line of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Line {
-    /// The heading of a term. 0 stands for the time before the oldest listed term.
+    /// The heading of a Raft term. `Term(0)` heads the events that precede the oldest listed term.
     Term(u64),
     Event(ClusterEvent),
 }
 
 impl Line {
-    /// Identifies the line, so that its element and the focus in it survive updates. The time is part of the key,
-    /// because a restarted gateway numbers its events from 1 again.
+    /// Returns a stable key, so that an update keeps the line's DOM element and its focus. An event's key includes its
+    /// time, because a restarted gateway numbers its events from 1 again.
     fn key(&self) -> String {
         match self {
             Self::Term(term) => term.to_string(),
@@ -49,8 +49,8 @@ fn lines(mut events: Vec<ClusterEvent>) -> Vec<Line> {
     lines
 }
 
-/// Returns the next step from `drawn` towards `wanted`: the lines of `wanted` that are already drawn, plus the first
-/// line that is not. If the two lists have no line in common, returns all of `wanted`.
+/// Returns `wanted` without its new lines, except for the first new line. A line is new if it is not in `drawn`. If
+/// every line is new, returns all of `wanted`.
 fn with_one_new_line(drawn: &[Line], mut wanted: Vec<Line>) -> Vec<Line> {
     if wanted.iter().any(|line| drawn.contains(line)) {
         let mut has_room = true;
@@ -179,8 +179,7 @@ fn event_row(event: &ClusterEvent) -> AnyView {
 mod tests {
     use super::*;
 
-    /// Returns the event list as text. Each item of `events` is an event's sort key and its term, in the order of
-    /// arrival.
+    /// Renders the event list as text. `events` holds one `(order, term)` pair for each event, in order of arrival.
     fn event_list_text(events: &[(i64, u64)]) -> String {
         let events = events.iter().zip(1..).map(|(&(order, term), seq)| ClusterEvent {
             seq,

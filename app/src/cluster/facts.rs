@@ -36,8 +36,8 @@ pub struct ClusterSignals {
 /// If the bars move again within this time, in milliseconds, they jump instead of sliding.
 const MIN_ANIMATED_INTERVAL_MS: i64 = 1_000;
 
-/// Returns true if the bars should jump instead of sliding. They jump if their previous move, at `since_ms`, was too
-/// recent, or if the last log index has changed by more than one step.
+/// Returns true if the bars should jump instead of sliding. They jump if they last moved (at `since_ms`) less than
+/// `MIN_ANIMATED_INTERVAL_MS` ago, or if the last log index changed by more than `STEP_ENTRIES`.
 fn is_too_fast(last_before: i64, since_ms: i64, last: i64, now_ms: i64) -> bool {
     now_ms - since_ms < MIN_ANIMATED_INTERVAL_MS || (last - last_before).abs() > STEP_ENTRIES
 }

@@ -144,7 +144,8 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
 
 type AxisAndStatus = Memo<Option<(Axis, NodeStatus)>>;
 
-/// Returns the log entries that the node most recently discarded, if that happened while this figure was shown.
+/// Returns the log entries that the node discarded most recently. Detects only discards that happen while this figure
+/// is shown.
 fn discarded_entries(node: Memo<NodeView>) -> Memo<Option<Entries>> {
     let seen = StoredValue::new((NodeStatus::default(), None));
     memo(move || {
@@ -162,7 +163,8 @@ fn discarded_entries(node: Memo<NodeView>) -> Memo<Option<Entries>> {
     })
 }
 
-/// Returns a part of the figure, which is empty while the node has no log.
+/// Returns a memo that computes one part of the figure by calling `of`. While the node has no log, the memo holds
+/// `T::default()`.
 fn figure_part<T: Default + PartialEq + Send + Sync + 'static>(
     drawn: AxisAndStatus,
     of: fn(&Axis, &NodeStatus) -> T,
@@ -218,8 +220,8 @@ fn Whole(node: Memo<NodeView>, drawn: AxisAndStatus) -> impl IntoView {
 #[component]
 fn Bars(drawn: AxisAndStatus) -> impl IntoView {
     let paths = figure_part(drawn, bars::paths);
-    // A new origin changes the coordinates of all bars. Create the bars again then, so that CSS does not animate the
-    // change.
+    // A new origin changes the coordinates of all bars. Recreate the bars when the origin changes, so that CSS does not
+    // animate them.
     let origin = memo(move || drawn.read().as_ref().map(|(axis, _)| bars::origin(axis)));
     let shift = memo(move || {
         drawn

@@ -1,5 +1,4 @@
-//! The headline of the Cluster page: the state of the cluster, and what that state means for its users. Pure
-//! functions.
+//! The headline of the Cluster page. It describes the cluster's state and the effect on users. Pure functions.
 
 mod no_quorum;
 #[cfg(test)]
@@ -57,7 +56,7 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
     headline
 }
 
-/// The states that the explanation mentions, with the words for one and for several nodes.
+/// The node states that the headline's explanation mentions, each with a singular and a plural phrase.
 const STATE_PHRASES: [(NodeState, &str, &str); 6] = [
     (
         NodeState::Repairing,
@@ -196,8 +195,8 @@ fn leader_headline(
     }
 }
 
-/// Returns the names of the nodes that a new cluster still waits for. The list is empty once all have arrived. Returns
-/// `None` if no new cluster is being formed.
+/// Returns the names of the nodes that must still arrive before a new cluster can form. The list is empty once all have
+/// arrived. Returns `None` if no live node is waiting to form a cluster.
 fn awaited_nodes(nodes: &[NodeView]) -> Option<Vec<String>> {
     let mut missing: Option<Vec<String>> = None;
     for status in nodes.iter().filter_map(NodeView::live_status) {

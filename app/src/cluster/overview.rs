@@ -96,7 +96,7 @@ fn tour_invitation() -> AnyView {
 /// The page shows no forecast for a disk that takes longer than this to fill up.
 const MAX_DISK_FORECAST_S: u64 = 86_400;
 
-/// One line with the disk that fills first, and the addresses for NATS clients.
+/// Renders one line that shows which disk will be full first, and the addresses for NATS clients.
 fn disk_and_ports() -> AnyView {
     let live = use_live();
     let text = memo(move || {
@@ -132,8 +132,8 @@ fn alarm_link(href: String, text: String) -> AnyView {
     view! { <a class="alarm" href=href_unless_recording(href)>{text}</a> }.into_any()
 }
 
-/// Lists the warnings. First it says why any running node takes no part in the cluster. Then it shows the live members'
-/// own warnings: differences between the configuration and the committed membership, and full disks.
+/// Lists the warnings. The first warnings explain why a running node is not taking part in the cluster. The rest come
+/// from the live members: full disks, and differences between the configuration and the committed membership.
 #[component]
 fn Warnings(facts: ClusterSignals) -> impl IntoView {
     let live = use_live();

@@ -123,7 +123,7 @@ fn detail(name: String, details: Memo<Vec<Detail>>) -> AnyView {
     view! { <div><dt>{label}</dt><dd>{text}</dd></div> }.into_any()
 }
 
-/// Formats a duration. From one minute on it has no seconds, so that an idle page rarely changes.
+/// Formats a duration. Omits the seconds if the duration is a minute or more, so that an idle page rarely changes.
 pub(crate) fn coarse_duration_text(ms: u64) -> String {
     match ms / 60_000 {
         minutes @ 1..60 => count_with_noun(minutes, "min", "min"),

@@ -177,7 +177,8 @@ struct Latency {
     /// The text that is shown if there is no measured latency.
     instead: &'static str,
     alarm: bool,
-    /// How strongly the peer is suspected to have failed.
+    /// The failure detector's suspicion level φ for the peer. A higher value means that the peer has more likely
+    /// failed.
     phi: Option<f64>,
 }
 

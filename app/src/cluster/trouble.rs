@@ -10,7 +10,7 @@ pub fn statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
         .filter_map(|node| node.status.as_ref())
 }
 
-/// Returns the names of the nodes whose latest flushes the gateway found slow.
+/// Returns the names of the nodes whose recent flushes were slow, according to the gateway.
 pub fn slow_disks(nodes: &[NodeView]) -> Vec<String> {
     let slow = nodes
         .iter()
@@ -18,7 +18,8 @@ pub fn slow_disks(nodes: &[NodeView]) -> Vec<String> {
     slow.map(|node| node.id.clone()).collect()
 }
 
-/// Returns the names of the nodes whose clocks a synchronised node reports as outvoted.
+/// Returns the names of the nodes with a wrong clock. A clock is wrong if a synchronised node reports that the other
+/// clocks outvoted it.
 pub fn wrong_clocks(nodes: &[NodeView]) -> Vec<String> {
     let is_outvoted = |id: &String| {
         statuses(nodes)

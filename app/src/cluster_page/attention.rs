@@ -25,10 +25,11 @@ use crate::{
 };
 
 const SHOWN_ITEMS: usize = 3;
-/// The page shows how old the attention report is only once the report is at least this old.
+/// The page shows the age of the attention report only if the age is at least this many milliseconds.
 const MIN_SHOWN_AGE_MS: u64 = 10_000;
 
-/// Returns the path to which an item links. The API names a queue by the path of its group, which is released.
+/// Returns the link target for an attention item. For a queue, the API sends the path of the queue's group, and that
+/// path cannot change because the API is released. This function converts it to `/queues/<queue>`.
 fn page_path(path: &str) -> String {
     let queue = path
         .strip_prefix("/topics/")
@@ -58,7 +59,8 @@ fn attention_links(attention: &Attention) -> Markup {
     }
 }
 
-/// Returns the text of the link to the queues, and their state. Both are empty without queues.
+/// Returns the text of the link to the queues, and a summary of the queues' state. Both are empty if there are no
+/// queues.
 fn queues_summary(attention: &Attention) -> (String, Markup) {
     let Some(all) = attention.queues.filter(|all| all.count > 0) else {
         return Default::default();

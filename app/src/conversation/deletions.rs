@@ -36,7 +36,7 @@ struct ListedTopic {
     records: u64,
 }
 
-/// Checks the topic's start offset whenever the cluster's log has grown.
+/// Checks for deleted messages `CHECK_DELAY_MS` after the cluster's commit index changes.
 pub(super) fn watch_for_deletions(context: Context) {
     let live = context.live;
     let committed = memo(move || live.commit_index());
@@ -58,7 +58,8 @@ pub(super) fn watch_for_deletions(context: Context) {
     });
 }
 
-/// Drops the messages before the topic's start. If the request fails, the next change of the log triggers another check.
+/// Removes the messages below the topic's start offset from the transcript. If the request fails, the next change of
+/// the log triggers another check.
 async fn drop_deleted_messages(context: Context, gaps: StoredValue<u64>) -> Option<()> {
     let (first, end) = (context.transcript)
         .try_with_untracked(|shown| Some((shown.first_offset()?, shown.expected_offset())))??;
@@ -87,8 +88,8 @@ async fn drop_deleted_messages(context: Context, gaps: StoredValue<u64>) -> Opti
         }
         listed.log_start_offset
     } else {
-        // Confirm that the topic is gone with a route that asks a majority, because the topic list may come from a node
-        // that lags.
+        // The topic list can come from a lagging node. So confirm that the topic was deleted by requesting the topic
+        // itself, which asks a majority.
         let answer = rest::get::<IgnoredAny>(&format!("/api/topics/{}", percent_encode(&convo))).await;
         (answer.err()?.status == Some(404)).then_some(end)?
     };

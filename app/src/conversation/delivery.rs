@@ -3,20 +3,20 @@
 use serde::{Deserialize, Serialize};
 use wiber_api::service::MessageView;
 
-/// The delivery state of a message that this page sends. A message may skip some of these states, but it never returns
-/// to an earlier one.
+/// The delivery state of a message that this page sends. A message can skip states, but never returns to an earlier
+/// state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// Not sent yet. Earlier messages are sent first, so that the cluster stores all messages in order.
     Waiting,
     /// Sent for the first time, and not answered yet.
     Sending,
-    /// Sent, but not confirmed: no answer arrived, or the answer was an error that a retry may solve. The cluster may
-    /// have stored the message. The page sends it again with the same id. `sent` is the number of attempts so far.
+    /// Sent, but not confirmed: the request got no answer, or a retryable error. The cluster may have stored the
+    /// message anyway, so the page resends it with the same id. `sent` is the number of attempts so far.
     Unknown { sent: u32, why: String },
     /// Stored on the disks of a majority of nodes.
     Acknowledged(Receipt),
-    /// Refused by the cluster for a reason that a retry would not change.
+    /// The cluster refused the message permanently, so the page does not retry.
     Refused { why: String },
 }
 
@@ -31,7 +31,7 @@ pub struct Receipt {
     pub took_us: u64,
 }
 
-/// A message that the user has sent, but that the page has not received from the topic yet.
+/// A message that the user has sent. It stays outgoing until the page receives it back from the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutgoingMessage {
     pub message_id: String,

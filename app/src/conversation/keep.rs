@@ -31,8 +31,8 @@ fn persist_draft(draft: RwSignal<String>, key: String) {
     Effect::new(move |_| set_storage_item(&key, &draft.read()));
 }
 
-/// Makes the browser ask for confirmation before leaving the page while any outbox has a message. Closing the tab deletes
-/// the session storage.
+/// If any outbox holds a message, makes the browser ask for confirmation before the user leaves the page. The outboxes
+/// are in session storage, so closing the tab would lose their messages.
 fn warn_before_closing() {
     static LISTENING: std::sync::Once = std::sync::Once::new();
     LISTENING.call_once(|| {

@@ -19,7 +19,7 @@ use crate::{
     ui::{clock::Clock, parts::link_rel},
 };
 
-/// A conversation shows this much of a message, and a link to the whole message.
+/// Maximum number of characters of a message that a conversation shows. A longer message gets a link to its full text.
 const SHOWN_CHARS: usize = 5_000;
 
 /// The delivery progress of a message that this page sends. The page draws the progress as up to three filled squares.
@@ -114,7 +114,7 @@ fn attempt_failure(error: &str) -> String {
     error.replacen("Not published:", "Last attempt:", 1)
 }
 
-/// Returns the part of `text` that a conversation shows, with an ellipsis; `None` if it shows all of it.
+/// Truncates `text` to `SHOWN_CHARS` characters and appends an ellipsis. Returns `None` if `text` needs no truncation.
 fn excerpt(text: &str) -> Option<String> {
     let (end, _) = text.char_indices().nth(SHOWN_CHARS)?;
     Some(format!("{}… ", isolate_bidi(&text[..end])))

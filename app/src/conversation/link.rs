@@ -48,11 +48,12 @@ struct TopicFrame {
 
 #[derive(Deserialize)]
 struct Gap {
-    /// Set if the topic's offsets have restarted at 1.
+    /// Set if the gap arose because the topic's offsets restarted at 1.
     detail: Option<String>,
 }
 
-/// The cluster and the log index to which the transcript's offsets refer. `None` until a WebSocket has reported them.
+/// The cluster and the log index that the WebSocket last reported. They identify the data that the transcript's offsets
+/// belong to. `None` until the first report.
 type Origin = StoredValue<Option<(String, u64)>>;
 
 #[derive(Deserialize)]
@@ -74,8 +75,8 @@ enum NextStep {
     ReloadHistory,
 }
 
-/// Keeps the conversation connected to the gateway while the conversation is on a visible page. A new socket continues
-/// at the next offset.
+/// Keeps a WebSocket open for the conversation while its page is visible. After a reconnect, the new WebSocket resumes
+/// at the next expected offset.
 pub(super) fn keep_current(context: Context) {
     Effect::new(move |_| {
         // Add the unconfirmed messages after hydration, because the server's HTML does not contain them.
@@ -233,7 +234,7 @@ pub(super) fn send_draft(context: Context) {
         Some(Ok(())) => {
             context.draft.set(String::new());
             context.send_error.set(None);
-            // End the pause, because a paused page would not show the new message.
+            // Resume live updates, because a paused page would not show the new message.
             if context.live.paused_untracked() {
                 context.live.set_paused(false);
             }
@@ -278,8 +279,8 @@ fn send_all(context: Context) {
     });
 }
 
-/// Keeps sending the saved outbox of a conversation that the user has left. A refused message stays in the outbox, so that
-/// the user sees the message and the reason on returning.
+/// Continues to send a conversation's saved outbox after the user has left the conversation. A refused message stays in
+/// the outbox, so that the user sees it and the reason for the refusal after coming back.
 async fn send_saved_outbox(key: &str, convo: &str) {
     let mut stored = String::new();
     let mut backoff = Backoff::default();
@@ -303,7 +304,8 @@ async fn send_saved_outbox(key: &str, convo: &str) {
 
 async fn send(message: OutgoingMessage, convo: &str, context: Context) {
     let id = message.message_id;
-    // Move the read marker only outside the messenger. The messenger already marks every message that it shows as read.
+    // Mark the sent message as read only outside the messenger. The messenger already does this for every message that
+    // it shows.
     let answer = try_publish(convo, &id, message.sender, message.text, context.seat.is_none()).await;
     context.transcript.try_update(|transcript| match answer {
         Ok(status) => transcript.handle_publish_answer(&id, &status, now_us()),

@@ -1,4 +1,5 @@
-//! The scrolling list of a conversation's messages. It follows the newest one, and loads earlier ones at its top.
+//! The scrolling list of a conversation's messages. It follows new messages at the bottom, and loads older messages at
+//! the top.
 
 use leptos::{html, prelude::*, task::spawn_local};
 use wiber_api::{service::HistoryPage, words::percent_encode};
@@ -15,7 +16,7 @@ use crate::{
     },
 };
 
-/// Maximum distance from an end, in pixels, at which the list counts as scrolled to that end.
+/// The list counts as scrolled to its top or bottom if it is within this many pixels of that end.
 const END_TOLERANCE_PX: i32 = 48;
 
 pub(super) fn messages(context: Context, read_error: Option<String>) -> AnyView {
@@ -108,7 +109,7 @@ fn follow_newest(
                 _ => 0,
             };
             let seat = context.seat.filter(|_| !context.live.hidden());
-            // Wait for the next animation frame, because only then are the new lines on the page.
+            // Scroll in the next animation frame, because the new lines are not on the page until then.
             request_animation_frame(move || {
                 list.set_scroll_top(list.scroll_height());
                 if let Some(seat) = seat.filter(|_| is_last_message_visible(&list)) {

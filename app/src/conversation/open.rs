@@ -4,8 +4,8 @@ use leptos::prelude::*;
 
 use super::Context;
 
-/// The conversation that the page shows. It is empty while the conversation loads, and for users with the role `look`,
-/// who may not read messages.
+/// The conversation that the page shows. Holds `None` while the conversation loads. Also holds `None` for the role
+/// `look`, which is not allowed to read messages.
 #[derive(Clone, Copy, Default)]
 pub struct OpenConversation(RwSignal<Option<Context>>);
 
@@ -20,8 +20,8 @@ impl OpenConversation {
         self.0.get()?.convo.try_get_value()
     }
 
-    /// Returns the offset of the newest stored message that this page sent, and whether any message of this page is
-    /// still unconfirmed.
+    /// Returns two facts about the messages that this page sent: the offset of the newest stored message, and whether
+    /// any message is still unconfirmed.
     pub fn sent_messages_state(self) -> Option<(Option<u64>, bool)> {
         let transcript = self.0.get()?.transcript;
         transcript.try_with(|transcript| (transcript.newest_own_offset(), transcript.has_unsent()))

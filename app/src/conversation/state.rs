@@ -1,9 +1,9 @@
 //! The messages of one conversation, and whether the cluster has stored them.
 //!
-//! The same message may arrive several times, from the history and from the WebSocket. The page recognises it by its
-//! offset. A gap in the offsets shows that a message is missing, unless the gateway has announced the gap.
+//! A message can arrive several times, from the history and from the WebSocket. The page detects duplicates by their
+//! offsets. A gap in the offsets means that a message is missing, unless the gateway has announced the gap.
 //!
-//! The page sends a message again with the same id until the cluster confirms or refuses it.
+//! The page resends a message with the same id until the cluster acknowledges or refuses it.
 
 use std::{
     cmp::Ordering,
@@ -36,7 +36,7 @@ pub enum Arrival {
     HistoryReplaced { offset: u64 },
 }
 
-/// Whether a new WebSocket continues where the messages on the page end.
+/// How the first offset of a new WebSocket compares with the offset that the page expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SocketContinuity {
     /// The WebSocket continues with the expected message.
@@ -75,7 +75,7 @@ pub enum QueueError {
 /// The stored messages and the outbox of one conversation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transcript {
-    /// The stored messages, ordered by offset. Where offsets are missing, the messages were deleted.
+    /// The stored messages, ordered by offset. A gap in the offsets means that the messages in between were deleted.
     stored: VecDeque<StoredMessage>,
     /// The offset of the next message that the page expects; `None` until the history was read.
     next_offset: Option<u64>,
@@ -84,7 +84,7 @@ pub struct Transcript {
     by_id: HashMap<String, u64>,
     /// The number of messages that the user has loaded by scrolling back.
     earlier: usize,
-    /// The topic is known to have no message below this offset.
+    /// The topic's start offset, as far as the page knows. The topic has no older messages.
     start: u64,
 }
 
@@ -116,8 +116,8 @@ impl Transcript {
         self.next_offset.unwrap_or(1)
     }
 
-    /// Compares the first message of a new WebSocket with the message that the page expects. `next_offset` is the
-    /// offset of that first message.
+    /// Compares `next_offset`, the first offset that a new WebSocket will deliver, with the offset that the page
+    /// expects. If `next_offset` is higher, it becomes the expected offset.
     pub fn check_continuity(&mut self, next_offset: u64) -> SocketContinuity {
         let expected = self.expected_offset();
         self.next_offset = Some(expected.max(next_offset));
@@ -166,13 +166,14 @@ impl Transcript {
         Some(self.stored.front()?.view.offset)
     }
 
-    /// Returns the offset of the oldest loaded message if the topic may have older messages. Otherwise returns `None`.
+    /// Returns the offset of the oldest loaded message, as the upper bound for loading older messages. Returns `None`
+    /// if no message is loaded, or if the topic is known to have no older messages.
     pub fn earlier_messages_bound(&self) -> Option<u64> {
         self.first_offset().filter(|first| *first > self.start.max(1))
     }
 
-    /// Adds the messages that were read below the offset `before`. Does nothing if the transcript no longer begins at
-    /// `before`.
+    /// Inserts older `messages`, whose offsets are below `before`, at the front. Does nothing if the transcript no
+    /// longer begins at `before`.
     pub fn prepend(&mut self, before: u64, messages: Vec<MessageView>) {
         self.earlier += messages.len();
         if messages.is_empty() {
@@ -192,7 +193,7 @@ impl Transcript {
         self.retain(&|stored| stored >= offset);
     }
 
-    /// Keeps only the messages for whose offset `is_stored` returns true.
+    /// Removes each stored message unless `is_stored(offset)` returns true.
     pub fn retain(&mut self, is_stored: &dyn Fn(u64) -> bool) {
         self.stored.retain(|stored| is_stored(stored.view.offset));
         self.by_id.retain(|_, offset| is_stored(*offset));
@@ -287,7 +288,7 @@ impl Transcript {
         }
     }
 
-    /// Marks the message as refused: the cluster rejected it for a reason that a retry would not change.
+    /// Marks the message as permanently refused, so that the page stops resending it.
     pub fn mark_refused(&mut self, message_id: &str, why: &str) {
         if let Some(outgoing) = self.outgoing_mut(message_id)
             && !outgoing.delivery.is_final()

@@ -1,4 +1,5 @@
-//! Draws all steps of an election with equal widths, and a line from each to its place in real time.
+//! Draws the steps of an election as equally wide sections. A line connects each step to its position on a real-time
+//! axis.
 
 use wiber_api::{
     election::ElectionStory,

@@ -69,7 +69,7 @@ impl Player {
             });
             match timer {
                 Some(timer) => on_cleanup(move || timer.clear()),
-                // No timer is set at the last step or while the tab is hidden. Stop the replay in both cases.
+                // There is no timer at the last step or while the tab is hidden, so stop the replay in both cases.
                 None if before == Some(true) => is_playing.set(false),
                 None => {}
             }

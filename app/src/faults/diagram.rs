@@ -80,7 +80,8 @@ fn node(studio: Studio, ids: Memo<Vec<String>>, id: String) -> AnyView {
     .into_any()
 }
 
-/// Returns the lines below a node's role: its own faults, or else its term.
+/// Returns the text shown below a node's role: the node's disk and clock faults, followed by "hears no leader" if that
+/// applies. If there is nothing to report, returns the node's term.
 fn node_caption(node: &NodeView, model: &Model) -> String {
     let [disk, clock] =
         [FaultKind::Disk, FaultKind::Clock].map(|kind| model.fault_amount(kind, &node.id, None));

@@ -8,11 +8,11 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::model::{Model, PublishForecast};
 
-/// From this clock error on, the forecast says that the other nodes will outvote the clock. The value is far beyond
-/// their tolerance.
+/// If a clock is off by at least this many milliseconds, the forecast says that the other nodes will outvote it. The
+/// value is far larger than the error that the nodes tolerate.
 const OUTVOTED_CLOCK_ERROR_MS: i32 = 2_000;
 
-/// Returns why `fault` cannot be set now.
+/// Returns why `fault` cannot be set now, or `None` if it can be set.
 pub(super) fn unavailable_reason(model: &Model, fault: &Fault) -> Option<String> {
     let why = if fault.kind == FaultKind::Freeze && fault.amount == 0 {
         return None;

@@ -46,7 +46,8 @@ fn faults_headline(model: &Model, term: u64) -> Headline {
     Headline::new(vec![vec![plain(broken)], leadership], "")
 }
 
-/// Returns the clause about the invariants, or `None` before the first check.
+/// Returns the headline clause "an invariant is violated" or "every check passes". Returns `None` before the first
+/// check.
 fn invariants_clause(report: &InvariantsReport) -> Option<Vec<Piece>> {
     if report.lights.iter().any(|light| light.violation.is_some()) {
         return Some(vec![coloured("an invariant is violated", Colour::Alarm)]);

@@ -7,15 +7,14 @@
 use wiber_api::{injected, node_state::ClusterSummary, sort::sort_by_key, view::NodeView};
 use wiber_protocol::status::{self, Fault, FaultKind, Quorum};
 
-/// From this round-trip packet loss on, in percent, a leader regularly gets no answer for the whole duration of its
-/// lease.
+/// If at least this percentage of round trips is lost, a leader often gets no answer before its lease expires.
 const HEAVY_LOSS_PERCENT: i32 = 15;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Model {
     pub(super) nodes: Vec<String>,
     pub(super) voters: Vec<String>,
-    /// The nodes that take part in the cluster, or would if they were not frozen.
+    /// The nodes that take part in the cluster, plus the nodes that are absent only because they are frozen.
     pub(super) running: Vec<String>,
     /// The nodes that accept faults.
     pub(super) allowing: Vec<String>,
@@ -30,14 +29,14 @@ pub(super) struct Model {
 /// What happens to publishing.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PublishForecast<'a> {
-    /// The leader reaches the voters in `through`, including itself. `is_lossy` is true if every possible majority loses
-    /// packets.
+    /// Publishing continues. `through` lists the voters that the leader reaches, including the leader. `is_lossy` is
+    /// true if every possible majority loses packets.
     Continues {
         through: Vec<&'a str>,
         added_ms: i32,
         is_lossy: bool,
     },
-    /// The answers of a majority arrive, but too late for the leader's timeouts.
+    /// A majority answers, but only after the leader's timeouts have expired.
     Unstable,
     /// An election follows. Only the `candidates` can win it, because only they reach a majority. `is_late` is true if
     /// a candidate still receives the old leader's heartbeats, which delays the election.
@@ -117,7 +116,7 @@ impl Model {
         self.is_up(from) && self.is_up(to) && self.fault_amount(FaultKind::Cut, from, Some(to)) == 0
     }
 
-    /// Returns the voters that answer `node`, including itself.
+    /// Returns the voters that answer requests from `node`. If `node` is a voter, it is included.
     pub(super) fn reachable_voters(&self, node: &str) -> Vec<&str> {
         let voters = self.voters.iter().map(String::as_str);
         voters

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::reactive::{derived, each_name, memo};
 
-/// The words and the default amount of a fault's form. A fault without a unit has no field.
+/// The button labels, the unit and the default amount of a fault's form. If `unit` is empty, the form has no input
+/// field.
 struct Form {
     kind: FaultKind,
     inject: &'static str,

@@ -1,4 +1,5 @@
-//! One button for each way to partition the cluster into two sides, with a forecast for the hovered or focused button.
+//! The buttons that partition the cluster, one for each way to split it into two sides. Hovering or focusing a button
+//! shows a forecast of its effect.
 
 use leptos::prelude::*;
 use wiber_api::words::join_with_and;

@@ -1,4 +1,5 @@
-//! The newest scenario: what to watch for, and a bar for the duration of each of its publishes.
+//! Shows the most recently played scenario: a hint on what to watch for, and one bar per publish that shows its
+//! duration.
 
 use leptos::prelude::*;
 use wiber_api::{

@@ -7,7 +7,7 @@ pub(super) const MAX_SAVED: usize = 20;
 #[cfg(feature = "hydrate")]
 const STORAGE_KEY: &str = "wiber-scenarios";
 
-/// Returns the saved scenarios, or `None` if there are none that can be read.
+/// Returns the saved scenarios, or `None` if they are missing or unreadable.
 #[cfg(feature = "hydrate")]
 pub(super) fn load() -> Option<Vec<Scenario>> {
     serde_json::from_str(&storage()?.get_item(STORAGE_KEY).ok()??).ok()

@@ -1,4 +1,4 @@
-//! The list of scenarios, and the form that saves the current faults as another one.
+//! The list of scenarios, and the form that saves the current faults as a new scenario.
 
 use leptos::{ev::SubmitEvent, prelude::*};
 use wiber_api::faults::Scenario;

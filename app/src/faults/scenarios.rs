@@ -67,8 +67,8 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     if voters.len() >= model.majority() {
         return scenarios_with_spare_node(leader, &voters, voters.len() + 2 - model.majority());
     }
-    // The cluster needs every running node for a majority, so a fault on one node already affects it. Each scenario
-    // therefore injects only one fault.
+    // Here every running node is needed for a majority, so a fault on a single node already affects the cluster. Each
+    // scenario therefore injects only one fault.
     let of_one = |title, kind, node, amount| {
         scenario_with_forecast(model, title, vec![Fault::new(kind, node, None, amount)])
     };
@@ -83,7 +83,8 @@ pub(super) fn built_in(model: &Model) -> Vec<DescribedScenario> {
     ]
 }
 
-/// Returns the scenarios for a cluster that tolerates a failure. Losing `too_many` followers costs the cluster its majority.
+/// Returns the scenarios for a cluster that tolerates a failure. `too_many` is the number of followers that must fail
+/// before the cluster loses its majority.
 fn scenarios_with_spare_node(leader: &str, followers: &[&str], too_many: usize) -> Vec<DescribedScenario> {
     let (one, many) = (followers[0], &followers[..too_many]);
     let each = |kind, nodes: &[&str], amount| {

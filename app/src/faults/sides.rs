@@ -5,8 +5,8 @@ use wiber_protocol::status::{Fault, FaultKind};
 
 use super::model::Model;
 
-/// Maximum number of offered partitions, which is enough for nine nodes. Larger clusters omit the most evenly split
-/// partitions.
+/// Maximum number of partitions that the page offers. That covers all partitions of nine nodes. For a larger cluster,
+/// the page omits the most even splits.
 const MAX_PARTITIONS: usize = 255;
 
 /// Returns the smaller side of each partition of `nodes`, the smallest first.

@@ -1,4 +1,4 @@
-//! The state that the parts of the page share, and their requests to the gateway.
+//! The state that the components of the fault studio share, and the requests that they send to the gateway.
 
 use std::pin::Pin;
 
@@ -30,7 +30,7 @@ pub(super) struct Selection {
     pub(super) to: Option<String>,
 }
 
-/// Returns the address that selects the link from `node` to `to`, or the node itself if both are the same.
+/// Returns the URL that selects the network link from `node` to `to`. If `node == to`, the URL selects the node itself.
 pub(super) fn selection_href(node: &str, to: &str) -> String {
     let path = prefixed(&format!("/faults?node={}", percent_encode(node)));
     if node == to {
@@ -162,8 +162,8 @@ impl Studio {
     }
 }
 
-/// Reads the selection from the URL. The default is the node that was the leader when the page opened. The default does
-/// not follow later elections, so that a button never switches to another node under the user's hand.
+/// Reads the selection from the URL. The default is the node that was the leader when the page opened. Later elections
+/// do not change the default, so that a button cannot switch to another node just before the user clicks it.
 fn selection(model: Memo<Model>) -> Memo<Selection> {
     let query = use_query_map();
     let first_leader = model.read_untracked().leader.clone();

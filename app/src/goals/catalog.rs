@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct Goal {
     pub name: &'static str,
     pub place: GoalLocation,
-    /// Tells the user what to do at the goal's place, and what to watch for.
+    /// Instructions for the user: what to do at `place`, and what to watch for.
     pub how: &'static str,
 }
 

@@ -24,8 +24,8 @@ use crate::{
     },
 };
 
-/// The slider's initial position in [`WINDOWS_MS`]. That window is longer than the scene's short delay, and shorter
-/// than its long delay.
+/// The slider's initial position, as an index into [`WINDOWS_MS`]. The window at this index lies between the scene's
+/// short delay and its long delay.
 const DEFAULT_WINDOW_INDEX: usize = 4;
 
 pub(super) fn scene(scene: Scene) -> AnyView {
@@ -58,8 +58,8 @@ pub(super) fn scene(scene: Scene) -> AnyView {
     .into_any()
 }
 
-/// Returns the node named in the URL, or else the scene's default node. If the cluster's current state allows no
-/// default, keeps the previously chosen node.
+/// Returns the node named in the URL, or else the scene's default node. If no node qualifies as the default right now,
+/// keeps the previously chosen node.
 fn chosen_node(scene: Scene) -> Memo<Option<String>> {
     let (live, query) = (use_live(), use_query_map());
     Memo::new(move |before: Option<&Option<String>>| {

@@ -4,7 +4,8 @@ use wiber_api::goals::{Scene, SceneNodes};
 
 use crate::ui::glossary::Word;
 
-/// Returns the scene's explanation, and the terms that its square brackets stand for.
+/// Returns the scene's explanation and its glossary entries, one entry for each `[bracketed phrase]` in the
+/// explanation.
 pub(super) fn lesson(scene: Scene) -> (&'static str, &'static [Word]) {
     match scene {
         Scene::Detection => (

@@ -41,7 +41,7 @@ pub(super) enum JobSelection {
     /// The offset of a job, or of its dead letter.
     One(u64),
     Matching(Filter),
-    /// One job of a queue: the path of its routes, its id and its serial.
+    /// A single job of a queue. The fields are the API path for job actions, the job's id and the job's serial.
     Job(String, String, Option<u64>),
     /// The jobs of a queue that a query selects.
     Jobs {
@@ -54,14 +54,14 @@ pub(super) enum JobSelection {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Request {
-    /// `run`, `cancel`, `redrive` or `drop`. A queue says `retry` for `redrive`.
+    /// The action: `run`, `cancel`, `redrive` or `drop`. For a queue, `redrive` is called `retry`.
     pub verb: &'static str,
     pub chosen: JobSelection,
     /// The jobs in words, such as "job 7".
     pub name: String,
 }
 
-/// Names all `count` jobs of a state.
+/// Returns a phrase for all `count` jobs in `state`, such as "the dead job" if there is only one.
 pub(super) fn all_jobs_phrase(count: u64, state: &str) -> String {
     match count {
         1 => format!("the {state} job"),
@@ -233,9 +233,9 @@ async fn count(group_path: String, chosen: JobSelection, until_ms: i64) -> Resul
 pub(super) struct Actions {
     group: Group,
     pub operation: Operation,
-    /// The request that awaits the user's confirmation, and the time at which it was made.
+    /// The request that awaits the user's confirmation, and its `until_ms` cutoff.
     asked: RwSignal<Option<(Request, i64)>>,
-    /// Changes after each action, so that the lists load again.
+    /// Fires after each action, so that the job lists reload.
     pub ended: Trigger,
 }
 

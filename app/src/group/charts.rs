@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// A line with its newest value in the caption.
+/// Builds a chart line. Its caption shows `name` and the newest value, formatted by `words`.
 fn line<'a>(class: &'a str, name: &'a str, values: &'a [Option<f64>], words: fn(f64) -> String) -> Line<'a> {
     let now = values.last().copied().flatten().map_or(NONE.to_owned(), words);
     Line {

@@ -1,4 +1,4 @@
-//! The form that publishes a dead job again, perhaps with another body.
+//! The form that republishes a dead job. The user can edit the body first.
 
 use leptos::prelude::*;
 use serde::Deserialize;
@@ -45,7 +45,7 @@ pub(super) fn editor(group: Group, edited: RwSignal<Option<(u64, u64)>>, actions
             .map(|(_, letter)| format!("{}/records?from={letter}&limit=1", topic_path.get()));
         path.unwrap_or_default()
     });
-    // The body, and whether it is text.
+    // The dead letter's body, and a flag that is true if the body is text and not binary.
     let stored = memo(move || {
         let (_, letter) = edited.get()?;
         page.read(|page| {

@@ -65,8 +65,8 @@ fn without_deferrals(errors: &Errors) -> Errors {
     }
 }
 
-/// Returns a tuple for each state that has jobs with this kind of error: the state, the number of jobs, and the `after`
-/// position that makes the job list start at the first of these jobs.
+/// Returns `(state, count, after)` for each state that has jobs with this kind of error. Passing `after` to the job
+/// list makes the list start at the first of these jobs.
 fn states(of: &ErrorKind) -> impl Iterator<Item = (JobState, u64, u64)> {
     let both = [
         (JobState::Retrying, of.retrying, of.after),
@@ -83,8 +83,8 @@ fn filter(of: &ErrorKind, state: JobState) -> Filter {
     }
 }
 
-/// Returns the verb and the label of each button for the jobs in `state`. One row can have buttons for two states, so
-/// "cancel dead" is used to keep the labels distinct.
+/// Returns the verb and the label of each button for the jobs in `state`. One row can show buttons for two states, so
+/// the cancel button for dead jobs is labelled "cancel dead" to tell the two apart.
 fn button_actions(group: Group, state: JobState) -> impl Iterator<Item = (&'static str, &'static str)> {
     action_verbs(state, group.is_queue())
         .iter()

@@ -1,4 +1,4 @@
-//! What happens in a group and why: a clause for the headline, and the sentences below it.
+//! Describes a group's state and its cause in words: a clause for the headline, and the sentences below the headline.
 
 use wiber_api::{
     attention::{describe_backlog, describe_harm, format_job_count},
@@ -19,8 +19,8 @@ use crate::ui::{
     values::{format_setting, label},
 };
 
-/// Details that supplement a group's report, loaded by the page's other requests. Each field is empty until it is
-/// known.
+/// Extra details about a group that are not in its report. The page loads them with separate requests, and each field
+/// is empty until its answer arrives.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Causes {
     /// The most common error.
@@ -29,7 +29,7 @@ pub(super) struct Causes {
     pub ids: Vec<(Harm, String)>,
     /// The limits of the topic.
     pub limits: String,
-    /// For how many more milliseconds a worker has deferred the whole queue.
+    /// The time until a worker's deferral of the whole queue ends, in milliseconds.
     pub deferred_ms: Option<u64>,
     /// Whether the user's role may use the buttons that the advice mentions.
     pub may_operate: bool,
@@ -41,7 +41,7 @@ impl Causes {
     }
 }
 
-/// Returns a clause about the group that is worst off, if any group needs attention.
+/// Returns a clause about the group with the worst problem, or `None` if no group needs attention.
 pub fn worst_group_clause(groups: Groups) -> Option<String> {
     groups.read(|topic| {
         let worst = topic
@@ -71,7 +71,8 @@ fn progress(group: &GroupReport) -> Progress {
     progress
 }
 
-/// If a worker has deferred the whole group, says so, and for how long if that is known.
+/// Returns a phrase such as "worker has deferred the whole queue", followed by the remaining time if that is known.
+/// Returns `None` if the group is not deferred.
 fn describe_deferral(group: &str, of: &Progress, causes: &Causes) -> Option<String> {
     let whole = if group == QUEUE_GROUP { "queue" } else { "group" };
     let time = causes
@@ -85,8 +86,8 @@ fn describe_deferral(group: &str, of: &Progress, causes: &Causes) -> Option<Stri
     })
 }
 
-/// Returns two clauses: the problem that needs attention, and the group's state. The state is shown after the problem, or
-/// alone.
+/// Returns the headline clauses `[problem, state]`. `problem` is empty if nothing needs attention. Otherwise the page
+/// shows it before `state`.
 pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
     let (of, because) = (
         progress(group),
@@ -122,7 +123,7 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
     ]
 }
 
-/// Names the settings among `values` whose names are `wanted`.
+/// Describes each setting in `values` if `wanted` returns true for its name.
 pub(super) fn describe_settings(values: &Values, wanted: impl Fn(&str) -> bool) -> String {
     let chosen = values.0.iter().filter(|(setting, _)| wanted(setting.name));
     join_with_and(
@@ -233,7 +234,7 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         advice(group, &of, causes),
         next.map(|ms| format!("The next retrying job is due in {}.", rough_duration(ms)))
             .unwrap_or_default(),
-        // Without a harm, the headline names the deferral.
+        // Mention the deferral here only if the group has a harm. Otherwise the headline already mentions the deferral.
         describe_deferral(&summary.group, &of, causes)
             .filter(|_| !of.harms.is_empty())
             .map(|deferral| format!("A {deferral}."))

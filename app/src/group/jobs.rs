@@ -57,8 +57,8 @@ pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
     )
 }
 
-/// Returns the job state that says most about the group. The state related to the group's worst problem is preferred,
-/// for example `Running` if a job hangs.
+/// Returns the job state that is most worth listing. Prefers the state that shows the group's worst problem, for
+/// example `Running` if a job hangs.
 pub(super) fn most_relevant_state(group: &GroupReport) -> JobState {
     let first = match group.summary.progress().harms.first() {
         Some(Harm::Lost) => JobState::Lost,
@@ -143,7 +143,8 @@ fn filter_toolbar(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, act
             all_jobs_phrase(group.read(|_, group| count_of(group, state)), state.word())
         }
     };
-    // The buttons must not appear to act on a filter that is typed but not applied yet.
+    // False while the user has typed a filter but not applied it. The buttons act on the applied filter, so they would
+    // then be misleading.
     let is_applied = move || typed.read().trim() == filter.read().find;
     // Check the count as well as the list, because a parked job whose dead letter was deleted is counted but not
     // listed.

@@ -68,7 +68,8 @@ impl TimeRange {
         )
     }
 
-    /// Returns the part of an attempt within the window, if there is one.
+    /// Returns the start and the end of the visible part of an attempt, or `None` if the attempt ended before this time
+    /// range.
     fn visible_part(self, run: &LaneRun) -> Option<(i64, i64)> {
         let end = run.end_ms.unwrap_or(self.1);
         (end >= self.0).then(|| (run.start_ms.max(self.0), end.max(run.start_ms)))

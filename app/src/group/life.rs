@@ -1,4 +1,4 @@
-//! The life of a message: what each group has done with it, where it came from, and what it has led to.
+//! The history of a message: how each group processed it, where it came from, and what it caused.
 
 use leptos::prelude::*;
 use wiber_api::{
@@ -170,7 +170,8 @@ impl MessageHistory {
     }
 }
 
-/// Shows the history that the groups still have of a deleted message, such as a finished job of a work queue.
+/// Shows the history of a deleted message, such as a finished job of a work queue, as far as the groups still store
+/// that history.
 pub fn deleted_message_history(groups: Groups, offset: u64) -> AnyView {
     let story = MessageHistory::load(groups, offset, 0);
     let told = memo(move || {

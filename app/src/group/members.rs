@@ -17,7 +17,7 @@ const MAX_ROWS: usize = 100;
 /// The figure divides the acknowledgement timeout into this many steps.
 const TIMEOUT_STEPS: u64 = 40;
 
-/// If the report cannot list members and events, returns the reason.
+/// Returns why the report lists no members and events, or `None` if it lists them.
 pub(super) fn unknown_reason(topic: &TopicGroups, group: &GroupReport) -> Option<&'static str> {
     if group.summary.members.is_none() {
         Some("Unknown: only a leader knows this, and none answers.")

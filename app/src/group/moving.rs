@@ -49,7 +49,7 @@ fn typed_time(live: Live, typed: &str) -> Option<i64> {
     Zone(live.utc_offset_min()).parse(typed.trim(), untrack(|| live.now_ms()))
 }
 
-/// Returns the offset that the user has typed, if the group can continue there.
+/// Parses the offset that the user typed. Returns `None` if the group cannot be moved to that offset.
 pub(super) fn typed_offset(topic: &TopicGroups, typed: &str) -> Option<u64> {
     let Scale { start, end } = Scale::for_topic(topic);
     match typed.trim() {

@@ -58,7 +58,8 @@ fn unlisted_pending_count(group: &GroupReport) -> u64 {
     pending_count(group).saturating_sub(listed_count(group))
 }
 
-/// Returns whether the message at `offset` may be pending although the report does not list it.
+/// Returns true if the message at `offset` could be one of the pending messages that the report omits. That is the case
+/// if the report's list is truncated and ends before `offset`.
 pub(super) fn may_be_unlisted(group: &GroupReport, offset: u64) -> bool {
     group
         .pending

@@ -40,7 +40,7 @@ fn redrive(dead_offset: u64) -> Request {
     }
 }
 
-/// If `record` is a dead letter, returns the button that redrives it to its original group.
+/// If `record` is a dead letter, returns a button that redrives the record to its original group.
 pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     let (topic, group) = (
         record.headers.get("dead-topic")?,
@@ -84,7 +84,8 @@ pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
     )
 }
 
-/// Loads `(offset, id)` of a queue's newest dead jobs while it has parked keys. The group's report has no ids.
+/// Loads `(offset, id)` for each of the queue's newest dead jobs, but only while the queue has parked keys. A separate
+/// request is needed because the group's report contains no job ids.
 fn load_dead_job_ids(group: Group) -> Memo<Vec<(u64, String)>> {
     let may_read = has_role(UserRole::Publish);
     let is_needed =

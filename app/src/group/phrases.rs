@@ -5,10 +5,11 @@ use wiber_protocol::group_report::OffsetRange;
 
 use crate::ui::parts::text_if;
 
-/// A sentence lists at most this many ranges of offsets, and gives the number of the remaining offsets.
+/// Maximum number of offset ranges that a sentence lists. The remaining offsets are summarized as "12 more".
 const MAX_NAMED_RANGES: usize = 4;
 
-/// Names `count` offsets, which begin with `ranges`: `offsets 1–4, 7 and 12 more`.
+/// Formats a set of `count` offsets, for example `offsets 1–4, 7 and 12 more`. `ranges` holds the first offsets of the
+/// set.
 pub(super) fn format_offsets(ranges: &[OffsetRange], count: u64) -> String {
     let (mut parts, mut rest) = (Vec::new(), count);
     for joined in ranges

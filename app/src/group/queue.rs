@@ -1,5 +1,6 @@
-//! The parts that a queue's board adds to a group's board, once the cluster keeps the details of jobs: nine job states,
-//! jobs by id and name, and the settings that differ from the application's code.
+//! The extra parts of a queue's board, compared with a group's board: nine job states, lookup of jobs by id and name,
+//! and the settings that differ from the application's code. They are shown only if the cluster keeps the details of
+//! jobs.
 
 mod address;
 mod list;
@@ -31,7 +32,7 @@ use crate::{
     ui::{parts::text_if, sheet::anchor, values::exact_span},
 };
 
-/// What the parts of a queue's board share.
+/// The state that the components of a queue's board share.
 #[derive(Clone, Copy)]
 struct Board {
     group: Group,
@@ -50,7 +51,8 @@ impl Board {
         states.map(|state| counts.of(*state)).sum()
     }
 
-    /// Returns whether loading the list may scan so many jobs that the page should not reload it every few seconds.
+    /// Returns true if loading the list could scan too many jobs. The page then does not reload the list every few
+    /// seconds.
     fn is_expensive_to_load(self) -> bool {
         const MAX_REREAD_JOBS: u64 = 5_000;
         // Cancelled and lost jobs have no index of their own. Finding even a few of them means scanning all done jobs.
@@ -136,7 +138,7 @@ fn notes(group: Group, queue: Loaded<Queue>) -> AnyView {
     view! { <div class="queue-notes" inner_html=markup_signal(move || html.get())></div> }.into_any()
 }
 
-/// Returns the counts with the notes above them, and the list.
+/// Returns two views: the job counts with their notes, and the job list.
 pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
     let queue = rest::load::<Queue>(Refresh::Seconds(1), move || api_path(group, ""));
     Effect::watch(
@@ -151,7 +153,8 @@ pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
             |queue| QueueRow::new(queue, None).counts,
         )
     });
-    // By default, a healthy queue lists its newest jobs in all states.
+    // Choose the default job state. A queue in trouble lists its most relevant state. A healthy queue lists its newest
+    // jobs in all states.
     let usual = untrack(|| {
         let telling = group.read(|_, group| {
             group

@@ -21,7 +21,7 @@ use crate::{
 /// The number of groups that the figure shows until the user asks for all. Groups with problems come first.
 const INITIAL_ROWS: usize = 6;
 
-/// Shows all groups of a topic. `shown` has the first and the last offset of the list of messages.
+/// Shows the position of each group of a topic. `shown` holds the first and the last offset in the page's message list.
 pub fn group_positions_figure(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     let shows_all = RwSignal::new(false);
     let count = memo(move || groups.read(|topic| topic.groups.len()));

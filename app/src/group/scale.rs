@@ -1,4 +1,5 @@
-//! The scale "distance behind the newest message". It is logarithmic, so that lags of 2 and of 12,000 are both visible.
+//! The horizontal scale for lag, measured in messages behind the newest message. It is logarithmic, so that lags of 2
+//! and of 12,000 are both visible.
 
 #![expect(
     clippy::cast_precision_loss,

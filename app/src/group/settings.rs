@@ -101,7 +101,8 @@ fn form(group: Group) -> AnyView {
         untrack(|| group.read(|_, group| field_values(group))),
         Operation::default(),
     );
-    // Each setting with its field, and the text that the field began with.
+    // For each setting: its `Field`, and two copies of its text. The user edits one copy, and the other keeps the
+    // initial text.
     let fields: Vec<_> = first
         .into_iter()
         .map(|(of, text)| (of, RwSignal::new(text.clone()), RwSignal::new(text)))

@@ -14,7 +14,8 @@ use crate::{
     ui::parts::{link, span, text_if},
 };
 
-/// With more groups than this, a message has one square for each state that occurs.
+/// Up to this many groups, a message shows one square per group. With more groups, it shows one square per distinct
+/// state.
 const MAX_SQUARES: usize = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +36,8 @@ pub(super) enum State {
     Unknown,
 }
 
-/// Returns whether the message at `offset` may be a dead letter that the report omits. The report lists only the newest
-/// dead letters.
+/// Returns true if the message at `offset` could be a dead letter that is missing from the report. The report lists
+/// only the newest dead letters.
 fn may_be_unlisted_letter(group: &GroupReport, offset: u64) -> bool {
     let mut listed = group
         .dead
@@ -127,7 +128,8 @@ impl State {
     }
 }
 
-/// Returns each square of a message, with the groups that it stands for.
+/// Returns the state and the label of each square of a message. The label is a group's name, or a count such as "3
+/// groups" if there are more than `MAX_SQUARES` groups.
 pub(super) fn summary(topic: &TopicGroups, offset: u64, key: Option<&str>) -> Vec<(State, String)> {
     let states: Vec<_> = topic
         .groups

@@ -1,4 +1,4 @@
-//! The counts of jobs by state. Each leads to the list of its state.
+//! The tabs with the number of jobs in each state. Each tab links to the list of these jobs.
 
 use leptos::prelude::*;
 use wiber_api::words::group_digits;
@@ -6,8 +6,8 @@ use wiber_protocol::job::JobStatus;
 
 use crate::ui::parts::link_rel;
 
-/// Returns whether jobs in this state need a person. A retrying job does not: it may be deferred, and it runs again by
-/// itself.
+/// Returns true if jobs in this state need an operator's attention. Retrying jobs are excluded, because they run again
+/// automatically and some were only deferred.
 pub(crate) fn is_problem_state(state: JobStatus) -> bool {
     matches!(state, JobStatus::Dead | JobStatus::Lost)
 }

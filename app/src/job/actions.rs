@@ -1,4 +1,5 @@
-//! The buttons beside a job's headline, and the forms that they open. A form stays open whatever happens to the job.
+//! The buttons beside a job's headline, and the forms that they open. An open form stays open even if the job's state
+//! changes.
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
@@ -32,8 +33,8 @@ impl Form {
     }
 }
 
-/// Returns the message that reports the result of a retry or a cancellation. If the job's state has changed since the
-/// page showed it, the action may have done nothing. That case is returned as an error.
+/// Returns the message that reports the result of a retry or a cancellation. Returns an error if the action had no
+/// effect, which can happen if the job's state changed after the page showed it.
 pub(super) fn action_result_text(action: &str, answer: &Steered) -> Result<String, ApiError> {
     let state = answer.state.map_or("gone", JobStatus::word);
     match (answer.count, answer.skipped) {
@@ -63,7 +64,7 @@ pub(super) struct Actions {
     job: Job,
     open: RwSignal<Option<Form>>,
     operation: Operation,
-    /// The job's `LastStart` at the time of the last action. When the job's current value differs, the action's result
+    /// The job's `LastStart` when the last action ran. Once the job's current `LastStart` differs, the action's result
     /// message is outdated. `None` if the message does not expire.
     noted_at: RwSignal<Option<LastStart>>,
 }
@@ -263,7 +264,7 @@ impl Actions {
             let (sending, follow) = (draft.send(), follow.clone());
             self.run(false, async move {
                 let copy = sending.await?;
-                // The user may have gone to another page meanwhile.
+                // Go to the copy only if the user has not left this page while the request ran.
                 if !self.open.is_disposed() {
                     let original = self.job.address.get_untracked().serial.unwrap_or(0);
                     follow(&format!("{}&copy_of={original}", copy.href()));

@@ -35,8 +35,8 @@ pub(super) fn outcome(attempt: &Attempt) -> (&'static str, &'static str) {
     }
 }
 
-/// Returns a key, a name and the attempt itself for each attempt. The key stays the same when older attempts are dropped.
-/// Attempt numbers cannot serve as keys, because they repeat after a sleep or a manual retry.
+/// Returns `(key, name, attempt)` for each attempt. The key stays the same when older attempts are dropped. Attempt
+/// numbers cannot serve as keys, because they repeat after a sleep or a manual retry.
 pub(super) fn keyed_attempts(job: &JobRecord) -> impl DoubleEndedIterator<Item = (String, String, &Attempt)> {
     job.attempts.iter().enumerate().map(|(at, attempt)| {
         let earlier = &job.attempts[..at];
@@ -121,7 +121,8 @@ pub(super) fn attempts(job: Job) -> AnyView {
             .map(|(key, ..)| key)
             .collect()
     });
-    // A traceback that arrives later stays collapsed, so that it does not push away the traceback that the user is reading.
+    // Expand only the attempt that is newest now. Later attempts stay collapsed, so that they do not push away the
+    // traceback that the user is reading.
     let newest = keys.get().into_iter().next();
     let items = each_name(keys, move |key| {
         let is_open = newest.as_ref() == Some(&key);

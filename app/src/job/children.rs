@@ -1,5 +1,5 @@
-//! Shows the children of a job, counted by state and listed in pages of ten. It shows one join (the children of one
-//! call of the parent) at a time.
+//! Shows the children of a job: their counts by state, and a list with ten children per page. Shows one join at a time.
+//! A join is the set of children that the parent created in a single call.
 
 use leptos::prelude::*;
 use wiber_api::{bidi::isolate_bidi, job_page::ListedChildren, words::group_digits};
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// Returns the word, the class and the count of each state.
+/// Returns the label, the CSS class and the number of children for each state.
 pub(super) fn by_state(counts: ChildCounts) -> [(&'static str, &'static str, u64); 5] {
     [
         ("done", "committed", counts.done),
@@ -33,7 +33,7 @@ fn joins(job: &JobRecord) -> impl DoubleEndedIterator<Item = usize> {
     (0..job.steps.len()).filter(|at| job.steps[*at].children.is_some())
 }
 
-/// Which children are listed. An empty `state` stands for all.
+/// Selects which children are listed. An empty `state` matches every state.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct ChildFilter {
     step: usize,
@@ -52,8 +52,8 @@ impl ChildFilter {
     }
 }
 
-/// Adds the children's keys and data. A node has to read them from its log, so the page requests them only when the set of
-/// listed children changes.
+/// Adds the keys and data to the listed children. This is costly, because a node must read them from its log. So the
+/// page requests them only when the set of listed children changes.
 fn with_data(job: Job, choice: RwSignal<ChildFilter>, list: Loaded<ListedChildren>) -> Memo<Vec<JobRow>> {
     let whole = rest::load::<ListedChildren>(Refresh::Never, move || {
         text_if(job.may_read, choice.get().path(job) + "&data=true")

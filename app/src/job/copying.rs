@@ -1,4 +1,5 @@
-//! Enqueues a copy of a job, perhaps with other data. The data stays text all the way, so no number is rounded.
+//! Enqueues a copy of a job, optionally with edited data. The data is never converted from text, so its numbers are not
+//! rounded.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -43,7 +44,7 @@ pub(super) struct Draft {
     /// `None` until the user types.
     typed: RwSignal<Option<String>>,
     cancels: RwSignal<bool>,
-    /// Makes the id of the copy differ from those of earlier copies.
+    /// An input to the hash that forms the copy's id, so that the id differs from the ids of earlier copies.
     seed: StoredValue<i64>,
 }
 
@@ -96,8 +97,8 @@ impl Draft {
         let text = texts.map(|(old, typed)| edited_data(&old, &typed, content_type.as_deref()));
         async move {
             let text = text.transpose()?;
-            // Derive the id from a hash, so that pressing the button again after a lost answer sends the same id and
-            // stores no second copy.
+            // Derive the id from a hash. If the answer is lost and the user presses the button again, the request has
+            // the same id and creates no second copy.
             let print = BuildHasherDefault::<DefaultHasher>::new().hash_one((address.serial, seed, &text));
             let body = json!({ "new_id": format!("copy-{print:016x}"), "text": text, "replaces": cancels });
             let copy: Enqueued = address.post("again", body).await?;

@@ -1,4 +1,4 @@
-//! The line of a job's short facts, with the links to its parent and into the log.
+//! The line of short facts about a job, with links to the job's parent and to the log.
 
 use leptos::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Says in one sentence what has become of a job or what it waits for, and explains that below.
+//! A job's headline: one sentence that states the job's outcome or what the job waits for, with an explanation below.
 
 use wiber_api::{
     bidi::isolate_bidi,
@@ -25,7 +25,7 @@ use crate::{
 /// The headline shows at most this many characters of an error.
 const CAUSE_CHARS: usize = 90;
 
-/// The headline is the job's title, `verb` and `rest`.
+/// The parts of a job's headline. The headline reads `<job title> <verb> <rest>`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct HeadlineParts {
     pub class: &'static str,
@@ -54,7 +54,7 @@ impl HeadlineParts {
     }
 }
 
-/// Returns the headline for when the newest answer contains no job.
+/// Returns the headline to show if the latest response contains no job.
 pub(super) fn missing_job_headline(
     has_answer: bool,
     error: Option<&ApiError>,
@@ -101,8 +101,9 @@ pub(super) fn job_headline(
     let most = job
         .max_deliveries
         .or(queue.map(|queue| queue.settings.max_deliveries));
-    // Show no attempt limit if the job's own limit may be unknown. That limit is stored in the job's message. The role
-    // `look` (which gets an empty job id) cannot read the message, and the message of a done job may be deleted.
+    // A job can have its own attempt limit, which is stored in the job's message. Hide the limit in two cases where
+    // that message can be unavailable: the user has the role `look` (the job id is then empty), or the job is done and
+    // its message may have been deleted.
     let most = most.filter(|_| !job.id.is_empty() && job.state != JobStatus::Done);
     let ran = |verb: &str| -> Markup {
         let of = most
@@ -307,7 +308,8 @@ fn sleeping_headline(job: &JobRecord, clock: Clock) -> HeadlineParts {
         let end = job.due_ms.map_or("has no timeout".to_owned(), |ms| {
             format!("times out {}", clock.until(ms))
         });
-        // The role `look` gets neither the id nor the name of the signal.
+        // For the role `look`, the answer omits both the job's id and the signal's name. So an empty id means that
+        // there is no name to show.
         let (verb, name) = if job.id.is_empty() {
             ("waits for a signal", String::new())
         } else {

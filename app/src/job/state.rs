@@ -72,7 +72,8 @@ pub(super) struct Job {
     pub queue: Loaded<Queue>,
     /// The job as it was last seen, without its data and result.
     pub record: Memo<JobRecord>,
-    /// Whether the page has seen the job, and whether the newest answer still has it.
+    /// `is_known` is true once the page has seen the job. `is_stored` is true while the latest response still contains
+    /// the job.
     pub is_known: Memo<bool>,
     pub is_stored: Memo<bool>,
     /// The clock for the job's times. It stops while `record` is out of date.
@@ -83,8 +84,8 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn load(mut asked: Address) -> Self {
         let (live, may_read) = (use_live(), has_role(UserRole::Publish));
-        // The role `look` may not look up a job by its id. Drop the id and use only the serial, so that a colleague's
-        // link still works for such a user.
+        // The role `look` is not allowed to look up a job by its id. Drop the id and use only the serial, so that this
+        // user can still open a colleague's link.
         if !may_read && asked.serial.is_some() {
             asked.id.clear();
         }
@@ -147,7 +148,8 @@ impl Job {
     }
 }
 
-/// Returns a value that changes when the job may have a new error or a result.
+/// Returns a value that changes when the job ends, or when an attempt ends other than by sleeping. Only then can the
+/// job have a new error or result.
 fn texts_version(job: &JobRecord) -> (bool, Option<i64>) {
     let told = job
         .attempts

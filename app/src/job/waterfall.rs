@@ -28,15 +28,15 @@ use crate::{
 /// If a job has many steps, the page initially shows only this many at the start and at the end.
 const END_STEPS: usize = 8;
 
-/// A row, and its bar on the current scale.
+/// A row of the waterfall, and the row's bar as drawn on the current scale.
 #[derive(Clone, Default)]
 struct Line {
     row: ArcRwSignal<Row>,
     bar: ArcRwSignal<Markup>,
 }
 
-/// Brings the lines up to date, and notifies only those that have changed. If each of a thousand rows watched the whole job,
-/// every tick of the clock would wake them all.
+/// Updates the lines, and notifies only the lines that changed. If each row subscribed to the whole job instead, every
+/// clock tick would wake up to a thousand rows.
 fn update(lines: &mut HashMap<String, Line>, (rows, scale): &(Vec<Row>, Scale)) {
     let mut old = std::mem::take(lines);
     for row in rows {

@@ -28,8 +28,8 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
     persist_enabled(enabled);
     let live = use_live();
     let navigate = use_navigate();
-    // Turn off the router's path resolution. It would turn `/` into the prefix without a final slash, whereas the link
-    // in the navigation has that slash.
+    // Turn off the router's path resolution. It would resolve `/` to the prefix without a trailing slash, which would
+    // differ from the navigation's link to the same page.
     let go = move |path| {
         let options = leptos_router::NavigateOptions {
             resolve: false,
@@ -59,7 +59,8 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
             KeyAction::SelectNode(row) => _ = focus(".node a.name", row),
             KeyAction::MoveInEvents(by) => move_in_events(by),
             KeyAction::Control(name) => {
-                // Caps Lock or a held-down key must not trigger a shortcut that ends a node's process.
+                // Require Shift and ignore key repeats, so that Caps Lock or a held-down key cannot end a node's
+                // process by accident.
                 if event.shift_key()
                     && !event.repeat()
                     && let Some(button) = find(&format!(".node:focus-within button.{name}"), 0)
@@ -78,7 +79,7 @@ pub(super) fn listen(dialog: NodeRef<Dialog>, enabled: RwSignal<bool>) {
     on_cleanup(move || handle.remove());
 }
 
-/// Returns whether the key belongs to a form field or to a confirmation.
+/// Returns true if the key was pressed in a form field or in a confirmation dialog.
 fn is_typing(event: &KeyboardEvent) -> bool {
     event
         .target()

@@ -25,7 +25,7 @@ use crate::{
 /// If no frame arrives within this time, the connection counts as lost.
 const FRAME_TIMEOUT_MS: u32 = 2 * IDLE_FRAME_MS + 500;
 
-/// Reads the WebSocket and advances the gateway's clock whenever the page is visible.
+/// While the page is visible, reads the WebSocket and advances the page's estimate of the gateway's clock.
 pub(super) fn keep_current(live: Live) {
     live.hidden.set(document().hidden());
     window_event_listener_untyped("visibilitychange", move |_| live.hidden.set(document().hidden()));
@@ -97,7 +97,8 @@ async fn tick(live: Live) {
     }
 }
 
-/// Returns the browser's wall clock. Unlike its monotonic clock, it advances while the machine sleeps.
+/// Returns the browser's wall-clock time in milliseconds. The monotonic clock is not used, because it stops while the
+/// machine sleeps.
 #[expect(clippy::cast_possible_truncation, reason = "whole milliseconds since 1970")]
 pub(crate) fn browser_ms() -> i64 {
     js_sys::Date::now() as i64

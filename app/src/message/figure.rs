@@ -10,9 +10,10 @@ use crate::markup::{Markup, markup};
 
 /// The y position of the clients' lane, in pixels from the top.
 const CLIENTS_Y: f64 = 66.0;
-/// A step is left off the axis if it ends too late: after more than this many times the publisher's waiting time.
+/// The time axis extends to at most this multiple of the time that the publisher waited. Steps that end later are left
+/// off the axis.
 const MAX_AXIS_TO_WAIT_RATIO: i64 = 4;
-/// The least distance between two numbers on the same side of a lane, in percent.
+/// Minimum distance between two step numbers on the same side of a lane, in percent of the width.
 const NUMBER_GAP: f64 = 2.0;
 /// The width of a letter on a wide page, in percent.
 const LETTER_WIDTH: f64 = 0.75;

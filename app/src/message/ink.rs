@@ -20,13 +20,13 @@ impl SvgBuilder {
         self.push(&markup!(r#"<line class="{class}" x1="{x1:.2}%" y1="{y1}" x2="{x2:.2}%" y2="{y2}"/>"#; class, x1, y1, x2, y2));
     }
 
-    /// Draws an arrow in the colour of the class `colour`, which must be among [`Self::arrow_heads`].
+    /// Draws an arrow. `colour` is a CSS class, and must be one of the colours passed to [`Self::arrow_heads`].
     pub fn arrow(&mut self, colour: &str, (x1, y1): Point, (x2, y2): Point) {
         self.push(&markup!(r#"<line class="hop {colour}" x1="{x1:.2}%" y1="{y1:.1}" x2="{x2:.2}%" y2="{y2:.1}" "#; colour, x1, y1, x2, y2));
         self.push(&markup!(r#"marker-end="url(#head-{colour})"/>"#; colour));
     }
 
-    /// Defines the heads of arrows, once for a page.
+    /// Defines an SVG arrowhead marker for each of `colours`. Call it once per page.
     pub fn arrow_heads(&mut self, colours: &[&str]) {
         for colour in colours {
             self.push(&markup!(r#"<marker id="head-{colour}" class="{colour}" markerUnits="userSpaceOnUse" orient="auto" "#; colour));

@@ -5,7 +5,7 @@ use wiber_api::{
     words::{duration_from_us, group_digits, us_as_millis},
 };
 
-/// Returns the headline in three parts. The middle one is green.
+/// Returns the headline in three parts. The page shows the middle part in green.
 pub(super) fn headline(message: &FollowedMessage, way: &MessageWay) -> [String; 3] {
     let name = match &message.excerpt {
         Some(excerpt) => format!("“{excerpt}”"),
@@ -44,7 +44,8 @@ pub(super) fn has_recorded_steps(way: &MessageWay) -> bool {
     way.spans.iter().skip(1).any(|span| span.end_us.is_some())
 }
 
-/// Splits the time until the commit: `disk 0.76 + network 0.65 + in the nodes 0.07 = 1.48 ms`.
+/// Returns a breakdown of the time until the commit, for example `disk 0.76 + network 0.65 + in the nodes 0.07 = 1.48
+/// ms`.
 pub(super) fn latency_sum_text(way: &MessageWay) -> Option<String> {
     let safe_us = way.safe_us.filter(|_| way.missing.is_empty())?;
     let before = || {

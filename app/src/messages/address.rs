@@ -1,5 +1,5 @@
-//! The address of the Messages page. `as` names the person, `with` or `topic` the open conversation, and `after` the page of
-//! the list. The second person's parameters end in `2`.
+//! The query parameters of the Messages page. `as` names the person. `with` or `topic` selects the open conversation.
+//! `after` selects a page of the conversation list. The second person's parameters end in `2`.
 
 use leptos::prelude::*;
 use wiber_api::words::percent_encode;
@@ -43,8 +43,8 @@ impl Address {
         prefixed(&format!("/messages?{}", pairs.join("&")))
     }
 
-    /// Returns the link that toggles the second messenger. If that messenger is open, the link closes it. Otherwise the
-    /// link opens it for the first person's conversation partner.
+    /// Returns the link that toggles the second messenger. If the second messenger is open, the link closes it.
+    /// Otherwise the link opens it as the person that the first person is talking to.
     pub(super) fn second_messenger_toggle_href(&self) -> String {
         let mut other = self.clone();
         other.0.retain(|(name, _)| !name.ends_with('2'));
@@ -80,7 +80,7 @@ impl PersonParams {
             .to_owned()
     }
 
-    /// Returns the address with these parameters set or removed.
+    /// Returns the current address with `changes` applied. `Some` sets a parameter, and `None` removes it.
     pub(super) fn with_params(self, changes: &[(&str, Option<&str>)]) -> Address {
         let mut address = self.address.get();
         for (name, value) in changes {

@@ -1,4 +1,5 @@
-//! Keeps one page of a person's conversations current. The server renders the page, and a WebSocket brings its changes.
+//! Keeps one page of a person's conversation list up to date. The server renders the list, and a WebSocket delivers
+//! later changes.
 
 use leptos::prelude::*;
 use wiber_protocol::conversation::ConversationPage;

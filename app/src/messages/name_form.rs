@@ -21,8 +21,8 @@ pub(super) fn name_form(
         event.prevent_default();
         let href = side.with_params(&[(parameter, Some(name.read().trim()))]).href();
         name.set(String::new());
-        // If the link needs a `rel` attribute, following it reloads the page and loses the focus. In that case, add a
-        // URL fragment that focuses the message box after the reload.
+        // A link with a `rel` attribute reloads the page, which loses the focus. In that case, add a URL fragment that
+        // focuses the message box after the reload.
         let fragment = link_rel(&href).map(|_| format!("#say-{}", side.number));
         follow(&(href + &fragment.unwrap_or_default()));
         focus_soon(
@@ -64,7 +64,8 @@ pub(super) fn name_form(
     .into_any()
 }
 
-/// Focuses an element of a seat once the navigation has rendered it, unless the user has moved on. Gives up after 300 frames.
+/// Focuses the element that matches `selector` in this person's messenger, as soon as navigation has rendered the
+/// element. Stops trying if the user focuses something else, or after 300 animation frames.
 pub(super) fn focus_soon(side: PersonParams, selector: &str) {
     fn try_focus(selector: String, from: Option<leptos::web_sys::Element>, frames: u32) {
         request_animation_frame(move || {

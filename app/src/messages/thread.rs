@@ -84,8 +84,8 @@ fn mark_seen(seat: MessengerContext, topic: Memo<String>, read: Memo<u64>) -> Rw
         StoredValue::new(0),
     );
     Effect::new(move |_| {
-        // Read `is_marking` before any early return, so that this effect runs again when a request ends. Otherwise, a
-        // request that fails after the messages already count as read would leave its error on the page.
+        // Read `is_marking` before any early return, so that this effect runs again when a request ends. A request can
+        // fail after its messages already count as read, and only that rerun removes the request's error from the page.
         let (seen, is_busy) = (seat.seen.get(), is_marking.get());
         if seen <= read.get() {
             marked.set_value(0);

@@ -1,4 +1,4 @@
-//! The three charts of one name, with the times of day and the deploys on them.
+//! The three charts for one job name. They have marks for times of day and for deploys.
 
 use wiber_api::{
     slowdown::Slowdown,
@@ -33,7 +33,7 @@ impl Span {
         ["10 minutes", "hour", "day"][self.0]
     }
 
-    /// Returns the shortest span that shows every attempt.
+    /// Returns the shortest time span that still contains all attempts of the last day.
     pub(super) fn shortest_fitting(figures: &Figures) -> Self {
         let shows_all = |span: &Self| {
             let mut names = figures.queues.iter().flat_map(|queue| &queue.names);
@@ -54,7 +54,7 @@ impl Span {
         FIGURE_SERIES[self.0].0.cast_signed()
     }
 
-    /// Returns all buckets of the span, also the empty ones.
+    /// Returns all buckets of the time span, including empty buckets.
     fn buckets(self, name: &NameFigures, now_ms: i64) -> Vec<Bucket> {
         let (series, step_ms) = (&name.series[self.0], self.step_ms());
         let newest_ms = now_ms - (now_ms - series.last().map_or(0, |last| last.at_ms)).rem_euclid(step_ms);

@@ -81,7 +81,7 @@ pub(super) fn deploys(marks: &[VersionMark], clock: Clock) -> String {
     )
 }
 
-/// Says why figures are old or missing, if they are.
+/// Returns why the figures are outdated or missing, or an empty string if they are current.
 pub(super) fn caveat(error: Option<ApiError>, is_stale: bool, is_empty: bool, is_full: bool) -> String {
     match error {
         Some(error) => format!("There are no current figures. {}", error.detail),

@@ -12,8 +12,7 @@ use wiber_api::{
 use super::format_us_as_ms;
 use crate::markup::{Markup, markup};
 
-/// A sparkline continues across up to this many seconds without a value, because an idle node does not report every
-/// second.
+/// A sparkline bridges gaps of up to this many seconds, because an idle node does not report every second.
 const BRIDGED_SECONDS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,7 +43,8 @@ impl Panel {
     }
 }
 
-/// A logarithmic scale, as powers of ten of a microsecond. It covers 0.1 to 100 ms and grows for other values.
+/// A logarithmic scale for durations. The range holds exponents: `n` stands for 10^n microseconds. The scale covers at
+/// least 0.1 to 100 ms, and widens to fit values outside that range.
 struct Scale(RangeInclusive<u32>);
 
 impl Scale {

@@ -14,7 +14,8 @@ use crate::{
     pages,
 };
 
-/// Returns the entries that a status lists. For an unreachable node, no other entries are known.
+/// Builds a page of log entries from the tail in a node's status. While the node is unreachable, this tail is the only
+/// known part of its log.
 pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
     let listed = status.tail.first().map_or(0, |mark| mark.index)..=status.last_log_index;
     let shown = around(index.unwrap_or(u64::MAX), listed, PAGE_ENTRIES);
@@ -41,7 +42,8 @@ pub(super) fn from_status(status: &NodeStatus, index: Option<u64>) -> LogPage {
     }
 }
 
-/// Says where the log begins and ends, or why it lacks the entry `index`.
+/// Returns a sentence with the log's first and last index. If the log does not contain `index`, the sentence explains
+/// why instead.
 pub(super) fn log_extent_text(log: &LogPage, index: Option<u64>) -> String {
     let (first, last) = (group_digits(log.first_index), group_digits(log.last_index));
     match index {

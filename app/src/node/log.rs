@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Returns the selected index. Without one, the page follows the end of the log.
+/// Returns the log index that the URL selects. If it is `None`, the page follows the end of the log.
 pub(super) fn use_index() -> Memo<Option<u64>> {
     let query = use_query_map();
     memo(move || parse_index(query.read().get_str("index")?))
@@ -30,7 +30,8 @@ fn parse_index(text: &str) -> Option<u64> {
     text.replace([',', ' '], "").parse().ok()
 }
 
-/// Renders the entries, and beside them a column with `above`, the segments and `below`.
+/// Renders two columns. The first lists the log entries. The second contains `above`, the segments and `below`, in that
+/// order.
 pub(super) fn log_beside(page: Page, above: AnyView, below: AnyView) -> AnyView {
     let (Page { live, id, node, .. }, index) = (page, use_index());
     let loaded = load::<LogPage>(Refresh::Seconds(2), move || {

@@ -1,4 +1,4 @@
-//! A node's view of its peers, and its place among the members.
+//! Shows what a node reports about its peers, and whether the node is a member of the cluster.
 
 use leptos::prelude::*;
 use wiber_api::{

@@ -16,8 +16,8 @@ use crate::{
     ui::headline::{Headline, coloured, plain},
 };
 
-/// A node's network counts as slow if each of the node's round trips takes at least this long, and also [`SLOW_FACTOR`]
-/// times as long as the round trips between other nodes.
+/// A node's network counts as slow if all of its round trips meet two conditions. They take at least this many
+/// milliseconds, and at least [`SLOW_FACTOR`] times as long as the round trips between other nodes.
 const SLOW_ROUND_TRIP_MS: f64 = 20.0;
 const SLOW_FACTOR: f64 = 5.0;
 
@@ -99,7 +99,7 @@ pub(super) fn headline(
     )
 }
 
-/// Explains a node that does not take part in the cluster.
+/// Explains why `node` is not taking part in the cluster.
 fn absence_explanation(node: &NodeView, nodes: &[NodeView]) -> String {
     let mut sentences: Vec<String> = node.denial.iter().cloned().collect();
     sentences.extend(node.repair.iter().map(|damage| quote_report(damage)));

@@ -23,7 +23,8 @@ use crate::{
     ui::parts::link_navigator,
 };
 
-/// Returns whether a recording is open, and its view. `problem` gets the reason if a recording cannot be shown.
+/// Returns a memo that is true while a recording is open, and the recording's view. If a recording cannot be shown,
+/// writes the reason to `problem`.
 pub(super) fn start(
     source: Memo<Source>,
     picker: NodeRef<Input>,
@@ -68,7 +69,8 @@ pub(super) fn start(
     (memo(move || !keys.read().is_empty()), screen)
 }
 
-/// Returns the last usable file that the user has chosen. A refused file leaves the page as it is.
+/// Returns the recording from the last valid file that the user chose. If the user chooses an invalid file, the open
+/// recording stays.
 fn chosen_file(picker: NodeRef<Input>, problem: RwSignal<String>) -> RwSignal<Option<Arc<Recording>>> {
     let (file, path, follow) = (RwSignal::new(None), use_location().pathname, link_navigator());
     let take = Callback::new({
@@ -84,7 +86,7 @@ fn chosen_file(picker: NodeRef<Input>, problem: RwSignal<String>) -> RwSignal<Op
             }
         }
     });
-    // The effect returns the listener, which keeps the listener alive.
+    // Return the listener from the effect. The effect stores its return value, so the listener is not dropped.
     Effect::new(move |_| {
         let input = picker.get()?;
         let target = input.clone();

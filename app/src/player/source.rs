@@ -1,8 +1,8 @@
-//! The sources of a recording, and their form in the URL. Pure functions.
+//! Where a recording comes from, and how the URL encodes that source. Pure functions.
 
 use wiber_api::recording::EXTENSION;
 
-/// A lesson whose recordings are among the page's files.
+/// A built-in lesson. Its recordings are shipped with the page's static files.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ShippedLesson {
     pub name: &'static str,
@@ -67,7 +67,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// Returns `None` if the query names no source.
+    /// Reads the source from the URL's query parameters. Returns `None` if they name no source.
     pub fn parse(get: &dyn Fn(&str) -> Option<String>) -> Option<Self> {
         if get("file").is_some() {
             return Some(Self::File);
@@ -83,7 +83,8 @@ impl Source {
         })
     }
 
-    /// Returns the start of a query. It is empty or ends with `&`.
+    /// Returns the query parameters that select this source. The string is empty or ends with `&`, so more parameters
+    /// can be appended.
     pub fn query(self) -> String {
         match self {
             Self::Gateway => String::new(),
@@ -99,7 +100,8 @@ impl Source {
         format!("?{}", self.query().trim_end_matches('&'))
     }
 
-    /// Returns the path from which the recording is downloaded, without the gateway's prefix.
+    /// Returns the download path of the recording, without the gateway's prefix. Returns `None` if there is nothing to
+    /// download.
     pub fn path(self) -> Option<String> {
         let (name, run) = match self {
             Self::Nothing | Self::File | Self::Unknown => return None,

@@ -8,7 +8,8 @@ use crate::{api::ApiError, live::use_live, past::is_in_recording, reactive::memo
 
 const RETRY_SECONDS: u32 = 3;
 
-/// When [`load`] repeats a request whose path has not changed. It never does while the page is hidden or paused.
+/// How often [`load`] repeats a request while the path stays the same. No request is repeated while the page is hidden
+/// or paused.
 #[derive(Clone, Copy, Debug)]
 pub enum Refresh {
     /// No periodic refresh. The request is retried only while the gateway or the cluster is unavailable.
@@ -18,10 +19,10 @@ pub enum Refresh {
 
 /// The newest answer to a request.
 pub struct Loaded<T: Send + Sync + 'static> {
-    /// The newest successful answer, or `None` before the first one. After a change of the path, the old answer stays
-    /// until the new request has ended.
+    /// The newest successful answer, or `None` before the first success. When the path changes, the old answer stays
+    /// until the request for the new path has finished.
     pub value: RwSignal<Option<T>>,
-    /// Why the newest request failed. If there is a `value` too, it is outdated.
+    /// The error of the newest request, if it failed. In that case, `value` is outdated or `None`.
     pub error: RwSignal<Option<ApiError>>,
     reloads: RwSignal<u32>,
     requests: StoredValue<Requests>,
@@ -56,14 +57,14 @@ impl<T: Send + Sync> Loaded<T> {
         self.requests.read_value().is_running
     }
 
-    /// Returns a part of the document, or the default while there is none.
+    /// Calls `read` with the loaded value. Returns `R::default()` while there is no value.
     pub fn read<R: Default>(self, read: impl FnOnce(&T) -> R) -> R {
         self.value.read().as_ref().map(read).unwrap_or_default()
     }
 }
 
-/// Requests `path`, and again whenever it changes. An empty path requests nothing. If the server has rendered the page,
-/// the value is there at once. Inside a recording, nothing is requested.
+/// Requests `path` now and whenever the path changes. Sends no request for an empty path or inside a recording. If the
+/// server rendered the page, the value is available at once.
 pub fn load<T: DeserializeOwned + Send + Sync>(
     refresh: Refresh,
     path: impl Fn() -> String + Send + Sync + 'static,
@@ -86,7 +87,7 @@ pub fn load<T: DeserializeOwned + Send + Sync>(
     }
 }
 
-/// A callback that receives each changed answer, and whether the answer is the first for its path.
+/// A callback that runs whenever the answer changes. Its `bool` argument is true for the first answer for a path.
 type OnAnswer = Box<dyn Fn(Option<&Answer>, bool) + Send + Sync>;
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
-//! The REST answers that the server renders a page from. The browser hydrates the page from the same answers.
+//! The REST answers that the server uses to render a page. The browser hydrates the page from the same answers.
 //!
-//! Rendering never waits for an answer. It records the paths whose answers are missing; the gateway then fetches them
-//! and renders the page again (`server/src/http/page_data.rs`).
+//! Rendering never waits for an answer. Instead, it records each path that has no answer yet. The gateway then fetches
+//! these paths and renders the page again (`server/src/http/page_data.rs`).
 
 use leptos::prelude::*;
 
@@ -13,7 +13,7 @@ use super::Answer;
 pub struct Answers {
     /// The answers that the gateway has fetched, with their paths.
     pub known: Vec<(String, Answer)>,
-    /// The other paths that the page has asked for. Clones share them.
+    /// The paths that the page asked for and that are not in `known`. All clones of this struct share the same set.
     pub missing: ArcStoredValue<std::collections::BTreeSet<String>>,
 }
 

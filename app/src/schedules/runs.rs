@@ -1,4 +1,5 @@
-//! The last runs of a schedule. Each outcome has its own shape, so that it needs no colour.
+//! The last runs of a schedule. Each outcome is drawn with its own shape, so that readers can tell outcomes apart
+//! without colour.
 
 use wiber_api::words::rough_duration;
 use wiber_protocol::{
@@ -15,7 +16,7 @@ use crate::{
     },
 };
 
-/// Returns the word for a run, its class, and the path of its mark.
+/// Returns the label, the CSS class and the SVG path of the mark for a run's outcome.
 fn outcome(run: &ScheduleRun) -> (&'static str, &'static str, &'static str) {
     const CROSS: &str = "M2 2l8 8M10 2l-8 8";
     const DASH: &str = "M2 6h8";

@@ -1,4 +1,4 @@
-//! Merges the steps of a search, and describes what the search has found and how far it has got.
+//! Merges the partial results of a search, and describes the search's matches and progress.
 
 use wiber_api::{
     bidi::isolate_bidi,
@@ -22,8 +22,8 @@ const MAX_LISTED_INNER_MATCHES: usize = 50;
 /// probably a coincidence.
 const MIN_ID_MATCH_BYTES: usize = 8;
 
-/// Merges `step` into `all`. The result has the statistics of `step` and the jobs of both. A job that has moved during the
-/// search is listed once.
+/// Merges the partial result `step` into `all`. The result has the statistics of `step` and the jobs of both. A job can
+/// be found twice if it moves during the search, but is listed only once.
 pub(super) fn merge_step(mut all: JobSearch, step: JobSearch) -> JobSearch {
     let new = step
         .exact
@@ -77,7 +77,7 @@ fn is_inner_match(found: &FoundJob) -> bool {
     })
 }
 
-/// Counts the plain matches, and those inside longer numbers or generated ids.
+/// Returns two counts: the plain matches, and the probably coincidental matches inside longer numbers or generated ids.
 fn count_matches(found: &JobSearch) -> (usize, usize) {
     let inside = jobs(found).filter(|job| is_inner_match(job)).count();
     (jobs(found).count() - inside, inside)
@@ -148,7 +148,7 @@ pub(super) fn search_coverage_text(found: &JobSearch, clock: Clock) -> String {
     )
 }
 
-/// Says why the table of plain matches may be empty.
+/// Returns the text to show if the table of plain matches is empty. The text lists possible reasons.
 pub(super) fn no_match_explanation(sought: &str, found: Option<&JobSearch>, may_read: bool) -> String {
     let rule = text_if(
         may_read && !sought.is_empty(),
@@ -162,8 +162,9 @@ pub(super) fn no_match_explanation(sought: &str, found: Option<&JobSearch>, may_
     }
 }
 
-/// Suggests other search texts while there is no plain match. The suggestions are the individual words of `sought`,
-/// numbers first, and `sought` with non-ASCII letters escaped as many JSON encoders store them (`ü` as `\u00fc`).
+/// Suggests other search texts while there is no plain match. One kind of suggestion is each word of `sought`, numbers
+/// first. The other is `sought` with its non-ASCII letters escaped (`ü` as `\u00fc`), because many JSON encoders store
+/// them that way.
 pub(super) fn suggestions(sought: &str, found: &JobSearch) -> Markup {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
@@ -217,7 +218,8 @@ pub(super) fn unsearched_queues_note(found: &JobSearch) -> Markup {
     count.into_iter().chain(causes).collect()
 }
 
-/// Returns the plain matches, or those `inside` longer numbers or generated ids.
+/// Returns the table rows for the plain matches. If `inside` is true, returns the rows for the matches inside longer
+/// numbers or generated ids instead.
 pub(super) fn rows(found: &JobSearch, inside: bool) -> Vec<JobRow> {
     let chosen = jobs(found)
         .enumerate()

@@ -5,24 +5,26 @@ use std::collections::VecDeque;
 use super::sgr::{case_folded, html, plain};
 use crate::markup::Markup;
 
-/// Maximum number of lines that are drawn in one animation frame. The others wait for the next one.
+/// Maximum number of lines that are drawn in one animation frame. The remaining lines wait for the next frame.
 const FRAME_LINES: usize = 600;
-/// After a reconnect, the terminal looks for this many of its newest lines in the new data, to find where to continue.
+/// After a reconnect, the terminal searches the resent log for its own last `ANCHOR_LINES` lines, and continues after
+/// them.
 const ANCHOR_LINES: usize = 3;
 
 /// The newest lines of a log, oldest first.
 #[derive(Debug, Default)]
 pub struct Lines {
-    /// Beyond this number of lines, the oldest one is dropped.
+    /// Maximum number of lines to keep. Beyond that, the oldest line is dropped.
     length: usize,
     search: String,
     /// Each line, and whether it matches the search.
     kept: VecDeque<(String, bool)>,
     /// The number of lines at the start of `kept` that earlier animation frames have already processed.
     drawn: usize,
-    /// The number of lines on the page that the next frame removes.
+    /// The number of drawn lines that the next animation frame must remove from the page.
     outdated: usize,
-    /// The newest lines, even if the terminal was cleared.
+    /// The last `ANCHOR_LINES` lines, used to find where to resume after a reconnect. Clearing the terminal does not
+    /// clear them.
     anchor: Vec<String>,
     /// The time zones of the kept lines and of the page, in minutes ahead of UTC.
     pub log_zone: i32,
@@ -62,9 +64,9 @@ impl Lines {
         self.drop_oldest(self.kept.len().saturating_sub(self.length));
     }
 
-    /// Merges `tail`, the last `length` lines of the log that a new connection has sent. If `tail` contains the newest
-    /// known lines, appends only the lines after them. Otherwise replaces all lines, because appending could repeat
-    /// lines or leave a gap.
+    /// Merges `tail`, the last `length` lines of the log as sent by a new connection. If `tail` contains the `anchor`
+    /// lines and `length` has not grown, appends only the lines after the anchor. Otherwise replaces all lines, because
+    /// appending could repeat lines or leave a gap.
     pub fn resume(&mut self, mut tail: Vec<String>, length: usize) {
         let known = (0..=tail.len()).rfind(|end| tail[..*end].ends_with(&self.anchor));
         if let Some(known) = known.filter(|_| !self.anchor.is_empty() && length <= self.length) {

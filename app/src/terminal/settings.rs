@@ -13,7 +13,7 @@ use crate::{
     ui::parts::parameter,
 };
 
-/// The numbers of lines that a terminal can keep.
+/// The choices for how many lines a terminal keeps.
 const LENGTHS: [usize; 3] = [200, DEFAULT_LENGTH, 10_000];
 const DEFAULT_LENGTH: usize = 1_000;
 
@@ -22,7 +22,7 @@ pub(super) struct Settings {
     pub search: Memo<String>,
     pub length: Memo<usize>,
     pub wraps: Memo<bool>,
-    /// The node whose terminal fills the window, or an empty text.
+    /// The name of the node whose terminal fills the window. Empty if no terminal is in full-screen mode.
     pub full: Memo<String>,
     change: Callback<(&'static str, String)>,
 }
@@ -38,7 +38,8 @@ impl Settings {
             pairs.retain(|(key, _)| key != name);
             pairs.extend((!value.is_empty()).then(|| (name.to_owned(), value)));
             let query = serde_urlencoded::to_string(pairs).expect("pairs of strings can be encoded");
-            // Add a history entry only for `full`, so that the browser's back button leaves the full screen.
+            // Add a browser history entry only when the parameter `full` changes, so that the back button leaves
+            // full-screen mode.
             let options = NavigateOptions {
                 replace: name != "full",
                 ..no_scroll_options()

@@ -12,8 +12,8 @@ use crate::markup::{Markup, markup};
 /// Maximum number of characters of a line that are shown. In a longer line, an ellipsis replaces the rest.
 pub const LINE_CHARS: usize = 4_000;
 
-/// The eight terminal colours. A bright variant is drawn in the normal colour. The text is also bold if one of the
-/// codes 90 to 97 selected the variant.
+/// The eight terminal colours. Bright variants are drawn in the normal colour. If a code from 90 to 97 selected the
+/// bright variant, the text is also bold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Colour {
     Black,
@@ -38,8 +38,8 @@ impl Colour {
         Self::White,
     ];
 
-    /// Returns the colour with the palette number `number`, and whether it is the bright variant. Returns `None` if
-    /// `number` is 16 or higher.
+    /// Returns the colour at index `number` of the 16-colour palette, and whether it is a bright variant. Returns
+    /// `None` if `number` is 16 or higher.
     fn of_palette(number: u16) -> Option<(Self, bool)> {
         let colour = Self::ALL.get(usize::from(number % 8))?;
         (number < 16).then_some((*colour, number >= 8))
@@ -156,8 +156,8 @@ fn is_dropped(char: char) -> bool {
         || matches!(char, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Parses a control sequence after its introducer `CSI`. An invalid character ends the sequence. The caller
-/// then parses that character like any other.
+/// Parses the rest of a control sequence after its `CSI` introducer. An invalid character ends the sequence and is not
+/// consumed, so the caller parses it like any other character.
 fn parse_control_sequence(chars: &mut Chars<'_>, style: &mut Style) {
     let mut parameters = String::new();
     let mut private = false;
@@ -258,8 +258,8 @@ fn extended_colour(numbers: &mut impl Iterator<Item = u16>) -> Option<Colour> {
     }
 }
 
-/// Converts a console line to an HTML `div` that contains `span`s. Markup in the line is escaped. Each occurrence of
-/// `search`, which must be [`case_folded`], is marked.
+/// Converts a console line to an HTML `div` that contains `span`s. Escapes any markup in the line, and highlights each
+/// occurrence of `search`. The caller must pass `search` through [`case_folded`] first.
 pub fn html(line: &str, search: &str) -> Markup {
     let mut marked = Vec::new();
     if !search.is_empty() {
@@ -285,7 +285,7 @@ pub fn html(line: &str, search: &str) -> Markup {
     html
 }
 
-/// Escapes `text`. `marks` says for each of its bytes whether it is marked.
+/// Escapes `text` and highlights the search matches. `marks[i]` is true if byte `i` of `text` is part of a match.
 fn with_marks(mut text: &str, marks: &[bool]) -> Markup {
     let mut html = Markup::default();
     for run in marks.chunk_by(bool::eq) {
@@ -300,8 +300,8 @@ fn with_marks(mut text: &str, marks: &[bool]) -> Markup {
     html
 }
 
-/// Converts `text` to ASCII lower case, the form in which a search compares texts. The result has the same byte
-/// positions as `text`.
+/// Converts `text` to ASCII lower case, so that a search ignores case. Byte positions in the result are the same as in
+/// `text`.
 pub fn case_folded(text: &str) -> String {
     text.to_ascii_lowercase()
 }

@@ -13,11 +13,11 @@ pub(super) struct Screen {
     pub settings: Settings,
     pub lines: RwSignal<Lines>,
     pub link: RwSignal<Link>,
-    /// The gateway's reason why there are no new lines.
+    /// A message from the gateway that explains why no new lines arrive.
     pub notice: RwSignal<String>,
     /// Whether the user has paused this terminal. New lines then wait in `lines`.
     pub paused: RwSignal<bool>,
-    /// Set when a user's action has changed the lines. Such a change is drawn even while the terminal is paused.
+    /// True if a user action has changed the lines. The change is then drawn even if the terminal is paused.
     pub must_draw: StoredValue<bool>,
     pub copied: RwSignal<bool>,
     /// The element that contains the lines. Only the module `draw` changes its content.

@@ -13,7 +13,8 @@ use crate::{
     reconnect::{Backoff, Link, socket_url},
 };
 
-/// A frame from the gateway. The event `lines` has `lines`, and the others have a `detail`.
+/// A WebSocket frame from the gateway. If `event` is `"lines"`, the field `lines` holds log lines. Other events carry a
+/// text in `detail`.
 #[derive(Deserialize)]
 struct LogFrame {
     event: String,
@@ -37,7 +38,7 @@ pub(super) fn keep_connected(screen: Screen) {
     });
 }
 
-/// Reads the log and reconnects after a failure. Returns if the gateway has no log of this node.
+/// Reads the node's log and reconnects after each failure. Stops if the gateway has no log for this node.
 async fn stay_connected(screen: Screen, length: usize, mut is_new_length: bool) {
     let path = format!(
         "/ws/node/{}/logs?heartbeat=true&batch=true&tail={length}",

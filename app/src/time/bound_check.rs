@@ -21,7 +21,8 @@ pub struct Sample {
     /// The error of the estimated offset, as a multiple of the error bound. The bound was correct if this value is
     /// between −1 and 1.
     pub error: f64,
-    /// Identifies the estimate: the number of clock probes that the peer had answered by then.
+    /// The number of clock probes that the peer had answered when the estimate was made. It serves as the estimate's
+    /// id.
     pub answer: u64,
 }
 
@@ -58,7 +59,7 @@ pub struct Pair {
     pub of: String,
     /// The number of estimates that were compared with the actual offset.
     pub checked: u64,
-    /// The number of compared estimates whose error bound was correct.
+    /// The number of compared estimates that were within their error bound of the actual offset.
     pub inside: u64,
     /// The newest estimates that this page has received, oldest first, at most [`MAX_SAMPLES`].
     pub samples: VecDeque<Sample>,
@@ -77,7 +78,7 @@ pub struct BoundChecks {
 }
 
 impl BoundChecks {
-    /// Adds the newest estimates of `nodes` to the previous result `before`, unless they are already in it.
+    /// Returns the previous result `before`, extended by each estimate in `nodes` that it does not contain yet.
     pub fn from_nodes(nodes: &[NodeView], before: Option<&Self>) -> Self {
         let mut pairs = Vec::new();
         for node in nodes {
@@ -144,8 +145,8 @@ pub fn strip_x(error: f64) -> f64 {
     50.0 + 50.0 * (error / MAX_DRAWN_ERROR).clamp(-1.0, 1.0)
 }
 
-/// Returns an SVG path with a dot for each estimate whose error bound was correct. If `inside` is false, returns the
-/// dots for the wrong error bounds instead. The path fits a box of 100 by 100.
+/// Returns an SVG path with one dot per estimate. If `inside` is true, draws the estimates that were within their error
+/// bound. Otherwise draws the estimates that were outside it. The path fits a box of 100 by 100.
 pub fn dots(samples: &VecDeque<Sample>, inside: bool) -> String {
     let mut path = String::new();
     for sample in samples.iter().filter(|sample| sample.is_inside() == inside) {

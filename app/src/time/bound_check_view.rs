@@ -50,8 +50,8 @@ pub fn BoundCheckFigure() -> impl IntoView {
     .into_any()
 }
 
-/// Returns a text such as `12 of 13 inside`: 13 estimates of the pair were checked, and the error bound of 12 was
-/// correct.
+/// Returns a text such as `12 of 13 inside`, which means that 12 of the pair's 13 checked estimates were within their
+/// error bound.
 fn count(pair: &Pair) -> String {
     format!(
         "{} of {} inside",

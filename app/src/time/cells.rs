@@ -108,7 +108,7 @@ pub fn state_colour(state: ProbeState) -> Colour {
     }
 }
 
-/// Formats φ, which says how strongly a node is suspected to have failed, with one decimal.
+/// Formats the suspicion level φ with one decimal. A higher φ means that a node has more likely failed.
 pub fn phi(suspicion: Option<f64>) -> Option<String> {
     suspicion.map(|phi| {
         if phi >= 99.95 {

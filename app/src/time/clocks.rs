@@ -15,7 +15,7 @@ pub enum OffsetOrigin {
     #[default]
     Unknown,
     ClusterTime,
-    /// There is no cluster time, so the clocks are compared with the clock of the node with this name.
+    /// There is no cluster time, so offsets are relative to the clock of the named node.
     ClockOf(String),
 }
 
@@ -81,7 +81,7 @@ impl OffsetEstimate {
 pub struct Clock {
     pub id: String,
     pub agreement: Agreement,
-    /// The offset from the clock that [`Clocks::origin`] names; `None` if the offset is not known.
+    /// The clock's offset, relative to [`Clocks::origin`]; `None` if the offset is not known.
     pub estimate: Option<OffsetEstimate>,
     /// True if the offset was measured by the reference node, false if it was measured by the node itself.
     pub is_measured_by_reference: bool,
@@ -169,7 +169,7 @@ impl Clocks {
     }
 }
 
-/// The name of the reference node, and what it reports about the clocks.
+/// The reference node's name and its report about the clocks.
 struct ReferenceView<'a> {
     id: &'a str,
     clock: &'a ClockStatus,
@@ -231,8 +231,8 @@ fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
         falsetickers.find(|falseticker| falseticker.id == node.id)
     });
     let base_ms = reference.and_then(|reference| reference.base_ms);
-    // Use the offset that a node reports for itself only if there is a cluster time. Without one, the nodes' own
-    // offsets are not relative to the same clock and cannot be compared.
+    // Use the offset that a node reports for itself only if there is a cluster time. Without a cluster time, the
+    // self-reported offsets are relative to different clocks and cannot be compared.
     let own_estimate = live
         .filter(|own| own.state == ClockState::Synchronised && base_ms.is_some())
         .and_then(|own| OffsetEstimate::from_parts(own.offset_ms, own.error_bound_ms));
@@ -272,7 +272,8 @@ fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
     }
 }
 
-/// Returns the word that the page shows for a node's clock, or for the node itself if it is offline.
+/// Returns the label for the state of a node's clock. If the node is offline, returns the label for the node's state
+/// instead.
 pub fn state_word(node: &NodeView, agreement: Agreement) -> &'static str {
     match agreement {
         Agreement::Offline => NodeState::of(node).label(),

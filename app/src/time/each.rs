@@ -129,8 +129,8 @@ pub fn EachClock(facts: TimeFacts) -> impl IntoView {
     .into_any()
 }
 
-/// Describes whether the Lamport times are in order. `violations` counts the messages whose Lamport time at the
-/// receiver was not later than at the sender.
+/// Returns a sentence that says whether the Lamport times are in order. `violations` is the number of messages that
+/// were not received at a higher Lamport time than they were sent.
 fn lamport_order(violations: u64) -> String {
     match violations {
         0 => "In Lamport time, every receive was later than its send: no node has recorded a violation."

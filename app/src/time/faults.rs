@@ -1,6 +1,6 @@
-//! The forms that inject a clock fault into a node and remove the fault again. With them, a user can see how the
-//! cluster detects a wrong clock. Only nodes that were started with `--allow-faults` accept clock faults. Each form
-//! also works without wasm.
+//! The forms that inject a clock fault into a node and remove it again. They let a user watch the cluster detect a
+//! wrong clock. Only nodes that were started with `--allow-faults` accept clock faults. Each form also works without
+//! wasm.
 
 use leptos::{html, prelude::*, server_fn::ServerFn};
 use wiber_api::{injected::clock_fault as injected, view::NodeView};

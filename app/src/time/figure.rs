@@ -1,5 +1,6 @@
-//! The figure that compares the clocks of all nodes. Each clock has a bar: its measured offset with the error bound. A
-//! shaded band shows the offsets on which the majority agrees. A line below shows how many bars overlap at each offset.
+//! The figure that compares the clocks of all nodes. Each clock is drawn as a bar that spans its measured offset ± its
+//! error bound. A shaded band marks the range where the majority agrees. A line below shows how many bars overlap at
+//! each offset.
 //!
 //! All positions are percentages, because the server does not know the width of the figure.
 
@@ -36,7 +37,7 @@ pub struct Row {
     /// The positions of the bar's dot, left end and right end, in percent. `None` if there is no measurement or the
     /// offset does not fit into the figure.
     pub bar: Option<(f64, f64, f64)>,
-    /// For a clock whose offset does not fit into the figure: the edge at which the clock is shown, and its offset as
+    /// Set if the clock's offset does not fit into the figure. Holds the edge that shows the clock, and the offset as
     /// text.
     pub edge: Option<(Edge, String)>,
     /// The position of the clock's actual offset, in percent. `None` if it is unknown or does not fit into the figure.
@@ -124,10 +125,10 @@ fn clock_note(node: &NodeView, clock: &Clock, clocks: &Clocks, now_ms: i64) -> S
     }
 }
 
-/// Returns the line that shows how many bars overlap at each offset, as an SVG path, and the text beside the line.
+/// Returns the SVG path and the caption of the step line, which shows how many bars overlap at each offset.
 ///
-/// If there is no offset at which a majority of the bars overlap, tries again with each bar widened by the nodes'
-/// tolerance. Returns `None` if there is still no such offset, or if there is only one clock.
+/// If a majority of the bars overlaps nowhere, widens each bar by the nodes' tolerance and tries again. Returns `None`
+/// if that fails too, or if there is only one clock.
 pub(super) fn step_line(clocks: &Clocks, scale: Scale) -> Option<(String, String)> {
     let all = clocks.clocks.len();
     let line = |widen_ms: f64| {
@@ -232,7 +233,8 @@ fn legend_text(clocks: &Clocks) -> String {
     }
 }
 
-/// Draws a mark between the two positions that `ends` returns, in percent. `None` hides the mark.
+/// Draws a mark between two x positions, which `ends` returns in percent. The mark is hidden while `ends` returns
+/// `None`.
 fn mark(class: &'static str, ends: impl Fn() -> Option<(f64, f64)> + Send + Sync + 'static) -> AnyView {
     let style = derived(move || match ends() {
         None => "display:none".to_owned(),
@@ -242,7 +244,7 @@ fn mark(class: &'static str, ends: impl Fn() -> Option<(f64, f64)> + Send + Sync
     view! { <i class=class style=style></i> }.into_any()
 }
 
-/// Draws the shaded band in one row. The band shows the offsets on which the majority agrees.
+/// Draws one row's part of the shaded band. The band marks the range of offsets where the majority agrees.
 fn band(facts: TimeFacts) -> AnyView {
     mark("claim-band", move || facts.picture.with(|picture| picture.band))
 }

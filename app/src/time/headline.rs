@@ -30,7 +30,7 @@ pub fn headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     }
 }
 
-/// A node that started less than this many milliseconds ago may not know cluster time yet.
+/// A node can need this many milliseconds after its start to learn cluster time.
 const STARTUP_MS: u64 = 5_000;
 
 fn has_just_started(nodes: &[NodeView]) -> bool {
@@ -111,8 +111,8 @@ fn outvoted_headline(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     let names: Vec<&str> = clocks.outvoted.iter().map(|one| one.id.as_str()).collect();
     let agreeing = clocks.names(Agreement::Agrees).len();
     let clause = if let [one] = &clocks.outvoted[..] {
-        // Show the clock's measured offset. Without a measurement, show how far the clock is from the range that the
-        // majority agrees on.
+        // Show the clock's measured offset. If there is no measurement, show the clock's distance from the majority's
+        // range.
         let off_ms = clocks
             .clock(&one.id)
             .and_then(|clock| clock.estimate)

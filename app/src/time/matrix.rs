@@ -52,7 +52,7 @@ pub fn Matrix(facts: TimeFacts) -> impl IntoView {
     .into_any()
 }
 
-/// Returns the text for the age of a row: `live`, the time since the node's last status, or `no data`.
+/// Returns how old a row's data is, as text: `live`, the time since the node's last status, or `no data`.
 fn age_of_row(node: &NodeView, now_ms: impl FnOnce() -> i64) -> String {
     if node.live {
         return "live".to_owned();

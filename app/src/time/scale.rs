@@ -3,20 +3,21 @@
 
 use wiber_api::words::NBSP;
 
-/// To show clocks that disagree, the scale becomes at most this many times wider. Clocks that are farther off are drawn
-/// at the edge.
+/// The scale widens by at most this factor to include clocks that disagree. Clocks that still do not fit are drawn at
+/// the edge.
 const MAX_WIDENING: f64 = 4.0;
-/// The outermost tick never stands for a smaller offset than this, in milliseconds.
+/// Minimum offset at the outermost tick, in milliseconds.
 const MIN_REACH_MS: f64 = 0.001;
 /// The largest offset that must fit is multiplied by this factor, so that the bars end before the outermost tick.
 const MARGIN_FACTOR: f64 = 1.15;
-/// The scale becomes narrower only when less than this fraction of it is needed, so that it does not change too often.
+/// The scale shrinks only when the clocks use less than this fraction of it. That keeps the scale from changing too
+/// often.
 const MIN_USED_FRACTION: f64 = 0.3;
 pub const TICKS: usize = 5;
 /// The distance from the middle of the figure to the outermost tick, in percent of the width.
 const HALF_WIDTH: f64 = 42.0;
 
-/// How far one clock may be off, and whether it agrees with the majority.
+/// One clock's largest possible offset, and whether the clock agrees with the majority.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Extent {
     /// The largest absolute offset in the interval.
@@ -98,10 +99,11 @@ impl Scale {
     }
 }
 
-/// Returns the offset that the scale must reach, in milliseconds.
+/// Returns the largest offset that the scale must show, in milliseconds.
 ///
-/// The baseline is the largest offset among the clocks that agree with the majority. If no clock agrees, it is the
-/// smallest offset above zero. A clock whose offset exceeds `MAX_WIDENING` times the baseline is ignored.
+/// First picks a baseline: the largest offset of a clock that agrees with the majority. If no clock agrees, the
+/// baseline is the smallest offset above zero. Then extends the result to the clocks that disagree, but only those
+/// within `MAX_WIDENING` times the baseline.
 fn needed_ms(extents: &[Extent]) -> f64 {
     let largest = |agreeing: bool| {
         extents

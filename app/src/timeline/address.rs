@@ -1,4 +1,5 @@
-//! The user's choices for the timeline, and their form in the URL. Invalid parameters get their defaults. Pure.
+//! The user's timeline settings, and how the URL encodes them. An invalid parameter falls back to its default. Pure
+//! functions.
 
 use wiber_api::words::percent_encode;
 
@@ -10,13 +11,13 @@ use super::{
 
 /// The zoom levels, in percent.
 pub const ZOOMS: [i64; 5] = [25, 50, 100, 200, 400];
-/// The latest valid moment, in the year 2286. The bound keeps sums of times from overflowing.
+/// The latest valid time, which is in the year 2286. This limit prevents overflow when times are added.
 const LATEST_MS: i64 = 10_000_000_000_000;
 
 /// The cluster time in the middle of the diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// `at=<ms>`, as other pages link to it. The nearest event is selected.
+    /// `at=<ms>`, the form that links from other pages use. The timeline selects the event nearest to this time.
     Linked { ms: i64 },
     /// `at=<ms>.<µs>`, after the user has paused or moved the diagram.
     Exact { us: i64 },
@@ -54,7 +55,7 @@ impl Moment {
     }
 }
 
-/// Everything that the user can choose.
+/// All timeline settings that the user can change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Address {
     pub axis: Axis,

@@ -46,8 +46,8 @@ pub(super) fn start(state: State, frame: NodeRef<html::Div>, canvas: NodeRef<htm
     url::throttle_address_updates(state);
 }
 
-/// Redraws the timeline of a recording at once for each frame. A new frame clears the selection, and the diagram shows
-/// that frame's newest events. If a link to an event led to the frame, the diagram shows that event instead.
+/// Redraws the timeline immediately whenever a recording shows a new frame. Clears the selection and shows the frame's
+/// newest events. If the URL links to an event, shows that event instead.
 fn redraw_each_frame(state: State) {
     let query = leptos_router::hooks::use_query_map();
     Effect::new(move |_| {
@@ -65,7 +65,7 @@ fn redraw_each_frame(state: State) {
     });
 }
 
-/// Redraws at once when the user changes something, and as [`RateLimit`] allows when events arrive.
+/// Redraws immediately when the user changes something. Redraws for new events are throttled by [`RateLimit`].
 fn redraw_on_change(state: State, is_running: Memo<bool>) {
     Effect::new(move |_| {
         state.address.track();
@@ -129,7 +129,7 @@ fn pause_with_page(state: State) {
     });
 }
 
-/// Scrolls the diagram into view in a small window, if the page was opened with a time in its URL.
+/// If the page was opened with a time in its URL, scrolls the diagram into view. This matters in a small window.
 fn scroll_to_moment(state: State, frame: &Element) {
     if !state.has_url() || state.is_live.get_untracked() {
         return;
@@ -140,7 +140,7 @@ fn scroll_to_moment(state: State, frame: &Element) {
     request_animation_frame(move || frame.scroll_into_view_with_scroll_into_view_options(&options));
 }
 
-/// Follows the width of the diagram, and whether it is on the screen.
+/// Observes the diagram's element, and updates signals with its width and with whether it is on the screen.
 fn observe_size_and_visibility(state: State, frame: &Element, is_on_screen: RwSignal<bool>) {
     let measured = frame.clone();
     let resized = ResizeObserver::new(&callback(move |_: js_sys::Array| {
@@ -174,7 +174,8 @@ fn observe_size_and_visibility(state: State, frame: &Element, is_on_screen: RwSi
     });
 }
 
-/// Wraps `listener` for JavaScript. It is dropped when the current Leptos owner is cleaned up; later calls do nothing.
+/// Wraps `listener` in a JavaScript function. `listener` is dropped when the current Leptos owner is cleaned up. After
+/// that, calling the function does nothing.
 fn callback<E: JsCast + 'static>(listener: impl Fn(E) + 'static) -> js_sys::Function {
     fn boxed(listener: Box<dyn Fn(JsValue)>) -> js_sys::Function {
         let listener = StoredValue::new_local(listener);

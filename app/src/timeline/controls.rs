@@ -21,7 +21,7 @@ const SUGGESTED_TOPICS: usize = 20;
 
 type Change = Arc<dyn Fn(&mut Address) + Send + Sync>;
 
-/// Renders a link that changes the address. `is_on` underlines it.
+/// Renders a link that applies `change` to the address. The link is underlined while `is_on` is true.
 pub fn choice(state: State, label: &str, is_on: Signal<bool>, change: Change) -> AnyView {
     let change = StoredValue::new(change);
     let href = derived(move || {
@@ -46,7 +46,7 @@ pub fn choice(state: State, label: &str, is_on: Signal<bool>, change: Change) ->
     .into_any()
 }
 
-/// Renders a button that looks like a word.
+/// Renders a button that is styled as plain text.
 pub fn action(label: Signal<String>, act: Box<dyn Fn() + Send>) -> AnyView {
     view! { <button type="button" class="word needs-wasm" on:click=move |_| act()>{label}</button> }
         .into_any()

@@ -105,12 +105,12 @@ pub fn selected_event_details(state: State) -> AnyView {
     .into_any()
 }
 
-/// Links to the pages that tell more about the event.
+/// Renders links to the pages with more details about the event.
 fn links(event: &TraceEvent) -> Vec<AnyView> {
     let is_election = matches!(event.kind, EventKind::Role | EventKind::Vote)
         || event.rpc.as_ref().is_some_and(|rpc| rpc.kind == RpcKind::Vote);
-    // Offer no message link if the topic is a pattern. A delivery to a pattern subscriber records the pattern instead
-    // of the message's topic.
+    // Offer no message link if the event's topic is a pattern. When a subscriber uses a pattern, the delivery event
+    // records that pattern, so the message's actual topic is unknown.
     let message = event
         .topic
         .as_ref()

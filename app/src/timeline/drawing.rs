@@ -1,7 +1,7 @@
 //! Builds a [`Figure`], the data of the whole diagram, from a trace.
 //!
-//! Only the events that fit into the diagram's width are paired, placed and labelled. So the work of one drawing does
-//! not grow with the load of the cluster.
+//! Only the events that fit into the diagram's width are paired, placed and labelled. So drawing does not get more
+//! expensive as the cluster's load grows.
 
 mod bands;
 mod cone;
@@ -71,7 +71,7 @@ impl Heights {
     }
 }
 
-/// The input of a drawing, and the intermediate results that its steps share.
+/// The input for drawing one figure, and the intermediate results that the drawing steps share.
 struct Drawing<'a> {
     /// All events, ordered by cluster time.
     known: &'a [&'a TraceEvent],
@@ -88,7 +88,7 @@ struct Drawing<'a> {
     places: XPositions<'a>,
     /// The cluster times of the first and the last drawn event.
     period_us: (i64, i64),
-    /// Whether no later event passes the filter.
+    /// True if the diagram reaches the newest event that passes the filter.
     is_at_end: bool,
 }
 
@@ -106,7 +106,8 @@ pub fn visible_events<'a>(
     events
 }
 
-/// Draws the events around the moment of `address`, or else the newest events. `known` must be ordered by cluster time.
+/// Draws the events around the time in `address`. If `address` has no time, draws the newest events. `known` must be
+/// ordered by cluster time.
 pub fn draw(known: &[&TraceEvent], lanes: &[Lane], address: &Address, size: Size) -> Figure {
     let visible = visible_events(known, lanes, address);
     let selected = window::selected(known, &visible, address);
@@ -215,7 +216,7 @@ impl Drawing<'_> {
         self.lanes.iter().position(|lane| lane.name == node)
     }
 
-    /// Returns where the trace's event number `place` (from 0) is drawn, or `None` if it is not drawn.
+    /// Returns the `(x, y)` position of the event `trace.events[place]`, or `None` if that event is not drawn.
     fn point(&self, place: usize) -> Option<(f64, f64)> {
         let lane = self.lane_of(&self.trace.events[place].node)?;
         Some((as_float(self.xs[place]), as_float(self.heights.lane_y(lane))))
@@ -277,7 +278,7 @@ impl Drawing<'_> {
     }
 
     /// Returns the SVG path of the bars that show disk writes. A bar begins at an append and ends at the next flush. If
-    /// this flush does not include all appended entries, the next bar begins there.
+    /// appended entries remain unflushed after that flush, another bar begins at the flush.
     fn disk_writes_path(&self) -> String {
         let mut path = String::new();
         for (index, lane) in self.lanes.iter().enumerate() {

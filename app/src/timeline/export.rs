@@ -25,7 +25,7 @@ pub enum Format {
     ShiViz,
 }
 
-/// Returns an image that needs no other file. `style_of` returns the CSS declarations for a `class` attribute.
+/// Returns a self-contained SVG image. `style_of` returns the CSS declarations for a `class` attribute.
 pub fn svg(figure: &Figure, axis: Axis, style_of: &dyn Fn(&str) -> String) -> String {
     let (width, height, x) = (
         figure.width + LANE_NAMES_WIDTH_PX,
@@ -63,8 +63,8 @@ pub fn svg(figure: &Figure, axis: Axis, style_of: &dyn Fn(&str) -> String) -> St
     )
 }
 
-/// Returns the events with vector clocks (Fidge 1988, Mattern 1989). Each node counts its events from 1, and a receive
-/// merges the clock of its send.
+/// Returns the events as a `ShiViz` log with vector clocks (Fidge 1988, Mattern 1989). Each node counts its events from
+/// 1. A receive event merges in the vector clock of the matching send.
 pub fn shiviz(trace: &Trace<'_>, names: &[(String, String)]) -> String {
     let mut log = SHIVIZ_HEAD.to_owned();
     let mut hosts: Vec<&str> = Vec::new();

@@ -33,7 +33,7 @@ pub struct DrawnArrow {
     pub backwards: bool,
 }
 
-/// A message of which only one end is known, the send or the receive. It is drawn as half an arrow.
+/// A message that has only a send event or only a receive event. It is drawn as half an arrow.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HalfArrow {
     pub path: String,
@@ -42,7 +42,7 @@ pub struct HalfArrow {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HalfArrowEnd {
-    /// The message was sent. It may still be on its way, or its receive may be outside the diagram.
+    /// The message was sent. Either it is still in flight, or its receive event is outside the diagram.
     InFlight,
     /// The message was sent, but the receiver did not record it in time. It counts as lost.
     Lost,
@@ -142,7 +142,7 @@ pub struct Figure {
     pub spots: Vec<EventPosition>,
     /// The selected event, if it is known. It may be outside the diagram.
     pub selected: Option<TraceEvent>,
-    /// A lower bound for the number of events that are missing from the trace within the drawn range.
+    /// At least this many events are missing from the trace within the drawn time range.
     pub missing: u64,
     /// The nodes whose restart made the Lamport time jump.
     pub restarted: Vec<String>,

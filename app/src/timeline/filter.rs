@@ -126,18 +126,18 @@ impl Filter {
     }
 }
 
-/// Returns whether `sorted` has a number from `first` to `last`.
+/// Returns whether `sorted` contains a number in the range `first..=last`.
 fn has_any(sorted: &[u64], [first, last]: [u64; 2]) -> bool {
     sorted
         .get(sorted.partition_point(|number| *number < first))
         .is_some_and(|number| *number <= last)
 }
 
-/// Returns the publishes and deliveries of `topic`, plus the events and RPCs of the log entries that contain its
-/// records.
+/// Returns the publishes and deliveries of `topic`, plus the events and RPCs for the log entries that contain the
+/// topic's records.
 ///
-/// An answer to a publisher has the Lamport times of its records, but no log index. The index is taken from another
-/// event that covers the same Lamport times.
+/// The event for an answer to a publisher carries the Lamport times of the records, but no log index. So this function
+/// looks up the log index in another event that covers the same Lamport times.
 fn events_of_topic<'a>(events: &[&'a TraceEvent], topic: &str) -> Vec<&'a TraceEvent> {
     let all = || events.iter().copied();
     let is_named = |event: &TraceEvent| event.topic.as_deref() == Some(topic);

@@ -1,4 +1,5 @@
-//! The past: the gateway's events around a moment, and the elections of the last ten minutes. Pure.
+//! Loads past data for the timeline: the gateway's events around a given time, and the elections of the last ten
+//! minutes. Pure functions.
 
 use std::collections::VecDeque;
 
@@ -22,7 +23,8 @@ pub struct History {
     pub thinned_before_us: Option<i64>,
 }
 
-/// Returns the request for the events that `address` shows. It is empty for a live timeline.
+/// Returns the path of the request that loads the events for `address`. Returns an empty string for a live timeline,
+/// which needs no request.
 pub fn request(address: &Address) -> String {
     address.at.map_or_else(String::new, |at| {
         let filter = address.filter.parameters().map(|(name, value)| {
@@ -40,8 +42,8 @@ pub fn request(address: &Address) -> String {
     })
 }
 
-/// Returns at most `limit` of `events`, which must be ordered by time. Half of the limit goes to the events nearest to
-/// `at_us` on either side. The other half goes to the nearest events that pass `filter`.
+/// Selects at most `limit` events around `at_us`. The result is the union of two sets: the `limit / 2` nearest events
+/// of any kind, and the `limit / 2` nearest events that pass `filter`. `events` must be ordered by time.
 pub fn events_around<'a>(
     events: &[&'a TraceEvent],
     at_us: i64,
@@ -62,8 +64,9 @@ pub struct RecordedElections {
     elections: Vec<ElectionResult>,
 }
 
-/// Returns the term and the time of each election that a node has won since `from_ms`, oldest first. `events` may cover only
-/// the last minute, so the result also includes the elections in `known` (seen earlier by the page) and in `recorded`.
+/// Returns the term and the time of each election won since `from_ms`, oldest first. `events` can cover as little as
+/// the last minute. So the result also includes the elections in `known`, which the page saw earlier, and those in
+/// `recorded`.
 pub fn elections(
     known: &[(u64, i64)],
     recorded: Option<&RecordedElections>,

@@ -1,4 +1,4 @@
-//! Finds the event or message arrow at the pointer, and the event to which a key moves the selection.
+//! Finds the event or message arrow under the pointer. Also finds the event that a key press selects next.
 
 use std::cmp::Ordering;
 
@@ -60,7 +60,8 @@ fn distance_to(line: &Line, x: f64, y: f64) -> f64 {
     (line.from.0 + along * dx - x).hypot(line.from.1 + along * dy - y)
 }
 
-/// Returns the event nearest to `from` on the next lane with events: below if `side` is `Greater`, above if `Less`.
+/// Finds the next lane that has events, and returns its event nearest to `from`. Searches downwards if `side` is
+/// `Greater`, and upwards if it is `Less`.
 pub fn nearest_on_next_lane<'a>(
     figure: &'a Figure,
     from: &EventId,

@@ -15,7 +15,7 @@ pub struct Rect {
 }
 
 impl Rect {
-    /// Returns the square with its centre at (`x`, `y`). The distance from the centre to each side is `reach`.
+    /// Returns a square that is centred at (`x`, `y`) and has sides of length `2 * reach`.
     pub fn around(x: f64, y: f64, reach: f64) -> Self {
         Self {
             x: x - reach,
@@ -63,7 +63,7 @@ pub struct Line {
     pub to: (f64, f64),
 }
 
-/// A text that a label could show, and the rectangle that the text would cover.
+/// One possible placement of a label: a text, and the rectangle that the text would cover.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Candidate {
     /// The index of the text in the caller's list of possible texts.
@@ -73,7 +73,7 @@ pub struct Candidate {
 
 /// The areas and lines that labels must avoid, grouped by column for a fast search.
 pub struct LabelLayout {
-    /// Whether the next labels may hide parts of arrows.
+    /// If true, labels placed from now on are allowed to cover parts of arrows.
     pub covers_lines: bool,
     width: f64,
     occupied: Vec<Vec<Rect>>,

@@ -7,7 +7,7 @@ use wiber_protocol::{
 
 use super::tell::role_in;
 
-/// A node counts as silent if it has recorded no event for this long, in microseconds, while other nodes have.
+/// A node counts as silent if it records no event for this many microseconds while other nodes keep recording events.
 const SILENT_US: i64 = 1_500_000;
 
 /// A node and its current state, as the gateway sees it.
@@ -72,7 +72,7 @@ impl LaneState {
     }
 }
 
-/// A section of a lane in which the node's state does not change. It reaches from pixel `from` to pixel `to`.
+/// A section of a lane, from pixel `from` to pixel `to`. The node's state is constant within a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneSection {
     pub from: i64,
@@ -80,8 +80,8 @@ pub struct LaneSection {
     pub state: LaneState,
 }
 
-/// Splits a lane into sections in which the node's state does not change. The sections cover the lane from `left` to
-/// `right`. `known` must contain the events of all nodes in the order of time, even those that are not drawn.
+/// Splits the lane from `left` to `right` into sections, starting a new section whenever the node's state changes.
+/// `known` must contain the events of all nodes in time order, including events that are not drawn.
 pub fn lane_sections(
     lane: &Lane,
     known: &[&TraceEvent],
@@ -121,8 +121,8 @@ pub fn lane_sections(
     fill_unknown(&mut changes, lane.role);
     let mut stretches: Vec<LaneSection> = Vec::new();
     for (place, (from, state)) in changes.iter().enumerate() {
-        // If the node's clock went back, the next section may begin before this one. This section then gets zero width
-        // and is left out.
+        // If the node's clock jumped back, the next section can start before the current section. The current section
+        // then gets zero width and is left out.
         let to = changes.get(place + 1).map_or(right, |next| next.0).max(*from);
         match stretches.last_mut() {
             Some(before) if before.state == *state => before.to = to,
@@ -144,7 +144,7 @@ fn fill_unknown(changes: &mut [(i64, LaneState)], role: Option<Role>) {
     }
 }
 
-/// Returns the role that a message implies: only a leader sends appends and heartbeats.
+/// Infers the node's role from a message. For example, only a leader sends appends and heartbeats.
 fn implied_role(event: &TraceEvent, lane: &Lane) -> Option<Role> {
     let rpc = event.rpc.as_ref()?;
     let is_from_leader = rpc.leg == Leg::Request && matches!(rpc.kind, RpcKind::Append | RpcKind::Heartbeat);

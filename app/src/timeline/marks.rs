@@ -29,7 +29,7 @@ pub(super) fn circle(x: f64, y: f64, radius: f64) -> String {
     format!("M{left}A1 1 0 0 0 {right}A1 1 0 0 0 {left}")
 }
 
-/// The shape that marks an event in the diagram. Later variants cover earlier ones.
+/// The shape that marks an event in the diagram. The variants are in drawing order, so a later variant is drawn on top.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Mark {
     /// The start or the end of an arrow between two nodes.

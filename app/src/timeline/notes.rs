@@ -1,4 +1,4 @@
-//! The sentences around the diagram: what it shows, what it lacks, and how to read it.
+//! The sentences around the diagram. They say which events are shown, which are missing, and how to read the diagram.
 
 use leptos::prelude::*;
 use wiber_api::words::{count_with_noun, group_digits, join_with_and};
@@ -18,8 +18,8 @@ use crate::{
     ui::glossary::{Word, explained, explained_text},
 };
 
-/// On the axis of uncorrected clock times, the notes mention a clock if it differs from cluster time by at least this
-/// many microseconds.
+/// When the axis shows uncorrected clock times, the notes mention each clock that differs from cluster time by at least
+/// this many microseconds.
 const MIN_MENTIONED_SKEW_US: i64 = 1_000;
 
 pub fn headline(state: State) -> String {
@@ -36,7 +36,7 @@ pub fn headline(state: State) -> String {
     }
 }
 
-/// Says why the diagram does not show what the user asked for. Empty if it does.
+/// Returns why the diagram cannot show what the user asked for, or an empty string if there is no problem.
 pub fn notice(state: State) -> String {
     let (address, figure, history) = (
         state.address.read(),

@@ -11,7 +11,7 @@ use super::scale::JUMP_TICKS;
 /// Lamport time.
 const BASE_MULTIPLE: u64 = 1_000;
 
-/// The value that is subtracted from the Lamport times, from `first` up to the next jump.
+/// A base. The diagram subtracts `value` from each Lamport time from `first` up to the next jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
     pub first: u64,

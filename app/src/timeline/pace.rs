@@ -1,7 +1,7 @@
-//! Decides when the live diagram is redrawn. Pure: the caller passes the time.
+//! Decides when the live diagram is redrawn. Reads no clock: the caller passes the time.
 //!
-//! Single events are drawn at once. Under steady load, every drawing replaces the whole picture, which nobody can read
-//! more than twice a second. Drawing more often would only take CPU time from the cluster.
+//! Isolated events are drawn at once. Under steady load, each redraw replaces the whole picture, and nobody can read
+//! more than two pictures a second. Redrawing more often would only take CPU time from the cluster.
 
 use std::collections::VecDeque;
 
@@ -11,13 +11,13 @@ use super::{filter::Filter, trace::EventId};
 
 /// The time between two drawings under steady load, in milliseconds.
 const STEADY_REDRAW_INTERVAL_MS: f64 = 500.0;
-/// The number of additional drawings that need not wait after a quiet period.
+/// After a quiet period, this many extra redraws can run without waiting.
 const BURST_REDRAWS: f64 = 6.0;
-/// The diagram is redrawn once more this many microseconds after the last visible event. By then, unanswered messages
-/// count as lost and the band of heartbeats is due, so that drawing shows both.
+/// The diagram is redrawn one last time this many microseconds after the last visible event. By then, unanswered
+/// messages count as lost and the heartbeat band should appear. The final redraw shows both.
 const FINAL_REDRAW_DELAY_US: i64 = 1_100_000;
 
-/// A rate limit by the generic cell rate algorithm.
+/// Limits the rate of redraws, using the generic cell rate algorithm (GCRA).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RateLimit {
     /// When the next drawing would be due at the steady rate.
@@ -25,7 +25,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// Reserves the next drawing, and returns how many milliseconds it has to wait.
+    /// Reserves a slot for the next redraw, and returns how many milliseconds the caller must wait before redrawing.
     pub fn reserve(&mut self, now_ms: f64) -> f64 {
         let wait_ms = (self.due_ms - BURST_REDRAWS * STEADY_REDRAW_INTERVAL_MS - now_ms).max(0.0);
         self.due_ms = self.due_ms.max(now_ms) + STEADY_REDRAW_INTERVAL_MS;
@@ -34,7 +34,7 @@ impl RateLimit {
 }
 
 /// Returns a value that changes whenever new events require a redraw. Hidden events, such as heartbeats, change the
-/// value only once: when they have gone on for `FINAL_REDRAW_DELAY_US` after the last visible event.
+/// value only once, when the first of them is more than `FINAL_REDRAW_DELAY_US` later than the last visible event.
 pub fn redraw_key(arrived: &VecDeque<TraceEvent>, filter: &Filter) -> Option<(EventId, bool)> {
     let last = arrived.iter().rfind(|event| filter.allows(event))?;
     let is_settled = arrived.back()?.corrected_us - last.corrected_us > FINAL_REDRAW_DELAY_US;

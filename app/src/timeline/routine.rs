@@ -1,5 +1,5 @@
-//! Finds routine work that would push a user's message out of the diagram: a node's replay of its log, and the replication
-//! of read markers. Pure. All events must be ordered by time.
+//! Finds routine events that would crowd a user's message out of the diagram. They come from a node that replays its
+//! log, and from the replication of read markers. Pure functions. All events must be ordered by time.
 
 use wiber_api::{sort::sort_by_key, words::group_digits};
 use wiber_protocol::{
@@ -57,7 +57,7 @@ fn have_common_records(one: &TraceEvent, other: &TraceEvent) -> bool {
     both.is_some_and(|(one, other)| one[0] <= other[1] && other[0] <= one[1])
 }
 
-/// Returns the first apply event of each entry that has only read markers, in the order of the log.
+/// Finds the log entries that contain only read markers. Returns the first apply event of each entry, in log order.
 fn read_marker_entries<'a>(events: &[&'a TraceEvent]) -> Vec<&'a TraceEvent> {
     let (mut own, mut applied) = (events.to_vec(), None);
     own.retain(|event| {

@@ -120,8 +120,8 @@ impl Sample {
         self.role(candidate, "leader of term 2");
     }
 
-    /// Adds the events of one published message, from its arrival on the node `taker` until the node `leader` has
-    /// applied it.
+    /// Adds the events for publishing one message. The message arrives at the node `taker`, and the events end when the
+    /// node `leader` has applied it.
     pub(super) fn publish(&mut self, taker: &str, leader: &str, log_index: u64) {
         self.mark(taker, EventKind::Publish);
         if taker != leader {

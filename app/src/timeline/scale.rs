@@ -13,7 +13,8 @@ const NARROW_FOLD_PX: i64 = 26;
 pub const FOLD_PX: i64 = 60;
 /// The width of a band that states its length and its reason.
 pub const WIDE_FOLD_PX: i64 = 84;
-/// The width of a band for a Lamport jump or for the difference between two clocks, at every zoom.
+/// The width of a band that shows a Lamport jump or the difference between two clocks, in pixels. Zooming does not
+/// change it.
 const JUMP_BAND_PX: i64 = 108;
 /// A gap of more than this many microseconds is drawn as a band.
 const FOLD_AFTER_US: i64 = 50_000;
@@ -23,7 +24,7 @@ const FOLD_AFTER_TICKS: i64 = 16;
 /// A gap of at least this many Lamport ticks counts as a jump. Ten minutes of heartbeats add fewer ticks than this.
 pub const JUMP_TICKS: i64 = 100_000;
 
-/// The kind of time by which the diagram orders events from left to right.
+/// The kind of time that orders the diagram's events from left to right.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Axis {
     #[default]
@@ -79,7 +80,7 @@ pub enum Gap {
     Period { us: i64 },
     /// The Lamport time jumps.
     Jump { ticks: i64 },
-    /// The raw clocks on the two sides differ by `us`.
+    /// The events on the two sides of the gap have raw clocks that differ by `us` microseconds.
     Clocks { us: i64 },
 }
 
@@ -93,7 +94,7 @@ pub struct Fold<'a> {
     pub after: &'a TraceEvent,
 }
 
-/// An axis at a zoom in percent.
+/// An axis and its zoom level. `zoom` is in percent.
 #[derive(Clone, Copy, Debug)]
 pub struct Scale {
     pub axis: Axis,
@@ -103,7 +104,7 @@ pub struct Scale {
 /// The horizontal positions in one drawing, in pixels.
 #[derive(Clone, Debug, Default)]
 pub struct XPositions<'a> {
-    /// The time on the axis and the position of each event, from left to right.
+    /// One `(time on the axis, x position)` pair for each event, from left to right.
     pub columns: Vec<(i64, i64)>,
     pub folds: Vec<Fold<'a>>,
 }
@@ -164,7 +165,8 @@ impl Scale {
 }
 
 impl XPositions<'_> {
-    /// Returns the position of the first event at or after the time `value`, or else of the last event.
+    /// Returns the x position of the first event at or after the time `value`. If all events are earlier, returns the
+    /// position of the last event.
     pub fn x_at(&self, value: i64) -> i64 {
         let next = self.columns.partition_point(|column| column.0 < value);
         self.columns

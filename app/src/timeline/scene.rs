@@ -30,7 +30,7 @@ pub struct Item<'a> {
 pub enum Shape<'a> {
     Path(Cow<'a, str>),
     Arrow(&'a DrawnArrow),
-    /// A text on the baseline `y`. `number` follows `word`, and may be empty.
+    /// A text whose baseline is at `y`. It shows `word` followed by `number`, which can be empty.
     Text {
         x: i64,
         y: i64,

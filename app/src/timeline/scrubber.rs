@@ -1,4 +1,4 @@
-//! The slider over the last ten minutes, with a mark and a link for each election.
+//! The slider that selects a time within the last ten minutes. It shows a mark and a link for each election.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::{
 /// The right end of the slider advances in steps of this many milliseconds, so that an idle page seldom repaints.
 const ADVANCE_MS: i64 = 5_000;
 const STEP_MS: i64 = 500;
-/// Maximum number of elections with a link. Older ones have only a mark.
+/// Only this many of the newest elections get a link. Older elections get only a mark.
 const LINKED_ELECTIONS: usize = 6;
 
 pub fn scrubber(state: State) -> AnyView {
@@ -64,7 +64,8 @@ pub fn scrubber(state: State) -> AnyView {
     .into_any()
 }
 
-/// The slider's value is the number of milliseconds since `start_ms`. Its right end is the live timeline.
+/// Renders the slider. Its value is the number of milliseconds since `start_ms`. Moving it to the right end makes the
+/// timeline live.
 fn slider(state: State, start_ms: Memo<i64>) -> AnyView {
     let at_ms = move || state.address.read().at.map(|at| at.us() / 1_000);
     // While paused, the slider stays at least one step before its end, so that the user can still move it to the end to go

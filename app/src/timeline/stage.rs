@@ -42,8 +42,8 @@ fn diagram(state: State) -> AnyView {
     .into_any()
 }
 
-/// Highlights the event or arrow at the pointer. The overlay also has an empty text element (class `probe`), from which
-/// the canvas reads its CSS styles.
+/// Renders the overlay that highlights the event or arrow under the pointer. The overlay also contains an empty text
+/// element with the class `probe`. The canvas code uses that element to read CSS styles.
 fn overlay(state: State) -> AnyView {
     let highlight = move || match state.pointed.get()? {
         Target::Event(id) => state

@@ -1,7 +1,7 @@
 //! The state that the components of the timeline share: the user's choices, the events and the current figure.
 //!
-//! A live timeline draws the live view's trace. A pause copies that trace. Any other moment comes from the gateway.
-//! In a recording, all events come from the shown frame.
+//! While the timeline is live, its events come from the live view's trace. Pausing saves a copy of that trace. For any
+//! other time, the events are loaded from the gateway. In a recording, all events come from the shown frame.
 
 use leptos::prelude::*;
 use wiber_api::view::NodeView;
@@ -33,7 +33,8 @@ pub struct State {
     pub docked: bool,
     pub is_recorded: bool,
     pub address: RwSignal<Address>,
-    /// The address in the URL and in the request to the gateway. It lags while the user moves the diagram.
+    /// A throttled copy of `address`, used for the URL and for the request to the gateway. It lags behind `address`
+    /// while the user moves the diagram.
     pub settled: RwSignal<Address>,
     /// Whether the last change was a move. Consecutive moves share one entry of the browser's history.
     pub is_moving: StoredValue<bool>,
@@ -45,7 +46,7 @@ pub struct State {
     pause: RwSignal<Pause>,
     pub lanes: Memo<Vec<Lane>>,
     pub figure: RwSignal<Figure>,
-    /// Whether the canvas shows the figure. Otherwise, an SVG image does.
+    /// True if the figure is painted on the canvas, false if it is shown as an SVG image.
     pub is_on_canvas: RwSignal<bool>,
 }
 
@@ -54,7 +55,8 @@ pub struct State {
 struct Pause {
     events: Vec<TraceEvent>,
     lanes: Vec<Lane>,
-    /// The gateway request that can be skipped, because the saved events already answer it.
+    /// The request that would load the paused moment from the gateway. The page skips this request, because `events`
+    /// already covers that moment.
     request: String,
 }
 
@@ -88,7 +90,8 @@ impl State {
         self.live.get_value()
     }
 
-    /// Returns whether the page's URL is this timeline's address.
+    /// Returns whether this timeline stores its address in the page's URL. False if the timeline is docked or shows a
+    /// recording.
     pub fn has_url(self) -> bool {
         !self.docked && !self.is_recorded
     }
@@ -125,7 +128,8 @@ impl State {
                 read(&pause.events.iter().collect::<Vec<_>>(), lanes, &address)
             }
             (None, _) => self.live().with_trace(|trace| {
-                // The trace is empty until the socket has delivered it again. Keep the previous picture until then.
+                // The trace is empty until the WebSocket has resent it. Meanwhile, keep drawing the events of the
+                // previous figure.
                 let known = if trace.is_empty() {
                     figure.events().collect()
                 } else {
@@ -174,7 +178,7 @@ impl State {
         }
     }
 
-    /// Pauses the timeline at what it shows now: stores the drawn moment and the selected event in the address.
+    /// Pauses the timeline on its current picture. Stores the drawn moment and the selected event in the address.
     fn pin_to_drawn_events(self) {
         let (mut address, figure) = (self.address.get_untracked(), self.figure.read_untracked());
         let (live, was_live) = (self.live(), address.at.is_none());
@@ -184,8 +188,8 @@ impl State {
         });
         address.selected = figure.selected.as_ref().map(EventId::from_event);
         if was_live && let Some(last) = figure.spots.last() {
-            // Save only what the user has seen. Under load, more events have arrived since the last drawing, so leave
-            // out those that would be visible.
+            // Save only the events that the user has seen. Under load, more events have arrived since the last redraw.
+            // Drop these newer events unless the filter hides them anyway.
             let is_seen = |event: &&TraceEvent| {
                 event.corrected_us <= last.event.corrected_us || !address.filter.allows(event)
             };
@@ -210,20 +214,20 @@ impl State {
         }
     }
 
-    /// Pauses the timeline, and selects the event `id` or no event.
+    /// Pauses the timeline and selects the event `id`. `None` clears the selection.
     pub fn select(self, id: Option<&EventId>) {
         self.pin_to_drawn_events();
         self.change(&|address| address.selected = id.cloned());
     }
 
-    /// Moves the diagram to the cluster time `us`, and selects the event `id` or no event.
+    /// Moves the diagram to the cluster time `us` and selects the event `id`. `None` clears the selection.
     pub fn move_to(self, us: i64, id: Option<EventId>) {
         self.pin_to_drawn_events();
         let mut address = self.address.write();
         (address.at, address.selected) = (Some(Moment::Exact { us }), id);
     }
 
-    /// Moves the diagram by a number of events, to the past if it is negative.
+    /// Pans the diagram by `events` events. A negative number pans towards the past.
     pub fn pan(self, events: isize) {
         let Some(middle_us) = self.figure.read_untracked().middle_us() else {
             return;
@@ -248,8 +252,8 @@ impl State {
         }
     }
 
-    /// Returns the visible event that is `steps` positions after the first event matching `is_start`. Stops at the first or
-    /// last event.
+    /// Finds the first visible event that matches `is_start`, and returns the visible event `steps` positions after it.
+    /// The result is clamped to the first and the last event.
     fn event_from(self, is_start: &dyn Fn(&TraceEvent) -> bool, steps: isize) -> Option<TraceEvent> {
         self.with_events(&|known, lanes, address| {
             let events = visible_events(known, lanes, address);

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::markup::{Markup, markup};
 
-/// Returns the diagram for the page, whose stylesheet gives it its look.
+/// Returns the diagram as inline SVG without styles. The page's stylesheet provides them.
 pub fn inline(figure: &Figure) -> Markup {
     markup!(
         r#"<svg class="st" width="{}" height="{}" aria-hidden="true">{}</svg>"#,

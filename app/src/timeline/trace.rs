@@ -87,13 +87,14 @@ pub enum Relation {
 
 /// All known events, and the links that show which events may have caused which.
 pub struct Trace<'a> {
-    /// The events, ordered by Lamport time and then by node. So each cause comes before its effects.
+    /// The events, ordered by Lamport time and then by node. In this order, each cause comes before its effects.
     pub events: Vec<&'a TraceEvent>,
     pub arrows: Vec<Arrow>,
-    /// The sends and receives whose other end is missing or unclear, as indexes into `events`. They are drawn as half
-    /// arrows.
+    /// The indexes in `events` of the sends and receives that could not be paired, because the other end is missing or
+    /// ambiguous. They are drawn as half arrows.
     pub unpaired: Vec<usize>,
-    /// For each event, the index of the previous event and of the next event on the same node.
+    /// For each event, `before` holds the index of the previous event on the same node, and `after` the index of the
+    /// next event.
     before: Vec<Option<usize>>,
     after: Vec<Option<usize>>,
     /// For each paired send, the index of its receive. For each paired receive, the index of its send.
@@ -219,8 +220,8 @@ fn lane_neighbours(events: &[&TraceEvent]) -> (Neighbours, Neighbours) {
     }
     let (mut before, mut after) = (vec![None; events.len()], vec![None; events.len()]);
     for lane in lanes.values_mut() {
-        // Order a run's events by Lamport time, and use `seq` only to break ties, because `seq` numbers can be out of
-        // order.
+        // Within one run of a node, order the events by Lamport time. Use `seq` only to break ties, because `seq`
+        // numbers can be out of order.
         sort_by_key(lane, |place| {
             let event = events[*place];
             (event.epoch, event.lamport, event.seq)

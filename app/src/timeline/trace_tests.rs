@@ -106,7 +106,8 @@ fn causality_follows_arrows_and_lanes() {
     assert_eq!(relation(&selected), Relation::Selected);
     assert_eq!(relation(&cause), Relation::Past);
     assert_eq!(relation(&effect), Relation::Future);
-    // `aside` has a lower Lamport time than the selected event, but no path leads from it to that event.
+    // `aside` has a lower Lamport time than the selected event. The two are still concurrent, because no causal path
+    // leads from `aside` to the selected event.
     assert_eq!(relation(&aside), Relation::Concurrent);
     assert_eq!(relation(&beside), Relation::Concurrent);
 }

@@ -1,7 +1,8 @@
-//! Chooses the events of the diagram: as many as fit into its width, around a moment or at the end of the trace. Pure.
+//! Selects the events that the diagram shows: as many as fit into its width, either around a given time or at the end
+//! of the trace. Pure functions.
 //!
-//! Whatever the axis, the chosen events cover one contiguous period of cluster time. So a wrong clock or a lagging Lamport
-//! time moves a node's events sideways, but never pushes other events out of the diagram.
+//! On every axis, the selected events cover one contiguous period of cluster time. So a wrong clock or a lagging
+//! Lamport time shifts a node's events sideways, but never pushes other events out of the diagram.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -18,11 +19,13 @@ use super::{
 
 /// Maximum number of events in the diagram, at any width and zoom.
 const MAX_DRAWN_EVENTS: usize = 512;
-/// A link to a moment selects an event only if the event is at most this far from that moment, in microseconds.
+/// A link to a time selects an event only if the event lies within this many microseconds of that time.
 pub const MAX_LINK_DISTANCE_US: i64 = 3_000_000;
-/// The events of a running node reach the page at most this much later than those of the others, in microseconds.
+/// Maximum time that a running node's events lag behind the other nodes' events on their way to the page, in
+/// microseconds.
 const MAX_ARRIVAL_LAG_US: i64 = 300_000;
-/// Up to this many new events are drawn without waiting for the other nodes' events from the same period.
+/// If at most this many events are ahead of the slowest node, they are drawn at once. More events than this wait until
+/// the other nodes have reported the same period.
 const EARLY_EVENTS: usize = 40;
 
 /// Orders events by cluster time, and removes duplicates.
@@ -34,8 +37,9 @@ pub fn by_time(mut events: Vec<&TraceEvent>) -> Vec<&TraceEvent> {
     events
 }
 
-/// Orders the live events, which are given in the order of their arrival. Nodes send their events in batches, so under
-/// load the newest ones come from a single node. These are left out until the other nodes have caught up.
+/// Sorts the live events by cluster time. `arrived` is in order of arrival. Nodes send their events in batches, so
+/// under load the newest events all come from a single node. The result omits these events until the other nodes have
+/// caught up.
 pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let mut lasts: Vec<&TraceEvent> = Vec::new();
     for event in arrived.iter().rev() {
@@ -53,9 +57,9 @@ pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     let early = between(&events, (complete_us + 1, newest_us))
         .iter()
         .filter(|event| !is_heartbeat_or_probe(event) && !is_read_index_event(event));
-    // If too many events are ahead of the slowest node, stop at the time up to which all nodes have reported. Otherwise
-    // drop only the events that are dated far after the newest arrival. Those come from a wrong clock that was not
-    // corrected yet.
+    // If too many events are ahead of the slowest node, cut off at the slowest node's last event. Otherwise drop only
+    // the events with a timestamp far later than the newest arrival. These timestamps come from a wrong clock that was
+    // not corrected yet.
     let end_us = if early.count() > EARLY_EVENTS {
         complete_us
     } else {
@@ -65,7 +69,7 @@ pub fn ordered_live_events(arrived: &VecDeque<TraceEvent>) -> Vec<&TraceEvent> {
     events
 }
 
-/// Returns the events from the first to the second cluster time, inclusive. `events` must be ordered by time.
+/// Returns the events with a cluster time in `from_us..=to_us`. `events` must be ordered by time.
 pub fn between<'a, 'e>(events: &'a [&'e TraceEvent], (from_us, to_us): (i64, i64)) -> &'a [&'e TraceEvent] {
     let rest = &events[events.partition_point(|event| event.corrected_us < from_us)..];
     &rest[..rest.partition_point(|event| event.corrected_us <= to_us)]
@@ -83,9 +87,9 @@ pub fn fitting_range(
     scale: Scale,
     width: i64,
 ) -> Range<usize> {
-    // If the moment is at or after the middle of the newest range, return that range. This keeps the picture unchanged
-    // when the user pauses. Searching outwards from the moment could give a different range, because the width does not
-    // always grow with the number of events.
+    // If `middle_us` is at or after the middle of the newest range, return the newest range. This keeps the picture
+    // unchanged when the user pauses. Searching outwards from `middle_us` could find a different range, because adding
+    // an event does not always increase the width.
     let newest = fit_around(events, events.len(), scale, width);
     match (middle_us, events.get(newest.start + newest.len() / 2)) {
         (Some(us), Some(middle)) if us < middle.corrected_us => fit_around(
@@ -130,8 +134,8 @@ pub fn selected<'a>(
         return known.iter().copied().find(|event| id.identifies(event));
     }
     let at_us = address.at.filter(|at| matches!(at, Moment::Linked { .. }))?.us();
-    // Many events share a millisecond. Prefer the rare kinds of event, because links come from the list *What happened*,
-    // which shows those kinds.
+    // Many events can share a millisecond. Prefer role changes, votes and faults, because the links come from the list
+    // *What happened*, and that list shows these kinds of event.
     let rank = |event: &&TraceEvent| {
         let after_us = event.corrected_us - at_us;
         let is_rare = matches!(event.kind, EventKind::Role | EventKind::Vote | EventKind::Fault);
@@ -146,8 +150,8 @@ pub fn selected<'a>(
     .min_by_key(rank)
 }
 
-/// Returns how many events are missing, by counting the gaps in each process's sequence numbers. An RPC that sampling
-/// left out counts as one event.
+/// Counts the missing events from the gaps in each process's sequence numbers. If sampling skipped an RPC, that RPC
+/// counts as one missing event.
 pub fn count_missing_events(events: &[&TraceEvent]) -> u64 {
     let mut runs: Vec<(&TraceEvent, u64, u64)> = Vec::new();
     for &event in events {

@@ -62,8 +62,7 @@ fn place_label(
     Some((rect.x, rect.y + BASELINE, text))
 }
 
-/// Labels the arrows with words and Lamport times, as far as there is room. The most important arrows are labelled
-/// first.
+/// Labels as many arrows as space allows with words and Lamport times. The most important arrows are labelled first.
 pub fn arrow_labels(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: &Numbering) -> Vec<Label> {
     let asks = |arrow: &DrawnArrow| matches!(arrow.kind, "vote" | "pre_vote");
     let rank = |arrow: &DrawnArrow| match arrow.kind {
@@ -119,8 +118,8 @@ pub fn arrow_labels(layout: &mut LabelLayout, arrows: &[DrawnArrow], numbering: 
         .collect()
 }
 
-/// Labels each base (the value subtracted from the shown Lamport times) at the height `top`, near the first event that
-/// uses that base.
+/// Places a label for each base, the value that is subtracted from the shown Lamport times. Each label is at the height
+/// `top`, near the first event that uses its base.
 pub fn base_labels(
     layout: &mut LabelLayout,
     spots: &[EventPosition],
@@ -156,7 +155,7 @@ pub fn base_labels(
         .collect()
 }
 
-/// Places notes about faults, role changes and votes beside the lanes, and the notes of `routine` work.
+/// Places notes beside the lanes: for faults, role changes and votes, and for the `routine` events.
 pub fn notes(
     layout: &mut LabelLayout,
     spots: &[EventPosition],
@@ -194,7 +193,8 @@ pub fn notes(
                 near.into_iter().chain(far).chain(higher).collect()
             };
             let (x, y, wording) = place_label(layout, &wordings, places).or_else(|| {
-                // A fault or a new leader matters more than the arrows behind its note.
+                // No free position was found. Try again, and let the note cover arrows if it reports a fault or a new
+                // leader, because these notes matter more.
                 layout.covers_lines = event.kind == EventKind::Fault
                     || (event.kind == EventKind::Role && role_in(&wordings[1].0) == Some(Role::Leader));
                 let found = place_label(layout, &wordings, places);
@@ -262,8 +262,8 @@ pub fn ticks(places: &XPositions<'_>, axis: Axis, right: i64, numbering: &Number
     ticks
 }
 
-/// Formats a number below the axis. A Lamport time counts from its base. A clock time is written as the seconds within
-/// its minute, with four decimals.
+/// Formats a number below the axis. A Lamport time is shown relative to its base. A clock time is shown as the seconds
+/// within its minute, with four decimals.
 fn tick_text(value: i64, axis: Axis, numbering: &Numbering) -> String {
     match axis {
         Axis::Lamport => numbering.text(value.unsigned_abs()),

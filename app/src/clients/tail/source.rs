@@ -1,4 +1,4 @@
-//! Gets the messages of a tail. Runs only in the browser, and only while the page is visible.
+//! Receives the messages for the live tail. Runs only in the browser, and only while the page is visible.
 
 use futures_util::StreamExt as _;
 use gloo_net::websocket::futures::WebSocket;

@@ -27,7 +27,7 @@ const MIN_FULL_BAR_RECORDS: u32 = 2;
 pub enum CommitLine {
     /// The leader's commit index, which is the commit index of the cluster.
     Cluster(u64),
-    /// If there is no leader: the live node with the highest commit index, and this index.
+    /// Used when there is no leader. Holds the name of the live node with the highest commit index, and that index.
     KnownBy(String, u64),
     /// If no node is live: the highest commit index that any node reported.
     LastKnown(u64),
@@ -54,21 +54,22 @@ impl CommitLine {
 pub struct Axis {
     /// The log index just before the first entry in the window.
     pub lo: i64,
-    /// The number of entries that the window has room for.
+    /// The width of the window, in log entries.
     pub window: i64,
-    /// The index of the oldest entry that at least one node still has.
+    /// The index of the oldest entry that any node still stores.
     pub start: u64,
     /// The log index of the last entry in the longest log, which is usually the leader's log.
     pub last: u64,
     pub reference: ReferenceLog,
     pub commit: Option<CommitLine>,
-    /// The number of records that a bar of full height stands for.
+    /// A log entry with this many records is drawn as a bar of full height.
     pub full_bar_records: u32,
 }
 
 impl Axis {
-    /// Returns the scale for the logs of the nodes that take part in the cluster, or `None` while none of them has a
-    /// log. Other nodes are ignored, because the log of a non-member can be much longer and would stretch the scale.
+    /// Computes the scale from the logs of the nodes that take part in the cluster. Returns `None` if none of these
+    /// nodes has a log yet. Other nodes are ignored, because a non-member's log can be much longer and would stretch
+    /// the scale.
     pub fn from_nodes(nodes: &[NodeView]) -> Option<Self> {
         let logs = || nodes_with_log(nodes);
         let live_last = logs()
@@ -102,7 +103,8 @@ impl Axis {
         })
     }
 
-    /// Shrinks the window, which widens the bars, if all logs have fewer than `ZOOMED_WINDOW` entries, as in a lesson.
+    /// Shrinks the window to `ZOOMED_WINDOW` entries if every log is shorter than that, as in a lesson. The bars then
+    /// become wider.
     #[must_use]
     pub fn zoomed(mut self) -> Self {
         if signed(self.last) < ZOOMED_WINDOW {
@@ -140,7 +142,7 @@ impl Axis {
     }
 }
 
-/// Returns the status of `node` if the node belongs to a cluster. Only such a node has a log.
+/// Returns the status of `node` if its cluster has formed. Until then, a node has no log.
 pub fn status_if_formed(node: &NodeView) -> Option<&NodeStatus> {
     node.status
         .as_ref()

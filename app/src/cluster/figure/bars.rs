@@ -69,7 +69,8 @@ impl EntryState {
     }
 }
 
-/// Returns the log index at x = 0 of the SVG paths. Counting from a nearby index keeps the coordinates small.
+/// Returns the log index at x = 0 of the SVG paths: `axis.lo`, rounded down to a multiple of 1,000. This keeps the
+/// coordinates small.
 pub fn origin(axis: &Axis) -> i64 {
     axis.lo.max(0) / 1_000 * 1_000
 }
@@ -79,8 +80,8 @@ pub fn window_start_x(axis: &Axis) -> i64 {
     axis.lo - origin(axis)
 }
 
-/// Returns one SVG path for each state in [`EntryState::ALL`]. The last bars before the window are included, because
-/// they slide out of view when the window moves.
+/// Returns one SVG path for each state in [`EntryState::ALL`]. The paths also include the bars just before the window,
+/// so that these bars can slide out of view when the window moves.
 pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 6] {
     let mut paths = <[String; 6]>::default();
     let origin = origin(axis);

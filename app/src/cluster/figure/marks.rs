@@ -12,11 +12,9 @@ use super::axis::Axis;
 /// The labelled positions in a node's log, usually from the lowest log index to the highest.
 pub const POSITIONS: [&str; 4] = ["applied", "commit", "flushed", "last"];
 
-/// A label has room on the left of its line if the line is at least this far from the window's left edge, in percent of
-/// the window's width.
+/// A label fits to the left of its line if the line's x is at least this value, in percent of the window's width.
 const LEFT_LABEL_MIN_X: f64 = 40.0;
-/// A label has room on the right of its line if the line is at most this far from the window's left edge, in percent of
-/// the window's width.
+/// A label fits to the right of its line if the line's x is at most this value, in percent of the window's width.
 const RIGHT_LABEL_MAX_X: f64 = 60.0;
 
 /// Whether a label is to the left or to the right of the line that connects it with a log position.
@@ -47,8 +45,8 @@ pub struct Mark {
     pub side: Side,
 }
 
-/// Returns the label below the bars for each of the [`POSITIONS`]. Positions with the same log index share the label of
-/// the first one, and the others have `None`.
+/// Returns the label below the bars for each of the [`POSITIONS`]. If several positions have the same log index, the
+/// first position gets a combined label ("applied and commit") and the rest get `None`.
 pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     let indexes = [
         status.applied_index,
@@ -89,8 +87,8 @@ pub fn position_marks(axis: &Axis, status: &NodeStatus) -> [Option<Mark>; 4] {
     marks
 }
 
-/// Returns the marks above the bars. They show the first of these that exists: the doomed entries, the match indexes of a
-/// leader's followers, or the `replaced` entries.
+/// Returns the marks above the bars. If the node has doomed entries, marks where they begin. Otherwise a leader shows
+/// its followers' match indexes, and any other node marks where the `replaced` entries began.
 pub fn upper_marks(axis: &Axis, status: &NodeStatus, replaced: Option<Entries>) -> Vec<Mark> {
     let replaced = replaced.filter(|entries| {
         status.role != Role::Leader
@@ -168,10 +166,10 @@ fn match_marks(axis: &Axis, status: &NodeStatus) -> Vec<Mark> {
     marks
 }
 
-/// Gives each label its own row, so that no line crosses the text of another label.
+/// Assigns each label its own row, so that no line crosses the text of another label.
 ///
-/// Puts all labels on the same side of their lines if there is room. Otherwise puts each label on the side with more
-/// room.
+/// If all labels fit on the same side of their lines, they all use that side. Otherwise each label uses the side with
+/// more space.
 fn place_labels<'a>(marks: impl Iterator<Item = &'a mut Mark>) {
     let mut marks: Vec<&mut Mark> = marks.collect();
     let all_left = marks.iter().all(|mark| mark.x <= RIGHT_LABEL_MAX_X);

@@ -84,7 +84,8 @@ fn quorum_advice(nodes: &[NodeView], summary: &ClusterSummary) -> String {
     }
 }
 
-/// Names `count` of the nodes for a sentence: `n1 or n2`, `two of n1, n2 and n3`, or all: `n1 and n2`.
+/// Formats "`count` of these `names`" for use in a sentence. Examples: `n1 or n2` (one), `two of n1, n2 and n3` (some),
+/// `n1 and n2` (all).
 fn phrase_count_of_names(count: usize, names: &[String]) -> String {
     match count {
         _ if count >= names.len() => join_with_and(names),

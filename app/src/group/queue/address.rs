@@ -1,4 +1,5 @@
-//! Which jobs of a queue are listed. The page's URL and the gateway's routes have the same parameters.
+//! The filter that selects which jobs of a queue are listed. The page's URL and the gateway's routes use the same query
+//! parameters for it.
 
 use wiber_api::{bidi::isolate_bidi, words::percent_encode};
 use wiber_protocol::job::JobStatus;
@@ -82,7 +83,8 @@ impl Address {
         !self.conditions().is_empty()
     }
 
-    /// Returns the conditions besides the state, as words that follow "jobs".
+    /// Describes every filter except the state, as text to append to the word "jobs", such as " named resize with the
+    /// key 7".
     pub(super) fn conditions(&self) -> String {
         text_if(
             !self.name.is_empty(),

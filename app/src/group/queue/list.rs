@@ -27,9 +27,9 @@ fn name_of(job: &JobRecord) -> String {
     format!("job {}", isolate_bidi(&job.id))
 }
 
-/// Loads one page of jobs. A long search continues automatically while it has found nothing.
+/// Loads one page of jobs. If a long search returns no match yet, automatically requests the next part of the search.
 fn load(board: Board) -> impl Fn() -> Loaded<JobPage> + Copy + Send + Sync {
-    // The current search, and the position up to which it has found no match.
+    // The current search, and the cursor that it has reached without finding a match.
     let passed = RwSignal::new(None::<(super::Address, String)>);
     let is_costly = memo(move || board.is_expensive_to_load());
     let [repeated, once] =

@@ -26,7 +26,8 @@ pub(super) fn action_verbs(state: JobStatus) -> &'static [&'static str] {
     }
 }
 
-/// Returns the request of the button at `place`, if the listed jobs have such a button.
+/// Returns the request that the button at index `place` sends. Returns `None` if that button is not offered for the
+/// listed jobs.
 fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
     let address = board.address.get();
     let state = address.state?;
@@ -36,7 +37,7 @@ fn request(board: Board, place: usize, has_jobs: bool) -> Option<Request> {
         let count = board.counts.read().of(state);
         (count > 0).then(|| actions::all_jobs_phrase(count, state.word()))?
     };
-    // To act on all dead jobs, select them through the group instead of the queue. The group still knows a dead job
+    // To act on all dead jobs, select them through the group instead of the queue. The group still tracks a dead job
     // after the job's details were deleted.
     let chosen = if state == JobStatus::Dead && !address.is_filtered() {
         JobSelection::Matching(Filter {
@@ -64,7 +65,8 @@ pub(super) fn filter_toolbar(board: Board, has_jobs: Memo<bool>) -> AnyView {
         typed.set(address.get().find);
         actions.cancel_confirmation();
     });
-    // The buttons must not appear to act on a filter that is typed but not applied yet.
+    // False while the user has typed a filter but not applied it. The buttons act on the applied filter, so they would
+    // then be misleading.
     let is_applied = move || typed.read().trim() == address.read().find.trim();
     let remark = memo(move || {
         // Leave the search text out of the description, because the input field already shows it.

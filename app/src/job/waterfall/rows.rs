@@ -117,8 +117,8 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     let first_ms = job.attempts.first().map(|first| first.started_ms);
     let before = match job.offset.map(serial_at) {
         None => "delayed",
-        // A job's serial normally follows from its offset. A delayed job gets its serial before it has an offset and
-        // keeps it, so a mismatch shows that the job was delayed.
+        // A job's serial is normally computed from its offset. A delayed job is assigned its serial before it has an
+        // offset, and keeps that serial. So a mismatch shows that the job was delayed.
         serial if serial != job.serial => "delayed, then in the queue",
         _ => "in the queue",
     };
@@ -169,9 +169,9 @@ pub(in crate::job) fn layout(job: &JobRecord, now_ms: i64, skipped: Range<usize>
     if let Some(row) = rows.get(skipped.clone()).and_then(skipped_row) {
         rows.splice(skipped, [row]);
     }
-    // Sort steps by their end time, and other rows by their start time. A step's start is only computed from its end.
-    // It can fall just before the start of the step's attempt or of the previous step, which would give the wrong
-    // order.
+    // Sort steps by their end time, and other rows by their start time. A step's start time is not recorded but
+    // computed from its end time. The computed time can fall just before the start of the step's attempt or of the
+    // previous step, so sorting by it could misorder the rows.
     rows.sort_by_key(|row| {
         if row.kind == Kind::Step {
             row.times.end

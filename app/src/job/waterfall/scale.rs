@@ -1,5 +1,5 @@
-//! The time axis of a waterfall. Work is always drawn to scale. A long pause, in which no worker has the job, is folded into a
-//! narrow band, so that a step of 5 ms is still visible beside a wait of three days.
+//! The time axis of a waterfall. Work is always drawn to scale. A pause is a time when no worker holds the job. A long
+//! pause is folded into a narrow band, so that a step of 5 ms is still visible beside a wait of three days.
 
 use std::ops::Range;
 

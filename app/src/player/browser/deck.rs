@@ -126,7 +126,7 @@ fn slider(playback: Playback) -> AnyView {
     .into_any()
 }
 
-/// Draws the incomplete stretches and the events on the slider.
+/// Draws marks on the slider for the events and for the gaps in the recording.
 fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
     let x = |at_ms: i64| {
         (as_float(at_ms - start_ms) * 100.0 / as_float(end_ms - start_ms).max(1.0)).clamp(0.0, 100.0)
@@ -150,8 +150,8 @@ fn marks(recording: &Recording, start_ms: i64, end_ms: i64) -> Markup {
     stretches.chain(events).collect()
 }
 
-/// Describes the gaps in the recording. If the recording has any gap, a sentence is shown even while the position is
-/// outside all gaps. That keeps the height of the controls constant.
+/// Describes the gaps in the recording. If there is any gap, returns a sentence even while the position is outside all
+/// gaps, so that the height of the controls stays constant.
 fn gaps_note(playback: Playback) -> Markup {
     let (recording, at_ms) = (playback.tape.recording(), playback.at_ms.get());
     let (shortened, within): (Vec<_>, Vec<_>) = recording

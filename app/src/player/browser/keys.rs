@@ -1,4 +1,5 @@
-//! The player's outer element, and the keys that work while that element or a control of the deck has the focus.
+//! The player's outer element and its keyboard shortcuts. The shortcuts work while that element or a playback control
+//! has the focus.
 
 use leptos::{html::Div, prelude::*};
 use web_sys::{Element, FocusOptions, KeyboardEvent};
@@ -36,8 +37,8 @@ fn move_for_key(event: &KeyboardEvent) -> Option<Move> {
     })
 }
 
-/// Wraps `content` in an element that handles the player's keys. The element takes the focus, because the link that
-/// opened the recording had the focus and has left the page.
+/// Wraps `content` in an element that handles the player's keys, and focuses that element. The focus would otherwise be
+/// lost, because the link that opened the recording is no longer on the page.
 pub(super) fn with_keys(
     tape: OpenRecording,
     class: &'static str,

@@ -1,4 +1,5 @@
-//! A lesson, step by step: one sentence, the nodes' logs with the client's messages, and what the client was told.
+//! Shows a lesson step by step. Each step has one sentence, the nodes' logs with the client's messages, and the answers
+//! that the client received.
 
 use std::time::Duration;
 
@@ -49,8 +50,8 @@ pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
     tape.show(caption.read().frame);
     Effect::new(move |_| {
         let frame = caption.get().frame;
-        // Show the lesson's frame only if no tab is selected. A selected tab controls the recording, but this effect
-        // may run once more after the switch and must not move the recording then.
+        // Seek to the lesson's frame only if no tab is selected. Once the user selects a tab, that tab controls the
+        // position. This effect can still run once after the switch, and must not seek then.
         if query.read_untracked().get_str("view").is_none() {
             tape.show(frame);
         }
@@ -106,7 +107,7 @@ pub(super) fn lesson_view(tape: OpenRecording, lesson: Lesson) -> AnyView {
     )
 }
 
-/// Returns whether the lesson plays, and the function that moves through it.
+/// Returns a signal that is true while the lesson plays, and a callback that moves between the lesson's steps.
 fn stepper(
     tape: OpenRecording,
     step: Memo<usize>,
@@ -205,7 +206,7 @@ fn lede(title: &str, lesson: &Lesson) -> Markup {
     markup!("<h1>{title}</h1><dl><dt>The rule</dt><dd>{}</dd>{run}</dl>", lesson.rule; title, run)
 }
 
-/// Lists the client's messages in the log of `node`, and the nodes that it cannot reach.
+/// Lists the client's messages in the log of `node`, and the peers that `node` cannot reach.
 fn node_messages(caption: &Caption, node: &str) -> Markup {
     let log = caption.logs.iter().find(|log| log.node == node);
     let messages = log.map_or(&[][..], |log| &log.messages);

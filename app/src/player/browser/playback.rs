@@ -1,4 +1,4 @@
-//! Moves through a recording frame by frame, and keeps the position and the URL equal.
+//! Moves through a recording frame by frame, and keeps the URL in sync with the playback position.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::{
     reactive::{memo, spawn_until_cleanup},
 };
 
-/// How many times slower than reality a recording can play.
+/// The playback speeds that the user can choose. For example, 4 plays four times slower than real time.
 pub(super) const SLOWDOWNS: [u32; 4] = [1, 4, 20, 100];
-/// A link to an event opens the frame that is this much later than the event, because the nodes send their trace in
-/// batches.
+/// A link to an event opens the frame this many milliseconds after the event. The nodes send their trace in batches, so
+/// an earlier frame might not contain the event yet.
 const EVENT_LINK_DELAY_MS: i64 = 600;
 const TICK_MS: u32 = 40;
 /// The URL is updated once the position has not changed for this long. Browsers limit how often a page may change its URL.
@@ -31,7 +31,7 @@ pub(super) struct Playback {
 }
 
 impl Playback {
-    /// `tab` is the URL's parameter `view`.
+    /// Creates the playback state. `tab` is the selected tab, from the URL parameter `view`.
     pub(super) fn new(tape: OpenRecording, tab: Memo<&'static str>) -> Self {
         let playback = Self {
             tape,
@@ -57,8 +57,8 @@ impl Playback {
                 tape.recording()
                     .frame_at(event_ms.saturating_add(EVENT_LINK_DELAY_MS)),
             ),
-            // If the URL's time is the time of the shown frame, do not seek. Several frames may share a millisecond, so
-            // seeking to that time could jump to another of them.
+            // Do not seek if the URL's time equals the time of the shown frame. Several frames can have the same
+            // millisecond, so seeking could jump to a different frame.
             [at_ms, None] => at_ms
                 .filter(|at_ms| *at_ms != tape.time_ms(tape.frame.get_untracked()))
                 .map(|at_ms| tape.recording().frame_at(at_ms)),
@@ -94,7 +94,7 @@ impl Playback {
         self.at_ms.set(at_ms);
     }
 
-    /// Returns the frame to which `wanted` leads, if there is one.
+    /// Returns the frame that the move `wanted` would show, or `None` if there is no such frame.
     pub(super) fn target(self, wanted: Move) -> Option<usize> {
         let (recording, frame) = (self.tape.recording(), self.tape.frame.get());
         let mut events = recording.moments().iter().map(|moment| moment.frame);

@@ -9,7 +9,7 @@ use crate::ui::{
     download::save_file,
 };
 
-/// The line in which the user chooses the first and the last frame, and saves them.
+/// The form for saving a section of the recording. The user chooses the section's first and last frame.
 pub(super) fn save_form(tape: OpenRecording) -> AnyView {
     let last = tape.recording().last_frame();
     let (stretch, error) = (RwSignal::new([0, last]), RwSignal::new(String::new()));

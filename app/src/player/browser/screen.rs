@@ -173,7 +173,7 @@ fn actions(
     .into_any()
 }
 
-/// Returns the link to the lesson's step in which the shown frame lies.
+/// Returns the link to the lesson step that contains the shown frame.
 fn step_link(tape: OpenRecording) -> String {
     let (recording, frame) = (tape.recording(), tape.frame.get());
     let captions = recording
@@ -201,7 +201,7 @@ fn frame(tape: OpenRecording, is_timeline: bool) -> AnyView {
             <div class="two">
                 <EventList />
                 // Show the invariant checks only if the nodes followed Raft. The checks trust the nodes' reports, and a
-                // broken node reports flushes and copies that it lacks.
+                // broken node reports entries as flushed or replicated when they are not.
                 {tape.is_intact().then(|| view! { <Invariants report=Loaded::from_recording(tape.checks) /> })}
             </div>
         </div>
@@ -212,7 +212,7 @@ fn frame(tape: OpenRecording, is_timeline: bool) -> AnyView {
 fn elections(tape: OpenRecording) -> AnyView {
     let query = use_query_map();
     let term = memo(move || query.read().get("term"));
-    // Without a term, the election nearest to the slider is shown.
+    // If the URL names no term, show the election that is closest in time to the slider's position.
     let (recording, at_us) = (tape.recording(), tape.time_ms(tape.frame.get()) * 1_000);
     let results = recording.metadata().elections.iter().map(|story| &story.result);
     let nearest = results

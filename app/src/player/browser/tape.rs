@@ -71,7 +71,7 @@ impl OpenRecording {
         (self.recording().metadata().lesson.as_ref()).is_none_or(|lesson| lesson.broken.is_none())
     }
 
-    /// Makes the components below the caller show this recording.
+    /// Provides this recording as a context, so that the caller's child components show it instead of the live cluster.
     pub(super) fn provide(self, row_note: Option<Callback<String, AnyView>>) {
         provide_context(self.live);
         provide_context(RecordingContext {

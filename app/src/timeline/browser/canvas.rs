@@ -16,10 +16,11 @@ use super::{
 };
 use crate::timeline::marks::rounded;
 
-/// The canvas drawing settings (pens), by `class` attribute. A scene has a few dozen different pens.
+/// A cache of canvas drawing settings (pens), keyed by `class` attribute. A scene uses a few dozen different pens.
 type Pens = Vec<(String, Pen)>;
 
-/// Repaints the canvas when the figure, the theme or the fonts change. If that fails, the SVG image stays.
+/// Repaints the canvas when the figure, the theme or the fonts change. If painting fails, the page keeps showing the
+/// SVG image.
 pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
     let (pens, restyled) = (StoredValue::new_local(Pens::new()), Trigger::new());
     let restyle = move |_: web_sys::Event| {
@@ -31,8 +32,8 @@ pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
     if let Some(frame) = canvas.parent_element() {
         add_listener(&frame, "transitionend", restyle);
     }
-    // Repaint when fonts finish loading. If the browser lacks these properties, a late font is used from the next
-    // drawing on.
+    // Repaint when fonts finish loading. If the browser lacks `document.fonts`, a font that loads late appears only
+    // with the next redraw.
     let _ = js_sys::Reflect::get(&document(), &"fonts".into())
         .and_then(|fonts| js_sys::Reflect::set(&fonts, &"onloadingdone".into(), &callback(restyle)));
     Effect::new(move |_| {

@@ -16,9 +16,9 @@ use super::{
 };
 use crate::timeline::marks::rounded;
 
-/// A press becomes a drag after this many pixels.
+/// The pointer must move this many pixels before a press counts as a drag.
 const DRAG_THRESHOLD_PX: i32 = 6;
-/// The distance that the wheel turns for one zoom level, in pixels.
+/// Scrolling the mouse wheel by this many pixels changes the zoom by one level.
 const WHEEL_PX_PER_ZOOM: f64 = 50.0;
 
 #[derive(Clone, Copy)]
@@ -97,8 +97,8 @@ fn set_pointer_target(state: State, target: Option<Target>) {
     }
 }
 
-/// Returns the event or arrow under the mouse. The frame's children ignore the pointer, so the mouse event's offsets
-/// are positions in the figure.
+/// Returns the event or arrow under the mouse. The frame's child elements ignore the pointer, so the mouse offsets are
+/// relative to the frame and can be used as figure coordinates.
 fn target_at(state: State, event: &MouseEvent) -> Option<Target> {
     hit::target_at_point(
         &state.figure.read_untracked(),

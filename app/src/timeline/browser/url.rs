@@ -1,4 +1,4 @@
-//! Keeps the timeline's address and the browser's URL equal.
+//! Keeps the timeline's `Address` and the browser's URL in sync.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use leptos_router::{
 use super::super::{address::Address, state::State};
 use crate::{pages::no_scroll_options, prefix::prefixed};
 
-/// While the user moves the diagram, the URL is updated and events are loaded only at this interval, because browsers
-/// limit how often a page may change its URL.
+/// While the user moves the diagram, the page updates the URL and loads events at most once per interval. Browsers
+/// limit how often a page can change its URL.
 const URL_UPDATE_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(super) fn throttle_address_updates(state: State) {
@@ -42,8 +42,8 @@ pub(super) fn throttle_address_updates(state: State) {
 fn sync_url(state: State) {
     let (navigate, location) = (use_navigate(), use_location());
     let (query, pathname) = (location.query, location.pathname);
-    // Ignore the URL unless it is the timeline's. While the next page is downloaded, the URL already belongs to that
-    // page.
+    // Ignore the URL unless its path is the timeline page. When the user navigates away, the URL changes while the next
+    // page is still downloading.
     let in_url = move || {
         let address = Address::parse(&|name| query.read().get(name));
         pathname
@@ -55,9 +55,9 @@ fn sync_url(state: State) {
     Effect::new(move |was_moving: Option<bool>| {
         let (path, is_moving) = (state.settled.read().path(), state.is_moving.get_value());
         if let Some(before) = untrack(in_url).filter(|before| before.path() != path) {
-            // If the previous URL has an event but no time, replace its history entry instead of adding one. Opening
-            // such a URL pauses the timeline, which adds the time to the URL. So the back button would return to that
-            // URL and be sent forward again at once.
+            // If the previous URL has an event but no time, replace its history entry instead of adding a new entry.
+            // Opening that URL pauses the timeline, and pausing adds the time to the URL. If the entry stayed, the back
+            // button would return to it and be sent forward again at once.
             let is_passing = before.selected.is_some() && before.at.is_none();
             let replace = is_passing || (is_moving && was_moving == Some(true));
             navigate(

@@ -57,9 +57,9 @@ impl Drawing<'_> {
         }
     }
 
-    /// Returns the node whose restart caused the Lamport jump `fold`: the node whose process started during the jump. A
-    /// restart causes a jump because the node skips all Lamport times that it had reserved on disk. Its messages then
-    /// raise the times of the other nodes.
+    /// Returns the node whose restart caused the Lamport jump `fold`. That is the node whose process started during the
+    /// jump. A restarted node skips all Lamport times that it had reserved on disk, and its messages then raise the
+    /// other nodes' times too.
     pub(super) fn restarted_node(&self, fold: &Fold<'_>) -> Option<String> {
         let Gap::Jump { .. } = fold.gap else { return None };
         let during_us = fold.before.corrected_us - MAX_LINK_DISTANCE_US..=fold.after.corrected_us;
@@ -74,7 +74,8 @@ impl Drawing<'_> {
         Some(node.clone())
     }
 
-    /// Returns the band after the last event. It states no duration, so an idle cluster needs no redraw.
+    /// Returns the band that follows the last event when the cluster is idle. The band shows no duration, so that it
+    /// need not be redrawn as time passes.
     fn trailing_idle_band(&self) -> Option<Band> {
         let (left, last_us) = (self.places.columns.last()?.1, self.period_us.1);
         let is_quiet = self.known.last()?.corrected_us - last_us >= QUIET_US;

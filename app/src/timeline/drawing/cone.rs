@@ -22,8 +22,9 @@ pub(super) fn relations(
     selected: &EventId,
 ) -> Option<Vec<Relation>> {
     let own = known.iter().find(|event| selected.identifies(event))?.lamport;
-    // Search only the events whose Lamport times lie within the range spanned by the drawn events and the selected
-    // event. Lamport times rise along every causal path, so a path between two events in this range cannot leave it.
+    // Search only the events between the lowest and the highest Lamport time of the drawn and selected events. That is
+    // enough: Lamport times rise along every causal path, so a path between two events in this range never leaves the
+    // range.
     let range = drawn.events.first()?.lamport.min(own)..=drawn.events.last()?.lamport.max(own);
     let all = Trace::from_events(
         known

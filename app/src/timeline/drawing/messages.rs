@@ -1,5 +1,5 @@
-//! Draws the messages: arrows between nodes, half arrows for messages of which only one end is known, and arrows from
-//! and to clients.
+//! Draws messages as arrows between nodes, or between a node and a client. If only the send or only the receive of a
+//! message is known, draws half an arrow.
 
 use wiber_api::words::as_float;
 use wiber_protocol::event::{EventKind, TraceEvent};
@@ -101,8 +101,8 @@ impl Drawing<'_> {
         })
     }
 
-    /// Returns whether a message without a receive event counts as lost. Returns false if the message may still arrive,
-    /// or if the receiver's events from that time are unknown.
+    /// Returns whether a message without a receive event counts as lost. Returns false if the message could still be in
+    /// flight, or if the trace lacks the receiver's events from that time.
     fn is_lost(&self, send: &TraceEvent) -> bool {
         let Some(peer) = send.peer.as_deref() else {
             return false;
