@@ -11,7 +11,7 @@ const installed = [
   '/usr/bin/google-chrome',
 ].find((path) => path && existsSync(path));
 
-// These projects open no browser, and each of their tests loads the whole machine.
+// The settings for projects without a browser. Run one test at a time, because each test loads the whole machine.
 const live = { testDir: 'live', workers: 1, timeout: 600_000, use: { trace: 'off' } } as const;
 
 export default defineConfig({
@@ -31,7 +31,8 @@ export default defineConfig({
     viewport: { width: 1440, height: 900 },
     locale: 'en-GB',
     screenshot: 'only-on-failure',
-    // Snapshots copy the whole page at every step, which is slow. `--trace on` takes them.
+    // Leave snapshots out of traces, because they copy the whole page at every step, which is slow. `--trace on`
+    // enables them.
     trace: { mode: 'retain-on-failure', screenshots: false, snapshots: false },
     launchOptions: {
       executablePath: installed,

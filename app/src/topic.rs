@@ -1,6 +1,7 @@
 //! The page of one topic: its messages, the selected message, the publish box and the settings.
 //!
-//! The URL says what is shown (`place`). `list` keeps a bounded window of previews, `detail` loads one whole message.
+//! The URL's query selects the content (see `place`). `list` keeps a bounded window of message previews, and `detail`
+//! loads one whole message.
 
 mod browser;
 mod files;

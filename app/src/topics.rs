@@ -1,4 +1,4 @@
-//! The page `/topics`. A node filters and ranks the topics, so the page never holds more than one page of them.
+//! The page `/topics`. A node filters and sorts the topics, so the browser never holds more than one page of results.
 
 mod finder;
 mod lede;
@@ -26,7 +26,7 @@ struct List {
 }
 
 impl List {
-    /// Returns the default value while there is no answer.
+    /// Applies `read` to the loaded overview. Returns `T::default()` while no overview is loaded.
     fn read<T: Default>(self, read: impl FnOnce(&Overview) -> T) -> T {
         self.overview.read(read)
     }

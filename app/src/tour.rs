@@ -27,7 +27,7 @@ fn link(scene: Scene) -> String {
     prefixed(&format!("/?tour={}", scene as usize + 1))
 }
 
-/// Returns the link to the scene after `scene`, or to the page without the tour.
+/// Returns the link to the scene after `scene`. After the last scene, the link closes the tour.
 fn link_after(scene: Scene) -> String {
     Scene::ALL
         .get(scene as usize + 1)
@@ -134,7 +134,7 @@ fn mark_button(step: Memo<AwaitedEvent>) {
     Effect::new(move |_| {
         let step = step.get();
         let Some(button) = button_of(&step) else { return };
-        // Changing an attribute fails only for an invalid name.
+        // Ignore the error: `set_attribute` fails only for an invalid attribute name.
         let _ = button.set_attribute(HIGHLIGHT_ATTRIBUTE, "");
         // Scroll to the top first, so that the headline stays in view if the window is tall enough for both the headline and
         // the button.
@@ -146,7 +146,7 @@ fn mark_button(step: Memo<AwaitedEvent>) {
     });
 }
 
-/// The links with which the tour ends.
+/// The links shown at the end of the tour.
 fn closing_links(progress: Progress, conversation: OpenConversation) -> AnyView {
     let seen = progress.seen.get_untracked();
     let message = conversation

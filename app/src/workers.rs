@@ -1,4 +1,5 @@
-//! The page `/workers`, and the workers of one queue: who is connected, from where, and which jobs each one runs.
+//! The page `/workers`, and the worker list on a queue's page. Both show the connected workers, their hosts and their
+//! running jobs.
 
 mod table;
 
@@ -32,7 +33,7 @@ const MAX_VERSIONS: usize = 4;
 const NO_WORKER: &str =
     "A worker appears here while it is connected, or while it has a job that it has pulled.";
 
-/// Counts the workers with each value of a field. The commonest value is the last.
+/// Groups the workers by `field`, and returns `(count, value)` pairs in ascending order of count.
 fn tally(of: &WorkerList, field: fn(&ListedWorker) -> Option<&str>) -> Vec<(u64, &str)> {
     let mut values: Vec<_> = of.workers.iter().filter_map(field).collect();
     sort_by_key(&mut values, |value| *value);
@@ -137,7 +138,7 @@ fn paged(loaded: Loaded<WorkerList>, find: Memo<String>, size: usize, is_one: Me
             "There are more than this list holds. The page of a queue has its own list.",
         )
     });
-    // Paging wraps around, so that a focused button never disappears.
+    // Wrap around at the first and last page. The paging buttons then stay visible, so they never lose the focus.
     let turn = |label: &'static str, is_forward: bool| {
         button(
             "word",
@@ -181,8 +182,8 @@ pub fn WorkersPage() -> impl IntoView {
     });
     let typed = RwSignal::new(parameter(&search.read_untracked(), "find"));
     Effect::new(move |_| typed.set(parameter(&search.read(), "find")));
-    // Read the selection untracked, so that the headline changes only when a new answer arrives. Until then, the page
-    // still shows the answer for the previous selection, and the headline must match it.
+    // Read the selection untracked, so that the headline changes only when a new worker list arrives. Until then, the
+    // table still shows the previous selection, and the headline must match the table.
     let title = memo(move || {
         let title = loaded.read(|of| Some(headline(of, &name.read_untracked(), &queue.read_untracked())));
         title.unwrap_or_else(|| "Workers".to_owned())

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The benchmarks. They measure the build of `cargo install`.
+# Runs the benchmarks. They measure programs that are built the same way as by `cargo install`.
 
 bench_rows="jobs latency pipelined parallel kilobyte large groups subscribers jetstream applications failover silence clocks history conversations topics keys delayed work"
 
@@ -23,7 +23,7 @@ bench_suite() {
     need_npm
     step typescript "Building the TypeScript library" build_typescript
   fi
-  # Built together with `wiber`, the suite would change the features of Tokio, and all programs would be compiled again.
+  # Build the suite separately from `wiber`. A joint build would change Tokio's features and recompile all programs.
   step suite "Building the measuring suite" cargo build --release $locked -p wiber-suite
   [ -z "${WIBER_BENCH_DIR:-}" ] || WIBER_BENCH_DIR=$(from_caller "$WIBER_BENCH_DIR")
   exec target/release/wiber-bench-suite "$@"

@@ -6,8 +6,8 @@ programs=$root/target/debug
 binaries=${WIBER_BINARIES:-$programs}
 export WIBER_BINARIES=$binaries
 
-# The build of `./dev run` and of the tests. The targets include an example, which makes cargo choose the same features
-# as for the tests. So `cargo test` compiles none of these crates again.
+# Builds the programs for `./dev run` and the tests. The targets include an example, so that cargo selects the same
+# features as for the tests. `cargo test` then reuses these crates without recompiling them.
 build_programs() {
   need_rust
   export WIBER_BUILD_PAGE=1

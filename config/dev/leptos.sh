@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs cargo-leptos, and tries its commands.
+# Runs cargo-leptos, and tests that its commands work.
 
 leptos() {
   need_rust

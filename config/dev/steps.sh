@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Runs the steps of `./dev`. A step says what it does, keeps its output in target/dev/<step>.log, and notes its time.
+# Runs the steps of `./dev`. Each step prints its description, saves its output in target/dev/<step>.log, and records
+# its duration.
 
 logs=$root/target/dev
 not_awaited=""
@@ -38,7 +39,8 @@ step() {
 
 # ahead NAME COMMAND...: starts a step in the background. `await NAME WHAT` waits for it and shows its output.
 ahead() {
-  # Job control gives the step a process group, which `end_ahead` can end as a whole.
+  # Enable job control, so that the step gets its own process group. `end_ahead` can then end all of the step's
+  # processes.
   set -m
   recorded "$@" >"$logs/$1.log" 2>&1 &
   set +m

@@ -1,11 +1,13 @@
 # shellcheck shell=bash
-# The parts of `./dev test`. All use the build of `./dev run`. The part `a-b` is the function `test_a_b`.
+# The parts of `./dev test`. They all use the same build as `./dev run`. A part named `a-b` runs the function
+# `test_a_b`.
 
-# What `--all` adds to the part `main`.
+# The parts that `--all` runs in addition to `main`.
 further_parts="lints simulation lessons slow-rust slow-browser wasm packages slow-libraries site live nats backups machines"
-# These parts repeat tests of the others, for somebody who works on one component.
+# Each of these parts runs the tests of one component, for a developer who works on it. The other parts already include
+# these tests.
 component_parts="node gateway page libraries"
-# The Rust tests with one of these texts in their names belong to `slow-rust`.
+# A Rust test belongs to the part `slow-rust` if its name contains any of these strings.
 slow_rust="outside:: schemathesis the_suite_measures the_soak_fails bounds_hold_for_hours each_broken_invariant done_once_and_in_the_order priorities::model::"
 # These tests of node/lab/sim run only in `simulation`.
 slow_simulation="mutants:: determinism:: filling:: hold_through_faults"
@@ -33,7 +35,7 @@ run_tests() {
   finish
 }
 
-# Tests with real processes wait more than they compute, so several steps run at once.
+# Runs several steps at once, because tests with real processes spend most of their time waiting.
 test_main() {
   need_chromium
   # Run this test before the background build starts: it calls `./dev run`, which would wait for any other build.
@@ -166,12 +168,13 @@ main_libraries() {
   step libraries "Testing the Python library, and all three libraries under faults" python_tests "$(printf 'node/sdk/tests/%s ' $main_python)"
 }
 
-# can_use_python WHAT: says that WHAT is skipped if Python is missing. CI skips nothing.
+# can_use_python WHAT: if Python is missing, prints that WHAT is skipped and fails. Always succeeds in CI, so that CI
+# skips nothing.
 can_use_python() {
   [ "${CI:-}" = true ] || has_python_3_11 || { say "Skipping $1: Python 3.11 with venv is missing"; return 1; }
 }
 
-# Packs the tests' programs once, linked as in `./dev package`.
+# Links the test build's programs as `./dev package` does, and packages them. Later calls do nothing.
 need_packages() {
   [ -z "$has_packages" ] || return 0
   find_old_glibc
@@ -239,8 +242,8 @@ e2e() {
   finish
 }
 
-# Runs the lessons without the Raft engine's validator, which would stop a deliberately broken run before its client
-# sees the harm.
+# Runs the lessons without the Raft engine's validator. Some runs are broken on purpose, and the validator would stop
+# them before the client could observe the damage.
 lessons() {
   need_rust
   WIBER_BUILD_PAGE=1 cargo build $locked --bin wiber-lessons --example hello &&

@@ -18,8 +18,8 @@ shellcheck_version=0.10.0
 binaryen_version=123.0.0
 django_version=6.1.4
 minio_version=2025.01.20.14.49.07
-# The tool must have exactly the version of the crate, because the tool and the glue code in the wasm file share a
-# private format.
+# The wasm-bindgen tool must have exactly the same version as the wasm-bindgen crate, because the tool and the glue code
+# in the wasm file share a private format.
 wasm_bindgen_version=$(sed -n 's/^wasm-bindgen = "=\(.*\)"$/\1/p' Cargo.toml)
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/wiber/tools
 glibc=""
@@ -38,8 +38,8 @@ need_wasm_target() {
     step wasm-target "Adding the wasm target to the Rust toolchain" rustup target add wasm32-unknown-unknown
 }
 
-# need_tool NAME VERSION ARCHIVE-URL: NAME at exactly VERSION, from PATH, from the tools folder, downloaded,
-# or built. Each version has its own folder, so nothing that other projects use is replaced.
+# need_tool NAME VERSION ARCHIVE-URL: provides exactly VERSION of the tool NAME. Tries PATH, the tools folder, a
+# download and a build, in that order. Each version has its own folder, so no tool that other projects use is replaced.
 need_tool() {
   local name=$1 version=$2 url=$3 crate=$1
   local home=$tools/$name-$version
@@ -66,9 +66,8 @@ install_tool() {
     tool_is "$name" "$version" && return
   fi
   echo "No prebuilt $name here; building it from crates.io."
-  # Use a low optimisation level, because a tool's build time matters more than its speed. cargo-leptos gets none at
-  # all, which halves its build time. Only wasm-bindgen does heavy work, and it is small enough to build quickly at
-  # level 1.
+  # Use a low optimisation level, because a tool's build time matters more than its speed. Level 0 halves the build time
+  # of cargo-leptos. Only wasm-bindgen does heavy work, and it is small enough to build quickly at level 1.
   local level=1
   [ "$name" != cargo-leptos ] || level=0
   CARGO_PROFILE_RELEASE_OPT_LEVEL=$level CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=256 \
@@ -95,7 +94,8 @@ timeout_of() {
   if has timeout; then timeout "$seconds" "$@"; else "$@"; fi
 }
 
-# The triple of a prebuilt archive, or nothing where none is offered; $1 is the C library on Linux.
+# Prints the target triple of the prebuilt archive for this machine, or nothing if there is no archive. On Linux, $1
+# names the C library.
 prebuilt_triple() {
   local arch
   case $(uname -m) in
@@ -131,12 +131,13 @@ need_wasm_opt() {
   has wasm-opt || step wasm-opt "Installing wasm-opt with npm" npm install --prefix "$home" --no-audit --no-fund "binaryen@$binaryen_version"
 }
 
-# Finds cargo-deny, or installs it prebuilt. Fails if neither is possible: it would take minutes to build.
+# Finds cargo-deny, or installs a prebuilt copy. Otherwise fails instead of building it, because the build would take
+# minutes.
 find_cargo_deny() {
   local home=$tools/cargo-deny-$cargo_deny_version triple
   export PATH="$PATH:$home/bin"
   has cargo-deny && return
-  # Delete what an earlier attempt has left, because micromamba refuses to install into such a folder.
+  # Delete the leftovers of an earlier attempt, because they make micromamba refuse to install into the folder.
   rm -rf "$home"
   if has micromamba; then
     timeout_of 120 micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge \
@@ -156,7 +157,9 @@ install_conda() {
   micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" && touch "$1/installed"
 }
 
-# Sets `glibc` to a folder with the oldest C library that the packages support, where that can be had.
+# Sets `glibc` to a folder that contains the oldest glibc that the packages support. Installs it with micromamba if
+# needed. Does not set `glibc` on other platforms than Linux x86_64 and aarch64, or if the installation is impossible
+# because micromamba is missing.
 find_old_glibc() {
   local platform home=$tools/glibc-$oldest_glibc-libgcc-$libgcc_version
   case $(uname -sm) in
@@ -247,7 +250,8 @@ apt_install() {
   $sudo env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends "$@"
 }
 
-# The programs that some tests try Wiber with. A test whose program is missing is skipped, except in CI.
+# Provides the third-party programs, such as nginx, that some tests use with Wiber. If a program is missing, its tests
+# are skipped, except in CI.
 need_test_programs() {
   local pair missing=""
   export PATH="$PATH:/usr/sbin"
@@ -268,7 +272,8 @@ has_python_3_11() { has_python_venv && python3 -c 'import sys; sys.exit(sys.vers
 
 has_python_3_12() { has_python_venv && python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; }
 
-# need_venv NAME PIP-ARGS: sets `venv` to an environment with these packages. Other versions get another folder.
+# need_venv NAME PIP-ARGS: sets `venv` to a Python environment that has these packages installed. Each set of package
+# versions gets its own folder.
 need_venv() {
   venv=$tools/$1-$(if [ "$2" = -r ]; then cat "$3"; else echo "$@"; fi | cksum | cut -d' ' -f1)
   [ -e "$venv/installed" ] || step "install-$1" "Installing Python packages with pip: $1" install_venv "${@:2}"
@@ -304,7 +309,8 @@ need_library_tools() {
   export PATH="$venv/bin:$root/node/sdk/node_modules/.bin:$PATH:/usr/sbin" PYTHONDONTWRITEBYTECODE=1
 }
 
-# `django.tasks` needs Python 3.12. Without one and without micromamba, its tests are skipped, except in CI.
+# Provides Django with Python 3.12, which `django.tasks` needs. If both that Python and micromamba are missing, the
+# Django tests are skipped, except in CI.
 need_django() {
   local home=$tools/django-$django_version
   if ! "$home/bin/python" -c "import django, psycopg" 2>/dev/null; then
@@ -323,7 +329,8 @@ install_django() {
   fi && "$1/bin/python" -m pip install --quiet "django==$django_version" asgiref==3.14.0 "$(grep ^psycopg node/sdk/requirements.txt)"
 }
 
-# install_python FOLDER VERSION. uWSGI embeds its Python, and is prebuilt only for the older ones.
+# install_python FOLDER VERSION: installs that Python version. Adds uWSGI only to the oldest supported version, because
+# uWSGI embeds its Python and is prebuilt only for older versions.
 install_python() {
   local uwsgi=""
   [ "$2" != "$oldest_python" ] || uwsgi=uwsgi

@@ -83,7 +83,8 @@ outbox() {
   finish
 }
 
-# Runs the README's command on the last commit, which must give the page of a release build.
+# Installs the last commit with the README's command. Checks that the installed gateway serves the same page as a
+# release build.
 test_install() {
   local into=$root/target/install
   begin
@@ -107,7 +108,8 @@ install_as_readme_says() {
     (cd / && CARGO_INSTALL_ROOT=$1 url=file://$root bash -xc "${command/<url>/$quoted}")
 }
 
-# Prints the gateway's version, and the paths of its page's files, which contain the hashes of their content.
+# Prints the gateway's version and the paths of its page's files. The paths contain content hashes, so equal paths prove
+# equal files.
 version_and_page() {
   "$1/wiber-gateway" --version
   grep -aoE '/pkg/wiber\.[0-9a-f]{16}(\.css|/main\.wasm)' "$1/wiber-gateway" | sort -u | grep . || echo "no page in $1"

@@ -30,7 +30,7 @@ def copy_assets(folder: Path) -> None:
 
 
 def with_unlisted(settings: str, names: list[str]) -> str:
-    """Appends the pages that the navigation lacks, so that a new page can always be found."""
+    """Appends to the navigation every page that it does not list, so that a new page can always be found."""
     unlisted = sorted(set(names) - set(re.findall(r"(\S+\.md)$", settings, re.MULTILINE)))
     for name in unlisted:
         print(f'{name} is shown under "More". Give it a place in the navigation of docs/site/site.yml.')

@@ -7,7 +7,9 @@ from urllib.parse import unquote, urlsplit
 
 
 class Page(HTMLParser):
-    """The anchors of a page, and the addresses that it names, each with its tag."""
+    """A parsed HTML page. `anchors` holds its element ids, and `addresses` holds a (tag, URL) pair for each link or
+    resource.
+    """
 
     def __init__(self, path: Path) -> None:
         super().__init__()
@@ -24,7 +26,9 @@ class Page(HTMLParser):
 
 
 def check(site: Path) -> list[str]:
-    """Returns a line for each missing file or anchor, and for each part that a page loads from the network."""
+    """Returns an error line for each link to a missing file or anchor, and for each resource that a page loads from
+    the network.
+    """
     pages = {path: Page(path) for path in sorted(site.rglob("*.html"))}
 
     def problem(path: Path, tag: str, address: str) -> str | None:

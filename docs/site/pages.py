@@ -38,8 +38,8 @@ def with_tabs(text: str) -> str:
 
 
 def in_site_dialect(text: str) -> str:
-    """Adapts GitHub's Markdown to Python-Markdown, which needs four spaces for the content of a list item, and does
-    not unescape pipes in code.
+    """Converts GitHub's Markdown to the dialect of Python-Markdown. Python-Markdown needs the content of a list
+    item indented by four spaces, and does not unescape pipes in code.
     """
 
     def change(prose: str) -> str:
@@ -56,13 +56,13 @@ def in_site_dialect(text: str) -> str:
 
 
 def place(root: Path, file: Path) -> str:
-    """Returns the path of a repository's file in the site. Files from outside the manual are shown as plain text."""
+    """Maps a file in the repository to its path in the site. Files from outside the manual are shown as plain text."""
     name = os.path.relpath(file, root)
     return name.removeprefix("docs/") if name.startswith("docs/") else TOP_PAGES.get(name, f"files/{name}.txt")
 
 
 def prepare(root: Path, out: Path) -> None:
-    """Writes all pages, and the files that they link to. A link to a recording opens the player."""
+    """Writes all pages and the files that they link to. Rewrites links to recordings so that they open the player."""
 
     def relink(source: Path, link: re.Match[str]) -> str:
         target = source.parent / link[2]

@@ -1,4 +1,4 @@
-"""Copies the player of recordings from a gateway, so that the site plays them with the dashboard's own code."""
+"""Copies the recording player from a gateway, so that the site plays recordings with the dashboard's own code."""
 
 import posixpath
 import re
@@ -12,7 +12,9 @@ CODE = re.compile(r"""["']((?:\./|pkg/)[\w./-]+\.(?:js|css|wasm))["'](?!:)""")
 
 
 def write(get: Callable[[str], bytes], public: Path, out: Path) -> None:
-    """Writes the fonts and recordings of `public`, the document as index.html, and all code that it loads."""
+    """Writes the player into `out`: the fonts and recordings from `public`, the player's HTML as index.html, and
+    all code that the HTML loads. `get` fetches a file from the gateway.
+    """
     shutil.copytree(public, out)
     wanted = [DOCUMENT]
     while wanted:
@@ -29,6 +31,6 @@ def write(get: Callable[[str], bytes], public: Path, out: Path) -> None:
 
 
 def address(recording: Path) -> str:
-    """Returns the address in the site that plays a file such as flush-broken.wiber."""
+    """Returns the site's URL for playing a recording such as flush-broken.wiber."""
     lesson, _, run = recording.stem.partition("-")
     return f"player/index.html?lesson={lesson}" + ("&run=broken" if run == "broken" else "")

@@ -25,7 +25,7 @@ GATEWAY_TIMEOUT_S = 120
 
 
 def write_python(out: Path) -> None:
-    """Writes a page for each public module, which mkdocstrings fills."""
+    """Writes a stub page for each public module. mkdocstrings later fills in the content."""
     out.mkdir()
     for module, guide in PYTHON_MODULES.items():
         head = f"# Python: {module}\n\nThis page is generated from the library."
@@ -49,7 +49,7 @@ def write_typescript(out: Path) -> None:
 
 
 def wrapped(text: str) -> str:
-    """Breaks the long lines of a help text. A description continues in its own column."""
+    """Wraps the long lines of a help text. A wrapped description stays aligned with the column where it began."""
 
     def wrap(line: str) -> str:
         start = re.match(r" +\S.{0,50}?  +| +", line)
@@ -60,7 +60,9 @@ def wrapped(text: str) -> str:
 
 
 def help_of(title: str, command: list[str]) -> str:
-    """Returns a section with the help of a command, and one for each of its subcommands."""
+    """Returns Markdown with the `--help` output of a command and, recursively, of its subcommands. Each has a
+    section.
+    """
     text = subprocess.check_output([*command, "--help"], text=True, env=VARIABLES, cwd=PYTHON)
     level = "###" if command[0].endswith("wiber") and len(command) > 2 else "##"
     section = f"\n{level} {title}\n\n```text\n{wrapped(text)}\n```\n"
@@ -78,7 +80,9 @@ def commands(programs: Path) -> str:
 
 @contextmanager
 def absent_node() -> Iterator[int]:
-    """Reserves a client port and its admin port without listening, so that the gateway reaches no real cluster."""
+    """Yields the port of a node that does not exist. Binds this port and its admin port without listening, so that
+    the gateway cannot connect to a real cluster there.
+    """
     for port in range(40_000, 41_000):
         with socket.socket() as client, socket.socket() as admin:
             try:
@@ -93,7 +97,7 @@ def absent_node() -> Iterator[int]:
 
 @contextmanager
 def private_gateway(programs: Path, work: Path, node_port: int) -> Iterator[Callable[[str], bytes]]:
-    """Runs a gateway without nodes on a free port. Yields a function that returns its answer for a path."""
+    """Runs a gateway without nodes on a free port. Yields a function that fetches a path from this gateway."""
     (work / "cluster.yaml").write_text(f"nodes: [{{ id: n1, host: 127.0.0.1, port: {node_port} }}]")
     log = work / "gateway.log"
     command = [str(programs / "wiber-gateway"), "--bind", "127.0.0.1:0", "--config", "cluster.yaml"]

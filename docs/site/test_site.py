@@ -1,4 +1,4 @@
-"""Tests what a green build of the site cannot show: that faults are noticed, and that no text is lost."""
+"""Tests two things that a successful site build does not prove: the build detects faults, and it loses no text."""
 
 from pathlib import Path
 

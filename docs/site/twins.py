@@ -1,4 +1,4 @@
-"""An extension of Griffe, which reads the Python library for its reference without running it."""
+"""A Griffe extension. Griffe parses the Python library, without running it, to generate the API reference."""
 
 import re
 from typing import Any

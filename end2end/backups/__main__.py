@@ -35,7 +35,7 @@ parser.add_argument("--trials", action="store_true", help="also run the trials o
 parser.add_argument("--gigabytes", type=float, help="also back up and restore this much; needs four times the space")
 options = parser.parse_args()
 ports: set[int] = set()
-# A developer's own settings must not lead a test to a real bucket.
+# Remove the developer's S3 settings from the environment, so that no test can reach a real bucket.
 for name in [name for name in os.environ if name.startswith(("AWS_", "WIBER_S3_"))]:
     del os.environ[name]
 

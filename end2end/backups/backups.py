@@ -13,12 +13,14 @@ from pathlib import Path
 from servers import HOST, Cluster, Json, Lab, Process, until
 
 KEYS = 40
-# Cluster time can differ this much from the test's clock.
+# The largest difference between cluster time and the test's clock, in seconds.
 CLOCK_S = 0.05
 
 
 class Writer(threading.Thread):
-    """Stores numbered batches, one after the other. Each appends to `journal` and replaces a key of `table`."""
+    """A thread that publishes numbered batches, one at a time. Each batch appends a record to the topic `journal`
+    and replaces a key in the topic `table`.
+    """
 
     def __init__(self, cluster: Cluster, pause_s: float = 0.002) -> None:
         super().__init__(daemon=True)
@@ -48,7 +50,7 @@ class Writer(threading.Thread):
 
 
 def restored(lab: Lab, place: object, *moment: object) -> tuple[list[Json], list[Json]]:
-    """Returns the journal and the table of a restored cluster."""
+    """Restores a backup into a new cluster, and returns the records of its topics `journal` and `table`."""
     cluster = Cluster(lab, 1)
     cluster.ok("restore", place, "--data-root", cluster.root, *moment)
     cluster.start()
@@ -129,7 +131,7 @@ def a_place_has_one_cluster_and_one_writer(lab: Lab, _: float) -> None:
     assert 'wiber_backup_age_seconds{kind="continuous"' in cluster.get(0, "/metrics").replace('node="n0",', "")
 
     cluster.ok("pub", "journal", "last")
-    # The test checks that the backup has the message within this time, so sleep instead of waiting for a condition.
+    # Sleep instead of waiting for a condition, because the test asserts that the message is backed up within 5 s.
     time.sleep(5)
     follower.kill()
     assert [record["text"] for record in restored(lab, place)[0]] == ["last"]

@@ -1,4 +1,4 @@
-"""Moves from nats-server with `wiber import --from`."""
+"""Tests migrating from nats-server with `wiber import --from`."""
 
 import asyncio
 import json

@@ -15,7 +15,7 @@ from servers import HOST, Lab
 
 
 class Proxy(ThreadingTCPServer):
-    """A proxy that demands a login, and forwards every connection to one port of this machine."""
+    """A proxy that requires authentication, and forwards every connection to one local port."""
 
     daemon_threads = True
 

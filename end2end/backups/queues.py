@@ -58,7 +58,9 @@ def a_queue_comes_back_from_a_bucket(lab: Lab, _: float) -> None:
 
 
 def fill_with_retries(cluster: Cluster, jobs: int) -> None:
-    """Each job holds the lock of a key, in one of 1,000 lanes."""
+    """Fills the queue `mails` with jobs that wait for a retry. Each job holds the lock of a key, in one of 1,000
+    lanes.
+    """
     cluster.ok("queues", "set", "mails", "--backoff", "1h", "--order", "key", "--lanes", 1)
     with socket.create_connection((HOST, cluster.ports[0]), 60) as connection:
         answers = connection.makefile()
@@ -80,7 +82,7 @@ def fill_with_retries(cluster: Cluster, jobs: int) -> None:
 
 
 def longest_wait_ms(cluster: Cluster, *restore: object) -> float:
-    """Publishes one message after the other during a restore."""
+    """Runs a restore while publishing messages one at a time. Returns the latency of the slowest publish."""
     command, longest = cluster.spawn("restore", *restore), 0.0
     with socket.create_connection((HOST, cluster.ports[0]), 60) as connection:
         answers = connection.makefile()

@@ -1,4 +1,6 @@
-"""An S3 server that a test can watch and make fail. It passes requests on to MinIO, or keeps the files in memory."""
+"""An S3 server for tests, which can inspect it and inject failures. It forwards requests to MinIO, or keeps the
+files in memory.
+"""
 
 import base64
 import hashlib

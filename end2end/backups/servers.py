@@ -118,7 +118,7 @@ class Lab:
 
 
 class Cluster:
-    """Nodes that end with the test, and the `wiber` command for them."""
+    """A cluster whose nodes stop when the test ends. Also runs `wiber` commands against the cluster."""
 
     def __init__(self, lab: Lab, size: int, settings: str = "") -> None:
         self.lab, self.root = lab, Path(tempfile.mkdtemp(prefix="cluster-", dir=lab.folder))
@@ -153,7 +153,7 @@ class Cluster:
         return [json.loads(line) for line in lines if line.startswith("{")]
 
     def get(self, at: int, path: str) -> str:
-        """Returns a document of a node's admin port, or nothing if the node does not answer."""
+        """Fetches `path` from the admin port of the node `at`. The result is empty if the node does not answer."""
         with (
             suppress(OSError),
             urllib.request.urlopen(f"http://{HOST}:{self.ports[at] + 100}{path}", None, 5) as answer,

@@ -26,8 +26,8 @@ def kept_moments_are_restored_from_a_throttled_bucket(lab: Lab, restores: float)
     follow(cluster, PLACE, "--keep", f"{KEEP_S}s")
     time.sleep(KEEP_S)
     for turn in range(int(restores)):
-        # Every other restore picks a time just inside the retention period. The backup's files for that time are about
-        # to expire, and must stay until the restore has read them.
+        # Every second restore picks a time just inside the retention period. The backup files for that time are about
+        # to expire, but must not be deleted until the restore has read them.
         at = time.time() - (KEEP_S - 5 if turn % 2 else random.uniform(10, KEEP_S - 5))
         journal, _ = restored(lab, PLACE, "--at", datetime.fromtimestamp(at, UTC).isoformat())
         least = sum(confirmed < at - CLOCK_S for _, confirmed in writer.times)
@@ -104,7 +104,7 @@ def peak_mb(process: Process) -> float:
 
 
 def a_large_backup_needs_little_memory(lab: Lab, gigabytes: float) -> None:
-    """A further tenth of the size is published during the base backup, so that the restore also reads log pieces."""
+    """Publishes another 10 % of the data while the base backup runs, so that the restore must also read log pieces."""
     place = PLACE if lab.minio and lab.start_minio() else lab.folder / "backup"
     megabytes = int(gigabytes * 1000)
     cluster, target = Cluster(lab, 1).start(), Cluster(lab, 1)

@@ -40,7 +40,8 @@ def a_restore_works_on_any_volume(lab: Lab, _: float) -> None:
     log = cluster.nodes.log(2)
     assert start(2).wait(60) == 2 and "too deep" in log.read_text()
 
-    # Only the operator can choose between the backup and the old data of n0.
+    # Restore n2 from the backup while n0 keeps its old data. The nodes cannot choose between the two, so the log must
+    # tell the operator how to resolve the conflict.
     wipe(2)
     cluster.ok("restore", file, "--data-root", volumes[2])
     start(0)

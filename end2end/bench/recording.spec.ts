@@ -1,8 +1,8 @@
-// Measures what recording costs, and how long a jump takes: `./dev bench page recording`. Needs Linux and a quiet
-// machine.
-// Recording runs on one thread. On a saturated machine, that thread's share of all processor time equals the share of
-// throughput lost to recording.
-// WIBER_SECONDS sets the length of each load.
+// Measures the cost of recording, and the time of a jump in the player: `./dev bench page recording`. Needs Linux and a
+// quiet machine.
+//
+// Recording runs on one thread. On a saturated machine, this thread's share of all processor time equals the share of
+// throughput that recording costs. WIBER_SECONDS sets how long each load runs.
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -28,7 +28,10 @@ function usedMs(cluster: Cluster): { recorder: number; all: number } {
   return { recorder: Number.parseInt(read(recorder, 'schedstat'), 10) / 1e6, all: ticks.reduce((sum, n) => sum + 10 * Number(n), 0) };
 }
 
-/** Drags the slider to a share of its length, and returns the time until the page is painted. Runs in the browser. */
+/**
+ * Moves the slider to the fraction `share` of its range, and returns the time until the page is painted. Runs in
+ * the browser.
+ */
 async function jump(slider: HTMLInputElement, share: number): Promise<number> {
   const began = performance.now();
   slider.valueAsNumber = Math.floor(share * Number(slider.max));

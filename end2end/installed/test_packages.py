@@ -58,7 +58,7 @@ def assert_same_programs(one: Path, other: Path) -> None:
 
 @pytest.fixture(autouse=True)
 def new_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keeps the tests away from the developer's own cluster and libraries."""
+    """Isolates the tests from the developer's own cluster and libraries."""
     monkeypatch.chdir(tmp_path)
     for name in [name for name in os.environ if name.startswith(("WIBER_", "PYTHONPATH"))]:
         monkeypatch.delenv(name)
@@ -67,7 +67,7 @@ def new_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder with the programs of the archive."""
+    """Unpacks the archive, and returns the folder that contains its programs."""
     folder = tmp_path_factory.mktemp("archive")
     run("tar", "-xzf", only("*.tar.gz"), "--strip-components", "1", cwd=folder)
     return folder / "bin"

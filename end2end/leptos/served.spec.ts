@@ -1,4 +1,4 @@
-// Uses the gateway that cargo-leptos serves: `cargo leptos end-to-end` and `./dev leptos`.
+// Tests the gateway that cargo-leptos serves. Run by `cargo leptos end-to-end` and `./dev leptos`.
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from '@playwright/test';

@@ -11,19 +11,22 @@ const OPENING_AT_ONCE = 100;
  */
 const SOCKETS_PER_ADDRESS = 5_000;
 
-/** Returns a message of 100 bytes whose number a reader finds without parsing the frame. */
+/**
+ * Returns a 100-byte message that starts with `~<number>~`, so that a reader can find the number without parsing
+ * the frame.
+ */
 export function numbered(number: number): string {
   return `~${number}~`.padEnd(100, 'x');
 }
 
 export class Audience {
   deliveries = 0;
-  /** Whether a reader whose socket ends tries again within a second. Otherwise the test fails. */
+  /** If true, a reader reconnects within a second after its socket closes. If false, a closed socket fails the test. */
   reconnects = false;
-  /** For each timed message, the milliseconds until its first reader had it. */
+  /** For each call of `time`, the milliseconds until the first reader received the message. */
   readonly firstTimes: number[] = [];
   #firstAt_ms: number | undefined;
-  /** Each audience has its own addresses, because the ports of an earlier one stay taken for a minute. */
+  /** Each audience uses its own source addresses, because the previous audience's ports stay in use for a minute. */
   readonly #network = `127.${randomInt(1, 255)}.${randomInt(255)}`;
   #readers = 0;
   #isClosed = false;
@@ -48,7 +51,7 @@ export class Audience {
     }));
   }
 
-  /** Publishes a message, and returns the milliseconds until `readers` have it. */
+  /** Publishes a message, and returns the milliseconds until `readers` readers have received it. */
   async time(topic: string, number: number, readers: number): Promise<number> {
     const arrival = new Promise<number>((reached) => (this.#goal = { deliveries: this.deliveries + readers, reached }));
     const began = performance.now();

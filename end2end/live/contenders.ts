@@ -1,11 +1,15 @@
-// The servers that the benchmark compares. All are read by the same plain WebSocket client, so that no SDK is measured.
+// The servers that the benchmark compares. The same plain WebSocket client reads from all of them, so that the results
+// do not depend on any SDK.
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import net from 'node:net';
 import { join } from 'node:path';
 import { call, type Rig } from './rig.ts';
 
-/** One reader's side of a protocol. It outlives its sockets, so that it can resume. */
+/**
+ * The client side of a server's protocol, for one reader. The object survives a reconnect, so that the reader can
+ * resume.
+ */
 export interface Dialogue {
   /** `received` is the number of messages that the reader has. */
   url(received: number): string;
@@ -73,8 +77,8 @@ export const appPort: Contender = {
           },
           hear(text, send) {
             if (text === '{}') send('{}');
-            // Subscribe again, as an SDK does. The server asks for this when a channel gets its first record, which
-            // sets the channel's epoch.
+            // Subscribe again, as an SDK would. The server demands a new subscription when a channel gets its first
+            // record, because that record sets the channel's epoch.
             if (text.includes('"code":2500')) {
               start = undefined;
               send(JSON.stringify({ id: 3, subscribe: { channel, recover: true } }));

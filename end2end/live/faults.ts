@@ -1,16 +1,16 @@
-// Breaks a running cluster. Between two faults, the test's load must make progress.
+// Injects faults into a running cluster. Between two faults, the test's load must make progress.
 import { once } from 'node:events';
 import net from 'node:net';
 import { pipeline } from 'node:stream';
 import { call, eventually, range, retried, type Rig } from './rig.ts';
 
-/** How often a test goes through its faults. */
+/** One element for each repetition of a test's faults. WIBER_ROUNDS sets the number of repetitions. */
 export const ROUNDS = range(Number(process.env.WIBER_ROUNDS ?? 1));
 
 export class Faults {
   /**
-   * `count` returns the number of stored messages. Each fault lasts until `step` more are stored, and so does the
-   * pause after it.
+   * `count` returns the number of stored messages. Each fault lasts until `step` more messages are stored. The
+   * pause after a fault lasts for another `step` messages.
    */
   constructor(readonly rig: Rig, readonly count: () => number, readonly step: number) {}
 

@@ -1,4 +1,5 @@
-// `./dev bench live`: what a delivery to a WebSocket and an idle socket cost. docs/performance.md has the method.
+// `./dev bench live`: measures the cost of delivering to a WebSocket, and the cost of an idle socket.
+// docs/performance.md describes the method.
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from '@playwright/test';
 import { Audience, numbered } from './audience.ts';
@@ -10,10 +11,13 @@ const CONTENDERS = [records, appPort, socketIo, nats];
 const ROOM = 500;
 const IDLE = 5_000;
 const CROWD = 50_000;
-/** A gateway keeps some file descriptors for requests and for its own work. */
+/** The number of file descriptors to leave free for a gateway's requests and its own work. */
 const SPARE_FILES = 1_500;
 
-/** Publishes the messages from `first` on, each when all readers have the one before. Returns the time that each took. */
+/**
+ * Publishes `count` messages, numbered from `first`. Waits for all readers to receive each message before
+ * publishing the next. Returns the delivery time of each message.
+ */
 async function oneAtATime(audience: Audience, readers: number, first: number, count: number): Promise<number[]> {
   const times = [];
   for (const number of range(count)) times.push(await audience.time('room', first + number, readers));

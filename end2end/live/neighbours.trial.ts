@@ -39,8 +39,8 @@ async function others(rig: Rig): Promise<() => Promise<number>> {
 }
 
 /**
- * Alternates rounds without and with a disturbance, and compares their medians. `disturb` returns a function that
- * ends the disturbance.
+ * Alternates between calm rounds and disturbed rounds, and compares their median latencies. `disturb` starts the
+ * disturbance and returns a function that ends it.
  */
 async function compare(rig: Rig, disturb: (turn: number) => Promise<() => unknown>): Promise<void> {
   const talk = await others(rig);
@@ -73,8 +73,8 @@ test('a user who never reads does not double the 99th percentile of the others',
   const topic = conversation('reader0', 'archive');
   for (const _ of range(20)) await rig.store(range(50).map(() => ({ topic, text: 'x'.repeat(20_000) })));
   await compare(rig, async () => {
-    // Connect ten more devices of a measured reader, which share that reader's conversation. Each device also requests
-    // the 20 MB archive.
+    // Connect ten more devices as `reader0`, one of the measured readers. The devices share that reader's conversation.
+    // Each device also requests the 20 MB archive.
     const devices = range(10).map(() => new User(rig, 'reader0', rig.gateways[0].appPort));
     for (const device of devices) {
       let isPaused = false;

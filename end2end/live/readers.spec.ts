@@ -1,4 +1,4 @@
-// Sockets and event streams resume as docs/http.md says, while nodes and gateways are killed.
+// Tests that sockets and event streams resume as docs/http.md describes, while nodes and gateways are killed.
 import http from 'node:http';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -16,7 +16,7 @@ interface Frame {
   payload?: { text: string; offset: number; logical_time: number; log_index?: number };
 }
 
-/** Reads from the first record on, and changes the gateway whenever its connection ends. */
+/** A reader that starts at the first record, and switches to another gateway whenever its connection ends. */
 class Reader {
   received = 0;
   #link: { pause(): void; resume(): void } | undefined;

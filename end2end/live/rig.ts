@@ -93,7 +93,7 @@ export class Rig {
     });
   }
 
-  /** Stores each message once and in order, through whichever gateway runs. */
+  /** Stores each message exactly once and in order, using any gateway that is running. */
   async store(messages: Message[]): Promise<void> {
     for (let first = 0; first < messages.length; first += 1_000) {
       const body = JSON.stringify({ messages: messages.slice(first, first + 1_000).map((one) => ({ ...one, id: randomUUID() })) });

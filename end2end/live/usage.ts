@@ -1,4 +1,4 @@
-// What processes cost, from Linux's /proc.
+// Reads the processor and memory use of processes from Linux's /proc.
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 
@@ -9,7 +9,7 @@ function sum(pids: number[], file: string, parse: (text: string) => number): num
   return pids.reduce((total, pid) => total + parse(readFileSync(`/proc/${pid}/${file}`, 'utf8')), 0);
 }
 
-/** Returns the processor time so far, in the programs and in the kernel. */
+/** Returns the total processor time of the processes so far: user time plus system time. */
 export function processorMs(pids: number[]): number {
   return sum(pids, 'stat', (text) => {
     const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');
@@ -17,7 +17,7 @@ export function processorMs(pids: number[]): number {
   });
 }
 
-/** Returns the share of one processor that the processes take in the next seconds. */
+/** Measures the processes' processor use over the next `seconds`, in percent of one processor. */
 export async function processorPercent(pids: number[], seconds: number): Promise<number> {
   const [before, began] = [processorMs(pids), performance.now()];
   await delay(seconds * 1_000);

@@ -9,9 +9,12 @@ export function conversation(one: string, other: string): string {
 
 export class User {
   readonly client: Centrifuge;
-  /** The current socket. Pausing it makes a user who does not read. */
+  /** The current socket. Pause it to simulate a user who has stopped reading. */
   socket!: WebSocket;
-  /** The channels of all pushes on the wire. The SDK would hide a push for a channel that it has not subscribed to. */
+  /**
+   * The channel of every push that arrived on the raw socket. The SDK cannot report these, because it hides pushes
+   * for channels that it has not subscribed to.
+   */
   readonly pushed = new Set<string>();
 
   constructor(rig: Rig, readonly name: string, port: number) {

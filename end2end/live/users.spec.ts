@@ -1,4 +1,4 @@
-// The app port through faults and after a long absence.
+// Tests the app port during faults, and when a user returns after a long absence.
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from '@playwright/test';
 import { Balancer, Faults, ROUNDS } from './faults.ts';
@@ -6,7 +6,7 @@ import { eventually, PATIENCE_MS, range, test } from './rig.ts';
 import { memoryKib, report } from './usage.ts';
 import { conversation, User } from './user.ts';
 
-/** One user's part in one conversation. Messages are kept as `<offset> <sender> <id>`. */
+/** The messages that one user has sent and received in one conversation, each as `<offset> <sender> <id>`. */
 interface Seat {
   user: User;
   channel: string;
@@ -51,7 +51,8 @@ test('200 users get each of their messages once and in order through kills and c
       const id = `${channel}-${sent.length}`;
       const { offset, duplicate } = await user.call<{ offset: number; duplicate: boolean }>('send', { channel, id, data: { id } });
       sent.push(`${offset} ${user.name} ${id}`);
-      // Cut connections by message count. A timer would leave a slow machine no time to connect again.
+      // Cut connections after every 25 messages, not on a timer. With a timer, a slow machine would have no time to
+      // reconnect.
       if (++stored % 25 === 0) balancer.cut(0.02);
       if (duplicate) repeated++;
     } while (isTalking);
@@ -75,8 +76,8 @@ test('200 users get each of their messages once and in order through kills and c
     await eventually(`${user.name} has all of ${channel}`, () => received.length >= all.length);
     const { offset, read, unread } = (await listed(seat))!;
     expect({ received, offset, unread }, `${user.name} in ${channel}`).toEqual({ received: all, offset: all.length, unread: all.length - read });
-    // Sending a message also moves the sender's read marker to it, unless a fault intervenes. So the marker may be at
-    // or before the last sent message.
+    // Sending a message also moves the sender's read marker to that message, but a fault can prevent the move. So the
+    // marker is at or before the last sent message.
     const lastSent = Number.parseInt(sent.at(-1)!);
     expect(read).toBeLessThanOrEqual(lastSent);
     await user.call('read', { channel, offset: lastSent });

@@ -34,7 +34,7 @@ def passes(pod: Machine, probe: dict[str, Any]) -> bool:
 
 
 def side_pod(network: Network, owner: dict[str, Any], address: str, text: str) -> tuple[Machine, list[str]]:
-    """Makes the pod of a Deployment or a Job, with empty volumes. Also returns its command."""
+    """Creates the pod of a Deployment or a Job, with empty volumes. Returns the pod and its command."""
     [container] = owner["spec"]["template"]["spec"]["containers"]
     pod = Machine(network, container["name"], address)
     for mount in container["volumeMounts"]:
@@ -74,7 +74,8 @@ def kubernetes(network: Network) -> None:
             await_ready(pod)
     pods[0].wiber("status --wait 1m")
     pods[0].wiber("pub lobby hello")
-    # Each pod gets the former address of another one, and an empty volume.
+    # Restart each pod with an empty volume and a new address. All pods but the first to restart reuse another pod's old
+    # address.
     free = "10.7.0.20"
     for pod in reversed(pods):
         pod.stop()
@@ -139,7 +140,7 @@ def compose(network: Network) -> None:
         second.wiber("backup /var/lib/wiber/all.wiber")
         for at, (container, service) in enumerate(services.items()):
             if at == 1:
-                # One stopped container leaves the others healthy.
+                # Check that this container is still healthy after the first container has stopped.
                 await_health(container, service)
             container.stop()
             del network.names[container.name]

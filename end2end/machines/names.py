@@ -1,4 +1,4 @@
-"""Names and addresses in the forms that networks have."""
+"""Tests the different forms of host names and addresses that occur in real networks."""
 
 import json
 import shutil
@@ -18,7 +18,9 @@ def measure_all_clocks(client: Machine, login: str = "") -> None:
 
 
 def machines(network: Network, hosts: list[str]) -> list[Machine]:
-    """Returns a client, and a machine with certificates for each host."""
+    """Creates one machine for a client and one for each host, all with certificates. Returns them with the client
+    first.
+    """
     made = [Machine(network, f"n{at}", f"10.7.0.1{at}", f"fd07::1{at}", f"fe80::1{at}") for at in range(len(hosts) + 1)]
     nodes = "".join(f"  - {{ id: n{at}, port: 9101, host: {host} }}\n" for at, host in enumerate(hosts, 1))
     made[0].write("cluster.yaml", f"tls: {{ dir: certs }}\nnodes:\n{nodes}")

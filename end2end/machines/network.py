@@ -1,4 +1,6 @@
-"""Machines on one bridge, with a name server. A machine runs the files of the container image."""
+"""Simulates machines on one network bridge, with a DNS server. Each machine runs the programs from the container
+image.
+"""
 
 import ipaddress
 import os

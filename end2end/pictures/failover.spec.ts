@@ -1,4 +1,4 @@
-// Records a failover of real processes, and takes the README's moving picture from the player that shows it.
+// Records a failover of real processes, plays the recording, and captures the README's animation from the player.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -54,8 +54,8 @@ test('the recording of a failover, and its moving picture', async ({ cluster, da
   for (let frame = 0; frame <= last; frame++) {
     await player.expectFrame(frame);
     const headline = (await dashboard.headline.textContent())!.replace(/alive.*/, '');
-    // Take a picture of every fourth frame, and of each frame whose headline has a new leader or number of nodes. Show
-    // a new headline for longer, so that it can be read.
+    // Capture every fourth frame. Also capture each frame where the headline's leader or number of nodes changes, and
+    // show that frame for longer, so that the new headline can be read.
     if (headline !== before || frame % 4 === 0) {
       pictures.push(...UPNG.toRGBA8(UPNG.decode(new Uint8Array(await page.screenshot({ clip })).buffer)));
       delays.push(headline === before ? 350 : 1_500);

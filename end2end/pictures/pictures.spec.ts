@@ -61,8 +61,8 @@ test('screenshots of the sample traffic', async ({ cluster, dashboard, page }) =
   await page.screenshot({ path: `${FOLDER}/life-light.png`, fullPage: true });
 
   await page.keyboard.type('gq');
-  // Wait for the third run of the schedule, which fails as a dead job. By then the slow version of the mailer is
-  // deployed, too.
+  // Wait for the schedule's third run, which fails and becomes a dead job. By then the slow version of the mailer is
+  // deployed too.
   await expect(page.getByRole('link', { name: /^dead, / })).toBeVisible({ timeout: 150_000 });
   await expect(page.getByRole('main')).toContainText('1.5.0', { timeout: 90_000 });
   await expect(dashboard.headline).toContainText('attention');

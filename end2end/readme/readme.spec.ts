@@ -1,6 +1,7 @@
-// Follows the README from top to bottom. Only the ports and the folder differ, so that a developer's own cluster may run.
+// Follows the README from top to bottom. Changes only the ports and the folder, to avoid a clash with a developer's own
+// running cluster.
 //
-// The `console` blocks run in one shell. Each command must print the lines below it, where `…` stands for any text.
+// The `console` blocks run in one shell. Each command must print the lines below it, where `…` matches any text.
 import { spawn } from 'node:child_process';
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,5 @@
-// The board of a group: what is wrong and why, errors by kind, lanes, settings, and what needs attention.
+// Tests a group's board: problems and their causes, errors by kind, lanes, settings, and the list of items that need
+// attention.
 import { execFileSync } from 'node:child_process';
 import net from 'node:net';
 import { join } from 'node:path';
@@ -20,7 +21,7 @@ interface Job {
   key?: string;
 }
 
-/** Declares a queue with some jobs, and returns what its workers and people can do. */
+/** Declares a queue with some jobs, and returns helpers that act on it as a worker or as a user. */
 async function queue(request: APIRequestContext, name: string, count: number, settings: object = {}, key = (at: number) => `user-${at}`) {
   await expect(async () => expect(await request.put(`/api/queues/${name}`, { data: settings })).toBeOK()).toPass();
   const add = async (count: number, key: (at: number) => string) => {
@@ -54,8 +55,8 @@ test('six broken queues each name their cause, the worst first', async ({ cluste
   hung.write('SUBSCRIBE reports --group workers --max-in-flight 1\n');
   const attention = async (): Promise<{ text: string }[]> => (await (await request.get('/api/attention')).json()).items;
   const troubles = async () => (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => /^\w+: /.test(text));
-  // Keep a pull waiting at all times, so that the rate limit stays exhausted. Only an exhausted limit is reported as
-  // holding jobs back.
+  // Keep a pull waiting at all times, so that the rate limit stays exhausted. The page reports that a limit holds jobs
+  // back only while the limit is exhausted.
   let isWorking = true;
   const work = async ({ pull, call }: typeof slow, badOffset?: number) => {
     while (isWorking) {
@@ -208,7 +209,7 @@ test('lanes show their shares and why they wait, and schedules their runs', asyn
     if (round === 12) await add(1, () => 'bakery.1');
     for (const { receipt } of await pull(4)) await call('ack', { receipt });
   }
-  // The first run is about half a day away, whenever the test runs.
+  // Schedule the first run about 12 hours from now, regardless of when the test runs.
   const hour = (new Date().getUTCHours() + 12) % 24;
   await expect(await request.put('/api/schedules/nightly', { data: { topic: 'exports', cron: `30 ${hour} * * *`, zone: 'Europe/Berlin' } })).toBeOK();
   await dashboard.open(path);

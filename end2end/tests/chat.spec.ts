@@ -41,7 +41,10 @@ class Guide {
     return this.serve(this.appPorts[1], join(BINARIES, 'wiber-gateway'), '--config', this.cluster.config, ...words.split(' '));
   }
 
-  /** Writes the guide's files, installs their packages, and checks their types. A block without a name continues the last file. */
+  /**
+   * Writes the guide's files, installs their packages, and checks their types. A code block without a file name is
+   * appended to the previous file.
+   */
   async write(): Promise<void> {
     const path = (name: string) => join(this.cluster.folder, name);
     for (const folder of ['public', 'node_modules/wiber']) mkdirSync(path(folder), { recursive: true });

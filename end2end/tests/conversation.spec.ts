@@ -39,7 +39,7 @@ test('messages published during a gateway crash appear once and in order', async
 });
 
 test.describe(() => {
-  // The browser logs the answer about the deleted topic.
+  // Allow the 404 that the browser logs when it requests the deleted topic.
   test.use({ expectedConsole: [/status of 404/] });
 
   test('purged and deleted messages leave an open conversation', async ({ cluster, dashboard }) => {

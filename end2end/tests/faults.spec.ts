@@ -67,7 +67,8 @@ test.describe('with --allow-faults', () => {
         await expect(node(page, one)).toContainText('hears no leader');
         await fastest();
         await expect(dashboard.headline).toContainText(`${leader} leads term ${term}`);
-        // The cut also stops the leader's answers to time probes.
+        // The network cut also blocks the leader's answers to time probes, so this node must come to suspect the
+        // leader.
         const peers = async () => (await get(`${admin(cluster, one)}/status`)).peers;
         await soon(async () => (await peers()).find(({ id }: { id: string }) => id === leader).suspicion).toBeGreaterThan(8);
       });
@@ -170,8 +171,8 @@ test.describe('with --allow-faults', () => {
     process.kill(second, 'SIGSTOP');
     await cluster.startGateway();
     await soon(kinds).toEqual(['cut', 'freeze']);
-    // The gateway must not notice the next freeze. It detects a freeze only while it adopts a node, so first wait until
-    // n1 is adopted. After sending the signal, wait until the process has really stopped.
+    // Freeze n1 without the gateway noticing. The gateway detects a freeze only while it adopts a node, so first wait
+    // until n1 is adopted. After sending the signal, wait until the process has really stopped.
     await soon(async () => (await get(`${cluster.url}/api/cluster`)).nodes[0].process.state).toBe('running');
     process.kill(first, 'SIGSTOP');
     await soon(async () => execFileSync('ps', ['-o', 'state=', '-p', String(first)], { encoding: 'utf8' })).toContain('T');

@@ -66,8 +66,8 @@ test('elections are replayed: the first, a freeze, a kill and a handover', async
       return leader;
     })
     .finally(() => process.kill(pid, 'SIGCONT'));
-  // Ask for the term after the frozen leader's instead of the new leader's term. After a split vote, a term without a
-  // winner lies between the two.
+  // Request the term that follows the frozen leader's term. This is not always the new leader's term: a split vote puts
+  // a term without a winner in between.
   await expect.poll(() => rendered(`term=${frozen.term + 1}&step=2`)).toMatch(new RegExp(`<h2>n\\d hears nothing from ${frozen.id}`));
   const steps = page.getByRole('navigation', { name: 'Steps' });
   if (second.term === frozen.term + 1) {

@@ -102,8 +102,8 @@ test('what is pasted is published, and old data is marked', async ({ cluster, da
   await expect(page).toHaveTitle(/^Paused: /);
   const still = await page.getByRole('main').innerText();
   await ask(cluster.port(leader), `PUB ${CONVO} meanwhile`, /^OK /);
-  // Wait for several more frames, which still arrive during the pause. A page that was not paused would have painted
-  // them, so an unchanged page proves the pause.
+  // Wait until several more frames have arrived. The page receives frames during a pause, but must not paint them, so
+  // an unchanged page proves that the pause works.
   const before = frames;
   await expect.poll(() => hasArrived && frames > before + 3).toBe(true);
   expect(await page.getByRole('main').innerText()).toBe(still);
@@ -142,8 +142,8 @@ test('the tour leads from a stopped cluster through six scenes', async ({ dashbo
   await tour.getByRole('button', { name: 'Finish' }).click();
   await expect(tour).toHaveCount(0);
 
-  // If a restarted node is the first to ask for votes, the election replay must have no "silence" step. The replay can
-  // show that only once the events of the restarted nodes have arrived, so retry until then.
+  // If a restarted node is the first to ask for votes, the election replay must have no "silence" step. Retry, because
+  // the replay is correct only after the restarted nodes' events have arrived.
   await expect(async () => {
     const { steps } = await newestElection(page.request);
     expect(steps.map(({ label }) => label)).not.toContain('silence');

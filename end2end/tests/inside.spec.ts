@@ -1,4 +1,4 @@
-// The page of one node, the invariant lights, and what a terminal can do.
+// Tests the page of one node, the invariant lights, and the features of a terminal.
 import { appendFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { leaderOf } from '../fixtures/admin.ts';
@@ -90,7 +90,7 @@ test('the lights turn green with their first checks and stay so through failures
   const report = (await (await request.get('/api/invariants')).json()) as { lights: { violation: unknown }[] };
   expect(report.lights.filter((light) => light.violation)).toEqual([]);
 
-  // Correct nodes break no invariant, so this answer is made up.
+  // Fake a violation in the answer, because correct nodes never break an invariant.
   const facts = 'The committed entry 3 has term 1 and checksum 0a1b2c3d on n1, but term 2 and checksum 99887766 on n2.';
   const at_ms = Date.now();
   report.lights[1]!.violation = { at_ms, facts, nodes: ['n1', 'n2'], log_index: 3 };

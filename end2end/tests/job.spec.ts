@@ -12,7 +12,7 @@ const TRACEBACK = 'Traceback (most recent call last):\n  File "shop.py", line 7,
 const DATA = '{"order":12345678901234567890123,"price":1.10,"note":"secret 4711"}';
 const WORKER = { worker: 'shop-1', worker_host: 'web-2', worker_version: '1.4', steps: true, max: 1, wait_ms: 20_000 };
 
-/** Declares a queue, and returns what its producers and workers can do. */
+/** Declares a queue, and returns helpers that act on it as a producer or as a worker. */
 async function queue(request: APIRequestContext, name: string, settings: object = {}) {
   const set = (data: object) => expect(async () => expect(await request.put(`/api/queues/${name}`, { data })).toBeOK()).toPass();
   await set({ ack_timeout_ms: 600_000, backoff_ms: [600_000], ...settings });

@@ -1,4 +1,4 @@
-// The page downloads little, and rests while nothing happens. `cost/` measures the times.
+// Tests that the page downloads little, and stays idle while nothing happens. `cost/` measures the times.
 import { codeBytes, setHidden, watchSockets } from '../fixtures/cost.ts';
 import { expect, test } from '../fixtures/test.ts';
 

@@ -1,4 +1,5 @@
-// Five nodes from before their first start to an outage: a partition makes their logs diverge, and the pages show it.
+// Follows five nodes from before their first start to an outage. A partition makes their logs diverge, and the pages
+// must show the divergence.
 import { connect } from 'node:net';
 import { leaderOf } from '../fixtures/admin.ts';
 import { expectGoodLooks } from '../fixtures/looks.ts';
@@ -32,9 +33,9 @@ test('a partition dooms entries, and healing replaces them', async ({ cluster, d
     await dashboard.open('/faults');
     await button('Switch faults on').press('Enter');
     await expect(page.getByRole('group', { name: 'Partition' }).getByRole('button')).toHaveCount(15);
-    // Keep a separate client writing to the leader throughout. The logs diverge only if a message reaches the leader
-    // before the leader notices that it has lost its majority. On a busy machine, messages sent from the page would
-    // come too late.
+    // Keep a separate client writing to the leader throughout. The logs diverge only if the leader receives a message
+    // before it notices that it has lost its majority. On a busy machine, a message sent from the page would arrive too
+    // late.
     await expect(async () => {
       await request.post('/api/faults/heal');
       await expect(dashboard.headline).toContainText('No fault is injected');

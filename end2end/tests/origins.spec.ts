@@ -1,4 +1,4 @@
-// A web app of another origin runs the example of the manual.
+// Runs the manual's example as a web app that is served from a different origin than the gateway.
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { expect, test } from '../fixtures/test.ts';

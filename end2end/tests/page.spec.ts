@@ -120,7 +120,7 @@ test('every page of a stopped cluster is accessible and fits a window of 360 px'
 });
 
 test('every page of a running cluster is accessible and fits every window', async ({ cluster, dashboard, page, expectedConsole }) => {
-  // The consumer group does not exist.
+  // Allow a 404, because the test opens a consumer group that does not exist.
   expectedConsole.push(/status of 404/);
   await cluster.startNodes();
   await cluster.publish('dm:ada:bob', `ada: ${'averylongword'.repeat(20)}`);

@@ -7,7 +7,7 @@ import { expect as expectSoon, test } from '../fixtures/test.ts';
 const expect = expectSoon.configure({ timeout: 15_000 });
 test.use({ actionTimeout: 15_000 });
 
-/** Returns whether the letters of `words` stand from left to right. */
+/** Returns whether the letters of `words` are displayed from left to right. */
 const readsForwards = (element: Locator, words: string) =>
   element.evaluate((element, words) => {
     const text = [...element.childNodes].find((node) => node.textContent?.includes(words))!;
@@ -109,8 +109,8 @@ test('queues are found from the first page, and their jobs and schedules are ste
     await page.keyboard.press('Enter');
     await enter('button', 'cancel all delayed jobs that contain “remind”');
     await expect(region('Jobs')).toContainText(/\(2\sjobs\)\?/);
-    // Wait over a second before adding the job that must not be cancelled. The page's action covers jobs published up
-    // to a second after its figures, because the figures can be that old.
+    // Wait over a second before adding the job that must survive. The page's counts can be a second old, so its cancel
+    // action also covers jobs published up to a second after the time of those counts.
     const now = async () => ((await (await request.get('/api/cluster')).json()) as { at_ms: number }).at_ms;
     const asked = Date.now();
     await expect.poll(now).toBeGreaterThan(asked + 1_100);

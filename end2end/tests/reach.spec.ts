@@ -4,7 +4,10 @@ import type { Dashboard } from '../fixtures/dashboard.ts';
 import { forwardPort, NGINX, NGINX_EXAMPLE, startNginx } from '../fixtures/proxies.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-/** Uses server functions, all kinds of sockets and all kinds of navigation. `url` is that of the open Cluster page. */
+/**
+ * Exercises server functions, every kind of socket and every kind of navigation. The Cluster page must already be
+ * open at `url`.
+ */
 async function useEverything(dashboard: Dashboard, url: string): Promise<void> {
   const { page } = dashboard;
   await expect(page).toHaveURL(url);
@@ -56,7 +59,7 @@ for (const [name, location] of [
   test(`a login link works behind ${name}`, async ({ cluster, dashboard }) => {
     const url = await behindNginx(cluster, '/wiber/', location);
     expect((await fetch(`http://127.0.0.1:${cluster.ports.proxy}/wiber/api/cluster`)).status).toBe(401);
-    // Click the link from another site, as a user does who gets it in a chat message.
+    // Click the link from another site, like a user who received the link in a chat message.
     await dashboard.page.setContent(`<a href="${url}?token=${cluster.token('operate')}">Wiber</a>`);
     await dashboard.page.getByRole('link').click();
     await dashboard.expectLive();

@@ -1,4 +1,4 @@
-// The player shows the past as the live page showed it, and never touches the real cluster.
+// Tests that the player reproduces what the live page showed, and never touches the real cluster.
 import { readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Page } from '@playwright/test';
@@ -7,7 +7,10 @@ import { expectGoodLooks, violations } from '../fixtures/looks.ts';
 import { edited, Player } from '../fixtures/player.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-/** Collects each state of the headline, the nodes' rows and the events: their texts, shapes and positions. */
+/**
+ * Records a snapshot of the headline, the nodes' rows and the events whenever they change. A snapshot has their
+ * texts, shapes and positions.
+ */
 function watchViews(page: Page) {
   return page.evaluateHandle(() => {
     const views: string[] = [];
@@ -214,7 +217,7 @@ test('the texts of a file stay text', async ({ dashboard, page, request }) => {
   await page.locator('.past').press('Shift+ArrowRight');
   for (const next of ['Frame by frame', 'Timeline', 'Elections', 'Back to the lesson']) {
     await expect(dashboard.headline).toContainText(tag);
-    // Select an event. That switches the timeline from the canvas to SVG, where unescaped markup would become an
+    // Select an event, to switch the timeline from the canvas to SVG. Only in SVG would unescaped markup turn into an
     // element.
     for (const diagram of await page.locator('.diagram').all()) await diagram.press('ArrowLeft');
     await expect(page.locator('#tag')).toHaveCount(0);

@@ -34,7 +34,7 @@ test.describe('with false clocks allowed', () => {
       await expect(dashboard.measurement(other, id)).toContainText(/\+(4,999|5,000)\./);
     }
 
-    // The node's own status reports the same.
+    // The leader's `/status` must also report this node's clock as wrong.
     const told = (await status(cluster.port(leader)))!.clock;
     expect(told.state).toBe('synchronised');
     expect(told.falsetickers.map((one) => one.id)).toEqual([id]);

@@ -1,4 +1,5 @@
-// The Timeline page: its arrows are true, every view has a URL, and the past stays reachable under load.
+// Tests the Timeline page: its arrows match real events, every view has a URL, and past events stay reachable under
+// load.
 import { readFileSync } from 'node:fs';
 import type { Page } from '@playwright/test';
 import { Trace, type TraceEvent } from '../fixtures/admin.ts';
@@ -35,7 +36,8 @@ test('every arrow matches the send and the receive in the events of the two node
   await expect(dashboard.arrowElements('append')).not.toHaveCount(0);
   const arrows = await dashboard.arrows();
 
-  // The event streams of the nodes may lag behind the gateway's, so wait until they contain every arrow.
+  // The test's own event streams from the nodes can lag behind the gateway's. Wait until they contain the events for
+  // every arrow.
   const key = (event: TraceEvent) => `${event.kind} ${event.node} ${event.rpc!.id} ${event.rpc!.leg}`;
   const byKey = new Map<string, TraceEvent>();
   await expect(async () => {
@@ -64,7 +66,8 @@ test('every arrow matches the send and the receive in the events of the two node
     expect(receive.rpc).toEqual(send.rpc);
     expect(receive.lamport, 'Lamport time of the receive').toBeGreaterThan(send.lamport);
   }
-  // Each message has one arrow, there are requests and responses, and all three nodes send.
+  // Check three things: each message has exactly one arrow, both requests and responses appear, and all three nodes
+  // send.
   expect(new Set(arrows.map((arrow) => `${arrow.rpcId} ${arrow.leg}`)).size).toBe(arrows.length);
   expect(new Set(arrows.map((arrow) => arrow.leg))).toEqual(new Set(['request', 'response']));
   expect(new Set(arrows.map((arrow) => arrow.from)).size).toBeGreaterThanOrEqual(3);
@@ -233,8 +236,8 @@ test('a false clock leaves every node in the raw view', async ({ cluster, dashbo
     [5_000, /n3’s clock is 5.0\ss ahead/],
   ] as const) {
     await page.request.post('/api/fn/clock_fault', { data: { node: 'n3', skew_ms }, failOnStatusCode: true });
-    // Retry until the paused diagram shows the clock difference. The nodes send their events independently, and pausing
-    // keeps only the events that have arrived by then.
+    // Retry until the paused diagram shows the clock difference. The nodes send their events independently, so some
+    // events can still be missing when the test pauses the page.
     await expect(async () => {
       await page.getByRole('slider').press('End');
       for (let n = 1; n <= 3; n++) await cluster.publish('lobby', `message ${n}`);

@@ -162,7 +162,7 @@ test('what is pasted or chosen is published exactly, and once', async ({ cluster
   await expect(status).toHaveText('Published at offset 1.');
   expect((await newest()).text).toBe(pasted);
 
-  // The message is stored, but its answer is lost.
+  // Let the request through but drop the response, so that the message is stored without the page knowing.
   await page.route('**/records?id=*', (route) => route.fetch().then(() => route.abort()), { times: 1 });
   await field('Message').fill('one\ntwo\nthree');
   await page.getByLabel('one message per line').check();

@@ -1,4 +1,4 @@
-// Checks the data that the page is built from: the nodes' reports are of one moment, there is one leader, and every
+// Tests the data behind the page: the nodes' reports all describe the same moment, there is one leader, and every
 // election is described correctly.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Page } from '@playwright/test';

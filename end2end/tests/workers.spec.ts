@@ -1,4 +1,5 @@
-// Which host runs a job, and which jobs are slow since which deploy. `wiber_api::slowdown` tests what counts as slow.
+// Tests that the pages show the host that runs each job, and the deploy that made a job slow. The rule for "slow" is
+// tested in `wiber_api::slowdown`.
 import net from 'node:net';
 import { CROWD, DAY, SLOWDOWNS } from '../fixtures/figures.ts';
 import { expectGoodLooks, violations } from '../fixtures/looks.ts';

@@ -1,5 +1,5 @@
-//! Tests the code that nodes and browsers share, compiled to wasm. There, `usize` has only 32 bits, and JavaScript
-//! numbers are exact only up to 2^53. Log positions and lengths may be larger.
+//! Tests the code that nodes and browsers share, compiled to wasm. In wasm, `usize` has only 32 bits, and JavaScript
+//! numbers are exact only up to 2^53. Log positions and lengths can exceed these limits.
 //!
 //! One test compares an encoded log entry with bytes from an independent program.
 //!

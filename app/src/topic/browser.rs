@@ -12,8 +12,8 @@ mod platform {
 
     use crate::topic::files::{File, MAX_FILES, check_size};
 
-    /// Returns a producer id of 16 random hexadecimal digits. It is used in message ids of the form
-    /// `<producer>-<number>`. The cluster never stores two messages with the same such id.
+    /// Returns a producer id of 16 random hexadecimal digits, for message ids of the form `<producer>-<number>`. The
+    /// cluster deduplicates ids of this form, so it never stores the same id twice.
     pub(crate) fn new_producer() -> String {
         let random = || js_sys::Math::random().to_bits();
         format!("{:016x}", random() ^ random().rotate_left(32))
@@ -33,7 +33,7 @@ mod platform {
             .ok()
     }
 
-    /// Reads the files of the input that `event` has changed, and clears the input.
+    /// Reads the files that the user has chosen in the file input that fired `event`, and clears the input.
     pub(crate) async fn chosen_files(event: Event) -> Result<Vec<File>, String> {
         let input = event_target::<HtmlInputElement>(&event);
         let chosen: Vec<_> = (0..u32::MAX).map_while(|at| input.files()?.get(at)).collect();

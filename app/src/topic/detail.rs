@@ -58,8 +58,8 @@ pub(super) fn detail(feed: Feed, composer: Composer) -> AnyView {
         }
         Err(reason) => note("topic-nothing", reason.into()),
     };
-    // The first message has no previous one, and the last has no next one. The link then points to the current message
-    // instead of disappearing, so that it keeps the focus.
+    // Returns the link to a neighbouring message. At either end of the topic there is no neighbour, so the link points
+    // to the current message. Removing the link would lose the keyboard focus.
     let to = move |other: Option<u64>| topic.href_selecting(other.or(Some(offset.get())));
     let section = NodeRef::<Section>::new();
     // Scroll the message into view if it is below the list, as on a narrow screen.
@@ -98,7 +98,8 @@ fn load_record(feed: Feed, offset: Memo<u64>) -> Memo<Result<Arc<RecordDetails>,
             offset.get()
         ))
     });
-    // These values change when the record may have been stored or deleted. Any change reloads the record.
+    // Reload the record when any of these values changes, because a change is a sign that the record was stored or
+    // deleted.
     let signs = memo(move || {
         let (window, offset) = (feed.window.read(), offset.get());
         let is_in_range = window.stored.contains(&offset);

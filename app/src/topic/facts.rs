@@ -1,4 +1,4 @@
-//! What the cluster knows of a message besides its body.
+//! The metadata of a message: everything except its body.
 
 use leptos::prelude::*;
 use wiber_api::{

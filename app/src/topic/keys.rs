@@ -51,7 +51,8 @@ struct Editor {
     values: Loaded<KeyValues>,
     key: RwSignal<String>,
     value: RwSignal<String>,
-    /// The record that the user has opened. A change is stored only if this record is still the newest one for its key.
+    /// The record that the user has opened. Saving an edit fails if the key has received a newer record in the
+    /// meantime.
     opened: RwSignal<Option<RecordDetails>>,
     operation: Operation,
 }

@@ -92,7 +92,7 @@ fn clause(class: &'static str, text: Signal<String>) -> AnyView {
     view! { <span hidden=is_empty(text)>{separator()}<span class=class>{text}</span></span> }.into_any()
 }
 
-/// Returns a clause and an explanation if the page cannot show the present state of the topic.
+/// Returns a short label such as "gateway lost" and an explanation, if the page cannot show the topic's current state.
 pub(super) fn problem(topic: Topic) -> Option<(&'static str, String)> {
     let old = text_if(
         topic.details.read().is_some(),

@@ -1,4 +1,4 @@
-//! What the page of a topic shows, as written in the query of its URL.
+//! The query parameters of a topic page's URL. They select the content of the page.
 
 use wiber_api::words::percent_encode;
 use wiber_protocol::line::parse_seconds;
@@ -19,7 +19,8 @@ pub(super) enum Start {
 }
 
 impl Start {
-    /// Returns the parameter for this start. The page and the REST API use the same names.
+    /// Returns the name and value of the URL parameter for this start position. The page and the REST API use the same
+    /// names.
     pub(super) fn parameter(self) -> (&'static str, String) {
         match self {
             Self::End => ("", String::new()),
@@ -39,14 +40,15 @@ pub(super) struct TopicPageQuery {
     pub(super) key: String,
     /// Only the messages that contain this text are listed.
     pub(super) search: String,
-    /// The JSON fields that are shown as columns, and the conditions for fields.
+    /// `fields` lists the JSON fields that are shown as columns. `having` filters the messages by the values of JSON
+    /// fields.
     pub(super) fields: String,
     pub(super) having: String,
     /// `messages`, `keys` or `delayed`. If empty, the page chooses the tab that suits the topic.
     pub(super) tab: String,
     /// The selected message.
     pub(super) offset: Option<u64>,
-    /// The view of its body: `json`, `text` or `hex`.
+    /// The display format of the selected message's body: `json`, `text` or `hex`.
     pub(super) view: String,
 }
 
@@ -131,7 +133,7 @@ impl TopicPageQuery {
         !self.key.is_empty() || self.searches_bodies()
     }
 
-    /// Returns whether the gateway must look into the bodies.
+    /// Returns whether the gateway must read message bodies to filter the list.
     pub(super) fn searches_bodies(&self) -> bool {
         !self.search.is_empty() || !self.having.is_empty()
     }

@@ -123,7 +123,7 @@ fn options(composer: Composer) -> AnyView {
     .into_any()
 }
 
-/// Says what will be published, if that is more than one line.
+/// Shows how many messages or lines will be published. Shows nothing for an ordinary one-line message.
 fn contents(composer: Composer) -> AnyView {
     let lines = text(move || {
         let text = composer.exact_text();

@@ -26,11 +26,11 @@ pub(super) struct Topic {
     /// `None` while loading, and if the topic does not exist.
     pub(super) details: Memo<Option<TopicDetails>>,
     pub(super) place: Memo<TopicPageQuery>,
-    /// The current `TopicPageQuery` without the selected message.
+    /// Like `place`, but without the selected message.
     pub(super) listed: Memo<TopicPageQuery>,
     pub(super) selected: Memo<Option<u64>>,
     pub(super) zone: Memo<Zone>,
-    /// The change whose dialog is open.
+    /// The change that the confirmation dialog is showing, or `None` while the dialog is closed.
     pub(super) change: RwSignal<Option<Change>>,
     /// The result of the last change, in words.
     pub(super) changed: RwSignal<String>,
@@ -38,22 +38,24 @@ pub(super) struct Topic {
     navigate: Callback<String>,
 }
 
-/// Returns the name of the topic whose page has this path. The router's parameters cannot be used, because they are
-/// percent-decoded more than once.
+/// Extracts the topic name from the path of a topic page. Does not use the router's parameters, because the router
+/// percent-decodes them more than once.
 pub(super) fn name_in(path: &str) -> Option<String> {
     let (parent, name) = path.trim_end_matches('/').rsplit_once('/')?;
     parent.ends_with("/topics").then(|| Url::unescape(name))
 }
 
 impl Topic {
-    /// Returns what the keys begin with, if the topic is a NATS bucket.
+    /// Returns the key prefix `$KV.<bucket>.` if the topic is a NATS bucket.
     pub(super) fn bucket_prefix(self) -> Option<String> {
         let prefix = format!("$KV.{}.", self.name.read_value().strip_prefix("KV_")?);
-        // Treat a topic with a bucket's name as a bucket, until the groups' report shows that it is a plain topic.
+        // Assume that a topic named `KV_...` is a bucket, unless the report on its groups shows that it is a plain
+        // topic.
         (!self.groups.is_plain_topic()).then_some(prefix)
     }
 
-    /// Returns the record's key for a typed key. A bucket takes only keys that NATS clients can read.
+    /// Converts the key that the user typed into the record's key. For a bucket, adds the bucket's prefix and rejects
+    /// keys that NATS clients cannot read.
     pub(super) fn full_key(self, typed: &str) -> Result<String, String> {
         let Some(prefix) = self.bucket_prefix() else {
             return Ok(typed.to_owned());
@@ -131,7 +133,7 @@ impl Topic {
         self.path.get_value() + &place.query()
     }
 
-    /// Returns the link that keeps the list and changes the selection.
+    /// Returns a link to the same list, with the message at `offset` selected.
     pub(super) fn href_selecting(self, offset: Option<u64>) -> String {
         self.href(&self.listed.get().with_selection(offset))
     }

@@ -1,4 +1,5 @@
-//! The field that filters the list and opens or creates a topic, and the choice of the order.
+//! The controls above the topic list: the sort order, and a text field that filters the list and can open or create a
+//! topic.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::{
     ui::parts::{Operation, link},
 };
 
-/// The filter is applied after this pause in typing, because each search takes a node's time.
+/// The filter is applied only after the user stops typing for this long, because each search costs work on a node.
 const TYPING_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) fn finder(list: List) -> AnyView {

@@ -1,4 +1,4 @@
-//! The words and the small drawings of the list of topics.
+//! The texts and small drawings in the list of topics.
 
 use wiber_api::{
     bidi::isolate_bidi,
@@ -46,8 +46,8 @@ pub(super) fn rate(per_s: f64) -> String {
     per_second(if per_s < 0.05 { 0.0 } else { per_s }).replace("/s", "")
 }
 
-/// Returns the group with the worst problem, and the text that follows the topic's name. If the problem is a full
-/// topic, no group is named.
+/// Describes a topic's worst problem. Returns the name of the affected group, and the text to show after the topic's
+/// name. The group name is empty if the problem is that the topic is full.
 pub(super) fn trouble(row: &TopicRow) -> (String, String) {
     match row.groups.first().filter(|_| !row.is_full) {
         Some(group) => (
@@ -110,7 +110,7 @@ pub(super) fn shown_range_text(overview: &Overview) -> String {
         )
 }
 
-/// Returns the totals of the family's topics that have no row.
+/// Returns the totals of the family's topics that are not listed in the table.
 pub(super) fn unlisted_totals(family: &TopicFamily) -> TopicTotals {
     let mut rest = family.totals.clone();
     for row in &family.rows {
@@ -122,7 +122,7 @@ pub(super) fn unlisted_totals(family: &TopicFamily) -> TopicTotals {
     rest
 }
 
-/// Returns the line below a topic's name.
+/// Returns the line shown below a topic's name: its description, number of keys and number of delayed messages.
 pub(super) fn note(row: &TopicRow) -> String {
     let description = row
         .details
@@ -185,7 +185,7 @@ pub(super) fn lags(row: &TopicRow) -> bool {
         .any(|group| group.progress().harms.iter().any(|harm| *harm != Harm::Dead))
 }
 
-/// Names the group that is worst off, with its lag.
+/// Returns the name and lag of the topic's group with the worst problem.
 pub(super) fn lag_label(row: &TopicRow) -> String {
     let label = row.groups.first().map(|group| {
         let others = text_if(row.group_count > 1, format!(" (+{})", row.group_count - 1));

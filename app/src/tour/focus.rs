@@ -1,13 +1,15 @@
-//! Keeps the keyboard's focus in the tour when the focused link disappears, and returns it to the page afterwards.
+//! Keeps the keyboard focus in the tour when the focused link disappears. Moves the focus back to the page when the
+//! tour closes.
 
 use leptos::{prelude::*, wasm_bindgen::JsCast as _};
 
-/// The selector of the instruction just before the main button. It gets the focus instead of the button, because pressing
-/// Space to scroll would press the button and could kill a node.
+/// The selector of the instruction just above the main button. The tour focuses this instruction and not the button. If
+/// the button had the focus, pressing Space to scroll would activate it and could kill a node.
 const INSTRUCTION_SELECTOR: &str = ".tour-step";
 const INVITATION_SELECTOR: &str = ".tour-invite a";
 
-/// Checks the focus when the tour opens or closes, and whenever `is_done` changes, which hides the link "skip".
+/// Restores a lost focus when the tour opens or closes. Also runs when `is_done` changes, because finishing a scene
+/// hides the "skip" link.
 pub(super) fn keep_focus_in_tour(is_done: Memo<bool>) {
     Effect::new(move |_| {
         is_done.track();
@@ -24,7 +26,7 @@ fn focus_if_lost(selector: &str) {
     if !is_held && let Ok(Some(element)) = document().query_selector(selector) {
         let options = web_sys::FocusOptions::new();
         options.set_prevent_scroll(true);
-        // Focusing fails only for an element that is not on the page.
+        // Ignore the error: focusing fails only if the element is not on the page.
         let _ = element
             .unchecked_ref::<web_sys::HtmlElement>()
             .focus_with_options(&options);

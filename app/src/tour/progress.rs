@@ -1,4 +1,4 @@
-//! Follows the cluster and the conversation, and remembers the results of the scenes.
+//! Tracks the tour's progress by watching the cluster and the conversation. Stores the result of each scene.
 
 use leptos::prelude::*;
 use wiber_api::node_state::ClusterSummary;

@@ -1,6 +1,7 @@
-//! The scenes of the tour: what each one teaches, and what it waits for. Pure.
+//! The scenes of the tour: their texts and the events that they wait for. This module has no side effects.
 //!
-//! A scene can be opened by its URL in any state of the cluster, so each scene first asks for what it needs.
+//! A URL can open any scene in any state of the cluster. So each scene first asks the user to set up its preconditions,
+//! such as starting the nodes.
 
 use wiber_api::{node_state::ClusterSummary, words::group_digits};
 
@@ -16,11 +17,11 @@ pub(super) enum Scene {
     Recover,
 }
 
-/// What the tour knows about the cluster and about the messages that this page has sent.
+/// The observed state of the cluster and of the messages that this page has sent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Observations {
     pub cluster: ClusterSummary,
-    /// The offset of the newest stored message of this page.
+    /// The offset of the newest message that this page sent and the cluster stored.
     pub stored: Option<u64>,
     pub has_unconfirmed: bool,
 }
@@ -31,7 +32,7 @@ pub(super) enum AwaitedEvent {
     Start,
     Publish,
     Kill(String),
-    /// The cluster has to act, not the user.
+    /// The scene waits for the cluster. The user has nothing to do.
     Wait(&'static str),
     /// The scene is over, with this result.
     Done(String),
@@ -58,7 +59,7 @@ impl Scene {
         }
     }
 
-    /// Returns the scene's text, and the terms that its square brackets stand for.
+    /// Returns the scene's text, and one glossary term for each `[bracketed]` phrase in the text.
     pub(super) fn lesson(self) -> (&'static str, &'static [Word]) {
         match self {
             Self::Start => (
@@ -95,7 +96,7 @@ impl Scene {
         }
     }
 
-    /// Returns what the scene waits for now. `victim` is the node that the scene last asked to kill.
+    /// Returns the event that the scene is waiting for. `victim` is the node that the scene last told the user to kill.
     pub(super) fn step(self, seen: &Observations, victim: Option<&str>) -> AwaitedEvent {
         let cluster = &seen.cluster;
         let (term, can_start) = (cluster.term, !cluster.startable.is_empty());

@@ -37,7 +37,7 @@ pub(crate) fn reveal_control_chars(text: &str) -> Markup {
     html
 }
 
-/// Splits JSON into strings, other values and punctuation. The text may be cut anywhere.
+/// Splits JSON into tokens: strings, other values and punctuation. Accepts JSON that is truncated at any point.
 fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         rest = rest.trim_start();
@@ -60,7 +60,7 @@ fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Indents JSON, or the start of it.
+/// Indents JSON. Also accepts truncated JSON.
 pub(crate) fn indented(json: &str) -> Markup {
     let (mut html, mut depth, mut previous) = (Markup::default(), 0_usize, "");
     let mut tokens = tokens(json).peekable();

@@ -31,8 +31,8 @@ impl Zone {
         )
     }
 
-    /// Parses `11:58`, `2026-12-25`, `2026-12-25 11:58:40.188` or `10m ago`. A time alone means its last occurrence.
-    /// Returns milliseconds since the Unix epoch.
+    /// Parses `11:58`, `2026-12-25`, `2026-12-25 11:58:40.188` or `10m ago`, and returns milliseconds since the Unix
+    /// epoch. A time without a date is today, or yesterday if that time is still in the future.
     pub(crate) fn parse(self, text: &str, now_ms: i64) -> Option<i64> {
         if let Some(span) = text.strip_suffix("ago") {
             return now_ms.checked_sub(time_span(span.trim())?.as_millis().try_into().ok()?);

@@ -1,4 +1,4 @@
-//! A small chart of values over time, which ends now. Its caption has the facts in words.
+//! A small chart of values over time, up to the present. Its caption states the figures as text.
 
 use wiber_api::words::{as_float, duration};
 
@@ -47,7 +47,7 @@ fn round_axis_max(most: f64, is_time: bool) -> f64 {
         .unwrap_or(10.0 * power)
 }
 
-/// Draws `lines` on one scale. `overlay` lies on the plot, and places its elements by percent.
+/// Draws `lines` on a shared scale. `overlay` is drawn on top of the plot, and must position its elements in percent.
 pub(crate) fn chart(lines: &[Line<'_>], unit: Unit, step_ms: u64, overlay: &Markup) -> Markup {
     let all = lines.iter().flat_map(|line| line.values).flatten();
     let top = round_axis_max(all.copied().fold(0.0, f64::max), matches!(unit, Unit::Ms));

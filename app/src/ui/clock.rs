@@ -14,8 +14,8 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Returns the current clock. Notifies the caller once a second, unless the page is paused, hidden or disconnected from
-    /// the gateway.
+    /// Returns the current clock. A reactive caller reruns once a second, unless the page is paused, hidden or
+    /// disconnected from the gateway.
     pub(crate) fn from_live(live: Live) -> Self {
         live.seconds_shown();
         Self {
@@ -24,7 +24,8 @@ impl Clock {
         }
     }
 
-    /// Returns `11:58:12`, with as much of the date as differs from today's.
+    /// Formats a time like `11:58:12`. Adds the day if it is not today. Adds the year too if the time is in another
+    /// year and more than 180 days away.
     pub(crate) fn format_time(self, at_ms: i64) -> String {
         let [(day, year), today] = [at_ms, self.now_ms].map(|ms| Zone(self.offset_min).date(ms));
         let time = &time_of_day(at_ms, self.offset_min)[..8];
@@ -44,7 +45,7 @@ impl Clock {
         )
     }
 
-    /// Returns `in 3 min`, or `now` for a time that has come.
+    /// Formats the time left until `at_ms`, like `in 3 min`. Returns `now` if less than a second is left.
     pub(crate) fn until(self, at_ms: i64) -> String {
         match at_ms - self.now_ms {
             ..1_000 => "now".to_owned(),

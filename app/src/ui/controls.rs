@@ -36,7 +36,7 @@ pub(crate) fn field(label: &'static str, placeholder: &'static str, value: RwSig
     named_field(None, label, placeholder, value)
 }
 
-/// A field that its form also sends without wasm, as the parameter `name`.
+/// An input field named `name`. The name lets the form submit the value as a parameter even without wasm.
 pub(crate) fn named_field(
     name: Option<&'static str>,
     label: &'static str,
@@ -83,7 +83,7 @@ pub(crate) fn is_empty(text: Signal<String>) -> Signal<bool> {
 pub(crate) fn focus(selector: &str) {
     use leptos::{wasm_bindgen::JsCast as _, web_sys::HtmlElement};
     if let Ok(Some(element)) = document().query_selector(selector) {
-        // Focusing fails only for an element that is not on the page.
+        // Ignore the error: `focus` fails only if the element is not on the page.
         let _ = element.unchecked_ref::<HtmlElement>().focus();
     }
 }

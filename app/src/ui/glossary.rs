@@ -84,7 +84,8 @@ pub fn explained(word: Word, text: &str) -> AnyView {
     .into_any()
 }
 
-/// Shows `text`. Its parts in square brackets are explained as `words`, in this order.
+/// Shows `text`, and attaches an explanation to each `[bracketed]` phrase. `words` lists the glossary term for each
+/// phrase, in order.
 pub fn explained_text(text: &str, words: &[Word]) -> AnyView {
     let parts = text
         .split(['[', ']'])

@@ -1,4 +1,4 @@
-//! Small views that several pages share. Their elements stay while their texts change.
+//! Small views that several pages share. They update their texts in place, without recreating their elements.
 
 use leptos::prelude::*;
 use wiber_api::{
@@ -26,8 +26,7 @@ pub(crate) fn link(class: &'static str, href: Memo<String>, text: Memo<String>) 
 }
 
 /// Returns the `rel` attribute for a link: `external` if the link has an encoded `%` or backslash, and `None`
-/// otherwise. The router would put a wrong URL into the history for such a link, and `external` makes the link bypass
-/// the router.
+/// otherwise. `external` bypasses the router, which would write a wrong URL into the history for these characters.
 pub(crate) fn link_rel(href: &str) -> Option<&'static str> {
     (href.contains("%25") || href.contains("%5C")).then_some("external")
 }
@@ -46,7 +45,8 @@ pub(crate) fn link_navigator() -> impl Fn(&str) + Clone {
     }
 }
 
-/// Markup that is replaced only when it changes, so that a selection or the focus in it stays.
+/// Renders `html`, and replaces the content only when `html` changes. This preserves the text selection and the focus
+/// inside the block.
 pub(crate) fn block(class: &'static str, html: Memo<Markup>) -> AnyView {
     view! { <div class=class inner_html=markup_signal(move || html.get())></div> }.into_any()
 }
@@ -66,7 +66,7 @@ pub(crate) fn cell(class: &'static str, label: &'static str, text: Memo<String>)
     view! { <td class=class data-label=label data-none=move || text.get() == NONE>{text}</td> }.into_any()
 }
 
-/// A drawing of facts that are also stated in words.
+/// Renders a drawing that is hidden from screen readers. The page must state the same facts as text.
 pub(crate) fn drawing(class: &'static str, html: Memo<Markup>) -> AnyView {
     view! { <div class=class aria-hidden="true" inner_html=markup_signal(move || html.get())></div> }
         .into_any()
@@ -102,7 +102,7 @@ pub(crate) fn text_if(condition: bool, text: impl Into<String>) -> String {
     if condition { text.into() } else { String::new() }
 }
 
-/// Formats a duration that was configured, and may be less than a second.
+/// Formats a configured duration. A value below 10 s that is not a whole number of seconds is shown in milliseconds.
 pub(crate) fn setting_ms(ms: u64) -> String {
     if ms < 10_000 && !ms.is_multiple_of(1_000) {
         format!("{}\u{a0}ms", group_digits(ms))
@@ -111,7 +111,8 @@ pub(crate) fn setting_ms(ms: u64) -> String {
     }
 }
 
-/// Formats a time of day to the second, or the age of a time that is not within a day before `now_ms`.
+/// Formats `at_ms` as a time of day, like `11:58:12`. If it is a day or more before `now_ms`, returns its age instead,
+/// like `3 d ago`.
 pub(crate) fn time_or_age_text(live: Live, at_ms: i64, now_ms: i64) -> String {
     match (now_ms - at_ms) / 86_400_000 {
         ..1 => live.time_of_day(at_ms).chars().take(8).collect(),
@@ -145,7 +146,7 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    /// Does nothing while an earlier request runs.
+    /// Runs `request` and stores its result. Does nothing if an earlier request is still running.
     pub(crate) fn start(self, request: impl Future<Output = Result<String, ApiError>> + 'static) {
         if self.is_running.get_untracked() {
             return;

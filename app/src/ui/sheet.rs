@@ -1,4 +1,4 @@
-//! A table whose cells are markup. A cell stays on the page while its content is the same, so it keeps the focus.
+//! A table whose cells are markup. A cell is not redrawn while its content is unchanged, so it keeps the focus.
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use wiber_api::bidi::isolate_bidi;

@@ -1,5 +1,6 @@
-//! Marks every page as out of date while the gateway is lost or the page is paused: in a band below the header, in the
-//! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`). The same band names an outage of the cluster.
+//! Marks every page as out of date while the gateway is unreachable or the page is paused. The mark appears in a band
+//! below the header, in the window title, and as the attribute `data-stale` on `<main>` (see `stale.css`). The band
+//! also reports a cluster outage.
 
 use leptos::prelude::*;
 use wiber_api::{attention::outage_reason, node_state::ClusterSummary, view::is_unstarted, words::duration};

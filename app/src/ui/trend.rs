@@ -1,4 +1,4 @@
-//! The last hour of a rate, as the gateway has kept it.
+//! Charts of a rate over the last hour, from the history that the gateway keeps.
 
 use leptos::prelude::*;
 use wiber_api::{
@@ -62,7 +62,7 @@ fn caption(trend: &Trend) -> String {
     }
 }
 
-/// Shows the rate of a topic. The empty topic stands for the cluster.
+/// Shows the rate of a topic. An empty `topic` selects the whole cluster.
 pub(crate) fn trend(topic: Memo<String>) -> AnyView {
     let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
         format!("/api/trend?topic={}", percent_encode(&topic.get()))

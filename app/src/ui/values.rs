@@ -1,4 +1,4 @@
-//! Settings as text. Parsing a formatted limit gives exactly the same number.
+//! Formats and parses settings. Formatting a limit and parsing the text again returns exactly the same number.
 
 use wiber_api::words::group_digits;
 use wiber_protocol::{
@@ -22,8 +22,8 @@ pub(crate) fn format_setting(setting: &Field, value: &Value) -> String {
     })
 }
 
-/// Returns the label and the value of each setting that the page does not describe in a sentence. These are the settings
-/// added in log format 4 or later, except the ones listed in `told`.
+/// Returns the label and formatted value of each setting that was added in log format 4 or later. Skips the settings
+/// named in `told`, which the page already describes in a sentence.
 pub(crate) fn other_settings(
     settings: &Values,
     told: &[&str],

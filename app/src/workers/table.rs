@@ -27,8 +27,8 @@ pub(super) const COLUMNS: Columns = &[
     ("worker-job", "runs"),
     ("num worker-time", "for"),
 ];
-/// Maximum number of jobs shown per worker: in a list, and on the worker's own page. The limit for queues is twice as high.
-/// The rest are only counted.
+/// Maximum number of jobs shown per worker: in a list of workers, and on the worker's own page. Twice as many of the
+/// worker's queues are shown. Further jobs and queues are only counted.
 const MAX_JOBS_IN_LIST: usize = 3;
 const MAX_JOBS_ON_WORKER_PAGE: usize = 200;
 
@@ -52,7 +52,8 @@ fn job_matches(job: &RunningJob, find: &str) -> bool {
         .any(|text| contains_text(text, find))
 }
 
-/// Returns the workers that mention `find`, which is in lower case. Those that do not answer come first.
+/// Returns the workers whose name, host, version, queues or jobs contain `find`, which must be in lower case.
+/// Unresponsive workers come first.
 pub(super) fn matching<'a>(of: &'a WorkerList, find: &str) -> Vec<&'a ListedWorker> {
     let matches = |worker: &&ListedWorker| {
         let queues = worker.queues.iter().map(|of| &of.queue);
@@ -103,7 +104,8 @@ fn worker_cells(worker: &ListedWorker, most: usize, now_ms: i64) -> [Markup; 6] 
     ]
 }
 
-/// Returns the title of a job without a name. `id` is empty if the job has none, or the user may not see it.
+/// Returns the title for an unnamed job. `id` is empty if the job has no id, or if the user lacks permission to see the
+/// id.
 fn unnamed_job_title(queue: &str, id: &str) -> String {
     if id.is_empty() {
         format!("a job of {}", isolate_bidi(queue))
@@ -132,8 +134,8 @@ fn job_cells(job: &RunningJob, now_ms: i64) -> [Markup; 2] {
     ]
 }
 
-/// Returns a worker's rows. The first row also describes the worker. Jobs that mention `find` come first; apart from that,
-/// older jobs come first.
+/// Returns the table rows for a worker's jobs. The first row also describes the worker. Jobs that match `find` come
+/// first, and ties are ordered oldest first.
 pub(super) fn rows(worker: &ListedWorker, find: &str, is_alone: bool, now_ms: i64) -> Vec<Row> {
     let most = if is_alone {
         MAX_JOBS_ON_WORKER_PAGE

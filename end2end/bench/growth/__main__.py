@@ -1,4 +1,4 @@
-"""Measures how the costs of one node grow: each cost is measured at one size, and at ten times that size."""
+"""Measures how a node's costs grow with size. Each cost is measured at one size, and again at ten times that size."""
 
 import argparse
 import random

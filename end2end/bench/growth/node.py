@@ -52,7 +52,7 @@ class Node:
         self.start()
 
     def start(self) -> float:
-        """Returns the seconds until the node has acknowledged a publish."""
+        """Starts the node, and returns the seconds until it acknowledges its first publish."""
         began = time.monotonic()
         self.nodes.start(program=self.binary, options=["--data-root", self.nodes.folder])
         self.process = self.nodes.processes[0]

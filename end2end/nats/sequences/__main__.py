@@ -52,7 +52,9 @@ def report(results: list[Result]) -> None:
 
 
 async def run_one(options: argparse.Namespace, ports: Ports) -> bool:
-    """Prints a transcript for each differing call, or else the whole transcript. Returns whether the servers agree."""
+    """Plays one seed, and returns whether the servers agree. Prints a shrunk transcript for each call that differs.
+    With `--quick`, or if nothing differs, prints the whole transcript instead.
+    """
     [result] = await play_all(generated(options.seeds, None), ports, jobs=1, slowness=2)
     if options.quick or not result.differences:
         print(result.script.title, *result.transcript, sep="\n")
@@ -66,7 +68,7 @@ async def run_one(options: argparse.Namespace, ports: Ports) -> bool:
 
 async def run_many(options: argparse.Namespace, ports: Ports) -> bool:
     """Prints the differences by kind. Returns whether the servers agree."""
-    # The scenes list all streams, so each scene plays alone.
+    # Play the scenes one at a time. They list all streams, so they would see the streams of a parallel script.
     scenes = await play_all([] if options.themes else fixed(), ports, jobs=1)
     seeds = await play_all(generated(options.seeds, options.themes), ports, options.jobs)
     calls = sum(result.calls for result in scenes + seeds)

@@ -1,4 +1,4 @@
-"""A NATS connection that collects all that a server sends, with times and random ids masked."""
+"""A NATS connection that records everything the server sends. It masks timestamps and random ids."""
 
 import asyncio
 import base64
@@ -16,7 +16,7 @@ CONNECTION = "connection"
 
 
 def parse_headers(block: str) -> Fields:
-    """Returns the status and the headers. The order of different headers has no meaning."""
+    """Parses a header block into the status and the headers. Ignores the order of headers with different names."""
     first, *lines = TIME.sub("TIME", block).split("\r\n")
     status = first.removeprefix("NATS/1.0").strip()
     fields = {"status": status} if status else {}
@@ -51,7 +51,7 @@ class Client(asyncio.Protocol):
         self.buffer = b""
         self.closed = False
         self.open_pings = 0
-        # Both are keyed by subscription id, because only the order within a subscription is defined.
+        # Key both maps by subscription id, because message order is defined only within one subscription.
         self.messages: defaultdict[str, list[Fields]] = defaultdict(list)
         self.ack_subjects: defaultdict[str, list[str]] = defaultdict(list)
 
@@ -111,5 +111,5 @@ class Client(asyncio.Protocol):
                 self.ack_subjects[sid].append(rest[0])
         self.messages[sid].append(message)
         if subject.startswith("$JS.EVENT."):
-            # nats-server sends the advisories of one moment in random order.
+            # Sort the advisories, because nats-server sends simultaneous advisories in random order.
             self.messages[sid].sort(key=lambda advisory: advisory["body"].get("stream_seq", 0))

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from script import Fields
 
 ABSENT = "(absent)"
-# The path of a difference in the number, the status or the error of messages.
+# The value of `Difference.path` when the servers differ in the number of messages, their status or their error.
 OUTCOME = "outcome"
 
 
 @dataclass(frozen=True)
 class Difference:
-    """One value that differs after the call with the text `call`."""
+    """A value that differs between the two servers. `call` is the text of the call that preceded the difference."""
 
     call: str
     path: str
@@ -22,7 +22,7 @@ class Difference:
 
     @property
     def kind(self) -> str:
-        """A name that similar differences share."""
+        """A label for grouping similar differences: the call's verb, plus the path or the two outcomes."""
         verb = re.match(r"\$JS\.API(\.[A-Z]{2,})+|ack \S*|wait|[A-Z]{3,}", self.call)
         detail = f"{self.theirs} / {self.ours}" if self.path == OUTCOME else self.path
         detail = re.sub(r"(message, )+", "message, ", re.sub(r"q\d{6}|\b\d{1,2}\b", "N", detail))
@@ -30,7 +30,9 @@ class Difference:
 
     @property
     def diverges(self) -> bool:
-        """Whether the servers now hold different data, so that later differences say nothing new."""
+        """Whether the servers now hold different data. If so, later differences are only consequences of this
+        difference.
+        """
         if self.path != OUTCOME:
             return self.path.endswith(("reply", "state.messages", "state.last_seq", "num_ack_pending"))
         if re.match(r"ack (?!\+NXT)", self.call) and "message" not in f"{self.theirs} {self.ours}":

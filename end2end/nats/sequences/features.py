@@ -16,7 +16,7 @@ def time_to_live(m: Moves) -> None:
     settings: Table = {"subject_delete_marker_ttl": [ticks(1), ticks(1), HOUR_NS], "max_msgs_per_subject": [1, 2]}
     m.create_stream(allow_msg_ttl=m.chance(0.9), **m.some(settings), max_age=ticks(1) if m.chance(0.3) else 0)
     for _ in range(2):
-        # Only one subject expires, because the markers of several subjects have no defined order.
+        # Let only one subject expire, because the expiry markers of several subjects would arrive in undefined order.
         for _ in range(m.random.randint(1, 3)):
             odd = m.random.choice(["never", "1h", "3600", "0", "", "-1s", "500ms", "text"])
             m.script.ask("@@.a", "text", {"Nats-TTL": odd if m.chance(0.4) else ticks(1, "text")})
@@ -47,8 +47,8 @@ def resets(m: Moves) -> None:
         m.script.ack(-m.random.randint(1, 3), m.random.choice(["+ACK", "-NAK", "+TERM"]))
 
     start(m, retention=m.random.choice(["limits", "limits", "workqueue", "interest"]))
-    # Do not limit pending acknowledgements, so that no pull waits. A waiting pull would get deliveries after a reset,
-    # racing with the figures in the reset's answer.
+    # Do not limit pending acknowledgements, so that no pull has to wait. A waiting pull would receive messages right
+    # after a reset, so the counts in the reset's answer would depend on a race.
     m.create_consumer(max_ack_pending=-1)
     m.mix(18, {reset: 3, m.pull: 4, m.publish: 3, ack: 3})
 

@@ -12,7 +12,9 @@ ALL_THEMES = THEMES + FEATURES
 
 
 def generated(seeds: range, themes: list[str] | None) -> list[Script]:
-    """Returns the scripts of the seeds, or only those with one of `themes`. The themes take turns."""
+    """Generates a script for each seed, cycling through the themes. If `themes` is given, returns only the scripts
+    with those themes.
+    """
     scripts = []
     for seed in seeds:
         theme = ALL_THEMES[seed % len(ALL_THEMES)]

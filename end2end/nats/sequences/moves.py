@@ -9,7 +9,9 @@ from values import Table
 
 
 class Moves:
-    """Appends calls to a script. The configurations are those last requested; a server may have refused them."""
+    """Appends calls to a script. `stream` and `consumers` hold the configurations that the script last requested,
+    even if a server refuses them.
+    """
 
     def __init__(self, script: Script, random: Random) -> None:
         self.script, self.random = script, random

@@ -1,8 +1,8 @@
 """Plays a script against two servers in lockstep.
 
-nats-server applies acknowledgements, removals and deliveries after it has answered. So after each call, the player
-asks both servers for the state of the stream and its consumers until states and messages agree. A difference counts
-only if it outlasts the timeout.
+nats-server answers a call first, and applies acknowledgements, removals and deliveries afterwards. So after each
+call, the player polls both servers for the state of the stream and its consumers, until the states and the
+received messages agree. A difference counts only if it is still there at the timeout.
 """
 
 import asyncio
@@ -18,13 +18,13 @@ from differences import OUTCOME, Difference, compare
 from rules import is_listed
 from script import CONNECT, Ack, Call, Line, Publish, Script, Wait, fill
 
-# A whole number, because nats-server rounds a time to live down to seconds.
+# The length of a tick. It must be whole seconds, because nats-server rounds a time to live down to seconds.
 TICK_S = 3
 AGREEMENT_TICKS = 0.15
-# The run fails if a server takes longer for a request that always has an answer.
+# The timeout for requests that a server always answers. Exceeding it fails the run.
 BARRIER_TIMEOUT_S = 120
 STATE_REQUESTS = ("STREAM.INFO", "CONSUMER.LIST")
-# All names have the same length, because subjects count towards limits in bytes.
+# Give all names the same length, because a subject's length counts towards byte limits.
 NAMES = (f"q{number:06}" for number in itertools.count())
 
 Ports = tuple[int, int]
@@ -32,7 +32,9 @@ Ports = tuple[int, int]
 
 @dataclass
 class Result:
-    """The differences of one run that no rule allows, each with the number of calls that led to it."""
+    """The result of one run. `differences` lists the differences that no rule allows, as (number of calls made so
+    far, difference).
+    """
 
     script: Script
     differences: list[tuple[int, Difference]] = field(default_factory=list)
@@ -47,12 +49,13 @@ class Player:
 
     def __init__(self, script: Script, ports: Ports, slowness: int) -> None:
         self.script, self.ports, self.tick_s = script, ports, TICK_S * slowness
-        # The servers can seem to agree while both still have background work. So a replay pauses before the next call.
+        # The pause after each call in a slowed replay. Without it, the servers can appear to agree while both still
+        # have background work to do.
         self.quiet_s = 0.015 * (slowness - 1)
         self.name = next(NAMES)
         self.changed = asyncio.Event()
         self.clients = Client(self.changed), Client(self.changed)
-        # Separate connections ask for the state, because a script can end its own connection.
+        # Query the state over separate connections, because a script can close its own connection.
         self.observers = Client(self.changed), Client(self.changed)
         self.deliveries: list[tuple[str, str]] = []
         self.result = Result(script)
@@ -119,7 +122,9 @@ class Player:
                 return " | ".join(filter(None, parts))
 
     async def answers(self, count: int) -> None:
-        """Waits until both servers have read the call, and one has sent `count` messages or a final status."""
+        """Waits until both servers have read the call, and at least one server has sent `count` messages or a final
+        status.
+        """
 
         def answered(client: Client) -> bool:
             statuses = [message.get("status", "100") for messages in client.messages.values() for message in messages]

@@ -1,4 +1,6 @@
-"""Separates lasting differences from the effects of a busy machine, and shrinks examples."""
+"""Replays scripts to tell real differences from those caused by a busy machine. Also shrinks a script to a small
+example.
+"""
 
 import asyncio
 from collections import defaultdict
@@ -8,8 +10,8 @@ from differences import Difference
 from play import Player, Ports, Result
 from script import Script
 
-# A difference counts only if it appears in a replay at each of these slowdown factors. Some factors are repeated, so
-# that a difference caused by a race within nats-server is unlikely to appear every time.
+# The slowdown factors for replays. A difference counts only if it appears in every replay. Some factors are repeated,
+# to filter out differences caused by a race inside nats-server.
 REPLAY_SLOWNESS = (1, 2, 2, 2, 4, 8)
 
 
@@ -32,7 +34,7 @@ async def play_all(scripts: list[Script], ports: Ports, jobs: int, slowness: int
 
 
 def by_kind(results: list[Result]) -> dict[str, list[Example]]:
-    """Groups the differences, each group with its shortest example first."""
+    """Groups the differences by kind. Within each group, the shortest example comes first."""
     groups = defaultdict(list)
     for result in results:
         for calls, difference in result.differences:
@@ -43,7 +45,9 @@ def by_kind(results: list[Result]) -> dict[str, list[Example]]:
 
 
 async def lasts(script: Script, ports: Ports) -> bool:
-    """Whether a script still differs when it plays alone and with longer times."""
+    """Whether the servers still differ in every replay of the script, run alone at each factor in
+    `REPLAY_SLOWNESS`.
+    """
     for slowness in REPLAY_SLOWNESS:
         if not (await Player(script, ports, slowness).play()).differences:
             return False
@@ -51,7 +55,7 @@ async def lasts(script: Script, ports: Ports) -> bool:
 
 
 async def shrink(example: Example, ports: Ports, jobs: int) -> Result:
-    """Leaves out each call that the difference does not need."""
+    """Shortens the example's script by removing every call that is not needed to reproduce the difference."""
 
     def without(script: Script, index: int) -> Script:
         return replace(script, calls=script.calls[:index] + script.calls[index + 1 :])

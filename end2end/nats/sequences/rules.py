@@ -1,4 +1,6 @@
-"""The deliberate differences. Each rule needs a table row in docs/nats.md with its name and its reason."""
+"""The deliberate differences between Wiber and nats-server. Each rule needs a table row in docs/nats.md with its
+name and its reason.
+"""
 
 import operator
 import re
@@ -14,14 +16,16 @@ DOCS = Path(__file__).resolve().parents[3] / "docs" / "nats.md"
 
 @dataclass(frozen=True)
 class Rule:
-    """Regular expressions that must each match the whole field of a `Difference`. Rules can share a name."""
+    """A rule that allows a difference. `path`, `call`, `theirs` and `ours` are regular expressions, and each must
+    fully match the same field of the `Difference`. Several rules can share a name.
+    """
 
     name: str
     path: str = OUTCOME
     call: str = ".*"
     theirs: str = ".*"
     ours: str = ".*"
-    # Must occur in the transcript of the earlier calls.
+    # A regular expression. The rule applies only if it occurs in the transcript of the earlier calls.
     after: str = ""
     # A further condition on the values of nats-server and of Wiber.
     holds: Callable[[Any, Any], bool] = lambda _theirs, _ours: True
@@ -127,6 +131,6 @@ def is_listed(difference: Difference, transcript: list[str]) -> bool:
 
 
 def undocumented() -> list[str]:
-    """Returns the names of the rules that have no row."""
+    """Returns the names of the rules that have no table row in docs/nats.md."""
     rows = [line for line in DOCS.read_text().splitlines() if line.startswith("|")]
     return sorted({rule.name for rule in RULES if not any(f"`{rule.name}`" in row for row in rows)})

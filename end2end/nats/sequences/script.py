@@ -1,7 +1,7 @@
-"""A sequence of calls as data, so that the calls can be replayed, slowed down and left out.
+"""Represents a sequence of calls as data, so that it can be replayed, slowed down and shortened.
 
-Calls contain placeholders. `@@` stands for a name that no other play uses. Durations are given in ticks, and a replay
-has longer ticks.
+Calls contain placeholders. `@@` is replaced by a name that is unique to each run of the script. Durations are
+given in ticks, and a replay slows down by using longer ticks.
 """
 
 import json
@@ -17,7 +17,9 @@ CONNECT = 'CONNECT {"verbose":false,"headers":true,"no_responders":true}'
 
 
 def ticks(count: float, form: Literal["ns", "text", "from now"] = "ns") -> str:
-    """Returns the placeholder for a JSON number of nanoseconds, a Go duration, or a point in time."""
+    """Returns a placeholder for `count` ticks. `form` selects its replacement: a JSON number of nanoseconds, a Go
+    duration, or a point in time.
+    """
     return f"<{count} ticks {form}>"
 
 
@@ -34,7 +36,9 @@ def fill(text: str, name: str, tick_s: float) -> str:
 
 @dataclass(frozen=True)
 class Publish:
-    """A message. It waits for `answers` messages or a final status. Without `reply`, it gets a new inbox."""
+    """A call that publishes a message, then waits for `answers` messages or a final status. If `reply` is None, a
+    new inbox is used as the reply subject.
+    """
 
     subject: str
     body: str = ""
@@ -53,7 +57,7 @@ class Ack:
 
 @dataclass(frozen=True)
 class Line:
-    """A line of the protocol. It waits for `answers` messages."""
+    """A call that sends a raw protocol line, then waits for `answers` messages."""
 
     text: str
     answers: int = 0
@@ -61,7 +65,7 @@ class Line:
 
 @dataclass(frozen=True)
 class Wait:
-    """A pause in which timers expire."""
+    """A pause that lets the servers' timers expire."""
 
     ticks: float
 

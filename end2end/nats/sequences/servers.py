@@ -20,7 +20,7 @@ Start = Callable[[str, Nodes], None]
 
 
 def nats_server(program: str, place: Nodes) -> None:
-    """Starts nats-server in place of the node, with its NATS port, folder and log."""
+    """Starts nats-server instead of a Wiber node, using the NATS port, folder and log file from `place`."""
     command = [program, "-a", "127.0.0.1", "-p", str(place.nats_ports[0]), "-js", "-sd", str(place.folder)]
     with place.log(0).open("w") as output:
         place.processes[0] = subprocess.Popen(command, stdout=output, stderr=output)
@@ -44,7 +44,7 @@ def is_ready(port: int) -> bool:
 @contextmanager
 def running(start: Start, program: str) -> Iterator[int]:
     """Yields the NATS port of a ready server. Prints the end of the log if the server exits by itself."""
-    # Another program can take a free port before the server binds it.
+    # Retry, because another program can take the chosen port before the server binds it.
     for _ in range(START_ATTEMPTS):
         with tempfile.TemporaryDirectory(prefix="wiber-sequences-") as folder:
             place = Nodes(Path(folder), 1, has_nats=True)

@@ -6,8 +6,8 @@ import values
 from moves import Moves
 from script import HOUR_NS, Fields, Line, Wait, ticks
 
-# Timers last whole ticks. A sequence has at most two of these waits, so calls happen at 0, 1.25 or 2.5 ticks and never
-# close to the expiry of a timer.
+# A wait lasts 1.25 ticks, and a sequence has at most two waits. So calls happen at 0, 1.25 or 2.5 ticks. Timers last
+# whole ticks, so no call is close to a timer's expiry.
 WAIT = Wait(1.25)
 
 
@@ -141,7 +141,7 @@ def timeouts(m: Moves) -> None:
 
 def expiry(m: Moves) -> None:
     start(m, **m.some({"max_age": [ticks(1), ticks(2)], "duplicate_window": [ticks(1)]}, 1))
-    # Do not limit pending acknowledgements, so that no pull waits for a free slot. The deliveries to such a pull would
+    # Do not limit pending acknowledgements, so that no pull waits for a free slot. Deliveries to a waiting pull would
     # race with the expiry of the next message.
     m.create_consumer(max_ack_pending=-1, **m.some({"inactive_threshold": [ticks(0.5)]}, 0, 1))
     for _ in range(2):

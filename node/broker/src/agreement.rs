@@ -1,11 +1,11 @@
 //! Derives the cluster's retention and limits from the `cluster.yaml` files of all members.
 //!
-//! The problem: each machine has its own copy of the file. If the leader used only its own copy, one stale copy would
-//! delete records as soon as its node leads.
+//! Each machine has its own copy of the file. If the leader used only its own copy, a node with a stale, shorter
+//! retention would delete records as soon as it became leader.
 //!
-//! The method: every node asks the other members for a summary of their files (`upkeep/agreement.rs`), and applies the
-//! same [`rule`] to the answers. The leader writes the result to the log, leaving out the settings that the log's
-//! format cannot store.
+//! So every node asks the other members for a summary of their files (`upkeep/agreement.rs`), and applies the same
+//! [`rule`] to the answers. The leader writes the result to the log. It omits any setting that the current log format
+//! cannot store.
 
 mod differences;
 pub(crate) mod rule;
@@ -45,7 +45,8 @@ struct NewestAnswer {
     at: Instant,
     /// The summary of the member's `cluster.yaml`. `None` if the member's release is too old to report the file.
     file: Option<ChecksummedSummary>,
-    /// Whether the member's file had a longer retention than this node's file when the answer arrived.
+    /// Whether the member's file had a longer retention than this node's file when the answer arrived. If so, the file
+    /// still counts after the member stops answering.
     kept_more: bool,
 }
 
@@ -55,7 +56,7 @@ pub(crate) struct ConfigAgreement {
     heard: Mutex<BTreeMap<RaftId, NewestAnswer>>,
     /// The `limits.max_message` that is in force. Every publish reads it.
     max_message_bytes: AtomicU64,
-    /// Whether this node founded its cluster on the log of an earlier cluster, as after a restore.
+    /// Whether this node founded its cluster from the log of an earlier cluster, for example after a restore.
     pub(crate) continues_log: bool,
     /// The result of the last comparison of the members' `cluster.yaml` files.
     pub(crate) comparison: Mutex<Arc<Comparison>>,
@@ -88,7 +89,8 @@ impl ConfigAgreement {
         self.max_message_bytes.store(bytes, Relaxed);
     }
 
-    /// Answers a member's request for this node's file. Omits the summary if `known` is its current checksum.
+    /// Answers a member's request for this node's `cluster.yaml` summary. `known` is the checksum of the summary that
+    /// the member already has. If it still matches, the answer omits the summary.
     pub(crate) fn answer_config_request(&self, known: Option<u32>) -> Response {
         let ChecksummedSummary(summary, checksum) = self.own.lock().clone();
         Response::Configuration((known != Some(checksum)).then_some(summary))
@@ -117,7 +119,8 @@ impl ConfigAgreement {
         self.heard.lock().insert(member, heard);
     }
 
-    /// Returns what is known about each member's file, and forgets former members. `own` is this node's Raft id.
+    /// Returns the `MemberConfig` of each member, and deletes the stored answers of former members. `own` is this
+    /// node's Raft id.
     pub(crate) fn member_configs(
         &self,
         membership: &Membership,

@@ -1,5 +1,5 @@
-//! What a node keeps in memory as it applies entries, apart from the replicated state: wake-ups for waiting tasks, and
-//! caches.
+//! The node-local, in-memory structures that are updated as entries are applied: wake-ups for waiting tasks, and
+//! caches. They are not part of the replicated state.
 
 pub(crate) mod conversation_news;
 pub(crate) mod deliveries;

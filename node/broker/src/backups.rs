@@ -13,8 +13,8 @@ use crate::platform::runtime;
 pub(crate) const CONTINUOUS_BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum time between two saves of a continuous backup's progress.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
-/// After a continuous backup reports "restorable", reports of "not restorable" are ignored for this long, because they
-/// may come from a second backup process. Each process reports every second.
+/// After a continuous backup reports "restorable", ignore "not restorable" reports for this long. They could come from
+/// a second backup process. Each process reports every second.
 const RESTORABLE_REPORT_TTL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -24,9 +24,10 @@ pub(crate) struct Backups {
     times: watch::Sender<BackupTimes>,
     /// The index of the last entry that a continuous backup has copied, and the time of that report.
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
-    /// When a continuous backup last said that it can restore something.
+    /// When a continuous backup last reported that it is restorable.
     restorable_at: parking_lot::Mutex<Option<Instant>>,
-    /// `(time, requester)` of the last audited request in which a backup asked for log entries.
+    /// `(time, requester)` of the last audited backup request for log entries. Further requests by the same requester
+    /// within `AUDIT_PERIOD` are marked as routine.
     pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
@@ -61,8 +62,8 @@ impl Backups {
         [times.continuous_us, times.file_us].map(|us| us == BackupTimes::MISSING)
     }
 
-    /// Marks the kinds of backup that the leader reports as missing. A backup time that this node already knows is
-    /// kept.
+    /// Marks the continuous backup or the backup file as missing, as reported by the leader. Does not overwrite a
+    /// backup time that this node already has.
     pub(crate) fn mark_missing(&self, continuous: bool, file: bool) {
         self.times.send_modify(|times| {
             times.continuous_us = times
@@ -89,10 +90,11 @@ impl Backups {
     }
 
     /// Returns whether deleting the log up to the index `cut` must wait, because a continuous backup is still copying
-    /// that part.
+    /// those entries.
     ///
-    /// Returns false if the deletion has waited for `CONTINUOUS_BACKUP_TIMEOUT` since `began`. Also returns false if an entry
-    /// that the backup needs is already deleted, because waiting would no longer help.
+    /// `began` is when the deletion started to wait. Returns false once `CONTINUOUS_BACKUP_TIMEOUT` has passed since
+    /// then. Also returns false if an entry that the backup needs is already deleted, because waiting would no longer
+    /// help.
     pub(crate) fn is_log_still_needed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
         let needs = |(has, at): (u64, Instant)| {
@@ -121,8 +123,8 @@ impl Backups {
             times.file_us = times.file_us.or(saved.file_us);
         });
         let (mut changes, mut next) = (self.times.subscribe(), Instant::now());
-        // A change is saved at once if it concerns the backup file, or whether the continuous backup is missing. The
-        // steady progress of a continuous backup is saved less often.
+        // Save at once if the time of the backup file changed, or if the continuous backup became missing or stopped
+        // being missing. Save the ordinary progress of a continuous backup less often.
         let is_urgent = |times: &BackupTimes, saved: &BackupTimes| {
             let is_missing = |of: &BackupTimes| of.continuous_us.map(|us| Some(us) == BackupTimes::MISSING);
             times.file_us != saved.file_us || is_missing(times) != is_missing(saved)

@@ -64,10 +64,10 @@ pub use self::{
 /// The pause between two checks whether the cluster has a leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What all ports of a node share. [`Broker::live`] runs it.
+/// The core of a node, shared by all of its ports. [`Broker::live`] runs it.
 pub struct Broker {
     machine: Machine,
-    /// The small files whose contents are remembered, so that the scrubber can restore them after damage.
+    /// The node's small files. Their contents are also kept in memory, so that the scrubber can rewrite a damaged file.
     kept_files: Arc<wiber_folder::repair::RepairableFiles>,
     log_dir: PathBuf,
     log_options: LogOptions,
@@ -126,9 +126,8 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving_replica(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        // While the Lamport clock's write to disk hangs, the clock repeats its last value, so a new record could get a
-        // Lamport time that is too low. Refuse at once in that case, without waiting until the node is marked as out of
-        // service.
+        // Refuse at once if the Lamport clock's disk write hangs, even before the node is marked as out of service. The
+        // clock repeats its last value meanwhile, so a new record could get a Lamport time that is too low.
         let late = || {
             self.local
                 .lamport
@@ -228,7 +227,7 @@ impl Broker {
         &self.local.trace
     }
 
-    /// Returns the functions with which an operator changes the cluster.
+    /// Returns the `Operator`, which performs administrative changes to the cluster.
     pub fn operator(&self) -> &Arc<Operator> {
         &self.operator
     }

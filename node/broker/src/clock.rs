@@ -24,8 +24,8 @@ pub use self::{
     lamport::Lamport,
 };
 
-/// The maximum number of attempts that [`Clock::now`] makes to read the wall clock and the monotonic clock at the same
-/// moment.
+/// How many times [`Clock::now`] tries to read the wall clock and the monotonic clock without a delay between the two
+/// reads.
 const MAX_READ_ATTEMPTS: usize = 5;
 /// [`Clock::now`] tries again if reading both clocks took longer than this.
 const MAX_READ_GAP_NS: i64 = US;
@@ -120,8 +120,8 @@ impl Clock for SystemClock {
         }
     }
 
-    /// Reads `CLOCK_MONOTONIC_RAW`. Time services speed up or slow down the usual monotonic clock, which would distort
-    /// the measurements of other clocks.
+    /// Reads `CLOCK_MONOTONIC_RAW`. The usual monotonic clock is sped up or slowed down by time services such as NTP,
+    /// and that would distort this node's measurements of other clocks.
     #[cfg(target_os = "linux")]
     fn monotonic_ns(&self) -> i64 {
         raw_ns() - self.started_ns

@@ -1,4 +1,5 @@
-//! JSON fields as columns and conditions, the export, and what all rows of the list have in common.
+//! Shows JSON fields as columns, filters by their values, and exports the list. Also finds the content that all rows
+//! share.
 
 use leptos::prelude::*;
 use wiber_api::preview::Preview;
@@ -34,7 +35,7 @@ pub(super) struct SharedRowContent {
     columns: Vec<(String, usize)>,
 }
 
-/// Returns the start that all `texts` share, up to its last `separator`.
+/// Returns the common prefix of `texts`, cut at its last character from `separators`.
 fn common_start(texts: &[&str], separators: &[char], shortest: usize) -> String {
     let first = texts[0];
     let same = texts
@@ -134,7 +135,7 @@ impl SharedRowContent {
         )
     }
 
-    /// Returns `None` unless columns are chosen.
+    /// Renders the row's values for the chosen columns. Returns `None` if no columns are chosen.
     pub(super) fn columns(&self, row: &Preview) -> Option<Markup> {
         let cell = |((name, width), value): (&(String, usize), &Option<String>)| markup!(r#"<i>{name}</i> <span class="column" style="width:{width}ch">{}</span> "#, reveal_control_chars(value.as_deref().unwrap_or("–")); name, width);
         (!row.fields.is_empty()).then(|| self.columns.iter().zip(&row.fields).map(cell).collect())

@@ -26,7 +26,8 @@ use crate::{
 };
 
 const POLL_PAUSE: Duration = Duration::from_millis(250);
-/// The pause after a request that skipped messages, or for which the gateway read [`HEAVY_BYTES`] or more.
+/// The pause before the next request, if the last request skipped messages or made the gateway read [`HEAVY_BYTES`] or
+/// more.
 const LONG_POLL_PAUSE: Duration = Duration::from_secs(1);
 const HEAVY_BYTES: u64 = 1 << 20;
 /// The pause after skipping [`FLOOD_MESSAGES`] messages or more. At that rate, each answer replaces the whole list, and the machine
@@ -46,8 +47,8 @@ pub(super) enum Tail {
 pub(crate) struct Feed {
     pub(crate) topic: Topic,
     pub(crate) window: RwSignal<Window>,
-    /// The view parameters (`TopicPageQuery`) with which the window was opened. After the URL changes, this is updated only when
-    /// the answer arrives.
+    /// The URL parameters that produced the current window. After the URL changes, this field keeps the old parameters
+    /// until the new messages arrive.
     pub(super) opened: RwSignal<TopicPageQuery>,
     pub(super) tail: RwSignal<Tail>,
     pub(super) running: RwSignal<Option<Request>>,
@@ -55,11 +56,11 @@ pub(crate) struct Feed {
     /// Whether the topic may have grown since the last request for its tail.
     pub(super) has_news: RwSignal<bool>,
     pub(super) is_resting: RwSignal<bool>,
-    /// The offset from which the window may contain deleted messages.
+    /// The offset where the next check for deleted messages starts. Rows from this offset on can be out of date.
     pub(super) unchecked: RwSignal<Option<u64>>,
-    /// The number of offsets that the tail skipped when it last got messages.
+    /// The number of offsets that were skipped by the last `Tail` request that returned messages.
     pub(super) skipped: RwSignal<u64>,
-    /// Whether the last answer lacks the confirmation of a majority.
+    /// Whether the last answer came from a node's local state, without confirmation by a majority.
     pub(super) is_local: RwSignal<bool>,
     pub(super) scroller: Scroller,
     /// The number of the newest request. Answers to older ones are ignored.

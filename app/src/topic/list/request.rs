@@ -11,7 +11,7 @@ const AFTER_SELECTED: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    /// Replaces the window by the page that the URL names.
+    /// Replaces the window with the page of messages that the URL selects.
     Open,
     Older,
     Newer,
@@ -65,7 +65,8 @@ impl Request {
         format!("/search{query}")
     }
 
-    /// Returns whether the page makes this request automatically. Any other request may replace such a request.
+    /// Returns whether the list sends this request automatically, without a user action. Any other request can
+    /// supersede a background request.
     pub(super) fn is_background(self) -> bool {
         matches!(self, Self::Tail { .. } | Self::Recheck(_))
     }

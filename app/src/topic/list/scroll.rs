@@ -27,7 +27,8 @@ impl Scroller {
         }
     }
 
-    /// Handles a scroll event. Returns whether the user scrolled up, and the page that the user is approaching.
+    /// Handles a scroll event. Returns whether the user scrolled up. If the user is nearing an end of the list, also
+    /// returns the request that loads more messages there.
     pub(super) fn handle_scroll(self) -> (bool, Option<Request>) {
         let Some(list) = self.list() else {
             return (false, None);
@@ -59,7 +60,8 @@ impl Scroller {
         }
     }
 
-    /// Keeps the visible lines in place when the next frame adds or removes others. Not every browser does that itself.
+    /// Keeps the visible lines in place when the next frame adds or removes other lines. Some browsers lack scroll
+    /// anchoring, so the list would jump.
     pub(super) fn keep_position(self) {
         let Some(list) = self.list().filter(|_| !self.is_adjusting.get_value()) else {
             return;

@@ -1,6 +1,7 @@
-//! The loaded part of a topic: one range of offsets, and all its messages that pass the filter.
+//! The loaded part of a topic: one range of offsets, and all messages in that range that pass the filter.
 //!
-//! The range has no unloaded holes. So without a filter, an offset in it that has no message was deleted.
+//! The whole range is loaded, without holes. So if no filter is set and an offset has no message, that message was
+//! deleted.
 
 use std::{ops::Range, sync::Arc};
 

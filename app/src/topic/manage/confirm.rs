@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// The fields of a form, and the plan that they describe or the reason why they are invalid.
+/// A form's fields, and the `Plan` built from their values. The error says why the values are invalid.
 type Form = (Vec<AnyView>, Memo<Result<Plan, String>>);
 
 #[derive(Deserialize)]
@@ -155,7 +155,8 @@ enum Input {
     Checkbox(RwSignal<bool>),
 }
 
-/// Returns the values of a setting whose checkbox is off and on, or `None` if it has a text field.
+/// Returns the values `[unchecked, checked]` for a setting that is shown as a checkbox. Returns `None` for a setting
+/// that is shown as a text field.
 fn alternatives(setting: &Field) -> Option<[Value; 2]> {
     match setting.kind {
         Kind::Flag => Some([false, true].map(Value::from)),
@@ -184,7 +185,8 @@ fn settings_form(details: Option<TopicDetails>) -> Form {
     });
     let fields = fields.collect();
     let plan = memo(move || {
-        // An empty field stands for the default, which its placeholder names.
+        // Skip empty text fields, so that those settings get their defaults. Each field shows its default as a
+        // placeholder.
         let named = inputs
             .iter()
             .filter(|(_, input)| !matches!(input, Input::Text(text) if text.read().trim().is_empty()));

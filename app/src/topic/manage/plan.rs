@@ -1,4 +1,4 @@
-//! The request for a change of a topic, together with its consequence in words.
+//! Builds the request that changes a topic, and the text that tells the user its consequence.
 
 use serde_json::{Map, Value};
 use wiber_api::words::{bytes, group_digits};
@@ -40,7 +40,8 @@ pub(super) fn delete(topic: &TopicDetails) -> Plan {
     }
 }
 
-/// Plans a purge. It stops at the topic's current end, so that it deletes no more than the dialog has announced.
+/// Plans a purge. The purge stops at the topic's current end, so messages that arrive later survive. It never deletes
+/// more than the dialog announced.
 pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Plan {
     let end = topic.high_watermark + 1;
     let before = before.map_or(end, |before| before.min(end));

@@ -17,7 +17,8 @@ use crate::{
     ui::values::exact_span,
 };
 
-/// *Publish again* attaches a body above this size as a file, because large texts make a text area slow.
+/// The largest body that *Publish again* copies into the text area. A larger body is attached as a file, because large
+/// texts make a text area slow.
 const MAX_EDITED_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub(super) enum Phase {
     Editing,
     Sending,
     Done,
-    /// Nothing was stored, for this reason.
+    /// Nothing was stored. The string is the reason.
     Refused(String),
     /// Some messages may already be stored. The draft is locked, so that the next attempt has the same ids and bodies.
     Interrupted(String),
@@ -85,7 +86,7 @@ impl Composer {
     /// Puts a copy of a message into the box, without its id.
     pub(crate) fn fill(self, record: &RecordDetails) {
         if let Some(area) = self.area.get() {
-            // Focusing fails only for an element that is not on the page.
+            // Ignore the error: `focus` fails only if the element is not on the page.
             let _ = area.focus();
         }
         if self.is_locked() {
@@ -146,8 +147,8 @@ impl Composer {
         draft.requests(&new_producer())
     }
 
-    /// Sends the waiting messages until one fails. It continues even if the user has gone to another page of the
-    /// dashboard.
+    /// Sends the waiting messages in order, and stops at the first failure. Sending continues even if the user opens
+    /// another page of the dashboard.
     async fn send_waiting(self) {
         let path = self.topic.api_path("/records");
         for next in self.outbox.with_untracked(|outbox| outbox.waiting.clone()) {
@@ -185,7 +186,8 @@ impl Composer {
         }
     }
 
-    /// Clears what belongs to a single message. The key and the headers stay for the next one.
+    /// Clears the fields that apply to one message only, such as the text and the id. Keeps the key and the headers for
+    /// the next message.
     fn clear(self) {
         for field in [self.text, self.pasted, self.id] {
             field.set(String::new());

@@ -1,4 +1,5 @@
-//! Turns the content of the publish box into requests. It changes no byte, and checks all messages before one is sent.
+//! Turns the content of the publish box into requests, without changing any byte. All messages are validated before the
+//! first is sent.
 
 use std::fmt::Write as _;
 
@@ -46,7 +47,8 @@ pub(crate) fn to_http_headers(headers: &[(String, String)]) -> Vec<(String, Stri
 }
 
 impl Draft {
-    /// Returns the requests for the text and then for each file. Without an id in the draft, ids begin with `producer`.
+    /// Returns the publish requests: first for the text, then one for each file. If the draft has no id, the message
+    /// ids are `<producer>-<number>`.
     pub(super) fn requests(self, producer: &str) -> Result<Vec<Outgoing>, String> {
         let refused = |error: LineError| format!("{}.", wiber_api::words::broken_rule(error));
         let texts = if self.per_line {

@@ -1,4 +1,4 @@
-//! The messages of one press of *Publish*, and what became of them. They are sent one after the other.
+//! The messages from one press of *Publish*, and their results. They are sent one at a time.
 
 use std::collections::VecDeque;
 

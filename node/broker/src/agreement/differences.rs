@@ -1,4 +1,4 @@
-//! Compares the `cluster.yaml` files of all members, key by key, to report the settings on which they disagree.
+//! Compares the `cluster.yaml` files of all members key by key, and reports the settings that differ.
 
 use std::{
     cmp::Reverse,
@@ -12,7 +12,7 @@ use wiber_protocol::{
 
 /// A value with more characters is truncated in the report.
 const MAX_VALUE_CHARS: usize = 100;
-/// The warning about differing settings lists at most this many keys by name, and gives only the number of the others.
+/// The warning about differing settings names at most this many keys. It only counts the remaining keys.
 const MAX_KEYS_IN_WARNING: usize = 3;
 
 /// The differences between the members' `cluster.yaml` files.
@@ -20,8 +20,8 @@ const MAX_KEYS_IN_WARNING: usize = 3;
 pub(crate) struct Comparison {
     /// The keys whose values differ, at most `STATUS_DIFFERENCES`. Retention and limits come first.
     pub differences: Vec<Difference>,
-    /// The configuration keys on which this node is an outlier. For each key, some other value is at least as common
-    /// among the members as this node's value.
+    /// The configuration keys where this node is an outlier: at least as many members use some other value as use this
+    /// node's value.
     pub own_keys: Vec<String>,
 }
 
@@ -99,8 +99,8 @@ impl Comparison {
         });
     }
 
-    /// Returns a warning that lists `own_keys`, the settings in which this node is the outlier. `None` if there are
-    /// none.
+    /// Returns a warning that names the settings where this node is an outlier (`own_keys`). Returns `None` if
+    /// `own_keys` is empty.
     pub(crate) fn warning(&self) -> Option<String> {
         let named = self.own_keys[..self.own_keys.len().min(MAX_KEYS_IN_WARNING)].join(", ");
         let keys = match self.own_keys.len() {

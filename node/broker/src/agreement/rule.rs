@@ -16,8 +16,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug)]
 pub(crate) enum MemberConfig {
     Says(Arc<FileSummary>),
-    /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's. That file
-    /// still counts, so that the retention does not shrink while the member restarts.
+    /// The member does not answer, but its last known `cluster.yaml` had a longer retention than this node's file. The
+    /// member's file still counts, so that the retention does not shrink while the member restarts.
     KeptMore(Arc<FileSummary>),
     /// The member's version is too old to report its `cluster.yaml`.
     Older,
@@ -39,8 +39,8 @@ pub(crate) struct AgreedSettings {
     pub policy: Policy,
     pub limits: ClusterLimits,
     pub max_ended_jobs: u64,
-    /// Whether a shorter retention is held back: the known `cluster.yaml` files ask for it, but too few voters have
-    /// answered.
+    /// Whether the known `cluster.yaml` files ask for a shorter retention, but too few voters have answered to apply
+    /// it.
     pub lacks_answers: bool,
 }
 
@@ -48,17 +48,18 @@ pub(crate) struct AgreedSettings {
 pub(crate) struct VoterConfigs<'a> {
     /// The voter sets: one, or two during a membership change. A decision needs a majority in each set.
     pub sets: Vec<Vec<MemberConfig>>,
-    /// This node's file. Voters that are too old to report their files are assumed to have the same limits.
+    /// This node's file. If a voter's version is too old to report its file, the voter is assumed to have the limits in
+    /// this file.
     pub own: &'a FileSummary,
     /// Shortening the retention needs answers from a majority. If this flag is set, a voter counts as having answered
     /// even if its version is too old to report its file.
     pub counts_older: bool,
-    /// Whether the cluster has a single voter whose `cluster.yaml` may be older than the settings in the log. Such a
-    /// file cannot shorten the retention.
+    /// True if the cluster has a single voter, and that voter's `cluster.yaml` could be older than the settings in the
+    /// log. The file then cannot shorten the retention.
     pub may_be_stale: bool,
 }
 
-/// Returns `policy` with its age and size limits raised to those of `other`, where `other` allows more.
+/// Returns `policy` with its age limit and size limit each set to the larger of the values in `policy` and `other`.
 pub(super) fn longer_retention(policy: Policy, other: Policy) -> Policy {
     let longer = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
     Policy {
@@ -113,8 +114,8 @@ impl VoterConfigs<'_> {
         self.sets.iter().flatten().filter_map(MemberConfig::file)
     }
 
-    /// Returns the value that a majority of the members have in their `cluster.yaml` for the limit that `of` selects.
-    /// If no value has a majority, returns `before`.
+    /// Returns the value of one limit that a majority of the members' `cluster.yaml` files agree on. `of` reads the
+    /// limit from a file. If no value has a majority, returns `before`.
     fn majority_limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
         let has_majority = |value: &u64| {
             self.is_majority(|voice| match voice {
@@ -148,7 +149,8 @@ mod tests {
         Says(file(value))
     }
 
-    /// Returns the `(retention age, topic limit)` that the first voter decides on, if both were 30 before.
+    /// Runs the decision on the first voter, with a previous retention age and topic limit of 30. Returns the new
+    /// `(retention age, topic limit)`.
     fn decide(sets: &[&[MemberConfig]], counts_older: bool) -> (Option<u64>, u64) {
         let poll = VoterConfigs {
             sets: sets.iter().map(|set| set.to_vec()).collect(),

@@ -1,5 +1,5 @@
-//! The recent changes of all conversations, called *news*. Every node keeps them by log index, so a reader can resume on
-//! another node.
+//! Keeps the recent changes of all conversations, called *news*. Every node indexes them by log index, so a reader can
+//! resume on another node.
 
 use std::collections::VecDeque;
 
@@ -31,7 +31,8 @@ pub(crate) struct ConversationNews {
 struct RecentNews {
     news: VecDeque<(u64, News)>,
     bytes: usize,
-    /// Every conversation change after this log index is still kept. `None` before the first entry is applied.
+    /// The news is complete after this log index: no later change has been dropped. `None` until the first entry is
+    /// applied.
     floor: Option<u64>,
 }
 
@@ -124,8 +125,8 @@ impl ConversationNews {
         self.changed.send_replace(());
     }
 
-    /// Returns a page of the conversation changes after the log index `after`. The node has applied at least the entry
-    /// `applied`.
+    /// Returns a page of the conversation changes after the log index `after`. `applied` is a log index that this node
+    /// has already applied.
     pub(crate) fn page(&self, after: u64, applied: u64) -> NewsPage {
         let kept = self.kept.lock();
         let floor = kept.floor.unwrap_or(applied);
@@ -133,7 +134,7 @@ impl ConversationNews {
             lost: after < floor,
             ..NewsPage::default()
         };
-        // If the reader has missed news that was already dropped, skip all news up to now. Such a reader reloads the
+        // If news that the reader needs was already dropped, skip ahead to the present. The reader must then reload the
         // whole conversation list anyway.
         page.next.log_index = if page.lost { applied.max(floor) } else { after };
         let (first, mut size) = (kept.news.partition_point(|(at, _)| *at <= page.next.log_index), 0);

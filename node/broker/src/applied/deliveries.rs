@@ -1,4 +1,4 @@
-//! Tells the tasks of NATS consumers what applying the log has decided: the messages to deliver, and the time of the
+//! Passes two results of applying the log to the tasks of NATS consumers: the messages to deliver, and the time of the
 //! replicated clock.
 
 mod recent;
@@ -16,8 +16,8 @@ use crate::platform::runtime;
 /// Maximum number of delivery results that are queued for one consumer's task. Further results are dropped, and their
 /// messages are delivered again after their acknowledgement timeout.
 const QUEUED_DELIVERIES: usize = 16;
-/// The mask for the low bits of a request's id (its `receiver`). The low bits number the requests of one task. The high
-/// bits identify the task's mailbox.
+/// The mask for the low bits of a request id (the `receiver` field). The low bits count the requests of one task. The
+/// high bits identify the task's mailbox.
 const SERIAL_MASK: u64 = 0xffff;
 
 fn mailbox_of(receiver: u64) -> u64 {
@@ -78,8 +78,8 @@ impl Deliveries {
         }
     }
 
-    /// Sends each delivery of an applied entry to its mailbox. Deliveries without a mailbox on this node go to
-    /// `recent`.
+    /// Sends each delivery of an applied entry to the mailbox of the task that requested it. If that mailbox is not on
+    /// this node, stores the delivery in `recent`.
     pub(crate) fn dispatch_applied(&self, clock_ms: u64, deliveries: Vec<Delivery>) {
         let mut clock = self.clock.lock();
         if clock.is_none_or(|(known_ms, _)| known_ms < clock_ms) {

@@ -1,6 +1,6 @@
-//! Wakes the clients that wait for jobs when an applied entry changes these jobs. Each connection has a *listener*, and
-//! a *tag* identifies one wait of that listener. An entry costs one look-up for each of its jobs, regardless of the
-//! number of waiting clients.
+//! Wakes the clients that wait for jobs when an applied entry changes those jobs. Each connection has one *listener*. A
+//! listener can have many waits, each identified by a *tag*. Applying an entry costs one lookup per job, regardless of
+//! the number of waiting clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,13 +79,14 @@ impl JobSignals {
 }
 
 impl Listener {
-    /// Registers the wait `tag` for `signal`. The caller must hold the state's lock from checking the job until this
-    /// call. Otherwise the signal could come in between and be missed.
+    /// Registers the wait `tag` for `signal`. The caller must check the job and make this call without releasing the
+    /// state's lock in between. Otherwise the signal could fire before the wait is registered, and be missed.
     pub(crate) fn register_wait(&self, tag: u64, signal: WakeupHash) {
         self.signals.0.lock().sleeping.insert((signal, self.number, tag));
     }
 
-    /// Cancels the wait `tag`. `signal` is the signal for which the wait was registered, if any.
+    /// Cancels the wait `tag`. If the wait was registered, `signal` must be the signal that was passed to
+    /// `register_wait`.
     pub(crate) fn cancel_wait(&self, tag: u64, signal: Option<WakeupHash>) {
         let mut sleepers = self.signals.0.lock();
         if let Some(signal) = signal {

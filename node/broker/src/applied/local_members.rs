@@ -14,8 +14,9 @@ use tokio::sync::{Notify, watch};
 use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
-/// Maximum number of changes that wait to be committed. Further changes are dropped. If a member's answer (such as a
-/// nack) is dropped, the record times out. If a request to leave is dropped, `delivery/watch.rs` removes the member.
+/// Maximum number of changes that wait to be committed. Further changes are dropped. If the dropped change is a
+/// member's answer, such as a nack, the record times out instead. If it is a request to leave, `delivery/watch.rs`
+/// removes the member later.
 const MAX_QUEUED_CHANGES: usize = 65_536;
 
 /// The flags and counters of one group member, shared by the async tasks that serve the member.
@@ -28,7 +29,8 @@ pub(crate) struct LocalMember {
     pub is_dismissed: AtomicBool,
     /// Whether the client has asked the node to stop assigning records to it.
     pub has_drained: AtomicBool,
-    /// Whether the client also refuses the records that are already assigned to it.
+    /// Whether the client refuses even the records that are already assigned to it. `has_drained` stops only new
+    /// assignments.
     pub has_stopped: AtomicBool,
 }
 
@@ -45,7 +47,8 @@ pub(crate) struct LocalMembers {
     by_token: Mutex<BTreeMap<u64, Arc<LocalMember>>>,
     posted: Mutex<VecDeque<(Key, WorkAction)>>,
     has_posts: Notify,
-    /// The number of changes that were committed or dropped from `posted`. Updated only while `posted` is locked.
+    /// Counts the changes that have left `posted`, either committed or dropped. Update it only while `posted` is
+    /// locked.
     settled: watch::Sender<usize>,
 }
 
@@ -81,12 +84,13 @@ impl LocalMembers {
         }
     }
 
-    /// Queues a change that no client waits for. Changes are committed in the order of the calls.
+    /// Queues a change to be committed in the background. No client waits for the result. Changes are committed in call
+    /// order.
     pub(crate) fn post(&self, key: &Key, action: WorkAction) {
         self.post_all(key, [action]);
     }
 
-    /// Like [`Self::post`], for changes that should share a commit.
+    /// Like [`Self::post`], but queues several changes together, so that they can share a commit.
     pub(crate) fn post_all(&self, key: &Key, actions: impl IntoIterator<Item = WorkAction>) {
         let mut posted = self.posted.lock();
         let room = MAX_QUEUED_CHANGES.saturating_sub(posted.len());
@@ -107,7 +111,7 @@ impl LocalMembers {
         !self.posted.lock().is_empty()
     }
 
-    /// Drops the queued changes for which `is_kept` returns false. The records of a dropped change stay pending until
+    /// Keeps only the queued changes that `is_kept` accepts. If a change is dropped, its records stay pending until
     /// their acknowledgement timeout.
     pub(crate) fn retain(&self, is_kept: impl Fn(&Key, &WorkAction) -> bool) {
         let mut posted = self.posted.lock();

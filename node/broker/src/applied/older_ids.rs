@@ -1,8 +1,7 @@
-//! Caches the ids of older jobs: those that were enqueued before their queue began to keep a card (the stored details)
-//! for each job.
+//! Caches the ids of *older jobs*. An older job was enqueued before its queue began to store job details (cards).
 //!
-//! The replicated state does not have these ids. Without the cache, each request for an unknown id would read all older
-//! jobs from the log again.
+//! The replicated state does not contain these ids. Without the cache, each request for an unknown id would reread all
+//! older jobs from the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

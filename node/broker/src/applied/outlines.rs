@@ -1,9 +1,9 @@
-//! Caches log entries and chunks. Workers often take a backlog one job at a time, and without the cache each job would
-//! read its whole entry or chunk from the disk again.
+//! Caches log entries and chunks. Workers often pull a backlog one job at a time. Without the cache, each pull would
+//! reread the job's whole entry or chunk from the disk.
 //!
 //! An entry is cached if a reader has used only part of it, because the next key or job is often in the same entry. An
-//! entry with many topics is cached for the readers of the other topics. The positions of an entry's records stay
-//! cached longer than the entry itself, because they take less memory.
+//! entry with many topics is also cached, because readers of the other topics will need it. The positions of an entry's
+//! records stay cached longer than the entry itself, because they use less memory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,8 +26,8 @@ const OVERHEAD_BYTES: usize = 512;
 
 /// Offsets are divided into blocks of this size. Readers of the same block read from the disk one at a time.
 const OFFSETS_PER_BLOCK: u64 = 256;
-/// How many offsets a lookup searches backwards for the start of a cached entry. A log entry rarely has more than this
-/// many records of one topic.
+/// When looking for the cached entry that contains an offset, search at most this many offsets backwards for the
+/// entry's start. A log entry rarely has more records of one topic than this.
 const MAX_LOOKBACK_OFFSETS: u64 = 4_096;
 
 /// A cache key: `(log index, topic, first offset of a piece of the entry)`. The offset is `None` for a whole entry.
@@ -67,15 +67,15 @@ impl EntryCache {
         self.directories.clear();
     }
 
-    /// Returns the semaphore that readers of neighbouring offsets share. It makes them read one at a time, so that a
-    /// later reader finds the entry cached.
+    /// Returns the semaphore for the block of offsets that `unread` reads next. Readers of the same block take turns,
+    /// so that the first reader caches the entry and later readers avoid the disk.
     pub(crate) fn read_semaphore(&self, unread: &Selection) -> &Semaphore {
         let run = unread.created_index.unwrap_or(0) + unread.next_offset() / OFFSETS_PER_BLOCK;
         &self.turns[usize::try_from(run).unwrap_or(0) % self.turns.len()]
     }
 
-    /// Returns the cached entry that may contain the next record of `unread`. This avoids an index lookup, which may
-    /// need to read a file.
+    /// Returns the cached entry that is likely to contain the next record of `unread`. The caller must still check. A
+    /// hit avoids an index lookup, which can require reading a file.
     pub(crate) fn cached_entry_for(&self, topic: &Arc<str>, unread: &Selection) -> Option<Arc<Outline>> {
         let at = |offset| (topic.clone(), unread.created_index, offset);
         let log_index = **(self.starts.0.lock().values)

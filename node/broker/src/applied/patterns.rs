@@ -1,35 +1,36 @@
-//! Wakes the readers whose patterns match a new record. Patterns are split at their dots and stored in a trie, so a
-//! record costs nothing for readers that it does not match.
+//! Wakes the readers whose patterns match a new record. Patterns are split at their dots and stored in a trie, so
+//! readers whose patterns do not match add no cost.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Maximum number of parts of a registered pattern. A longer pattern is truncated, so its reader may be woken
-/// needlessly.
+/// Maximum number of dot-separated parts in a registered pattern. A longer pattern is truncated, so its reader can be
+/// woken by records that do not match.
 const MAX_PARTS: usize = 16;
 
-/// The kind of names that a reader's pattern is matched against.
+/// Selects the names that a pattern applies to, such as topic names or the keys of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
-    /// The conversations of a person. This variant must stay first, so that it sorts first in `Patterns::roots`.
-    /// Checking the first item there then tells whether any reader watches conversations.
+    /// The conversations of a person. Keep this variant first, so that it sorts first in `Patterns::roots`. The code
+    /// checks only the first item of that map to see whether any reader watches conversations.
     Person(Arc<str>),
     Topics,
     /// The subjects of a stream.
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
-    /// The keys of a topic. For keys, a reader's `ReaderWaker` holds the matching record's offset instead of a log
+    /// The keys of a topic. In this scope, a reader's `ReaderWaker` holds the matching record's offset instead of a log
     /// index.
     ///
-    /// This variant must stay last, so that it sorts last in `Patterns::roots`. Checking the last item there then tells
-    /// whether any reader follows keys.
+    /// Keep this variant last, so that it sorts last in `Patterns::roots`. The code checks only the last item of that
+    /// map to see whether any reader follows keys.
     Keys(Arc<str>),
 }
 
-/// Wakes one reader. Holds the lowest log index that has matched since the reader last asked, or `u64::MAX` for none.
+/// The channel that wakes one reader. Its value is the lowest log index that has matched since the last
+/// `take_first_match`, or `u64::MAX` if nothing has matched.
 type ReaderWaker = watch::Sender<u64>;
 
 #[derive(Default)]
@@ -60,7 +61,7 @@ fn parts(pattern: &str) -> impl Iterator<Item = &str> {
 }
 
 impl TrieNode {
-    /// Wakes the readers whose patterns match `name`. `log_index` is the entry in which `name` occurs.
+    /// Wakes the readers whose patterns match `name`. `log_index` identifies the entry that contains `name`.
     pub(crate) fn wake_matching(&self, name: &str, log_index: u64) {
         let (part, rest) = name
             .split_once('.')

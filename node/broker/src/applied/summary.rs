@@ -3,12 +3,12 @@
 use wiber_protocol::line::GroupLine;
 use wiber_state::Key;
 
-/// The records that a consumer has never delivered.
+/// Statistics about the records that a consumer has not delivered yet.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Backlog {
     /// The consumer's revision.
     pub revision: u64,
-    /// The offset at which the consumer continues its search for records.
+    /// The offset where the consumer's next search for records starts.
     pub next: u64,
     /// The offset of the first undelivered record, or the end of the topic if there is no such record.
     pub first: u64,

@@ -21,7 +21,7 @@ use super::{
     patterns::{PatternWatch, Patterns, Scope},
 };
 
-/// The table is swept only once it has at least this many topics. A sweep removes the topics that no task watches.
+/// The minimum number of topics in the table before a sweep runs. A sweep removes the topics that no task watches.
 const MIN_TOPICS_TO_PRUNE: usize = 1024;
 
 /// Tells waiting tasks the applied log index and the newest offset of each watched topic.
@@ -63,8 +63,8 @@ impl Watermarks {
         }
     }
 
-    /// Notifies the pattern readers of the entry `log_index`. Patterns are matched against the entry's `records` and
-    /// against `grown`, the topics that got new records.
+    /// Wakes the readers whose patterns match the entry `log_index`. Topic patterns are matched against `grown`, the
+    /// topics that received new records. Other patterns are matched against the entry's `records`.
     pub(crate) fn notify_patterns<'a>(
         &self,
         log_index: u64,
@@ -132,7 +132,8 @@ impl Watermarks {
         }
     }
 
-    /// Notifies the watchers of the people whose conversations or read markers an entry may have changed.
+    /// Wakes the readers that watch a person, if the entry could have changed that person's conversations or read
+    /// markers.
     pub(crate) fn notify_people(
         &self,
         log_index: u64,
@@ -158,8 +159,8 @@ impl Watermarks {
         }
     }
 
-    /// Registers a reader that is woken when a new record matches one of `patterns`. As with [`Self::watch_topic`], read the
-    /// existing records only after this call.
+    /// Registers a reader that is woken when a new record matches one of `patterns`. As with [`Self::watch_topic`],
+    /// call this before reading the existing records, or records that arrive in between are missed.
     pub(crate) fn watch_patterns(&self, patterns: Vec<(Scope, String)>) -> PatternWatch {
         PatternWatch::new(&self.patterns, patterns)
     }
@@ -181,9 +182,9 @@ impl Watermarks {
             .send_if_modified(|known| std::mem::replace(known, revisions) != revisions || has_work);
     }
 
-    /// Like [`Self::watch_applied`], but notifies in two cases only: an entry has changed a stream or NATS consumer, or work
-    /// is waiting (a dead letter, a leader task or a push consumer). Waking a task for every entry would slow each
-    /// commit.
+    /// Like [`Self::watch_applied`], but notifies in two cases only: an entry has changed a stream or NATS consumer, or
+    /// work is waiting (a dead letter, a leader task or a push consumer). Background tasks use this receiver because
+    /// waking them for every entry would slow each commit.
     pub(crate) fn background_work(&self) -> watch::Receiver<Option<[u64; 2]>> {
         self.background_work.subscribe()
     }

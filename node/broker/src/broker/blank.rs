@@ -25,10 +25,11 @@ impl Broker {
         self.replica()
     }
 
-    /// Returns the broker of the node n1, which has no cluster and never runs. Its reports come from `source`, if given.
+    /// Creates a broker for tests: the node n1, which has no cluster and never runs. If `source` is given, it supplies
+    /// the status reports.
     ///
     /// # Panics
-    /// Never: its disk is in memory.
+    /// Never, because the broker's disk is in memory.
     pub fn blank(source: Option<Arc<dyn StatusSource>>) -> Arc<Self> {
         let disk = Arc::new(MemoryDisk::new());
         let (files, root) = (DiskFiles(disk.clone()), Path::new("/"));

@@ -1,8 +1,8 @@
-//! The NATS consumers that this node's clients use. Each has a task that delivers its messages (`driver.rs`) to the
-//! [`Receivers`] of the NATS port, and that notices when nobody uses it (`inactivity.rs`).
+//! The NATS consumers that this node's clients use. Each consumer has a task. The task delivers messages (`driver.rs`)
+//! to the [`Receivers`] of the NATS port, and detects when the consumer is unused (`inactivity.rs`).
 //!
 //! A *replicated* consumer is part of the replicated state, and several nodes can serve it at once. A *local* consumer
-//! has the same kind of state in the memory of one node, and writes nothing to the log.
+//! keeps the same kind of state only in the memory of one node, and writes nothing to the log.
 
 mod driver;
 mod grants;
@@ -68,8 +68,8 @@ impl Consumers {
         local.map(|(key, _)| key.name.clone()).collect()
     }
 
-    /// Returns how far this node has searched the stream for the consumer `name`. The search found no new message below
-    /// the returned offset. Returns 0 if the position is unknown.
+    /// Returns the offset where this node's search for the consumer's next message stopped. The search found no new
+    /// message below that offset. Returns 0 if the offset is unknown.
     pub(crate) fn searched_offset(&self, stream: &str, name: &str) -> u64 {
         self.get(stream, name)
             .and_then(|served| served.searched_offset())

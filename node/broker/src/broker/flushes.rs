@@ -60,7 +60,7 @@ impl wiber_storage::Observer for FlushObserver {
 
     fn failed(&self, error: &str) {
         tracing::error!(target: "storage", "{error}");
-        // Ignore a full channel: it then already contains an error, and one error is enough to stop the node.
+        // Ignore a full channel. It already contains an error, and one error is enough to stop the node.
         drop(self.fatal.try_send(error.to_owned()));
     }
 }

@@ -1,5 +1,5 @@
-//! Carries out the requests that clients make about consumer groups. A worker's answer to a job does not come through
-//! here: it is an ordinary record for [`Broker::submit`].
+//! Handles client requests about consumer groups. A worker's answer to a job is not handled here: it is an ordinary
+//! record and goes to [`Broker::submit`].
 
 mod joining;
 pub(super) mod pulling;
@@ -45,7 +45,8 @@ fn exists(state: &State, key: &Key) -> bool {
         || (key.kind == Kind::Group && state.groups.get(&key.topic, &key.name).is_some())
 }
 
-/// Returns whether a group already has the settings that `changes` names. `None` if there is no such group.
+/// Returns whether the group already has all the setting values in `changes`. Returns `None` if the group does not
+/// exist.
 fn has_settings(replica: &Replica, key: &Key, changes: &GroupChanges) -> Option<bool> {
     let state = replica.state.read();
     let settings = if let Some(group) = state.consumers.get(key) {
@@ -66,8 +67,8 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
     outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
-/// Carries out one client's requests to groups. Every record that a request commits carries the id of the client's
-/// connection. If the connection is revoked during a request that takes several commits, the remaining commits have no
+/// Handles one client's group requests. Every record that a request commits carries the id of the client's connection.
+/// So if the connection is revoked partway through a request that needs several commits, the remaining commits have no
 /// effect.
 #[derive(Clone, Copy)]
 pub(crate) struct GroupRequests<'a> {
@@ -78,7 +79,7 @@ pub(crate) struct GroupRequests<'a> {
 
 impl Broker {
     /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader fills in the
-    /// number of members. That lets a client recognise the leader's list, which is the most up to date.
+    /// member counts. A client can use this to recognise the leader's list, which is the most up to date.
     pub(crate) async fn group_lines(&self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
         let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
         self.adjusted_group_lines(
@@ -165,7 +166,7 @@ impl Broker {
 }
 
 impl<'a> GroupRequests<'a> {
-    /// Makes this handle include the worker's description whenever it joins a queue or pulls from one.
+    /// Attaches the worker's description to every queue join and pull that is made through this handle.
     pub(crate) fn with_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
         Self {
             worker: Some(worker),
@@ -173,7 +174,7 @@ impl<'a> GroupRequests<'a> {
         }
     }
 
-    /// Creates a group at `start`, or changes its settings.
+    /// Creates a group that begins reading at `start`. If the group exists, changes its settings instead.
     pub(crate) async fn set_group(
         &self,
         replica: &Replica,
@@ -270,8 +271,8 @@ impl<'a> GroupRequests<'a> {
     }
 }
 
-/// Called when a full disk has refused the batch `refused` as a whole. Drops the least urgent changes, so that the
-/// others can be committed. A member's request to leave its group is never dropped.
+/// Drops the least urgent queued changes after a full disk has refused the whole batch `refused`. The remaining changes
+/// can then be committed. Never drops a member's request to leave its group.
 fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
     let state = replica.state.read();
     let purpose =
@@ -292,7 +293,7 @@ fn require_effect(outcome: PublishOutcome) -> Result<WorkOutcome, GroupRefusal> 
     }
 }
 
-/// Returns the first offset of a new group, or `None` if the group exists.
+/// Resolves `start` to the offset where a new group begins. Returns `None` if the group already exists.
 async fn new_group_start_offset(
     replica: &Replica,
     key: &Key,

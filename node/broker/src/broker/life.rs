@@ -1,4 +1,4 @@
-//! The life of a [`Broker`]: it forms or joins a cluster, runs its replica, and shuts down in order.
+//! The life cycle of a [`Broker`]: it forms or joins a cluster, runs its replica, and shuts down cleanly.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -37,11 +37,11 @@ impl Broker {
     /// Runs the node until `stop` is cancelled. Returns an error if the node can no longer guarantee durability or
     /// correct Lamport times.
     ///
-    /// This function cancels `ended` just before it stops the Raft engine. The caller must serve the node's ports until
-    /// then. If the engine has not started, the caller must serve them until this function returns.
+    /// The caller must keep serving the node's ports until this function cancels `ended`, just before it stops the Raft
+    /// engine. If the engine never started, the caller must serve the ports until this function returns.
     ///
-    /// The future is boxed to save compile time. An `async fn`, with everything that it calls, would be compiled again
-    /// in the simulator's crate.
+    /// The future is boxed to save compile time. With an `async fn`, the simulator's crate would compile this function
+    /// and everything it calls a second time.
     pub fn live<'a>(
         &'a self,
         stop: &'a CancellationToken,
@@ -133,8 +133,8 @@ impl Broker {
         rejoin::run(&replica, &discovery).await
     }
 
-    /// Logs a warning if this node has just founded a new, empty cluster. That may be an accident, because a missing
-    /// data volume looks the same as a first start.
+    /// Logs a warning if this node has just founded a new, empty cluster. The founding could be an accident: a node
+    /// with a missing data volume behaves as on its first start.
     fn report_founding(&self) {
         let (own, formed) = (
             self.local.identity.raft_id(),
@@ -242,7 +242,7 @@ impl Broker {
                 tracing::warn!(target: "raft", "stopping without a transfer of leadership: no other node took it within {longest:?}");
             }
             replica.stopping.store(true, Ordering::Relaxed);
-            // End the streams of appends from peers before the engine stops.
+            // Close the peers' append streams before the engine stops.
             ended.cancel();
             let close = async {
                 if let Err(error) = replica.raft.stop().await {

@@ -19,8 +19,7 @@ use wiber_state::{Consumer, Key, State, Topic};
 use super::Broker;
 use crate::{platform::pauses::yield_if_slice_used, read::topics::NAMES_PER_LOCK, replica::Replica};
 
-/// Maximum number of records that a report reads to get their publish times. The report omits the times of any further
-/// records.
+/// Maximum number of records that one report reads to find their publish times. Further records appear without a time.
 const MAX_PUBLISH_TIME_READS: usize = 16;
 
 fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
@@ -48,8 +47,8 @@ impl Broker {
                 paused: consumer
                     .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
                 // If a group has sleeping jobs and its progress is not computed yet, send a default `progress` instead
-                // of none. Without the field, clients would fall back to the group's lag, which wrongly counts sleeping
-                // jobs as waiting.
+                // of omitting the field. Without the field, clients would show the group's lag instead, and the lag
+                // wrongly counts sleeping jobs as waiting.
                 progress: findings.progress(line).or_else(|| {
                     consumer
                         .filter(|of| of.sleeping_count() > 0)
@@ -144,7 +143,8 @@ impl Broker {
         }
     }
 
-    /// Describes the groups of a topic. With `group`, describes only that one, with its members and events.
+    /// Describes the groups of a topic. If `group` is given, describes only that group, and includes its members and
+    /// events.
     pub(crate) async fn topic_groups(
         &self,
         replica: &Replica,
@@ -189,9 +189,9 @@ impl Broker {
             groups,
         };
         for offset in publish_time_offsets(&report) {
-            // If the record at `offset` is deleted, `fetch` returns the next record instead. That record's time is
-            // useful only if `offset` is a group's position, because the record is then the group's oldest unfinished
-            // one. For any other offset, report no time.
+            // If the record at `offset` is deleted, `fetch` returns the next record instead. Use that record's time
+            // only if `offset` is a group's position, because it is then the group's oldest unfinished record. For any
+            // other deleted offset, report no time.
             let is_position = report
                 .groups
                 .iter()

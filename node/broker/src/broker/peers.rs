@@ -1,7 +1,7 @@
-//! The connections of other nodes.
+//! Serves the connections between nodes.
 //!
-//! A node opens one connection for the Raft protocol. It may also open a *side connection*, which carries the NATS
-//! port's frames.
+//! A node opens one connection to a peer for the Raft protocol. It can also open a second one, the *side connection*,
+//! which carries the NATS port's frames.
 
 use std::io;
 
@@ -22,17 +22,16 @@ const MAGIC: &[u8] = b"NATS";
 
 /// The result of serving another node's connection.
 pub enum PeerOutcome {
-    /// The connection has ended, for this reason.
+    /// The connection has ended. The string is the reason.
     Ended(String),
     /// The member with this id has opened a side connection.
     Side(RaftId, Connection),
 }
 
 impl Broker {
-    /// Serves another node's connection until the connection ends. A side connection is not served here, but returned
-    /// to the caller.
+    /// Serves another node's connection until it ends. If it is a side connection, returns it to the caller instead.
     ///
-    /// As in [`Self::live`], the future is boxed so that the simulator's crate need not compile it again.
+    /// As in [`Self::live`], the future is boxed so that the simulator's crate does not compile it a second time.
     pub fn serve_peer(&self, connection: Connection) -> BoxFuture<'static, PeerOutcome> {
         let (server, mut connection) = (self.server.clone(), self.with_faults(connection));
         Box::pin(async move {
@@ -95,7 +94,7 @@ impl Broker {
     }
 }
 
-/// Returns the sender if `frame`, the first of a connection, opens a side connection.
+/// If `frame` is the opening frame of a side connection, returns the sender's id. Pass only a connection's first frame.
 fn side_connection_sender(frame: &[u8]) -> Option<RaftId> {
     let id = frame.strip_prefix(MAGIC)?.last_chunk()?;
     Some(RaftId(u64::from_le_bytes(*id)))

@@ -57,18 +57,18 @@ pub struct Start {
     pub file: FileSummary,
     /// The value of `cluster_id` in `cluster.yaml`.
     pub expected_cluster: Option<ClusterId>,
-    /// The log format in which a new cluster begins.
+    /// The initial log format of a new cluster.
     pub first_log_format: u32,
-    /// The log format beyond which the cluster must not switch.
+    /// If set, the cluster must not switch to a log format newer than this.
     pub pinned_log_format: Option<u32>,
     pub timings: &'static Timings,
     pub own: Member,
     /// The warnings that arose while the process started. `/status` shows them.
     pub warnings: Vec<String>,
     pub form_without: Vec<String>,
-    /// Whether a node without data may only join an existing cluster, and never forms a new one.
+    /// If true, a node without data only joins an existing cluster, and never forms a new cluster.
     pub join_only: bool,
-    /// The value of `--give-up-entry`: the index of a damaged log entry that the operator accepts to lose.
+    /// The value of `--give-up-entry`: the index of a damaged log entry that the operator has agreed to lose.
     pub given_up_entry: Option<u64>,
     pub identity: Identity,
     pub identity_path: PathBuf,
@@ -215,8 +215,8 @@ fn known_names(local: &LocalNode) -> Arc<Names> {
     names
 }
 
-/// Returns the state of cluster formation that `/status` shows until the first round of probing the other nodes has
-/// ended.
+/// Returns the initial cluster formation state. `/status` shows it until the node has finished probing the other nodes
+/// once.
 fn first_formation(local: &LocalNode) -> Formation {
     match local.identity.formed_cluster() {
         Some(_) => Formation::Formed,

@@ -41,8 +41,8 @@ struct LogAndIndex {
 }
 
 impl Broker {
-    /// Opens the log and its index. Entries that the index does not cover yet are checked for damage right away,
-    /// because the Raft engine reads them before repairs can run. The scrubber checks the older entries later.
+    /// Opens the log and its index. Immediately checks the entries that are not indexed yet for damage, because the
+    /// Raft engine reads them before repairs can run. The scrubber checks the older entries later.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<LogAndIndex> {
         let (dir, disk, stamp) = (
             self.index_dir.clone(),
@@ -127,7 +127,8 @@ impl Broker {
         for bad in &opened.dropped {
             tracing::warn!(target: "storage", "rebuilding an index segment: {bad}");
         }
-        // Announce the log's flushed index. Take the maximum, because the log's writer may have reported a newer index.
+        // Publish the log's flushed index in `newest`. Keep the larger value, because the log's writer could already
+        // have reported a newer index.
         newest.send_modify(|newest| *newest = (*newest).max(store.log().flushed_index()));
         Ok(LogAndIndex {
             store,
@@ -149,7 +150,7 @@ impl Broker {
         backups
     }
 
-    /// Creates the `LogFormat`, and starts the task that saves which formats the other nodes support.
+    /// Creates the `LogFormat`. Also starts the task that saves the other nodes' supported log formats in `peers.json`.
     fn start_log_format(
         &self,
         raft: &Raft,
@@ -346,8 +347,8 @@ async fn write_index(writer: IndexWriter, fatal: mpsc::Sender<String>, ended: Ca
     }
 }
 
-/// Returns the last entry to delete, if a cut (a deletion of the log's start) is unfinished. A cut first saves a
-/// snapshot and then deletes the entries, so a crash in between leaves it unfinished.
+/// If a crash interrupted a cut (a deletion of the log's start), returns the last entry that the cut must still delete.
+/// A cut first saves a snapshot and then deletes the entries, so a crash can come between the two steps.
 fn unfinished_cut_end(state: &State, store: &LogStore) -> Option<wiber_protocol::ids::LogId> {
     state
         .upkeep

@@ -26,27 +26,28 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Write {
     pub records: Vec<Record>,
-    /// The records' share of the memory budget [`Broker::input`], held until they have a result.
+    /// The memory that these records have reserved from the budget [`Broker::input`]. It is released when their result
+    /// is known.
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether these records are traced in full: every node then logs each step of their processing.
     pub is_followed: bool,
-    /// If true, the commit timeout starts only once the records are queued for a leader, so waiting for the queue
-    /// cannot time out. This is for publishers that do not always ask for a reply: they would not notice that their
-    /// records were dropped.
+    /// If true, the records wait for room in the queue without a timeout. The commit timeout starts only once they are
+    /// queued for a leader. This is for publishers that do not always ask for a reply, because they would not notice
+    /// dropped records.
     pub is_patient: bool,
 }
 
-/// Which leader may receive the records, and how long they wait for such a leader.
+/// The conditions that a leader must meet to receive the records, and how long the records wait for that leader.
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
     /// Sends to the currently known leader, and does not wait for an election. Meant for clients that try another node
     /// after a refusal.
     Known,
-    /// A leader that has a majority, and whose link with this node works in both directions. The value is the deadline
-    /// for finding such a leader.
+    /// Sends to a leader that has a majority and a working two-way link with this node. Waits for that leader until the
+    /// given deadline.
     Working(Instant),
-    /// Like `Working`, but this node need not receive anything from the leader. A link can fail in one direction only,
-    /// so the records may still arrive.
+    /// Like `Working`, but accepts a leader even if this node receives nothing from it. A link can fail in only one
+    /// direction, so the records could still reach the leader.
     Reachable(Instant),
 }
 
@@ -58,8 +59,8 @@ pub(crate) struct PendingWrite {
     deletions: Option<Box<Deletions>>,
 }
 
-/// Lists the submitted records that cause deletions or dead letters. That work can continue over later log entries, and
-/// `PendingWrite::result` waits for it.
+/// The submitted records that cause deletions or dead letters. This follow-up work can span later log entries, and
+/// `PendingWrite::result` waits until it is done.
 struct Deletions {
     replica: Arc<Replica>,
     /// `(index in the submission, topic)` for each change of a topic or stream.

@@ -1,5 +1,5 @@
-//! Checks all groups and NATS consumers for trouble at regular intervals. A scrape of the metrics then only reads the
-//! latest result, and need not visit the consumers.
+//! Checks all groups and NATS consumers for trouble at regular intervals. A metrics scrape reads the latest result, so
+//! it does not have to scan the consumers itself.
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
@@ -24,8 +24,8 @@ use crate::{
 
 /// The shortest and the longest pause between two checks of all groups. An idle node uses the longest pause.
 const PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
-/// After each round of sampling, the task pauses this many times as long as the round took, which limits its CPU use.
-/// `PAUSE_RANGE` gives the shortest and longest pause.
+/// After each check of all groups, the task pauses for the check's duration times this factor, clamped to
+/// `PAUSE_RANGE`. This limits the task's CPU use.
 const PAUSE_FACTOR: u32 = 100;
 /// In one round, the leader reads at most `MAX_READS_PER_ROUND` records to learn their publish times, and stops after
 /// `READ_TIME_BUDGET`.
@@ -36,8 +36,8 @@ const SAMPLED_LANES: usize = 1_000;
 
 /// Counts the jobs that were lost before this node started, so that they are not reported as new losses.
 ///
-/// This count cannot wait for the first round of sampling. Records that expired during an outage are deleted as soon as
-/// there is a leader. By the first round they would count as earlier losses, but they must be reported as new.
+/// Call this before the first round of sampling. Records that expired during an outage are deleted as soon as there is
+/// a leader, and must be reported as new losses. A count taken at the first round would wrongly include them.
 fn earlier_losses(replica: &Replica) -> Losses {
     let state = replica.state.read();
     let losses = state
@@ -50,7 +50,7 @@ fn earlier_losses(replica: &Replica) -> Losses {
     losses.collect()
 }
 
-/// Collects the current facts about one group. Returns `None` if the group has had nothing to do since the node
+/// Collects a `Sample` of one group's current state. Returns `None` if the group has had no work since the node
 /// started.
 fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Option<Sample> {
     let (mut facts, mut pending) = (
@@ -120,8 +120,8 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
     })
 }
 
-/// Subtracts the jobs of paused lanes from the waiting count. Also notes which limit holds back the lane with the most
-/// waiting jobs.
+/// Subtracts the jobs of paused lanes from the waiting count. Also finds the lane with the most waiting jobs, and
+/// records in `facts` the limit that blocks it.
 fn apply_lane_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
     let (paused, others): (Vec<_>, Vec<_>) = lanes.iter().partition(|lane| lane.settings.paused);
     facts.in_paused_lanes = facts
@@ -146,8 +146,9 @@ fn apply_lane_limits(facts: &mut GroupSample, lanes: &[ListedLane]) {
     facts.held_by = facts.held_by.or(why.filter(is_limit));
 }
 
-/// Reads publish times from the log, and fills in two facts for each group: the age of the oldest job, and how long the
-/// last started job had waited. Begins at `samples[first]`, and returns the index at which the next round continues.
+/// Reads publish times from the log, and fills in two values for each group: the age of its oldest job, and how long
+/// its last started job had waited. Begins at `samples[first]`, and returns the index where the next round should
+/// begin.
 async fn read_publish_times(
     replica: &Replica,
     watch: &TroubleDetector,
@@ -195,9 +196,9 @@ impl Broker {
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // Jobs that were lost before this node started must not be reported as new. Normally they are already counted
-        // in `earlier`. A node that started without groups counts them only now, because catching up may have brought
-        // it the cluster's whole history, including old losses.
+        // Do not report jobs that were lost before this node started as new losses. Normally, `earlier` has already
+        // counted them. If the node started without groups, count them now instead: catching up could have loaded the
+        // cluster's whole history, including old losses.
         let mut watch = TroubleDetector::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.watch_applied(), 0);
         loop {

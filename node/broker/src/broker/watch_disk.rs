@@ -38,8 +38,8 @@ impl Broker {
                 logged_at = Some(Instant::now());
             }
             *self.board.disk.lock() = measured;
-            // Measure often until the history has its first sample. Growth is measured from that sample, so it should
-            // be taken before the first messages are written.
+            // Measure often until the history has its first sample. That sample is the baseline for disk growth, so it
+            // should be taken before the first messages are written.
             let is_starting = history.is_empty() && !is_full;
             sleep(if is_starting {
                 STARTUP_MEASURE_INTERVAL

@@ -1,9 +1,9 @@
-//! Limits the memory that all client connections together use.
+//! Limits the total memory that client connections use.
 //!
 //! If publishes use too much memory, the node stops reading from the clients that publish.
 //!
-//! Subscriptions with `--order` hold records back to sort them. If these records use too much memory, the earliest are
-//! delivered before their holding time ends.
+//! Subscriptions with `--order` buffer records for a while to sort them. If these buffers use too much memory, the
+//! earliest records are delivered ahead of time.
 
 use std::sync::{
     Arc,
@@ -18,11 +18,11 @@ use wiber_protocol::record::MAX_BODY_BYTES;
 const PUBLISH_BYTES: usize = 256 << 20;
 /// Reservations for publishes are rounded up to a multiple of this size, in bytes.
 const UNIT_BYTES: usize = 1 << 10;
-/// Maximum number of connections that receive a large line, body or batch at the same time. Further ones wait. If the
-/// maximum message size is above its default, this number shrinks in proportion.
+/// Maximum number of connections that can receive a large line, body or batch at the same time. Further connections
+/// wait. If the maximum message size is above its default, proportionally fewer connections are admitted.
 pub const LARGE_INPUTS: usize = 128;
-/// Maximum total size of all order buffers, in bytes. In these buffers, subscriptions with `--order` hold records back
-/// to sort them. Above this limit, the earliest records are delivered before their holding time ends.
+/// Maximum total size of all order buffers, in bytes. A subscription with `--order` keeps records in its order buffer
+/// for a while to sort them. Above this limit, the earliest records are delivered ahead of time.
 const ORDER_BYTES: usize = 256 << 20;
 
 /// A reservation from the memory budget. Dropping it releases the reserved memory.
@@ -111,7 +111,7 @@ impl OrderPermit {
         self.own_bytes = bytes;
     }
 
-    /// Returns whether the reorder buffers of all subscriptions together exceed their memory limit.
+    /// Returns whether the order buffers of all subscriptions together exceed their memory limit.
     pub fn is_exceeded(&self) -> bool {
         self.all.load(Ordering::Relaxed) > self.max_bytes
     }

@@ -1,8 +1,8 @@
-//! Limits the memory of the output that waits for clients, on all ports together.
+//! Limits the total memory of unsent output to clients, across all ports.
 //!
-//! Output that is read from the log can wait until there is room: see [`Account`]. A message between NATS clients cannot
-//! wait, so its port calls [`OutputBudget::enforce`]. In both cases, a client that does not read is disconnected when
-//! others need its memory.
+//! Reading records from the log can wait until the budget has room: see [`Account`]. A message between NATS clients
+//! cannot wait, so its port calls [`OutputBudget::enforce`] to make room. In both cases, a client that does not read is
+//! disconnected when other clients need its memory.
 
 mod account;
 #[cfg(test)]
@@ -29,15 +29,16 @@ pub use self::account::{Account, MemoryCharge, PageReservation};
 
 /// Maximum total size of the output that waits for clients, in bytes.
 pub const MAX_BYTES: usize = 256 << 20;
-/// Large pages are read only while the total stays below this size. The rest of the budget is reserved for subscribers with
-/// small messages, so that they never queue behind many large reads.
+/// Large pages are read only while the budget's total use stays below this size. The rest of the budget is reserved for
+/// subscribers with small messages, so that they never queue behind many large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// The amount of the budget that unsent output must leave free for reading from the log.
+/// The part of the budget that unsent output must leave free for reading from the log.
 ///
-/// If unsent output leaves less than this, a read that waits for memory disconnects stalled clients. If it leaves
-/// enough, the shortage comes from the reservations of other reads, so the read just waits for those.
+/// If unsent output leaves less than this, a read that needs memory disconnects stalled clients. Otherwise, the memory
+/// is only reserved by other reads, so the read waits for them to finish and disconnects nobody.
 const READ_HEADROOM_BYTES: usize = 32 << 20;
-/// While another client waits for memory, a client that has not read its output for this long is disconnected.
+/// A client that has not read its output for this long is disconnected, but only if another client is waiting for
+/// memory.
 const STALLED_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client connection that holds unsent output in memory.
@@ -53,8 +54,8 @@ pub trait Holder: Send + Sync {
 pub struct OutputBudget {
     /// The node's counters. [`Counters::output_bytes`] holds the total size of the waiting output.
     pub counters: Arc<Counters>,
-    /// The memory reserved by the page reads in progress. Most reserved memory is never used, so reservations can delay
-    /// other reads, but never cause a client to be disconnected.
+    /// The memory reserved by the page reads in progress. Most of it is never used. So a reservation can delay other
+    /// reads, but never causes a client to be disconnected.
     reserved: AtomicUsize,
     /// The number of bytes that each read reserves.
     read_bytes: AtomicUsize,
@@ -82,8 +83,8 @@ impl OutputBudget {
         }
     }
 
-    /// Raises the memory that each read reserves, so that a message of size `bytes` and its formatted copy both fit.
-    /// The reservation never shrinks, because large messages remain in the log.
+    /// Raises the memory that each read reserves to twice `bytes`, so that a message of that size and its formatted
+    /// copy both fit. The reservation never shrinks, because large messages remain in the log.
     pub fn raise_read_reservation(&self, bytes: usize) {
         self.read_bytes.fetch_max(2 * bytes, Relaxed);
     }
@@ -117,16 +118,16 @@ impl OutputBudget {
         let mut holders = self.holders.lock();
         if holders.len() == holders.capacity() {
             holders.retain(|holder| holder.strong_count() > 0);
-            // Make room for as many connections again. If the list stayed nearly full, each new connection could
-            // trigger another scan of the whole list.
+            // Reserve room for twice the number of open connections. If the list stayed nearly full, each new
+            // connection could trigger another scan of the whole list.
             let open = holders.len();
             holders.reserve(open);
         }
         holders.push(holder);
     }
 
-    /// Disconnects clients until the total output is within the limit. Clients that have stopped reading go first.
-    /// Apart from that, the client with the most waiting output goes first.
+    /// Disconnects clients until the total output is within the limit. First disconnects the clients that have stopped
+    /// reading. Otherwise, starts with the client that has the most unsent output.
     pub fn enforce(&self) {
         while self.bytes() > MAX_BYTES {
             let now = Instant::now();
@@ -176,7 +177,7 @@ impl OutputBudget {
                     now + STALLED_CLIENT_TIMEOUT
                 };
             } else {
-                // Try again after a release of memory, and also after the timeout.
+                // Try again when memory is released or at `next_search`, whichever comes first.
                 drop(timeout_at(next_search, pin!(self.released.notified())).await);
             }
         }

@@ -40,8 +40,8 @@ pub struct ClusterClock {
     faults_allowed: AtomicBool,
     clock_sync: Mutex<ClockSync>,
     reading: RwLock<Reading>,
-    /// The latest synchronised cluster time that [`Self::moment`] has returned, in nanoseconds. It keeps cluster time
-    /// from going back.
+    /// The latest synchronised cluster time that [`Self::moment`] has returned, in nanoseconds. `moment` uses it as a
+    /// lower bound, so that cluster time does not go backwards.
     latest_returned_ns: AtomicI64,
 }
 
@@ -96,10 +96,11 @@ impl ClusterClock {
         &self.clock
     }
 
-    /// Returns the current time. Synchronised cluster time never goes back, unless it is set to an earlier time.
+    /// Returns the current time. While synchronised, cluster time never goes backwards, unless it is explicitly set to
+    /// an earlier time.
     pub fn moment(&self) -> Moment {
-        // First copy the parameters that convert to cluster time, and then read the clocks. In this order, a delay of
-        // the thread between the two steps only makes the result less exact, not wrong.
+        // Copy the conversion parameters before reading the clocks. In this order, if the thread is delayed between the
+        // two steps, the result is less exact but still correct.
         let reading = *self.reading.read();
         let (wall_ns, mono_ns) = (self.clock.wall_ns(), self.clock.monotonic_ns());
         let stamp = reading.at(wall_ns, mono_ns);
@@ -147,11 +148,11 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the suspicion (φ) that the node `peer` has failed. `None` if `peer` is unknown, or if φ cannot be
-    /// computed yet.
+    /// Returns the suspicion level (φ) that the node `peer` has failed. Returns `None` if `peer` is unknown, or if φ
+    /// cannot be computed yet.
     ///
-    /// `starved` is how long this process was not running since the last message from `peer`. That time does not count
-    /// as silence of the peer.
+    /// `starved` is how long this process has been paused since the last message from `peer`. This time is not counted
+    /// as the peer's silence.
     pub fn suspicion(&self, peer: &str, starved: Duration) -> Option<f64> {
         let clock_sync = self.clock_sync.lock();
         let peer = clock_sync.peers().iter().find(|known| known.name == peer)?;
@@ -164,7 +165,7 @@ impl ClusterClock {
     }
 
     /// Injects a fault into this node's clock. `run` must be a new random number. If the fault changes the clock's
-    /// rate, the new number tells the other nodes to measure the clock again.
+    /// rate, the other nodes see the new `run` and restart their measurements of this clock.
     pub fn inject(&self, fault: ClockFault, run: u64) -> Result<InjectedFault, FaultError> {
         let false_clock = self
             .false_clock
@@ -187,8 +188,8 @@ impl ClusterClock {
         let result = work(&mut clock_sync);
         *self.reading.write() = clock_sync.reading();
         if clock_sync.cluster_steps() != steps {
-            // Reset the lower bound that keeps cluster time from going back. Cluster time was set, so [`Self::moment`]
-            // may now return an earlier time than before.
+            // Cluster time was explicitly set, possibly to an earlier time. Reset the lower bound, so that
+            // [`Self::moment`] can return the new time.
             self.latest_returned_ns.store(i64::MIN, Relaxed);
         }
         result

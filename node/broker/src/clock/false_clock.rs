@@ -17,7 +17,7 @@ use super::Clock;
 /// A clock that adds a skew and a drift to another clock.
 pub struct FalseClock {
     inner: Arc<dyn Clock>,
-    /// Whether a fault was ever injected. If not, the clock is read without a lock.
+    /// Whether a fault was ever injected. While this is false, reading the clock skips the lock on `fault`.
     is_false: AtomicBool,
     fault: RwLock<Fault>,
 }
@@ -58,8 +58,8 @@ impl FalseClock {
         }
     }
 
-    /// Sets the skew and the drift of this clock. A value that is missing in `fault` stays as it is. Returns whether
-    /// the rate has changed.
+    /// Sets the skew and the drift of this clock. If `fault` omits one of them, that value is unchanged. Returns
+    /// whether the clock's rate has changed.
     pub fn inject(&self, fault: ClockFault) -> bool {
         let inner_ns = self.inner.monotonic_ns();
         let mut now = self.fault.write();
@@ -104,8 +104,8 @@ impl Clock for FalseClock {
         if !self.is_false.load(Relaxed) {
             return inner_ns;
         }
-        // A fault may have been injected after `inner_ns` was read. `max` keeps this clock from going back in that
-        // case.
+        // Another thread could have injected a fault after `inner_ns` was read. `max` then keeps this clock from going
+        // backwards.
         let fault = self.fault.read();
         inner_ns + fault.monotonic_gain(inner_ns.max(fault.since_ns))
     }

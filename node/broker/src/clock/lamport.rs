@@ -2,10 +2,11 @@
 //!
 //! The clock never returns a value twice, even after a crash. To ensure this, it reserves values on disk before it
 //! returns them, in blocks of 16 million. The file contains the highest reserved value, the *ceiling*. After a restart,
-//! the clock continues above the ceiling, which skips at most one and a half blocks.
+//! the clock continues above the ceiling, so it skips at most one and a half blocks.
 //!
-//! A background thread reserves the next block early, so callers rarely wait for the disk. If the disk hangs, they stop
-//! waiting after a while and get the ceiling itself. The node is out of service meanwhile (see [`Lamport::is_late`]).
+//! A background thread reserves the next block early, so callers rarely wait for the disk. If the disk hangs, callers
+//! time out and all receive the ceiling as their value. Because values then repeat, the node is out of service until
+//! the write completes (see [`Lamport::is_late`]).
 //!
 //! The file is one line: `<ceiling> <CRC-32C of the ceiling's digits>`.
 
@@ -32,7 +33,7 @@ use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD_ADVICE, repair::p
 /// The number of values that the clock reserves with one write to disk.
 pub(super) const VALUES_PER_BLOCK: u64 = 1 << 24;
 /// A peer's value up to this limit is always accepted. At a million events a second, a clock needs 142 years to reach
-/// it. The limit is below 2^53, because some JSON readers round larger numbers.
+/// the limit. The limit is below 2^53, because some JSON readers round larger numbers.
 pub(super) const MAX_TRUSTED_VALUE: u64 = 1 << 52;
 /// A peer's value above [`MAX_TRUSTED_VALUE`] is accepted only if it is at most this far ahead of this node's clock. At a million
 /// events a second, this is twelve days.
@@ -54,25 +55,27 @@ pub struct Lamport {
 struct Shared {
     path: PathBuf,
     files: Box<dyn AtomicFiles>,
-    /// The last clock value that was assigned to a caller. It can be above `ceiling`. The caller then waits until a
-    /// higher ceiling is on disk before it uses the value.
+    /// The last clock value that was assigned to a caller. If it is above `ceiling`, that caller waits until a higher
+    /// ceiling is on disk before using the value.
     value: AtomicU64,
     /// The highest value that is reserved on disk. The clock never returns a value above it.
     ceiling: AtomicU64,
     /// When `value` passes this threshold, the clock starts to reserve the next block of values on disk.
     refill_at: AtomicU64,
-    /// The number of values of peers that were rejected because they were not plausible.
+    /// The number of peer values that `is_plausible` has rejected.
     refused: AtomicU64,
-    /// How many messages were received at a Lamport time that was not later than their sending time.
+    /// The number of violations of Lamport's rule: messages whose receive time was not later than their send time.
     behind: AtomicU64,
     /// Whether the clock has used up its reserved values, and the write that would reserve more has failed.
     stalled: AtomicBool,
     /// Whether the clock has used up its reserved values, and the write that reserves more hangs. See
     /// [`Lamport::is_late`].
     is_late: AtomicBool,
-    /// Whether disk space is reserved for the next write of the ceiling file. Locked while that file is written.
+    /// Whether disk space is reserved for the next write of the ceiling file. The mutex is held during each write of
+    /// that file.
     has_reserved_space: Mutex<bool>,
-    /// Whether a flipped bit was corrected at startup, and [`Lamport::scrub`] has yet to report that.
+    /// Whether startup corrected a flipped bit in the ceiling file, and [`Lamport::scrub`] has not reported the repair
+    /// yet.
     was_damaged: AtomicBool,
     reserver: Mutex<Reserver>,
     /// `work` wakes the background thread. `done` wakes the callers that wait for a ceiling.
@@ -107,8 +110,8 @@ impl Lamport {
         })
     }
 
-    /// Like [`Self::open`], without a background thread: the caller that needs a new ceiling writes it. For
-    /// simulations.
+    /// Like [`Self::open`], but without a background thread, for simulations. A caller that needs a new ceiling writes
+    /// it on the caller's own thread.
     pub fn open_threadless(path: &Path, files: impl AtomicFiles + 'static) -> io::Result<Self> {
         Ok(Self {
             shared: Shared::open(path, Box::new(files), false)?,
@@ -122,8 +125,9 @@ impl Lamport {
         self.shared.await_reserved(value)
     }
 
-    /// Returns the Lamport time at which this node receives a message that was sent at the Lamport time `seen`. The
-    /// result is later than `seen`, unless `seen` is rejected (see [`Self::is_plausible`]) or the clock has failed.
+    /// Advances the clock for a received message that was sent at the Lamport time `seen`. Returns the Lamport time of
+    /// the receive event. The result is later than `seen`, unless `seen` is rejected (see [`Self::is_plausible`]) or
+    /// the clock has failed.
     pub fn observe(&self, seen: u64) -> u64 {
         if !self.is_plausible(seen) {
             self.shared.refused.fetch_add(1, Relaxed);
@@ -146,14 +150,14 @@ impl Lamport {
         received
     }
 
-    /// Returns whether a peer's value `seen` may advance this clock. Without this check, a single faulty peer could use
-    /// up all values of the clock.
+    /// Returns whether a peer's value `seen` is small enough to be accepted. Without this check, a single faulty peer
+    /// could use up all values of the clock.
     pub(crate) fn is_plausible(&self, seen: u64) -> bool {
         let leap = self.now().saturating_add(MAX_LEAP);
         seen <= MAX_TRUSTED_VALUE.max(leap).min(MAX_PEER_VALUE)
     }
 
-    /// Returns the last value that the clock has returned.
+    /// Returns the clock's current value, without advancing it.
     pub fn now(&self) -> u64 {
         self.shared
             .value
@@ -161,13 +165,13 @@ impl Lamport {
             .min(self.shared.ceiling.load(Relaxed))
     }
 
-    /// Returns the number of values of peers that were rejected because they were not plausible.
+    /// Returns the number of peer values that were rejected as implausibly large.
     pub fn refused_count(&self) -> u64 {
         self.shared.refused.load(Relaxed)
     }
 
-    /// Returns how many messages were received at a Lamport time that was not later than their sending time. This
-    /// happens only after a peer's value was rejected or this clock has failed.
+    /// Returns the number of violations of Lamport's rule: messages whose receive time was not later than their send
+    /// time. A violation happens only after a peer's value was rejected or this clock has failed.
     pub fn violation_count(&self) -> u64 {
         self.shared.behind.load(Relaxed)
     }
@@ -187,8 +191,9 @@ impl Lamport {
         Ok((shared.was_damaged.swap(false, Relaxed) || is_damaged).then(|| shared.path.clone()))
     }
 
-    /// Returns whether the clock has no values left and the write of the next ceiling hangs. Until the write returns, the
-    /// clock repeats its last value, so the node must store nothing with a new Lamport time.
+    /// Returns whether the clock has used up its reserved values while the write of the next ceiling hangs. Until the
+    /// write completes, the clock repeats its last value, so the node must not store anything that needs a new Lamport
+    /// time.
     pub fn is_late(&self) -> bool {
         self.shared.is_late.load(Relaxed)
     }
@@ -261,8 +266,8 @@ impl Shared {
         if value > self.refill_at.load(Relaxed) {
             self.refill(value);
         }
-        // If the next ceiling could not be written, `value` may be above the current one. Then return the current
-        // ceiling.
+        // Cap the result at the current ceiling. `value` can still be above the ceiling if the next ceiling could not
+        // be written.
         value.min(self.ceiling.load(Acquire))
     }
 
@@ -273,8 +278,8 @@ impl Shared {
             let ceiling = self.ceiling.load(Acquire);
             if value > self.refill_at.load(Relaxed) && !reserver.asked {
                 reserver.asked = true;
-                // The next ceiling is now requested. Raise `refill_at` to the current ceiling, so that callers with
-                // values up to that ceiling skip this function until the write is done.
+                // Raise `refill_at` to the current ceiling, because the next ceiling is now requested. While the write
+                // runs, callers with values up to the current ceiling then skip this function.
                 self.refill_at.store(ceiling, Relaxed);
                 if self.has_thread {
                     self.work.notify_one();
@@ -285,8 +290,8 @@ impl Shared {
             if value <= ceiling || self.stalled.load(Relaxed) || self.is_late.load(Relaxed) {
                 return;
             }
-            // Wait twice for half of `LONGEST_WAIT` instead of once for all of it, and report a hung disk only if both
-            // waits time out. A single timeout may only mean that the process was suspended.
+            // Split `LONGEST_WAIT` into two waits, and report a hung disk only if both time out. A single timeout could
+            // just mean that the process was suspended.
             if self.done.wait_for(&mut reserver, LONGEST_WAIT / 2).timed_out() && reserver.asked {
                 timeouts += 1;
                 self.is_late.fetch_or(timeouts == 2, Relaxed);
@@ -305,7 +310,7 @@ impl Shared {
         outcome.is_ok()
     }
 
-    /// Writes a new ceiling whenever a caller has requested one. This is the loop of the background thread.
+    /// The loop of the background thread. Writes a new ceiling whenever a caller requests it.
     fn run(&self) {
         let mut reserver = self.reserver.lock();
         while !reserver.stop {

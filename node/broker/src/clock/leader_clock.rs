@@ -1,5 +1,5 @@
-//! Keeps the replicated clock. The leader writes the clock's time into the log, so that all nodes agree on the age of
-//! records.
+//! Advances the replicated clock on the leader. The leader writes this clock's time into the log, so that all nodes
+//! agree on the age of records.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use wiber_state::{
 
 use crate::clock::Clock;
 
-/// The leader's side of the replicated clock. The leader writes the clock's time into each batch of records, so that
+/// The leader's side of the replicated clock. The leader writes the replicated time into each batch of records, so that
 /// retention can compute the age of the records.
 ///
-/// The clock follows the node's monotonic clock, so a wrong wall clock cannot make records look old.
+/// The replicated time advances with the node's monotonic clock, so a wrong wall clock cannot make records look old.
 pub(crate) struct LeaderClock {
     state: Arc<RwLock<State>>,
     clock: Arc<dyn Clock>,
     running: Mutex<TermAnchor>,
 }
 
-/// Anchors the replicated clock for one term: the replicated clock read `base_ms` when this node's monotonic clock read
-/// `since_us`.
+/// The reference point for computing replicated time during one term. The replicated clock read `base_ms` when this
+/// node's monotonic clock read `since_us`.
 #[derive(Clone, Copy, Default)]
 struct TermAnchor {
     term: u64,
@@ -39,8 +39,8 @@ impl LeaderClock {
         }
     }
 
-    /// Returns the time in milliseconds for the leader of `term`. It is never earlier than the time in the last applied
-    /// log entry.
+    /// Returns the replicated time in milliseconds, with this node as the leader of `term`. The result is never earlier
+    /// than the time in the last applied log entry.
     pub(crate) fn now_ms(&self, term: u64) -> u64 {
         let applied_ms = self.state.read().clock_ms;
         let now_us = if mutant::is_broken(Mutant::AgeByWallClock) {
@@ -80,8 +80,9 @@ mod tests {
         }
     }
 
-    /// Regression test: a new leader used its clock before it had applied all older log entries. Its first records got
-    /// a time in the past, so retention deleted them too early.
+    /// Regression test: a new leader can read its clock before it has applied all older log entries. The clock must
+    /// then catch up with the time in those entries. Otherwise, new records get a time in the past, and retention
+    /// deletes them too early.
     #[test]
     fn the_leader_clock_continues_from_the_applied_time() {
         let state = Arc::new(RwLock::new(State::default()));

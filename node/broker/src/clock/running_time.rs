@@ -1,7 +1,7 @@
-//! A clock that counts only the time during which this process runs.
+//! A clock that counts only the time when this process is running.
 //!
-//! While a machine is overloaded or suspended, the process gets no processor time and receives no messages. It must not
-//! conclude that other nodes were silent, so this clock stands still meanwhile.
+//! While a machine is overloaded or suspended, the process gets no processor time and receives no messages. The node
+//! must not mistake this gap for silence of the other nodes, so this clock stops during the gap.
 //!
 //! A task calls [`RunningTime::beat`] at regular intervals. If a call comes late, the clock advances by at most
 //! `MAX_ADVANCE_US`.
@@ -28,7 +28,7 @@ struct LastBeat {
     ran_us: u64,
 }
 
-/// A moment from which time is measured, in microseconds.
+/// The start of a time measurement, as the readings of two clocks in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartTime {
     /// The reading of the monotonic clock at this moment.
@@ -40,9 +40,9 @@ pub(crate) struct StartTime {
 /// The time since a [`StartTime`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Elapsed {
-    /// The part of the elapsed time during which this process was running and could receive messages.
+    /// The part of the elapsed time when this process was running and could receive messages.
     pub ran: Duration,
-    /// The part of the elapsed time during which this process was not running. It must not count as a peer's silence.
+    /// The part of the elapsed time when this process was not running. It must not count as a peer's silence.
     pub starved: Duration,
 }
 
@@ -53,7 +53,7 @@ impl LastBeat {
 }
 
 impl RunningTime {
-    /// Creates a clock that shows 0 at `now_us`, a time of the monotonic clock.
+    /// Creates a clock that reads 0 at the monotonic time `now_us`.
     pub(crate) fn new(now_us: u64) -> Self {
         Self(Mutex::new(LastBeat {
             at_us: now_us,
@@ -61,7 +61,7 @@ impl RunningTime {
         }))
     }
 
-    /// Notes that the process runs at `now_us`, a time of the monotonic clock.
+    /// Records that the process is running at the monotonic time `now_us`.
     pub(crate) fn beat(&self, now_us: u64) {
         let mut beat = self.0.lock();
         *beat = LastBeat {
@@ -75,7 +75,7 @@ impl RunningTime {
         self.0.lock().ran_us(now_us)
     }
 
-    /// Marks the moment `now_us` for [`Self::since`].
+    /// Returns a `StartTime` for `now_us`. Pass it to [`Self::since`] to measure the elapsed time.
     pub(crate) fn mark(&self, now_us: u64) -> StartTime {
         StartTime {
             at_us: now_us,
@@ -112,8 +112,8 @@ mod tests {
     fn a_suspended_process_does_not_count_the_time_before_its_next_beat() {
         let time = RunningTime::new(0);
         time.beat(50 * MS);
-        // The process was suspended for a minute. Another task may read the clock before the next `beat`. That reading
-        // must not include the minute, just like the readings after the `beat`.
+        // The process was suspended for a minute. The clock must exclude that minute whether another task reads it
+        // before or after the next `beat`.
         assert_eq!(time.running_us_at(60_000 * MS), 120 * MS);
         time.beat(60_000 * MS);
         assert_eq!(time.running_us_at(60_010 * MS), 130 * MS);

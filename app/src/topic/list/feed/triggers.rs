@@ -60,7 +60,8 @@ fn follow_url(feed: Feed) {
     });
 }
 
-/// Drops the messages below the topic's start. Starts anew if the topic was deleted or has begun at offset 1 again.
+/// Drops the messages below the topic's start offset. Reloads the list if the topic was deleted, or if its offsets have
+/// restarted at 1.
 fn follow_offset_range(feed: Feed) {
     let ends = memo(move || {
         feed.topic
@@ -91,7 +92,8 @@ fn follow_new_messages(feed: Feed) {
         committed.get();
         feed.has_news.set(true);
     });
-    // The effect returns whether the list was paused or hidden since its last request.
+    // The effect's return value becomes `was_paused` in its next run. It is true if the list was paused or hidden since
+    // the last request.
     Effect::new(move |was_paused: Option<bool>| {
         if !feed.is_following() || live.hidden() {
             return true;

@@ -1,8 +1,8 @@
 //! Remembers which records were recently granted to consumer tasks on other nodes.
 //!
 //! A *grant* allows a task to send one record to a client. A *result* is the list of grants for one request. A node
-//! normally learns the result by applying the request. A node that has fallen behind asks the leader instead, and then
-//! gives the records back unsent. The leader answers from the results remembered here.
+//! normally gets the result when it applies the request. A node that has fallen behind asks the leader for the result
+//! instead, so that it can give the records back unsent. The leader looks the result up here.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use wiber_state::{Delivery, DeliveryGrant};
 
 use super::mailbox_of;
 
-/// The maximum total weight of the remembered results, which is about 6 MB. Above this weight, the oldest results are
-/// forgotten. A node whose result was forgotten can learn it only by applying the log.
+/// The maximum total `weight` of the remembered results, about 6 MB. Above this limit, the oldest results are dropped.
+/// The requesting node can then get a dropped result only by applying the log.
 const MAX_WEIGHT: usize = 1 << 18;
 /// Results older than this are forgotten, because a node that needs a result asks within seconds. Without this limit,
 /// the results of ended tasks would pile up for hours.
@@ -19,8 +19,8 @@ const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct RecentResults {
-    /// For each mailbox, the key in `by_age` of the newest result. One result is enough, because the task that owns a
-    /// mailbox waits for only one result at a time.
+    /// Maps each mailbox to the `by_age` key of its newest result. Older results are not needed, because a task waits
+    /// for only one result at a time.
     newest: BTreeMap<u64, u64>,
     /// The remembered results, oldest first, each as `(time in milliseconds, receiver, grants)`.
     by_age: BTreeMap<u64, (u64, u64, Vec<DeliveryGrant>)>,

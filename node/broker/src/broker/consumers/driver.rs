@@ -1,10 +1,12 @@
 //! Delivers the messages of one NATS consumer to the pulls that wait on this node.
 //!
-//! The task works in *rounds*. Each round plans the next messages from this node's state and reads them. A local
-//! consumer then counts and sends them. For a replicated consumer, the node commits a request for that many messages.
-//! Applying the request *grants* messages to the node, which sends them. The grants differ from the plan if another
-//! node was faster. So every delivery is in the log before it is sent, and no two nodes send the same attempt.
-//! [`Grants`] makes the requests.
+//! The task works in *rounds*. Each round picks the next messages from this node's state (the *plan*) and reads them.
+//! For a local consumer, the task then counts the deliveries and sends the messages.
+//!
+//! For a replicated consumer, the task first commits a request for the planned number of messages, using [`Grants`].
+//! Applying the request *grants* messages to this node, and the task sends those messages. They differ from the plan if
+//! another node's request was applied first. So every delivery is in the log before it is sent, and no two nodes send
+//! the same attempt.
 
 mod advance;
 mod sending;
@@ -35,9 +37,10 @@ use crate::{
 const ROUND_MESSAGES: u64 = 1_024;
 /// How long delivery pauses while the clients have not yet read the messages that were already sent.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
-/// The pause after a failed round, and between the checks of a push consumer without a subscriber.
+/// The pause after a failed round. Also the base pause between two checks whether a push consumer has gained a
+/// subscriber.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The pause after a round that has failed at a message which this node cannot read.
+/// The pause after a round failed because this node could not read a message.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 /// Limits how often push consumers poll for a missing subscriber. The pause between two polls is
 /// `RETRY_PAUSE * (1 + push consumers / CHECKS_PER_PAUSE)`.
@@ -45,8 +48,8 @@ const CHECKS_PER_PAUSE: usize = 1_000;
 /// Nodes take turns to request messages. One turn lasts `heartbeat interval / TURNS_PER_HEARTBEAT`. A node that has two
 /// other nodes ahead of it, for example, waits for two turns.
 const TURNS_PER_HEARTBEAT: u32 = 25;
-/// The longest time that this task sleeps before it plans deliveries again. It must poll, because it is not woken when
-/// other consumers bring the cluster back below its limit of pending messages.
+/// The longest time that this task sleeps before it plans deliveries again. The task must poll: when the cluster is at
+/// its limit of pending messages and other consumers free some room, nothing wakes this task.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
 /// Loaded messages by offset. `None` is a message that this node cannot read.
@@ -58,12 +61,13 @@ struct DeliveryRound {
     wants: PullDemand,
     forecast: DeliveryForecast,
     revision: u64,
-    /// The messages that this node expects to be granted if it requests the planned messages.
+    /// The grants that this node expects in return for requesting the planned messages.
     grants: Vec<DeliveryGrant>,
     /// This node's place in the rotation of nodes that request messages: `(number of nodes ahead of this node, number
     /// of nodes that want messages)`.
     turns: (usize, usize),
-    /// The consumer's creation time. Set only if its replay policy is `original`.
+    /// With the replay policy `original`, messages published up to this time are delivered at their original intervals.
+    /// It is the consumer's creation time. `None` for other replay policies.
     replays_until_us: Option<i64>,
     /// Whether this node may make an advance request: a request that waits at the leader until new messages arrive.
     may_advance: bool,
@@ -90,21 +94,21 @@ struct DeliveryDriver<'a> {
     advance: Option<advance::OpenAdvanceRequest<'a>>,
     /// No advance request (`driver/advance.rs`) is made before this time, because the last one was refused.
     refused_until: Instant,
-    /// How many pulls had arrived when this node last caught up with the leader. The local state includes everything
-    /// that was committed before those pulls arrived.
+    /// The number of pulls that had arrived when this node last caught up with the leader. The local state is recent
+    /// enough to answer these pulls, because it includes everything committed before they arrived.
     current_for: u64,
     /// Caches an expensive count: `(remaining messages, expiry of the cached value)`.
     counted: Option<(u64, Instant)>,
     has_waited_turn: bool,
-    /// Set after reading messages from the log has failed. The next round then reads its messages first, and only
-    /// afterwards asks for permission to deliver them.
+    /// Set after a read from the log has failed. The next round then reads its messages before requesting them, instead
+    /// of doing both at once.
     reads_first: bool,
     pace: ReplayPace,
     /// The progress of the search, as `(consumer revision, offset)`. No new message was found below the offset. The
     /// offset is valid only for that revision.
     searched: (u64, u64),
-    /// Set if the last search for messages found nothing. Holds the value of [`PullDemand::added_patient`] at that
-    /// search. If the value is still the same at the next search, no new pull has begun to wait in between.
+    /// If the last search found no messages, the value of [`PullDemand::added_patient`] at that time. The next search
+    /// compares the values to see whether a new pull has begun to wait since.
     idle_for: Option<u64>,
 }
 
@@ -151,8 +155,8 @@ impl NatsConsumer {
         }
     }
 
-    /// Returns whether later messages may overtake a message that this node cannot read. That needs explicit
-    /// acknowledgements, because with any other policy the skipped message would be lost.
+    /// Returns whether delivery can skip a message that this node cannot read, and continue with later messages. This
+    /// requires explicit acknowledgements, because any other policy would lose the skipped message.
     fn may_skip_unreadable(&self) -> bool {
         let is_explicit = self.with_state(|consumer| consumer.definition.ack_policy == AckPolicy::Explicit);
         is_explicit == Some(true) && !self.is_local && self.replica.can_defer_unreadable()
@@ -179,7 +183,7 @@ impl NatsConsumer {
 }
 
 impl DeliveryDriver<'_> {
-    /// Runs one round of deliveries, or waits until a round may be possible.
+    /// Runs one round of deliveries. If nothing can be delivered now, waits for an event that could change that.
     async fn step(&mut self) -> Result<(), DeliveryError> {
         self.advance.take_if(|_| !self.grants.has_advance_request());
         if self.grants.is_unsettled() {
@@ -267,7 +271,8 @@ impl DeliveryDriver<'_> {
                 due_in: pause,
                 ..DeliveryForecast::default()
             };
-            // Plan again if the consumer has changed since `config` was read, because it may have been paused.
+            // If the consumer has changed since `config` was read, force a new plan. The change could have paused the
+            // consumer.
             forecast.plan.is_unfinished = consumer.revision != revision;
             if pause.is_none() && !forecast.plan.is_unfinished {
                 let mut known = if self.searched.0 == revision {
@@ -292,9 +297,9 @@ impl DeliveryDriver<'_> {
                 );
                 let plan = &forecast.plan;
                 self.searched = (revision, plan.skip_to);
-                // Do not save the search position if the last search also found nothing and no new pull has begun to
-                // wait. Saving it would skip the non-matching messages for good, but the consumer's filter may still be
-                // changed to include them.
+                // Do not save the search position if this search and the previous search both found nothing, and no new
+                // pull has begun to wait in between. Saving the position skips the non-matching messages permanently,
+                // but a later change of the filter could still make them match.
                 let idle_for =
                     (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
@@ -337,8 +342,8 @@ impl DeliveryDriver<'_> {
         if !served.is_local && self.grants.catch_up().await? {
             return Ok(());
         }
-        // If there may be too few messages for all nodes, share them: wait one turn for each node that is ahead of this
-        // one, and then request only this node's share.
+        // If the messages might not be enough for all nodes, share them. Wait one turn for each node that is ahead in
+        // the rotation, and then request only this node's share.
         if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.forecast.plan.is_at_end) {
             if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
                 let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
@@ -350,8 +355,8 @@ impl DeliveryDriver<'_> {
         self.has_waited_turn = false;
         let offsets = round.grants.iter().map(|grant| grant.offset).collect();
         let needs_sizes = served.is_local || wants.has_byte_limit;
-        // Normally, read the messages while the request is being committed. They must be read first if their sizes or
-        // times decide how many to request, or if a read has just failed.
+        // Normally, read the messages while the request is being committed. Read them before the request only if their
+        // sizes or publish times determine how many to request, or if a read has just failed.
         if !(needs_sizes || round.replays_until_us.is_some() || self.reads_first) {
             let request = round.request(round.grants.len());
             let (granted, records) = tokio::join!(biased; self.grants.request(request, wants.added), served.load_messages(offsets));
@@ -369,8 +374,8 @@ impl DeliveryDriver<'_> {
             .take_while(|grant| !is_readable(grant))
             .count();
         if unreadable > 0 {
-            // The next messages cannot be read on this node. Request them anyway, so that `send` can defer them. It can
-            // defer only messages that were granted.
+            // This node cannot read the next messages. Request them anyway, because `send` can defer only messages that
+            // were granted.
             let granted = self
                 .grants
                 .request(round.request(unreadable), wants.added)

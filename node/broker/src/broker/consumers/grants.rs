@@ -1,9 +1,10 @@
 //! Requests messages for a replicated NATS consumer. A *grant* is a committed permission for this node to send one
 //! message. Grants that the node does not send are given back.
 //!
-//! A grant spends a delivery attempt as soon as it is committed, but this node learns of it only by applying the
-//! request. So a task has one open request at a time. If the result is overdue, the task asks the leader for the grants,
-//! returns them unsent, and requests no more until this node has caught up.
+//! A grant uses up a delivery attempt as soon as it is committed, but this node sees the grant only when it applies the
+//! request. To limit the attempts at risk, a task has only one open request at a time. If the result is overdue, the
+//! task fetches the grants from the leader and gives them back unsent. It then makes no further request until this node
+//! has caught up.
 
 mod advance;
 
@@ -52,7 +53,7 @@ pub(super) enum DeliveryError {
     Deleted,
 }
 
-/// A request that may be committed, and whose result has not reached this node yet.
+/// A request whose result has not reached this node yet. It is not yet known whether the request was committed.
 #[derive(Clone, Copy)]
 struct OpenRequest {
     receiver: u64,
@@ -62,9 +63,8 @@ struct OpenRequest {
 /// The result of a delivery request: the messages that this node may send.
 pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
-    /// The number of pulls that had arrived when the request was made. Only those pulls may get the messages. A later
-    /// pull must not get them, because another client may have acknowledged a message between the request and that
-    /// pull.
+    /// The number of pulls that had arrived when the request was made. Send the messages only to those pulls. Before a
+    /// later pull arrived, another client could already have acknowledged one of the messages.
     pub added: u64,
 }
 
@@ -73,11 +73,11 @@ pub(super) struct Grants<'a> {
     served: &'a NatsConsumer,
     mailbox: Mailbox,
     open: Option<OpenRequest>,
-    /// The leader that holds the open request until new messages arrive. `None` if the open request is an ordinary one,
-    /// which the leader commits at once.
+    /// If the open request is an advance request, the leader that holds it until new messages arrive. `None` for an
+    /// ordinary request, which the leader commits at once.
     advanced_to: Option<Leader>,
-    /// The last request whose grants were fetched from the leader and given back. They must not be given back again
-    /// when this node applies the request.
+    /// The id of the last request whose grants this node fetched from the leader and gave back. When this node later
+    /// applies that request, it must not give the grants back a second time.
     fetched: Option<u64>,
     must_catch_up: bool,
     /// The granted messages that this node must still give back or acknowledge. The list stays short, because no new
@@ -111,17 +111,17 @@ impl<'a> Grants<'a> {
         }
         let op = ConsumerOp::Acknowledge(self.unsent.clone());
         let returned = self.served.commit(Route::Reachable, op).await;
-        // Keep `unsent` for a retry only if the commit has certainly failed. After any other error, the commit may have
-        // succeeded, and another node may since have delivered the message. Giving the message back again would cancel
-        // that node's delivery.
+        // Keep `unsent` for a retry only if the commit has certainly failed. After any other error, the commit could
+        // have succeeded, and another node could since have delivered the message. A retry would then cancel that
+        // node's delivery.
         if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
         returned.map(|()| None)
     }
 
-    /// Catches up with the leader if `must_catch_up` is set. Returns `true` if it has caught up, which means that the
-    /// caller's delivery plan is outdated.
+    /// Catches up with the leader if `must_catch_up` is set. Returns `true` if it had to catch up. The caller's
+    /// delivery plan is then outdated.
     ///
     /// Fails at once if the port reports that this node is behind.
     pub(super) async fn catch_up(&mut self) -> Result<bool, DeliveryError> {
@@ -172,8 +172,8 @@ impl<'a> Grants<'a> {
         self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
 
-    /// Waits until this node applies one of this task's requests. If the applied request is the open one, returns its
-    /// result. If it is an earlier request, gives its grants back.
+    /// Waits until this node applies any request of this task. Returns the result if it is the open request. If it is
+    /// an earlier request, gives that request's grants back.
     pub(super) async fn receive_any(&mut self) -> Option<Granted> {
         let delivery = self.mailbox.next().await;
         for &(offset, attempts) in &delivery.exhausted {
@@ -216,9 +216,9 @@ impl<'a> Grants<'a> {
             }
             match replica.fetch_grants_from_leader(receiver).await {
                 Some(grants) => Ok(Some(grants)),
-                // The leader knows of no grants for the request, so catch up with the log. If the request was
-                // committed, applying it delivers the result. If no result arrives even then, the request was lost, or
-                // a snapshot has replaced its entry.
+                // The leader has no grants on record for the request, so catch up with the log. If the request was
+                // committed, catching up applies it and produces the result. If there is still no result, either the
+                // request was lost or a snapshot has replaced its entry.
                 None => replica.await_read_index().await.map(|()| None),
             }
         };
@@ -240,9 +240,9 @@ impl<'a> Grants<'a> {
 
     /// Returns how long the task waits for this node to apply a committed request.
     ///
-    /// If the consumer limits delivery attempts, this is half the acknowledgement timeout. The other half is left for
-    /// giving back the grants, so that a message's last attempt does not expire unsent. The result is kept between the
-    /// heartbeat interval and the read index timeout.
+    /// If the consumer limits delivery attempts, the wait is half the acknowledgement timeout. That leaves the other
+    /// half for giving back the grants, so that a message's last attempt does not expire unsent. The wait is at least
+    /// the heartbeat interval and at most the read index timeout.
     fn apply_timeout(&self) -> Duration {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;
@@ -299,8 +299,8 @@ impl NatsConsumer {
 }
 
 impl Replica {
-    /// Asks the leader which messages it granted to the delivery request `receiver`. Returns `(offset, attempt)` for
-    /// each, or `None` if the leader does not know.
+    /// Asks the leader which messages it granted to the delivery request with the id `receiver`. Returns `(offset,
+    /// attempt)` for each message, or `None` if the leader has no record of the request.
     async fn fetch_grants_from_leader(&self, receiver: u64) -> Option<Vec<(u64, u64)>> {
         let Leader::Other { id, member, .. } = self.followed_leader() else {
             return None;

@@ -1,7 +1,7 @@
 //! Deletes NATS consumers that stay unused for their `inactive_threshold`.
 //!
-//! A local consumer is deleted directly by this node. A replicated consumer is deleted by `apply`, which cannot see
-//! clients. So each node that has clients of the consumer regularly marks it as used.
+//! This node deletes a local consumer directly. A replicated consumer is deleted by `apply`, which cannot see whether
+//! clients are connected. So each node with clients of the consumer regularly marks the consumer as used.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,8 +28,8 @@ impl NatsConsumer {
             let was_pulled = self.pulled.notified().now_or_never().is_some();
             let was_waited_for = self.receivers.forget_abandoned();
             if was_waited_for {
-                // Wake the delivering task: a push consumer may have lost its subscriber, and must then wait for a new
-                // subscriber.
+                // Wake the delivery task. If a push consumer has lost its subscriber, the task must start waiting for a
+                // new subscriber.
                 self.has_demand.notify_one();
             }
             match (self.is_local, was_pulled || was_waited_for) {

@@ -1,7 +1,7 @@
-//! Sends advisories and republished messages to the subscribers of core NATS.
+//! Sends *news*, meaning advisories and republished messages, to the subscribers of core NATS.
 //!
-//! These messages are called *news*. Every node learns of them by applying the log. Only the leader that wrote an entry
-//! sends the entry's news, so subscribers get news in log order and at most once.
+//! Every node produces the same news when it applies the log. But only the leader that wrote an entry sends that
+//! entry's news, so subscribers receive news in log order and at most once.
 
 use wiber_protocol::record::Record;
 use wiber_state::{Advisory, StreamEvent};

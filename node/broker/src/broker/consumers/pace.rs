@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// If a message is overdue by more than this, for example because nobody pulled, pacing restarts from now instead of
-/// catching up.
+/// If a message is overdue by more than this, for example because no client pulled, restart the pacing from now.
+/// Otherwise, the overdue messages would be sent in a burst.
 const MAX_DELAY: Duration = Duration::from_millis(50);
 
 /// `(publish time of the last released message in microseconds, instant at which it was due)`.
@@ -13,8 +13,8 @@ const MAX_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct ReplayPace(Option<(i64, Instant)>);
 
 impl ReplayPace {
-    /// Returns how many of the next messages are due, given their publish times `times_us`. If none is due, the error
-    /// is the time to wait. Messages published after `until_us` are always due.
+    /// Returns how many of the next messages are due, given their publish times `times_us`. If no message is due,
+    /// returns `Err` with the time to wait. Messages published after `until_us` are always due.
     pub(super) fn take_due(
         &mut self,
         times_us: impl Iterator<Item = i64>,

@@ -1,8 +1,8 @@
-//! The interface through which the broker delivers messages to the NATS port. The port knows the clients and the wire
-//! format. The broker decides which messages go out, and when.
+//! The interface that the broker uses to deliver messages to the NATS port. The port handles the clients and the wire
+//! format. The broker decides which messages are sent, and when.
 //!
-//! The port numbers a consumer's pulls in order of arrival. A parameter `added` is the number of pulls that had arrived
-//! at some earlier moment. So "the first `added` pulls" leaves out all pulls that arrived later.
+//! The port numbers a consumer's pulls in order of arrival. A parameter named `added` is the number of pulls that had
+//! arrived at some earlier moment. So "the first `added` pulls" excludes all pulls that arrived after that moment.
 
 use std::{any::Any, sync::Arc};
 
@@ -19,7 +19,7 @@ pub trait NatsPort: Send + Sync {
     /// Creates the `Receivers` of one consumer, initially empty.
     fn receivers(self: Arc<Self>) -> Box<dyn Receivers>;
 
-    /// Returns whether the last check has found this node behind the leader.
+    /// Returns whether this node lagged behind the leader at the last check.
     fn is_behind(&self) -> bool;
 
     /// Sends an advisory to the subscribers of its subject.
@@ -32,16 +32,16 @@ pub trait NatsPort: Send + Sync {
     /// Tells the port that streams or consumers have changed.
     fn streams_changed(&self);
 
-    /// Tells the port whether this node is the leader. If a replicated push consumer delivers only into a stream, and
-    /// to no subscriber, only the leader makes those deliveries.
+    /// Tells the port whether this node is the leader. The port needs this for a replicated push consumer that delivers
+    /// into a stream and has no subscriber: only the leader makes those deliveries.
     fn set_leading(&self, leads: bool);
 }
 
 /// The pulls of one consumer that wait on this node. The subscription of a push consumer is treated as a pull that
 /// never ends.
 ///
-/// The broker may call these methods while it holds the consumer's lock. So no method except [`Self::run`] may take
-/// that lock.
+/// The broker sometimes holds the consumer's lock while it calls these methods. To avoid a deadlock, only [`Self::run`]
+/// is allowed to take that lock.
 pub trait Receivers: Any + Send + Sync {
     /// Runs the timers of the pulls, and never returns. The consumer's delivery task polls this future.
     fn run<'a>(&'a self, consumer: &'a NatsConsumer) -> BoxFuture<'a, ()>;
@@ -58,19 +58,19 @@ pub trait Receivers: Any + Send + Sync {
 
     /// Answers "no messages" to the no-wait pulls among the first `added` pulls.
     ///
-    /// This node's state is known to be recent enough only for the first `current_for` pulls, so later pulls get no
-    /// answer yet. Returns false if a pull must wait for a newer state.
+    /// Only the first `current_for` pulls are answered, because this node's state could be too old for later pulls.
+    /// Returns false if a pull is left unanswered and needs a newer state.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
-    /// Watches the pull `serial`, and notifies [`NatsConsumer::demand_signal`] whenever that pull may have lost its
-    /// client. `None` stops watching.
+    /// Watches the pull with the number `serial`. Notifies [`NatsConsumer::demand_signal`] whenever the pull's client
+    /// might have left. Pass `None` to stop watching.
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>);
 
     /// Counts the pulls whose clients are still listening. A push consumer's subscription is not counted.
     fn count_pulls(&self) -> usize;
 
-    /// Forgets the pulls whose clients have left. Returns whether there were any pulls before this call, abandoned or
-    /// not.
+    /// Removes the pulls whose clients have left. Returns whether any pull existed before this call, including the
+    /// removed pulls.
     fn forget_abandoned(&self) -> bool;
 
     fn end(&self, reason: PullEndReason);
@@ -101,7 +101,7 @@ pub struct PullDemand {
     pub messages: u64,
     pub has_byte_limit: bool,
     pub added: u64,
-    /// How many of the pulls that have arrived so far (`added`) were willing to wait for messages.
+    /// The number of pulls so far that were not no-wait pulls. They are a subset of the pulls counted in `added`.
     pub added_patient: u64,
     /// Whether there is a no-wait pull, which ends as soon as no message is available.
     pub has_impatient: bool,

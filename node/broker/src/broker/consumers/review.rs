@@ -1,5 +1,5 @@
-//! Starts and ends the consumers' tasks as the log creates and deletes consumers. One pass over the tasks is
-//! a *review*. Also tells the NATS port when streams or this node's leadership change.
+//! Starts and ends the consumers' tasks as the log creates and deletes consumers. A *review* is one pass over all
+//! tasks. Also notifies the NATS port when streams change, and when this node gains or loses leadership.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -14,12 +14,11 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// The pause after one pass over the consumers' tasks is this duration times the number of running tasks. So a more
-/// expensive pass runs less often.
+/// The pause after a review, per running consumer task. With more tasks a review costs more, so it runs less often.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
-/// A guard that clears the broker's port and consumers on drop. They hold references to the [`Broker`], and that cycle
-/// would keep it alive.
+/// A guard that clears the broker's port and consumers on drop. The port and the consumers hold references back to the
+/// [`Broker`], so the broker would otherwise never be freed.
 struct PortGuard(Arc<Broker>);
 
 impl Drop for PortGuard {
@@ -43,7 +42,7 @@ impl Broker {
     }
 
     /// Ends the tasks of deleted consumers, and notifies the tasks of changed consumers. Also starts a task for each
-    /// push consumer, to wait for a subscriber.
+    /// push consumer, because that task must already be waiting when a subscriber arrives.
     pub(crate) async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
         for served in self.consumers.all() {
             match served.with_state(|consumer| consumer.revision) {

@@ -29,7 +29,7 @@ pub struct NatsConsumer {
     /// For a replicated consumer, the consumer's id. For a local (unreplicated) consumer, the id of its stream.
     pub(super) id: u64,
     pub(super) is_local: bool,
-    /// Lock order: take this lock before those of the replicated state and of the receivers.
+    /// Lock order: take this lock before the replicated state's lock and the receivers' lock.
     pub(super) own: Mutex<LocalState>,
     /// Whether the last attempt to deliver has failed.
     pub(super) is_failing: AtomicBool,
@@ -47,9 +47,9 @@ pub(super) struct LocalState {
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
-    /// How far a waiting pull has searched without finding a new message: `(consumer's reset count, offset)`. A reset
-    /// of the consumer invalidates the offset. The offset stays valid when the filter is widened, so messages that the
-    /// old filter skipped are not delivered later.
+    /// `(consumer's reset count, offset)`. The search for a waiting pull found no new message below this offset.
+    /// Resetting the consumer invalidates the offset, but widening the filter does not. So messages that the old filter
+    /// skipped are not delivered later.
     pub searched: (u64, u64),
 }
 
@@ -133,11 +133,12 @@ impl NatsConsumer {
         !self.is_local && self.with_consumer_and_state(&self.own.lock(), is_behind) == Some(true)
     }
 
-    /// Returns `(number of deliveries, last delivered offset)` for a heartbeat. Returns `None` if the clients may have
-    /// missed a message. `is_current` says whether this node had all committed entries a moment ago.
+    /// Returns `(number of deliveries, last delivered offset)` for a heartbeat. Returns `None`, meaning no heartbeat,
+    /// if the clients could have missed a message. `is_current` is true if this node had all committed entries a moment
+    /// ago.
     ///
-    /// A local consumer also gets no heartbeat while its deliveries fail. A replicated consumer still gets one, because
-    /// other nodes can deliver its messages.
+    /// Also returns `None` while the deliveries of a local consumer fail. Failing deliveries do not stop a replicated
+    /// consumer's heartbeats, because other nodes can deliver its messages.
     pub fn heartbeat_position(&self, is_current: bool) -> Option<(u64, u64)> {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))

@@ -20,7 +20,7 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// What a client asks for when it joins a group.
+/// The parameters of a client's request to join a group.
 pub struct Joining {
     pub key: Key,
     /// Where a new group starts. An existing group keeps its position. If `None`, the group must already exist.
@@ -52,7 +52,8 @@ pub(crate) enum JoinedMember {
 }
 
 impl GroupRequests<'_> {
-    /// Creates the group or changes its settings, and joins it. Calls `on_change` before it changes an existing group.
+    /// Joins the group, after creating it or updating its settings as needed. Calls `on_change` before changing an
+    /// existing group.
     pub(crate) async fn join(
         &self,
         replica: &Arc<Replica>,
@@ -77,7 +78,8 @@ impl GroupRequests<'_> {
             return Ok(joined);
         }
         match self.join_engine(replica, &joining, own).await {
-            // The group was deleted during the join. `NotLeader` makes the client join again, which creates the group.
+            // The group was deleted during the join. Return `NotLeader`, so that the client joins again and recreates
+            // the group.
             Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup)) if joining.start.is_some() => {
                 Err(GroupRefusal::NotLeader)
             }

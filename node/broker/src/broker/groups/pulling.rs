@@ -1,5 +1,5 @@
-//! Carries out a pull: waits until this node's state shows jobs, commits a request for them, and reads the granted jobs.
-//! Waiting writes nothing to the log.
+//! Handles a pull: waits until this node's state shows available jobs, commits a request for them, and reads the
+//! granted jobs. While a pull waits, it writes nothing to the log.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -14,15 +14,15 @@ use crate::{
     replica::Replica,
 };
 
-/// How long a pull may search for records, even if the client does not want to wait. A filter may have to skip many
-/// records.
+/// The time allowed for a pull's search for records, even if the client asked not to wait. The search takes time when a
+/// filter has to skip many records.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// The pause after a committed pull that got no jobs. A pull can come back empty if this node's state lags or its clock
 /// runs ahead.
 const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 
-/// A pull whose request has been submitted. If this value is dropped, the jobs go back to the group and their attempts
-/// do not count.
+/// A pull whose request has been submitted to the leader. Dropping this value returns the jobs to the group, without
+/// using up their attempts.
 pub struct BegunPull {
     pub max: u64,
     pulled: PulledJobs,
@@ -60,7 +60,7 @@ impl GroupRequests<'_> {
         BegunPull { max, pulled, pending }
     }
 
-    /// Takes up to `max` records. If there are none, waits for some until `give_up` completes, and then returns `None`.
+    /// Pulls up to `max` records, waiting if none are available. Returns `None` if `give_up` completes first.
     pub(crate) async fn pull(
         &self,
         replica: &Arc<Replica>,
@@ -98,7 +98,8 @@ impl GroupRequests<'_> {
         }
     }
 
-    /// Takes the records that are available now. If there are none, returns what the pull must wait for.
+    /// Pulls the records that are available now. If there are none, the inner `Err` holds a forecast that tells the
+    /// caller what to wait for.
     async fn try_pull(
         &self,
         replica: &Arc<Replica>,

@@ -50,8 +50,8 @@ impl GroupRequests<'_> {
             if !exists(&state, &key) {
                 return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
             }
-            // Limit the range to the dead letters that exist now. Otherwise, redriven records that fail again would
-            // keep the request running.
+            // Limit the range to the dead letters that exist now. Otherwise, redriven records could fail again, become
+            // new dead letters, and keep the request running.
             within.end = within.end.min(state.topics.next_offset(&key.dead_topic()));
             state
                 .topics
@@ -67,8 +67,8 @@ impl GroupRequests<'_> {
             result: Settled::default(),
         };
         if replica.log_format.current() < 3 {
-            // Redriving and dropping need log format 3. Commit a request with no dead letters first. That commit
-            // switches the log to format 3, or is refused if the switch is not possible.
+            // Redriving and dropping need log format 3. So first commit a `Settle` with an empty list of dead letters.
+            // This commit either switches the log to format 3, or is refused if the switch is not possible.
             self.change_group(
                 &request.key,
                 WorkAction::Settle {
@@ -143,8 +143,9 @@ impl DeadLetterRequest<'_> {
                 let is_last = parked.len() < LETTERS_PER_STEP;
                 self.commit(parked).await?;
                 if is_last {
-                    // Messages that a NATS consumer has given up can be redriven or dropped only from log format 4 on.
-                    // Skip them in an older format, so that this request does not switch the log's format.
+                    // A NATS consumer can give up on a message without writing a dead letter. Redriving or dropping
+                    // those messages needs log format 4. Skip them in an older format, so that this request does not
+                    // switch the log's format.
                     if self.replica.log_format.current() >= 4 {
                         self.process_given_up(None).await?;
                     }
@@ -162,8 +163,8 @@ impl DeadLetterRequest<'_> {
         Ok(())
     }
 
-    /// Redrives or drops the messages that a NATS consumer has given up without writing a dead letter. `named` selects
-    /// offsets, and `None` means all such messages.
+    /// Redrives or drops the messages that a NATS consumer gave up on without writing a dead letter. `named` lists the
+    /// offsets to process. `None` processes all of these messages.
     async fn process_given_up(&mut self, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
         let all: Vec<_> = self
             .replica

@@ -19,8 +19,8 @@ const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup
 impl Replica {
     /// Returns `Some((queue, has_news))` if the queue exists and already has the declared settings.
     ///
-    /// Apart from its settings, a queue remembers the values that the application last declared. `has_news` is true if
-    /// this declaration would change those remembered values.
+    /// A queue stores two sets of values: its effective settings, and the values that the application last declared.
+    /// `has_news` is true if this declaration would change the second set.
     pub(crate) fn matching_declared_queue(
         &self,
         name: &str,
@@ -62,8 +62,8 @@ impl GroupRequests<'_> {
         Ok(queue)
     }
 
-    /// Resolves `key` to an existing consumer, using a strong read. Looks for a group first, and then for a NATS
-    /// consumer with the same name.
+    /// Resolves `key` to an existing group or NATS consumer, after catching up with the leader. If both have the name,
+    /// the group wins.
     pub(crate) async fn find_consumer(&self, replica: &Replica, mut key: Key) -> Result<Key, GroupRefusal> {
         replica.await_read_index().await?;
         if !exists(&replica.state.read(), &key) {
@@ -127,7 +127,7 @@ impl GroupRequests<'_> {
     }
 
     /// Cancels `jobs`, and returns how many were cancelled. Cancelling a dead job drops its dead letter. Cancelling by
-    /// key also drops the dead letter that parks the key.
+    /// key also drops a dead letter that is blocking (parking) that key.
     pub(crate) async fn cancel_jobs(
         &self,
         replica: &Replica,
@@ -188,7 +188,7 @@ impl GroupRequests<'_> {
         Ok(count)
     }
 
-    /// Sets which of a group's warnings (`harms`) are dismissed. Returns how many are dismissed.
+    /// Sets the list of a group's dismissed warnings (`harms`). Returns the number of dismissed warnings.
     pub(crate) async fn dismiss_warnings(
         &self,
         replica: &Replica,

@@ -1,5 +1,5 @@
-//! One connection's share of the node's memory budget for output. It covers records that can stay unread in the log
-//! until the budget has room for them.
+//! One connection's share of the node's memory budget for output. It applies to output that is read from the log,
+//! because that reading can wait until the budget has room.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Holder, MAX_BYTES, OutputBudget};
 use crate::observe::counters::Counters;
 
-/// The default amount of memory reserved for reading one page. It fits the largest record plus the protocol line made
-/// from that record.
+/// The default amount of memory reserved for reading one page. It fits the largest record plus that record's formatted
+/// protocol line.
 pub(super) const READ_BYTES: usize = 2 << 20;
 /// A connection stops reading pages ahead from the log while it has this many bytes of unsent output.
 const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
@@ -26,11 +26,11 @@ const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
 const MEMORY_PRESSURE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// If a client's last output was below this size, its next page counts as small and need not queue behind large reads.
 const SMALL_BYTES: usize = 256 << 10;
-/// The extra time that a client gets, while the node is not writing to it, before it is disconnected as too slow. The
-/// delay is then the node's fault, not the client's.
+/// Extra time before a slow client is disconnected, granted while the node is not writing to that client. During that
+/// time the node causes the delay, not the client.
 ///
-/// The extra time must be finite to avoid a deadlock. The node may be delaying the write because it is preparing an
-/// answer, and that answer may need the memory that the unwritten output holds.
+/// The extra time must be finite to avoid a deadlock. The node could be postponing the write until an answer is ready,
+/// while that answer waits for the memory of the unwritten output.
 const BUSY_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 pub struct Account {
@@ -47,17 +47,16 @@ struct AccountUsage {
     bytes: usize,
     /// The number of pages that are being read.
     reads: usize,
-    /// Whether the node is writing to the client, so that any delay is the client's fault.
+    /// Whether the node is writing to the client. While it is, any delay counts against the client.
     is_writing: bool,
-    /// Since when the client's output has been waiting: the time of its last read, or the time at which output began to
-    /// wait, whichever is later.
+    /// The start of the current stall: when the client last read, or when output became pending, whichever is later.
     since: Instant,
     reads_small_pages: bool,
     /// Whether the budget has disconnected the client. The account has then released its bytes, and ignores all charges.
     is_closed: bool,
 }
 
-/// Memory that counts towards an [`Account`] until this value is dropped.
+/// A guard that charges memory to an [`Account`]. Dropping it releases the memory.
 pub struct MemoryCharge {
     account: Arc<Account>,
     bytes: usize,
@@ -74,7 +73,7 @@ impl Drop for MemoryCharge {
     }
 }
 
-/// Memory that is reserved for reading a page until this value is dropped.
+/// A guard that reserves memory for reading a page. Dropping it releases the reservation.
 pub struct PageReservation {
     account: Arc<Account>,
     bytes: usize,
@@ -113,13 +112,13 @@ impl Account {
         account
     }
 
-    /// Waits until a subscription may read its next page. That requires a client that keeps up with its output, and
-    /// free space in the node's output budget.
+    /// Waits until a subscription is allowed to read its next page, and reserves memory for the page. The client must
+    /// have kept up with its output, and the node's output budget must have room.
     pub async fn reserve_page(self: &Arc<Self>) -> PageReservation {
         if self.turn.available_permits() > 0 && self.may_read_ahead() {
             return self.reserve_answer_page(0).await;
         }
-        // Box the wait, so that it does not enlarge the future of every subscription.
+        // Box the waiting future. Otherwise, it would enlarge the future of every subscription.
         Box::pin(async {
             let _turn = self.turn.acquire().await;
             while !self.may_read_ahead() {
@@ -157,8 +156,8 @@ impl Account {
         MemoryCharge { account, bytes }
     }
 
-    /// Records that the node begins to write the next part of its output to the client. The client has read all earlier
-    /// parts.
+    /// Records that the node is starting to write the next part of its output. At this point, the client has read all
+    /// earlier parts.
     pub fn mark_writing(&self) {
         let mut held = self.held.lock();
         held.is_writing = true;

@@ -2,7 +2,7 @@ use futures_util::FutureExt;
 
 use super::{account::READ_BYTES, *};
 
-/// Opens accounts that each hold a page, until the next large page has to wait.
+/// Opens accounts and charges one page to each, until the budget is too full for another large page.
 async fn open_stalled_accounts(budget: &Arc<OutputBudget>) -> Vec<(Arc<Account>, MemoryCharge)> {
     let mut stalled = Vec::new();
     for _ in 0..LARGE_PAGES_BYTES / READ_BYTES {

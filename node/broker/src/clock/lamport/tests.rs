@@ -1,4 +1,4 @@
-//! Tests of the Lamport clock with restarts, crashes, wrong values of peers, and slow or failing disks.
+//! Tests the Lamport clock with restarts, crashes, implausible values from peers, and slow or failing disks.
 
 use std::collections::HashSet;
 
@@ -27,7 +27,8 @@ impl TestDisk {
         self.0.1.notify_all();
     }
 
-    /// Delays writes to this disk until the returned guard is dropped, which also happens when the test fails.
+    /// Blocks writes to this disk until the returned guard is dropped. A failing test also drops the guard, so the
+    /// writes never stay blocked.
     fn block_writes(&self) -> BlockedWrites<'_> {
         self.set(|state| state.held = true);
         BlockedWrites(self)
@@ -42,7 +43,7 @@ impl TestDisk {
         );
     }
 
-    /// Returns a disk with the data that would survive a crash at this moment.
+    /// Returns a new disk that contains only the data that would survive a crash now.
     fn crashed(&self) -> Self {
         let after = Self::default();
         after.set(|state| state.stored.clone_from(&self.0.0.lock().stored));
@@ -240,7 +241,8 @@ fn the_error_about_a_damaged_file_names_the_file() {
     assert_eq!(parse(format_ceiling_line(12).as_bytes()), Ok(12));
 }
 
-/// Regression test: a peer's restart made every thread of a node with a hung disk wait for the ceiling.
+/// Regression test: if a node's disk hangs, a peer's restart must not leave all of the node's threads waiting for the
+/// next ceiling.
 #[test]
 fn a_ceiling_that_hangs_does_not_block_callers_for_ever() {
     let disk = TestDisk::default();

@@ -1,7 +1,8 @@
-//! Decides when a consumer with no messages left makes an *advance request*. Such a request waits at the leader, so
-//! that the next messages are delivered without an extra commit.
+//! Decides when a consumer with no messages left makes an *advance request*. The leader holds an advance request until
+//! messages arrive, so those messages are delivered without an extra commit.
 //!
-//! The request is made for the pull whose turn it is, and withdrawn as soon as that pull ends or its client leaves.
+//! The request is made on behalf of the pull that is next in line. It is withdrawn as soon as that pull ends or its
+//! client leaves.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::{DeliveryDriver, DeliveryRound, NatsConsumer, ROUND_MESSAGES};
 
 /// A consumer makes advance requests only for this long after its last delivery, so an idle consumer makes none.
 const ACTIVE_WINDOW_US: i64 = 1_500_000;
-/// An advance request is withdrawn this long before the client's pull, for which it was made, expires.
+/// An advance request serves one pull. It is withdrawn this long before that pull expires.
 const WITHDRAWAL_MARGIN: Duration = Duration::from_millis(20);
 
 /// An open advance request. It was made for the pull `serial` and for this `revision` of the consumer, and expires at
@@ -32,10 +33,10 @@ impl Drop for OpenAdvanceRequest<'_> {
 }
 
 impl NatsConsumer {
-    /// Returns whether this node may request messages in advance.
+    /// Returns whether this node is allowed to make an advance request for `consumer`.
     ///
-    /// An advance request is not allowed if it could use a message's last delivery attempt. A grant spends an attempt,
-    /// so if the node failed before sending, the message would have no attempt left.
+    /// It is not allowed if the request could use up a message's last delivery attempt. A grant counts as an attempt,
+    /// so if the node crashed before sending, the message would have no attempt left.
     pub(super) fn may_request_in_advance(&self, consumer: &Consumer) -> bool {
         let definition = &consumer.definition;
         !self.is_local
@@ -88,9 +89,8 @@ impl DeliveryDriver<'_> {
                 end,
             )
         } else if served.with_state(is_new_here) == Some(true) {
-            // Request 0 messages, only to register this node among the nodes that take turns receiving messages.
-            // Without a turn, this node would get nothing, because another node's advance requests would take every
-            // message.
+            // Request 0 messages, only to add this node to the rotation of nodes that receive messages. Outside the
+            // rotation, this node would get nothing, because another node's advance requests would take every message.
             (0, latest)
         } else {
             return false;

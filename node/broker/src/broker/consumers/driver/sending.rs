@@ -18,8 +18,8 @@ use crate::{
 /// How long an expensive count of the remaining messages is cached.
 const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Pairs each planned, uncommitted grant with its record, as an offer to the waiting pulls. `remaining` is the number
-/// of messages after the last grant.
+/// Builds the offers for the waiting pulls, by pairing each planned, uncommitted grant with its record. `remaining` is
+/// the number of messages after the last grant.
 pub(super) fn planned_offers<'a>(
     grants: &[DeliveryGrant],
     records: &'a Records,
@@ -67,8 +67,8 @@ impl NatsConsumer {
 }
 
 impl DeliveryDriver<'_> {
-    /// Sends the messages of a committed request, and gives back the messages that no pull takes. `records` holds the
-    /// records already loaded from the log; this function loads the rest.
+    /// Sends the messages of a committed request to the pulls, and gives back any messages that no pull accepts.
+    /// `records` holds the records that are already loaded. This function loads the rest from the log.
     pub(super) async fn send(
         &mut self,
         granted: Option<Granted>,
@@ -78,9 +78,8 @@ impl DeliveryDriver<'_> {
         else {
             return Ok(());
         };
-        // This node has just applied its own delivery request, so its state includes everything committed before that
-        // request. The first `added` pulls arrived before the request was sent, so the state is recent enough to answer
-        // them.
+        // The local state is now recent enough to answer the first `added` pulls. They arrived before the delivery
+        // request was sent, and this node has just applied that request and everything committed before it.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.load_and_count_remaining(&delivery, new, &mut records).await {
@@ -153,8 +152,9 @@ impl DeliveryDriver<'_> {
             newest_below,
             ..Selector::for_subjects(&served.key.topic, &definition.filters)
         };
-        // The cached count is only approximate. Use it only if it stays above 0 and at least one message is known to
-        // remain. Clients treat 0 as the end of the stream, so the count must be 0 exactly when no message remains.
+        // The cached count is only approximate. Use it only if it stays above 0 after subtracting `taken`, and at least
+        // one message is known to remain. Clients treat 0 as the end of the stream, so the count must be 0 exactly when
+        // no message remains.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

@@ -1,6 +1,6 @@
-//! Makes and withdraws a consumer's *advance request*: a request for messages that waits at the leader until messages
-//! arrive (see `write/advances.rs`). A consumer's task has at most one open request, and an advance request counts as
-//! that request.
+//! Makes and withdraws a consumer's *advance request*: a delivery request that the leader holds until messages arrive
+//! (see `write/advances.rs`). A consumer's task can have only one open request, so it makes no other request while an
+//! advance request is open.
 
 use futures_util::FutureExt as _;
 use tokio::{task::unconstrained, time::Instant};
@@ -68,8 +68,9 @@ impl Grants<'_> {
         may_be_kept
     }
 
-    /// Withdraws the advance request. Returns the result if this node has already applied the request. If the leader
-    /// may have appended the request, it stays open for [`Self::finish_outstanding`].
+    /// Withdraws the advance request. Returns the request's result if this node has already applied it. If the leader
+    /// could already have appended the request to the log, the request stays open, and [`Self::finish_outstanding`]
+    /// waits for its result.
     pub(in crate::broker) async fn withdraw(&mut self) -> Option<Granted> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);
@@ -80,8 +81,8 @@ impl Grants<'_> {
             _ if self.served.replica.followed_leader() == leader => {
                 self.call_leader(&leader, Request::Withdraw { receiver }).await == Some(true)
             }
-            // The leader has changed, so wait for the read index. After that, this node has either applied the request,
-            // or the request will never be committed.
+            // The leader has changed, so wait for the read index. If this node has not applied the request by then, the
+            // request will never be committed.
             _ => self.served.replica.await_read_index().await.is_ok(),
         };
         let granted = unconstrained(self.receive()).now_or_never();
