@@ -14,12 +14,12 @@ pub struct Timings {
     pub network: NetworkKind,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The range from which each follower picks a random timeout. A follower starts an election when the leader has
-    /// been silent for `election_timeout_max` plus that timeout.
+    /// Each follower picks a random timeout between `election_timeout_min` and `election_timeout_max`. The follower
+    /// starts an election once the leader has been silent for `election_timeout_max` plus the random timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// A voter that has lost contact with the leader asks the other voters whether they have lost it too. A node that
-    /// is asked waits up to this long to notice the loss itself, and otherwise answers "no".
+    /// How long a voter delays its answer to the question "have you lost the leader too?". Another voter asks this when
+    /// it loses contact with the leader. If the asked voter does not notice the loss within this time, it answers "no".
     pub loss_detection: Duration,
     /// How long a voter that has lost the leader waits for the answers of the other voters.
     pub loss_answer: Duration,
@@ -43,17 +43,17 @@ pub struct Timings {
     pub silence: Duration,
     /// Timeout for the answer when two nodes compare their clusters or their committed logs.
     pub comparison: Duration,
-    /// An append fails after this time without progress, which means that the peer has neither answered an earlier append
-    /// nor received any bytes. The timeout is long, because a peer with a slow disk answers late.
+    /// An append fails after this time without progress. There is progress when the peer answers an earlier append or
+    /// receives any bytes. The timeout is long, because a peer with a slow disk answers late.
     pub append: Duration,
-    /// How long forwarded records wait if this node is not connected to the leader yet.
+    /// How long records wait to be forwarded while this node has no connection to the leader yet.
     pub forward_connect: Duration,
     /// After a new term begins, a node waits this long for the old leader to answer the records already forwarded to
     /// it.
     pub forward_late_answer: Duration,
-    /// A member that has not answered the leader for this time counts as failed. The time is measured from when the
-    /// leader sent the last request that was answered. So even a healthy member can seem silent for a heartbeat
-    /// interval plus a round trip, and this time must be longer than that.
+    /// The leader treats a member as failed after this time without an answer. The time starts when the leader sent the
+    /// last request that the member answered. So even a healthy member can seem silent for one heartbeat interval plus
+    /// one round trip. `member_silence` must be longer than that sum.
     pub member_silence: Duration,
     /// How long a change of voters may stay unfinished before the leader completes it. A change that this leader started
     /// itself normally ends sooner.
@@ -94,8 +94,8 @@ static LAN: Timings = Timings {
     founder_head_start: ms(2_000),
 };
 
-/// The timings for nodes in different cities: round trips of up to 300 ms, and flushes of up to 400 ms. Before a node
-/// answers, it may have to finish one flush and do another, so an answer takes up to 1.1 s.
+/// The timings for nodes in different cities: round trips of up to 300 ms, and flushes of up to 400 ms. In the worst
+/// case, a node finishes a running flush and does a second flush before it answers. So an answer takes up to 1.1 s.
 static WAN: Timings = Timings {
     network: NetworkKind::Wan,
     heartbeat: ms(1_000),
@@ -135,13 +135,14 @@ impl Timings {
         }
     }
 
-    /// Returns the length of the leader's lease. A leader that no majority has answered for this long accepts no more
-    /// records. Voters reject ordinary elections for the same time after a message from the leader.
+    /// Returns the length of the leader's lease. If no majority answers the leader for this long, the leader stops
+    /// accepting records. A voter rejects ordinary elections for equally long after each message from the leader.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout_max
     }
 
-    /// Returns how long a leader can go without answers from a majority before it has probably been replaced.
+    /// Returns how long a leader can lack answers from a majority. After this time, the other nodes have probably
+    /// elected a new leader.
     pub(crate) fn isolation_timeout(&self) -> Duration {
         self.member_silence * 3
     }
@@ -158,7 +159,8 @@ impl Timings {
     }
 }
 
-/// A NATS message or request waits this long for a leader. That covers an election, and ends before most clients give up.
+/// How long a NATS message or request waits for a leader. The time is long enough for an election, and shorter than the
+/// timeout of most clients.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for a publish to be committed. After this time, the client gets the answer `ERR timeout_waiting_commit`.
@@ -200,8 +202,8 @@ mod tests {
         }
     }
 
-    /// The slow values come from measurements: with such round trips, a leader served no client, and with such flushes,
-    /// no leader was elected.
+    /// The slow values were measured with the LAN timings. With round trips of 90 ms, the leader served no client. With
+    /// flushes of 240 ms, no leader was elected.
     #[test]
     fn what_is_too_slow_for_the_lan_timings_is_noticed() {
         assert!(LAN.is_peer_too_far(ms(90)) && LAN.is_flush_too_slow(ms(240)));

@@ -38,23 +38,24 @@ pub use stamp::Stamper;
 /// Maximum number of submissions from this node's clients in a queue. While the queue is full, clients that publish
 /// must wait.
 pub(crate) const QUEUED_SUBMISSIONS: usize = 1_024;
-/// Maximum number of submissions from followers in the leader's queue: [`FORWARDS_IN_FLIGHT`] for each of eight
-/// followers. When the queue is full, the leader refuses further submissions. Waiting for space instead would delay the
-/// votes that arrive on the same connection.
+/// The capacity of the leader's queue for submissions from followers: [`FORWARDS_IN_FLIGHT`] for each of eight
+/// followers. When the queue is full, the leader refuses further submissions instead of waiting. Waiting would delay
+/// the votes that arrive on the same connection.
 pub(crate) const QUEUED_FORWARDS: usize = 64;
 /// Maximum number of unanswered batches that a follower sends to the leader of the current term.
 pub(crate) const FORWARDS_IN_FLIGHT: usize = 8;
-/// A batch is full when its records have this [`apply_weight`], or when it reaches [`BATCH_BYTES`]. A batch may exceed
-/// these limits, because a submission is never split.
+/// A batch is full when the total [`apply_weight`] of its records reaches this value, or when its size reaches
+/// [`BATCH_BYTES`]. A submission is never split, so the last submission can push a batch over these limits.
 pub(crate) const BATCH_RECORDS: usize = 4_096;
 /// A batch is full when its records reach this size in bytes.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
-/// Returns the cost of applying `record`, in units of a plain record. Some records visit many keys or messages.
+/// Returns the cost of applying `record`. A plain record costs 1. A record that makes `apply` visit many keys or
+/// messages costs more.
 pub fn apply_weight(record: &Record) -> usize {
     let extras = record.extras();
-    // The total length of the subjects that `apply` must match against keys: a wildcard in `expect_subject`, and the
-    // subject of a rollup.
+    // The total length of the subjects that `apply` must match against keys. These are `expect_subject` if it has a
+    // wildcard, and the message's subject if the message is a rollup.
     let matched_bytes = extras.stream_message.as_ref().map_or(0, |message| {
         let expected = message
             .expect_subject
@@ -112,10 +113,10 @@ pub enum PublishResult {
     Forwarded(Vec<PublishOutcome>),
     /// Nothing was appended, for example because no leader is known, the term is over, or the leader's queue is full.
     NotLeader,
-    /// Nothing was sent, because this node has no connection to the leader. The value names the leader, so that the
-    /// client can connect to it.
+    /// Nothing was sent, because this node has no connection to the leader. The `Member` is the leader, so the client
+    /// can connect to it directly.
     Unreachable(Member),
-    /// Nothing was appended, because a disk is full: the leader's, or that of a follower needed for a majority.
+    /// Nothing was appended, because the disk of the leader, or of a follower that is needed for a majority, is full.
     NoRoom,
     /// The result is unknown: the records may be committed already, may be committed later, or may never be committed.
     Unknown,
@@ -123,13 +124,13 @@ pub enum PublishResult {
 
 /// Records that one submitter publishes together, and the channel for their result.
 ///
-/// Only the leader of `term` may accept them. Otherwise, a late submission could be stored after newer records of the
-/// same submitter.
+/// Only the leader of `term` is allowed to accept the records. If a later leader accepted a delayed submission, its
+/// records could be stored after newer records of the same submitter.
 pub(crate) struct Submission {
     pub term: u64,
     pub records: Vec<Record>,
     pub reply: oneshot::Sender<PublishResult>,
-    /// The memory that the records take from the clients' budget. It is released when the submission is dropped.
+    /// The share of the clients' memory budget that these records occupy. Dropping the submission releases it.
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether every node traces every step of these records.
     pub is_followed: bool,
@@ -169,12 +170,14 @@ struct PendingBatch {
     bytes: usize,
     /// The sum of the records' [`apply_weight`]s.
     weight: usize,
-    /// The records that were removed because they need a newer log format, as `(position at removal, outcome)`.
+    /// The records that were removed because they need a newer log format. Each item is `(number of kept records before
+    /// it, outcome)`.
     refused: Vec<(usize, PublishOutcome)>,
 }
 
 impl PendingBatch {
-    /// Adds a submission. If its submitter has stopped waiting, drops it instead, so that it is not published.
+    /// Adds a submission to the batch. If the submitter has stopped waiting, drops the submission without publishing
+    /// it.
     fn add(&mut self, mut submission: Submission) {
         if submission.reply.is_closed() {
             return;
@@ -224,8 +227,8 @@ impl PendingBatch {
     }
 
     /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock. `format`
-    /// is the log format of the applied state, so every member can read the result. If the format changes before the
-    /// batch is appended, the batch keeps the older encoding.
+    /// is the log format of the applied state, which every member can read. If the log switches to a newer format
+    /// before the batch is appended, the batch is not encoded again.
     fn encode(&mut self, clock_ms: u64, format: u32) -> Bytes {
         let records = std::mem::take(&mut self.records);
         Batch { clock_ms, records }.encode_for(format)

@@ -31,11 +31,11 @@ pub fn status(node: &NodeSpec) -> Option<NodeStatus> {
 /// The reason why an admin request failed.
 pub(crate) struct Refusal {
     pub reason: String,
-    /// Whether the same request may succeed later.
+    /// Whether the failure is temporary, so that a retry can succeed.
     pub may_pass: bool,
 }
 
-/// Sends a request that may wait for a commit, and reads the JSON of its answer.
+/// Sends a request and parses the answer as JSON. Use it for requests that the node answers only after a commit.
 pub(crate) async fn request_json<T: serde::de::DeserializeOwned>(
     node: &NodeSpec,
     request: admin::AdminRequest,

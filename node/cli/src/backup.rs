@@ -163,8 +163,8 @@ fn open_file(file: &Path) -> anyhow::Result<backup::Reader<impl Read + use<>>> {
 
 pub(crate) type AnyBackup<'a> = Backup<&'a mut dyn Iterator<Item = anyhow::Result<Entry>>>;
 
-/// Calls `restore` with the backup's contents up to `until`. If a base is damaged, tries again from an earlier base. Returns
-/// `(result of restore, time of the restored moment if known)`.
+/// Calls `restore` with the backup's contents up to `until`. If a base (full backup) is damaged, tries again from an
+/// earlier base. Returns the result of `restore`, and the time of the restored moment if that time is known.
 pub(crate) fn read<T>(
     place: &Path,
     proxy: &ProxyOptions,
@@ -239,8 +239,8 @@ async fn report_backup_time(nodes: &[NodeSpec], header: &backup::Header) {
     drop(nodes::report_to_all(nodes, header.cluster_id, event).await);
 }
 
-/// Writes the backup to a temporary file beside `path`, checks it, and then renames it to `path`. So an older backup is
-/// replaced only by a complete one. If `path` is a link to a file, that file is replaced.
+/// Writes the backup to a temporary file beside `path`, checks it, and then renames it to `path`. So an incomplete
+/// backup never replaces an older backup. If `path` is a link, the file that it points to is replaced.
 fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     // Check for a path that is not a regular file, because renaming would replace a device such as /dev/null.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {

@@ -16,8 +16,8 @@ use wiber_protocol::{
 /// Timeout for asking one node for its status, including the DNS lookup. A healthy node answers within a few
 /// milliseconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for two rounds of requests: one to all known nodes, and one to the further members that their answers name. It is
-/// longer than two [`STATUS_TIMEOUT`]s, so that every request has ended by then.
+/// Timeout for two rounds of status requests. The first round asks all known nodes, and the second asks any additional
+/// members that the answers list. The timeout is longer than two [`STATUS_TIMEOUT`]s, so every request ends before it.
 pub(crate) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The fields of a node's `/status` document that a command needs.
@@ -25,7 +25,8 @@ pub(crate) trait StatusDocument: DeserializeOwned + Send + 'static {
     /// The name that the node reports for itself.
     fn id(&self) -> &str;
 
-    /// Returns the newest membership that any of the nodes reports. `None` if this command does not need it.
+    /// Returns the newest membership that any of the nodes reports. Returns `None` if the command does not need the
+    /// membership.
     fn newest_members(_: &[&Self]) -> Option<MemberList> {
         None
     }
@@ -52,8 +53,8 @@ pub(crate) struct NodeAnswer<T> {
 
 /// Asks all nodes for their status, and keeps the latest answer of each.
 pub(crate) struct StatusBoard<T> {
-    /// Whether the nodes come from a configuration file. If so, each node must report the name that the file gives it.
-    /// Members that are missing from the file are then also asked for their status.
+    /// Whether the nodes come from a configuration file. If so, each node must report the same name as in the file, and
+    /// the board also asks the members that the file does not list.
     is_configured: bool,
     latest: Vec<NodeAnswer<T>>,
     /// The requests in flight, at most one for each node.
@@ -85,7 +86,8 @@ impl<T: StatusDocument> StatusBoard<T> {
         self.is_asked.push(false);
     }
 
-    /// Adds the members that are not in the configuration. Nodes of older versions do not report their addresses.
+    /// Adds the cluster members that the configuration does not list. Skips a member without an address, because nodes
+    /// of older versions do not report addresses.
     fn add_members(&mut self) {
         let statuses: Vec<&T> = self
             .latest

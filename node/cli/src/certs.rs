@@ -1,4 +1,4 @@
-//! `wiber certs`: makes the files for `tls:`, and passwords for `users:`.
+//! `wiber certs`: creates the certificates and keys for the setting `tls:`, and passwords for `users:`.
 
 mod authority;
 mod files;
@@ -74,7 +74,8 @@ pub(crate) fn run(options: &CertsOptions) -> anyhow::Result<()> {
     }
 }
 
-/// Makes a password unless the user has one. Prints only YAML, which can be appended to the list `users`.
+/// Generates a password file for `user` if none exists, and prints the user's entry. The output is pure YAML, so it can
+/// be appended to the list `users`.
 fn make_password(dir: &TlsDir, user: &str, is_next: bool) -> anyhow::Result<()> {
     let current = dir.password(user);
     let path = if is_next {
@@ -179,7 +180,7 @@ fn make_certificates(
     Ok(())
 }
 
-/// Returns whether the node's certificate names its hosts and does not expire soon.
+/// Returns whether the node's certificate is valid for all of `hosts` and does not expire soon.
 fn is_usable(dir: &TlsDir, node: &NodeEntry, hosts: &[&str]) -> bool {
     let (cert, key) = (dir.node_cert(&node.id), dir.node_key(&node.id));
     let is_valid_for =

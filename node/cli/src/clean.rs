@@ -23,10 +23,10 @@ use crate::{
 };
 
 const PAUSE: Duration = Duration::from_millis(200);
-/// How often the command says what it waits for.
+/// How often the command prints what it is waiting for.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// The command restarts the erasure if more than this many checks in one `REPORT_PERIOD` find a leftover file. A normal
-/// deletion of files finishes within fewer checks.
+/// The command restarts the erasure if more than this many checks in one `REPORT_PERIOD` find an old log file on a node
+/// that has finished. A file that is merely being deleted disappears within fewer checks.
 const LEFT_OVER_CHECKS: u32 = 10;
 
 #[derive(Clone, Debug, Args)]

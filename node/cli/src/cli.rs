@@ -141,8 +141,8 @@ pub(crate) fn parse(commit: &str) -> Result<Args, ExitCode> {
     })
 }
 
-/// If an action lacks its argument, treats the action as a name to list. For example, `wiber topics show` lists the topic
-/// `show`.
+/// If an action lacks its argument, parses the command line again with the action's word as the name to list. For
+/// example, `wiber topics show` lists the topic named `show`.
 fn reparse_as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
     if error.kind() != ErrorKind::MissingRequiredArgument
         || !["topics", "groups", "queues"]
@@ -153,8 +153,8 @@ fn reparse_as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<A
     }
     let root = Args::command();
     let command = root.find_subcommand(&words[1])?;
-    // Leave `groups seek`, `groups delete` and `queues set` as errors. Only words that an earlier version accepted as a
-    // name fall back to a listing.
+    // `groups seek`, `groups delete` and `queues set` stay errors when their argument is missing. The fallback to a
+    // listing exists only for words that an earlier version accepted as a name.
     let is_action = |word: &OsString| {
         command.find_subcommand(word).is_some()
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))

@@ -146,8 +146,8 @@ pub(crate) fn run(options: &ClockOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the clocks, and returns the problems found. With `--watch`, returns no problems, because they may be outdated
-/// when the command ends.
+/// Prints the clocks, and returns the problems found. With `--watch`, returns an empty list, because the problems could
+/// be outdated by the time the command ends.
 async fn show(options: &ClockOptions, mut board: StatusBoard<NodeReport>) -> anyhow::Result<Vec<String>> {
     let form = if options.json {
         OutputFormat::Json

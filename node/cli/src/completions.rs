@@ -1,4 +1,4 @@
-//! `wiber completions`: generates a script with which a shell completes `wiber`'s commands and options.
+//! `wiber completions`: generates a shell completion script for `wiber`'s commands and options.
 
 use clap::{Args, ValueEnum};
 use clap_complete::{Shell, generate};

@@ -1,4 +1,4 @@
-//! Declares a queue, for the commands that create or change one.
+//! Declares a queue. Shared by the commands that create or change a queue.
 
 use anyhow::Context as _;
 use wiber_client::{GroupChanges, Queue, QueueChanges, QueueHandle};
@@ -10,7 +10,7 @@ use crate::{
     topic,
 };
 
-/// Returns the checked settings of a declaration.
+/// Builds the `QueueChanges` for declaring the queue `name`. Returns a usage error if the name or a setting is invalid.
 pub(crate) fn changes(
     name: &str,
     group: GroupChanges,
@@ -28,7 +28,7 @@ pub(crate) fn changes(
     Ok(changes)
 }
 
-/// Declares a queue, and prints its notice.
+/// Declares a queue. If the cluster's answer includes a notice, prints the notice as a warning.
 pub(crate) async fn declare(queue: &QueueHandle) -> anyhow::Result<Queue> {
     let queue = queue.declare().await.context("cannot declare the queue")?;
     if let Some(notice) = &queue.notice {

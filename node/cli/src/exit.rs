@@ -45,7 +45,7 @@ pub(crate) fn usage_error(reason: impl Display) -> UsageError {
     UsageError(format!("{reason:#}"))
 }
 
-/// Ctrl-C has interrupted the command. The text says how far it got.
+/// Ctrl-C has interrupted the command. The string describes the command's progress up to then.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Interrupted(pub(crate) String);

@@ -1,4 +1,4 @@
-//! Output formats of a record: a template like kcat's `-f`, JSON, CSV, or a line for people.
+//! The output formats of a record: a template like kcat's `-f`, JSON, CSV, or a human-readable line.
 
 mod csv;
 
@@ -92,7 +92,7 @@ enum FormatKind {
     Csv,
 }
 
-/// The optional parts of a record's line for people.
+/// Selects the optional parts of a record's human-readable line.
 #[derive(Clone, Copy, Debug, Default)]
 struct ReadableLineOptions {
     style: Style,
@@ -184,8 +184,8 @@ fn parse(template: &str) -> Result<Vec<Piece>, UsageError> {
 }
 
 impl Format {
-    /// Adds the topic to each record's line for people, for output that mixes records of several topics. Does not
-    /// change a template or JSON.
+    /// Adds the topic to each record's human-readable line. Use it when the output mixes records of several topics. Has
+    /// no effect on a template or on JSON.
     pub(crate) fn with_topics(mut self) -> Self {
         if let FormatKind::Readable(readable) = &mut self.form {
             readable.topics = true;
@@ -297,7 +297,8 @@ impl Format {
         Ok(())
     }
 
-    /// Prepares text from a message or a node for the output.
+    /// If the output is a terminal, removes the control characters from `words`, which come from a message or a node.
+    /// Otherwise returns `words` unchanged.
     fn sanitize_for_terminal<'a>(&self, words: &'a str) -> Cow<'a, str> {
         if self.for_terminal {
             without_controls(words, ' ').into()

@@ -82,8 +82,8 @@ pub(crate) async fn run(
                 Err(error) if error.is::<Transient>() && attempt < MAX_PASS_ATTEMPTS => {
                     warn(&format!("{name}: {error:#}; trying again"));
                     tokio::time::sleep(Duration::from_secs(attempt.into())).await;
-                    // If reconnecting fails, keep the old connection. The next attempt then fails on it and reconnects
-                    // again.
+                    // If reconnecting fails, keep the old connection. The next attempt then fails on that connection,
+                    // which triggers another reconnect.
                     (source, attempt) = (connect().await.unwrap_or(source), attempt + 1);
                 }
                 done => {

@@ -34,7 +34,8 @@ const MAX_COUNTED_CHARS: usize = 40;
 pub(crate) struct Column {
     head: &'static str,
     is_number: bool,
-    /// The text between the previous column and this one, such as ` ± `. Spaces replace it before an empty cell.
+    /// The text between the previous column and this column, such as ` ± `. If this column's cell is empty, spaces are
+    /// printed instead.
     separator: &'static str,
 }
 

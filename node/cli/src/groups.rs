@@ -1,4 +1,4 @@
-//! `wiber groups`: lists the consumer groups, or acts on one.
+//! `wiber groups`: lists the consumer groups, or runs an action on one group.
 
 mod change;
 pub(crate) mod jobs;

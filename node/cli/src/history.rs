@@ -95,7 +95,8 @@ fn deleted_records_warning(
     (wanted < start).then(|| format!("retention already deleted offsets {wanted} to {}", start - 1))
 }
 
-/// Turns a read of the `newest` records into a forward read of the last `count` records below the offset `before`.
+/// Converts `newest`, a read of the topic's newest records, into a forward read of the last `count` records below the
+/// offset `before`.
 async fn ending_before(
     client: &Client,
     newest: Read,
@@ -140,8 +141,8 @@ async fn show(options: &HistoryOptions, format: &Format, nodes: Vec<NodeSpec>) -
     let mut pages = client.read_all(read);
     let mut is_first = true;
     while let Some(mut records) = pages.next_page_detailed().await? {
-        // Drop records at or after `--before`. The read returns such newer records if older ones were deleted
-        // meanwhile.
+        // Drop the records at or after `--before`. The read can include them if older records were deleted in the
+        // meantime.
         records.retain(|record| options.before.is_none_or(|before| record.offset < before));
         if let (true, Some(first), Some(kept)) = (is_first, records.first(), pages.kept())
             && let Some(deleted) = deleted_records_warning(options, first.offset, &kept)

@@ -32,9 +32,11 @@ use crate::{
     output::warn,
 };
 
-/// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
+/// How long the worker keeps reading a command's output after the command has exited. The limit is needed because a
+/// background process of the command can keep the pipe open.
 const OUTPUT_GRACE: Duration = Duration::from_millis(250);
-/// Like `OUTPUT_GRACE`, while the pipe for the job's result is still open, for example because a filter writes the result.
+/// Used instead of `OUTPUT_GRACE` while the pipe for the job's result is still open. For example, a filter process can
+/// still be writing the result.
 const RESULT_GRACE: Duration = Duration::from_secs(5);
 
 /// The exit code `EX_TEMPFAIL` of `sysexits.h`.
@@ -54,13 +56,15 @@ pub(crate) enum Failure {
     OfJob(String, String),
     /// The command has ended with [`EXIT_TEMPFAIL`].
     Temporary(String),
-    /// No cluster can store the output, so another attempt would only repeat the job's effects.
+    /// The output exceeds the size that any cluster can store. A retry would fail the same way, and would only repeat
+    /// the job's side effects.
     TooLarge(String),
     /// The worker itself is at fault, so every other job would fail, too.
     OfWorker(String),
 }
 
-/// Fails unless `program` can be found, so that a mistyped name does not use up the jobs' attempts.
+/// Fails if `program` cannot be found. Without this check, a mistyped program name would fail every job and use up the
+/// jobs' attempts.
 pub(crate) fn check_program(program: &OsStr) -> Result<(), UsageError> {
     let can_run = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
     let found = match std::env::var_os("PATH") {
@@ -113,8 +117,8 @@ impl JobCommand {
         self.keeps_stdout || result_ttl_of(job).is_some()
     }
 
-    /// Runs the command, and returns its stdout if that is kept. A result that is too large for any cluster is truncated to
-    /// the size limit plus one byte.
+    /// Runs the command for `job`. Returns the command's stdout if stdout is captured. Output that is too large for any
+    /// cluster is truncated to the size limit plus one byte, so that it still counts as too large.
     pub(crate) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
         let body = job
             .body()
@@ -215,8 +219,8 @@ impl JobCommand {
             .stderr(Stdio::piped())
             // Give the command its own process group, so that Ctrl-C on the terminal reaches only the worker.
             .process_group(0);
-        // OpenTelemetry passes a trace context to a child process in these variables. The job must not inherit the context
-        // of the worker's own parent.
+        // OpenTelemetry passes a trace context to a child process in these variables. Set them from the job's headers
+        // only, so that the job does not inherit the trace context of the process that started the worker.
         for name in ["TRACEPARENT", "TRACESTATE"] {
             let of_job = job.headers.get(&name.to_ascii_lowercase());
             command
@@ -227,7 +231,7 @@ impl JobCommand {
     }
 }
 
-/// Passes everything from a pipe to `take`. A read error counts as the end of the pipe.
+/// Reads `pipe` to its end, and calls `take` with each chunk. A read error counts as the end of the pipe.
 async fn read(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])) {
     let (Some(mut pipe), mut buffer) = (pipe, vec![0; 16 << 10]) else {
         return;

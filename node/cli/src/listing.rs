@@ -64,8 +64,8 @@ impl<T: Serialize> Listing<T> {
         Self { columns, ..*self }.print(items, json)
     }
 
-    /// Prints the pages that `next` returns as one list, in bounded memory. A JSON document of several pages has the count
-    /// at its end.
+    /// Calls `next` for one page after another, and prints all pages as one list, in bounded memory. If there are
+    /// several pages, the JSON document has the count after the items, because the count is not known earlier.
     pub(crate) async fn print_pages(
         &self,
         mut next: impl AsyncFnMut() -> anyhow::Result<Option<Vec<T>>>,

@@ -86,10 +86,10 @@ impl Source {
 }
 
 impl NodesOptions {
-    /// Returns the selected nodes, at least one. Each call reads the configuration file again.
+    /// Returns the selected nodes. The list is never empty. Each call reads the configuration file again.
     ///
-    /// The first call also [installs](login::install) the TLS settings and the credentials of this process, and fails
-    /// if the nodes are in another cluster than the file names.
+    /// The first call also [installs](login::install) the TLS settings and the credentials of this process. That call
+    /// fails if the nodes' cluster id differs from the `cluster_id` in the file.
     pub(crate) fn resolve(&self) -> Result<Vec<NodeSpec>, UsageError> {
         let is_first = !login::is_installed();
         let nodes = self.resolve_any_cluster()?;
@@ -113,7 +113,8 @@ impl NodesOptions {
         self.read_nodes().map_err(usage_error)
     }
 
-    /// Returns the `cluster_id` of the configuration file. [`Self::resolve`] reports a file that cannot be read.
+    /// Returns the `cluster_id` that the configuration file sets. Returns `None` if the file cannot be read;
+    /// [`Self::resolve`] reports that error.
     pub(crate) fn expected_cluster(&self) -> Option<String> {
         Some(
             read_config(self.config_file()?)
@@ -207,7 +208,7 @@ pub(crate) fn read_config(path: &Path) -> anyhow::Result<ConfigFile> {
     Ok(ConfigFile::parse_bytes(&bytes, &name)?)
 }
 
-/// Returns `nodes`, or an error if one of them is in another cluster.
+/// Returns `nodes` if they all belong to the same cluster, and an error otherwise.
 pub(crate) fn all_of_one_cluster(nodes: Vec<NodeSpec>) -> anyhow::Result<Vec<NodeSpec>> {
     let own = OwnCluster::new(&nodes);
     for node in &nodes {

@@ -51,7 +51,8 @@ pub(crate) fn warn(text: &str) {
     let _ = io::stderr().write_all(line.as_bytes());
 }
 
-/// Returns the line that names the nodes' NATS ports. It is empty if there are none.
+/// Returns a line `NATS: nats://host:port,…` with the nodes' NATS addresses. Returns an empty string if there are no
+/// addresses.
 pub(crate) fn nats_line(addresses: impl Iterator<Item = String>) -> String {
     let urls: Vec<_> = addresses
         .map(|address| format!("nats://{}", address.escape_debug()))

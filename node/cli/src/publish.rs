@@ -1,10 +1,10 @@
 //! `wiber pub`: publishes one message from the command line, or each line of a file or of stdin.
 //!
-//! Lines are sent in batches and stored in order. Each batch is finished before the next one is read, so memory stays
+//! Lines are sent in batches and stored in order. Each batch is finished before the next batch is read, so memory stays
 //! bounded even if the cluster is slow.
 //!
-//! Publishing stops at Ctrl-C, or when no message was acknowledged for the time `--timeout`. Lines that may be
-//! stored although no answer arrived are reported as unknown.
+//! Publishing stops at Ctrl-C, or when no message was acknowledged for the time `--timeout`. A line that was sent but
+//! not answered could have been stored, so it is reported as unknown.
 
 pub(crate) mod batch;
 mod edge;
@@ -75,9 +75,9 @@ async fn publish_one(
         warn("white space at the ends of the message is removed; --whole keeps it");
     }
     let result = match source {
-        // Send a text that contains a backslash or a CR with `PUB`. If it were sent with `PUBLISH`, the old `HISTORY`
-        // command would later return it changed. `PUB` cannot carry headers or an expected offset, so this applies only
-        // to a message without them. All other messages use `PUBLISH`, whose reply always has the offset.
+        // Use `PUB` for a text that contains a backslash or a CR. If `PUBLISH` sent this text, the old `HISTORY`
+        // command would later return it altered. But `PUB` cannot carry headers or an expected offset, so use it only
+        // if the message has neither. All other messages use `PUBLISH`, whose reply always includes the offset.
         Source::Text(text) if is_plain && text.contains(['\\', '\r']) => {
             let id = Some(id.clone());
             client.publish(&options.topic, &text, id, options.timeout).await
@@ -107,7 +107,7 @@ async fn publish_lines(
     // Show no progress line if the command prints the stored messages, because the two would mix.
     let is_quiet = !options.verbose && !options.json;
     let mut progress = Progress::disabled();
-    // `--file -` reads stdin, but is treated like a file, in which a lone CR can end a line.
+    // `--file -` reads stdin, but counts as a file here. The difference is that in a file, a lone CR can end a line.
     let is_file = options.file.is_some();
     let mut lines = if let Some(path) = options.file() {
         let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -175,7 +175,8 @@ async fn publish_lines(
     Ok(())
 }
 
-/// Returns whether trimming would change `text`. Trimming can drop an empty field between tabs, for example.
+/// Returns whether `text` begins or ends with white space. Trimming that white space can lose data, such as an empty
+/// field of tab-separated values.
 fn is_padded(text: &str) -> bool {
     text.trim().len() < text.len()
 }
@@ -189,7 +190,8 @@ struct LineResult {
 }
 
 impl LineResult {
-    /// Returns false if the cluster stored or rejected the line.
+    /// Returns whether the line failed because of a problem with the cluster. A line that the cluster stored or
+    /// rejected does not count.
     fn is_cluster_failure(&self) -> bool {
         matches!(
             self.result,

@@ -1,4 +1,4 @@
-//! `wiber queues`: lists the queues with their jobs by state, or acts on one.
+//! `wiber queues`: lists the queues with their job counts by state, or runs an action on one queue.
 
 mod action;
 mod removal;

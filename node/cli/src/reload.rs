@@ -1,4 +1,4 @@
-//! `wiber reload`: makes every node read its files now, and reports the results.
+//! `wiber reload`: tells every node to reread its files now, and reports the results.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,8 @@ async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
         .flatten()
         .any(|answer| !answer.differences.is_empty())
     {
-        // Ask again, because a node may have compared its file with a peer that had not reloaded yet.
+        // Ask all nodes a second time. In the first round, a node could have compared its file with a peer that had not
+        // reloaded yet, and reported a false difference.
         answers = join_all(nodes.iter().map(reload_one)).await;
     }
     let differences = answers.iter().flatten().flat_map(|answer| &answer.differences);

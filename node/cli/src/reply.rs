@@ -124,8 +124,8 @@ async fn reply_and_acknowledge(
     request: &RecordDetails,
 ) {
     let lease = member.handle().lease(request);
-    // Confirm the lease on the request first. This process may have been frozen, and another member may have run the
-    // command meanwhile.
+    // Confirm the lease on the request before running the command. If this process was frozen, the lease could have
+    // expired, and another member could have run the command already.
     if let Some((lease, _)) = lease.as_ref().zip(command)
         && let Err(lost) = lease.confirm(Duration::MAX).await
     {
@@ -140,8 +140,8 @@ async fn reply_and_acknowledge(
             Err(error) => return Err(format!("cannot reply: {error}")),
         }
         match member.ack(request).await {
-            // `NotDelivered`: the group's position was moved back, or the group or the cluster was replaced. So there
-            // is nothing to acknowledge.
+            // Treat `NotDelivered` as a success, because nothing is left to acknowledge. That error means that the
+            // group's position was moved back, or that the group or the cluster was replaced.
             Ok(()) | Err(AckError::NotDelivered { .. }) => Ok(()),
             Err(error) => Err(format!("cannot acknowledge the request: {error}")),
         }

@@ -129,7 +129,8 @@ fn is_guessed(options: &RestoreOptions, own: &NodeSpec) -> bool {
     options.id.is_none() && !options.data_root().join(&own.id).is_dir()
 }
 
-/// Fails if the given data root seems to be a single node's folder. No node would find data that is restored there.
+/// Fails if the given data root looks like one node's data folder instead of the parent of such folders. No node would
+/// find the data that is restored there.
 fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) -> anyhow::Result<()> {
     let root = options.data_root();
     let path = root.display();
@@ -137,8 +138,9 @@ fn check_data_root(options: &RestoreOptions, config: &ClusterConfig, own: &NodeS
         !root.join(IDENTITY_FILE).exists() || root.join(&own.id).join(IDENTITY_FILE).exists(),
         "--data-root: {path} is the data folder of one node; name the folder above it, as for wiber-node"
     );
-    // Reject a data root whose folder name is another node's name, because it is probably that node's data folder. Do
-    // so only if `own` was guessed, since a data root may legitimately be named after a node, as in /data/n1/n1.
+    // Reject a data root that is named after another node, because it is probably that node's data folder. Apply this
+    // rule only if `own` was guessed. A valid data root can also be named after a node: /data/n1 can contain the node
+    // folder /data/n1/n1.
     let namesake = config
         .nodes
         .iter()
@@ -155,8 +157,8 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     let file = options.config();
     let (config, path) = (nodes::read_config(&file)?.cluster(), file.display());
     let has_folder = |node: &&NodeSpec| options.data_root().join(&node.id).is_dir();
-    // Without `--id`, guess the node that gets the data. A wrong guess is harmless, because the node that starts on
-    // this volume adopts the restored data. See `wiber_folder::unstarted`.
+    // Without `--id`, guess which node should receive the restored data. A wrong guess is harmless, because whichever
+    // node starts on this volume adopts the data. See `wiber_folder::unstarted`.
     let guess = config.nodes.iter().find(has_folder).or(config.nodes.first());
     let own = match &options.id {
         Some(id) => config
@@ -168,7 +170,8 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     Ok((config, own))
 }
 
-/// Calls `restore` with the backup, extended by a log entry that accounts for the time since the backup (the *gap*).
+/// Appends a log entry to the backup, and calls `restore` with the result. The entry records the *gap*, which is the
+/// time that has passed since the backup.
 fn with_gap<T>(
     backup: AnyBackup<'_>,
     restore: impl FnOnce(AnyBackup<'_>) -> anyhow::Result<T>,
@@ -263,7 +266,8 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
             restored.cluster_id
         )?;
     }
-    // A node whose folder was not set aside here may still have old data on another machine.
+    // If this restore did not set aside a node's old folder on this machine, that node could still have old data on
+    // another machine.
     let is_elsewhere = |node: &NodeSpec| restored.set_aside.iter().all(|(id, _)| *id != node.id);
     if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
         if options.replace
@@ -302,7 +306,7 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     print(&(text + &last_steps(options))).map(drop)
 }
 
-/// Returns what to do once the nodes are started.
+/// Returns the instructions for the user to follow after starting the nodes.
 fn last_steps(options: &RestoreOptions) -> String {
     let config = nodes::quoted(&options.config().to_string_lossy());
     let mut text = format!(

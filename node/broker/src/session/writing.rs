@@ -65,7 +65,8 @@ pub enum WriteError {
     Invalid(LineError),
 }
 
-/// A message that the user may publish. It is checked before its body arrives, so a refused body takes no memory.
+/// A message that has passed the rights check. The check runs before the body arrives, so the body of a refused message
+/// uses no memory.
 pub struct Message {
     topic: String,
     id: Option<String>,
@@ -82,8 +83,8 @@ pub struct Message {
 pub struct Finish {
     key: Key,
     receipt: Receipt,
-    /// The receipt as text. A message without an id gets the id `<text>.<number>`, so a repeated finish produces the
-    /// same ids.
+    /// The receipt as text. Messages of this finish that lack an id get the id `<text>.<number>`. So if the worker
+    /// repeats the finish, its messages get the same ids again.
     text: String,
     pub result: Option<JobResult>,
 }
@@ -111,8 +112,8 @@ impl Message {
         self.id.as_deref()
     }
 
-    /// Returns the log format that this message needs inside an atomic batch. Only a delayed message has such a
-    /// requirement.
+    /// Returns the log format that is required to put this message into an atomic batch: 4 for a delayed message, and
+    /// `None` for any other.
     pub fn format_in_batch(&self) -> Option<u32> {
         self.options.delay.map(|_| 4)
     }

@@ -28,9 +28,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged only after it has lasted this many periods. Brief differences are normal while a new
 /// `cluster.yaml` is rolled out to one machine after another.
 const PERIODS_BEFORE_WARNING: u32 = 5;
-/// How long after its start a node waits for the upgrade of voters that run an older release. Such voters cannot report
-/// their `cluster.yaml`. After this time, the node shortens the retention without their answers, because a longer wait
-/// could fill the disks.
+/// How long after its start a node waits for voters with an older release to be upgraded. An older release cannot
+/// report its `cluster.yaml`. After this time, the node applies a shorter retention without those voters' answers,
+/// because waiting longer could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// The status reports a cluster as new until its replicated clock reaches this time: one day.
 const NEW_CLUSTER_AGE_MS: u64 = 86_400_000;
@@ -187,11 +187,11 @@ impl Replica {
         poll.decide(policy, limits, max_ended_jobs)
     }
 
-    /// Returns whether this node's `cluster.yaml` may be outdated. That is the case if this node is the only voter of a
-    /// restored or forced cluster, and the file does not name the new `cluster_id` yet.
+    /// Returns whether this node's `cluster.yaml` could be outdated: this node is the only voter of a restored or
+    /// forced cluster, and the file does not contain the new `cluster_id` yet.
     ///
-    /// Always returns false before `POLICY_FORMAT`, because the log then stores no retention that could be used instead
-    /// of the file's.
+    /// Always returns false before `POLICY_FORMAT`. Earlier log formats store no retention, so the file is the only
+    /// source.
     fn may_have_stale_file(&self) -> bool {
         let is_named =
             |id: ClusterId| self.agreement().own_summary().keys.get("cluster_id") == Some(&id.to_string());
@@ -201,8 +201,8 @@ impl Replica {
             && !self.links.cluster_id().is_some_and(is_named)
     }
 
-    /// Commits each setting from `Self::agreed_settings` whose value differs from the value in the replicated state. `term` is
-    /// the term in which this node leads.
+    /// Commits each setting from `Self::agreed_settings` that differs from the replicated state. This node must be the
+    /// leader of `term`.
     pub(crate) async fn commit_agreed(&self, term: u64) {
         let AgreedSettings {
             policy,

@@ -1,9 +1,11 @@
-//! Cleaning returns the disk space of deleted records, as in a log-structured file system (Rosenblum and Ousterhout,
-//! 1992). The leader copies the live records at the start of the log to its end, and then cuts the start off.
+//! Cleaning frees the disk space of deleted records, as in a log-structured file system (Rosenblum and Ousterhout,
+//! 1992). The leader copies the live records from the start of the log to its end. A *cut* then deletes the start of
+//! the log.
 //!
-//! Each step is a log entry, and the next step follows from the state alone. So a new leader just continues. A *survey*
-//! counts the live and dead bytes of each index segment. A *round* copies the live records of some segments. A cut is
-//! proposed only after a new survey has found no live record before the cut.
+//! Each step is a log entry, and the next step is computed from the replicated state alone. So a new leader can
+//! continue where the old leader stopped. A *survey* counts the live and dead bytes of each index segment. A *round*
+//! copies the live records of some segments. The leader proposes a cut only after a new survey has found no live record
+//! before the cut.
 
 mod copy;
 mod erasure;
@@ -34,9 +36,9 @@ pub(crate) use self::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, cleaning pauses after each chunk of copied records, for this multiple of the time that the
-/// chunk took. Each chunk delays a few publishes. The pause keeps the share of delayed publishes far below 1%, so that
-/// cleaning does not affect the p99 latency.
+/// While clients publish, cleaning pauses after it copies each chunk of records. The pause is the chunk's copy time
+/// multiplied by this factor. Each chunk delays a few publishes. The pause keeps the delayed publishes far below 1% of
+/// all publishes, so cleaning does not affect the p99 latency.
 const PAUSE_PER_WORK: u32 = 256;
 /// The lowest urgency level that cleaning uses during an erasure or on a nearly full disk. Each level divides
 /// `PAUSE_PER_WORK` by four, so at this level cleaning pauses for as long as it has just worked.
@@ -74,7 +76,7 @@ struct SurveyInputs {
 }
 
 impl SurveyInputs {
-    /// Collects the current facts from `replica`. Returns `None` if there is certainly nothing to clean.
+    /// Reads the current survey inputs from `replica`. Returns `None` if there is certainly nothing to clean.
     fn from_replica(replica: &Replica) -> Option<Self> {
         let (pressure, unerased) = (members::pressure(replica), replica.running_erasure_end());
         let state = replica.state.read();
@@ -96,7 +98,7 @@ impl SurveyInputs {
     }
 }
 
-/// Returns whether a part of the log is worth cleaning on a disk that is nearly full.
+/// Returns whether a part of the log with this `usage` is worth cleaning when a disk is nearly full.
 fn is_worth_emergency_cleaning(replica: &Replica, pressure: CleaningPressure, usage: LogUsage) -> bool {
     let least_bytes = replica.disk_space.min_cleaning_gain_bytes();
     plan::is_worth_emergency_cleaning(usage, least_bytes)
@@ -193,8 +195,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
     }
 }
 
-/// Plans a round of copying that is small enough for the members' disks. A larger round could not finish, so it would
-/// use up the reserved space and free nothing. If no round fits, retries up to the deadline `until`.
+/// Plans a round whose copies fit on the members' disks. A larger round would use up the reserved space before it
+/// finished, and would free nothing. If no round fits, retries until the deadline `until`.
 async fn await_fitting_plan(
     replica: &Replica,
     segments: &[(u64, LogUsage)],
@@ -213,9 +215,9 @@ async fn await_fitting_plan(
     }
 }
 
-/// Returns the size of the entries that are deleted from the log, but still take space in its oldest file. Returns 0
-/// before log format 4: in those formats a cut does not end at a file boundary, so cleaning cannot count on freeing
-/// this space.
+/// Returns the size of the entries that are deleted from the log but still occupy its oldest file. Returns 0 before log
+/// format 4. In those formats, cuts are not aligned to file boundaries, so the next cut is not certain to free this
+/// space.
 fn purged_bytes(replica: &Replica) -> u64 {
     if replica.log_format.current() >= 4 {
         replica.log.log().purged_bytes()
@@ -247,8 +249,8 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
     let step = match format {
         4.. => Upkeep::Seal,
         // Log format 3 has no `Seal` entry, so use `Erase`, which also ends the index segment. `Erase` makes cleaning
-        // copy all live records of the log. That is no extra cost: the log is deleted from its start, so the newest
-        // segment can only be freed together with all older ones.
+        // copy all live records of the log, but `Seal` would cause the same copying. The log is deleted from its start,
+        // so freeing the newest segment requires freeing all older segments too.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };
@@ -256,8 +258,8 @@ async fn seal(replica: &Replica, term: u64, pressure: CleaningPressure) -> Resul
     commit(replica, term, step.into()).await.map(|()| true)
 }
 
-/// Waits while the deletion of old log files is delayed, because a cut's snapshot is being written or a backup still
-/// needs the files. Copying more records in that time would only fill the disk.
+/// Waits while old log files cannot be deleted yet: a cut's snapshot is still being written, or a backup still needs
+/// the files. Copying more records during this wait would only fill the disk.
 async fn await_deletion(replica: &Replica) {
     let is_writing = || {
         matches!(

@@ -1,9 +1,9 @@
-//! Keeps enough disk space reserved that a full disk can always be freed.
+//! Reserves enough disk space so that cleaning can always free a full disk.
 //!
-//! Cleaning must copy the live records of a file before it can delete the file. So each node reserves the space for the
-//! largest such copy, called a *step*, assuming that all records are live. A node that cannot reserve this space
-//! refuses messages. On a small disk, the leader keeps steps small: it writes seals, which end the current log file and
-//! index segment early.
+//! Cleaning must copy the live records of a file before it can delete the file. One such copy is called a *step*. Each
+//! node reserves the space for the largest step, assuming that all records are live. A node that cannot reserve this
+//! space refuses messages. On a small disk, the leader keeps the steps small by writing seals. A seal is a log entry
+//! that ends the current log file and index segment early.
 
 pub(crate) mod forecast;
 pub(crate) mod members;
@@ -34,15 +34,15 @@ const DELIVER_AND_ACK_BYTES: u64 = 384;
 /// The disk space that is reserved for delivering and acknowledging one job of a queue. It covers the log entries, a
 /// small result or a tombstone, and the job's ids and key in the index.
 const JOB_BYTES: u64 = 1_024;
-/// Maximum number of topics whose delayed jobs count towards the reserved disk space. In any further topic, a delayed
-/// job counts only once it is due.
+/// The disk reserve includes the delayed jobs of at most this many topics. A delayed job in any other topic is included
+/// only once it is due.
 const MAX_COUNTED_DELAY_TOPICS: usize = 1_024;
-/// The maximum disk space that is reserved so that workers can drain the queues on a full disk. A larger backlog needs
-/// no more, because cleaning can free the space of done jobs long before this reserve runs out.
+/// The most disk space that is reserved for workers to drain the queues on a full disk. This amount is enough for any
+/// backlog, because cleaning can free the space of done jobs long before the reserve runs out.
 const MAX_DRAIN_RESERVE_BYTES: u64 = 1 << 30;
 /// A record grows by about this many bytes when cleaning copies it.
 const COPY_OVERHEAD_BYTES: u64 = 8;
-/// The interval at which the reserve is adjusted while space is scarce and the log grows.
+/// How often the reserve is adjusted while disk space is scarce and the log grows.
 const SCARCE_PERIOD: Duration = Duration::from_millis(10);
 const MEASURING_PERIOD: Duration = Duration::from_secs(2);
 
@@ -108,8 +108,8 @@ fn reserve_for_cleaning(replica: &Replica) {
     }
 }
 
-/// Reserves disk space so that workers can drain the queues on a full disk. Returns the expected size of the next
-/// snapshot, which must still fit as well. Returns 0 if no work needs a reserve.
+/// Reserves disk space so that workers can drain the queues on a full disk. The reserve includes space for the next
+/// snapshot. Returns the expected size of that snapshot, or 0 if no work needs a reserve.
 fn reserve_for_work(replica: &Replica) -> u64 {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let consuming_bytes = space.extra_bytes.load(Relaxed);
@@ -121,8 +121,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
             may_get_work && state.log_format() >= 4,
         )
     };
-    // Reserve space for a large snapshot even before the first job arrives, because the disk may be full by the time it
-    // does. A small snapshot needs no extra space, because it fits into the log's fixed reserve.
+    // Reserve space for a large snapshot even before the first job arrives, because the disk could be full by then. A
+    // small snapshot needs no extra space, because it fits into the log's fixed reserve.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
     // If the message size limit is above the default, enlarge the reserve by five times the difference. A follower with
     // a full disk refuses any append that is larger than a quarter of its reserve, and the largest message must still
@@ -145,8 +145,8 @@ impl DiskSpace {
         room_bytes < 64 * self.log.reserve_bytes()
     }
 
-    /// Returns the size at which to end a log file and start the next. Returns `None` if every member has plenty of
-    /// room.
+    /// Returns the maximum size of a log file while some member's disk space is scarce. Returns `None` if every member
+    /// has plenty of space.
     fn log_file_size_limit(&self) -> Option<u64> {
         let (own, others) = (self.report(), self.of_members.lock());
         let reports = others.iter().map(|(_, report)| report).chain([&own]);
@@ -181,8 +181,9 @@ async fn seal_file_if_full(replica: &Replica, step_bytes: u64) {
         return;
     }
     if replica.log_format.current() < 4 {
-        // Older log formats have no `Seal` entry, so only start a new log file. Small files still help: cleaning
-        // deletes only whole files, so with small files it can free nearly all of the log that an index segment covers.
+        // Older log formats have no `Seal` entry, so start a new log file without ending the index segment. Small files
+        // still help, because cleaning deletes only whole files. The smaller the files, the more of a cleaned segment's
+        // entries leave the disk.
         space.note_seal();
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
@@ -232,8 +233,8 @@ async fn keep_reserves(replica: &Replica) {
         reserve_for_cleaning(replica);
         let present_bytes = reserve_for_work(replica);
         // While the disk is full, never lower the estimated snapshot size. When cleaning deletes the start of the log,
-        // it writes a snapshot of an earlier state, not of the present one. While a queue drains, the earlier state is
-        // the larger one.
+        // it writes a snapshot of an earlier state. If a queue is draining, that earlier state is larger than the
+        // present state.
         snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
         let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
         space.promised_bytes.store(for_next, Relaxed);

@@ -1,5 +1,6 @@
-//! Carries out the leader tasks. `apply` only notes that a scheduled message, an expiry marker or an advisory is
-//! needed. This module runs on the leader, and publishes each of these messages when it is due.
+//! Runs the leader tasks. When a scheduled message, an expiry marker or an advisory is needed, `apply` publishes
+//! nothing and only stores a task in the state. On the leader, this module publishes each task's message when the task
+//! is due.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -26,10 +27,11 @@ use crate::{
 /// The limits of one commit: the number of leader tasks, and the total size of their messages.
 const TASKS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 256 << 10;
-/// While the state has tasks, the leader looks at them at least this often. It also pauses this long after a failure.
+/// While tasks exist, the leader checks at least this often whether any is due. The leader also pauses this long after
+/// a failure.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Fulfils the leader tasks while this node leads.
+/// Publishes the messages of due leader tasks while this node leads.
 pub(crate) struct Scheduler {
     pub replica: Arc<Replica>,
     pub stamper: Arc<Stamper>,
@@ -76,8 +78,8 @@ impl Scheduler {
         }
     }
 
-    /// Publishes the messages of some due tasks. The tasks whose serials are in `failed` are retried only when no other task
-    /// is due.
+    /// Publishes the messages of some due tasks. `failed` lists the serials of tasks that have failed before. Those
+    /// tasks are retried only when no other task is due.
     async fn fulfil_due(&self, term: u64, now_us: i64, failed: &mut BTreeSet<u64>) -> Result<(), ApiError> {
         let replica = &*self.replica;
         let due: Vec<(LeaderTaskName, LeaderTask)> = {

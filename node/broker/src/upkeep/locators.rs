@@ -23,8 +23,8 @@ const MAX_LOCATORS_PER_SEGMENT: u64 = 128;
 /// A node is busy while it applies more entries and records than this in a [`WINDOW`].
 const BUSY_COUNT: u32 = 50;
 const WINDOW: Duration = Duration::from_millis(100);
-/// On a busy node, the task pauses after each step of writing a locator, for this multiple of the step's duration.
-/// While readers need locators that are missing, `PAUSE_FACTOR_WHEN_NEEDED` applies instead.
+/// On a busy node, the task pauses after each step of writing a locator. The pause is the step's duration multiplied by
+/// this factor. If readers need a missing locator, the factor is `PAUSE_FACTOR_WHEN_NEEDED` instead.
 const PAUSE_PER_WORK: u32 = 100;
 const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
 
@@ -32,7 +32,8 @@ const PAUSE_FACTOR_WHEN_NEEDED: u32 = 4;
 pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut released_bytes, mut is_reported) = (0, false);
     let mut pace = LoadMeter::new(&replica);
-    // The first indexes of the locators that could not be written. They are tried again after all others.
+    // The locators that could not be written, each identified by its first log index. They are retried after all other
+    // locators.
     let mut failed = BTreeSet::new();
     loop {
         // `released_bytes` is the size of the locators that were deleted to free space. Write new locators only if
@@ -70,7 +71,7 @@ fn has_room(replica: &Replica, bytes: u64) -> bool {
     space.log.has_disk_space() && !space.is_scarce(space.report().room_bytes().saturating_sub(bytes))
 }
 
-/// Deletes all locators if messages may need their disk space. Returns the freed bytes.
+/// Deletes all locators if disk space is scarce, so that messages can use the space. Returns the freed bytes.
 async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
     let (index, bytes) = (replica.index.clone(), replica.index.locators.file_bytes());
     if bytes == 0 || has_room(replica, 0) {
@@ -81,14 +82,15 @@ async fn release_if_scarce(replica: &Replica) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Chooses the entries for the next locator. Prefers the newest sealed segment that has no locator of its own. Otherwise
-/// chooses the remaining entries of the growing segment.
+/// Returns the range of log entries that the next locator should cover. Prefers the newest sealed segment that lacks
+/// its own locator. Otherwise returns the entries of the growing segment that no locator covers yet.
 fn next_entries(replica: &Replica, failed: &BTreeSet<u64>) -> Option<RangeInclusive<u64>> {
     let (log, locators) = (replica.log.log(), &replica.index.locators);
     let (flushed, state) = (log.flushed_index()?, replica.state.read());
     let segment_bytes = state.limits.segment_bytes;
     // Write no locator while the state is incomplete, or if only a few topics share the log. With few topics, each
-    // topic has more than `DENSE_BYTES` in a segment. A locator omits such topics, so it would be almost empty.
+    // topic has more than `DENSE_BYTES` in a segment. A locator omits every topic above that size, so the locator would
+    // be almost empty.
     if !state.is_readable() || (state.topics.len() as u64) < segment_bytes / DENSE_BYTES as u64 {
         return None;
     }

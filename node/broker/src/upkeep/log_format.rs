@@ -1,5 +1,5 @@
-//! Switches a new cluster's log to the newest format. Also keeps the settings in the log equal to those that the
-//! members' `cluster.yaml` files agree on.
+//! Switches a new cluster's log to the newest format. Also updates the settings in the log whenever the members'
+//! `cluster.yaml` files agree on different values.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,8 +17,8 @@ const FOUNDING_PHASE_DURATION: Duration = Duration::from_secs(5);
 
 const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
-/// Commits the settings that the members' `cluster.yaml` files agree on, whenever this node leads and the log has other
-/// settings. Also logs a warning for each cluster limit that is nearly reached. Runs forever.
+/// While this node leads, commits the settings that the members' `cluster.yaml` files agree on, if they differ from the
+/// settings in the log. Also logs a warning for each cluster limit that is nearly reached. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
     let mut warned = Vec::new();
@@ -47,7 +47,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Why an operator's command has not switched the log format.
+/// Why an operator's command to switch the log format failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SwitchError {
     #[error("this node does not lead with a majority: ask the leader that /members names")]
@@ -58,7 +58,8 @@ pub enum SwitchError {
 }
 
 impl Replica {
-    /// Switches the cluster to a log format for an operator's `command`. Returns the format before and after.
+    /// Switches the cluster to the log format `wanted`. `command` names the operator's command that asked for the
+    /// switch. Returns `(old format, new format)`.
     pub async fn switch_format(&self, wanted: u32, command: &'static str) -> Result<(u32, u32), SwitchError> {
         let Leader::Own { term } = self.leader() else {
             return Err(SwitchError::NotLeading);

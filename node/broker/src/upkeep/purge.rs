@@ -12,13 +12,14 @@ use wiber_storage::Log;
 
 use crate::{backups::Backups, history::Histories, raft::Raft};
 
-/// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
+/// The longest time that a running backup can delay the deletion of log entries that retention has expired.
 const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
 const BACKUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PURGE_RETRY_PERIOD: Duration = Duration::from_secs(1);
 
-/// Deletes this node's log entries up to `cut`, each time that `cut` changes. Unless the disk is full, first waits a while
-/// for any `backups` that still need these entries. Runs until the engine stops. Returns an error if the disk fails.
+/// Each time `cut` changes, deletes this node's log entries up to `cut`. If `backups` still need these entries and the
+/// disk is not full, first waits a limited time for the backups. Runs until the engine stops. Returns an error if the
+/// disk fails.
 pub(crate) async fn run(
     raft: Raft,
     histories: Arc<Histories>,

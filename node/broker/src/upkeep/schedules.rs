@@ -1,7 +1,8 @@
-//! The leader's task that publishes the runs of schedules. This module also reports failing schedules, and *misread*
-//! ones: cron expressions that probably do not mean what their author intended.
+//! Publishes the runs of schedules on the leader. Also reports failing schedules and *misread* schedules. A misread
+//! schedule has a cron expression that probably does not do what its author intended.
 //!
-//! The next run is always planned from the current time. So after an outage, only the oldest missed run is stored.
+//! The next run is always planned from the current time. So after an outage, the oldest missed run is stored, and the
+//! later missed runs are skipped.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -37,15 +38,15 @@ const BYTES_AT_ONCE: usize = 256 << 10;
 /// A backward jump of the clock by more than this counts as a correction, and all schedules are planned anew, as in
 /// Debian's cron. After a smaller jump, cron schedules keep their next run, so that no run happens twice.
 const CLOCK_CORRECTION_MS: i64 = 3 * 3_600_000;
-/// The smallest backward jump of the clock that can make the leader recompute a schedule's next run. Smaller jumps are
-/// ignored, because the clocks of two synchronised nodes may differ by that much.
+/// A backward jump of the clock by less than this never makes the leader recompute a schedule's next run. The clocks of
+/// two synchronised nodes can differ by this much.
 const MIN_CLOCK_JUMP_MS: i64 = 1_000;
 /// A schedule whose run is this late counts as failing.
 const OVERDUE_MS: i64 = 60_000;
 /// The minimum time between two warnings that runs are delayed for the same reason.
 const WARNING_PERIOD: Duration = Duration::from_mins(10);
-/// How often the leader checks the planned runs against its own time zone database. It also checks when its term
-/// begins.
+/// How often the leader checks the planned run times against its own time zone database. A new leader also checks them
+/// at the start of its term.
 const REPLAN_PERIOD: Duration = Duration::from_mins(1);
 /// One status report parses at most this many new cron expressions. Later reports check the rest.
 const CHECKS_AT_ONCE: usize = 500;
@@ -103,8 +104,8 @@ fn is_due(known: &ScheduleState, now_ms: i64) -> bool {
     !known.is_paused && (known.plan.next_ms <= now_ms || has_clock_jumped_back(known, now_ms))
 }
 
-/// Returns the plan with which a paused schedule resumes. Missed runs are skipped, and later runs keep their original
-/// times.
+/// Returns the plan for a paused schedule that is being resumed. Missed runs are skipped, and later runs keep their
+/// original times.
 pub(crate) fn plan_after_resume(known: &ScheduleState, now_ms: i64) -> Result<Plan, CronError> {
     if known.plan.next_ms > now_ms {
         return Ok(known.plan);
@@ -167,8 +168,9 @@ fn plan_for_local_zone_rules(known: &ScheduleState) -> Option<Plan> {
     Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
 }
 
-/// Moves each schedule's next run if this node's time zone database gives a different time. The run may have been
-/// planned with another database, by an earlier leader or by the node that received the schedule.
+/// Recomputes each schedule's next run with this node's time zone database, and moves the run if the time differs. The
+/// times can differ because another node planned the run with its own database: an earlier leader, or the node that
+/// received the schedule.
 async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     let zoned: Vec<_> = (replica.state.read().schedules.iter())
         .filter(|(_, known)| has_zone(known))
@@ -202,7 +204,8 @@ async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     }
 }
 
-/// Commits some of the runs that are due, the oldest first. Returns the pause before the next round, or why a run must wait.
+/// Commits some of the due runs, oldest first. Returns how long to pause before the next call. The error says why a run
+/// is delayed.
 async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<Duration, String> {
     let moment = stamper.moment();
     if !moment.synchronised {
@@ -274,8 +277,8 @@ pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &ScheduleState, 
         extras.key.clone_from(&schedule.key);
         if known.belongs_to_queue() {
             extras.job_op = Some(Box::new(JobOp::Enqueue(Terms::default())));
-            // Add the job-specific headers only if all headers then stay within the limit. The headers of a schedule
-            // that was declared with `--topic` may already be at that limit.
+            // Add the job headers only if the combined headers stay within the limit. A schedule that was declared with
+            // `--topic` can already have the maximum of headers.
             let headers = schedule.job_headers();
             if check_headers(&headers).is_ok() {
                 record.headers = headers;
@@ -287,7 +290,8 @@ pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &ScheduleState, 
     record
 }
 
-/// Returns why a run was refused and how to fix that. `None` if `outcome` is no refusal.
+/// Returns a text that explains why a run was refused and how to fix the cause. Returns `None` if `outcome` is not a
+/// refusal.
 pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
     Some(match outcome {
         PublishOutcome::Published { .. } | PublishOutcome::Schedule(_) | PublishOutcome::TopicBusy => {
@@ -397,7 +401,8 @@ mod tests {
         )
     }
 
-    /// Returns whether a schedule runs at `now_ms`, and its next time. `None` if it is not due.
+    /// Evaluates a schedule at `now_ms`. Returns `(whether it runs now, time of its next run)`, or `None` if the
+    /// schedule is not due.
     fn evaluate_at(times: &Times, after_ms: i64, next_ms: i64, now_ms: i64) -> Option<(bool, i64)> {
         let known = scheduled(times, after_ms, next_ms);
         is_due(&known, now_ms).then(|| match due_action(&known, now_ms).unwrap() {
@@ -409,8 +414,8 @@ mod tests {
 
     #[test]
     fn a_run_that_other_rules_of_its_zone_have_planned_moves_to_the_nearest_one() {
-        // By this node's rules, the zone is two hours ahead of UTC. The runs in these cases were planned by rules with
-        // an offset of one or three hours.
+        // In this node's time zone rules, the zone is UTC+2. The runs in these cases were planned as if the zone were
+        // UTC+1 or UTC+3.
         for (expression, [after, next], expected) in [
             ("0 9 * * *", [7, 31], None),
             ("0 9 * * *", [0, 8], Some(7)),

@@ -1,9 +1,9 @@
-//! The leader's timers. They publish delayed records when these are due, and advance the replicated clock while nobody
+//! The leader's timers. They publish delayed records that are due, and advance the replicated clock while nobody
 //! publishes.
 //!
-//! The replicated clock advances only with log entries, and a new leader continues from the last entry's time. So the
-//! leader also appends empty batches, called *ticks*, long before a timer is due. Otherwise, frequent restarts would
-//! delay the timer for ever.
+//! The replicated clock advances only with log entries, and a new leader continues from the last entry's time. So a
+//! restart loses the time since the last entry, and frequent restarts could delay a timer forever. To prevent that, the
+//! leader appends empty batches, called *ticks*, starting long before a timer is due.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -44,7 +44,7 @@ const LONGEST_TICK_MS: u64 = 60_000;
 /// The maximum number of due delayed records in one log entry. Records timed by the replicated clock and records timed
 /// by cluster time are counted separately, so an entry can have this many of each kind.
 const MAX_RELEASES_PER_ENTRY: usize = 256;
-/// About the size of a delayed record without its body.
+/// The approximate size of a delayed record without its body.
 const RELEASE_OVERHEAD_BYTES: u64 = 256;
 
 /// Fires the due timers while this node leads. Runs forever.
@@ -130,8 +130,8 @@ async fn fire_due_timers(replica: &Replica, stamper: &Stamper, term: u64) -> io:
     if copies.is_empty() && !needs_tick {
         return Ok(false);
     }
-    // Read cluster time and the replicated clock again, together. Downtime is computed from their difference, so a gap
-    // between the two readings would count as downtime.
+    // Read cluster time and the replicated clock again, one right after the other. Downtime is computed from the
+    // difference between these clocks, so any delay between the two readings would count as downtime.
     let (moment, clock_ms) = (stamper.moment(), replica.leader_clock.now_ms(term));
     let records: Vec<_> = copies
         .into_iter()
@@ -200,8 +200,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
         clock_ms >= (state.clock_ms + tick_ms).min(*due_ms)
     };
-    // Write a tick (an entry that advances the replicated clock) when deduplication ids expire. Otherwise the first
-    // publish after a quiet time would have to drop all expired ids at once.
+    // Write a tick (an entry that advances the replicated clock) when deduplication ids expire, so that they are
+    // dropped gradually. Otherwise the first publish after an idle period would have to drop all expired ids at once.
     let forgets_ids = state.is_format_2() && state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
     let frees_jobs = is_full
         && state.can_free_jobs(clock_ms)
@@ -227,8 +227,8 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
         state.consumers.next_wake_ms(),
         state.consumers.upcoming_retry_ms(state.clock_ms),
     ];
-    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only queues can make progress then:
-    // a full disk accepts the workers' answers for jobs, but not their answers for the records of other groups.
+    // On a full disk, ignore the groups' deadlines unless some queue has open jobs. Only queues can make progress then.
+    // A full disk accepts a worker's answer to a job, but refuses answers to the records of any other group.
     let of_groups = of_groups
         .into_iter()
         .flatten()
@@ -251,8 +251,9 @@ fn due_records_that_fit(replica: &Replica, clock_ms: u64, cluster_us: Option<i64
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {
         let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
-        // Keep the log entry below half of `min_cleaning_step_bytes`, the size of the smallest cleaning step, because cleaning
-        // cannot split an entry. If the first due record alone exceeds that size, return only that record.
+        // Limit the log entry to half of `min_cleaning_step_bytes`. Cleaning cannot split an entry, so an entry must
+        // fit into the smallest cleaning step. If the first due record alone exceeds the limit, return only that
+        // record.
         let (mut all, small) = (
             due(max_bytes),
             due(max_bytes.min(space.min_cleaning_step_bytes() / 2)),
@@ -274,7 +275,8 @@ fn due_records_that_fit(replica: &Replica, clock_ms: u64, cluster_us: Option<i64
     fitting
 }
 
-/// Returns the delayed records for the next log entry, in the order of delivery. They take at most about `max_bytes`.
+/// Returns the due delayed records for the next log entry, in delivery order. Their total size is at most about
+/// `max_bytes`.
 pub(crate) fn due_records(
     state: &State,
     clock_ms: u64,
@@ -290,9 +292,9 @@ pub(crate) fn due_records(
     let mut by_clock = between(DueTime::ClockMs(0), DueTime::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(DueTime::ClusterUs(i64::MIN), DueTime::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // Split `BATCH_BYTES` evenly between two lists: the records that are due by the replicated clock, and those due by
-    // cluster time. The last record taken from a list may exceed that list's share. If the first list contributes a
-    // very large message, nothing is taken from the second list.
+    // Two lists of records are due: one by the replicated clock, and one by cluster time. Each list can add up to half
+    // of `BATCH_BYTES`, and its last added record can exceed that half. If the first list adds a very large message,
+    // the second list is skipped.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {

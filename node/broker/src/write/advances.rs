@@ -15,10 +15,10 @@ use wiber_state::{Command, Key, Selector, State};
 
 use crate::rpc::link::Link;
 
-/// Maximum number of kept requests. Further requests are refused, so their deliveries need a separate commit.
+/// The leader keeps at most this many advance requests, and refuses further requests. Without an advance request, a
+/// delivery needs a commit of its own.
 const MAX_ADVANCE_REQUESTS: usize = 128;
-/// For each batch, the leader looks for messages that a waiting advance request asks for. It looks only at this many
-/// records from the start of the batch.
+/// The leader compares the waiting advance requests with only this many records at the start of each batch.
 const COMPARED_RECORDS: usize = 32;
 /// How long the leader remembers an expired advance request. During this time, the requesting node can still learn that
 /// its request was never appended.
@@ -39,8 +39,8 @@ struct AdvanceRequest {
 pub(crate) struct AdvanceRequests(Mutex<BTreeMap<u64, AdvanceRequest>>);
 
 impl AdvanceRequests {
-    /// Stores the advance request in `record`, so that a later batch of the Raft term `term` can include it. Returns
-    /// false if the request is refused.
+    /// Stores `record`, which is an advance request, so that a later batch of the Raft term `term` can include it.
+    /// Returns false if the request is refused.
     pub(crate) fn store_request(
         &self,
         state: &State,
@@ -88,8 +88,9 @@ impl AdvanceRequests {
         self.0.lock().is_empty()
     }
 
-    /// Removes and returns the requests that match a message in `records`, for the caller to append after `records`. If
-    /// several nodes wait for the same consumer, they take turns, and only the next node's request is returned.
+    /// Removes and returns the advance requests that match a message in `records`. The caller appends them after
+    /// `records`. Returns at most one request per consumer: if several nodes wait for the same consumer, the node whose
+    /// turn is next wins.
     pub(super) fn take_matching(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let mut due = Vec::new();

@@ -43,8 +43,8 @@ pub(crate) struct Batcher {
     pub flushed: watch::Receiver<Option<u64>>,
 }
 
-/// Takes submissions in turn from the leader's two queues: one from its own clients and one from followers. So neither
-/// queue can block the other.
+/// Alternates between the leader's two queues of submissions, so that neither queue can starve the other. `own` is fed
+/// by this node's clients, and `of_followers` by the followers.
 struct SubmissionQueues {
     own: mpsc::Receiver<Submission>,
     of_followers: mpsc::Receiver<Submission>,
@@ -78,8 +78,8 @@ impl SubmissionQueues {
 }
 
 impl Batcher {
-    /// Adds `submission` to the batch. If the disk is full, the submission is refused unless its records may use the
-    /// reserve and the reserve has room for them.
+    /// Adds `submission` to the batch. On a full disk, refuses the submission unless its records are allowed to use the
+    /// reserve and fit into it.
     fn admit(
         &self,
         batch: &mut PendingBatch,
@@ -226,8 +226,8 @@ impl Batcher {
         }
     }
 
-    /// Waits until a majority answers the leader, which takes a few milliseconds after an election. Returns early if
-    /// `term` is over or all submitters have stopped waiting.
+    /// Waits until a majority answers the leader. After an election, this wait lasts a few milliseconds. Returns early
+    /// if `term` is over or all submitters have stopped waiting.
     async fn await_lease(&self, term: u64, batch: &PendingBatch) {
         while !self.raft.has_lease().await {
             if !self.raft.is_latest_term(term) || batch.is_abandoned() {

@@ -1,5 +1,5 @@
-//! Fits batches to a log in an older format: switches the format if possible, and otherwise refuses the records that
-//! need a newer one.
+//! Handles batches that need a newer log format than the log has. Switches the log's format if possible. Otherwise
+//! refuses the records that need the newer format.
 
 use wiber_protocol::{
     entry::{Cut, EntryKind},
@@ -42,8 +42,9 @@ fn delayed_in_atomic_batch(records: &[Record]) -> Option<&Record> {
 }
 
 impl Batcher {
-    /// Switches the log to a newer format if the batch needs or benefits from one. Returns the part of the batch that
-    /// the log can store, or `None` if all submitters are answered.
+    /// Switches the log to a newer format if the batch requires or prefers that format. Returns the batch without the
+    /// records that the log cannot store. Returns `None` if nothing is left to append; all submitters have then been
+    /// answered.
     pub(super) async fn fit_format(
         &self,
         term: u64,
@@ -51,9 +52,9 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        // If this node has just become leader, wait until it has applied the existing log, which may contain a switch
-        // to a newer format. Otherwise it could encode the records in an old format, which omits their senders (the
-        // names of their connections).
+        // If this node has just become leader, wait until it has applied the existing log, because that log can contain
+        // a switch to a newer format. Without the wait, this node could encode the records in an old format. Old
+        // formats omit each record's sender (the name of its connection).
         let drops_senders = || {
             format.current() < REVOCATIONS_FORMAT
                 && batch.records.iter().any(|record| record.sender.is_some())
@@ -113,9 +114,11 @@ impl Batcher {
         self.raft.is_latest_term(term) && !batch.is_abandoned()
     }
 
-    /// Switches the log to the format `wanted`, and returns `batch`. If a member blocks the switch, refuses the records
-    /// that need a newer format than both `otherwise` and the current one, and returns the rest of the batch. Returns
-    /// `None` if all submitters have been answered.
+    /// Switches the log to the format `wanted`, and returns `batch`.
+    ///
+    /// If a member blocks the switch, the usable format is `otherwise` or the current format, whichever is newer.
+    /// Records that need a still newer format are refused, and the rest of the batch is returned. Returns `None` if
+    /// nothing is left to append; all submitters have then been answered.
     async fn switch_format_for_batch(
         &self,
         term: u64,

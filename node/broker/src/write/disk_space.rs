@@ -36,14 +36,14 @@ pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The log's approximate overhead per record, in addition to [`wiber_protocol::record::Record::size_bytes`].
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 48;
 /// How long queues count as *starved* of disk space after a worker's write was refused. Workers retry within this time,
-/// so the state lasts as long as the refusals continue.
+/// so the queues stay starved as long as the retries are refused.
 const STARVED_TIME: Duration = Duration::from_secs(10);
-/// How long a disk still counts as recently full after it was last full. This covers the time in which workers drain
-/// the queues, when a disk alternates between full and not full.
+/// A disk counts as recently full for this long after it was last full. While workers drain the queues, a disk
+/// alternates between full and not full, and this time bridges the gaps.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
-/// The purpose for which a write uses the reserved disk space. The variants go from least to most urgent. A write must
-/// leave space for all more urgent purposes. [`super::purpose`] determines the purpose of each record.
+/// Why a write needs the reserved disk space. The variants are ordered from least to most urgent. A write must leave
+/// space for all more urgent purposes. [`super::purpose`] determines the purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WritePurpose {
     /// Storing a job's large result. A job can end without its result, so this write must leave enough space to end all
@@ -86,14 +86,14 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The disk space that the log reserves so that workers can still finish queued jobs on a full disk.
     pub(crate) extra_bytes: AtomicU64,
-    /// The bytes of the log's reserve that are set aside for the snapshot that the next cut (deletion of the log's
-    /// start) writes. The index also reserves space for a snapshot, but on a full disk that space lasts for only one
-    /// cut.
+    /// The part of the log's reserve that is set aside for the next cut's snapshot, in bytes. A cut deletes the start
+    /// of the log and must write a snapshot. The index also reserves space for a snapshot, but on a full disk the
+    /// index's space is enough for only one cut.
     pub(crate) promised_bytes: AtomicU64,
-    /// How many bytes later snapshots will need in addition to `promised_bytes`. Cleaning may borrow this space for
-    /// copied records, because the following cut frees the space again.
+    /// How many bytes later snapshots will need in addition to `promised_bytes`. Cleaning is allowed to use this space
+    /// for copied records, because the cut after the copying frees it again.
     pub(crate) growth_bytes: AtomicU64,
-    /// The free space plus the space of the log, at the last measurement. Writing to the log does not change this sum.
+    /// The disk's free space plus the log's size, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
     /// The spare disk space of a majority: more than half of the nodes each have at least this many bytes. Only
     /// meaningful while this node leads.
@@ -108,10 +108,10 @@ pub(crate) struct DiskSpace {
     spent_bytes: AtomicU64,
     /// When a worker's write was last refused because the reserve had no room.
     starved_at: Mutex<Option<Instant>>,
-    /// The last time at which this node or its followers had a full disk.
+    /// When this node or one of its followers last had a full disk.
     full_at: Mutex<Option<Instant>>,
-    /// True if a worker's write was refused for lack of space, and cleaning could not help because the disk had no
-    /// space for even one step of copying.
+    /// True if a worker's write was refused for lack of space, and cleaning could not free any space because not even
+    /// one step of copying fits on the disk.
     pub(crate) cannot_clean: AtomicBool,
 }
 
@@ -140,19 +140,20 @@ impl DiskSpace {
         self.spare_bytes(WritePurpose::Replication) < UNLIMITED
     }
 
-    /// Returns how many bytes may still be appended for `purpose`.
+    /// Returns how many more bytes the log accepts for `purpose`. This is the spare space minus the space that is kept
+    /// for more urgent purposes.
     pub(crate) fn budget(&self, purpose: WritePurpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
-        // Keep enough space for one whole step of cleaning. A step that ends in the middle of a log file frees no disk
-        // space, so it makes no room for the next step. That room must already be there.
+        // Keep enough space for one whole step of cleaning. Copying only part of a log file frees no disk space, so the
+        // space for the rest of the copying must be available from the start.
         let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
             WritePurpose::LargeResult => step_bytes + extra_bytes,
-            // `Consuming` normally leaves enough space for one step of cleaning. If such a step no longer fits anyway,
-            // `Consuming` may use that space, because finishing jobs is then the only way to make progress.
+            // `Consuming` normally leaves enough space for one step of cleaning. If a step no longer fits anyway, let
+            // `Consuming` use that space. Finishing jobs is then the only way to make progress.
             WritePurpose::Consuming if lacks_step => 0,
             WritePurpose::Storing | WritePurpose::Retrying | WritePurpose::Consuming => step_bytes,
             WritePurpose::Copies if self.budget(WritePurpose::Consuming) > 0 && !self.is_starved() => {
@@ -166,8 +167,8 @@ impl DiskSpace {
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.protected_reserve_share() + further_bytes)
     }
 
-    /// Returns whether `bytes` may be appended for `purpose`. If not, and the write is for processing a queue's jobs,
-    /// marks the queues as starved.
+    /// Returns whether `bytes` fit into the budget of `purpose`. If they do not fit and the write processes a queue's
+    /// jobs, marks the queues as starved.
     pub(crate) fn admits(&self, purpose: WritePurpose, bytes: u64) -> bool {
         let fits = bytes <= self.budget(purpose);
         if !fits && purpose <= WritePurpose::Consuming {
@@ -186,8 +187,8 @@ impl DiskSpace {
         starved_at.is_some_and(|at| at.elapsed() < STARVED_TIME) && self.is_full()
     }
 
-    /// Subtracts the `bytes` that this leader appends from `of_majority`. This keeps the estimate of the spare space
-    /// current between the members' periodic reports.
+    /// Subtracts `bytes`, which this leader is appending, from the majority's spare space (`of_majority`). This keeps
+    /// that estimate current between the members' periodic reports.
     pub(crate) fn spend(&self, bytes: u64) {
         let mut of_majority = self.of_majority.lock();
         self.spent_bytes.fetch_add(bytes, Relaxed);
@@ -200,9 +201,9 @@ impl DiskSpace {
         self.spent_bytes.load(Relaxed)
     }
 
-    /// Stores how much disk space a majority of the nodes has left: the reported `spare_bytes`, minus the bytes that
-    /// this leader has written since it requested the reports. `spent_before` is the value of [`Self::spent_bytes`] at
-    /// the time of that request.
+    /// Sets `of_majority` to the reported `spare_bytes`, minus the bytes that this leader has written since it
+    /// requested the reports. `spent_before` is the value that [`Self::spent_bytes`] had when the reports were
+    /// requested.
     pub(crate) fn set_majority_spare_bytes(&self, spare_bytes: u64, spent_before: u64) {
         let mut of_majority = self.of_majority.lock();
         *of_majority = match spare_bytes {
@@ -211,7 +212,7 @@ impl DiskSpace {
         };
     }
 
-    /// Records the current time as the last time at which this node or its followers had a full disk.
+    /// Sets `full_at` to now. Call it when this node or one of its followers has a full disk.
     pub(crate) fn note_full(&self) {
         *self.full_at.lock() = Some(Instant::now());
     }
@@ -220,9 +221,9 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower agrees to replace its log with a snapshot from `leader`, using its reserved space.
-    /// After the replacement, the follower lacks its records for a while. So it refuses if its log is too small for the
-    /// freed space to be worth that.
+    /// Returns whether this follower agrees to use its reserved space to replace its log with a snapshot from `leader`.
+    /// After the replacement, the follower lacks its records for a while. So it refuses if its log is smaller than
+    /// `min_cleaning_step_bytes`: the freed space would not justify that loss.
     pub(crate) fn accepts_snapshot_replacing_log(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.min_cleaning_step_bytes()
     }
@@ -248,8 +249,8 @@ impl DiskSpace {
         own.min(all[(all.len() - 1) / 2])
     }
 
-    /// Returns whether the leader may be refusing records for lack of space. The leader accepts or refuses a submission as a
-    /// whole, so records with different purposes must then be submitted separately.
+    /// Returns whether the leader could currently refuse records for lack of space. If so, submit records with
+    /// different purposes separately, because the leader accepts or refuses a submission as a whole.
     pub(crate) fn may_refuse(&self) -> bool {
         let refusing = *self.refusing_leader.lock();
         self.is_full() || refusing.is_some_and(|(_, until)| Instant::now() < until)
@@ -324,9 +325,9 @@ impl DiskSpace {
     }
 }
 
-/// Lowers the reported capacity to the log's size if a user's disk quota seems to be exhausted. The file system's free
-/// space does not reflect quotas. So an exhausted quota is assumed if the disk counts as full although it reports more
-/// than four times `reserve_bytes` of room.
+/// Lowers the reported capacity to the log's size if a disk quota seems to be exhausted. The file system's free space
+/// ignores quotas, so the quota must be inferred. It counts as exhausted if the disk is full although the report shows
+/// more than four times `reserve_bytes` of room.
 fn within_quota(mut report: DiskReport, reserve_bytes: u64) -> DiskReport {
     if report.is_full() && report.room_bytes() > 4 * reserve_bytes {
         report.capacity_bytes = report.log_bytes;

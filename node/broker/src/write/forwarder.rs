@@ -31,7 +31,7 @@ pub(crate) struct Forwarder {
     pub timings: &'static Timings,
 }
 
-/// Limits how many batches can wait for the answer of this term's leader at the same time.
+/// Limits the number of unanswered batches that this node has sent to the leader of `term`.
 struct Slots {
     term: u64,
     free: Arc<Semaphore>,
@@ -110,9 +110,9 @@ impl Forwarder {
             let Some(mut batch) = batch.refuse_above_format(readable) else {
                 continue;
             };
-            // If the leader can read `REVOCATIONS_FORMAT`, encode in at least that format, because older formats omit
-            // the records' senders. The cluster may already have switched to that format without this node knowing.
-            // Using too new a format does no harm, because the leader re-encodes the records for the log.
+            // If the leader can read `REVOCATIONS_FORMAT`, encode in that format or a newer one, because older formats
+            // omit the records' senders. The log's format is no safe guide: the cluster can have switched before this
+            // node learns of it. A format newer than the log's is harmless, because the leader re-encodes the records.
             let format = if readable >= REVOCATIONS_FORMAT {
                 format.max(REVOCATIONS_FORMAT)
             } else {
@@ -138,7 +138,8 @@ impl Forwarder {
         }
     }
 
-    /// Waits until another batch may be sent to the leader of `term`. Returns `None` if the term ends first.
+    /// Waits for `count` free in-flight slots, which allow a batch to be sent to the leader of `term`. Returns `None`
+    /// if the term ends first.
     async fn acquire_slots(&self, slots: &mut Slots, term: u64, count: u32) -> Option<OwnedSemaphorePermit> {
         if slots.term != term {
             *slots = Slots::new(term);

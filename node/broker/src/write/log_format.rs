@@ -90,8 +90,8 @@ impl LogFormat {
         self.state.read().log_format()
     }
 
-    /// Returns whether this node, as the leader of `term`, has applied an entry of that term. Until then, its state may
-    /// lack format switches and records from earlier terms.
+    /// Returns whether this node, as the leader of `term`, has applied an entry of that term. Before it has, its state
+    /// can still lack format switches and records from earlier terms.
     pub(crate) fn has_applied_own_term(&self, term: u64) -> bool {
         self.state.read().applied.is_some_and(|at| at.term >= term)
     }
@@ -103,8 +103,8 @@ impl LogFormat {
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
     }
 
-    /// Returns the format in which a new log begins: the newest one that all members accept. But if any member's
-    /// version is too old for format 3, the log begins in format 1.
+    /// Returns the initial format for a new log: the newest format that all members accept. Returns 1 if any member's
+    /// version is too old for format 3.
     fn founding_format(&self) -> u32 {
         let mut format = self.first;
         while let Some(obstacle) = self.blocking_member(format).filter(|_| format > 1) {
@@ -117,8 +117,8 @@ impl LogFormat {
         format
     }
 
-    /// Returns `(format, reason)` for the lowest log format that the cluster needs in any case, whatever its clients
-    /// request.
+    /// Returns the lowest log format that the cluster needs regardless of client requests, and the reason for needing
+    /// it.
     pub(crate) fn minimum_required_format(&self) -> (u32, SwitchCause) {
         if self.is_new()
             && let format @ 2.. = self.founding_format()
@@ -209,8 +209,8 @@ impl LogFormat {
             if self.blocking_member(format).is_some() {
                 return Switch::Blocked;
             }
-            // Switch a new cluster directly to the log format with which it was founded, even if this request needs
-            // only a lower format. The periodic task normally makes that switch, but a request may arrive first.
+            // Switch a new cluster directly to its founding format, even if this request needs only a lower format. The
+            // periodic task normally makes that switch, but a request can arrive before the task runs.
             let (format, cause) = match self.minimum_required_format() {
                 (first, SwitchCause::Founding) if first > format => (first, &SwitchCause::Founding),
                 _ => (format, cause),

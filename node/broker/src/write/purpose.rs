@@ -24,7 +24,8 @@ use super::{
     results,
 };
 
-/// Returns the least urgent purpose of `records`, or `None` if one of them must wait for free space.
+/// Returns the least urgent purpose among `records`. Returns `None` if any record has no purpose, and so must wait for
+/// free space.
 pub(super) fn purpose_of_records(state: &State, records: &[Record]) -> Option<WritePurpose> {
     let mut least = TopicChange;
     for atomic in atomic_batches(records) {
@@ -81,7 +82,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
             GroupAction::Ack { .. } => in_queue(topic, Consuming),
             GroupAction::Seek { .. } => in_queue(topic, Retrying),
             GroupAction::DeadLetter { .. } => unreachable!("a dead letter is a command of its own"),
-            // These actions may not use the reserve, because they exist only in old log formats, which have no queues.
+            // These actions get no purpose, so they cannot use the reserve. They exist only in old log formats, which
+            // have no queues.
             GroupAction::Create { .. }
             | GroupAction::Configure { .. }
             | GroupAction::Deliver { .. }
@@ -93,7 +95,8 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
             TopicAction::Create { .. } => None,
         },
         Command::Stream(op) => match op {
-            // Updating a stream counts as a deletion, because it may lower the stream's limits.
+            // Treat the update of a stream like a deletion, because an update that lowers the stream's limits deletes
+            // messages.
             StreamOp::Define { replaces: 1.., .. }
             | StreamOp::Tick
             | StreamOp::Delete
@@ -121,9 +124,9 @@ fn purpose_of_record(state: &State, record: &Record, first: &Record) -> Option<W
     }
 }
 
-/// Returns the purpose of delivering delayed messages. From log format 4 on, such a delivery may use the reserve in any
-/// topic, because the delivered copy replaces the original record. In older formats, cleaning could free the original
-/// only by copying the whole log, so this returns `None`.
+/// Returns the purpose of delivering delayed messages. From log format 4 on, this is `Storing` in every topic, because
+/// the delivered copy replaces the original record. Returns `None` in older formats, where cleaning could free the
+/// original only by copying the whole log.
 pub(crate) fn purpose_of_releases(state: &State) -> Option<WritePurpose> {
     (state.log_format() >= 4).then_some(Storing)
 }

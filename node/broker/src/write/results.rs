@@ -2,11 +2,12 @@
 //!
 //! A result can be larger than its job. A worker sends the result with the acknowledgement, either as a note (a record
 //! of a hidden topic) or as a message to `results.<queue>`. If the result does not fit, the leader stores a tombstone
-//! instead, with the cause in a header. It does not store an empty value, because older clients would mistake that for
-//! the result.
+//! instead, with the cause in a header. The leader does not store an empty value, because older clients would mistake
+//! that for the result.
 //!
-//! A result is *awaited* if a parent job needs it. An awaited result is dropped only as a last resort: it may stay in
-//! the reserve, other results are dropped first, and it waits for space until the ended jobs have been removed.
+//! A result is *awaited* if a parent job needs it. The leader drops an awaited result only as a last resort. An awaited
+//! result is allowed to stay in the reserve, and other results are dropped first. If it still does not fit, the leader
+//! refuses it until the ended jobs have been removed, and the worker must retry.
 
 use std::time::Duration;
 
@@ -28,15 +29,16 @@ use super::disk_space::{DiskSpace, RECORD_OVERHEAD_BYTES, WritePurpose};
 /// The size up to which a result counts as small, in bytes of body and headers. Replacing such a result with a
 /// tombstone would save hardly any space.
 const SMALL_BYTES: usize = 256;
-/// How long a node with a full disk refuses job results, in the hope that cleaning frees space. After this time, it
-/// stores a tombstone in place of each result.
+/// How long a node with a full disk refuses job results while it waits for cleaning to free space. After this time, the
+/// node stores a tombstone in place of each result.
 const MAX_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
 /// Like `MAX_WAIT_FOR_SPACE`, for a result that a parent job awaits. This time is longer, because ended jobs are kept for ten
 /// seconds on a full disk, and only then can cleaning free their space.
 const AWAITED_RESULT_MAX_WAIT: Duration = Duration::from_secs(20);
-/// A shortage of disk space counts as over when, for this long, every result that a parent job awaits has fitted.
+/// A shortage of disk space ends after this long without an awaited result that did not fit. A result is awaited if a
+/// parent job needs it.
 const SHORTAGE_RESET_TIME: Duration = Duration::from_secs(30);
-/// If no large result arrives for this long, the `MAX_WAIT_FOR_SPACE` timer starts again with the next one.
+/// If no large result arrives for this long, the next large result restarts the `MAX_WAIT_FOR_SPACE` timer.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 /// The minimum time between two warnings about job results that were not stored.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
@@ -48,7 +50,7 @@ pub(super) fn is_finish(first: &Record) -> bool {
     matches!(Command::classify(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
 
-/// Returns whether `message`, which is part of a finish, is the job's result: a message with a key to
+/// Returns whether `message`, which is part of a finish, is the job's result. A result has a key, and its topic is
 /// `results.<queue>`.
 pub(super) fn is_result(queue: &str, message: &Record) -> bool {
     message.topic.strip_prefix(RESULTS_PREFIX) == Some(queue) && message.extras().key.is_some()
@@ -97,28 +99,27 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
         return false;
     }
     let staying = state.usage().live_bytes.saturating_sub(bytes_of(queue)) + bytes;
-    // Add a margin for two reasons: cleaning starts only once enough of the log is deleted records, and later cleaning
-    // steps may need more space than the current one.
+    // Add a margin, for two reasons. Cleaning starts only once deleted records make up enough of the log. And later
+    // cleaning steps can need more space than the current step.
     staying + staying / 50 + space.min_cleaning_step_bytes() + 2 * space.min_cleaning_gain_bytes()
         > space.capacity_bytes()
 }
 
-/// The timers with which the leader handles large results on a full disk: when to drop them, and when to warn.
+/// The leader's timers for large results on a full disk. They decide when to drop a result and when to log a warning.
 #[derive(Default)]
 pub(super) struct LargeResultTimers {
     /// The times of the `(first, latest)` refusal, set while job results do not fit into the disk reserve.
     waiting: Option<(Instant, Instant)>,
-    /// Like `waiting`, for the results that parent jobs await. Unlike `waiting`, these times are not reset when a
-    /// single result fits. Otherwise the wait would start again, and stall the queue, each time that cleaning frees a
-    /// little space.
+    /// Like `waiting`, but for the results that parent jobs await. These times are not reset when a single result fits.
+    /// Otherwise each bit of space that cleaning frees would restart the wait, and stall the queue again.
     shortage: Option<(Instant, Instant)>,
     warned_at: Option<Instant>,
 }
 
 impl LargeResultTimers {
     /// Replaces each result in `records` with a tombstone if the disk has no room for it. `ahead_bytes` is the disk
-    /// space that the earlier records of the same batch will take. Returns false if `records` must be refused, because
-    /// an awaited result still waits for room.
+    /// space that the earlier records of the same batch need. Returns false if a result that a parent job awaits does
+    /// not fit and `AWAITED_RESULT_MAX_WAIT` has not passed yet. The caller must then refuse `records`.
     pub(super) fn drop_results_without_space(
         &mut self,
         state: &State,

@@ -1,5 +1,5 @@
-//! Stamping records: a node adds its name, its clocks' times and its Lamport time to each record that it receives from
-//! a client. It also adds an id if the client sent none.
+//! Stamps each record that a client sends with this node's name, the times of its clocks, and its Lamport time. Also
+//! generates an id if the client sent none.
 
 use std::{
     fmt::Write as _,
@@ -135,7 +135,8 @@ impl Stamper {
         record
     }
 
-    /// Stamps a delayed record again when it is due, so that the timestamps in its topic keep rising with the offsets.
+    /// Replaces the stamps of a delayed record when it is due. With its original timestamps, the record would be older
+    /// than the records before it in the topic.
     pub(crate) fn restamp(&self, moment: &Moment, record: Record) -> Record {
         Record {
             id: record.id,

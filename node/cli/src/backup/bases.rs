@@ -26,7 +26,8 @@ use super::{
 use crate::output::{print, warn};
 
 const PART_BYTES: usize = 16 << 20;
-/// After repeated failures, the pause before the next base grows to this time. Each attempt makes a node read its whole log.
+/// The pause between failed attempts to take a base (a full backup) doubles up to this limit. The pause matters because
+/// each attempt makes a node read its whole log.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 /// Used instead of `LONGEST_PAUSE` while new entries cannot be restored because there is no base (full backup) before
 /// them.
@@ -36,8 +37,8 @@ const PIECES_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_ATTEMPTS: u32 = 8;
 
 impl Follower<'_> {
-    /// Takes bases and deletes old files until this writer's claim ends. A permanent refusal by the nodes ends the backup,
-    /// but only while `has_begun` is false.
+    /// Takes bases (full backups) and deletes old files, until this writer's claim on the store ends. If `has_begun` is
+    /// false, a `PermanentError` ends the backup. Once `has_begun` is true, that error is retried like any other.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
         let (mut troubles, mut pause, mut pruner) = (RecurringErrorReporter::default(), PAUSE, Pruner::new());
         loop {
@@ -73,7 +74,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Takes a base (a full backup). After a failure, `files` lists the keys that may have been written.
+    /// Takes a base (a full backup). After a failure, `files` lists every key that this attempt could have written, so
+    /// that the caller can delete those files.
     fn take_base(&self, files: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
         let mut download = self
             .runtime
@@ -145,8 +147,8 @@ impl Follower<'_> {
         .map(drop)
     }
 
-    /// Registers a new base. If the backup has no position in the log yet, it will fetch the log entries that follow
-    /// this base. Returns whether the base follows a gap in the backed-up log.
+    /// Registers a new base. If the backup has no position in the log yet, sets the position to this base, so that the
+    /// following entries are fetched next. Returns whether the backed-up log has a gap before this base.
     fn begin_base(&self, base: Moment, is_own: bool) -> anyhow::Result<bool> {
         let mut progress = self.progress.lock();
         ensure!(is_own, Changed::Cluster);
@@ -166,8 +168,8 @@ impl Follower<'_> {
     /// Waits until the stored pieces (files of log entries) reach the new base's last entry. Returns false on a
     /// timeout.
     ///
-    /// After a crash, the next writer fetches only the entries after the base. So without this wait, the moments
-    /// between the last stored piece and the base might never become restorable.
+    /// After a crash, the next writer fetches only the entries after the base. Without this wait, a crash could leave a
+    /// gap between the last stored piece and the base. The moments in that gap could never be restored.
     fn await_pieces(&self) -> bool {
         let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
         while !has_reached() && began.elapsed() < PIECES_TIMEOUT && self.pause(PAUSE / 5) {}
@@ -201,8 +203,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Retries one request to the store while a base is taken, because restarting the whole base is expensive. A
-    /// [`PermanentError`] is returned as an ordinary error, because it may concern only one file and must not end the
+    /// Retries one request to the store while a base is taken, because restarting the whole base is expensive. Converts
+    /// a [`PermanentError`] into an ordinary error. The error could affect only one file, so it must not end the
     /// backup.
     fn retry_request<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut attempt = 1;

@@ -1,10 +1,11 @@
-//! The files of a continuous backup, and the moments that they can restore. Their names say enough for that.
+//! The files of a continuous backup, and the moments that they can restore. The restorable moments can be derived from
+//! the file names.
 //!
 //! ```text
-//! head.json                                  the cluster, its writer, and how far that has come
-//! CLUSTER/base/LAST-TIME/000001 …            the parts of a backup file
+//! head.json                                  the cluster, its writer, and the writer's progress
+//! CLUSTER/base/LAST-TIME/000001 …            the parts of a base (a full backup)
 //! CLUSTER/base/LAST-TIME/parts.json          written last: the checksums of the parts
-//! CLUSTER/log/FIRST-LAST-TIME                a piece
+//! CLUSTER/log/FIRST-LAST-TIME                a piece (a file of log entries)
 //! ```
 //! `FIRST` and `LAST` are log indexes. `TIME` is in microseconds since the Unix epoch.
 
@@ -19,7 +20,7 @@ use super::store::{PARTIAL_EXTENSION, Store};
 pub(super) const HEAD: &str = "head.json";
 const PARTS: &str = "parts.json";
 
-/// A point that a backup can restore: the cluster had committed the log up to `index` at this time.
+/// A point that a backup can restore. At the time `time_us`, the cluster had committed the log up to `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Moment {
     pub index: u64,
@@ -52,7 +53,7 @@ pub(super) struct Extent {
 pub(super) struct Writer {
     pub host: String,
     pub pid: u32,
-    /// The process namespace in which `pid` is valid.
+    /// The process namespace of the writer. `pid` identifies a process only within this namespace.
     pub namespace: String,
     pub token: u32,
 }
@@ -65,7 +66,8 @@ pub(super) struct Parts {
     pub bytes: Option<u64>,
     /// The checksum of the last log entry.
     pub last_checksum: Option<u32>,
-    /// Whether the writer knew that the pieces may not reach this base, for example because the cluster had deleted entries.
+    /// True if the writer knew of a possible gap between the stored pieces and this base, for example because the
+    /// cluster had already deleted entries.
     pub follows_gap: bool,
 }
 
@@ -92,7 +94,7 @@ pub(super) struct Catalog {
     /// The files of bases that have no [`PARTS`], and files that were being written.
     pub leftovers: Vec<String>,
     pub extent: Extent,
-    /// How many seconds may pass after the newest moment before a running writer updates the head file again.
+    /// A running writer updates the head file at most this many seconds after the backup's newest moment.
     pub silence_s: Option<u8>,
 }
 
@@ -263,8 +265,9 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns the time of the backup's last moment, if `us` is later than that moment by at most `silence_s`. While a
-    /// cluster is idle, the writer records the current time only now and then, so it may not have recorded `us` yet.
+    /// Returns the time of the backup's last moment if `us` is at most `silence_s` seconds after it. Otherwise returns
+    /// `None`. While a cluster is idle, the writer records the current time only periodically, so a time this recent
+    /// can be missing although the backup is complete.
     pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
         let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
         (1..=i64::from(silence_s) * 1_000_000)
@@ -289,7 +292,8 @@ impl Catalog {
             .contiguous_pieces(base.index)
             .last()
             .map_or(base, |piece| piece.end);
-        // Prefer the head's time for the same last entry. It is later if the cluster was idle.
+        // If the head file names the same last entry, prefer the head's time. That time is later than the piece's time
+        // if the cluster has been idle since.
         let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
             time_us: last
@@ -325,8 +329,8 @@ impl Catalog {
     pub(super) fn outdated_files(&self, since_us: i64) -> (Vec<Moment>, Vec<ListedPiece>) {
         let bases = || self.bases.keys().copied();
         let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
-        // If the pieces after the chosen base end before `since_us`, that base restores no wanted moment. Keep the
-        // first base after the gap instead, if there is one.
+        // If the pieces after the chosen base end before `since_us`, that base cannot restore any moment from
+        // `since_us` on. Keep the first base after the gap instead, if one exists.
         if let Some(end) = kept
             .map(|base| self.last_restorable_moment(base))
             .filter(|end| end.time_us < since_us)

@@ -1,9 +1,11 @@
 //! Prevents two writers or two clusters from using the same backup store.
 //!
-//! The *head* file names the current writer, which rewrites the file at every *beat* (heartbeat). A new writer takes over
-//! only after the head has stopped changing. A writer stops if it finds another writer's name in the head. Each cluster has
-//! its own folder, so files cannot mix even if two writers overlap until the next beat. The pieces of two writers contain
-//! the same entries, so a restore can use those of either writer.
+//! The *head* file names the current writer. That writer rewrites the file at every *beat* (heartbeat). A new writer
+//! takes over only after the head has stopped changing. A writer stops if it finds another writer's name in the head.
+//!
+//! Two writers can still overlap until the next beat, but that does no harm. Each cluster has its own folder, so the
+//! files of different clusters cannot mix. Two writers of the same cluster store the same log entries, so a restore can
+//! use the pieces of either writer.
 
 use std::{
     fs, process,
@@ -27,8 +29,8 @@ use crate::output::warn;
 /// The heartbeat interval for a bucket. A beat takes three requests, so the bucket gets 8,640 requests a day.
 const BUCKET_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const FOLDER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// A writer counts as stopped if its head file in a bucket has not changed for this many seconds. Writers of older
-/// releases have no separate heartbeat interval for buckets, and use the one for folders.
+/// In a bucket, a writer counts as stopped if the head file has not changed for this many seconds. Writers of older
+/// releases send heartbeats to a bucket at the interval for folders.
 const BUCKET_SILENCE_S: u8 = 50;
 const FOLDER_SILENCE_S: u8 = 6;
 /// How long a new writer waits to detect a competing writer. A writer that started at the same moment will have written
@@ -40,8 +42,8 @@ const COMPETITOR_WAIT: Duration = Duration::from_millis(300);
 #[error("{0}")]
 pub(super) struct WouldMixBackups(pub String);
 
-/// The error that the store holds the backup of another cluster. If the writer is just starting, it exits. If it is
-/// already running, it waits and writes nothing meanwhile.
+/// The store contains the backup of another cluster. A writer that is just starting exits with this error. A writer
+/// that is already running waits instead, and writes nothing while it waits.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{place} has the backup of the cluster {found}, and the nodes are in the cluster {own}, which is not backed up there; a restored cluster is a new one, too: start `wiber backup --follow` in another place, or move the old backup away"
@@ -66,7 +68,8 @@ pub(super) enum Changed {
 
 pub(super) struct WriterClaim {
     head: Head,
-    /// The last time at which the head may have been written.
+    /// When this writer last tried to write the head file. A failed attempt counts too, because the write could have
+    /// succeeded.
     written: Option<Instant>,
 }
 

@@ -38,8 +38,9 @@ use crate::{
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How long storing the last entries may take after a signal.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// An idle cluster with timers writes ticks (entries that only advance its clock) up to once a second. A restored cluster
-/// fires the same timers without these entries. So a piece that contains only ticks is stored at most once per this period.
+/// A piece (a file of log entries) that contains only ticks is stored at most once per this period. Ticks are entries
+/// that only advance the cluster's clock, and an idle cluster with timers writes up to one a second. They need no
+/// prompt backup, because a restored cluster fires the same timers without them.
 const TICKS_PERIOD: Duration = Duration::from_mins(10);
 
 /// The state that the backup's threads share while this process holds the claim on the store.
@@ -222,8 +223,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Fetches and stores the next entries. Asks the node at index `node` first, and then the others. Returns whether there
-    /// may be more entries.
+    /// Fetches and stores the next entries. Asks the node at index `node` first, and then the others. Returns true if
+    /// more entries could be waiting.
     fn store_piece(&self, node: &mut usize, with_ticks: bool) -> anyhow::Result<bool> {
         let Some((at, checksum)) = self.progress.lock().position else {
             return Ok(false);

@@ -79,7 +79,7 @@ fn describe(catalog: &Catalog) -> String {
     text
 }
 
-/// Fails if this version cannot decode the entry, as a restored node would have to.
+/// Fails if this version cannot decode the entry. A restored node of this version would fail on the entry too.
 fn check_decodable(entry: &Entry) -> anyhow::Result<()> {
     let decoded = Change::decode(entry).map(drop);
     decoded.with_context(|| format!("this version cannot read log entry {}", entry.log_id.index))

@@ -22,8 +22,8 @@ use crate::nodes::{OwnCluster, cluster_of};
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for each part of a backup.
 const PART_TIMEOUT: Duration = Duration::from_mins(1);
-/// Timeout for a node to start sending a piece (a run of log entries), and for each part of it. It is short, because
-/// the next node may answer at once.
+/// Timeout for a node to start sending a piece (a run of log entries), and for each part of the piece. The timeout is
+/// short, because the backup can ask the next node instead of waiting.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of a node's answer.
@@ -45,7 +45,7 @@ pub(super) enum Fetched {
     Piece(Piece, Bytes),
     /// The nodes no longer have the next entry.
     Deleted,
-    /// The nodes' log does not continue the backup's log, for this reason.
+    /// The nodes' log does not continue the backup's log. The string says why.
     Foreign(String),
     OtherCluster,
 }

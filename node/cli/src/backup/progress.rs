@@ -16,8 +16,8 @@ use crate::output::warn;
 /// pieces are larger than both the base and [`MIN_BYTES_FOR_NEW_BASE`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
 const MIN_BYTES_FOR_NEW_BASE: u64 = 256 << 20;
-/// Maximum number of pieces that are remembered because their upload failed. Such a piece may exist in the store
-/// anyway. Pieces beyond this limit are forgotten, and the next start finds them in the store.
+/// At most this many pieces are remembered after a failed upload. They are remembered for later deletion, because the
+/// upload could have stored them anyway. Further pieces are forgotten, and the next start finds them in the store.
 const MAX_FAILED_UPLOADS: usize = 10_000;
 
 pub(super) fn micros(time: Duration) -> i64 {
@@ -29,8 +29,8 @@ pub(super) struct Progress {
     /// `(last backed-up entry, its checksum)`. The entry is either stored already, or part of the base that is being taken.
     /// `None` until a base has begun.
     pub position: Option<(Moment, Option<u32>)>,
-    /// The log index from which the stored pieces have no gap. These pieces become restorable once a base ends at or
-    /// after this index.
+    /// The stored pieces have no gap from this log index on. They become restorable once a base ends at or after this
+    /// index.
     pub unbroken_from: u64,
     /// The last entry of the newest base that this writer has begun.
     pub base_index: u64,
@@ -41,13 +41,13 @@ pub(super) struct Progress {
     unchecked_from_us: Option<i64>,
     /// Like `unchecked_from_us`, but set while a needed file cannot be read.
     unread_from_us: Option<i64>,
-    /// Pieces whose upload or deletion has failed. They may exist in the store, so they are deleted together with the other
-    /// pieces of the same age.
+    /// The pieces whose upload or deletion has failed. They could still exist in the store, so they are deleted when
+    /// the other pieces of their age expire.
     doubtful: Vec<ListedPiece>,
 }
 
-/// Deletes the piece `bad_key` and the damaged pieces at the end of the backup, so that their entries are fetched again if
-/// the cluster still has them. Returns the pieces that cannot be deleted.
+/// Deletes the piece `bad_key` and any damaged pieces at the end of the backup. Their entries are then fetched again,
+/// if the cluster still has them. Returns the pieces whose deletion failed.
 fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<ListedPiece> {
     let damaged_end = |catalog: &Catalog| {
         let found = scrub::damaged_piece(store, catalog, catalog.ranges().pop()?.last.index);
@@ -192,12 +192,12 @@ impl Progress {
                     > MIN_BYTES_FOR_NEW_BASE.max(files.values().sum()))
     }
 
-    /// Removes from the catalog the files that are not needed to restore any moment within `keep`. Returns their keys in the
-    /// order in which to delete them.
+    /// Finds the files that are not needed to restore any moment within `keep`, and removes them from the catalog.
+    /// Returns their keys. Delete the files in the returned order.
     pub(super) fn take_outdated(&mut self, keep: Duration) -> Vec<String> {
         let mut keys = std::mem::take(&mut self.catalog.leftovers);
-        // Measure ages from the newest backed-up moment, not from the current time. So nothing expires while the backup
-        // fails, or because this machine's clock is wrong.
+        // Measure ages from the newest backed-up moment, not from the current time. That way, no file expires while the
+        // backup is failing, and a wrong clock on this machine cannot expire files.
         let Some(newest) = self
             .restorable_position()
             .filter(|_| self.unverified_since_us().is_none())

@@ -12,7 +12,8 @@ use super::{PAUSE, store::Store, troubles::RecurringErrorReporter};
 const MAX_ROUND_DURATION: Duration = Duration::from_secs(2);
 /// The maximum pause between retries of refused deletions.
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
-/// Maximum number of remembered files whose deletion was refused. Further such files are found again at the next start.
+/// At most this many files are remembered for a retry after their deletion was refused. Further files are forgotten,
+/// and the next start finds them again.
 const MAX_REFUSED: usize = 500_000;
 
 pub(super) struct Pruner {

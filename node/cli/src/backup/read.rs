@@ -24,7 +24,8 @@ use super::{
 /// Limits for the pieces that are fetched at the same time: their number, and their total size.
 const PIECES_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: u64 = 32 << 20;
-/// Maximum total size of the entries without a timestamp that are buffered until an entry with a timestamp follows.
+/// Entries without a timestamp are buffered until an entry with a timestamp follows. This constant limits the total
+/// size of the buffered entries.
 const MAX_UNDATED_BYTES: usize = 64 << 20;
 
 /// Where a restore ends.
@@ -36,7 +37,7 @@ pub(crate) enum Until {
     BeforeEntry(u64),
 }
 
-/// A reader that concatenates the parts which a function returns.
+/// A reader that calls the function `F` for one part after another, and yields the parts as one stream.
 pub(super) struct Concatenated<F>(pub F, pub Bytes);
 
 impl<F: FnMut() -> anyhow::Result<Option<Bytes>>> Read for Concatenated<F> {
@@ -153,7 +154,7 @@ pub(crate) struct Entries<'a, R> {
     rest: std::vec::IntoIter<Entry>,
     time_us: i64,
     until: Until,
-    /// The entries that were read and not returned yet. `last` is the most recently read entry.
+    /// `ahead` buffers the entries that were read but not returned yet. `last` is the most recently read entry.
     ahead: VecDeque<Entry>,
     last: Option<Entry>,
     /// The index of the first entry that was returned although its time is not known yet.
@@ -262,7 +263,8 @@ impl<R: Read> Entries<'_, R> {
     }
 
     /// Returns the next entry if its time is known to be at most `us`. Some entries have no time, such as a deletion by
-    /// retention. For them, the time of a later entry or of the piece's end is used as an upper bound.
+    /// retention. An entry without a time counts as early enough if a later entry, or the end of its piece, is not
+    /// after `us`.
     fn read_until(&mut self, us: i64) -> anyhow::Result<Option<Entry>> {
         let (mut bytes, mut is_ready) = (0, !self.ahead.is_empty());
         while !is_ready {
@@ -335,7 +337,8 @@ pub(super) fn last_moment_text(Moment { index, time_us }: Moment) -> String {
 }
 
 impl Catalog {
-    /// Returns the bases from which a moment can be restored, the best one first, and the time of that moment if it is known.
+    /// Returns the bases (full backups) that can restore the moment `until`, best first. Also returns the time of that
+    /// moment, if it is known.
     pub(super) fn bases_for(&self, until: Until) -> anyhow::Result<(Vec<Moment>, Option<i64>)> {
         let (ranges, end) = (self.ranges(), self.end().unwrap_or_default());
         let (first, last) = (ranges.first().zip(ranges.last()))
@@ -358,7 +361,8 @@ impl Catalog {
             .collect();
         if matches!(until, Until::BeforeEntry(_)) {
             // Also try the first base that ends at or after the wanted entry. A base contains all log entries since its
-            // cut (the start of its log), so the restore may be able to stop in the middle of that base.
+            // cut (the start of its log). If the wanted entry is among them, the restore can stop in the middle of that
+            // base.
             bases.extend(self.bases.keys().find(|base| !is_before(**base)));
         }
         if !bases.is_empty() {

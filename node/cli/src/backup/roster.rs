@@ -98,7 +98,8 @@ impl Roster {
         }
     }
 
-    /// Returns a denial if no node has accepted the request.
+    /// Asks all known nodes for the cluster's members, and updates the list of nodes. Returns the access denial if no
+    /// node accepted the request.
     async fn refresh(&self, known: &mut FollowState) -> Option<AdminError> {
         let own = self.cluster_id.lock().map(|id| id.to_string());
         let asked = union(known.given.iter().chain(&known.members));
@@ -127,9 +128,9 @@ impl Roster {
             known.learned.retain(|node| contains_address(&members, node));
             known.members = members;
         }
-        // Once members have been learned from the cluster, use a configured node only if it is in service. The address
-        // of a former member would add a timeout to each request. Former members could also outnumber the nodes of a
-        // restored cluster, so that the wrong cluster is chosen.
+        // Once the cluster has reported its members, use a configured node only if it is in service. A configured node
+        // could be a former member, and its address would add a timeout to each request. Former members could also
+        // outnumber the nodes of a restored cluster, and the backup would then choose the wrong cluster.
         let given = asked.iter().zip(&answers).filter(|(node, answer)| {
             contains_address(&known.given, node)
                 && (answer.as_ref().is_ok_and(|answer| answer.is_in_service) || known.learned.is_empty())
@@ -140,8 +141,8 @@ impl Roster {
     }
 }
 
-/// Asks a node for its cluster id and the members. The client port reports more recent addresses, but a backup must also
-/// work without access to that port.
+/// Asks a node for its cluster id and the members. Prefers the answer of the client port, which has more recent
+/// addresses. Falls back to `/status`, because a backup must also work without access to the client port.
 async fn query_membership(node: &NodeSpec, asked: &[NodeSpec]) -> Result<Answer, AdminError> {
     let (_, body) = admin::fetch(node, admin::get("/status"), TIMEOUT).await?;
     if let Ok(Some(line)) = timeout(TIMEOUT, ask_client_port(node)).await {

@@ -40,7 +40,7 @@ const SIGNATURE_VALIDITY: Duration = Duration::from_mins(15);
 pub(super) const WRITE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request is retried. A restore that takes hours should survive a restart of the server.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(2);
-/// Replaces `RETRY_TIMEOUT` if the caller retries by itself, or if the server has never answered.
+/// Used instead of `RETRY_TIMEOUT` if the caller has its own retry loop, or if the server has never answered.
 pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const DOUBLED_SLASH_HINT: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
 
@@ -50,15 +50,15 @@ pub(crate) struct Bucket {
     /// How long a request is retried.
     pub(super) patience: Duration,
     urls: rusty_s3::Bucket,
-    /// Empty, or ending in a slash.
+    /// The start of every key in this store. It is either empty or ends with a slash.
     prefix: String,
     keys: Keys,
     http: Http,
     /// See [`proxy::unused_proxy_hint`].
     proxy_hint: Option<String>,
-    /// Whether any request has succeeded, so that the address and the credentials were right.
+    /// Whether any request has succeeded. A success proves that the address and the credentials were right.
     has_worked: AtomicBool,
-    /// Whether the user was told of retries since the last success.
+    /// Whether a warning about retries was printed since the last successful request.
     has_warned: AtomicBool,
 }
 
@@ -103,7 +103,8 @@ impl Bucket {
             !(place.contains('@') && name.contains([':', '@'])),
             "expected s3://bucket/prefix without a login; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         );
-        // Reject `.` and `..`. A URL resolves them but a listing does not, so the files would not be found again.
+        // Reject `.` and `..` in the prefix. A URL resolves these segments, but a listing uses the prefix literally. So
+        // the listing would not find the uploaded files.
         ensure!(
             !place.split('/').any(|part| matches!(part, "." | "..")),
             "expected s3://bucket/prefix without `.` or `..` between its slashes"
@@ -146,7 +147,7 @@ impl Bucket {
 
     pub(super) fn put(&self, key: &str, bytes: &Bytes) -> anyhow::Result<()> {
         let key = format!("{}{key}", self.prefix);
-        // Object Lock demands a checksum, and every S3 server knows MD5.
+        // Send a checksum, because a bucket with Object Lock requires it. Use MD5, which every S3 server supports.
         let checksum = data_encoding::BASE64.encode(&md5::compute(bytes).0);
         let answer = self.request(&Method::PUT, Some((bytes, &checksum)), &|keys| {
             let mut action = self.urls.put_object(Some(keys), &key);
@@ -186,7 +187,8 @@ impl Bucket {
         Ok(keys.iter().copied().take_while(is_covered).map(size).collect())
     }
 
-    /// Lists all files, or only the page that begins at the key `from`. Also returns whether no page follows.
+    /// Lists all files if `from` is `None`. Otherwise lists only the page that begins at the key `from`. The returned
+    /// flag is true if no further page follows.
     fn list_pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, FileMetadata)>, bool)> {
         let (mut files, mut next) = (Vec::<(String, FileMetadata)>::new(), None::<NextPage>);
         loop {
@@ -269,8 +271,8 @@ impl Bucket {
                         Cause::Credentials if has_worked && matches!(self.keys, Keys::Profile(_)) => {
                             self.keys.replace(&keys);
                         }
-                        // Retry once with new credentials, except for a deletion: a refused deletion may only mean that
-                        // the file is locked.
+                        // Retry once with new credentials. Do not retry a deletion: a server also refuses to delete a
+                        // locked file, and new credentials would not help with that.
                         Cause::Credentials | Cause::Denied
                             if method != Method::DELETE && !has_replaced && self.keys.replace(&keys) =>
                         {

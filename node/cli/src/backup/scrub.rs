@@ -1,11 +1,11 @@
 //! Detects corruption in the files that are needed to restore the newest moment.
 //!
-//! A busy cluster writes files faster than `scrubber.rs` reads them, so the modification times in the listing decide which
-//! file is read next. An overwritten file has a new modification time, which is also unusually long after the time in the
-//! file's name.
+//! A busy cluster writes files faster than `scrubber.rs` reads them. So the most suspicious file is read next, judging
+//! by the modification times in the listing. A file is suspicious if its modification time has changed, or is unusually
+//! long after the time in the file's name. Both are signs that the file was overwritten.
 //!
-//! While a file cannot be read, the reported age of the backup rises. After a new base, that file is no longer needed. It is
-//! not deleted, because it may be intact.
+//! While a file cannot be read, the reported age of the backup rises. A new base makes the unreadable file unnecessary.
+//! The file is not deleted, because it could still be intact.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 
@@ -21,7 +21,7 @@ use super::{
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     Read(Reverse<Instant>),
-    /// The file was written this long after the time in its name.
+    /// The file has not been checked yet. `late_us` is its modification time minus the time in its name.
     Unread {
         late_us: i64,
     },
@@ -70,8 +70,8 @@ pub(super) fn is_whole_piece(file: &[u8]) -> bool {
         .is_some_and(|(content, checksum)| crc32c::crc32c(content) == u32::from_le_bytes(*checksum))
 }
 
-/// Returns whether a file is damaged. A single bad download is not enough proof, because a damaged file will be deleted. A
-/// missing file does not count as damaged.
+/// Returns whether a file is damaged, which means that two downloads in a row fail `is_whole`. One bad download is not
+/// enough proof, because the caller deletes a damaged file. A missing file does not count as damaged.
 pub(super) fn is_damaged(
     store: &Store,
     key: &str,

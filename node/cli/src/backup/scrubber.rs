@@ -19,15 +19,16 @@ const FOLDER_PACE: (Duration, u64) = (CHECK_INTERVAL, 120_000);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A new base is taken after this many failed reads of one file. The threshold triples with each such base. Otherwise a
-/// store in which every read fails would fill up with bases.
+/// After this many failed reads of one file, the backup takes a new base. The threshold triples each time that happens.
+/// Otherwise a store whose reads all fail would fill up with bases.
 const FAILED_READS_BEFORE_BASE: u32 = 3;
 
 /// If no read fails for this long, the threshold for a new base returns to [`FAILED_READS_BEFORE_BASE`].
 const THRESHOLD_RESET_TIME: Duration = Duration::from_hours(24);
 
 impl Follower<'_> {
-    /// Runs until the claim ends. It has its own thread, because a slow download must delay neither a beat nor a piece.
+    /// Rereads the backup's files to detect corruption, until the claim ends. Runs on its own thread, so that a slow
+    /// download delays neither the heartbeats nor the storing of new entries.
     pub(super) fn keep_scrubbing(&self) {
         let store = self.store;
         let (period, bytes_per_s) = if store.is_metered() {
@@ -85,7 +86,8 @@ impl Follower<'_> {
                 if std::mem::replace(&mut last_failure, Instant::now()).elapsed() > THRESHOLD_RESET_TIME {
                     patience = FAILED_READS_BEFORE_BASE;
                 }
-                // Count the failure only if the head is readable, because a new base does not help if the whole store fails.
+                // Count the failure only if the head file is readable. If it is not, the whole store is failing, and a
+                // new base would not help.
                 failures += u32::from(Head::read(store).is_ok());
                 if failures >= patience {
                     warn(&format!("{store}/{key} cannot be read; taking a new base"));

@@ -52,7 +52,8 @@ impl Store {
         })
     }
 
-    /// Makes requests fail after a few seconds, for a caller that reports the error and tries again.
+    /// Shortens the retries of each request to `SHORT_RETRY_TIMEOUT`. Use it if the caller reports errors and has its
+    /// own retry loop.
     pub(super) fn with_short_retries(mut self) -> Self {
         if let Self::Bucket(bucket) = &mut self {
             bucket.patience = SHORT_RETRY_TIMEOUT;
@@ -109,8 +110,8 @@ impl Store {
         listed.with_context(|| format!("cannot list {self}"))
     }
 
-    /// Returns the size and time of each of the sorted `keys`, or `None` for a missing file. For a bucket, the result
-    /// can be shorter than `keys`: it covers only the keys within one page of the bucket's listing.
+    /// Returns the size and modification time of each file in `keys`, or `None` for a missing file. `keys` must be
+    /// sorted. For a bucket, only one page of the listing is fetched, so the result can be shorter than `keys`.
     pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<FileMetadata>>> {
         let sizes = match self {
             _ if keys.is_empty() => Ok(Vec::new()),

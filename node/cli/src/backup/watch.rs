@@ -105,13 +105,14 @@ impl Follower<'_> {
             .iter()
             .zip(sizes)
             .find(|((_, bytes), found)| Some(*bytes) != found.map(|found| found.bytes));
-        // Ignore a missing file if there is a newer base by now, because this writer may have deleted the file itself.
+        // Ignore a missing file if a newer base was stored during the check. This writer could then have deleted the
+        // file itself, as outdated.
         let Some(((key, bytes), listed)) = lost.filter(|_| newest_base() == Some(base)) else {
             return Ok(());
         };
         let store = self.store;
-        // Download the file to check its size. A server that encrypts or compresses may list a size that differs from the
-        // content's size.
+        // Download the file to learn its real size. A server that encrypts or compresses files can list a different
+        // size than the content has.
         let file = listed.map(|_| store.get(key)).transpose()?.flatten();
         let fault = match file.map(|file| file.len() as u64) {
             None => "is missing".to_owned(),

@@ -8,7 +8,7 @@ pub struct Ack<'a> {
     pub offset: Option<u64>,
 }
 
-/// Receives the acknowledgements of a load, and can stop the load.
+/// Receives the acknowledgements of a load (a stream of generated publishes), and can stop the load.
 pub trait Observer {
     /// Called for each acknowledged message. `number` counts the messages of the load from 0.
     fn acknowledged(&mut self, number: u64, ack: &Ack<'_>);
@@ -47,8 +47,8 @@ impl Protocol {
     }
 }
 
-/// Parses an answer of a node without its line end. Returns `None` if the publish failed. `OK duplicate` counts as a failure,
-/// because all ids are new.
+/// Parses one answer line of a node. `line` must not include the line end. Returns `None` if the publish failed. `OK
+/// duplicate` counts as a failure, because the load never repeats an id.
 fn parse(line: &[u8]) -> Option<Ack<'_>> {
     if let Some(rest) = line.strip_prefix(b"OK published ") {
         let mut fields = rest.split(|byte| *byte == b' ');

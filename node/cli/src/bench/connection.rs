@@ -20,7 +20,7 @@ use super::{
 
 const READ_BYTES: usize = 256 << 10;
 
-/// Messages that were sent at the same time and are not all answered yet.
+/// A group of messages that were sent together. At least one of them is still unanswered.
 #[derive(Debug)]
 struct Sent {
     /// The sequence number of the first unanswered message.

@@ -11,14 +11,14 @@ pub const NATS_INBOX: &str = "answers";
 /// Generates `PUB` lines that all have the same length.
 pub(super) struct Lines {
     line: Vec<u8>,
-    /// The positions of the sequence number in the line: in the message's id if the load chooses the ids, and in its
-    /// text if that has at least [`SEQUENCE_DIGITS`] bytes.
+    /// The byte positions in `line` where the sequence number is written. The message's id contains the number if the
+    /// load chooses the ids. The message's text contains it if the text has at least [`SEQUENCE_DIGITS`] bytes.
     numbers: Vec<usize>,
 }
 
 impl Lines {
-    /// Prepares lines for messages of `size_bytes`. The messages' ids start with `own_ids`. If it is `None`, the nodes
-    /// choose the ids.
+    /// Prepares lines for messages of `size_bytes`. `own_ids` is the prefix of the messages' ids. If `own_ids` is
+    /// `None`, the nodes generate the ids.
     pub(super) fn new(topic: &str, size_bytes: usize, own_ids: Option<&str>) -> Self {
         let mut line = format!("PUB {topic} ").into_bytes();
         let mut numbers = Vec::new();

@@ -22,7 +22,8 @@ use super::{
     socket::Socket,
 };
 
-/// The load fails after this time without any answer. A node sends at least an error within five seconds.
+/// The load fails after this time without any answer. A working node answers within five seconds, with an error if
+/// necessary.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often [`ANSWER_TIMEOUT`] is checked while no socket is ready.
 const TICK: Timespec = Timespec {
@@ -40,7 +41,7 @@ pub struct Load {
     pub count: u64,
     /// After this time, no further messages are sent.
     pub time_limit: Option<Duration>,
-    /// The prefix of the messages' ids. With `None`, the node makes the ids.
+    /// The prefix of the messages' ids. With `None`, the node generates the ids.
     pub own_ids: Option<String>,
 }
 
@@ -84,7 +85,8 @@ pub fn publish(load: &Load, nodes: &[NodeSpec], observer: &mut impl Observer) ->
     Ok(run(load, lines, connections, observer))
 }
 
-/// Runs a load over one connection to a NATS server, which must be subscribed to [`super::NATS_INBOX`].
+/// Runs a load over `stream`, a connection to a NATS server. The connection must already be subscribed to
+/// [`super::NATS_INBOX`].
 pub fn publish_to_nats(
     load: &Load,
     stream: TcpStream,
@@ -184,7 +186,8 @@ impl Run<'_> {
     }
 }
 
-/// Waits up to [`TICK`] until a socket is ready. Returns the events of each socket, which may be none.
+/// Waits up to [`TICK`] until a socket is ready. Returns the poll flags of each connection. The flags are empty for a
+/// socket that is not ready.
 fn wait(connections: &[Connection]) -> anyhow::Result<Vec<PollFlags>> {
     let mut sockets: Vec<PollFd<'_>> = connections
         .iter()

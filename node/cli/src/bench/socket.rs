@@ -43,7 +43,7 @@ impl Socket {
         })
     }
 
-    /// Takes over a connection without TLS.
+    /// Wraps an open TCP connection that uses no TLS, and makes it non-blocking.
     pub(super) fn plain(tcp: TcpStream) -> io::Result<Self> {
         tcp.set_nonblocking(true)?;
         Ok(Self { tcp, tls: None })

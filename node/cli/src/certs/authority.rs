@@ -85,8 +85,8 @@ impl<'a> Authority<'a> {
     }
 }
 
-/// Returns the parameters of the CA's certificate. The CA's name must never change, because it links new certificates
-/// to an existing `ca.pem`.
+/// Returns the parameters of the CA's certificate. Never change the CA's name. New certificates name their issuer, and
+/// must still match an existing `ca.pem`.
 fn ca_params() -> anyhow::Result<CertificateParams> {
     let mut params = params("Wiber development CA", Vec::new(), CA_DAYS)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -12,7 +12,8 @@ use anyhow::Context as _;
 pub(super) const SECRET_FILE_MODE: u32 = 0o600;
 pub(super) const PUBLIC_FILE_MODE: u32 = 0o644;
 
-/// A complete file under a temporary name. Dropping this value deletes the file.
+/// A fully written file that still has its temporary name. `commit` renames it to `target`. Dropping this value without
+/// a commit deletes the file.
 pub(super) struct TempFile {
     pub(super) path: PathBuf,
     target: PathBuf,
@@ -71,7 +72,8 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// Gives a file the owner and the mode of the one that it replaces, so that the service can still read it.
+/// Copies the owner and the mode of the file `old` to its replacement `new`, so that the service can read the new file
+/// too.
 pub(super) fn copy_owner_and_mode(new: &Path, old: &Path) -> anyhow::Result<()> {
     let Ok(before) = old.metadata() else { return Ok(()) };
     chown(new, Some(before.uid()), Some(before.gid()))

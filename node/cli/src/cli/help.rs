@@ -1,4 +1,5 @@
-//! The list of commands in `wiber --help`, by subject. clap has headings only for options.
+//! Formats the list of commands in `wiber --help`, grouped by subject. clap cannot do that, because it supports
+//! headings only for options.
 
 use clap::Command;
 

@@ -1,7 +1,7 @@
-//! Prepares the words of the command line for clap, which reads every word with a leading `-` as options.
+//! Prepares the words of the command line for clap, which treats every word with a leading `-` as options.
 //!
-//! A word that cannot be an option, such as `-5` or `"-hot day"`, is text of the message. A word that may be a mistyped
-//! option is an error.
+//! A word that cannot be an option, such as `-5` or `"-hot day"`, becomes part of the message text. A word that looks
+//! like a mistyped option is an error.
 
 use std::ffi::OsString;
 
@@ -12,7 +12,8 @@ const TEXT_HINT: &str = "if it is part of the message, put `--` before the messa
 enum Kind<'a> {
     Text,
     Help,
-    /// One or more options. If the field is set, it is the option that takes the next word as its value.
+    /// The word contains one or more options. The field is `Some(option)` if `option` expects the next word as its
+    /// value.
     Options(Option<&'a Arg>),
     Unknown,
 }
@@ -49,9 +50,9 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
             Kind::Text => texts.push(word),
             Kind::Unknown => return Err(format!("unexpected argument '{shown}' found ({hint})")),
             Kind::Help => {
-                // Remember a help flag that may have been meant as message text: `-h` anywhere, or `--help` before
-                // further words. A final `--help` always asks for help, because people add it to the end of a complete
-                // command.
+                // Remember a help flag that the user could have meant as message text. That is `-h` anywhere, or
+                // `--help` before further words. A final `--help` always asks for help, because people append it to a
+                // complete command.
                 help = help.or((shown == "-h" || words.peek().is_some()).then_some(shown));
                 options.push(word);
             }
@@ -74,8 +75,8 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
                 if option.get_id() == "addr" && value.as_encoded_bytes().ends_with(b",") {
                     return Err("--addr ends with a comma; write the addresses without spaces".to_owned());
                 }
-                // Join a date and a time that are two words, as when they are copied from `wiber history` without
-                // quotes.
+                // Join a date and a following time into one value. They arrive as two words if the user copied them
+                // from `wiber history` without quotes.
                 let is_at = option.get_id() == "at";
                 if ((option.get_id() == "since" && is_number_with(&value, '-')) || (is_at && is_day(&value)))
                     && let Some(time) = words.next_if(|next| is_number_with(next, ':'))
@@ -170,8 +171,8 @@ fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
         };
         if option.get_action().takes_values() {
             let value = &name[at + 1..];
-            // Decide whether the rest of the word is this option's value. With white space in it, it must look like a
-            // header or a template, as in `-Hkind=a b` or `-f%o %s`.
+            // Decide whether the rest of the word is this option's value. If the rest contains white space, it counts
+            // as a value only if it looks like a header (`-Hkind=a b`) or a template (`-f%o %s`).
             let is_value = match value.split_once(char::is_whitespace) {
                 Some(_) if option.get_id() == "format" => value.contains(['%', '\\']),
                 Some((first, _)) => {
@@ -189,7 +190,8 @@ fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {
     Kind::Options(None)
 }
 
-/// Returns the option that `word` names, if a word processor or a chat has replaced the option's `--`.
+/// Recognises an option whose `--` a word processor or a chat has replaced with a typographic dash, as in `—json`.
+/// Returns the option's name.
 fn with_typographic_dash<'a>(command: &'a Command, word: &str) -> Option<&'a str> {
     let name = word
         .strip_prefix(['–', '—', '−'])?
@@ -204,8 +206,8 @@ fn is_day(word: &OsString) -> bool {
         || (text.matches(['-', '/', '.']).count() == 2 && !text.contains(':'))
 }
 
-/// Returns whether `word` is `pm` or a time zone, or looks like one. If such a word became part of the message, the
-/// time would silently be off by hours.
+/// Returns whether `word` looks like the end of a time: `am`, `pm`, `utc`, `gmt` or an offset such as `+02:00`. If this
+/// word were treated as message text, the time would silently be off by hours.
 fn may_end_a_time(word: &OsString) -> bool {
     let text = word.to_string_lossy().to_lowercase();
     let offset = text.strip_prefix(['+', '-']);

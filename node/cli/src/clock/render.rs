@@ -24,8 +24,8 @@ const COLUMNS: [Column; 4] = [
     Column::text(""),
 ];
 
-/// Formats the table of clocks that at least one node considers false. Several nodes may list the same clock, with
-/// different reasons.
+/// Formats the table of falsetickers: the clocks that at least one node considers wrong. A clock can appear several
+/// times, with a different reason from each node.
 fn falsetickers_table(nodes: &[NodeClock], style: Style) -> String {
     let mut rows = Vec::new();
     for node in nodes {

@@ -1,11 +1,11 @@
-//! Writes records as CSV (RFC 4180) that a spreadsheet can open without running anybody's text as a formula.
+//! Writes records as CSV (RFC 4180). Cells are escaped so that a spreadsheet never runs a record's text as a formula.
 
 use wiber_client::RecordDetails;
 
 use super::{headers, local_time, without_controls};
 
-/// Returns the row of a record: topic, offset, time, id, headers and message. A record with a key also has the key, and
-/// `ended` or an empty cell.
+/// Returns a record's CSV row: topic, offset, time, id, headers and message. A record with a key gets two more cells.
+/// The first is the key. The second is `ended` if the record ends its key, and is otherwise empty.
 pub(super) fn row(record: &RecordDetails) -> String {
     let (offset, time) = (record.offset.to_string(), local_time(record.corrected_us));
     let cells = [
@@ -23,8 +23,9 @@ pub(super) fn row(record: &RecordDetails) -> String {
     cells.join(",") + "\n"
 }
 
-/// Quotes a cell, and puts an apostrophe before each possible start of a formula. A spreadsheet that expects another
-/// separator ignores the quotes, so a formula can also start after a semicolon, a tab or a line end.
+/// Quotes a cell, and puts an apostrophe wherever a formula could start. That is not only at the start of the cell. A
+/// spreadsheet that expects another separator ignores the quotes, and begins a new cell after a semicolon, a tab or a
+/// line end.
 fn cell(text: &str) -> String {
     let mut cell = String::from('"');
     for part in without_controls(text, '\n').split_inclusive([';', '\t', '\n']) {

@@ -23,8 +23,8 @@ const GREETING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const MAX_LINE_BYTES: u64 = 1 << 20;
 /// `nats-server` disconnects a client if more than this many bytes wait to be sent to it.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// Maximum number of received messages in the queue. While the queue is full, the socket is not read. The requests limit the
-/// size of these messages.
+/// Maximum number of received messages in the queue. While the queue is full, the socket is not read. The queue needs
+/// no byte limit, because each request limits how many bytes the server sends.
 const MAX_QUEUED_MESSAGES: usize = 16_384;
 
 /// A transient failure: a retry on a new connection may succeed.
@@ -213,7 +213,7 @@ impl Connection {
     }
 }
 
-/// Reads up to the next message.
+/// Reads from `input` until a message arrives, and returns that message.
 async fn receive(
     input: &mut (impl AsyncBufRead + Unpin),
     writer: &Writer,
@@ -238,8 +238,8 @@ async fn receive(
                 write(writer, b"PONG\r\n").await?;
                 continue;
             }
-            // Return a refusal as an answer instead of failing: the server keeps the connection open, and some requests
-            // of `Source` are optional.
+            // Return a permission error as a message with an empty subject, instead of failing. The server keeps the
+            // connection open, and `Source` can do without some of its requests.
             ["-ERR", ..] if line.contains("Permissions Violation") => {
                 return Ok(ReceivedMessage {
                     subject: String::new(),

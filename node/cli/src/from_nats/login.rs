@@ -66,7 +66,7 @@ impl Login {
         Ok(())
     }
 
-    /// Returns whether the user has asked for TLS, so that nothing may be sent without it.
+    /// Returns whether the user has asked for TLS. If so, this client must never send anything unencrypted.
     pub(super) fn demands_tls(&self, server: &Url) -> bool {
         server.scheme() == "tls" || self.ca.is_some() || self.identity.is_some()
     }

@@ -19,11 +19,11 @@ use super::{
 
 const PULLED_MESSAGES: usize = 8_192;
 const PULLED_BYTES: u64 = 4 << 20;
-/// A pull counts as ended after this much silence. The server sends no final status if the messages fill the pull's byte
-/// limit exactly.
+/// A pull counts as ended when the server has sent nothing for this long. This timeout is needed because the server
+/// sends no final status if the messages exactly fill the pull's byte limit.
 const PULL_SILENCE: Duration = Duration::from_secs(3);
-/// Maximum total size of the answers to the requests in flight. It must stay below 64 MiB, at which the source
-/// disconnects a client.
+/// Maximum total size of the answers to the requests in flight. Keep it below 64 MiB: the source disconnects a client
+/// that has more than that waiting to be sent.
 const MAX_REQUESTED_BYTES: u64 = 36 << 20;
 const NO_MESSAGE_CODE: u16 = 10_037;
 
@@ -56,7 +56,8 @@ struct StoredMessage {
 }
 
 impl Messages {
-    /// Starts reading a range of the stream. If `has_bodies` is false, the returned messages may lack their bodies.
+    /// Starts reading the sequences from `next` to `last`. If `has_bodies` is false, the caller needs no bodies, and
+    /// the source is allowed to omit them.
     pub(super) async fn open(
         source: &mut Source,
         stream: &Stream,
@@ -98,8 +99,8 @@ impl Messages {
             messages = self.pull(source).await?;
         }
         if messages.is_empty() {
-            // Close the consumer and request the rest one by one. The consumer may be on a lagging replica, so only the
-            // leader can confirm that nothing is left.
+            // Close the consumer, and request the remaining sequences one by one. The consumer could be on a lagging
+            // replica, so only the leader can confirm that no message is left.
             self.close(source).await?;
             let size = |messages: &[Message]| messages.iter().map(|of| of.body.len() as u64).sum::<u64>();
             while self.next <= self.last
@@ -154,7 +155,8 @@ impl Messages {
 
     fn parse_delivery(&mut self, received: ReceivedMessage) -> anyhow::Result<Message> {
         let parts: Vec<_> = received.reply.split('.').collect();
-        // The reply subject has two forms. The longer form has a domain and an account before the stream.
+        // The reply subject has a short form with 9 parts and a longer form. The longer form has two extra parts before
+        // the stream: a domain and an account.
         let numbers = parts
             .iter()
             .skip(if parts.len() == 9 { 5 } else { 7 })
@@ -202,8 +204,8 @@ impl Messages {
             }
         }
         self.next = next.max(found.keys().next_back().map_or(0, |last| last + 1));
-        // Size the next window by the number of distinct messages found, because all requests within a gap return the
-        // same message.
+        // Base the size of the next window on the number of distinct messages found. In a gap of deleted sequences, all
+        // requests return the same message, so a large window would be wasted.
         let most = (MAX_REQUESTED_BYTES / source.max_payload().max(1)).clamp(1, 256);
         self.window = (2 * found.len() as u64).clamp(1, most);
         let decode = |text: &str| {

@@ -1,7 +1,8 @@
-//! One pass over one stream. Afterwards, the copy matches the source as it was at the start of the pass.
+//! Copies one stream in one pass. Afterwards, the copy matches the source as it was at the start of the pass.
 //!
-//! The order matters. The consumers are read before the stream, so that no consumer's position is past a message that the
-//! copy lacks. Deletions come before new messages, so that the stream's limits discard nothing in the copy.
+//! The order of the steps matters. The pass reads the consumers before the stream, so no consumer's position is past a
+//! message that the copy lacks. It applies deletions before it adds new messages, so the copy does not hit the stream's
+//! limits and discard messages.
 
 use std::{
     fmt,
@@ -22,8 +23,8 @@ use super::{
 };
 use crate::{output::warn, progress::Progress};
 
-/// Maximum number of deleted messages that the source is asked to list. A longer list would not fit into an answer, so the
-/// stored messages are read instead.
+/// The import asks the source for a list of deleted sequences only if there are at most this many. A longer list would
+/// not fit into an answer. The import then reads the stored messages instead, to find the gaps.
 const MAX_LISTED_GAPS: u64 = 2_000_000;
 const RANGES_AT_ONCE: usize = 65_536;
 /// The source may delete an expired message this much later than Wiber.
@@ -124,7 +125,8 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
     })
 }
 
-/// Begins the pass, and deletes what the source has deleted. Returns the source as of that moment, and the copy.
+/// Begins the pass, and deletes from the copy the messages that the source has deleted. Returns the source's stream as
+/// it was at that moment, and the state of the copy.
 async fn begin(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::Result<(Stream, Answer)> {
     let stream = source.stream(name, false).await?;
     let config = stream.config.to_string();
@@ -319,9 +321,8 @@ fn consumer_position(consumer: &Consumer, state: Option<&ConsumerState>) -> Sour
         for (&offset, pending) in state.pending.iter().take(MAX_UNACKNOWLEDGED + 1) {
             let again = state.redelivered.get(&offset).copied().unwrap_or(0);
             let began_ns = u128::try_from(pending.timestamp).unwrap_or(0);
-            // Compute when the message is redelivered. Its worker has stopped, so waiting for the acknowledgement
-            // timeout would be pointless. The message waits only for a backoff, or for a delay that the worker
-            // requested.
+            // Compute when to redeliver the message. Its worker has stopped, so do not wait for the acknowledgement
+            // timeout. Wait only for a backoff, or for a delay that the worker requested.
             let wait = backoff
                 .iter()
                 .take(usize::try_from(again + 1).unwrap_or(usize::MAX))

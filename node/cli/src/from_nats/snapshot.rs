@@ -1,6 +1,6 @@
-//! Finds out which messages of a consumer are unacknowledged. The API reports only their number. But from `nats-server` 2.15
-//! on, a stream's snapshot begins with the states of its consumers. In a NATS cluster, the snapshot omits the unacknowledged
-//! messages.
+//! Finds out which messages of a consumer are unacknowledged. The API reports only how many there are. So this module
+//! reads a snapshot of the stream, which begins with the consumers' states from `nats-server` 2.15 on. That does not
+//! work for a NATS cluster, whose snapshots omit the unacknowledged messages.
 //!
 //! A snapshot is an archive (`server/archive` of `nats-server`), compressed as an S2 stream (`klauspost/compress`).
 
@@ -27,7 +27,7 @@ pub(super) struct ConsumerState {
     pub ack_floor: SequencePair,
     #[serde(default)]
     pub pending: BTreeMap<u64, Pending>,
-    /// The number of deliveries after the first, by sequence.
+    /// How often each message was redelivered, keyed by the message's sequence.
     #[serde(default)]
     pub redelivered: BTreeMap<u64, u64>,
 }
@@ -36,7 +36,8 @@ pub(super) struct ConsumerState {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Pending {
     pub sequence: u64,
-    /// When the timeout began, in nanoseconds since the Unix epoch. A delayed `nak` can put it into the future.
+    /// When the acknowledgement timeout began, in nanoseconds since the Unix epoch. After a `nak` with a delay, this
+    /// time can be in the future.
     pub timestamp: i64,
 }
 
@@ -96,7 +97,7 @@ struct Archive {
 }
 
 impl Archive {
-    /// Reads the entries that have arrived whole.
+    /// Parses the archive entries that have arrived completely.
     fn read(&mut self) -> anyhow::Result<()> {
         #[derive(Deserialize)]
         struct SavedConsumer {
@@ -129,7 +130,8 @@ impl Archive {
     }
 }
 
-/// Moves the chunks that have arrived whole from `compressed` to `out`.
+/// Decompresses each complete chunk in `compressed`, appends the result to `out`, and removes the chunk from
+/// `compressed`.
 fn unpack(compressed: &mut Vec<u8>, out: &mut Vec<u8>) -> anyhow::Result<()> {
     while let [kind, a, b, c, ref rest @ ..] = compressed[..]
         && let Some(mut chunk) = rest.get(..usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16)
@@ -213,7 +215,8 @@ mod tests {
                 .map(|()| String::from_utf8(out).unwrap())
                 .ok()
         };
-        // `ab`, 4 bytes from 2 back, `c`, and 10 bytes from the same distance.
+        // The block encodes: the literal `ab`, a copy of 4 bytes from distance 2, the literal `c`, and a copy of 10
+        // bytes that reuses the distance 2.
         assert_eq!(
             decode(b"\x11\x04ab\x01\x02\x00c\x15\x00\x02").unwrap(),
             "abababcbcbcbcbcbc"

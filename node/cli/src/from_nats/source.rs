@@ -22,7 +22,7 @@ pub(super) struct Refused {
 
 pub(super) struct Source {
     pub connection: Connection,
-    /// The start of the API's subjects.
+    /// The prefix of the `JetStream` API's subjects.
     pub api: String,
     dropped: Vec<String>,
 }
@@ -144,7 +144,7 @@ impl Source {
         self.connection.info.max_payload
     }
 
-    /// Sends requests at once. Returns their answers in any order.
+    /// Sends all requests without waiting for answers in between. Returns the answers in no particular order.
     pub(super) async fn request_all(
         &mut self,
         call: &str,

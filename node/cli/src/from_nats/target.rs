@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Target<'a> {
     nodes: &'a [NodeSpec],
     own: OwnCluster,
-    /// The node that has done the last step.
+    /// The index of the node that completed the last step.
     current: Cell<Option<usize>>,
     /// The log index in the last answer. `None` during the first step, which changes nothing and so needs no index.
     applied_index: Cell<Option<u64>>,
@@ -56,8 +56,8 @@ impl<'a> Target<'a> {
         };
         put!(&mut body, request);
         let (body, mut at) = (body.freeze(), self.current.get().unwrap_or(0));
-        // `lost` collects the names of the earlier attempts, which each retry revokes. `RETRY_TIMEOUT` and `PAUSE` limit the
-        // number of attempts, so all names fit into one revocation.
+        // `lost` collects the names of the earlier attempts, and each retry revokes all of them. The names always fit
+        // into one revocation, because `RETRY_TIMEOUT` and `PAUSE` limit the number of attempts.
         let (mut attempt, mut lost) = (0, Vec::new());
         loop {
             attempt += 1;

@@ -226,11 +226,11 @@ fn summary(config: &GroupConfig) -> String {
     )
 }
 
-/// Returns the offset to which a seek to `requested` has moved the group. Beyond the topic's end, this is the offset of
-/// the next new record.
+/// Returns the group's offset after a seek to `requested`. If `requested` is beyond the topic's end, that is the offset
+/// of the next new record.
 ///
-/// The reply to a seek does not contain the offset, so it is read from the group's current position. If the group has
-/// already moved past `requested`, the function returns `requested`.
+/// The reply to a seek does not contain the offset, so this function reads the group's current position. If the group
+/// has already moved past `requested`, returns `requested`.
 async fn position_after_seek(requested: u64, topic: &str, group: &str, client: &Client) -> u64 {
     let groups = client.groups(Some(topic)).await.unwrap_or_default();
     let is_it = |line: &&GroupLine| line.topic == topic && line.group == group;

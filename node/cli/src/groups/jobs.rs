@@ -125,7 +125,8 @@ impl Harms {
     }
 }
 
-// A group or a NATS consumer. This is no doc comment, because clap would print a doc comment as the command's help.
+// Names a group or a NATS consumer. This is deliberately not a doc comment, because clap would print a doc comment as
+// the command's help.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Consumer {
     /// The queue, the group's topic, or the stream of a NATS consumer
@@ -148,7 +149,8 @@ impl Consumer {
         }
     }
 
-    /// Returns the number of sleeping jobs, which the reports of a group count as retrying.
+    /// Returns the number of sleeping jobs. A group's report counts these jobs as retrying, so the caller needs the
+    /// number to show them separately.
     pub(super) async fn sleeping_job_count(&self, client: &Client) -> u64 {
         if self.nats || self.group != QUEUE_GROUP {
             return 0;
@@ -170,7 +172,8 @@ impl Consumer {
         }
     }
 
-    /// Adds the group's name to the error for an unknown group, because the user may have omitted the name.
+    /// Adds the group's name and topic to a `NoSuchGroup` error. The user needs to see the name, because the command
+    /// uses a default name if none was given.
     pub(super) fn explain(&self, error: WorkError) -> anyhow::Error {
         let Self { topic, group, .. } = self;
         match error {

@@ -42,7 +42,7 @@ impl SettingsOptions {
             .or(self.since.map(SubscribeStart::Since))
     }
 
-    /// Fails with the text for the user if a setting is out of its range.
+    /// Returns the settings that the options change. If a setting is out of range, returns an error text for the user.
     pub(crate) fn changes(&self) -> Result<GroupChanges, String> {
         let changes = GroupChanges::from(&self.named.0);
         changes.check().map_err(topic::error_text)?;

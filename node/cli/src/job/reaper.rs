@@ -1,7 +1,8 @@
-//! Kills the jobs that their worker leaves behind. Otherwise a job would run beside its own next attempt.
+//! Kills a worker's running jobs when the worker dies. Otherwise a job could still be running when its next attempt
+//! starts.
 //!
-//! A worker cannot act on SIGKILL. So a shell keeps the list of the jobs' process groups, and kills them when the worker's
-//! end of its pipe closes.
+//! A worker cannot clean up after SIGKILL. So a separate shell process keeps the list of the jobs' process groups,
+//! which the worker sends through a pipe. When the pipe closes, the shell kills these groups.
 
 use std::{
     io::Write as _,
@@ -60,8 +61,8 @@ impl Reaper {
 impl RunningJobGuard<'_> {
     fn notify_reaper(&self, change: &str) {
         if let Some((mut pipe, group)) = self.reaper.0.as_ref().zip(self.group) {
-            // Ignore a write error. It means that the shell is gone, for example because a supervisor has killed it
-            // while stopping the worker. Such a supervisor kills the jobs, too.
+            // Ignore a write error, which means that the shell has exited. For example, a supervisor kills the shell
+            // when it stops the worker. The supervisor then kills the jobs too, so the shell is not needed.
             drop(pipe.write_all(format!("{change} {}\n", group.as_raw_nonzero()).as_bytes()));
         }
     }

@@ -1,4 +1,5 @@
-//! Keeps the start and the end of a command's stderr, as much as can be stored as a job's error.
+//! Keeps the start and the end of a command's stderr, and drops the middle if the text would not fit into a job's
+//! error.
 
 use wiber_protocol::job::{MAX_JOB_ERROR_BYTES, kept_error};
 

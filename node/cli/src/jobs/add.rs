@@ -88,7 +88,7 @@ pub(super) struct AddOptions {
     timeout: Option<Duration>,
 }
 
-/// Rewords the errors that call a job a message.
+/// Rewords the publish errors so that they say "job" instead of "message".
 fn explain(error: PublishError) -> anyhow::Error {
     match error {
         PublishError::IdConflict { id } => anyhow!("id_conflict {id}: the id was used for another job"),

@@ -1,4 +1,4 @@
-//! `wiber jobs children`: lists the children of one join, in the order in which their parent has listed them.
+//! `wiber jobs children`: lists the child jobs of one join, in the order that the parent job gave them.
 
 use anyhow::{Context as _, bail};
 use clap::Args;

@@ -99,7 +99,7 @@ fn row(job: &JobRecord) -> Vec<Cell> {
     ]
 }
 
-/// Returns the line of a job's error that has the cause.
+/// Returns the line of a job's error text that states the cause. Returns `None` if the job has no error.
 pub(super) fn error_cause_line(job: &JobRecord) -> Option<String> {
     cause(job.error.as_deref(), job.error_kind.as_deref())
 }

@@ -1,4 +1,4 @@
-//! The queue on the command line of `wiber jobs` and `wiber queues`, and the errors that name it.
+//! The queue argument of `wiber jobs` and `wiber queues`, and the error messages that mention the queue.
 
 use anyhow::anyhow;
 use clap::Args;

@@ -1,4 +1,5 @@
-//! `wiber jobs signal`: ends a job's wait, or leaves the signal for a wait that has not begun.
+//! `wiber jobs signal`: sends a signal that ends a job's wait. If the job is not waiting yet, the signal is stored
+//! until the wait begins.
 
 use anyhow::ensure;
 use clap::Args;

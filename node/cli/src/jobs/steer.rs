@@ -77,7 +77,8 @@ impl SteerOptions {
         Ok(())
     }
 
-    /// Adds the counts to `total`, and returns why jobs were left out.
+    /// Retries or cancels the jobs that match the filter, and adds the counts to `total`. Returns the reasons why any
+    /// jobs were skipped.
     async fn by_filter(
         &self,
         client: &Client,

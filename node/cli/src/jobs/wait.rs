@@ -67,7 +67,8 @@ pub(super) async fn print_results(
     while let Some((handle, end)) = ends.next().await {
         let id = handle.id();
         let problem = match end {
-            // A wait does not tell an unknown queue from an unknown job, but a lookup does.
+            // The wait reports `NoSuchJob` for an unknown queue too. Look the job up to find out whether the queue or
+            // the job is missing.
             Err(ResultError::NoSuchJob) => Some(match Box::pin(handle.get()).await {
                 Err(WorkError::NoSuchGroup) => queue.queue_not_found_text(),
                 _ => queue.job_not_found_text(id),
@@ -107,7 +108,7 @@ fn why_not_done(job: &JobRecord) -> String {
     }
 }
 
-/// Prints a job's result. If it is the only result and stdout is a pipe, its exact bytes are written.
+/// Prints a job's result. If this is the only result and stdout is a pipe, writes the result's bytes unchanged.
 fn print_result(job: &JobRecord, is_one_of_many: bool) -> anyhow::Result<()> {
     let mut bytes = match &job.result_base64 {
         Some(base64) => BASE64

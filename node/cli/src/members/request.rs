@@ -27,7 +27,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_mins(20);
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node counts as failed if it does not report the progress of the change for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The command gives up if for this time no node answers, or there is no majority.
+/// The command gives up after this long without an answer from any node, or without a majority.
 const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the command waits for a new node to ask to join, if that node is not in the configuration.
 const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,8 +41,8 @@ struct Detail {
     unchanged: bool,
 }
 
-/// The time since which a change has been continuously blocked. Brief blocks are normal: a new leader has heard from no
-/// member yet, so it reports a lost majority for a moment.
+/// When the change became blocked, or `None` if it is not blocked now. A brief block is normal and is not reported. A
+/// new leader has not heard from any member yet, so for a moment it reports a lost majority.
 #[derive(Default)]
 struct BlockedSince(Option<Instant>);
 
@@ -114,20 +114,21 @@ async fn list_from_node(node: &NodeSpec, timeout: Duration) -> Result<Members, N
     }
 }
 
-/// Requests a change from one node after the other, until one has answered. Returns the members after the change.
+/// Sends a membership change to each node in turn, until a node answers. Returns the members after the change.
 pub(super) async fn change(
     mut nodes: Vec<NodeSpec>,
     mut request: ChangeRequest,
     hint: Option<&StartHint>,
 ) -> anyhow::Result<Members> {
-    // The removed member may stop before it has passed the answer on, so ask it last.
+    // Ask the member that is being removed last, because it can stop before it relays the leader's answer.
     nodes.sort_by_key(|node| node.id == request.id);
     let own = OwnCluster::new(&nodes);
     let mut failing_since = Instant::now();
     let (mut reported, mut holdup) = (None, BlockedSince::default());
     loop {
         let (mut reasons, mut no_majority) = (Vec::new(), None);
-        // `is_denied`: some node has denied access. `may_pass`: another node may still carry out the change.
+        // `is_denied` is true once a node has denied access. `may_pass` is true if another node could still carry out
+        // the change.
         let (mut is_denied, mut may_pass) = (false, false);
         for node in &nodes {
             let answer = request_change(node, &own, &request, hint).await?;
@@ -174,7 +175,7 @@ enum Answer {
         reason: String,
         unchanged: bool,
     },
-    /// The node's answer was lost. The change may have been done.
+    /// The node's answer was lost, so it is unknown whether the change was made.
     Lost(String),
 }
 
@@ -185,8 +186,8 @@ async fn request_change(
     request: &ChangeRequest,
     hint: Option<&StartHint>,
 ) -> anyhow::Result<Answer> {
-    // First check that the node answers and knows a leader. The change request itself can take long, so it would not
-    // reveal these problems quickly.
+    // First check that the node answers and knows a leader. The change request has a long timeout, so it would take
+    // long to reveal either problem.
     let unchanged = true;
     let seen_index = match list_if_own_cluster(node, own, PROGRESS_POLL_INTERVAL).await {
         Err(reason) => return Ok(Answer::NotSent(reason)),
@@ -240,7 +241,8 @@ enum GiveUpReason {
     UnknownNode(String),
 }
 
-/// Prints what the change waits for, whenever that changes, until the command gives up.
+/// Polls `node`, and prints what the membership change is waiting for each time the reason changes. Returns when the
+/// command should give up.
 async fn watch(node: &NodeSpec, hint: Option<&StartHint>) -> GiveUpReason {
     let started = Instant::now();
     let mut answered = started;

@@ -22,7 +22,7 @@ const COLUMNS: [Column; 5] = [
     Column::text(""),
 ];
 
-/// Formats the members as a table. The last line says how many of them may fail.
+/// Formats the members as a table. The last line says how many member failures the cluster tolerates.
 pub(super) fn table(members: &Members, style: Style) -> String {
     let row = |line: &MemberLine| {
         let member = &line.member;
@@ -50,7 +50,7 @@ pub(super) fn table(members: &Members, style: Style) -> String {
     grid(&COLUMNS, &rows, style) + &change.unwrap_or_default() + &summary(members) + "\n"
 }
 
-/// Returns how many members may fail, in one line.
+/// Returns one line that says how many member failures the cluster tolerates.
 fn summary(members: &Members) -> String {
     let voters = members.voters().count();
     let tolerated = tolerated_failures(voters);
@@ -79,7 +79,7 @@ fn summary(members: &Members) -> String {
     text
 }
 
-/// Says that a change is complete.
+/// Returns the message that reports a completed change, such as "n4 is a member".
 pub(super) fn completion_text(change: &Change) -> String {
     match change {
         Change::Add { id } => format!("{id} is a member"),
@@ -95,9 +95,9 @@ pub(super) struct StartHint {
     /// The name of the new member.
     id: String,
     text: String,
-    /// The new member in the configuration file.
+    /// The new member's entry in the configuration file, if it has an entry.
     pub(super) node: Option<NodeSpec>,
-    /// The configuration file, if it does not name the new member.
+    /// The name of the configuration file. Set only if that file does not list the new member.
     lacking: Option<String>,
 }
 
@@ -121,7 +121,7 @@ impl StartHint {
         }
     }
 
-    /// Describes what the cluster is waiting for. Returns `None` if it waits for nothing that takes long.
+    /// Describes what the cluster is waiting for. Returns `None` if no lengthy wait is in progress.
     pub(super) fn progress(&self, members: &Members) -> Option<String> {
         let id = &self.id;
         if self.awaits_start(members) {
@@ -132,7 +132,8 @@ impl StartHint {
         is_copying.then(|| format!("{id} is copying the log"))
     }
 
-    /// Returns whether the new member has not asked to join, or has stopped before it had the whole log.
+    /// Returns whether the new member still has to be started: it has not asked to join, or it stopped before it
+    /// received the whole log.
     pub(super) fn awaits_start(&self, members: &Members) -> bool {
         let line = members.members.iter().find(|line| line.member.id == self.id);
         line.is_none_or(|line| !line.member.voter && line.alive == Some(false))
@@ -162,7 +163,7 @@ impl StartHint {
     }
 }
 
-/// Returns the node that was probably meant by `id`, if the configuration does not name `id`.
+/// If the configuration does not list `id`, returns a similar node name that the user probably meant.
 pub(super) fn similar_node_id<'a>(id: &str, nodes: &'a [NodeSpec]) -> Option<&'a str> {
     let names = || nodes.iter().map(|node| node.id.as_str());
     let similar = names().find(|name| name.eq_ignore_ascii_case(id));

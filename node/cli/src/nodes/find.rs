@@ -26,8 +26,8 @@ pub(crate) fn config_from_environment() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// Returns the configuration file of the current folder. If the user may not read the folder, returns `None` instead of
-/// failing, because `sudo -u` often runs a command in such a folder.
+/// Returns the configuration file in the current folder. If the user has no permission to read the folder, returns
+/// `None` instead of failing. That is common with `sudo -u`, which keeps the caller's current folder.
 pub(crate) fn config_in_current_folder() -> Option<PathBuf> {
     [DEFAULT_CONFIG, "cluster.yaml"]
         .into_iter()
@@ -46,7 +46,7 @@ pub(super) fn find() -> anyhow::Result<Source> {
         }
         return Ok(Source::File(path));
     }
-    // If the current folder was deleted, use an empty path, which is inside no cluster's folder.
+    // If the current folder was deleted, use an empty path. An empty path matches no cluster's folder.
     let here = env::current_dir().unwrap_or_default();
     let running = running::list();
     // Prefer a `wiber up` that runs in the current folder, because it may use a configuration file other than the default
@@ -57,8 +57,8 @@ pub(super) fn find() -> anyhow::Result<Source> {
     choose_local_cluster(&running, &here, Path::new(SYSTEM_CONFIG))
 }
 
-/// Chooses a cluster on this machine. Prefers the `wiber up` in the nearest folder that contains `here`, then the only
-/// running `wiber up`, then the system's cluster.
+/// Chooses a cluster on this machine. The first choice is a `wiber up` that was started in `here` or in the nearest
+/// parent folder. The second is any `wiber up`, if only one is running. The last is the system's cluster.
 fn choose_local_cluster(running: &[RunningCluster], here: &Path, system: &Path) -> anyhow::Result<Source> {
     let nearest = here
         .ancestors()
@@ -86,8 +86,8 @@ fn choose_local_cluster(running: &[RunningCluster], here: &Path, system: &Path) 
     }
 }
 
-/// Returns whether the file exists. Also returns true if the user may not see the file, so that reading it gives the
-/// right error.
+/// Returns whether the file exists. Also returns true if permissions hide the file. The caller then tries to read it,
+/// and reports the permission error.
 fn may_exist(path: &Path) -> bool {
     !path
         .metadata()

@@ -1,5 +1,5 @@
-//! Prevents commands that bypass the client library from using nodes of another cluster. [`Census`], a tally of the
-//! cluster ids that the nodes report, decides which cluster is the right one.
+//! Keeps a command from using nodes of another cluster. This is for the commands that bypass the client library.
+//! [`Census`] counts the cluster ids that the nodes report, and decides which cluster is the command's own.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::runtime;
 
 /// A node that has not named its cluster within this time is not used.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for the answers of the other nodes, as long as they can change the result.
+/// How long a census waits for the other nodes' answers while those answers could still change its result.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes that are read from an answer to `NODES`.
 const MAX_LINE_BYTES: u64 = 1 << 20;
@@ -49,11 +49,12 @@ pub(crate) enum NodeError {
     NoLeader,
 }
 
-/// The cluster to which most of a command's addresses lead. Clones share the result.
+/// The command's own cluster: the cluster that most of the command's addresses belong to. Clones of this value share
+/// that decision.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnCluster {
     nodes: Arc<[NodeSpec]>,
-    /// The first census that has chosen a cluster. A command never changes to another one.
+    /// The first census that chose a cluster. The command keeps this choice until it ends.
     census: Arc<OnceCell<Census>>,
 }
 
@@ -89,7 +90,8 @@ impl OwnCluster {
         runtime::block_on(async { self.check(node).await.with_context(|| node.id.clone()) })
     }
 
-    /// Asks the other nodes, after `node` has answered with `line`.
+    /// Asks the other nodes for their cluster ids, and counts the answers. `line` is the answer that `node` has already
+    /// given.
     async fn take_census(&self, node: &NodeSpec, line: NodesLine) -> Census {
         let mut census = Census::new(self.nodes.iter());
         census.note(node, line);
@@ -128,8 +130,8 @@ pub(crate) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
     None
 }
 
-/// Asks a node for its cluster id, on both the client port and the admin port. Both are needed: the first release
-/// reports the id only on the admin port, but some users have no right to read that port.
+/// Asks a node for its cluster id, on both the client port and the admin port. Neither port alone is enough. The first
+/// release reports the id only on the admin port, and some users have no right to read the admin port.
 async fn query_cluster(node: &NodeSpec) -> Option<NodesLine> {
     tokio::select! {
         biased;
@@ -152,8 +154,8 @@ pub(crate) async fn ask_client_port(node: &NodeSpec) -> Option<NodesLine> {
 }
 
 async fn ask_admin_port(node: &NodeSpec) -> Option<NodesLine> {
-    // Use a longer timeout than the callers, so that they can tell a node that does not answer from a node that is
-    // down.
+    // Use a longer timeout than the callers do. A silent node then triggers the caller's timeout, whereas a node that
+    // is down fails here at once. So the callers can distinguish the two cases.
     let (_, body) = admin::fetch(node, admin::get("/status"), ANSWER_TIMEOUT * 2)
         .await
         .ok()?;

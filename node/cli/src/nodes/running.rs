@@ -1,7 +1,7 @@
 //! The list of the clusters that `wiber up` runs for this user.
 //!
-//! Each `wiber up` writes a file into `~/.local/state/wiber/up` and holds a lock on it. The system releases the lock
-//! however the process ends, so a file without a lock is stale.
+//! Each `wiber up` writes a file into `~/.local/state/wiber/up` and locks that file. The operating system releases the
+//! lock when the process ends, even after a crash. So an unlocked file is stale.
 
 use std::{
     env,
@@ -58,7 +58,8 @@ impl Drop for Registration {
     }
 }
 
-/// Returns the running clusters, sorted by their configuration files. Without a readable list, there are none.
+/// Returns the running clusters, sorted by the paths of their configuration files. Returns an empty list if the list's
+/// folder cannot be read.
 pub(crate) fn list() -> Vec<RunningCluster> {
     let entries = folder().and_then(|folder| fs::read_dir(folder).ok());
     let entries = entries.into_iter().flatten().flatten();

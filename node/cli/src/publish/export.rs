@@ -35,9 +35,10 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
-/// In a topic where a new record replaces the old one of its key, the export also reads the records that are written
-/// while it runs. So that it ends, it gives up after `MAX_CATCH_UP_FACTOR` times as many records as the topic has. A small
-/// topic counts as having [`MIN_CATCH_UP_RECORDS`] records.
+/// Limits how many records the export reads from a topic that keeps only the newest record of each key. In such a
+/// topic, the export also reads the records that are written while it runs, so it might never end. It gives up after
+/// `MAX_CATCH_UP_FACTOR` times the topic's number of records. A smaller topic counts as having [`MIN_CATCH_UP_RECORDS`]
+/// records.
 const MAX_CATCH_UP_FACTOR: u64 = 4;
 const MIN_CATCH_UP_RECORDS: u64 = 100_000;
 
@@ -127,7 +128,8 @@ fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
     ));
 }
 
-/// Adds the number of printed records to `total`. Returns whether an import will give the same records.
+/// Prints the records of `topic`, and adds their number to `total`. Returns whether an import of the output will
+/// reproduce the same records.
 async fn export_topic(
     client: &Client,
     topic: &TopicDetails,
@@ -167,8 +169,9 @@ async fn export_topic(
             page.high_watermark >= end.unwrap_or(0),
             "{name} was replaced during the export"
         );
-        // If the topic keeps only the newest record of each key, move `end` to the current high watermark. A key that
-        // is written during the export loses its old record, and its new record lies beyond the original end.
+        // If the topic keeps only the newest record of each key, move `end` to the current high watermark. Otherwise
+        // the export could miss a key that is written while it runs: the key's old record is deleted, and its new
+        // record lies beyond the original end.
         (next, end) = (
             page.next_offset,
             end.filter(|_| !replaces).or(Some(page.high_watermark)),

@@ -1,7 +1,9 @@
 //! `wiber import`: stores each line of `wiber export` exactly once.
 //!
-//! Each atomic batch also sets a *mark* for each of its topics, which records the import's progress in that topic. Message
-//! ids cannot serve this purpose: the cluster forgets them after a while, but does not forget them when the topic is purged.
+//! Each atomic batch also stores a *mark* for each of its topics. The mark records the import's progress in that topic.
+//! Deduplication by message id cannot replace the marks, for two reasons. The cluster forgets ids after a while, so a
+//! late retry would store records twice. And it keeps the ids when a topic is purged, so a new import would skip
+//! records.
 
 mod mark;
 
@@ -37,8 +39,8 @@ use crate::{
     topic,
 };
 
-/// A batch is sent once it has this many messages. An atomic batch may have 1,000, and one more input line can add up
-/// to three: a record and two marks.
+/// A batch is sent once it has this many messages. The limit for an atomic batch is 1,000, and one input line can add
+/// three messages: a record and two marks.
 const BATCH_MESSAGES: usize = 998;
 /// The description that a topic has until the import sets its limits. A repeated import recognises an unfinished topic by
 /// this text.
@@ -81,9 +83,9 @@ struct Import {
     batch: Batch,
     numbers: Vec<u64>,
     topics: BTreeSet<String>,
-    /// Whether an export has begun and not ended.
+    /// Whether the input has had the start line of an export, but not yet its end line.
     is_open: bool,
-    /// The number of records before the last start or end of an export.
+    /// The value of `read` at the most recent start line or end line of an export.
     read_before: u64,
     /// `(topic, settings to apply once its records are stored)`.
     unfinished: Vec<(String, TopicChanges)>,
@@ -279,9 +281,9 @@ impl Import {
     }
 }
 
-/// Creates a topic. If the topic's settings make it refuse records at its limits, it is created without limits, because
-/// the export may have more records than the limits allow. The function then returns the limits, for the caller to set
-/// after the import.
+/// Creates a topic. Some topics refuse records at their limits, and the export can contain more records than the limits
+/// allow. Such a topic is created without limits, and this function returns the limits. The caller must set them after
+/// the import.
 async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
     let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {

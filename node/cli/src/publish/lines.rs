@@ -37,9 +37,9 @@ pub(crate) struct Lines {
     number: u64,
     read_bytes: u64,
     has_ended: bool,
-    /// Whether the next line with a NUL gets a warning.
+    /// Whether to print a warning for the next line that contains a NUL.
     warns_of_nul: bool,
-    /// The errors for a line that is too long, and for one that is no text.
+    /// Two error texts: the first for a line that is too long, the second for a line that is not valid text.
     errors: [&'static str; 2],
 }
 

@@ -159,7 +159,7 @@ impl PubOptions {
     }
 }
 
-/// Reads the whole file, or all of stdin, as one message. Reads at most one byte more than a message may have. This
+/// Reads the whole file, or all of stdin, as one message. Stops one byte past the maximum message size. That extra byte
 /// is enough for the client to reject the message as too large.
 pub(crate) async fn read_whole(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
     let path = file.map(Path::to_owned);
@@ -230,7 +230,7 @@ pub(super) struct ResultOptions {
 }
 
 impl ResultOptions {
-    /// Adds the header that asks for a result, if one is wanted.
+    /// If the options ask for the job's result, adds the header `HEADER_RESULT_TTL` to `headers`.
     pub(super) fn add_result_header(&self, headers: &mut Vec<(String, String)>) {
         let lacks_header = self.wait_result && !headers.iter().any(|(key, _)| key == HEADER_RESULT_TTL);
         let default_ms = lacks_header.then_some(DEFAULT_RESULT_TTL.as_millis());

@@ -1,4 +1,4 @@
-//! Converts text as editors save it to UTF-8 in which every line ends with LF.
+//! Converts a text file to UTF-8 with LF line ends. Accepts the encodings and line ends that editors commonly save.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use crate::output::warn;
 
 /// The length of the longest byte order mark.
 const MAX_BOM_BYTES: usize = 4;
-/// Input whose encoding is still in doubt after this many bytes is refused.
+/// The input is refused if its encoding is still ambiguous after this many bytes.
 const MAX_START_BYTES: usize = 64 << 10;
 
 pub(super) const NUL_SEPARATOR_HINT: &str = r"if NUL separates the messages, pipe them through tr '\0' '\n'";
@@ -18,17 +18,18 @@ pub(super) struct PlainText {
     /// The first bytes, until they are enough to choose the decoder.
     start: Vec<u8>,
     decoder: Option<Decoder>,
-    /// Whether CR alone ends a line, as in Excel's "CSV (Macintosh)". True if the first piece with a line end has no LF.
+    /// Whether a lone CR ends a line, as in Excel's "CSV (Macintosh)". Decided at the first piece of input that
+    /// contains a line end: true if that piece has no LF.
     cr_ends_lines: Option<bool>,
     is_after_cr: bool,
-    /// Whether an LF has come although CR ends the lines.
+    /// Whether an LF has appeared in input whose lines end with CR.
     has_lf: bool,
     is_json: bool,
 }
 
 impl PlainText {
-    /// A lone CR can end a line only if `is_file` is true. In a pipe, programs write CR to redraw a line, for example a
-    /// progress bar.
+    /// Creates a converter. A lone CR can end a line only if `is_file` is true. In a pipe, a lone CR usually comes from
+    /// a program that redraws a line, such as a progress bar.
     pub(super) fn new(is_file: bool) -> Self {
         Self {
             cr_ends_lines: (!is_file).then_some(false),
@@ -67,8 +68,8 @@ impl PlainText {
                 .decoder
                 .insert(Decoder::detect(&start))
                 .decode(&start, is_last);
-            // Warn if the input was only guessed to be UTF-16, and the guess may be wrong. Text in another encoding
-            // that is misread as UTF-16 yields characters from U+2000 up.
+            // Warn if UTF-16 was only a guess and the result looks wrong. Text in another encoding, when misread as
+            // UTF-16, yields characters from U+2000 up.
             let decoded = String::from_utf8_lossy(&text);
             if !self.is_json
                 && text != start
@@ -103,10 +104,11 @@ impl PlainText {
     }
 }
 
-/// Returns the message of a line, or `None` for a blank line.
+/// Returns the message in `line`, or `None` for a blank line.
 ///
-/// Joined files have byte order marks at the start of later lines, too. Programs on Windows can write two CR before an LF,
-/// and Ctrl-Z at the end of a file.
+/// Removes leading byte order marks, because concatenated files have them on later lines too. Removes all trailing CRs,
+/// because Windows programs can write two before an LF. A line with only Ctrl-Z counts as blank, because Windows
+/// programs can end a file with it.
 pub(super) fn message(line: &str) -> Option<&str> {
     let text = line.trim_start_matches('\u{feff}').trim_end_matches('\r');
     (!matches!(text.trim(), "" | "\x1a")).then_some(text)

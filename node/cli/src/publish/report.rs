@@ -22,7 +22,8 @@ pub(super) struct Report {
     stored: u64,
     failed: u64,
     unknown: u64,
-    /// Failed lines that are not reported yet. The next line is added if it fails for the same reason.
+    /// The current run of failed lines, which is not reported yet. The next line joins the run if it fails for the same
+    /// reason.
     pending: Option<FailedLines>,
     remarks: u64,
     /// The number of the last line sent, if publishing stopped before the end of the input.
@@ -49,7 +50,8 @@ impl FailedLines {
         belongs
     }
 
-    /// Returns the error message for these lines. If they may be stored, it also says how to publish them again safely.
+    /// Returns the error message for these lines. If it is unknown whether they were stored, the message also says how
+    /// to publish them again safely.
     fn text(&self) -> String {
         let Self { error, first, last } = self;
         match error {
@@ -102,13 +104,13 @@ struct JsonResult<'a> {
 #[serde(rename_all = "lowercase")]
 enum State {
     Published,
-    /// The message is stored, and gets its offset when it is due.
+    /// The message is stored as a delayed message. It has no offset until it is due.
     Delayed,
     /// The cluster already had a message with this id, perhaps from an attempt whose answer was lost.
     Duplicate,
     /// The message was certainly not stored.
     Failed,
-    /// The message may be stored, now or later.
+    /// The outcome is unknown. The message could be stored already, or could still be stored later.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! The actions of `wiber queues` on a queue that exists.
+//! The actions of `wiber queues` that apply to an existing queue.
 
 use anyhow::Context as _;
 use clap::Subcommand;

@@ -55,7 +55,7 @@ pub(super) async fn delete(client: &Client, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails if a consumer group other than `own` would lose its records.
+/// Fails if `topic` has a consumer group other than `own`, because that group would lose its records.
 async fn refuse_other_readers(client: &Client, topic: &str, own: Option<&str>) -> anyhow::Result<()> {
     let groups = client.groups_detailed(Some(topic)).await?;
     if let Some(other) = groups

@@ -1,4 +1,4 @@
-//! The settings of a queue in words.
+//! Formats the settings of a queue as text.
 
 use wiber_client::Queue;
 use wiber_protocol::{
@@ -16,7 +16,8 @@ pub(super) fn settings(queue: &Queue) -> String {
     describe_settings(&queue.settings) + &kept
 }
 
-/// Returns the [`differences`], and a line if ended jobs are deleted early.
+/// Returns the lines from [`differences`]. Adds one more line if the queue's ended jobs are deleted earlier than
+/// configured.
 pub(super) fn notes(queue: &Queue) -> String {
     let early = queue.kept_ms.map(|ms| {
         format!(

@@ -1,7 +1,7 @@
 //! Measures the *gap*: the time from the last reading of a backup's replicated clock until now.
 //!
-//! The clock moves only with log entries, so the gap can begin long before the backup's moment. The newest record with a
-//! timestamp is used to convert the replicated clock to wall time.
+//! The replicated clock advances only with log entries. So if the cluster was idle, the gap begins long before the
+//! backup was taken. The newest record with a timestamp provides the offset between the replicated clock and wall time.
 
 use chrono::Utc;
 use wiber_protocol::{
@@ -17,14 +17,14 @@ use crate::backup::AnyBackup;
 
 #[derive(Default)]
 pub(super) struct Gap {
-    /// The last entry read from the backup so far. The next field is the log format at that entry.
+    /// `last` is the last entry read from the backup so far. `format` is the log format at that entry.
     pub last: Option<LogId>,
     pub format: u32,
     clock_ms: u64,
     /// The wall time minus the replicated clock.
     lead_ms: Option<i64>,
-    /// The last term that has a timestamp from a synchronised node. Within that term, timestamps from unsynchronised nodes
-    /// are ignored.
+    /// The last term that has a timestamp from a node with a synchronised clock. Within that term, timestamps from
+    /// unsynchronised nodes are ignored.
     sure_term: Option<u64>,
 }
 
@@ -61,8 +61,8 @@ impl Gap {
             }
         } else if entry.kind == EntryKind::Upkeep && !Upkeep::is_chunk(&payload) {
             self.format = self.format.max(Upkeep::log_format(&payload));
-            // A `Gap` entry comes from an earlier restore, which has already accounted for this time. Add the time to
-            // `lead_ms`, so that it is not counted again.
+            // A `Gap` entry was written by an earlier restore, which has already accounted for these `ms`. Add them to
+            // `lead_ms`, so that this restore does not count them again.
             if let Upkeep::Gap(ms) = Upkeep::decode(payload)? {
                 self.lead_ms = self.lead_ms.map(|lead_ms| lead_ms.saturating_add_unsigned(ms));
             }
@@ -81,7 +81,8 @@ impl Gap {
         })
     }
 
-    /// Returns the log entry that accounts for the gap, or `None` if the log's format does not support such an entry.
+    /// Returns the log entry that records the gap. Returns `None` if the log's format is older than `RESTORE_FORMAT`,
+    /// which introduced that entry.
     pub(super) fn entry(&self) -> Option<Entry> {
         let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;
         let (log_id, payload) = (

@@ -1,4 +1,4 @@
-//! Turns the outcomes that refuse a message or a change into the errors of `JetStream`.
+//! Converts the `PublishOutcome` of a refused message or change into a `JetStream` error.
 
 use wiber_protocol::{
     revocation::REVOKED_REASON, rpc::PublishOutcome, stream_op::StreamRefusal, work_op::WorkOutcome,

@@ -13,16 +13,15 @@ use wiber_state::mutant::{self, Mutant};
 
 use crate::{read::standing::FreshnessCheck, replica::Replica};
 
-/// How long a successful check stays valid, as a multiple of [`crate::Timings::read_index`]. If all checks fail for the
-/// same period, the node sends its clients away.
+/// How long a successful check stays valid, as a multiple of [`crate::Timings::read_index`]. If the checks keep failing
+/// for equally long, the node disconnects its NATS clients.
 const VALIDITY_IN_TIMEOUTS: u32 = 2;
 
 #[derive(Default)]
 struct LastCheck {
-    /// Until when the last successful check is valid.
+    /// The time when the last successful check expires.
     current_until: Option<Instant>,
-    /// When the current series of checks that found this node behind the leader began. `None` if the node is not known
-    /// to be behind.
+    /// The time when a check first found this node behind the leader. `None` if the node is not known to be behind now.
     behind_since: Option<Instant>,
 }
 
@@ -39,7 +38,8 @@ pub struct NodeFreshness {
 }
 
 impl NodeFreshness {
-    /// Returns whether a check that is still valid has confirmed that this node had all committed entries.
+    /// Returns whether a recent check confirmed that this node had all committed entries. An expired check does not
+    /// count.
     pub fn is_current(&self) -> bool {
         self.known.lock().current_until > Some(Instant::now())
     }
@@ -61,7 +61,8 @@ impl NodeFreshness {
         drop(refusal.wait_for(Option::is_some).await);
     }
 
-    /// Returns a receiver that says whether the last check failed to confirm that this node is current.
+    /// Returns a receiver of `is_unfit`. Its value is true if the last check could not confirm that this node is
+    /// current.
     pub fn watch_check_failure(&self) -> watch::Receiver<bool> {
         self.is_unfit.subscribe()
     }

@@ -1,8 +1,8 @@
-//! Decides who may cancel or replace a delayed message.
+//! Decides who is allowed to cancel or replace a delayed message.
 //!
-//! If the user's right depends on the message (its subject or its owner), the node reads the message, and refuses an
-//! unknown id. But another message can reuse the id between this check and the commit. So from log format 6 on, the
-//! cancellation record describes the checked message, and `apply` cancels no other message.
+//! The user's right can depend on the message's subject or owner. The node then reads the message to check the right,
+//! and refuses an unknown id. But another message can reuse the id between this check and the commit. So from log
+//! format 6 on, the cancellation record identifies the checked message, and `apply` cancels only that message.
 
 use wiber_protocol::{
     job::FLOWS_FORMAT,
@@ -39,7 +39,8 @@ impl CancelPermission<'_> {
 }
 
 impl Session {
-    /// Returns the condition under which `apply` may cancel the message, or `None` if no condition applies.
+    /// Checks the user's right to cancel a delayed message. Returns a condition that the message must still meet when
+    /// `apply` cancels it, or `None` if the cancellation is unconditional.
     async fn check_cancel(&self, request: CancelPermission<'_>) -> Result<Option<Cancellable>, WriteError> {
         let CancelPermission {
             change,
@@ -72,8 +73,8 @@ impl Session {
         Ok(Some(Cancellable::At { log_index, ordinal }))
     }
 
-    /// Returns which jobs of other users a job with the name `unique` may replace. If `only_own` is set, the delayed jobs of
-    /// other users are not replaced.
+    /// Returns whose jobs this user is allowed to replace by enqueuing a job with the name `unique`. Replacing another
+    /// user's job requires the right to manage `queue`. With `only_own`, another user's delayed job is never replaced.
     pub(super) async fn replaceable_jobs(
         &self,
         queue: &str,
@@ -105,8 +106,8 @@ impl Session {
 }
 
 impl Writer {
-    /// Prepares `change`, which cancels the delayed message `id`. With `only_own`, another user's job is refused even if this
-    /// user may manage the queue.
+    /// Prepares `change`, which cancels the delayed message `id`. With `only_own`, cancelling another user's job is
+    /// refused, even if this user has the right to manage the queue.
     pub async fn prepare_cancel<'a>(
         &self,
         change: &'a TopicCommand<'a>,

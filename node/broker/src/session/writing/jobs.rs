@@ -29,7 +29,7 @@ use crate::{
     session::Session,
 };
 
-/// When a worker reports why a job has no result, that text is truncated to this many bytes.
+/// The maximum length of a worker's explanation of why a job has no result. A longer text is truncated.
 const MAX_CAUSE_BYTES: usize = 180;
 
 /// The result of a job that is about to be acknowledged.
@@ -100,8 +100,8 @@ impl Session {
         }
         Box::pin(async {
             let find = || replica.state.read().job_at(&key.topic, serial_at(offset), 0);
-            // If the job is unknown, catch up and look again. The worker may have got it from a node that is ahead of
-            // this node.
+            // If this node does not know the job, catch up with the leader and look again. The node that delivered the
+            // job to the worker can be ahead of this node.
             let job = if let Some(job) = find() {
                 Some(job)
             } else {
@@ -252,8 +252,9 @@ impl Writer {
             .authorize_and_parse_receipt((&command.queue, QUEUE_GROUP), &command.receipt)
             .await?;
         self.session.check_job_format().await?;
-        // Attach the join's name to the error only from `FLOWS_FORMAT` on. A leader of an older release would count the
-        // name as part of the error's size, which is limited on a full disk.
+        // Attach the join's name to the error only if the log has `FLOWS_FORMAT` or a later format. With an earlier
+        // format, the leader can run an older release. That leader would count the name towards the error's size, and a
+        // full disk accepts only small errors.
         let format = self.session.log_format().await?;
         let join = join.filter(|_| format >= FLOWS_FORMAT);
         self.add_answer(&key, receipt, command.verdict());
@@ -264,8 +265,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a note (a record in a hidden topic) with the job's result. An empty result is normally skipped. It is
-    /// stored if the producer expects it in `results.<queue>`, or if it is a copy for the job's parent.
+    /// Adds the job's result as a note, which is a record in a hidden topic. Skips an empty result, unless the producer
+    /// expects the result in `results.<queue>` or the result is a copy for the job's parent.
     pub(super) fn add_result(
         &mut self,
         Finish {

@@ -18,12 +18,13 @@ pub struct RecordNames {
     ends: Vec<usize>,
     /// The requests other than `PUB`, each with the index of its record.
     special: Vec<(usize, Request)>,
-    /// The messages that were sent with a job's step and that may be refused as duplicates. Each item is `(index of the
-    /// step's record, index of the message's record, message)`.
+    /// Copies of the messages that were sent with a job's step. If the step is refused because of a duplicate id,
+    /// `find_duplicates` searches these copies for the duplicates. Each item is `(index of the step's record, index of
+    /// the message's record, message)`.
     pub(super) of_steps: Vec<(usize, usize, Record)>,
 }
 
-/// The kind of client request that produced a record. A plain `PUB` is not represented by a `Request`.
+/// The kind of client request that produced a record. For a plain `PUB`, no `Request` is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Publish,
@@ -33,11 +34,12 @@ pub enum Request {
     Group(GroupOp),
     /// A worker's answer to a delivery, which the worker identifies by its receipt.
     Work(WorkOp),
-    /// The acknowledgement that begins a finish (an acknowledgement and further messages in one commit): `(group,
-    /// number of messages that follow)`. The client gets no separate reply for this record.
+    /// The first record of a finish, which commits a job's acknowledgement together with new messages. This record is
+    /// the acknowledgement, and the client gets no separate reply for it. The fields are `(group, number of messages
+    /// that follow)`.
     Finish(String, usize),
-    /// A running handler's request: `(queue, number of messages that follow)`. The request and its messages get a
-    /// single reply.
+    /// A step request from the handler of a running job. The fields are `(queue, number of messages that follow)`. The
+    /// client gets one reply for the request and its messages together.
     Step(Arc<str>, usize),
     CreateTopic,
     SetTopic,

@@ -1,5 +1,5 @@
-//! Writes the requests that a running job's handler makes: storing a step, waiting, listing the child jobs of a join,
-//! and reporting progress.
+//! Writes the requests of a running job's handler. A handler can store a step, wait, list the child jobs of a join, or
+//! report progress.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -20,13 +20,12 @@ use crate::{
     refusal::AccessError,
 };
 
-/// The default `keep_result` time of a child job. The parent needs the child's result, but a worker sends a result only
-/// if the job has a `keep_result` time. So every child needs such a time. The result is kept until the parent ends,
-/// even after this time has passed.
+/// The default `keep_result` time of a child job. A worker sends a job's result only if `keep_result` is set, and a
+/// parent needs its children's results. So `keep_result` must be set on every child. A child's result outlives this
+/// time if the parent has not ended yet.
 const CHILD_KEEP_RESULT_MS: u64 = 60_000;
 
-/// A handler's request about a step, after it has passed the rights check. The check runs before the step's value and
-/// messages arrive.
+/// A step request that has passed the rights check. The check runs before the step's value and messages arrive.
 pub struct StepWrite {
     op: StepOp,
     content_type: Option<String>,
@@ -35,7 +34,7 @@ pub struct StepWrite {
     pub value: Bytes,
 }
 
-/// Returns the record of a step or a signal. The JSON `null` becomes no value at all, so that it takes no space.
+/// Builds the record of a step or a signal. If the value is the JSON `null`, the record stores no value, to save space.
 pub(in crate::session) fn step_record(
     stamped: Record,
     op: JobOp,
@@ -84,8 +83,9 @@ impl Writer {
         let listed = match command.action {
             StepAction::Progress { is_last: false } => {
                 let state = replica.state.read();
-                // Skip a progress report that follows the previous one too soon, but only if its receipt is valid. A
-                // worker with an expired receipt must get the refusal, to learn that its attempt is over.
+                // Skip a progress report that follows the previous report too soon, but only if the receipt is valid. A
+                // report with an expired receipt must be refused instead, so that the worker learns that its attempt is
+                // over.
                 if state
                     .consumers
                     .get(&key)
@@ -101,9 +101,10 @@ impl Writer {
                 0
             }
             StepAction::Join(piece) => {
-                // Count the children that are already stored, so that they are not written again. If this node does not
-                // know the worker's delivery, count none: the node may have missed a retry that needs the children
-                // written again. Counting too few is safe, because it only makes the log entry larger.
+                // Count the children that are already stored, so that they are not written again. If this node's state
+                // does not accept the worker's receipt, count 0. The node could be lagging behind a retry that requires
+                // all children to be written again. A count that is too low is safe: it only makes the log entry
+                // larger.
                 let state = replica.state.read();
                 let group = state
                     .consumers

@@ -20,8 +20,8 @@ use crate::{
 
 const ID_TAKEN: PublishOutcome = PublishOutcome::Job(JobOutcome::StepRefused(StepRefusal::IdTaken));
 
-/// Records that were submitted together. If this handle is dropped, records that still wait to be batched are not
-/// stored.
+/// A handle to records that were submitted together. Dropping the handle discards the records that have not been put
+/// into a batch yet.
 pub struct Submitted {
     pub(super) named: RecordNames,
     pub(super) pending: PendingWrite,
@@ -70,9 +70,9 @@ impl Session {
         (named, result)
     }
 
-    /// For each step that was refused because one of its messages is a duplicate, finds the duplicate messages and sets
-    /// their outcomes to `ID_TAKEN`. The worker can then leave those messages out. This search is needed because
-    /// `apply` does not report which messages are duplicates. If this node cannot catch up, no message is marked.
+    /// Finds the duplicate messages of each step that was refused with `ID_TAKEN`, and sets their outcomes to
+    /// `ID_TAKEN` too. The worker can then repeat the step without those messages. The search is needed because `apply`
+    /// does not report which messages are duplicates. Marks nothing if this node cannot catch up with the leader.
     async fn find_duplicates(&self, named: &RecordNames, outcomes: &mut [PublishOutcome]) {
         let Ok(replica) = self.strong_replica().await else {
             return;
@@ -101,8 +101,9 @@ impl Session {
                 _ => {}
             }
         }
-        // A followed publish (one whose every step is traced) bypasses the trace's rate limit. Such publishes are rare,
-        // and deliveries to many subscribers could otherwise use up the limit.
+        // `is_followed` marks a publish that is traced at every step. Its event bypasses the trace's rate limit,
+        // because deliveries to many subscribers could use up the limit and suppress the event. Followed publishes are
+        // rare.
         if is_followed || trace.allow_local_event(EventKind::Deliver) {
             trace.record_local_event(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();

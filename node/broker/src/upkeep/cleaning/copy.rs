@@ -10,8 +10,8 @@ use crate::read::live::LiveReader;
 /// The size at which a chunk is full. Chunks are small, because publishes must wait while a chunk is written. The live
 /// records of one entry are never split between chunks.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Limits the disk reads for one chunk, as a multiple of the chunk size. At this limit the chunk ends, even if it is
-/// not full because most records were deleted.
+/// Limits the bytes read from disk for one chunk to this multiple of the chunk size. If most of the records read were
+/// deleted, the chunk ends at this limit before it is full.
 const READS_PER_CHUNK: usize = 16;
 
 /// One round of cleaning, which copies the live records up to the log index `last_index`. It reads the chunks of
@@ -21,7 +21,7 @@ pub(crate) struct CleaningRound {
     reader: LiveReader,
     last_index: u64,
     chunk_bytes: usize,
-    /// The address at which the copying of old chunks continues.
+    /// The address of the next old chunk to copy. Old chunks are the chunks that earlier rounds wrote.
     next_address: u64,
 }
 
@@ -37,7 +37,8 @@ impl CleaningRound {
         }
     }
 
-    /// Returns the next chunk, or `None` at the end of the round. The previous chunk must be applied first.
+    /// Returns the next chunk, or `None` at the end of the round. Call it only after the previous chunk has been
+    /// applied.
     pub(crate) fn next_chunk(&mut self) -> io::Result<Option<Chunk>> {
         let mut chunk = match self.copy_chunks()? {
             None => self.copy_entries()?,
@@ -52,8 +53,8 @@ impl CleaningRound {
         Ok(chunk)
     }
 
-    /// Copies the live records of the next old chunk. If they fill less than half a chunk, merges the following chunks
-    /// in.
+    /// Copies the live records of the next old chunk into a new chunk. While the new chunk is less than half full, also
+    /// adds the live records of the following old chunks.
     fn copy_chunks(&mut self) -> io::Result<Option<Chunk>> {
         let places: Vec<_> = {
             let state = self.reader.state.read();

@@ -35,8 +35,8 @@ pub enum Cancelled {
     /// No erasure was in progress.
     Nothing,
     ForGood,
-    /// The erasure is cancelled only in this leader's memory, because before log format 4 a cancellation is not
-    /// replicated.
+    /// The cancellation is stored only in this leader's memory, so another leader would continue the erasure. Log
+    /// formats before 4 cannot replicate a cancellation.
     ByThisLeader,
 }
 
@@ -107,11 +107,12 @@ impl Replica {
         self.running_erasure_end().or_else(cut).unwrap_or(0)
     }
 
-    /// Returns the index of the oldest entry that may still have data in this node's files.
+    /// Returns the index of the oldest entry whose data could still be in this node's files. All earlier entries are
+    /// erased.
     pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
         let log = self.log.log().clone();
-        // Check only the log's files. The index files need no check, because their old parts are always deleted before
-        // those of the log.
+        // Check only the log files. Old index data is always deleted before the matching log data, so the index files
+        // need no check.
         let purged = log.purged().map_or(0, |(_, index)| index);
         Ok(purged.min(runtime::blocking(move || log.first_index_in_files()).await??))
     }

@@ -1,5 +1,5 @@
-//! Decides how much of the log to clean. The log can only be deleted from its start, so the choice is among prefixes.
-//! The benefit of a prefix is its dead bytes. The cost is its live bytes, which are copied, and one snapshot.
+//! Decides how much of the log to clean. The log can only be deleted from its start, so this module chooses a prefix of
+//! the log. Cleaning a prefix frees its dead bytes. The cost is copying its live bytes and writing one snapshot.
 
 use wiber_state::LogUsage;
 
@@ -44,7 +44,8 @@ pub(crate) fn decide(segments: &[(u64, LogUsage)], snapshot_bytes: u64) -> Optio
     first_round(&segments[..=best], snapshot_bytes)
 }
 
-/// Returns whether a part of the log is worth cleaning on a disk that is nearly full.
+/// Returns whether a part of the log with this `usage` is worth cleaning when a disk is nearly full. The part must have
+/// at least `least_bytes` dead bytes.
 pub(crate) fn is_worth_emergency_cleaning(usage: LogUsage, least_bytes: u64) -> bool {
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / EMERGENCY_COPIES_PER_DEAD_BYTE)
 }
@@ -105,7 +106,8 @@ pub(crate) fn shorten_round_to_fit(
     plan.ok_or(live_bytes.saturating_sub(room_bytes))
 }
 
-/// Like [`decide`], but ignores the cost: the log must be deleted through the segment that contains the entry `index`.
+/// Like [`decide`], but ignores the cost. Plans to delete the log up to and including the segment that contains the
+/// entry `index`.
 pub(crate) fn plan_forced_cleaning(
     segments: &[(u64, LogUsage)],
     snapshot_bytes: u64,

@@ -10,13 +10,13 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 /// The forecast looks for steady growth in several windows of recent samples, called *stretches*. These are their
 /// lengths in samples, from half a minute to an hour.
 const WINDOW_SAMPLE_COUNTS: [usize; 5] = [6, 24, 120, 360, 720];
-/// How far ahead a forecast may look, as a multiple of the time that its samples cover. So an hour of samples can warn
-/// a day ahead.
+/// A forecast looks ahead at most this multiple of the time that its samples cover. For example, one hour of samples
+/// can warn of a disk that will be full in a day.
 const LOOKAHEAD_FACTOR: u64 = 24;
 /// The forecast counts the disk use of other programs only over periods of at least this many samples (ten minutes).
 const FOREIGN_USE_MIN_SAMPLES: usize = 120;
-/// The most nodes that are assumed to share one disk. In windows of fewer than `FOREIGN_USE_MIN_SAMPLES` samples, the disk's growth
-/// is capped at this multiple of the node's own growth.
+/// At most this many nodes are assumed to share one disk. So a window with fewer than `FOREIGN_USE_MIN_SAMPLES` samples
+/// caps the growth of disk usage at this multiple of the node's own growth.
 const NODES_ON_DISK: u64 = 7;
 /// A disk counts as nearly full if its free space is below both this size and a tenth of the disk. This rule applies
 /// only while live records take less than half of the disk.
@@ -123,8 +123,8 @@ mod tests {
 
     const MB: u64 = 1_000_000;
 
-    /// Returns the forecasts for a disk of 1 TB, on which messages can have `space(n)` and have `live(n)` megabytes at the
-    /// sample `n`.
+    /// Returns one forecast for each of `count` samples of a 1 TB disk. At sample `n`, `space(n)` megabytes are
+    /// available to messages in total, and live messages use `live(n)` of them.
     fn forecasts(count: u64, space: impl Fn(u64) -> u64, live: impl Fn(u64) -> u64) -> Vec<Forecast> {
         let (mut history, mut deleted) = (History::default(), 0);
         let forecast = |n: u64| {

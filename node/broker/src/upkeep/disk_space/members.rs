@@ -24,8 +24,8 @@ use crate::{
     write::disk_space::{PERIOD, UNLIMITED, WritePurpose},
 };
 
-/// How often the leader asks for disk reports while disk space is scarce. Applies only while the log changes and no
-/// disk is full.
+/// How often the leader asks the members for disk reports while space is scarce, the log is changing, and no disk is
+/// full yet.
 const SCARCE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const AMPLE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -36,7 +36,8 @@ enum SpaceRemedy {
     Cleaning,
     /// The member needs permission to spend its reserve on entries or a snapshot.
     Permission,
-    /// The member needs the leader to cut the log at this index or later.
+    /// The member needs the leader to cut its own log at this index or later. The leader then sends the member a
+    /// snapshot instead of the missing entries.
     Cut(u64),
 }
 
@@ -96,11 +97,11 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
     purged.is_some_and(|(_, index)| index >= member.end_index)
 }
 
-/// Returns whether the entries that `member` lacks would use up its reserved disk space. The member should then get a
-/// snapshot instead, and keep its reserve for installing that snapshot.
+/// Returns whether the entries that `member` lacks would use up its reserved disk space. If so, the leader should send
+/// a snapshot instead, so that the member still has its reserve to install the snapshot.
 ///
-/// `is_needed` is true if the cluster has no majority without this member. The missing entries may then also use all
-/// the space that the member has set aside for its next snapshot.
+/// `is_needed` is true if the cluster has no majority without this member. In that case, the space that the member has
+/// set aside for its next snapshot also counts as available for the entries.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
@@ -118,8 +119,8 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
 /// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> CleaningPressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
-        // This mutant (a deliberate bug for the simulation) reports no pressure, to imitate a large log. In a large
-        // log, the reserve is less than 1% of the log's size, so filling the reserve would not trigger cleaning.
+        // This mutant (a deliberate bug for the simulation) reports no pressure, to imitate a large log. The reserve of
+        // a large log is less than 1% of the log's size, so using up the reserve would not trigger cleaning there.
         return CleaningPressure::default();
     }
     let space = &replica.disk_space;
@@ -142,8 +143,9 @@ pub(crate) fn pressure(replica: &Replica) -> CleaningPressure {
     pressure
 }
 
-/// Returns how many bytes cleaning may copy now. While clients can still publish, the copies must not fill any member's
-/// disk. Once full disks have stopped publishing, the limit is instead the part of the reserve that copies may use.
+/// Returns how many bytes cleaning is allowed to copy now. While clients can still publish, the copies must not fill
+/// any member's disk. Once full disks have stopped publishing, the limit is the reserve's budget for
+/// `WritePurpose::Copies`.
 pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
     let space = &replica.disk_space;
     if space.is_full() || space.log_file_size_limit().is_some() {
@@ -176,8 +178,9 @@ pub(crate) async fn members_with_full_disks(replica: &Replica) -> Vec<String> {
     names
 }
 
-/// Returns the members that should take over from this leader, whose disk is full. These are the members with free
-/// space. If all disks are full, they are the members with clearly more reserve.
+/// Returns the members that are suitable successors for this leader, whose disk is full. A member is suitable if its
+/// disk is not full. If all disks are full, a member is suitable if it has at least `min_cleaning_step_bytes` more
+/// reserve left than this leader.
 pub(crate) async fn members_with_more_space(replica: &Replica) -> Vec<RaftId> {
     request_all_disk_reports(replica, false).await;
     let space = &replica.disk_space;
@@ -278,7 +281,7 @@ async fn request_all_disk_reports(replica: &Replica, is_stalled: bool) {
         sizes.into_iter().nth_back(voters.len() / 2)
     });
     // If a member has not answered and commits still succeed, keep the previous estimate of the majority's free space.
-    // The member that did not answer may be the one that has space.
+    // The silent member could have free space, so an estimate without it could be too low.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
         space.set_majority_spare_bytes(spare_bytes, spent_before);

@@ -10,9 +10,9 @@ use super::forecast::{Forecast, History, Sample};
 use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
 const LARGEST_TOPICS: usize = 3;
-/// The number of topics that are compared under one lock of the state.
+/// How many topics are compared each time the state is locked.
 const TOPICS_PER_STEP: usize = 512;
-/// The size of a topic's delayed messages is estimated from this many of them.
+/// How many delayed messages of a topic are sampled to estimate the size of all its delayed messages.
 const DELAYED_SAMPLE: usize = 16;
 
 /// The disk measurements that the node's status reports.
@@ -42,8 +42,9 @@ pub(crate) async fn assess_disk(
     };
     let sample = sample_of(replica, size);
     let is_full = !replica.log.log().has_disk_space();
-    // Restart the forecast in two cases. While the node catches up, its log grows by copying, which says nothing about
-    // the clients' write rate. Once the disk is full, the earlier samples no longer apply.
+    // Restart the forecast if the node is catching up or the disk is full. A node that catches up copies old entries,
+    // so its log's growth does not reflect the clients' write rate. Once the disk is full, the earlier samples are
+    // obsolete.
     let is_copying = !*replica.caught_up.borrow()
         || !replica.state.read().has_all_records()
         || !replica

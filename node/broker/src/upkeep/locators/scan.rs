@@ -1,4 +1,5 @@
-//! Makes a locator from a run of applied and flushed log entries, in steps. Blocks on the disk.
+//! Builds a locator step by step from consecutive log entries, which must be applied and flushed. Does blocking disk
+//! I/O.
 
 use std::{collections::HashMap, io, ops::RangeInclusive};
 
@@ -16,15 +17,16 @@ use crate::{
     read::live::{LiveReader, entry_deleted_error, invalid_data_error},
 };
 
-/// A topic is *dense* if it has more than this many bytes in the entries that a locator covers. The locator has no rows for
-/// a dense topic, because the topic's readers waste little by loading whole entries.
+/// A topic is *dense* if it has more than this many bytes in the entries that a locator covers. The locator omits dense
+/// topics. Their readers load whole entries instead, which wastes little because much of the loaded data belongs to the
+/// topic.
 pub(super) const DENSE_BYTES: usize = 1 << 20;
 const STEP_BYTES: usize = 1 << 20;
 
 pub(super) struct Scan {
     reader: LiveReader,
     next_index: u64,
-    /// The tables of the entries' index segment, once it is sealed.
+    /// The tables of the index segment that contains the scanned entries. `None` until that segment is sealed.
     tables: Option<Tables>,
     draft: LocatorDraft,
     /// The number of bytes scanned so far for each topic, keyed by the topic's tag.

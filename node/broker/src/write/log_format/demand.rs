@@ -57,7 +57,8 @@ pub(crate) enum FormatRequirement {
     Required(SwitchCause),
 }
 
-/// The topics that each of the latest batches creates. These batches may not be applied yet.
+/// One list per recent batch, with the topics that the batch creates. The state can still lack these topics, because
+/// the batches are not necessarily applied yet.
 #[derive(Default)]
 pub(crate) struct NewTopics(VecDeque<Vec<Arc<str>>>);
 

@@ -9,8 +9,8 @@ use wiber_protocol::{
 use super::LogFormat;
 
 impl LogFormat {
-    /// Returns the limits that apply to publishers, and their usage. If the log has format 1 and no member prevents a
-    /// switch to format 2, returns the limits that will apply after the switch.
+    /// Returns the limits that apply to publishers, and how much of each limit is used. If the log has format 1 and no
+    /// member prevents a switch to format 2, returns the limits of format 2.
     pub(crate) fn limits(&self) -> LimitsStatus {
         let would_switch = !self.is_format_2() && self.blocking_member(2).is_none();
         let state = self.state.read();

@@ -1,4 +1,4 @@
-//! HTTP requests to an S3 server, with timeouts and over connections that are used again.
+//! Sends HTTP requests to an S3 server, with timeouts. Reuses connections.
 
 use std::time::{Duration, Instant};
 
@@ -23,13 +23,14 @@ use crate::{
 };
 
 pub(super) const CHECKSUM_HEADER: &str = "content-md5";
-/// A request may take this long, and a second more for each [`SLOWEST_BYTES_PER_S`] of its bodies.
+/// The base timeout for sending a request, and again for reading the response's body. Each timeout grows by one second
+/// for every [`SLOWEST_BYTES_PER_S`] bytes of the body that is transferred.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SLOWEST_BYTES_PER_S: u64 = 256 << 10;
 /// The maximum size of a body. No file of a backup is larger.
 const MAX_BODY_BYTES: u64 = 64 << 20;
-/// A connection that has been idle for longer is not reused. A firewall may have dropped it silently, which would cause a
-/// timeout.
+/// A connection is not reused after it has been idle for longer than this. A firewall could have dropped the connection
+/// silently, and the next request would time out.
 const MAX_IDLE: Duration = Duration::from_secs(15);
 
 type Connection = http1::SendRequest<Full<Bytes>>;
@@ -72,8 +73,8 @@ impl Http {
             .method(method)
             .uri(&url[Position::BeforePath..])
             .header(HOST, &url[Position::BeforeHost..Position::AfterPort]);
-        // Send a plain HTTP request to the proxy itself, with its whole URL, because most proxies open tunnels only for
-        // HTTPS.
+        // For plain HTTP, open no tunnel: send the request to the proxy itself, with the full URL. Most proxies open
+        // tunnels only for HTTPS.
         if let (Some(proxy), None) = (&self.proxy, &self.tls) {
             request = request.uri(url.as_str());
             if let Some(login) = &proxy.login {

@@ -34,7 +34,7 @@ pub(super) enum Keys {
 pub(super) struct RenewableCredentials {
     /// `(credentials, time at which to reload them)`.
     current: Mutex<(Credentials, Instant)>,
-    /// When the last renewal ended. Locked during a renewal.
+    /// `(time when the last renewal ended, reporter for renewal errors)`. The mutex stays locked during a renewal.
     renewal: Mutex<(Option<Instant>, RecurringErrorReporter)>,
 }
 
@@ -148,7 +148,8 @@ async fn run_credential_process(line: &str) -> anyhow::Result<Vec<u8>> {
     Ok(output)
 }
 
-/// Splits a command line at the spaces outside quotes. No shell runs it, because a container may have none.
+/// Splits a command line at the spaces outside quotes. The command is run without a shell, because some containers have
+/// no shell.
 fn split_command_line(line: &str) -> Option<Vec<String>> {
     let (mut words, mut word, mut quote, mut letters) =
         (Vec::new(), None::<String>, None, line.chars().peekable());

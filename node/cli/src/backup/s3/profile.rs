@@ -11,7 +11,7 @@ pub(super) fn first_env_value(names: &[&str]) -> Option<String> {
         .find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
-/// The settings of one profile. A nested one has a name such as `s3.addressing_style`.
+/// The settings of one profile, by name. A nested setting has a dotted name, such as `s3.addressing_style`.
 #[derive(Default)]
 pub(super) struct Profile(BTreeMap<String, String>);
 

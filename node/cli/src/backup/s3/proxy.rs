@@ -1,4 +1,4 @@
-//! The HTTP proxy through which requests reach an S3 server.
+//! Sends requests to an S3 server through an HTTP proxy.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ pub(super) struct Proxy {
     pub login: Option<String>,
 }
 
-/// Returns a hint to add to the error of a direct request, if the environment configures a proxy for other programs.
+/// If the environment sets `HTTPS_PROXY` or a similar variable, returns a hint that this proxy was not used. The hint
+/// is appended to the error of a direct request.
 pub(super) fn unused_proxy_hint() -> Option<String> {
     let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
     let name = names.find(|name| first_env_value(&[name]).is_some())?;

@@ -1,4 +1,4 @@
-//! What an error of an S3 server means, and how long to wait before the next attempt.
+//! Classifies the errors of an S3 server, and computes the pause before the next attempt.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use hyper::{Response, header::RETRY_AFTER};
 
 use super::proxy::LOGIN_HINT;
 
-/// The error codes of transient failures, which are retried although some servers send them with a status below 500.
+/// The error codes of transient failures. A request that fails with one of these codes is retried even if the HTTP
+/// status is below 500.
 const TRANSIENT_CODES: [&str; 12] = [
     "BadDigest",
     "BandwidthLimitExceeded",

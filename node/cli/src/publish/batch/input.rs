@@ -1,5 +1,6 @@
-//! Reads the messages of `wiber batch`: JSON objects one after the other or in an array, in any encoding that `wiber pub`
-//! takes. An unknown field is an error, because a mistyped expectation must not be ignored.
+//! Reads the messages of `wiber batch`. They are JSON objects, either one after the other or in an array, in any
+//! encoding that `wiber pub` accepts. An unknown field is an error. Otherwise a typo in a field such as an expected
+//! offset would silently disable that check.
 
 use std::{collections::BTreeMap, io::Read};
 
@@ -15,7 +16,8 @@ use crate::{
 
 /// Longer input is refused. This is enough for the largest batch with JSON escapes in UTF-16.
 const MAX_INPUT_BYTES: u64 = 128 << 20;
-/// The fields that the cluster assigns. They are ignored, so that the output of `wiber history --json` is a batch.
+/// The fields that the cluster assigns to a record. They are ignored in the input, so that the output of `wiber history
+/// --json` is a valid batch.
 const CLUSTER_ASSIGNED_FIELDS: [&str; 13] = [
     "header_block",
     "more_headers",
@@ -36,7 +38,7 @@ const CLUSTER_ASSIGNED_FIELDS: [&str; 13] = [
 pub(crate) struct Batch {
     pub(crate) messages: Vec<Publish>,
     pub(super) ids: Vec<String>,
-    /// Whether a message is a record that was read from a topic.
+    /// Whether any message of the input is a record that was read from a topic, as `wiber history --json` prints it.
     pub(super) has_records: bool,
 }
 
@@ -75,7 +77,7 @@ fn deserialize_millis<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Resu
         .transpose()
 }
 
-/// Reads a whole batch. A message without an id gets `batch_id` and its number.
+/// Reads a whole batch. A message without an id gets an id that is built from `batch_id` and the message's number.
 pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
     let mut bytes = Vec::new();
     source
@@ -114,7 +116,8 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
     Ok(batch)
 }
 
-/// Adds the name of the field with the wrong type, which serde leaves out.
+/// Finds the field of `message` that has the wrong type, and adds its name to `error`. serde's error does not name the
+/// field.
 fn with_field(error: serde_json::Error, message: &Value) -> anyhow::Error {
     let is_wrong = |(name, value): &(&String, &Value)| {
         Fields::deserialize(serde_json::json!({"topic": "", *name: value})).is_err()

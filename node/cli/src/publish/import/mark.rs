@@ -1,7 +1,8 @@
-//! A *mark* records the progress of an import in one topic. Its key is the hash of the topic's first record in the input.
+//! A *mark* records the progress of an import in one topic. The mark's key is the hash of the topic's first record in
+//! the input.
 //!
-//! A later export of the same topic may begin with another record. For that case, the topic's newest mark is also stored
-//! under a second key.
+//! A later export of the same topic can begin with a different record, and that key would then not match. So the
+//! topic's newest mark is also stored under a second key, which is derived from the topic's name.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,8 @@ pub(super) struct TopicImport {
     keys: [String; 2],
     first: Line,
     last: Line,
-    /// The last record that was imported from an older export. Cleared once the input reaches that record.
+    /// The last record that an earlier import stored from an older export. Reset to `None` once the input reaches that
+    /// record.
     awaited: Option<Line>,
     /// The offset of the stored mark, or 0.
     pub(super) mark_offset: u64,
@@ -114,9 +116,9 @@ impl TopicImport {
         };
 
         let is_purged = match oldest {
-            // The topic's oldest record may be newer than the mark for two reasons: the topic was purged, or all
-            // imported keys got newer values. After a purge, the topic's start offset equals the oldest record's
-            // offset. Replaced keys instead leave a gap between the two.
+            // There are two reasons why the topic's oldest record can be newer than the mark: the topic was purged, or
+            // every imported key got a newer value. The topic's start offset tells them apart. After a purge, it equals
+            // the oldest record's offset. After replaced keys, it is lower.
             Some(oldest) => {
                 oldest.log_index > mark.log_index
                     && client
@@ -166,8 +168,8 @@ impl TopicImport {
         Ok(())
     }
 
-    /// Returns the messages that store the mark for the records so far. The cluster refuses them if another import has set a
-    /// mark meanwhile.
+    /// Returns the two messages that store the mark for the records read so far. The cluster refuses these messages if
+    /// another import has stored a mark in the meantime.
     pub(super) fn marks(&self) -> [Publish; 2] {
         let mark = serde_json::json!({
             "topic": self.topic, "records": self.records, "hash": self.hash.to_string(), "first": self.first, "last": self.last,

@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl Publisher {
-    /// Builds the record that acknowledges a delivery in a finish (an acknowledgement and a new message in one commit).
-    /// `subject` comes from the header `Wiber-Ack`, and must be the delivery's reply subject.
+    /// Builds the acknowledgement record of a finish. A finish acknowledges a delivery and stores a new message in one
+    /// commit. `subject` is the value of the header `Wiber-Ack`, and must be the delivery's reply subject.
     pub(super) fn finish_record(&self, subject: &[u8]) -> Result<Record, ApiError> {
         let rest = str::from_utf8(subject)
             .ok()
@@ -57,8 +57,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Adds the acknowledgement to the batch and returns `None`. If nothing needs to be committed, returns the answer
-    /// instead.
+    /// Adds the acknowledgement to the batch and returns `None`. If the acknowledgement needs no commit, adds nothing
+    /// and returns the answer for the client.
     fn add_acknowledgement<'a>(
         &mut self,
         delivery: AckSubject<'_>,

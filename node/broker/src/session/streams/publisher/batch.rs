@@ -28,16 +28,16 @@ pub enum Answer<'a> {
         size: usize,
         last: u64,
     },
-    /// An acknowledgement was sent to this subject, but no consumer matches the subject.
+    /// The client sent an acknowledgement to this subject, but the subject matches no consumer.
     NoConsumer(&'a str),
     UnknownAcknowledgement,
 }
 
-/// What the client asked for with a record.
+/// The client request that produced a record.
 pub(super) enum Request {
     Store(Arc<StreamTarget>),
-    /// Store a message that also acknowledges a job in the same commit (a finish). The preceding record is that
-    /// acknowledgement.
+    /// Store the message of a finish, which also acknowledges a job in the same commit. The acknowledgement is the
+    /// preceding record of the batch.
     Finish(Arc<StreamTarget>),
     /// Commit an atomic batch, which ends with this record. The fields are `(stream, batch id, number of messages)`.
     Commit(Arc<StreamTarget>, Box<str>, usize),
@@ -52,24 +52,24 @@ pub struct Batch {
     /// The approximate memory use.
     pub(super) bytes: usize,
     pub(super) memory: Option<OwnedSemaphorePermit>,
-    /// For each request: `(index of its record, byte range of its reply subject, request)`. The range refers to
-    /// `replies`.
+    /// One item per request: `(index of the request's record, position of its reply subject, request)`. The position is
+    /// a byte range in `replies`.
     requests: Vec<(usize, Range<usize>, Request)>,
     replies: String,
     /// `(index of the record, audit line)` for each record that purges messages.
     pub(super) audited: Vec<(usize, Entry)>,
 }
 
-/// A submitted batch that waits for its result. Dropping it cancels the records that are still waiting to be passed on
-/// to the log.
+/// A submitted batch whose result is pending. Dropping this value cancels the records that have not been passed to the
+/// log yet.
 pub struct Submitted {
     batch: Batch,
     pending: PendingWrite,
 }
 
 impl Batch {
-    /// Registers `request` for the most recently added record. Its answer goes to the subject `reply` once the outcome
-    /// is known.
+    /// Attaches `request` to the most recently added record. Once that record's outcome is known, the client is
+    /// answered on the subject `reply`.
     pub(super) fn register_last_request(&mut self, reply: &str, request: Request) {
         let place = self.replies.len()..self.replies.len() + reply.len();
         self.replies.push_str(reply);
@@ -83,8 +83,8 @@ impl Batch {
         self.replies.is_empty() && requests.all(|(.., request)| matches!(request, Request::Acknowledge(_)))
     }
 
-    /// Returns whether the batch may change any message of `stream`. If `subject` is given, only messages with that
-    /// subject count.
+    /// Returns whether committing the batch could change a message of `stream`. If `subject` is set, considers only the
+    /// messages with that subject.
     pub fn may_change(&self, stream: &str, subject: Option<&str>) -> bool {
         let mut records = self.records.iter().filter(|record| *record.topic == *stream);
         records.any(|record| {
@@ -120,7 +120,7 @@ impl Submitted {
             entry.end(audit::record_audit_outcome(&result, at));
         }
         // If it is unknown whether the batch was committed, send no answer. The client then times out and retries with
-        // the same id. An error would tell it that nothing was stored, which may be false.
+        // the same id. An error would be wrong here: the client would conclude that nothing was stored.
         if result == PublishResult::Unknown {
             return;
         }
@@ -177,8 +177,8 @@ fn store_result(
     }
 }
 
-/// Returns the sequence of the message that was stored together with an acknowledgement (a finish). A repeated finish
-/// gets the same sequence as the first.
+/// Returns the sequence of a finish's message. A finish stores a message and an acknowledgement in one commit. If the
+/// client repeats the finish, returns the sequence from the first attempt.
 fn finish_result(
     session: &Session,
     target: &StreamTarget,

@@ -16,8 +16,8 @@ use crate::{
     session::Session,
 };
 
-/// The highest [`Pattern::cost`] allowed for matching a batch's wildcards against the stored subjects. A more expensive
-/// batch is refused, because a batch must be applied in one step.
+/// Limits the total [`Pattern::cost`] of matching a batch's wildcards against the stored subjects. A batch is applied
+/// in one step, without a pause, so a batch above this limit is refused.
 const MAX_WILDCARD_COST: u64 = 24 << 20;
 
 /// An atomic batch whose last message has arrived.
