@@ -41,8 +41,8 @@ pub(crate) use state::{EngineStopped, MembershipId, RaftState};
 pub(crate) use state_machine::StateMachine;
 pub(crate) use types::Proposal;
 
-/// Returns the engine's settings. The engine never snapshots or purges the log by itself, because retention decides when to
-/// do both.
+/// Returns the engine's settings. They turn off the engine's automatic snapshots and log purges, because retention
+/// decides when to snapshot and purge.
 pub(crate) fn config(timings: &Timings) -> Result<Arc<Config>, ConfigError> {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let config = Config {

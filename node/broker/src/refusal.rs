@@ -18,7 +18,7 @@ pub enum Unavailable {
     OutOfService(String),
     #[error("this node reaches no leader with a majority")]
     NoLeader,
-    /// No majority has confirmed that this node has all committed entries.
+    /// This node could not get a majority to confirm that it has all committed entries.
     #[error(transparent)]
     Unconfirmed(#[from] ReadIndexError),
 }
@@ -30,8 +30,8 @@ pub enum AccessError {
     Forbidden(#[from] Forbidden),
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// Checking the user's rights needs up-to-date stream definitions. Without a leader, this node cannot confirm that
-    /// its definitions are up to date.
+    /// The rights check needs up-to-date stream definitions, but no leader is known to confirm that this node's
+    /// definitions are current.
     #[error("no leader is known")]
     NotLeader,
 }
@@ -49,10 +49,10 @@ pub enum GroupRefusal {
     Elsewhere(Member),
     NotLeader,
     NoRoom,
-    /// The request may still take effect.
+    /// The outcome is unknown: the request might still take effect.
     Unknown,
     Start(StartError),
-    /// The request reached the log, and the state refused it with this outcome.
+    /// The request was written to the log, but was refused when its entry was applied. Contains the outcome.
     Refused(PublishOutcome),
     /// The dead-letter topic has no dead letter of this group at the given offset.
     NoDeadLetter(u64),
@@ -79,7 +79,7 @@ impl From<FetchError> for GroupRefusal {
 }
 
 impl GroupRefusal {
-    /// Returns the outcomes of a submission, or why it has none.
+    /// Returns the outcomes of a committed submission. Converts any other `result` into a refusal.
     pub(crate) fn committed_outcomes(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),

@@ -41,8 +41,8 @@ pub struct Replica {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) recovered: RecoveredLog,
-    /// The earliest time at which the node may log its next warning about a client that reads `results.<queue>`, in
-    /// milliseconds of the replicated clock.
+    /// Rate-limits the warning about a client that reads `results.<queue>`: the node does not log it again before this
+    /// time. In milliseconds of the replicated clock.
     pub(crate) next_results_warning_ms: std::sync::atomic::AtomicU64,
     pub(crate) log_format: Arc<LogFormat>,
     pub(crate) disk_space: Arc<DiskSpace>,
@@ -53,8 +53,8 @@ pub struct Replica {
     pub(crate) local_members: Arc<LocalMembers>,
     pub(crate) read_failures: read_failures::ReadFailures,
     pub(crate) older_ids: Mutex<OlderIds>,
-    /// When a majority last confirmed that this node has all committed entries. All requests that wait for a job share
-    /// this confirmation.
+    /// When a majority last confirmed that this node has all committed entries. Requests that wait for a job share this
+    /// confirmation, instead of each asking for their own.
     pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<EntryCache>,
@@ -70,14 +70,14 @@ pub struct Replica {
     /// Whether local reads may begin. True once this node has applied all entries that were committed when the process
     /// started, or after a timeout (see `read::catch_up`).
     pub(crate) caught_up: watch::Sender<bool>,
-    /// The replicated clock. While this node is the leader, it takes the times of new log entries from this clock.
+    /// The replicated clock. While this node is the leader, this clock supplies the timestamps of new log entries.
     pub(crate) leader_clock: Arc<LeaderClock>,
     /// Why this node is out of service although it is in a cluster.
     pub(crate) out_of_service: watch::Sender<OutOfService>,
     pub(crate) timings: &'static Timings,
     pub(crate) started: Instant,
-    /// A clock that advances only while this process runs. It measures the silence of peers, so that a suspended node
-    /// does not mistake its own pause for their failure.
+    /// A clock that advances only while this process runs. The silence of peers is measured with this clock, so that a
+    /// node that was suspended does not conclude that its peers have failed.
     pub(crate) running: RunningTime,
     pub(crate) candidacy: Arc<Candidacy>,
     /// The time of the last message from a leader. `None` before the first one.
@@ -100,7 +100,7 @@ pub(crate) struct OutOfService {
     pub not_a_member: Option<String>,
     /// Set if the committed log entries of other members differ from this node's.
     pub two_histories: Option<String>,
-    /// Other nodes in `cluster.yaml` run in another cluster.
+    /// Set if other nodes listed in `cluster.yaml` belong to a different cluster.
     pub other_cluster: Option<String>,
     /// Set while reads or writes on the disk hang.
     pub disk_hangs: Option<String>,
@@ -166,7 +166,8 @@ impl Replica {
         self.watermarks.watch_topic(topic)
     }
 
-    /// Returns why the cluster refuses a request that needs a newer log format.
+    /// Returns the error text for a request that needs the log format `format`, while the cluster still uses an older
+    /// format.
     pub(crate) fn format_refusal(&self, format: u32) -> String {
         self.log_format.refusal(format)
     }
@@ -177,8 +178,8 @@ impl Replica {
         self.log_format.current() < 3 && !self.log_format.is_new()
     }
 
-    /// Returns whether the log format `format` can be used. That is so if the log already has this format or a newer
-    /// one, if the cluster is new, or if every member is known to support `format`.
+    /// Returns whether the log format `format` can be used. True in three cases: the log already has this format or a
+    /// newer one, the cluster is new, or every member is known to support `format`.
     pub(crate) fn can_use_format(&self, format: u32) -> bool {
         self.log_format.current() >= format
             || self.log_format.is_new()
@@ -196,8 +197,8 @@ impl Replica {
         let members: Vec<_> = self
             .raft
             .state(|state| state.members().map(|(_, member)| member.clone()).collect());
-        // Take the addresses from the links. If the cluster was started from copied data folders, the addresses in the
-        // membership still point to the original cluster.
+        // Take the addresses from the links, not from the membership. If this cluster was started from copied data
+        // folders, the membership still lists the addresses of the original cluster.
         let current = members
             .iter()
             .filter_map(|member| self.links.current_address(member));

@@ -55,8 +55,8 @@ pub enum Forbidden {
         stream: String,
         granted: String,
     },
-    /// The user tried to declare a queue without having the rights for it. The error text must not reveal whether the
-    /// queue exists.
+    /// The user tried to declare a queue without the necessary rights. The error text must not reveal whether the queue
+    /// exists.
     #[error(
         "forbidden: the user {user} lacks the right `publish` or `subscribe` for {queue} in cluster.yaml; only creating or changing a queue needs `manage`"
     )]
@@ -80,7 +80,7 @@ pub struct User {
     inbox: GrantedTopics,
 }
 
-/// The topics to which a right applies.
+/// The topic patterns that a right covers.
 #[derive(Default)]
 struct GrantedTopics(Vec<Pattern>);
 
@@ -114,8 +114,7 @@ impl User {
         })
     }
 
-    /// Returns `(topic patterns for which the user has the right, name of the right)`. The name is as in
-    /// `cluster.yaml`.
+    /// Returns the topic patterns that the user holds `right` for, and the name of that right in `cluster.yaml`.
     fn granted_topics(&self, right: TopicRight) -> (&GrantedTopics, &'static str) {
         match right {
             TopicRight::Publish => (&self.publish, "publish"),
@@ -156,7 +155,7 @@ impl Rights {
         user.require(topics.contain(topic), name, topic)
     }
 
-    /// Returns whether replies to this user's requests may go to `topic`.
+    /// Returns whether `topic` is one of this user's inbox topics, which receive the replies to the user's requests.
     pub(crate) fn has_inbox(&self, topic: &str) -> bool {
         matches!(self, Self::Of(user) if user.inbox.contain(topic))
     }
@@ -229,7 +228,7 @@ impl Rights {
         }
     }
 
-    /// Returns whether listings show this topic and its groups.
+    /// Returns whether the user is allowed to see `topic` and its groups in listings.
     pub(crate) fn may_list(&self, topic: &str) -> bool {
         match self {
             Self::All => true,

@@ -11,6 +11,6 @@ pub(crate) mod names;
 pub(crate) mod peer_formats;
 pub(crate) mod shared_identity;
 
-/// Maximum number of appends that a leader sends to a peer before the first of them is answered. Also the maximum
-/// number of appends from one connection that the engine stores at the same time.
+/// Maximum number of unanswered appends from a leader to one peer. On the receiving side, it also limits how many
+/// appends from one connection the engine stores at the same time.
 pub(crate) const APPEND_WINDOW: usize = 64;

@@ -1,8 +1,9 @@
 //! The [`Session`]: a port's only access to the node.
 //!
-//! A session belongs to one user. A method that reads or changes topics either checks that user's rights first, or belongs
-//! to a handle that can only be obtained through a rights check. So a port cannot forget a check. The methods in this file
-//! need no right: they give a port the budgets and counters that all connections share.
+//! A session belongs to one user. Every method that reads or changes topics is guarded by a rights check: either the
+//! method checks first, or it belongs to a handle that only a rights check can create. So a port cannot forget a check.
+//!
+//! The methods in this file need no right. They give a port the budgets and counters that all connections share.
 
 mod access;
 mod audit;
@@ -75,7 +76,7 @@ pub struct Session {
     memory: Arc<SessionState>,
 }
 
-/// What a session and its clones remember from one request to the next.
+/// The state that a session and its clones keep between requests.
 #[derive(Default)]
 struct SessionState {
     own_writes: OwnWrites,
@@ -85,7 +86,8 @@ struct SessionState {
     /// Counts the session's unanswered changes of topics and groups. Each such change holds a clone of this `Arc`, so
     /// the reference count gives their number.
     open_changes: Arc<()>,
-    /// The identity of this connection in the records that it submits. Set when the client names its connection.
+    /// Identifies this connection in the records that it submits, so that they can be revoked. Set when the client
+    /// names its connection.
     sender: OnceLock<Sender>,
     /// The details of the client's worker, as the client reported them.
     worker: Mutex<Option<Arc<WorkerInfo>>>,
@@ -138,7 +140,7 @@ impl Session {
         self.broker.serving_replica().map(drop)
     }
 
-    /// Waits until this node goes out of service. If it is out of service now, waits for the next time that happens.
+    /// Waits until this node goes out of service. If it is out of service now, first waits for it to return to service.
     pub async fn await_end_of_service(&self) {
         let mut service = self.broker.await_replica().await.out_of_service.subscribe();
         // The waits cannot fail, because the sender lives as long as the replica.
@@ -185,8 +187,8 @@ impl Session {
     /// Returns whether the cluster cannot use the log format `format`, because some node does not support it.
     pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
         let replica = self.broker.replica.get();
-        // If the format seems unusable, check again after a strong read. The cluster may have switched to that format
-        // in an entry that this node has not applied yet.
+        // If the format seems unusable, check again after a strong read. The cluster might already have switched to the
+        // format, in an entry that this node has not applied yet.
         Ok(replica.is_some_and(|replica| !replica.can_use_format(format))
             && !self.strong_replica().await?.can_use_format(format))
     }

@@ -18,9 +18,9 @@ use crate::clock::Clock;
 
 /// The length of a window, in microseconds.
 const WINDOW_US: u64 = 10_000_000;
-/// Maximum number of topics that are counted in one window. The first topics that are written in a window take these
-/// places, and further topics show the rate 0. A busy topic still gets a place, because it is written soon after the
-/// window begins.
+/// Maximum number of topics that are counted in one window. Topics are admitted in the order of their first write in
+/// the window, and the rest show the rate 0. A busy topic is still counted, because it is written soon after the window
+/// begins.
 const MAX_TOPICS: usize = 50_000;
 
 /// A number of records, and the total size of their bodies.
@@ -33,7 +33,7 @@ pub(crate) struct Amount {
 /// The current publish rates of all topics.
 pub(crate) struct Rates {
     clock: Arc<dyn Clock>,
-    /// False while the node starts, because it then applies old records, which must not be counted.
+    /// False while the node starts. A starting node applies old records, and counting them would inflate the rates.
     is_counting: AtomicBool,
     windows: Mutex<Windows>,
 }

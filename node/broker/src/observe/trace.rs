@@ -37,8 +37,8 @@ use crate::clock::{ClusterClock, Lamport};
 /// behind loses the oldest events.
 pub const RING_EVENTS: usize = 4_096;
 
-/// The maximum number of Raft role changes that are kept after newer events have pushed them out of the ring buffer.
-/// The oldest one is dropped first.
+/// When newer events push a Raft role change out of the ring buffer, it moves to `earlier_roles`. This is the maximum
+/// length of that list. The oldest role change is dropped first.
 const MAX_EARLIER_ROLE_EVENTS: usize = 32;
 
 /// The trace of one node. Clones are handles to the same trace.
@@ -57,8 +57,7 @@ struct Inner {
     permits: TraceRateLimits,
     /// The log indexes of the newest *followed* entries, in ascending order. Every step of these entries is traced.
     followed: Mutex<VecDeque<u64>>,
-    /// When the last append or heartbeat from a leader arrived, by the monotonic clock. `u64::MAX` before the first one
-    /// arrives.
+    /// The monotonic time of the last append or heartbeat from a leader. `u64::MAX` if none has arrived yet.
     leader_heard_us: AtomicU64,
     ring: Mutex<VecDeque<Arc<TraceEvent>>>,
     earlier_roles: Mutex<VecDeque<Arc<TraceEvent>>>,
@@ -94,8 +93,8 @@ impl Trace {
         }))
     }
 
-    /// Records an event that is not an RPC message. `fill` sets the fields that only this kind of event has. For
-    /// frequent kinds, call [`Self::allow_local_event`] first, which limits their rate.
+    /// Records an event that is not an RPC message. `fill` sets the fields that are specific to `kind`. This function
+    /// applies no rate limit, so call [`Self::allow_local_event`] first if `kind` is frequent.
     pub fn record_local_event(&self, kind: EventKind, term: u64, fill: impl FnOnce(&mut TraceEvent)) {
         let lamport = self.0.lamport.tick();
         let mut event = self.event(kind, lamport, term);
@@ -144,7 +143,7 @@ impl Trace {
         self.0.next_rpc_id.fetch_add(1, Relaxed)
     }
 
-    /// Returns how many RPCs sampling has omitted since the process started.
+    /// Returns the number of RPCs that were not traced because of sampling, since the process started.
     pub fn rpcs_left_out(&self) -> u64 {
         self.0.rpcs_left_out.load(Relaxed)
     }
@@ -156,7 +155,8 @@ impl Trace {
         TraceSubscription::new(self.clone(), ring.iter().cloned().collect(), live)
     }
 
-    /// Notes that a leader's message has arrived. Most of these messages are not traced.
+    /// Stores the current time as the arrival time of the last message from a leader. The trace's events do not show
+    /// this time, because most of these messages are not traced.
     pub(crate) fn record_leader_contact(&self) {
         self.0.leader_heard_us.store(self.monotonic_us(), Relaxed);
     }

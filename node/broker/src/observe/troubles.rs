@@ -45,7 +45,8 @@ pub struct Findings {
     /// Up to [`MAX_REPORTED_GROUPS`] groups from `progress`. The groups with the most severe `Harm` come first, and
     /// then the busiest groups.
     pub busiest: Vec<GroupSummary>,
-    /// Whether the findings can change without a new log entry, because some group has open jobs or recent attempts.
+    /// Whether some group has open jobs or recent attempts. If so, the findings can change even without a new log
+    /// entry.
     pub(crate) is_moving: bool,
 }
 
@@ -83,8 +84,8 @@ struct PreviousSample {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
-    /// The number of successful attempts, if the queue has sleeping jobs. Such a queue's progress is measured by this
-    /// count, because its oldest open job may sleep for days.
+    /// The number of successful attempts, or `None` if the queue has no sleeping jobs. A job can sleep for days, so the
+    /// oldest open job does not show whether the queue makes progress. This count shows it instead.
     good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,
@@ -113,8 +114,8 @@ impl TroubleDetector {
         }
     }
 
-    /// Returns two flags that say whose publish time must be read from the log: `[the group's oldest unfinished job,
-    /// its most recently started job]`.
+    /// Returns which publish times the caller must read from the log, as two flags: `[the group's oldest unfinished
+    /// job, its most recently started job]`.
     pub(crate) fn needed_publish_times(&self, sample: &Sample) -> [bool; 2] {
         let key = (sample.line.topic.clone(), sample.line.group.clone());
         let known = self.seen.as_ref().and_then(|all| all.get(&key));
@@ -215,8 +216,8 @@ impl PreviousSample {
         let stands = (line.next_offset, good_runs) == (self.next_offset, self.good_runs)
             && lag >= self.lag
             && lag > sample.pending;
-        // Compute the new losses since the previous sample. If the count has fallen, it was reset because the group was
-        // moved to another offset. All losses that it now counts are then new.
+        // Compute the losses since the previous sample. A lower count means that the group was moved to another offset,
+        // which resets the count. In that case the whole current count is new.
         let (more_lost, were_lost) = match sample.facts.counts.lost.checked_sub(self.lost) {
             Some(more) => (more, self.newly_lost),
             None => (sample.facts.counts.lost, 0),

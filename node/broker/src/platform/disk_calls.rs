@@ -1,7 +1,8 @@
-//! Keeps a list of the calls to the disk that have not returned, so that a node notices a disk that hangs.
+//! Keeps a list of the disk calls that have not returned, so that a node notices a hung disk.
 //!
-//! A thread cannot time out its own system call, so another task watches this list. The list stores no timestamps. The
-//! watcher notes when it first saw each call, by a clock that stops while the process does not run.
+//! A thread cannot time out its own system call, so another task watches this list. The list stores no timestamps.
+//! Instead, the watcher records when it first saw each call. The watcher's clock stops while the process is paused, so
+//! a pause does not look like a hung disk.
 
 use std::{
     io,
@@ -122,7 +123,7 @@ impl Disk for TrackedDisk {
 struct TrackedFile {
     inner: Arc<dyn DiskFile>,
     calls: DiskCalls,
-    /// The bytes written since the last sync, which the next sync may have to flush.
+    /// The number of bytes written since the last sync. The next sync has to flush up to this many.
     unsynced_bytes: AtomicU64,
 }
 

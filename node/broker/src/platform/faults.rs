@@ -46,7 +46,7 @@ pub struct Faults {
     is_dormant: Arc<AtomicBool>,
 }
 
-/// A peer, identified by the checksum of its name, because time probes contain only the checksum.
+/// A peer, identified by the checksum of its name. A time probe carries only this checksum, not the name itself.
 type Peer = u32;
 
 /// The faults of the link to one peer.
@@ -133,8 +133,8 @@ impl Faults {
         link
     }
 
-    /// Waits until the time that `due` computes from the link's faults. While `due` returns `None`, there is no
-    /// deadline. Computes the time again whenever the faults change, so that healing takes effect at once.
+    /// Waits until the deadline that `due` computes from the link's faults. If `due` returns `None`, there is no
+    /// deadline. Calls `due` again whenever the faults change, so that healing a fault ends the wait at once.
     async fn wait(&self, peer: Peer, due: impl Fn(&LinkFaults) -> Option<Instant>) {
         let mut changes = self.injected.subscribe();
         loop {

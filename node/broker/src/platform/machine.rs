@@ -55,14 +55,15 @@ impl Machine {
         Ok((log, recovered))
     }
 
-    /// Lets faults be injected into this machine's disk and network.
+    /// Wraps this machine's disk and transport, so that faults can be injected. If `are_allowed` is false, the wrappers
+    /// stay dormant until fault injection is switched on.
     pub fn prepare_faults(&mut self, are_allowed: bool) {
         self.faults = Some(Faults::wrap(&mut self.disk, &mut self.transport, are_allowed));
     }
 }
 
-/// Returns an id that this machine keeps until the next boot, or 0 if the system has no boot id. Nodes with the same id
-/// read the same clock, unless the id is 0.
+/// Returns an id that identifies this machine until it reboots, or 0 if the system has no boot id. Two nodes with the
+/// same nonzero id read the same clock.
 pub fn machine_id() -> u64 {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits: String = boot.chars().filter(char::is_ascii_hexdigit).take(16).collect();

@@ -1,8 +1,8 @@
-//! Measures how long tasks keep their thread, and lets long work yield. A *pause* is the time for which one task runs
+//! Measures how long tasks occupy their thread, and lets long work yield. A *pause* is the time that one task runs
 //! without yielding.
 //!
-//! A node may have a single worker thread. While one task runs, no heartbeat is sent and no client is answered. A task
-//! that waits for the state's lock also keeps its thread, so the measure covers the lock, too.
+//! Some nodes have only one worker thread. There, a pause delays all heartbeats and all answers to clients. A task that
+//! waits for the state's lock also occupies its thread, so pauses include those waits.
 
 use std::{
     cell::Cell,
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 pub(crate) const LONG_PAUSE: Duration = Duration::from_millis(20);
 /// [`yield_if_slice_used`] yields when a task has run for this long. Shorter pauses are not recorded.
 const TIME_SLICE: Duration = Duration::from_micros(500);
-/// The number of recent seconds for which the longest pause is kept.
+/// The length of the pause history, in seconds. For each second, the history stores the longest pause.
 const HISTORY_SECONDS: usize = 60;
 
 static PAUSES: LazyLock<(Instant, Mutex<Pauses>)> =

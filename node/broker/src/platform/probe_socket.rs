@@ -11,7 +11,7 @@ pub struct ReceivedDatagram {
     pub bytes: Bytes,
     /// The address of the sender, to which the answer is sent.
     pub from: SocketAddr,
-    /// At least this many nanoseconds have passed since the datagram arrived at this machine. 0 if unknown.
+    /// A lower bound on the time since the datagram arrived at this machine, in nanoseconds. 0 if unknown.
     pub age_ns: i64,
 }
 

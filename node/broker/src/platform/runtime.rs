@@ -1,7 +1,7 @@
-//! The runtime of a node: spawning tasks, running blocking work, and drawing random numbers.
+//! The runtime of a node. It spawns tasks, runs blocking work and draws random numbers.
 //!
-//! A real process uses Tokio. A simulation runs many nodes in one thread. Each node is a simulated [`Process`], which
-//! can be paused and killed, and whose random numbers follow from a seed.
+//! A real process uses Tokio. A simulation runs many nodes in one thread, each as a simulated [`Process`]. The
+//! simulation can pause or kill a process, and derives the process's random numbers from a seed.
 
 use std::{
     convert::Infallible,

@@ -14,15 +14,16 @@ pub type FramesIn = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 /// The sink for frames to the peer. A frame is only certain to be sent after a flush.
 pub type FramesOut = Pin<Box<dyn Sink<Bytes, Error = io::Error> + Send>>;
 
-/// An incomplete frame is reported once this many of its bytes have arrived. A hello is smaller, so nothing is reported
-/// during the handshake.
+/// Once this many bytes of an incomplete frame have arrived, the decoder starts to notify `Connection::arriving`. A
+/// hello is smaller than this, so the handshake causes no notification.
 pub const LARGE_FRAME_BYTES: usize = 2 << 10;
 
 /// A connection between two nodes, which carries frames in order in both directions.
 pub struct Connection {
     pub frames_in: FramesIn,
     pub frames_out: FramesOut,
-    /// Notified whenever `frames_in` has received a further part of a large frame. This tells a slow link from a dead one.
+    /// Notified whenever `frames_in` receives another part of a large frame. A waiting task can then distinguish a slow
+    /// link from a dead link.
     pub arriving: Arc<Notify>,
 }
 

@@ -14,7 +14,7 @@ use super::{
 /// Prepares the log for a snapshot, and awaits `save`, which writes the snapshot. `at` is the last entry that the
 /// snapshot covers, and `format` is the log format that the snapshot needs.
 ///
-/// No entry after `at` may have been purged. The caller must open the log again afterwards.
+/// The log must not be purged beyond `at`. The caller must reopen the log afterwards.
 pub(crate) async fn adopt_snapshot(
     (log, recovered): (&Log, &Recovered),
     own: RaftId,
@@ -35,8 +35,8 @@ pub(crate) async fn adopt_snapshot(
         }
         run_log_command(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
     }
-    // Raise the term of the stored vote to `at.term`, because no log entry may have a higher term than the vote. A vote
-    // must name a candidate. Name this node, so that the vote promises nothing to another node.
+    // Raise the term of the stored vote to `at.term`, because the vote's term must be at least the term of every log
+    // entry. A vote must name a candidate. Name this node, so that the vote promises nothing to another node.
     if recovered.vote.as_deref().map_or(0, term_of_vote) < at.term {
         let vote = encode_vote(&convert::to_engine_vote(Vote {
             term: at.term,

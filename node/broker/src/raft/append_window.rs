@@ -1,7 +1,8 @@
-//! The unanswered appends to one follower.
+//! A sliding window of the unanswered appends to one follower.
 //!
-//! Every other request to the follower waits behind these appends, and they are wasted if the leader changes. So the window
-//! adapts to the link's speed, like a TCP window: it grows while answers arrive quickly, and halves when they are late.
+//! A large window has two costs: other requests to the follower queue behind the appends, and the appends are wasted if
+//! the leader changes. So the window adapts to the link's speed, like a TCP window. It grows while answers arrive
+//! quickly, and halves when an answer is late.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Why this node last stood for election, and which nodes voted for it. The engine reports neither. These notes only
-//! explain an election to people; no decision depends on them.
+//! Records why this node last started an election, and which nodes voted for it. The engine reports neither. The data
+//! only explains an election to people; no decision depends on it.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,11 @@
 //! Decides whether a commit notice waits for the next append. Does no I/O and reads no clock.
 //!
-//! After each commit, the engine sends every follower a *notice*: an append without entries, with the new commit index.
-//! Every other append carries that index, too. While appends follow each other closely, the notices double the number
-//! of RPCs and tell the followers little. So a notice is delayed briefly, and dropped if an append follows.
+//! After each commit, the engine sends every follower a *notice*: an append without entries that carries the new commit
+//! index. Appends with entries carry that index, too. When they follow each other closely, the notices double the
+//! number of RPCs and add little information. So a notice is delayed briefly, and dropped if an append follows.
 //!
-//! Sometimes the next append depends on the notice, for example if a follower's subscriber answers each message. Then
-//! the delay only adds latency, so notices are delayed less and less often.
+//! Sometimes no append can follow until the notice arrives, for example if a subscriber on the follower answers each
+//! message. Then the delay only adds latency. This module detects that case, and delays notices less and less often.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use tokio::time::Instant;
 /// The longest time for which a commit notice (an empty append with the new commit index) is delayed. The timer may add
 /// another millisecond.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// A commit notice is delayed only after a *streak*: this many consecutive notices that were each closely followed by
-/// an append. If the delaying then ends before it has saved `SHORTEST_STREAK` notices, it was not worthwhile. The
-/// streak that is needed next time then doubles, up to [`LONGEST_STREAK`].
+/// Commit notices are delayed only after a *streak*: a run of notices that were each closely followed by an append. The
+/// required streak starts at `SHORTEST_STREAK`. If a period of delaying saves fewer than `SHORTEST_STREAK` notices, it
+/// was not worthwhile, and the required streak doubles, up to [`LONGEST_STREAK`].
 const SHORTEST_STREAK: u32 = 4;
 const LONGEST_STREAK: u32 = 1_024;
 
 /// The recent history of one follower's commit notices.
 pub(super) struct CommitNotices {
-    /// When the first commit notice after the last append was created.
+    /// The creation time of the first commit notice since the last append.
     first_at: Option<Instant>,
     /// How many commit notices in a row were followed by an append within [`MAX_WAIT`].
     streak: u32,
@@ -53,8 +53,8 @@ impl CommitNotices {
         }
     }
 
-    /// Resets the streak, because no append followed a notice in time. If delaying saved only a few notices, doubles
-    /// the streak that is needed before notices are delayed again.
+    /// Resets the streak, because no append followed a notice in time. If notices were being delayed, also adjusts
+    /// `needed_streak`: doubles it if the delays saved only a few notices, and otherwise resets it to the minimum.
     pub(super) fn end_streak(&mut self) {
         if let Some(replaced) = std::mem::take(&mut self.streak).checked_sub(self.needed_streak) {
             self.needed_streak = if replaced < SHORTEST_STREAK {
@@ -70,8 +70,8 @@ impl CommitNotices {
 mod tests {
     use super::*;
 
-    /// Returns how many of 10,000 commit notices were delayed. The next append comes `gap` after each notice was
-    /// created or, if `needs_notice` is set, `gap` after the notice was sent.
+    /// Simulates 10,000 commit notices and returns how many were delayed. Each notice is followed by an append, `gap`
+    /// after the notice was created. If `needs_notice` is set, `gap` counts from when the notice was sent instead.
     fn count_delayed_notices(gap: Duration, needs_notice: bool) -> usize {
         let (mut notices, mut now) = (CommitNotices::new(), Instant::now());
         let round = |_: &u32| {

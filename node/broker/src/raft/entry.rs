@@ -94,7 +94,7 @@ impl LogEntry {
         })
     }
 
-    /// Returns the number of records in the entry. 0 for all entries but batches of records.
+    /// Returns the number of records in the entry, or 0 if the entry is not a batch of records.
     pub(crate) fn record_count(&self) -> u32 {
         match &self.payload {
             Payload::Normal(proposal) => proposal.records,

@@ -1,4 +1,5 @@
-//! Writes the first entry of a new cluster, its founding membership: into an empty log, or after an earlier cluster's log.
+//! Writes the founding membership, which is the first entry of a new cluster. The entry starts an empty log, or is
+//! appended to the log of an earlier cluster.
 
 use std::io;
 
@@ -18,17 +19,17 @@ use super::{
 /// Writes the first entry, which lists the members, into the empty log of a founding member. Every founding member
 /// writes the same entry.
 ///
-/// This must happen before the engine starts, because the engine refuses to write that entry once the node has voted. A
-/// node that voted first would have to get the entry from the candidate. If that candidate failed, the node would know
-/// no members, and could never stand for election.
+/// Call this before the engine starts, because the engine refuses to write that entry once the node has voted. A node
+/// that voted first would depend on the candidate to send it the entry. If the candidate then failed, the node would
+/// have no membership, and could never start an election.
 pub(crate) fn write_founding_entry(
     log: &Log,
     recovered: &mut Recovered,
     own: RaftId,
     founding: &Membership,
 ) -> io::Result<()> {
-    // Do not write the founding entry if the log is empty only because damage has destroyed its entries. The lost
-    // entries may have changed the membership, and the founding entry would bring the outdated membership back.
+    // Do not write the founding entry if the log is empty only because damage destroyed its entries. The lost entries
+    // might have changed the membership, so the founding entry could restore an outdated membership.
     let has_forgotten = recovered.lost.is_some() && recovered.vote.as_deref().map_or(0, term_of_vote) > 0;
     if log.last().is_some() || has_forgotten || !founding.members.contains_key(&own) {
         return Ok(());
@@ -42,9 +43,10 @@ pub(crate) fn write_founding_entry(
     append(log, recovered, LogId { term: 0, index: 0 }, founding)
 }
 
-/// Appends the founding membership of the new cluster as the entry `at`. Does nothing if the log already has it.
+/// Appends the founding membership of the new cluster as the entry `at`. Does nothing if the log already reaches `at`.
 ///
-/// The log then looks as if this node had been elected in the term of `at`, had written the entry and had stopped.
+/// Also saves a committed vote for this node in `at.term`. To the engine, it then looks as if this node won that
+/// election, wrote the entry and stopped.
 pub(crate) fn append_founding_entry(
     log: &Log,
     recovered: &mut Recovered,

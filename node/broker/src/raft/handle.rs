@@ -29,8 +29,8 @@ use super::{
 };
 use crate::timings::Timings;
 
-/// How long [`Raft::purge`] waits for its snapshot. On a timeout, the old log entries stay until the next time that
-/// retention deletes records.
+/// How long [`Raft::purge`] waits for its snapshot. After a timeout, nothing is purged. The old log entries then stay
+/// until retention next deletes records.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Raft engine of one replica. Clones share the engine.
@@ -47,8 +47,8 @@ impl EngineError {
         Self(error.to_string())
     }
 
-    /// Builds the error for a failed request that needs a leader. `forward` is set if the engine refused because this
-    /// node does not lead or has no lease.
+    /// Builds the error for a failed request that only a leader can serve. `forward` is `Some` if the engine refused
+    /// because this node is not the leader or has no lease.
     fn from_leader_request(forward: Option<&ForwardToLeader<TypeConfig>>, error: impl fmt::Display) -> Self {
         match forward.map(|forward| forward.reason) {
             Some(ForwardReason::LeaseExpired) => Self::new("no majority answers this leader"),
@@ -159,9 +159,9 @@ impl Raft {
         convert_write_result(changed)
     }
 
-    /// Tells this leader that the log of `follower` may have lost entries that the follower had acknowledged. The leader
-    /// then sends them again. Without this, the engine fails when it notices the loss, or continues to count the lost
-    /// entries as stored. Does nothing if this node does not lead.
+    /// Tells the leader's engine that `follower` might have lost entries that it had acknowledged. The engine then
+    /// resends those entries. Without this call, the engine either fails when it notices the loss, or keeps counting
+    /// the lost entries as stored. Does nothing if this node is not the leader.
     pub(crate) async fn allow_lost_entries(&self, follower: RaftId) -> Result<(), EngineError> {
         let told = self.0.trigger().allow_next_revert(&follower.0, true).await;
         // Ignore the inner error. It only means that this node is not the leader, or that the follower was just
@@ -191,14 +191,14 @@ impl Raft {
         self.0.runtime_config().elect(are_allowed);
     }
 
-    /// Sends a heartbeat to every follower if this node leads. The engine sends none by itself, except for
-    /// [`Self::read_index`].
+    /// Sends a heartbeat to every follower if this node is the leader. The engine sends heartbeats on its own only to
+    /// serve [`Self::read_index`].
     pub(crate) async fn send_heartbeats(&self) -> Result<(), EngineStopped> {
         self.0.trigger().heartbeat().await.map_err(|_| EngineStopped)
     }
 
-    /// Asks a majority whether this node still leads. A strong read may be answered once the returned log entry is
-    /// applied.
+    /// Asks a majority to confirm that this node is still the leader, and returns a log id. The caller must wait until
+    /// that entry is applied before it answers a strong read.
     pub(crate) async fn read_index(&self) -> Result<LogId, EngineError> {
         let policy = if mutant::is_broken(Mutant::ReadConfirmedEarly) {
             ReadPolicy::LeaseRead

@@ -49,9 +49,9 @@ use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that are read at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
-/// `entries_stream` yields at most this many entries: the last ones of the requested range. The state machine reads the
-/// earlier entries from the log by itself. The engine needs only the last entry and the entries whose proposers wait
-/// for a result.
+/// `entries_stream` yields only the last entries of the requested range, at most this many. That is enough for the
+/// engine, which needs only the last entry and the entries that a proposer is waiting for. The state machine reads the
+/// earlier entries directly from the log.
 pub(super) const MAX_STREAMED_ENTRIES: u64 = 4096;
 /// How often an append checks whether the writer has emptied its queue.
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -70,15 +70,17 @@ struct Shared {
     committed: RwLock<Option<LogId>>,
     /// The sizes of the newest entries, at most [`TAIL_ENTRIES`]. The dashboard uses them to draw the end of the log.
     tail: RwLock<VecDeque<EntryMark>>,
-    /// The memberships that this node has appended as the leader and not applied. They are kept because the engine
-    /// needs an entry's content to answer the proposer.
+    /// The membership entries that this node appended as the leader and has not applied yet. `entries_stream` returns
+    /// them in full instead of as placeholders, because the engine needs their content to answer the proposer.
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostEntriesBound,
-    /// Chunks at or after this log index count as temporary disk use. A *chunk* is an entry into which cleaning has
-    /// copied live records. For these chunks, this node's log also holds the original records, and a later cut frees
-    /// their space. Earlier chunks do not count: their originals lie before the snapshot, so this node does not store
-    /// them, and a cut has nothing to free.
+    /// Chunks at or after this log index count as temporary disk use. A *chunk* is an entry that holds live records
+    /// copied by cleaning.
+    ///
+    /// From this index on, this node's log holds both a chunk and its original records, until a later cut frees the
+    /// originals. The originals of earlier chunks lie before the snapshot. This node does not store them, so a cut
+    /// would free nothing.
     own_copies_from: RwLock<u64>,
 }
 
@@ -178,8 +180,8 @@ impl LogStore {
         *committed = applied.map(convert::to_engine_log_id).max(*committed);
     }
 
-    /// Sets `own_copies_from` after the state was restored. `cut_entry` comes from that state: it is the index of the
-    /// latest entry that ordered a cut (a deletion of the log's start).
+    /// Sets `own_copies_from` after the state was restored. `cut_entry` is the log index of the latest entry that
+    /// ordered a cut (a deletion of the log's start), according to the restored state.
     pub(crate) fn set_cut_entry(&self, cut_entry: Option<u64>) {
         *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }
@@ -273,9 +275,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    /// Returns the log id of the last entry of each term in `range`. This overrides the engine's default method,
-    /// because that method reads old entries, which may be damaged. The default method also returns the last entry of
-    /// each term, although its documentation says otherwise.
+    /// Returns the log id of the last entry of each term in `range`. Overrides the engine's default method, which reads
+    /// old entries and so could hit a damaged entry. The result is the same: the default method also returns the last
+    /// entry of each term, although its documentation says otherwise.
     async fn get_key_log_ids(
         &mut self,
         range: std::ops::RangeInclusive<LogId>,
@@ -298,13 +300,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Limit each append to an eighth of the disk reserve. The leader may send several appends before it learns that
         // a follower's disk is full, and all of them must fit into the follower's reserve.
         let max_bytes = APPEND_BYTES.min(usize::try_from(self.log.reserve_bytes() / 8).unwrap_or(usize::MAX));
-        // If the entries are damaged, return none. The engine then sends a heartbeat and asks again.
+        // If the entries are damaged, return an empty list. The engine then sends a heartbeat and requests the entries
+        // again.
         Ok(self.try_read(start, end, max_bytes).await?.unwrap_or_default())
     }
 
-    /// Returns placeholders for the entries to apply: log ids without content. Real entries could use unbounded memory,
-    /// because the engine collects the whole stream and reads ahead. [`super::StateMachine`] reads their content
-    /// itself.
+    /// Returns placeholders for the entries to apply: log ids without content. The engine collects the whole stream and
+    /// reads ahead, so full entries could use unbounded memory. [`super::StateMachine`] reads the content from the log
+    /// instead.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -420,8 +423,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let last =
             last_log_id.map(|log_id| log_id.index() + u64::from(mutant::is_broken(Mutant::TruncateOffByOne)));
-        // Refuse to truncate committed entries. The engine asks for that only if the leader has committed different
-        // entries at the same indexes. This node may then have the only copy of its own committed entries.
+        // Refuse to truncate committed entries. The engine requests such a truncation only if the leader has committed
+        // different entries at the same indexes. Truncating could then destroy the only copy of this node's committed
+        // entries.
         if let Some(committed) = self.committed().filter(|committed| last < Some(committed.index)) {
             return Err(io::Error::other(format!(
                 "refused to delete committed log entries after {last:?} (the last one is {}): the leader has another \
@@ -484,8 +488,8 @@ pub(super) fn encode_vote(vote: &Vote) -> Bytes {
     out.freeze()
 }
 
-/// Returns the term of an encoded vote, or `u64::MAX` if the vote cannot be decoded. See
-/// [`wiber_storage::LogOptions::term_of_vote`].
+/// Returns the term of an encoded vote, or `u64::MAX` if the vote cannot be decoded. Recovery uses the result as an
+/// upper bound on the terms of lost entries. See [`wiber_storage::LogOptions::term_of_vote`].
 pub(crate) fn term_of_vote(bytes: &[u8]) -> u64 {
     decode_vote(Bytes::copy_from_slice(bytes)).map_or(u64::MAX, |vote| convert::from_vote(&vote).term)
 }

@@ -27,8 +27,8 @@ pub(super) fn trace_append(trace: &Trace, entries: &[LogEntry]) {
 fn is_followed(entry: &LogEntry) -> bool {
     match &entry.payload {
         Payload::Normal(proposal) => proposal.trace.1,
-        // Always trace blank and membership entries. Replaying an election from the trace needs the first entry of the
-        // new term, which marks the election's end.
+        // Always trace blank and membership entries. The first entry of a new term marks the end of the election, so an
+        // election cannot be replayed from the trace without that entry.
         Payload::Blank | Payload::Membership(_) => true,
     }
 }
@@ -37,8 +37,8 @@ fn is_followed(entry: &LogEntry) -> bool {
 pub(super) fn trace_truncation(trace: &Trace, term: u64, kept: Option<u64>, end: Option<(u64, u64)>) {
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
-    // Omit the assurance that nothing acknowledged is lost while a deliberate bug is active. The simulation's lessons
-    // switch such bugs on and show this text, and those bugs can really lose acknowledged entries.
+    // While a deliberate bug is active, leave out the sentence "nothing acknowledged is lost". Those bugs really can
+    // lose acknowledged entries, and the simulation's lessons switch them on and display this text.
     let promise = if mutant::is_any_broken() {
         ""
     } else {

@@ -1,9 +1,10 @@
 //! Connects the Raft engine to the other nodes.
 //!
-//! This module times out heartbeats and vote requests after the engine's time limit (`hard_ttl`). The engine itself
-//! would wait for ever, and send no further heartbeat meanwhile.
+//! This module applies the engine's time limit (`hard_ttl`) to heartbeats and vote requests. The engine does not
+//! enforce that limit: it would wait for an answer forever, and send no further heartbeat meanwhile.
 //!
-//! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
+//! If there is no connection to the peer, a request fails with `Unreachable`, and the engine backs off before it
+//! retries.
 
 mod append_stream;
 mod overlap;
@@ -46,16 +47,16 @@ use crate::rpc::{
     links::Links,
 };
 
-/// The size of the chunks in which a snapshot is sent, in bytes.
+/// A snapshot is sent in chunks of this many bytes.
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
-/// The slowest expected rate of installing a snapshot. The timeout grows with the size, because the follower answers
-/// the last chunk only after the installation.
+/// The lowest speed expected of a follower that installs a snapshot. The follower answers the last chunk only after the
+/// installation, so the timeout grows with the snapshot's size at this rate.
 const INSTALLED_BYTES_PER_S: u64 = 2 << 20;
 
-/// Decides whether a message of the engine may be sent to a peer.
+/// Decides whether this node is allowed to send the engine's messages to a peer.
 pub(crate) trait PeerCheck: Send + Sync + 'static {
-    /// Waits until this node may send messages of the Raft engine to `peer`. Returns an error if this node must not act
-    /// as the leader of `peer`. The caller must limit the wait.
+    /// Waits until this node is allowed to send Raft messages to `peer`. Returns an error if this node must not act as
+    /// the leader of `peer`. Has no timeout, so the caller must add one.
     fn admit(&self, link: &Link, peer: RaftId) -> impl Future<Output = Result<(), LinkError>> + Send;
 
     /// Returns the reason if Raft messages between this node and `peer` are blocked, or `None` if they are allowed.
@@ -83,8 +84,8 @@ pub(crate) trait PeerCheck: Send + Sync + 'static {
     }
 }
 
-/// The log index up to which this node wants to delete its log. A leader's engine postpones the deletion while it sends the
-/// affected entries to a follower.
+/// The log index that this node wants to purge its log up to. A leader's actual purge can lag behind this goal, because
+/// the engine postpones a purge while it sends the affected entries to a follower.
 #[derive(Default)]
 pub(super) struct PurgeGoal(AtomicU64);
 
@@ -103,7 +104,7 @@ pub(crate) struct Network<C> {
     pub links: Arc<Links>,
     pub check: Arc<C>,
     pub candidacy: Arc<Candidacy>,
-    /// While set, this node sends no Raft messages except a transfer of leadership, because its disk hangs. See
+    /// Set while this node's disk hangs. The node then sends no Raft messages, except to transfer leadership. See
     /// [`crate::cluster::hung_disk`].
     pub is_muted: Arc<AtomicBool>,
     /// The timeout for the answer to an append, see [`crate::timings::Timings::append`].
@@ -168,7 +169,7 @@ pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
 pub(super) fn to_rpc_error(error: &LinkError) -> RPCError<TypeConfig> {
     match error {
-        // The engine tries again soon after this kind of error, because the peer may still be running.
+        // Report these as `Network` errors, so that the engine retries soon. The peer might still be running.
         LinkError::Timeout { .. } | LinkError::Broken(_) => RPCError::Network(NetworkError::new(error)),
         LinkError::NotConnected(_)
         | LinkError::Full(_)
@@ -191,7 +192,8 @@ impl<C: PeerCheck> Peer<C> {
         answer.map_err(|error| to_rpc_error(&error))
     }
 
-    /// Waits until this node may send to the peer.
+    /// Waits up to `max_wait` until `PeerCheck::admit` allows this node to send to the peer. Fails at once if this node
+    /// is muted.
     pub(super) async fn admit(&self, max_wait: Duration) -> Rpc<()> {
         self.check_not_muted()?;
         let admitted = tokio::time::timeout(max_wait, self.check.admit(&self.link, self.target)).await;
@@ -372,8 +374,8 @@ impl<C: PeerCheck> RaftNetworkV2<TypeConfig> for Peer<C> {
             to: RaftId(*request.to_node_id()),
             last: convert::from_log_ids(request.last_log_id()),
         });
-        // Call `refusal` instead of the stricter `admit`. `admit` fails if the target has committed entries that this
-        // node lacks, which must not block a transfer of leadership.
+        // Check only `refusal`, not the stricter `admit`. `admit` also fails if the target has committed entries that
+        // this node lacks. A transfer of leadership must still work in that case.
         if let Some(reason) = self.check.refusal(self.target) {
             return Err(to_rpc_error(&self.link.refused(reason)));
         }

@@ -27,8 +27,8 @@ pub(crate) enum ProposalOutcome {
     NotLeader,
     /// The entry was not appended, because no majority has answered the leader recently. A retry may succeed soon.
     NoLease,
-    /// The result is unknown, because the engine stopped or because this node dropped the entry to follow a new
-    /// leader's log. The entry may still be committed.
+    /// The result is unknown: either the engine stopped, or this node truncated the entry to follow a new leader's log.
+    /// The cluster can still commit the entry.
     Unknown,
 }
 
@@ -47,7 +47,8 @@ impl From<ClientWriteResult<TypeConfig>> for ProposalOutcome {
     }
 }
 
-/// A proposal that the engine has handled: it is decided, or its entry is appended and not yet committed.
+/// The state of a proposal after the engine has handled it. Either its outcome is already known, or its entry is in the
+/// log and awaits the commit.
 pub(crate) enum Proposed {
     Decided(ProposalOutcome),
     /// The entry is in this node's log, but not yet committed.
@@ -67,8 +68,8 @@ impl Proposed {
 }
 
 impl Raft {
-    /// Appends an entry to the log as the leader of `term`, without waiting for the commit. Consecutive calls keep
-    /// their order.
+    /// Appends an entry to the log as the leader of `term`, without waiting for the commit. The entries of consecutive
+    /// calls enter the log in the order of the calls.
     pub(crate) async fn propose(&self, proposal: Proposal, term: u64) -> Result<Proposed, EngineStopped> {
         let (responder, mut applied) = ProgressResponder::complete_only();
         let write = self.0.write(proposal).with_leader(leader_of(term));
@@ -89,7 +90,7 @@ impl Raft {
         }
     }
 
-    /// Returns whether `term` is still the latest term that this node knows.
+    /// Returns whether this node's vote is still in `term`, which means that it has seen no later term.
     pub(crate) fn is_latest_term(&self, term: u64) -> bool {
         self.0.server_metrics().borrow_watched().vote.leader_id.term == term
     }

@@ -50,10 +50,10 @@ impl Raft {
     pub(crate) async fn vote(&self, request: &VoteRequest) -> Result<VoteReply, EngineError> {
         let mut asked = vote_request(request);
         if request.leadership_transfer {
-            // While the leader's lease lasts, the engine grants a vote only if the request names that leader as the one
-            // who hands leadership over. Wiber's request names no leader, so fill in the leader that this node follows.
-            // Bypassing the lease like this is safe: the lease only avoids needless elections, and no read relies on
-            // it.
+            // During a leader's lease, the engine grants a vote only if the request says that this leader is
+            // transferring its leadership. Wiber's request has no such field, so fill in the leader that this node
+            // follows. This bypasses the lease, which is safe: the lease only prevents needless elections, and no read
+            // relies on it.
             let followed = self.0.with_raft_state(|state| *state.vote_ref()).await;
             asked.leadership_transfer_from = Some(followed.map_err(engine_stopped_error)?);
         }
@@ -70,7 +70,7 @@ impl Raft {
             .map_err(engine_stopped_error)
     }
 
-    /// Handles the message in which a leader names its successor, which may be this node or another one.
+    /// Handles a leader's request to transfer its leadership. The named successor is either this node or another node.
     pub(crate) async fn accept_transfer(
         &self,
         request: &TransferRequest,
@@ -155,8 +155,8 @@ fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
     openraft::raft::VoteRequest::new(to_engine_vote(from.vote), from.last.map(to_engine_log_id))
 }
 
-/// Converts the engine's result into a reply. The hint of a conflict is dropped, because the frame has no field for it.
-/// The leader then finds the last common entry by binary search.
+/// Converts the engine's result into a reply. For a conflict, the engine's hint is dropped, because the frame has no
+/// field for it. Without the hint, the leader finds the last common entry by binary search.
 fn append_reply(result: &AppendResult<TypeConfig>) -> AppendReply {
     match result {
         Ok(log_id) => AppendReply::Stored(from_log_ids(log_id.as_ref())),

@@ -34,7 +34,7 @@ impl<'a> RaftState<'a> {
         from_vote(&self.0.vote)
     }
 
-    /// Returns the last known leader. It may be this node, and it may have failed.
+    /// Returns the last known leader, which can be this node. That leader is not necessarily still running.
     pub(crate) fn leader(self) -> Option<RaftId> {
         self.0.current_leader.map(RaftId)
     }
@@ -77,7 +77,7 @@ impl<'a> RaftState<'a> {
         MembershipId(*self.0.membership_config.log_id())
     }
 
-    /// Returns whether this node knows that its membership is committed.
+    /// Returns whether this node's commit index has reached the log entry with its current membership.
     pub(crate) fn is_membership_committed(self) -> bool {
         self.commit_index() >= Some(self.membership_index())
     }
@@ -124,8 +124,8 @@ impl<'a> RaftState<'a> {
         self.0.replication.is_some()
     }
 
-    /// Returns the newest log index that the follower `id` is known to have. `None` if this node does not lead or has
-    /// no answer from the follower yet.
+    /// Returns the highest log index that the follower `id` has confirmed. `None` if this node is not the leader, or if
+    /// the follower has not answered yet.
     pub(crate) fn match_index(self, id: RaftId) -> Option<u64> {
         let followers = self.0.replication.as_ref()?;
         let matched = followers.get(&id.0)?.as_ref()?;
@@ -203,8 +203,8 @@ impl RaftStateWatch {
     }
 }
 
-/// Waits for a new vote, leader, role or membership. A [`RaftStateWatch`] would also wake its task several times for every
-/// log entry.
+/// A watch that wakes its task only for a new vote, leader, role or membership. In contrast, a [`RaftStateWatch`] wakes
+/// its task several times for every log entry.
 #[derive(Clone)]
 pub(crate) struct LeadershipWatch(watch::Receiver<()>);
 
@@ -219,8 +219,8 @@ macro_rules! leadership {
 }
 
 impl LeadershipWatch {
-    /// Creates the watch, and starts a task that wakes all its clones when the leadership changes. The engine's own
-    /// watch cannot be used directly, because on a follower it also fires for each append.
+    /// Creates the watch, and spawns a task that notifies all clones of the watch when the leadership changes. The
+    /// engine's own watch is no substitute, because on a follower it also fires for each append.
     pub(super) fn start(engine: &Engine) -> Self {
         let (mut server, mut state) = (engine.server_metrics(), engine.metrics());
         let (changed, watch) = watch::channel(());

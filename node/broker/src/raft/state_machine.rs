@@ -80,17 +80,19 @@ fn amounts_by_topic<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc
 
 const APPLY_ERROR_PREFIX: &str = "cannot apply log entry";
 
-/// If applying an entry has failed, cuts the state machine's own message out of the engine's error text. The engine
-/// keeps the cause only as text, and prefixes it with the last index of the batch. The prefix is dropped, because an
-/// operator could mistake that index for the index of the failed entry.
+/// Extracts the state machine's message from an engine error. Returns `None` unless the error came from applying an
+/// entry.
+///
+/// The engine keeps the cause only as text, and prefixes it with the last index of the batch. This function removes
+/// that prefix, because an operator could mistake that index for the index of the failed entry.
 pub(super) fn apply_failure(error: &impl ToString) -> Option<String> {
     let mut text = error.to_string();
     text.rfind(APPLY_ERROR_PREFIX).map(|at| text.split_off(at))
 }
 
 impl StateMachine {
-    /// Returns the entry after the last applied one. `read` is a read-ahead buffer, which is refilled with entries
-    /// below `end`.
+    /// Returns the next log entry to apply. Takes it from the read-ahead buffer `read`. If the buffer is empty, first
+    /// refills it from the log with entries below `end`.
     async fn next_stored(&self, read: &mut vec::IntoIter<LogEntry>, end: u64) -> io::Result<Entry> {
         let next = self.state.read().applied.map_or(0, |at| at.index + 1);
         if read.as_slice().is_empty() {
@@ -126,8 +128,8 @@ impl StateMachine {
 
     async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
         let at = entry.log_id;
-        // Raise the log's version when applying an entry, not only when appending it: an older release may have
-        // appended this entry without raising the version.
+        // Raise the log's version here too, not only when the entry is appended. If an older release appended this
+        // entry, the version might not have been raised then.
         raise_version_for(self.index.log(), entry);
         // Decode the entry before locking the state, so that readers of the state wait less.
         let change = Change::decode(entry).map_err(invalid_data_error)?;
@@ -191,8 +193,9 @@ impl StateMachine {
                     .map(|topic| &**topic),
                 |topic| self.state.read().topics.high_watermark(topic),
             );
-            // Notify the readers of patterns only after the readers of topics. A reader may be switching from watching
-            // a topic to watching a pattern. With this order, at least one of its two watches sees this entry.
+            // Notify the readers of topics first, and the readers of patterns second. If a reader switches from a topic
+            // watch to a pattern watch at this moment, this order ensures that at least one of the two watches sees
+            // this entry.
             self.watermarks
                 .notify_patterns(at.index, &batch.records, touched.into_keys());
             self.watermarks
@@ -296,8 +299,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         ))
     }
 
-    /// Applies committed entries. An entry without bytes is a placeholder: all entries up to its index are read from
-    /// the log and applied. See [`LogStore`]'s `entries_stream`.
+    /// Applies committed entries. An entry without bytes is a placeholder from [`LogStore`]'s `entries_stream`. For a
+    /// placeholder, this method reads all unapplied entries up to its index from the log, and applies those.
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
@@ -375,8 +378,10 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
 
     /// Builds a snapshot of the state at the retention cut (the last entry that retention has deleted), not of the
-    /// newest state. A snapshot has no record bodies, and a node that installs it never gets the log entries that it
-    /// covers. With a newer snapshot, that node would lack records that must still be kept.
+    /// newest state.
+    ///
+    /// A snapshot contains no record bodies, and a node that installs it never receives the log entries that it covers.
+    /// So a snapshot of a newer state would leave that node without records that must still be kept.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let no_cut = || io::Error::other("there is no snapshot before retention has deleted records");
         self.snapshot_at_cut()?.ok_or_else(no_cut)

@@ -1,7 +1,7 @@
 //! Tests of the Raft engine with the real log on a real disk.
 //!
-//! The storage tests of `openraft` expect a snapshot to contain the latest state, but a node's own snapshots are older. So the tests use
-//! the state machine `SnapshotsLatest`.
+//! The storage tests of `openraft` expect a snapshot to contain the latest state. A real node's snapshots contain an
+//! older state, so these tests use the state machine `SnapshotsLatest` instead.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
@@ -153,8 +153,8 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
             index: machine.index.clone(),
             work: machine.work.clone(),
             done: machine.done.clone(),
-            // All entries count as flushed. Otherwise, the index writer would wait for the flush of entries that the
-            // suite never writes to the log.
+            // Report all entries as flushed. The suite applies entries without writing them to the log, so the index
+            // writer would otherwise wait forever for their flush.
             flushed: watch::Sender::new(Some(u64::MAX)).subscribe(),
             cut: watch::Sender::new(None),
         };
@@ -186,7 +186,8 @@ fn append_blanks(store: &LogStore, count: u64) {
     stored.expect("a log that takes entries");
 }
 
-/// The engine keeps all entries of the stream in memory. A node that is far behind must not load its whole log.
+/// The engine keeps the whole `entries_stream` in memory. So the stream must stay small, or a node that is far behind
+/// would load its whole log.
 #[tokio::test]
 async fn the_engine_gets_no_content_of_the_entries_to_apply_and_few_of_a_long_range() {
     let (_folder, mut store, mut machine) = Builder.build().await.expect("a store");
@@ -245,8 +246,8 @@ async fn start(own: RaftId) -> (TempDir, Raft) {
     (folder, raft.expect("an engine"))
 }
 
-/// The engine's own leadership metrics also change with each append, because they include its time. That must not wake
-/// the watchers.
+/// The engine's leadership metrics include the time of the last append, so they change with each append. Such a change
+/// must not wake a `LeadershipWatch`.
 #[tokio::test]
 async fn only_a_new_leader_and_no_other_append_wakes_those_who_watch_the_leadership() {
     let (_folder, raft) = start(RaftId(1)).await;
@@ -274,7 +275,8 @@ async fn only_a_new_leader_and_no_other_append_wakes_those_who_watch_the_leaders
     }
 }
 
-/// Regression: a member was removed while its new address was about to be stored, and so became a member again.
+/// Regression: a member was removed just before its new address was stored. Storing the address then added the member
+/// to the cluster again.
 #[tokio::test]
 async fn a_new_address_does_not_bring_a_removed_member_back() {
     let (own, moved) = (RaftId(1), RaftId(2));

@@ -7,8 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use crate::replica::Replica;
 
-/// Maximum time that local reads wait after a start. After this time, they return the records that this node has
-/// applied.
+/// Maximum time that local reads wait after the node starts. After this time, reads proceed with whatever records this
+/// node has applied so far.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 

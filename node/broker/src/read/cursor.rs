@@ -22,7 +22,7 @@ pub(super) use self::{
 /// Limits of a page: the number of records, and the total size of their bodies or lines in bytes.
 const PAGE_RECORDS: usize = 1_024;
 
-/// The position of a subscription. `read/start.rs` makes one.
+/// The position of a subscription. Cursors are created in `read/start.rs`.
 pub struct Cursor {
     pub(super) replica: Arc<Replica>,
     pub(super) of: CursorKind,
@@ -57,7 +57,7 @@ impl Cursor {
         self.changes().mark_unchanged();
     }
 
-    /// Waits until there may be new records. Returns `None` if the node stops.
+    /// Waits for a change that might have added records. Returns `None` if the node stops.
     pub async fn changed(&mut self) -> Option<()> {
         self.changes().changed().await.ok()
     }
@@ -69,7 +69,7 @@ impl Cursor {
         }
     }
 
-    /// Returns whether more records may be available. This check is cheap, because it does not search the index.
+    /// Returns whether another read might find more records. This check is cheap, because it does not search the index.
     pub fn has_more(&self) -> bool {
         match &self.of {
             CursorKind::Topic(cursor) => cursor.unread_count(&self.replica) > 0,
@@ -86,15 +86,18 @@ impl Cursor {
         }
     }
 
-    /// Makes a pattern's cursor check for records that the log entry `first_index` or a later entry deletes.
+    /// Turns on the check for deleted unread records (`deleted_after`). The check covers deletions by the log entry
+    /// `first_index` and all later entries. Does nothing unless the cursor follows a pattern.
     pub(crate) fn report_deletions(&mut self, first_index: u64) {
         if let CursorKind::Pattern(cursor) = &mut self.of {
             cursor.unchecked_index = Some(first_index);
         }
     }
 
-    /// Checks whether unread records may have been deleted since the last call. If so, returns the Lamport time after which
-    /// records may be missing. Call this after each read, and tell the client before sending it the records of that read.
+    /// Checks whether unread records might have been deleted since the last call. If so, returns a Lamport time: the
+    /// missing records are newer than this time.
+    ///
+    /// Call this after each read. Report a deletion to the client before sending it the records of that read.
     pub(crate) async fn deleted_after(&mut self) -> Option<u64> {
         match &mut self.of {
             CursorKind::Topic(_) => None,
@@ -118,8 +121,9 @@ impl Cursor {
         }
     }
 
-    /// Returns the next lines and moves past them. Returns `None` at the end. A cursor may begin with the topic's table
-    /// (the newest record of each key). Such a cursor also returns `None` one time, to mark the end of the table.
+    /// Returns the next lines and moves the cursor past them. Returns `None` if there are no more records for now. If
+    /// the cursor starts with the topic's table (the newest record of each key), it also returns `None` once at the end
+    /// of the table.
     pub(crate) async fn page(&mut self, renderer: &Renderer) -> Result<Option<Page>, FetchError> {
         match &mut self.of {
             CursorKind::Topic(cursor) => cursor.page(&self.replica, renderer).await,

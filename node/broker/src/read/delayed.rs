@@ -1,5 +1,5 @@
-//! Reads delayed records. A delayed record has no offset, so it is found by the log position where it was first
-//! written.
+//! Reads delayed records. A delayed record has no offset, so it is identified by its `Origin`: the log position where
+//! it was first written.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,8 +10,8 @@ use wiber_protocol::record::{Batch, Extras, Origin, Record};
 
 use super::live::LiveReader;
 
-/// Reads the delayed records whose log positions are listed in `due`. Returns the copies that must be published to
-/// release these records. Blocks on the disk.
+/// Reads the delayed records at the log positions in `due`, and returns a copy of each without the delay. Publishing a
+/// copy releases its delayed record. Blocks on disk reads.
 pub(crate) fn read_release_copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
     let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
     let mut found = BTreeMap::new();
@@ -50,8 +50,8 @@ pub(crate) fn read_release_copies(reader: &LiveReader, due: &[Origin]) -> io::Re
                 },
             );
         }
-        // Remove `first` even if the read did not find it, or the loop would never end. A cancelled record is not
-        // found, because reading a chunk omits cancelled records.
+        // Remove `first` even if the read did not find it, or the loop would never end. This happens if the record was
+        // cancelled, because the read of a chunk omits cancelled records.
         unread.remove(&first);
     }
     Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())

@@ -1,9 +1,9 @@
 //! Reads the records of a topic: finds their log entries in the index, then decodes the records from the entries.
 //!
-//! Records that cleaning has copied are read from their chunks. If a locator lists a record, only that record is read, not
-//! its whole entry.
+//! A record that cleaning has copied is read from its chunk. If a locator (a file of record positions) lists a record,
+//! only that record's bytes are read, not its whole entry.
 //!
-//! Entries in memory are read at once. Files are read on the blocking pool.
+//! Entries in memory are read directly. Files are read on the blocking pool.
 
 mod collector;
 mod deletions;
@@ -43,11 +43,11 @@ const MAX_SEARCH_POSITIONS: usize = 256;
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// How long a read waits while this node installs a snapshot, or the chunks (records copied by cleaning) that follow a
-/// snapshot.
+/// How long a read waits for this node to install a snapshot, or to receive the chunks that follow the snapshot. Chunks
+/// hold the records that cleaning has copied.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a read waits for another reader that may be loading the same entry. The wait is limited, because a slow client
-/// can stall the other reader.
+/// How long a read waits for another reader, in case that reader is loading the same entry. The wait is short, because
+/// a slow client can stall the other reader.
 const OTHER_READER_TIMEOUT: Duration = Duration::from_millis(3);
 
 /// The reason why records could not be read.
@@ -74,12 +74,12 @@ pub(crate) enum OnDamage {
     Fail,
 }
 
-/// The purpose for which a page is read.
+/// Why a page is being read.
 #[derive(Clone, Copy)]
 enum ReadPurpose {
     Client,
-    /// Delivering records to a consumer. This read loads and caches whole log entries instead of using a locator to
-    /// load single records, because the next job is often in the same entry.
+    /// The records are for delivery to a consumer. The next job is often in the same log entry, so this read loads and
+    /// caches whole entries. It does not use a locator to load single records.
     Delivery(OnDamage),
 }
 
@@ -146,8 +146,8 @@ impl Replica {
     }
 
     /// Reads the records of `selection`, up to about `max_bytes`. Returns `(records, unread rest of the selection)`.
-    /// Stops early if a selected record was deleted and removed from the log meanwhile. The caller must then select
-    /// again.
+    /// Stops early if a selected record has meanwhile been deleted and removed from the log. The caller must then make
+    /// a new selection.
     pub(crate) async fn read_selected(
         &self,
         topic: &str,
@@ -180,9 +180,9 @@ impl Replica {
     }
 
     async fn fill_page(&self, topic: &str, mut page: Page, on_damage: OnDamage) -> Result<Page, FetchError> {
-        // Let other tasks run before each page. A long read fetches many pages, and pages from memory never wait, so
-        // the read would otherwise keep the thread. Yielding also lets the answer to a client's acknowledgement go out
-        // before that client's next record.
+        // Let other tasks run before each page. Reading a page from memory never yields, so a read of many pages would
+        // otherwise occupy the thread. The yield also lets the node answer a client's acknowledgement before it sends
+        // that client the next record.
         tokio::task::yield_now().await;
         let (mut turn, mut has_waited) = (None, false);
         while !page.is_full() {
@@ -229,7 +229,7 @@ impl Replica {
         Ok(page)
     }
 
-    /// Locks the state once this node has all of its records. Waits up to [`SNAPSHOT_TIMEOUT`] for that.
+    /// Waits up to [`SNAPSHOT_TIMEOUT`] until this node has all of its records, and then locks the state for reading.
     pub(crate) async fn await_complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
         loop {
             if let Some(state) = Some(self.state.read()).filter(|state| state.is_readable()) {
@@ -241,8 +241,8 @@ impl Replica {
         }
     }
 
-    /// Runs `read` on the blocking pool. `first_index` is the oldest log entry that it may need. See
-    /// [`Self::none_if_cut`] for the result.
+    /// Runs `read` on the blocking pool. `first_index` is the oldest log entry that `read` might need. Returns
+    /// `Ok(None)` if the caller should retry, see [`Self::none_if_cut`].
     pub(crate) async fn read_files<T: Send + 'static>(
         &self,
         first_index: u64,
@@ -253,17 +253,18 @@ impl Replica {
         self.none_if_cut(first_index, read).await
     }
 
-    /// Turns the errors of `read` that are worth a retry into `Ok(None)`, and wraps a successful value in `Some`. After
-    /// `None`, the caller must look up its records again.
+    /// Wraps a successful `read` in `Some`, and turns a retryable error into `Ok(None)`. After `None`, the caller must
+    /// look up its records again and retry.
     ///
-    /// A retry is worthwhile if the log was cut and lost the entry `first_index`, or if the read hit damage that is now
-    /// repaired.
+    /// An error is retryable in two cases: a cut of the log has deleted the entry `first_index`, or the read hit damage
+    /// that is now repaired.
     async fn none_if_cut<T>(&self, first_index: u64, read: io::Result<T>) -> io::Result<Option<T>> {
         match read {
             Err(error) if self.log.await_repair(&error).await => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // The file may be missing because the log's start was cut off. Installing a snapshot replaces the files
-                // before it updates the state, so wait briefly for the state to show the cut.
+                // A file can be missing because the log's start was cut off. The state might not show that cut yet,
+                // because a snapshot installation replaces the files before it updates the state. So wait briefly for
+                // the state.
                 let is_cut = self
                     .await_state(|state| state.index.first_index() > first_index)
                     .await;
@@ -277,7 +278,7 @@ impl Replica {
         error.kind() == io::ErrorKind::NotFound && self.state.read().index.first_index() > first_index
     }
 
-    /// Returns whether the state satisfies `condition` within [`SNAPSHOT_TIMEOUT`].
+    /// Waits up to [`SNAPSHOT_TIMEOUT`] for the state to satisfy `condition`. Returns false on a timeout.
     async fn await_state(&self, condition: impl Fn(&State) -> bool) -> bool {
         let mut applied = self.watermarks.watch_applied();
         let satisfied = applied.wait_for(|_| condition(&self.state.read()));

@@ -7,8 +7,8 @@ use wiber_state::{Query, Start};
 use super::fetch::FetchError;
 use crate::{platform::pauses::yield_if_slice_used, replica::Replica};
 
-/// One search ends after about this many records or bytes. The limit keeps later commands on the same connection from
-/// waiting long.
+/// A search stops after scanning about this many records or bytes. Later commands on the same connection wait for the
+/// search, so it must stay short.
 const MAX_SCAN_RECORDS: usize = 8_192;
 const MAX_SCAN_BYTES: usize = 16 << 20;
 const STEP_RECORDS: u64 = 64;

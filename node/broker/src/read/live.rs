@@ -75,8 +75,8 @@ impl LiveReader {
         }
     }
 
-    /// Returns `(locked state, note)` for an applied entry. If the entry's index segment is sealed, also stores that
-    /// segment's tables in `tables`.
+    /// Locks the state and returns it together with the `EntryNote` of the applied entry `log_index`. If the entry is
+    /// in a sealed index segment, loads that segment's tables into `tables`, unless `tables` is already filled.
     pub(crate) fn entry_note(
         &self,
         log_index: u64,

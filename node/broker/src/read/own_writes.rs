@@ -1,9 +1,9 @@
-//! Lets a connection read its own writes on a follower. A follower gets the result of a write from the leader before it
-//! has applied the write, so a read has to wait.
+//! Lets a connection read its own writes on a follower. The leader can return a write's result before the follower has
+//! applied the write, so the next read has to wait.
 //!
-//! After a publish, reads wait until the node has applied the message's Lamport time. The offset cannot be used for
-//! this, because a topic's offsets can restart at 1. The results of other writes contain no log position, so the next
-//! read asks the leader for its read index.
+//! After a publish, reads wait until the follower has applied the message's Lamport time. Waiting for the offset would
+//! not work, because a topic's offsets can restart at 1. Other writes return no log position, so after those the next
+//! read waits for the leader's read index.
 
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -11,8 +11,8 @@ use wiber_protocol::rpc::PublishOutcome;
 
 use crate::replica::{Replica, leader::Leader};
 
-/// Maximum number of topics for which a connection remembers its newest message. At the limit, the oldest entry is
-/// evicted, and its Lamport time is merged into `of_other_topics`.
+/// A connection remembers its newest message for at most this many topics. At the limit, it evicts the oldest entry,
+/// and merges that entry's Lamport time into `of_other_topics`.
 const MAX_TOPICS: usize = 64;
 
 /// The writes of one connection that this node has forwarded to the leader.
@@ -61,8 +61,8 @@ impl OwnWrites {
         }
     }
 
-    /// Records that the connection makes a write whose outcome is not passed to `remember`. On a follower, the next
-    /// read then waits for the read index, so that it sees the write.
+    /// Records a write that will not be passed to `remember`. On a follower, the connection's next read then waits for
+    /// the read index, so that the read sees this write.
     pub(crate) fn expect_change(&self, replica: &Replica) {
         if matches!(replica.leader(), Leader::Other { .. }) {
             self.0.lock().needs_read_index = true;
@@ -78,8 +78,8 @@ impl OwnWrites {
         }
     }
 
-    /// Waits until this node has applied the connection's own messages in the topics that `is_requested` selects. Gives
-    /// up silently after a timeout.
+    /// Waits until this node has applied the messages that this connection published to the topics selected by
+    /// `is_requested`. Returns without an error after a timeout.
     pub(crate) async fn await_messages(&self, replica: &Replica, is_requested: impl Fn(&str) -> bool) {
         let newest = {
             let writes = self.0.lock();

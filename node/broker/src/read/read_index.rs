@@ -1,4 +1,5 @@
-//! The read index: before a node answers a strong read, it must apply the log up to this index. A majority confirms it.
+//! Finds the *read index*: the log index that a node must have applied before it answers a strong read. The leader
+//! confirms this index with a majority.
 
 use std::sync::atomic::Ordering;
 
@@ -57,8 +58,8 @@ impl Replica {
                     .link_to(&member)
                     .connected()
                     .is_some_and(|connected| connected.max_frame_version() >= FOLLOWERS_READ_FRAMES);
-                // The leader counts a `FollowersRead` like this node's answer to a heartbeat: as a confirmation that it
-                // still leads. So send that request only if this node would also accept the leader's heartbeat.
+                // A `FollowersRead` also confirms to the leader that it still leads, just like an answer to a
+                // heartbeat. So send that request only if this node would accept a heartbeat from this leader.
                 let request = if is_understood
                     && self.histories.refusal(id).is_none()
                     && self.out_of_service.borrow().reason().is_none()
@@ -143,10 +144,10 @@ impl Replica {
     }
 
     /// Returns the read index without a round of heartbeats, if this leader and `follower` together are a majority.
-    /// `term` is the follower's term when it asked.
+    /// `term` is the follower's term when it sent its request.
     ///
-    /// This is safe without any clock. When the read arrived, neither node had voted in a later term, so no later
-    /// leader can have committed anything by then.
+    /// This is safe without any clock. When the read arrived, neither of the two nodes had voted in a later term. Since
+    /// they form a majority, no later leader could have been elected and committed anything by then.
     pub(crate) fn read_index_confirmed_by(&self, follower: RaftId, term: u64) -> Option<LogId> {
         let leads = matches!(self.leader(), Leader::Own { term: own } if own == term)
             && self.log.voted_term() == term

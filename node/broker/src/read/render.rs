@@ -12,13 +12,13 @@ use wiber_state::Committed;
 
 use super::fetch::FetchError;
 
-/// Maximum number of cached [`Lines`], and their maximum total size in bytes. The lines of the oldest entry are dropped
-/// first. The cache is this large because, on a busy node, the positions of a thousand subscribers can span several hundred
-/// entries.
+/// Maximum number of cached [`Lines`], and their maximum total size in bytes. The lines of the oldest log entry are
+/// evicted first. The cache must be this large because a thousand subscribers on a busy node can be spread over several
+/// hundred entries.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
-/// Caching the lines of a log entry evicts the lines of entries that are this many indexes older. Otherwise, on a node
-/// with few subscribers, unused lines would pile up for hours.
+/// When the lines of a log entry are cached, the lines of entries this many indexes earlier are evicted. Otherwise,
+/// unused lines would pile up for hours on a node with few subscribers.
 const MAX_ENTRIES_BEHIND: u64 = 16_384;
 
 /// The formatted lines of one log entry's records, for a topic or a pattern. Deleted records are included, so each
@@ -36,7 +36,7 @@ pub(super) struct Formatted {
     pub topic: Arc<str>,
     pub offset: u64,
     pub lamport: u64,
-    /// The position at which the record's line ends.
+    /// The byte position of the end of this record's line.
     end: usize,
 }
 
@@ -74,7 +74,8 @@ impl Lines {
 
 pub(super) struct SharedPage {
     pub topic: String,
-    /// The position at which the page is valid: `(last applied entry, cursor's offset, topic's created_index)`.
+    /// Another cursor can reuse the page only if these three values match: `(last applied entry, cursor's offset,
+    /// topic's created_index)`.
     pub place: (Option<LogId>, u64, Option<u64>),
     /// The cursor's offset after the page.
     pub next: u64,
@@ -114,7 +115,8 @@ impl Renderer {
         })
     }
 
-    /// Returns the lines of a log entry for a topic or pattern. If they are not cached, formats what `read` returns.
+    /// Returns the lines of a log entry for a topic or pattern. On a cache miss, calls `read` to load the records, and
+    /// formats them.
     pub(super) fn lines(
         &self,
         log_index: u64,
@@ -180,7 +182,7 @@ pub struct Page {
     pub lines: Arc<Vec<u8>>,
     pub count: usize,
     pub last: LogId,
-    /// Whether more records may be available. Then the next page follows without a pause.
+    /// Whether more records might be waiting. If so, the next page is sent without a pause.
     pub is_full: bool,
 }
 

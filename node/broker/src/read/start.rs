@@ -23,7 +23,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum StartError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// The client wants to continue after this Lamport time, which this node has not reached yet.
+    /// The client wants to continue after this Lamport time, but this node has not applied the records up to that time
+    /// yet.
     #[error("this node has not reached logical time {0} yet")]
     Behind(u64),
 }
@@ -31,8 +32,8 @@ pub enum StartError {
 /// Where a subscription to new records starts.
 struct NewRecordsStart {
     offset: u64,
-    /// Whether this node has not yet applied all committed entries. If so, the subscription would deliver the records
-    /// of the missing entries as if they were new.
+    /// True if this node has not applied all committed entries yet. A subscription that starts at `offset` would then
+    /// deliver the old records of those entries as if they were new.
     is_behind: bool,
 }
 
@@ -51,9 +52,9 @@ impl Replica {
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
         if matches!(start, SubscribeStart::Since(_)) && self.is_behind().await {
-            // Refuse to start at a time while this node is behind. If the node has not reached that time yet, the
-            // search would stop at its newest record. The subscription would then deliver all records that the node
-            // still lacks, including those from before the requested time.
+            // Refuse `SubscribeStart::Since` while this node is behind. If the node has not applied the records up to
+            // the requested time, the search stops at its newest record. The subscription would then deliver everything
+            // that the node applies later, including records from before the requested time.
             return Err(FetchError::Incomplete.into());
         }
         let Some(pattern) = Pattern::new(name).ok().filter(|pattern| !pattern.is_literal()) else {
@@ -89,7 +90,7 @@ impl Replica {
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
         // Wait until this node has applied the committed records, because the table must include them. `first_offset`
-        // is called only for this wait, and its offset is not used.
+        // is called only because it performs this wait; the offset that it returns is ignored.
         self.await_caught_up().await;
         self.first_offset(topic, SubscribeStart::New, own).await?;
         let table = TableRest::select(self, topic, keys.as_ref(), from).await?;
@@ -97,8 +98,8 @@ impl Replica {
         Ok(self.cursor(CursorKind::Topic(cursor)))
     }
 
-    /// Returns a cursor over the new records of a topic, even if this node is behind. In that case the cursor may also
-    /// return older records.
+    /// Returns a cursor over the new records of a topic. Succeeds even if this node is behind, but the cursor can then
+    /// also return older records.
     pub(crate) async fn follow_even_if_behind(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
         let next = self.new_records_start(topic, own).await.offset;
         self.cursor(CursorKind::Topic(TopicCursor::new(
@@ -137,8 +138,8 @@ impl Replica {
     /// majority answers in time, returns the position after the last entry that this node has applied.
     async fn newest_place(&self, pattern: &Pattern, own: &OwnWrites) -> Result<LogPlace, FetchError> {
         let next_index = || self.state.read().next_index();
-        // Read the log's current end before the waits below, so that entries that are committed during the waits are
-        // not skipped.
+        // Read the log's end now, before the waits below. The subscription must not skip the entries that are committed
+        // during those waits.
         let known = next_index();
         let Some(old) = self.subscription_read_index().await else {
             own.await_messages(self, |topic| pattern.matches(topic)).await;

@@ -120,8 +120,8 @@ impl Replica {
         (count, steps > 0)
     }
 
-    /// Returns whether a message that matches `selector` is at or shortly after the offset `from`. `MAX_VISITS_PER_STEP` bounds the
-    /// scan.
+    /// Returns whether a short scan from the offset `from` finds a message that matches `selector`. The scan is limited
+    /// by `MAX_VISITS_PER_STEP`, so false does not rule out a later match.
     pub(crate) fn has_match_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
         self.inspect_topic(selector.stream, |topic| {
             selector

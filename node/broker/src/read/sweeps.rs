@@ -1,5 +1,5 @@
-//! Waits for the end of a sweep, a deletion that takes several log entries. The wait ensures that the client gets its
-//! answer only when the deletion is complete.
+//! Waits for the end of a *sweep*: a deletion that spans several log entries. This lets the node answer the client only
+//! once the deletion is complete.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,9 +28,11 @@ impl Replica {
         }
     }
 
-    /// Turns [`PublishOutcome::Sweeping`] into [`PublishOutcome::TopicChanged`] once the sweep has ended. Returns other
-    /// outcomes unchanged. If the sweep makes no progress, gives up and returns `Sweeping`. That sweep continues when
-    /// the cluster commits again.
+    /// If `outcome` is [`PublishOutcome::Sweeping`], waits until the sweep has ended and returns
+    /// [`PublishOutcome::TopicChanged`]. Returns other outcomes unchanged.
+    ///
+    /// If the sweep makes no progress, stops waiting and returns `Sweeping`. The sweep itself resumes once the cluster
+    /// can commit again.
     pub(crate) async fn await_sweep(&self, topic: &str, outcome: PublishOutcome) -> PublishOutcome {
         let PublishOutcome::Sweeping { removed, log_index } = outcome else {
             return outcome;

@@ -11,8 +11,8 @@ use crate::replica::Replica;
 pub(crate) const NAMES_PER_LOCK: usize = 1_024;
 
 impl Replica {
-    /// Describes up to `limit` topics that pass `is_requested` and whose names sort after `after`. Only the names with
-    /// the literal prefix of `pattern` are visited.
+    /// Describes up to `limit` topics that pass `is_requested` and whose names sort after `after`. Scans only the names
+    /// that start with the literal prefix of `pattern`.
     pub(crate) async fn topics(
         &self,
         pattern: Option<&Pattern>,
@@ -38,9 +38,9 @@ impl Replica {
         found
     }
 
-    /// Visits the topics that begin with `prefix` and sort after `after`, until `is_it` returns `true`. Returns whether
-    /// a topic was found. Releases the lock after every [`NAMES_PER_LOCK`] topics, so that a search among millions
-    /// delays no commit.
+    /// Calls `is_it` on the topics whose names begin with `prefix` and sort after `after`, until it returns `true`.
+    /// Returns whether that happened. Releases the state's lock after every [`NAMES_PER_LOCK`] topics, so that a search
+    /// among millions of topics does not delay commits.
     pub(super) async fn find_topic(
         &self,
         prefix: &str,

@@ -7,11 +7,12 @@ use tokio::sync::Semaphore;
 
 /// The state that the cleaning task shares with the node's other tasks.
 pub(crate) struct Cleaner {
-    /// A permit that keeps cleaning and erasures from overlapping. Cleaning holds the permit from reading the records
-    /// that it copies until the chunk with the copies is committed. Without the permit, an erasure could run in
-    /// between, and the chunk would then write copies of the erased records back into the log.
+    /// A permit that keeps cleaning and erasures from overlapping. Cleaning acquires the permit before it reads the
+    /// records to copy, and releases it once the chunk with the copies is committed. If an erasure ran in between, the
+    /// chunk would write the erased records back into the log.
     pub copy_turn: Semaphore,
-    /// The log index of a cancelled erasure. Kept here when the log's format is too old to record the cancellation.
+    /// The log index of a cancelled erasure. Log formats below 4 cannot record a cancellation, so the leader stores it
+    /// here, in memory.
     pub cancelled: AtomicU64,
     /// The message that explains why cleaning is paused. Set only while cleaning is needed but has too little disk
     /// space to run.

@@ -1,4 +1,4 @@
-//! The findings of the task that detects a hanging disk (`cluster/hung_disk.rs`), shared with the rest of the node.
+//! The state of the disk, as seen by the hung-disk detector (`cluster/hung_disk.rs`). The rest of the node reads it.
 
 use std::sync::{
     Arc,
@@ -7,12 +7,12 @@ use std::sync::{
 
 /// How long the disk has stalled, and whether the node has silenced its Raft engine because of the stall.
 pub(crate) struct DiskState {
-    /// For how long the log has waited for a flush.
+    /// How long the log has been waiting for a flush, in milliseconds.
     pub(crate) stalled_ms: AtomicU64,
     /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
     pub(crate) is_muted: Arc<AtomicBool>,
-    /// The last term in which this node was replaced as the leader but could not step down, because its disk was full.
-    /// Its engine kept the leader's role while the new leader committed entries.
+    /// The last term that this node kept leading after it had been replaced. Its disk was full, so its engine could not
+    /// step down, and kept the leader's role while the new leader committed entries.
     pub(crate) replaced_term: AtomicU64,
 }
 

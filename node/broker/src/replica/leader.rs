@@ -1,4 +1,4 @@
-//! The leader that this node knows, and how the node detects that the leader is lost.
+//! Tracks which node this node believes to be the leader, and detects when that leader is lost.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -8,10 +8,10 @@ use crate::{clock::Elapsed, raft::RaftState, replica::Replica, rpc::link::PeerPr
 
 /// A node reports the leader as unknown after a silence of `UNKNOWN_AFTER_TIMEOUTS` × the maximum election timeout.
 const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
-/// The number of heartbeats that must be missing before a node may suspect that the leader has failed.
+/// A node starts to suspect that the leader has failed only after it has missed this many heartbeats.
 const SUSPICIOUS_HEARTBEATS: u32 = 3;
-/// The leader counts as lost when the suspicion (φ) reaches this value. Only one in a hundred million live leaders
-/// would be silent for so long.
+/// The leader counts as lost when the suspicion (φ) reaches this value. At φ = 8, the chance that a live leader stays
+/// silent this long is one in a hundred million.
 const SUSPICION_THRESHOLD: f64 = 8.0;
 /// Minimum pause between two checks whether the leader has failed.
 const SUSPICION_CHECK_PAUSE: Duration = Duration::from_millis(20);
@@ -47,7 +47,8 @@ pub struct Follower {
 }
 
 impl Replica {
-    /// Returns the leader to which clients should be sent.
+    /// Returns the leader as reported to clients. Unlike `followed_leader`, returns `Unknown` if that leader is
+    /// probably unable to serve them.
     pub fn leader(&self) -> Leader {
         match self.followed_leader() {
             // Report a long-silent leader as unknown, so that clients are not sent to a node that may have failed.
@@ -141,8 +142,8 @@ impl Replica {
         })
     }
 
-    /// Returns whether the engine is still the leader only because it cannot step down. To step down, the engine must save
-    /// the new term. On a full disk, that write may have to wait for space.
+    /// Returns whether this node has been replaced as the leader, but its engine cannot step down. To step down, the
+    /// engine must save the new term, and that write can be blocked while the disk is full.
     pub(crate) fn is_replaced(&self, state: RaftState<'_>) -> bool {
         state.is_leader()
             && state.term() == self.disk.replaced_term.load(Relaxed)
@@ -184,8 +185,9 @@ impl Replica {
         loop {
             let mut rest = suspicious;
             if let Some(Elapsed { ran, starved }) = self.leader_silence() {
-                // If this process was stalled (`starved`), it may not have read the leader's heartbeats. So wait longer
-                // before suspecting the leader: by the length of the stall, but at most by one heartbeat interval.
+                // If this process was stalled (`starved`), the leader's heartbeats might have arrived without being
+                // read. So wait longer before suspecting the leader: add the length of the stall, up to one heartbeat
+                // interval.
                 let longest = suspicious + starved.min(self.timings.heartbeat);
                 rest = longest.saturating_sub(ran);
                 if rest.is_zero()

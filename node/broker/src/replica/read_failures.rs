@@ -1,6 +1,5 @@
-//! Computes the backoff for jobs that this node cannot read from its log. The longer the reads keep failing, the longer
-//! the delay. So even if a whole segment is lost, the retries of its jobs do not keep the workers from the readable
-//! jobs.
+//! Computes the backoff for jobs that this node cannot read from its log. The delay grows while the reads keep failing.
+//! So even if a whole segment is lost, retries of its jobs do not crowd out the readable jobs.
 
 use std::time::Duration;
 
@@ -24,8 +23,8 @@ impl FailureSeries {
         (self.last - self.first).clamp(SHORTEST_DELAY, LONGEST_DELAY)
     }
 
-    /// Returns whether the series of failures is still ongoing. A series ends if no read fails for long enough that the
-    /// last failed job could have been retried.
+    /// Returns whether the series of failures is still ongoing. It ends after `2 * delay + SHORTEST_DELAY` without a
+    /// failure, which is long enough for a retry of the last failed job.
     fn is_ongoing(&self) -> bool {
         self.last.elapsed() < 2 * self.delay() + SHORTEST_DELAY
     }
@@ -35,7 +34,7 @@ impl FailureSeries {
 pub(crate) struct ReadFailures(Mutex<Option<FailureSeries>>);
 
 impl ReadFailures {
-    /// Notes a failure. Returns whether it should be logged.
+    /// Records a failed read. Returns whether to log it, which is true at most once per `REPORT_PAUSE`.
     pub(crate) fn record_failure(&self) -> bool {
         let (mut series, now) = (self.0.lock(), Instant::now());
         let reported = series

@@ -13,13 +13,13 @@ use crate::{platform::runtime, replica::Replica};
 
 /// Maximum number of backups that a node makes at the same time.
 const MAX_BACKUPS: usize = 2;
-/// The node must get the read index from a majority within this time.
+/// How long a backup waits for a majority to confirm the read index.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request for a backup piece waits for this node to catch up with the leader. The time is short, so that
 /// the backup tool can soon ask another node instead.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// The size of the log entries in one part of the stream, in bytes. Only one part is in memory at a time.
+/// The total size of the log entries in one part of the backup stream, in bytes. Only one part is in memory at a time.
 const PART_BYTES: usize = 1 << 20;
 
 /// Why a backup does not begin.
@@ -63,8 +63,8 @@ impl Drop for RunningBackup {
     }
 }
 
-/// Begins a backup that contains everything that was acknowledged before the call. Returns an error if no majority
-/// confirms that this node has all of it.
+/// Starts a backup that contains every write acknowledged before the call. Returns an error if no majority confirms
+/// that this node has all of those writes.
 ///
 /// The stream fails if the node can no longer read an entry, for example because retention has deleted it.
 pub(crate) async fn stream_backup(
@@ -109,9 +109,9 @@ pub(crate) async fn stream_backup(
 fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
-    // Choose the last index only after reading the snapshot above. Records from before the snapshot exist only as
-    // copies that cleaning wrote to later entries (chunks). If the last index were chosen first, the snapshot could be
-    // newer than expected, and the backup could end before the chunks that this snapshot needs.
+    // Read the snapshot first (above), and only then choose the last index. Records from before the snapshot exist only
+    // in chunks: later entries that hold the copies made by cleaning. In the other order, a newer snapshot could be
+    // written in between, and the backup could end before the chunks that this snapshot needs.
     let (last, made_at_us) = (
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
@@ -131,8 +131,8 @@ fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), En
     Ok(((first, last), encoder, begin))
 }
 
-/// Returns a piece with the committed entries that follow the index `after`. If `checksum` is given, the entry at
-/// `after` must have that checksum.
+/// Returns a backup piece that holds the committed entries after the index `after`. If `checksum` is given, fails
+/// unless the entry at `after` has that checksum.
 pub(crate) async fn read_backup_piece(
     replica: &Replica,
     cluster_id: ClusterId,
@@ -150,8 +150,8 @@ pub(crate) async fn read_backup_piece(
         replica.applied_index(),
         replica.cluster_clock.moment().corrected_us,
     );
-    // If the read index could not be confirmed, still send the new entries that this node has applied, because they are
-    // committed. In that case, fail only if there are no new entries.
+    // An unconfirmed read index is an error only if there are no new entries. Entries that this node has applied are
+    // committed, so they are safe to send without the confirmation.
     let is_confirmed = confirmed.is_ok();
     if last <= after {
         confirmed?;

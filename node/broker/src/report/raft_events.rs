@@ -13,9 +13,9 @@ use crate::{
     report::status::StatusBoard,
 };
 
-/// For up to this long after a change of leadership, the task reacts to every change of the Raft state, so that the
-/// election's events get exact times. This phase ends early once a leader is known and this node's log is committed. At
-/// all other times, the task checks the state once per [`BEAT_INTERVAL`].
+/// After a change of leadership, the task reacts to every change of the Raft state for up to this long, so that the
+/// election's events are timed exactly. It stops doing so earlier once a leader is known and this node's log is
+/// committed. At all other times, the task polls the state once per [`BEAT_INTERVAL`].
 const CLOSE_WATCH_DURATION: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
@@ -141,7 +141,8 @@ fn report_role(
     let text = match (now.role, now.leader) {
         (Role::Leader, _) => {
             let granted = replica.candidacy.votes(term);
-            // Report the candidacy now if the election was so quick that this task never saw the node as a candidate.
+            // If the election was so quick that this task never saw the node as a candidate, report the candidacy now,
+            // before the win.
             if !granted.is_empty() && (seen.role, seen.term) != (Role::Candidate, term) {
                 say(Role::Candidate, asks());
             }

@@ -1,5 +1,5 @@
-//! Warns if the setting `network` in `cluster.yaml`, which selects the timeouts, does not fit. Either the disk or the
-//! other nodes are too slow for those timeouts, or other nodes have a different setting.
+//! Warns if the timeouts do not suit the cluster. The setting `network` in `cluster.yaml` selects the timeouts. There
+//! is a warning if the disk or the other nodes are too slow for them, or if other nodes use a different setting.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
 
 /// How often the node checks whether it must log a new warning.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum number of flushes for judging whether the disk is slow.
+/// The disk is reported as slow only if at least this many flushes were measured.
 const MIN_FLUSHES: u64 = 8;
 
 /// A warning that a measured duration is too long for this node's configured timings.

@@ -51,7 +51,7 @@ use crate::{
     },
 };
 
-/// The parts of the node from which the `/status` document is built.
+/// The parts of the node that supply the data for the `/status` document.
 pub(crate) struct StatusBoard {
     pub commit: &'static str,
     /// The warnings that were raised while the process started.
@@ -88,8 +88,8 @@ impl StatusBoard {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Returns which nodes vote, because only the clocks of voters influence cluster time. Until the membership is
-    /// known, returns the configured nodes as non-voters.
+    /// Returns which nodes are voters. The cluster clock needs this, because only the clocks of voters influence
+    /// cluster time. Until the membership is known, returns the configured nodes as non-voters.
     pub(crate) fn voters(&self) -> Voters {
         let replica = self.replica.get();
         let members = replica.map(|replica| replica.raft.state(|state| state.membership()));
@@ -110,7 +110,7 @@ impl StatusBoard {
         (votes(&own), others.collect())
     }
 
-    /// Returns the current address of a member. If this node does not know it, the host is empty.
+    /// Returns `member` with its current address. The host is empty if this node knows no address for it.
     fn with_current_address(&self, member: &Member) -> Member {
         self.links.current_address(member).unwrap_or_else(|| Member {
             name: member.name.clone(),
@@ -143,8 +143,8 @@ impl StatusBoard {
         status.first_log_index = log.purged().map_or(0, |(_, index)| index + 1);
         status.commit_index = index(state.commit_index());
         {
-            // The indexes keep advancing while they are read. Read them from the lowest to the highest (applied,
-            // flushed, last), so that the reported values keep that order.
+            // These indexes keep advancing while this code reads them. Read the lowest first (applied, then flushed,
+            // then last), so that the status shows `applied <= flushed <= last`.
             let applied = replica.state.read();
             status.flushed_index = index(log.flushed_index());
             status.last_log_index = log.last().map_or(0, |(_, index)| index);
@@ -229,9 +229,9 @@ impl StatusBoard {
             .cloned()
             .collect();
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
-        // Show this warning on followers too, because the leader may not know that the backup is missing. A node is
-        // told about missing backups when it joins the cluster, but not if it runs an older release at that time. Such
-        // a node may have become the leader since.
+        // Show this warning on followers too, because the leader might not know that the backup is missing. A node
+        // learns about missing backups when it joins the cluster, unless it runs an older release at that time. A node
+        // that joined with an older release can later become the leader.
         if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
             status.warnings.push(
                 "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),
@@ -241,8 +241,8 @@ impl StatusBoard {
 
     fn add_leader_warnings(&self, status: &mut NodeStatus, replica: &Replica) {
         status.warnings.extend(replica.cleaner.pause_reason());
-        // Do not warn right after startup. The node then knows only the backup time that it last saved, which may be
-        // outdated.
+        // Do not warn right after startup. At that point, the node knows only the backup time that it saved before the
+        // restart, and a newer backup might exist.
         let is_informed = replica.started.elapsed() > crate::backups::CONTINUOUS_BACKUP_TIMEOUT;
         let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
         if let Some(minutes @ 5..) = age_ms
@@ -445,7 +445,7 @@ impl StatusSource for StatusBoard {
                 .await
                 .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
             // Report a learner (a member without a vote) as not ready. In a rolling restart, the supervisor stops the
-            // next node as soon as this node is ready, and the cluster then needs this node's vote.
+            // next node as soon as this node is ready. From then on, the cluster needs this node's vote for a majority.
             let voter_sets = replica.raft.state(|state| state.membership()).voter_sets;
             if voter_sets
                 .first()
@@ -501,8 +501,8 @@ impl StatusSource for StatusBoard {
     }
 }
 
-/// Returns the role to report. A leader that has stopped acting as leader, because its disk hangs or is full, is shown
-/// as a follower. The Raft engine still considers such a node the leader.
+/// Returns the role to report. If a leader has stopped acting as one because its disk hangs or is full, returns
+/// `Follower`, although the Raft engine still has the leader's role.
 fn role(replica: &Replica, state: RaftState<'_>) -> Role {
     match state.role() {
         Role::Leader if replica.disk.is_muted() || replica.is_replaced(state) => Role::Follower,

@@ -1,7 +1,9 @@
 //! Limits a user to some subjects of a stream. The same rule applies on every port.
 //!
-//! A right is a list of patterns. A pattern that matches a stream's name normally grants all of the stream's subjects.
-//! But if other patterns in the list cover only some of those subjects, the user is *limited* to the covered subjects.
+//! A right is a list of patterns. If one pattern matches a stream's name, the right normally covers all of the stream's
+//! subjects. The exception is a list that also has patterns for only some of those subjects. The user is then *limited*
+//! to the subjects that these patterns cover.
+//!
 //! On the client port, the subject of a record is its key.
 
 use wiber_protocol::pattern::Pattern;
@@ -16,7 +18,7 @@ const ALL_SUBJECTS: &str = ">";
 #[derive(Clone, Copy)]
 pub struct SubjectUse<'a> {
     pub right: TopicRight,
-    /// The topic's name. A subscription may give a pattern of topic names instead.
+    /// The topic's name. For a subscription, this can also be a pattern of topic names.
     pub topic: &'a str,
     /// A subject, or a pattern of subjects.
     pub subject: &'a str,
@@ -64,8 +66,8 @@ impl<'a> SubjectUse<'a> {
         match (parts.next(), parts.next()) {
             (None, _) => self.topic != "dead" || stream == "dead",
             (Some(">"), _) | (Some("*"), Some(_)) => true,
-            // Also accept a shortened stream name. If a dead-letter topic's name would be too long, the stream's name
-            // in it is replaced by `<start of name>~<hash>`.
+            // Also match a shortened stream name. When a dead-letter topic's name would be too long, it contains
+            // `<start of name>~<hash>` in place of the full stream name.
             (Some(name), Some(_)) => {
                 name == stream
                     || name
@@ -77,16 +79,16 @@ impl<'a> SubjectUse<'a> {
     }
 }
 
-/// Returns whether the pattern `granted` can limit a user to some subjects of `stream`. False for a pattern of NATS
-/// reply inboxes, and for a pattern that matches the stream's name.
+/// Returns whether the pattern `granted` can limit a user to some subjects of `stream`. Two kinds of pattern never
+/// limit a user: NATS reply inboxes (`_INBOX.>`), and patterns that match the stream's name.
 fn can_limit(granted: &Pattern, stream: &str) -> bool {
     let is_inbox = matches!(granted.as_str().split('.').next(), Some("_inbox" | "_INBOX"));
     !is_inbox && !granted.matches(stream)
 }
 
 impl Rights {
-    /// Returns whether checking `used` needs the streams' definitions, because the user may be limited to some
-    /// subjects.
+    /// Returns whether the user might be limited to some of the subjects in `used`. If so, the rights check needs the
+    /// streams' definitions.
     #[inline]
     pub(crate) fn depends_on_streams(&self, used: SubjectUse<'_>) -> bool {
         let Self::Of(client) = self else {
@@ -99,8 +101,8 @@ impl Rights {
         (used.is_indirect() || may_be_stream()) && !granted.cover(ALL_SUBJECTS)
     }
 
-    /// Fails if the request `used` involves a stream subject for which the user has no right. Does not check the right
-    /// for the topic's name; the caller must do that.
+    /// Fails if the request `used` touches a stream subject that the user has no right for. The caller must separately
+    /// check the right for the topic's name.
     pub(crate) fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {

@@ -1,17 +1,17 @@
-//! Where this node connects to the other nodes.
+//! Chooses the addresses that this node uses to connect to the other nodes.
 //!
-//! The membership in the log contains an address for each member, but the log does not know when a node has moved, or
-//! when its data folder was copied. So the addresses come from these sources, in this order:
+//! The membership in the log contains an address for each member. That address is wrong if the node has moved, or if
+//! its data folder was copied. So this node tries these sources, in this order:
 //!
-//! 1. what the node itself said about its address when it last connected to this node
-//! 2. where another node said that the leader is
+//! 1. the address that the peer announced when it last connected to this node
+//! 2. the leader's address, as reported by another node
 //! 3. this node's own `cluster.yaml`
-//! 4. the membership, for a name that is not in `cluster.yaml`, and only once this node has found its own address in the
-//!    membership.
+//! 4. the membership, but only for a name that is not in `cluster.yaml`, and only once this node has found its own
+//!    address in the membership.
 //!
-//! A node whose log is not open yet cannot tell members from other nodes. To repair its log, it tries as a last resort
-//! any address that was announced under the wanted name. A node with an empty data folder never does so: it may belong
-//! to a new cluster, but reuse an old member's address.
+//! A node whose log is not open yet does not know which nodes are members. To repair its log, it tries as a last resort
+//! any address that was announced under the wanted name. A node with an empty data folder never uses this last resort,
+//! because it might belong to a new cluster while reusing an old member's address.
 //!
 //! A copy of a whole cluster has other addresses in its `cluster.yaml`, so its nodes never connect to the original.
 
@@ -31,15 +31,16 @@ const MAX_ANNOUNCED: usize = 64;
 pub(crate) struct Addresses {
     configured: BTreeMap<String, Member>,
     announced: Mutex<BTreeMap<String, Member>>,
-    /// The leader's address according to another node, which may be outdated.
+    /// The leader's address as reported by another node. It can be outdated.
     hinted: Mutex<Option<Member>>,
     /// The addresses announced by nodes that are not known to be members yet.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
-    /// Whether this node runs at the address that the Raft membership lists for it. If not, this node may belong to a
-    /// copy of a cluster, and must not connect to the original cluster. To be safe, the flag is false until
-    /// [`Self::check_own_address`] has compared the addresses.
+    /// Whether this node runs at the address that the Raft membership lists for it. If not, this node might belong to a
+    /// copy of a cluster. It then ignores the addresses in the membership, which would lead to the original cluster. To
+    /// be safe, the flag is false until [`Self::check_own_address`] has compared the addresses.
     is_at_home: AtomicBool,
-    /// Whether the addresses in `waiting`, whose nodes are not known to be members, are also tried when connecting.
+    /// Whether connection attempts also try the addresses in `waiting`, although those nodes are not known to be
+    /// members.
     tries_noted: AtomicBool,
 }
 
@@ -81,7 +82,7 @@ impl Addresses {
         found
     }
 
-    /// Remembers where another node says that the leader is.
+    /// Stores the leader's address as reported by another node.
     pub(crate) fn record_leader_hint(&self, leader: Member) {
         *self.hinted.lock() = Some(leader);
     }
@@ -95,8 +96,8 @@ impl Addresses {
         announced.insert(member.name.clone(), member);
     }
 
-    /// Stores a member's address, like [`Self::announce`]. Also forgets any address that [`Self::record_non_member`] stored before
-    /// the node was known to be a member.
+    /// Stores a member's address, like [`Self::announce`]. Also removes the node from `waiting`, where
+    /// [`Self::record_non_member`] put it before it was known to be a member.
     pub(crate) fn announce_as(&self, id: RaftId, member: Member) {
         self.waiting.lock().remove(&id);
         self.announce(member);
@@ -118,7 +119,8 @@ impl Addresses {
         self.tries_noted.store(true, Ordering::Relaxed);
     }
 
-    /// For each node in `waiting` that has become a member, starts to use the address that the node announced.
+    /// Moves the address of each node that has become a member from `waiting` to `announced`, so that connections use
+    /// it. Also turns off the fallback to `waiting`.
     pub(crate) fn promote_new_members(&self, is_member: impl Fn(RaftId) -> bool) {
         self.tries_noted.store(false, Ordering::Relaxed);
         let joined = {

@@ -1,4 +1,4 @@
-//! Builds the headers of RPC frames, and extracts the fields of requests that the trace shows.
+//! Builds the headers of RPC frames, and extracts from each request the fields that the trace shows.
 
 use std::ops::RangeInclusive;
 
@@ -26,7 +26,7 @@ impl LocalNode {
         }
     }
 
-    /// Waits until another member refuses to work with this process, and returns the reason.
+    /// Waits until another member rejects this process, and returns the reason. See the field `rejected`.
     pub(crate) async fn rejection(&self) -> String {
         let mut rejected = self.rejected.subscribe();
         // The wait cannot fail, because `self` contains the sender.

@@ -1,8 +1,8 @@
-//! Sends requests to one peer over one connection, in the order in which they were queued. Answers are matched to
-//! requests by id.
+//! Sends requests to one peer over one connection, in queue order. Answers are matched to requests by id.
 //!
-//! Without a connection, the link tries to connect, with growing pauses between the attempts. During an attempt,
-//! requests wait. During a pause, they fail at once. If a caller stops waiting, the late answer is dropped.
+//! While there is no connection, the link keeps trying to connect, with growing pauses between the attempts. A request
+//! waits if an attempt is in progress, and fails at once during a pause. If a caller stops waiting for an answer, the
+//! answer is dropped when it arrives.
 
 mod introduce;
 mod worker;
@@ -36,15 +36,14 @@ use self::worker::Worker;
 use super::{addresses::Addresses, local_node::LocalNode};
 use crate::platform::transport::Transport;
 
-/// The text with which a node refuses requests while its disk hangs. Peers match this exact text, so it must not
-/// change.
+/// A node refuses requests with this text while its disk hangs. Peers match this exact text, so it must not change.
 pub(crate) const DISK_HANGS_REFUSAL: &str = "the disk hangs";
 /// The text of the notice that a node sends while it is still receiving a large request. Peers match this exact text,
 /// so it must not change.
 pub(crate) const REQUEST_ARRIVING_NOTICE: &str = "a request is arriving";
 /// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
 const QUEUED_REQUESTS: usize = 256;
-/// The number of latest round trips that a link keeps.
+/// A link keeps this many of its most recent round-trip times.
 const RTT_SAMPLES: usize = 16;
 /// The round-trip samples count as stale if no new one has arrived for this long.
 const RTT_MAX_AGE: Duration = Duration::from_secs(10);
@@ -83,7 +82,7 @@ struct UnansweredRequest {
     reply: oneshot::Sender<Result<Response, LinkError>>,
 }
 
-/// What this node knows about the peer's process.
+/// The state of the peer's process, as inferred from the attempts to connect to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerProcessState {
     /// The peer does not answer, or this node has never been connected to it.
@@ -225,7 +224,7 @@ impl Link {
         self.connected().map(|connected| connected.address.clone())
     }
 
-    /// Returns whether there is another handle to the connection.
+    /// Returns whether another `Link` handle shares this connection.
     pub(super) fn is_shared(&self) -> bool {
         self.requests.strong_count() > 1
     }
@@ -264,8 +263,8 @@ impl Link {
         samples.get(samples.len() / 2).map(|us| *us as f64 / 1000.0)
     }
 
-    /// Returns the 25th percentile of the latest round-trip times. A peer that is only busy for a moment hardly changes
-    /// it. `None` without enough recent answers.
+    /// Returns the 25th percentile of the latest round-trip times. A few slow answers from a briefly busy peer hardly
+    /// change this value. `None` if there are too few recent samples.
     pub(crate) fn lower_quartile_rtt(&self) -> Option<Duration> {
         let samples = self.sorted_rtts_us();
         let is_recent = self.shared.measured_at.lock().elapsed() <= RTT_MAX_AGE;
@@ -283,8 +282,8 @@ impl Link {
         self.send_with_tracing(request, target, false).await
     }
 
-    /// Like [`Self::send`]. `is_followed` says that the request carries a publish whose path is being traced, so the
-    /// request is traced too.
+    /// Like [`Self::send`], but also traces the request if `is_followed`. Set that flag if the request carries a
+    /// publish that is traced step by step.
     pub(crate) async fn send_with_tracing(
         &self,
         request: Request,
@@ -330,8 +329,8 @@ impl Link {
             .await
     }
 
-    /// Waits for `answer` until `since + max_stall`. The deadline is extended while the transfer of large frames makes
-    /// progress. With a fixed timeout, a transfer over a slow link could time out and be retried for ever.
+    /// Waits for `answer` until `since + max_stall`. Extends the deadline whenever a part of a large frame is sent or
+    /// received. With a fixed timeout, a transfer over a slow link could time out on every retry and never finish.
     pub(crate) async fn await_unless_stalled(
         &self,
         mut since: Instant,

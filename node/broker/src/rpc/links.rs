@@ -9,8 +9,8 @@ use wiber_protocol::{ids::RaftId, membership::Member, rpc::Hello};
 use super::{addresses::Addresses, link::Link, local_node::LocalNode};
 use crate::platform::transport::Transport;
 
-/// The links of this node, one for each name. Their number stays small, because names come only from the configuration
-/// and the membership.
+/// This node's links, one per peer name. There are only a few, because the names come only from the configuration and
+/// the membership.
 pub(crate) struct Links {
     local: Arc<LocalNode>,
     pub transport: Arc<dyn Transport>,
@@ -63,8 +63,8 @@ impl Links {
         self.by_name.lock().get(&member.name).cloned()
     }
 
-    /// Returns whether this node is connected to the member `id`. A process with the member's name, but with another data
-    /// folder, does not count.
+    /// Returns whether this node is connected to the member `id`. Returns false if the connected process has the
+    /// member's name but another data folder, and so another Raft id.
     pub(crate) fn reaches(&self, id: RaftId, member: &Member) -> bool {
         let connected = self.get(member).and_then(|link| link.connected());
         connected.is_some_and(|connected| {
@@ -77,18 +77,18 @@ impl Links {
         })
     }
 
-    /// Closes each link whose node is not needed according to `is_needed`.
+    /// Closes the links to the nodes that `is_needed` rejects.
     ///
     /// A link that is still in use stays open, so that a second link to the same node is never created. With two links,
-    /// the nodes could compare their logs on one link while the Raft engine waits in vain for that comparison on the
-    /// other.
+    /// the nodes could compare their logs on the first link, while the Raft engine waits forever for that comparison on
+    /// the second.
     pub(crate) fn close_unneeded(&self, is_needed: impl Fn(&str) -> bool) {
         let mut links = self.by_name.lock();
         links.retain(|name, link| is_needed(name) || link.is_shared());
     }
 
     /// Returns the current address of `member`: the address of the open connection, or else the address that this node
-    /// would try first. `None` if this node knows no address to which it may connect.
+    /// would try first. `None` if this node has no usable address for the member.
     pub(crate) fn current_address(&self, member: &Member) -> Option<Member> {
         let connected = self.get(member).and_then(|link| link.connected_to());
         connected.or_else(|| self.addresses.candidates_for(member).into_iter().next())
@@ -118,7 +118,7 @@ pub(crate) mod tests {
         timings::Timings,
     };
 
-    /// A network on which no connection is ever opened.
+    /// A transport that never establishes a connection.
     struct NoNetwork;
 
     impl Transport for NoNetwork {
@@ -174,8 +174,8 @@ pub(crate) mod tests {
         Links::new(Arc::new(local), Arc::new(NoNetwork), stop, addresses)
     }
 
-    /// A link in use must stay open even if its node is not listed as needed, because the Raft engine connects to a new
-    /// member before the membership lists that member.
+    /// The Raft engine connects to a new member before the membership lists that member. So a link in use must stay
+    /// open, even if its node is not listed as needed.
     #[tokio::test]
     async fn a_link_is_closed_only_when_nobody_uses_it() {
         let links = links();

@@ -1,4 +1,4 @@
-//! The information about this node that all its connections to other nodes share.
+//! Information about this node, shared by all of its connections to other nodes.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::{
 
 /// The parts of this node that its outgoing connections use.
 pub(crate) struct LocalNode {
-    /// The name and the address under which other nodes know this node.
+    /// The name and the address that other nodes use to reach this node.
     pub member: Member,
-    /// A random number that identifies this process. It reveals two processes with the same Raft id, see
+    /// A random number that identifies this process. Peers use it to detect two processes with the same Raft id, see
     /// [`Hello::run`].
     pub run: u64,
-    /// The reason why another member has rejected this process, if one has. A member rejects a process that runs on a
-    /// copy of another running node's data folder. This node then stops.
+    /// Set to the reason if another member rejects this process. That happens if this process runs on a copy of another
+    /// running node's data folder. This node then stops.
     pub rejected: watch::Sender<Option<String>>,
     pub identity: SharedIdentity,
     /// The newest log format that this node accepts.

@@ -1,5 +1,5 @@
-//! Remembers which log formats the other nodes can read, and saves that across restarts. The cluster can therefore
-//! switch to a newer format while a member is down.
+//! Remembers which log formats the other nodes can read, and saves this across restarts. So the cluster can switch to a
+//! newer format even while a member is down.
 
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,8 +9,8 @@ use wiber_protocol::{ids::RaftId, rpc::MaxFormat};
 
 use crate::platform::runtime;
 
-/// Maximum number of remembered nodes. At this limit, a new node replaces an arbitrary one. If that evicts a running
-/// member, the member reports its format again within a second.
+/// Maximum number of remembered nodes. At this limit, adding a node evicts an arbitrary other node. An evicted member
+/// that is running reports its format again within a second.
 const MAX_PEERS: usize = 256;
 /// The pause after a failed write of the file.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -18,7 +18,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The newest log format of each node.
 type Formats = BTreeMap<RaftId, MaxFormat>;
 
-/// The file stores each node's log format as one number: `format * PER_FORMAT`, plus 1 if the format is pinned.
+/// The file stores each node's log format as one number: `format * STORED_FORMAT_FACTOR`, plus 1 if the format is
+/// pinned.
 ///
 /// For a node older than log format 4, the file stores that node's [`wiber_protocol::rpc::FRAMES`] instead, because old
 /// versions expect that value in the file.
@@ -42,7 +43,7 @@ fn from_number(number: u32) -> MaxFormat {
     }
 }
 
-/// The newest log format that each other node has reported it can accept.
+/// For each other node, the newest log format that it accepts, according to its own report.
 #[derive(Default)]
 pub(crate) struct PeerFormats(watch::Sender<Formats>);
 
@@ -61,7 +62,7 @@ impl PeerFormats {
         self.0.borrow().get(&peer).copied()
     }
 
-    /// Loads the file at `path`, and then saves every change to it. Runs forever.
+    /// Loads the peers' formats from the file at `path`, and then rewrites the file whenever they change. Runs forever.
     pub(crate) async fn load_and_persist(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
         let file = Arc::new(File { files, path });
         let reading = file.clone();

@@ -25,10 +25,10 @@ pub(crate) struct SharedIdentity(Arc<Inner>);
 struct Inner {
     raft_id: RaftId,
     formed: OnceLock<FormedCluster>,
-    /// The nodes that may still join without a request of an operator, see [`SharedIdentity::is_awaited`].
+    /// The nodes that were left out when the cluster was formed. They can still join without an operator's request. See
+    /// [`SharedIdentity::is_awaited`].
     awaited: RwLock<Vec<Member>>,
-    /// The newly formed cluster that its founding node has announced. The announcement is stored here until the
-    /// discovery task takes it.
+    /// A founding node's announcement of a newly formed cluster. It stays here until the discovery task picks it up.
     announced: Mutex<Option<FormedCluster>>,
     announcement: Notify,
     continues_log: bool,
@@ -122,8 +122,8 @@ impl SharedIdentity {
         !self.0.awaited.read().is_empty()
     }
 
-    /// Removes the node `name`, which has joined, from the list of awaited members. This keeps the node from rejoining
-    /// automatically if it is later removed from the cluster. Blocks until the change is on disk.
+    /// Removes the node `name` from the list of awaited members, because it has joined. If the node stayed on the list,
+    /// it could rejoin automatically after being removed from the cluster. Blocks until the change is on disk.
     pub(crate) fn note_joined(&self, name: &str) -> Result<(), IdentityError> {
         let mut stored = self.0.stored.lock();
         let mut next = stored.clone();
@@ -160,8 +160,8 @@ impl SharedIdentity {
         }
     }
 
-    /// Stores `formed` as this node's cluster, and blocks until the change is on disk. A node that already has a
-    /// cluster keeps it, because a data folder never changes its cluster.
+    /// Stores `formed` as this node's cluster, and blocks until the change is on disk. If the node already has a
+    /// cluster, that cluster stays, because a data folder belongs to one cluster for life.
     pub(crate) fn adopt_cluster(&self, formed: FormedCluster) -> Result<(), IdentityError> {
         let mut stored = self.0.stored.lock();
         if stored.cluster_id.is_some() {

@@ -1,10 +1,10 @@
-//! The checks with which the session's methods begin: whether the user has the right, and whether this node
-//! is *current*, which means caught up with the leader.
+//! The checks that run at the start of the session's methods: whether the user has the right, and whether this node is
+//! *current* (caught up with the leader).
 //!
-//! A user may be limited to some subjects of a stream, so the checks need the stream's definition. A read is checked
-//! against the local state, because a node that has a stream's records also has its definition. Before a change, the
-//! node confirms that it is current. That costs one read index request per second, and is done only for users who may
-//! be limited to some subjects.
+//! If a user is limited to some subjects of a stream, the rights check needs the stream's definition. For a read, the
+//! local definition is enough, because a node that has a stream's records also has its definition. Before a change, the
+//! node first confirms that it is current. That costs one read index request per second, so it is skipped for users who
+//! cannot be limited to some subjects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,8 +19,8 @@ use crate::{
 
 /// How long a session caches the confirmation that this node has caught up with the leader.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(1);
-/// How long a session remembers that this node could not confirm that it has caught up with the leader. Without this
-/// cache, each pipelined request would wait for the timeout again.
+/// How long a session caches a failure to confirm that this node has caught up with the leader. Without this cache,
+/// each pipelined request would wait for the full timeout again.
 const FAILED_CONFIRMATION_TTL: Duration = Duration::from_millis(100);
 /// How long requests such as `HISTORY` wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,8 +57,8 @@ impl Session {
         self.check_keys(topic, None)
     }
 
-    /// Hides a group's key filter, `keys`, if the user may not read the topic. The filter could reveal the key of a
-    /// record.
+    /// Hides a group's key filter, `keys`, unless the user is allowed to read the topic. The filter could reveal the
+    /// key of a record.
     pub(super) fn hide_filter(&self, topic: &str, keys: &mut Option<String>) {
         if keys.is_some() && self.check_reader(topic).is_err() {
             wiber_protocol::text::hide(keys);
@@ -90,7 +90,7 @@ impl Session {
         }
     }
 
-    /// Like [`Self::confirmed_replica`], but an earlier confirmation does not count.
+    /// Like [`Self::confirmed_replica`], but ignores a cached success and confirms again.
     pub(super) async fn freshly_confirmed_replica(&self) -> Result<Arc<Replica>, AccessError> {
         (self.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
         self.confirmed_replica().await
@@ -110,7 +110,7 @@ impl Session {
         Ok(replica)
     }
 
-    /// Waits a while for a node that is still starting.
+    /// If the node is still starting, waits for it, up to `START_TIMEOUT`.
     pub(super) async fn await_start(&self) {
         // Ignore a timeout here. The caller's next check will report that the node is not serving.
         drop(timeout(START_TIMEOUT, self.broker.await_replica()).await);

@@ -87,9 +87,9 @@ impl Session {
                 topic.is_some_and(|topic| topic.settings() == Some(settings))
             })
         };
-        // The local state may still show a topic that this session has just deleted. So require that none of the
-        // session's changes is unanswered, wait until this node has applied them, and then check again that the topic
-        // exists.
+        // The local state can still show a topic that this session has just deleted. To rule that out, first check that
+        // the session has no unanswered changes. Then wait until this node has applied the session's changes, and check
+        // again that the topic exists.
         Arc::strong_count(&self.memory.open_changes) == 1
             && exists()
             && self.local_replica().await.is_ok()

@@ -9,8 +9,8 @@ use crate::{
     rights::{Forbidden, Rights, SubjectUse, TopicRight},
 };
 
-/// The rights of a user who may read only some subjects of a stream. A consumer's filters can change while a pull of
-/// that user waits, so the pull keeps these rights to check the new filters against them.
+/// The rights of a user who is limited to some subjects of a stream. A waiting pull keeps this value, because the
+/// consumer's filters can change during the wait. The pull then checks the new filters against these rights.
 pub struct SubjectLimit {
     rights: Rights,
     stream: Arc<StreamTarget>,
@@ -54,7 +54,7 @@ impl Session {
         })
     }
 
-    /// Returns the handle through which the user receives a consumer's messages, or `None` if this node does not know
+    /// Returns a handle for receiving the messages of the consumer `name`. Returns `None` if this node does not know
     /// the consumer.
     pub fn consumer(&self, stream: &str, name: &str) -> Result<Option<Arc<NatsConsumer>>, Forbidden> {
         self.rights.check_topic(TopicRight::Subscribe, stream)?;

@@ -28,7 +28,8 @@ use crate::{
     },
 };
 
-/// A continuous backup sends many requests, so they are written to the audit log only once per this period.
+/// The requests of a continuous backup are written to the audit log only once per this period, because there are so
+/// many.
 const AUDIT_PERIOD: Duration = Duration::from_hours(1);
 
 /// The controls of a node, for a user who may operate the cluster.
@@ -192,13 +193,13 @@ impl Controls {
         Ok(self.0.broker.serving_replica()?.cancel_erasure().await?)
     }
 
-    /// While an erasure runs, returns the log index up to which it deletes the log. Otherwise returns the index up to
-    /// which the log's start was last deleted (the last cut).
+    /// If an erasure is running, returns the log index that it will delete the log up to. Otherwise returns the index
+    /// of the last cut (the last deletion of the log's start).
     pub fn erasure_end_index(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.erasure_end_index())
     }
 
-    /// Returns the index of the oldest entry that may still have data in this node's files.
+    /// Returns a log index. This node's files contain no more data from the entries before that index.
     pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving_replica()?.erased_before().await?)
     }

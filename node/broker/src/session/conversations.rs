@@ -176,8 +176,8 @@ impl ConversationExtent {
                     .map(|marker| markers::offset_in(&marker.record.body, extent.origin)),
                 None => Some(0),
             });
-            // Return if both read markers were found. Otherwise retry, because a newer marker may have replaced the
-            // missing one during the read.
+            // Return if both read markers were found. Otherwise retry: a marker can be missing because a newer marker
+            // replaced it during the read.
             if let [Some(first), Some(second)] = read {
                 return Ok(Some((extent, [first, second])));
             }

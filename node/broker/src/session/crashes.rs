@@ -29,8 +29,8 @@ impl Session {
         if !is_due {
             return Ok(None);
         }
-        // Catch up with the leader before claiming. A crashed job can be claimed only a limited number of times, and a
-        // claim is wasted if this node is too far behind to read the job.
+        // Catch up with the leader before claiming. A crashed job can be claimed only a limited number of times. If
+        // this node were too far behind to read the job, one of those claims would be wasted.
         replica.await_read_index().await?;
         let WorkOutcome::Done(offset @ 1..) = self
             .group_requests()

@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// An authorised subscription. It fails later if its topic becomes a stream whose subjects the user may not read.
+/// A subscription that has passed the rights check. It can still fail later, if its topic becomes a stream with
+/// subjects that the user has no right to read.
 pub struct AuthorizedSubscription {
     session: Session,
     pattern: String,
@@ -27,8 +28,8 @@ pub struct AuthorizedSubscription {
 }
 
 impl Session {
-    /// Starts a subscription. A subscription to only new records skips the records that this session wrote earlier.
-    /// `deletions` turns on [`AuthorizedSubscription::deleted_after`].
+    /// Starts a subscription. If it asks only for new records, it skips the records that this session wrote earlier.
+    /// Set `deletions` to have [`AuthorizedSubscription::deleted_after`] report deleted unread records.
     pub async fn follow(
         &self,
         command: &KeySubscribeCommand<'_>,
@@ -73,8 +74,8 @@ impl Session {
         })
     }
 
-    /// Subscribes to the new records of one topic, even if this node is behind. This is for clients that cannot handle
-    /// a refusal. A node that is behind may also send them older records.
+    /// Subscribes to the new records of one topic, even if this node is behind. Use this for clients that cannot handle
+    /// a refusal. If the node is behind, the client can also receive older records.
     pub async fn follow_even_if_behind(&self, topic: &str) -> Result<AuthorizedSubscription, ReadError> {
         self.rights.check_read(topic)?;
         self.await_start().await;
@@ -106,8 +107,10 @@ impl AuthorizedSubscription {
         self.cursor.mark_unchanged();
     }
 
-    /// Checks whether unread records of a pattern may have been deleted. If so, returns the Lamport time after which records
-    /// may be missing. Call this after each read, and tell the client before sending it the records of that read.
+    /// For a subscription to a pattern, checks whether unread records might have been deleted. If so, returns a Lamport
+    /// time: the missing records are newer than this time.
+    ///
+    /// Call this after each read. Report a deletion to the client before sending it the records of that read.
     pub async fn deleted_after(&mut self) -> Option<u64> {
         self.cursor.deleted_after().await
     }

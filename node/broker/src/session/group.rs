@@ -69,11 +69,10 @@ impl Membership {
         matches!(&self.0, MembershipKind::Member(membership) if membership.record_taken())
     }
 
-    /// Stops further deliveries to the member, and returns to the group the records that were delivered after the
-    /// receipt `after`. If `after` is `None`, returns all of the member's records. The deliveries of the returned
-    /// records do not count as attempts.
+    /// Stops further deliveries to the member. The records that were delivered after the receipt `after` go back to the
+    /// group, or all of the member's records if `after` is `None`. Their deliveries do not count as attempts.
     ///
-    /// The result is `false` if the log format is too old, or if the receipt belongs to another group.
+    /// Returns `false` if the log format is too old, or if the receipt belongs to another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         match &mut self.0 {
             MembershipKind::Member(membership) => membership.stop(after),
@@ -89,7 +88,8 @@ impl Membership {
         }
     }
 
-    /// Gives back a record by its offset. Returns `false` if the member does not hold it.
+    /// Nacks the record at `offset`, which releases it to the group. Returns `false` if the member does not hold that
+    /// record.
     pub async fn nack(&mut self, offset: u64) -> bool {
         match &mut self.0 {
             MembershipKind::Member(membership) => membership.nack(offset),
@@ -188,8 +188,8 @@ impl Session {
         result
     }
 
-    /// Returns which of a worker's answers (such as an acknowledgement) to the delivery `receipt` has taken effect.
-    /// This is a strong read.
+    /// Looks up the delivery `receipt`, and returns the worker's answer that took effect for it, for example an
+    /// acknowledgement. This is a strong read.
     pub async fn last_answer(&self, key: &Key, receipt: &str) -> Result<LastAnswer, AccessError> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.strong_replica().await?;
@@ -199,8 +199,9 @@ impl Session {
         Ok(known.map_or(LastAnswer::Unknown, |(group, receipt)| group.last_answer(receipt)))
     }
 
-    /// Waits until this node has committed its members' queued nacks, drains and leaves, so that the session's next
-    /// request is ordered after them. Gives up after the read index timeout, for example if there is no leader.
+    /// Waits until the queued nacks, drains and leaves of this node's group members are committed. The session's next
+    /// request is then ordered after those changes. Stops waiting after the read index timeout, for example if there is
+    /// no leader.
     pub async fn await_member_changes(&self) {
         if let Some(replica) = self.broker.replica() {
             let committed = timeout(replica.timings.read_index, replica.local_members.await_posted());
@@ -210,20 +211,20 @@ impl Session {
         }
     }
 
-    /// Submits a pull if jobs are available, and does not wait for the commit. Pass the result to [`Self::pull`]. If
-    /// the result is `None`, `pull` submits the request itself and reports any refusal.
+    /// Submits a pull if jobs are available, without waiting for the commit. Always pass the result to [`Self::pull`].
+    /// `None` means that nothing was submitted; `pull` then submits the request itself, and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.authorize_group_request(key, false).await.ok()?;
-        // Do not begin the pull while this node's members have uncommitted changes. One of them may give a job back,
-        // and that job must be delivered first. A pull that is committed before that change would get later jobs
-        // instead.
+        // Do not begin the pull while this node's group members have uncommitted changes. Such a change can release a
+        // job, which must then be delivered first. If the pull were committed before the change, it would receive later
+        // jobs instead.
         let is_ready =
             !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;
         Some(self.group_requests().begin_pull(&replica, key, max).await)
     }
 
-    /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.
+    /// Pulls up to `max` jobs. If no job is available, waits for one until `give_up` completes.
     pub async fn pull(
         &self,
         key: &Key,
@@ -295,8 +296,8 @@ impl Session {
             .with_worker(&self.memory.worker)
     }
 
-    /// Checks the user's right for a request to a group, and returns the replica. Set `needs_manage`, which demands the
-    /// right `manage`, if the request can make the group skip, repeat or reorder records.
+    /// Checks the user's right for a request to a group, and returns the replica. If `needs_manage` is set, the user
+    /// needs the right `manage`. Set it for requests that can make the group skip, repeat or reorder records.
     pub(super) async fn authorize_group_request(
         &self,
         key: &Key,

@@ -33,15 +33,15 @@ use crate::{
 const MAX_JOBS_PER_REQUEST: usize = 1_000;
 const NO_QUEUE: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
-/// One connection's open requests to be told when a job ends.
+/// One connection's pending waits for jobs to end.
 pub struct JobWaits {
     session: Session,
     waits: WaitSet,
 }
 
 impl Session {
-    /// Returns the cluster's log format. A format below `JOBS_FORMAT` is confirmed with a strong read, because this node may
-    /// not have applied the switch yet.
+    /// Returns the cluster's log format. If the local value is below `JOBS_FORMAT`, checks again after a strong read,
+    /// because the cluster might have switched in an entry that this node has not applied yet.
     pub async fn log_format(&self) -> Result<u32, AccessError> {
         let format = self.broker.serving_replica()?.log_format.current();
         if format >= JOBS_FORMAT {
@@ -81,10 +81,10 @@ impl Session {
             }
             // In both cases, answer with the id from the request.
             //
-            // - `Kept`: an existing job was kept instead of the new one, and this node does not know that job's id. A
-            //   lookup by the request's id finds the same job.
-            // - `Duplicate`: the enqueue is part of a finish (an acknowledgement with further messages) that the client
-            //   has repeated.
+            // - `Kept`: the queue kept an existing job instead of the new job. This node does not know the existing
+            //   job's id, but a lookup by the request's id finds that job too.
+            // - `Duplicate`: the client has repeated a finish (an acknowledgement with further messages), and this
+            //   enqueue is part of that finish.
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -104,7 +104,7 @@ impl Session {
         )
     }
 
-    /// Returns all that is known of a job, with a strong read.
+    /// Returns the full record of a job. This is a strong read.
     pub async fn job(
         &self,
         queue: &str,
@@ -132,8 +132,8 @@ impl Session {
         Ok(record.filter(|record| job.serial.is_none() || record.id == job.id))
     }
 
-    /// Returns a job's details without loading its data, result or full errors, so their size does not affect the cost.
-    /// This is a strong read.
+    /// Returns a job's details, without its data, result or full errors. Those are not loaded, so the call is cheap
+    /// even for a large job. This is a strong read.
     pub async fn job_outline(
         &self,
         queue: &str,
@@ -191,7 +191,8 @@ impl Session {
         self.apply_steering_to_job(queue, job, steering, false).await
     }
 
-    /// Cancels one job, and asks its worker to kill the handler's process. The job may be cancelled already.
+    /// Cancels one job, and asks its worker to kill the handler's process. This also works for a job that is already
+    /// cancelled.
     pub async fn kill_job(&self, queue: &str, job: &JobRef) -> Result<Steered, GroupRefusal> {
         self.apply_steering_to_job(queue, job, Steering::Cancel, true)
             .await
@@ -256,8 +257,8 @@ impl Session {
             filter.state.map_or("any", JobStatus::word)
         ));
         let steer = async {
-            // Treat a filter that has only a unique name like a job id, because it identifies a single job. The job's
-            // owner may then cancel the job with this filter.
+            // A filter with only a unique name identifies a single job, so treat it like a job id: allow the job's
+            // owner to cancel the job with this filter.
             let mut only_name = JobFilter::default();
             only_name.unique = Some(filter.unique.clone().unwrap_or_default());
             let owners_may = steering == Steering::Cancel && *filter == only_name;
@@ -276,10 +277,12 @@ impl Session {
             {
                 return Err(refusal.into());
             }
-            // Handle the newest jobs first, for two reasons. Cancelling the oldest job of a key first would pass the
-            // key's lock to the next job, which could start although it is about to be cancelled. And if several dead
-            // jobs share a unique name, only the one that is retried first gets the name, and that should be the
-            // newest.
+            // Handle the newest jobs first, for two reasons:
+            //
+            // - Cancelling the oldest job of a key passes the key's lock to the next job. That job could then start
+            //   just before it is cancelled too.
+            // - If several dead jobs share a unique name, only the first job to be retried receives the name. That
+            //   should be the newest job.
             let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
             let (mut steered, is_full) = self
                 .commit_retry_or_cancel(
@@ -372,9 +375,10 @@ impl Session {
 
     /// Checks whether the user has the right described by `used`.
     ///
-    /// - Returns `None` if the user has the right.
-    /// - Returns `Some(refusal)` if the right is missing, but `owners_may` is set and the user may publish. The caller
-    ///   must then allow access to the user's own jobs, and return `refusal` for all other jobs.
+    /// - Returns `Ok(None)` if the user has the right.
+    /// - Returns `Ok(Some(refusal))` if the user lacks the right, but `owners_may` is set and the user has the right
+    ///   `publish`. The caller must then allow access only to the user's own jobs, and return `refusal` for all other
+    ///   jobs.
     /// - Otherwise returns an error.
     pub(super) async fn right_or_ownership(
         &self,
@@ -444,8 +448,8 @@ impl JobWaits {
         self.waits.remove(tag);
     }
 
-    /// Keeps confirming that this node has caught up with the leader, and returns when that fails. Must run
-    /// concurrently with [`Self::next`].
+    /// Repeatedly confirms that this node has caught up with the leader. Returns only when a confirmation fails. The
+    /// caller must run it concurrently with [`Self::next`].
     pub async fn await_confirmation_failure(&self) -> WaitError {
         let Err(error) = self.waits.keep_confirming().await;
         error

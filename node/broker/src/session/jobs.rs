@@ -53,10 +53,11 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok());
         if has_a_right {
             let replica = self.strong_replica().await?;
-            // If the declaration changes no setting, return the queue without a commit. There is one exception. The
-            // queue remembers what application code last declared, because that affects later declarations. If this
-            // declaration differs from the remembered one (`has_news`) and the user may manage the queue, go on and
-            // commit it.
+            // If the declaration changes no setting, return the queue without a commit.
+            //
+            // There is one exception. The queue stores the last declaration from application code, because that affects
+            // later declarations. `has_news` means that this declaration differs from the stored declaration. In that
+            // case, commit it if the user has the right to manage the queue.
             if let Some((queue, has_news)) = replica.matching_declared_queue(name, &changes, by)
                 && !(has_news && self.authorize_group_request(&key, true).await.is_ok())
             {
@@ -108,8 +109,8 @@ impl Session {
             .map(|queue| self.with_filter_hidden(queue)))
     }
 
-    /// Counts and lists the jobs of a group, with a strong read. If no group has the name in `key`, the NATS consumer
-    /// of that name is used. The methods below resolve `key` in the same way.
+    /// Counts and lists the jobs of a group, with a strong read. If there is no group with the name in `key`, uses the
+    /// NATS consumer with that name. The methods below resolve `key` in the same way.
     pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
@@ -160,8 +161,8 @@ impl Session {
         result
     }
 
-    /// Sets which of a group's warnings (`harms`) are dismissed, replacing the earlier set. Returns how many are
-    /// dismissed.
+    /// Dismisses exactly the warnings in `harms` for a group, replacing the previously dismissed set. Returns the
+    /// number of dismissed warnings.
     pub async fn dismiss_warnings(&self, key: &Key, harms: Vec<Harm>) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("dismiss harms", key);
         entry.describe(&format!(

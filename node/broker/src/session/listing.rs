@@ -69,8 +69,8 @@ impl Session {
         Ok(self.strong_replica().await?.delayed_records(topic, after, limit))
     }
 
-    /// Returns the index of the log entry that created the topic. If `topic` is a pattern, the answer is the same as
-    /// for an unknown topic.
+    /// Returns the index of the log entry that created the topic. A pattern in `topic` is treated like an unknown
+    /// topic.
     pub async fn topic_origin(&self, topic: &str) -> Result<OriginLine, AccessError> {
         (self.rights.check_follow(topic)).or_else(|_| self.rights.check_read(topic))?;
         let (replica, now_us) = (self.local_replica().await?, self.now_us());
@@ -113,7 +113,7 @@ impl Session {
     }
 }
 
-/// Extends `line`, a group's item in a listing, with the group's job counts and whether it is paused.
+/// Returns a group's item for a listing: `line`, plus the group's job counts and whether it is paused.
 fn group_details(replica: &Replica, line: GroupLine) -> GroupDetails {
     let consumer = nats_consumer(&line.group);
     let key = Key {

@@ -23,7 +23,7 @@ use crate::{
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// A listing releases the state's lock after visiting about this many consumers and holders (group members and pulls).
 const VISITS_PER_LOCK: usize = 512;
-/// No more queues are added to a page of figures once it holds this many job names.
+/// Once a page of figures holds this many job names, no further queue is added to it.
 const JOB_NAMES_PER_PAGE: usize = 32;
 
 /// `(group, holder's token, number of running jobs)` for each holder to list.
@@ -41,8 +41,9 @@ impl Session {
         let (replica, is_stale) = self.possibly_stale_replica().await?;
         let _room = account.reserve_answer_page(0).await;
         let (mut seats, left_out) = self.list_holders(&replica, queue, name).await;
-        // The listing shows at most `MAX_LISTED_RUNNING` running jobs, divided among the holders (group members and
-        // pulls). Visit the holders with few jobs first, so that their unused share goes to the busier holders.
+        // The listing shows at most `MAX_LISTED_RUNNING` running jobs, and each holder (a group member or a pull)
+        // receives a share of that limit. Visit the holders with the fewest jobs first, so that the busier holders can
+        // use the shares left over.
         seats.sort_by_key(|(.., running)| *running);
         let (mut workers, mut places) = (BTreeMap::<_, ListedWorker>::new(), MAX_LISTED_RUNNING);
         for (at, (key, token, _)) in seats.iter().enumerate() {
@@ -155,7 +156,7 @@ impl Session {
         Ok(page)
     }
 
-    /// Returns the replica, and whether it may be out of date.
+    /// Returns `(replica, is_stale)`. `is_stale` is true if this node could not confirm that it is up to date.
     async fn possibly_stale_replica(&self) -> Result<(Arc<Replica>, bool), AccessError> {
         let replica = self.broker.serving_replica()?;
         let is_current = matches!(

@@ -27,7 +27,8 @@ pub enum ReadError {
     Access(#[from] AccessError),
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// The client wants to continue after this Lamport time, but this node has not got that far yet.
+    /// The client wants to continue after this Lamport time, but this node has not applied the records up to that time
+    /// yet.
     #[error("{}", StartError::Behind(*.0))]
     Behind(u64),
 }
@@ -47,8 +48,8 @@ impl From<StartError> for ReadError {
     }
 }
 
-/// The offsets that are reported at the end of a read. `high_watermark` and `log_start_offset` are the topic's values
-/// at the time when the read selected its first record. The next read continues at `next_offset`.
+/// The offsets that are reported at the end of a read. `high_watermark` and `log_start_offset` describe the topic as it
+/// was when the read selected its first record. The client's next read should start at `next_offset`.
 #[derive(Clone, Copy)]
 pub struct ReadEnd {
     pub high_watermark: u64,
@@ -66,7 +67,7 @@ impl From<&Selection> for ReadEnd {
     }
 }
 
-/// A read in progress that has passed the check of the user's rights. Its pages count towards the output budget.
+/// A read in progress. It has already passed the rights check. Its pages count towards the output budget.
 pub struct Reading<'a> {
     session: Session,
     /// The key that the read is limited to.
@@ -79,7 +80,8 @@ pub struct Reading<'a> {
     unread: Selection,
     /// The topic's offsets as they were when this read wrote out its first record. `None` until then.
     shown: Option<ReadEnd>,
-    /// The remaining pages of a read that went backwards from the end of the topic.
+    /// For a read of the topic's last records, which are collected backwards: the pages that are not sent yet, and the
+    /// offsets to report at the end.
     newest: Option<(newest::Pages, ReadEnd)>,
 }
 
@@ -186,7 +188,8 @@ impl Session {
         Ok(replica)
     }
 
-    /// Returns the replica once it has applied enough of the log for a read of the topics that `is_read` selects.
+    /// Waits until this node has applied enough of the log for a read with the given `consistency`, and returns the
+    /// replica. `is_read` selects the topics that will be read.
     pub(super) async fn replica_at_consistency(
         &self,
         consistency: Consistency,
@@ -245,8 +248,8 @@ impl<'a> Reading<'a> {
                     .await?
             }
         };
-        // Check the rights again: during the wait, the topic may have become a stream with subjects that the user may
-        // not read.
+        // Check the rights again. During the wait, the topic might have become a stream with subjects that the user has
+        // no right to read.
         self.session.check_keys(query.topic, self.key)?;
         // Once a record has been written, keep reporting the topic's offsets from that moment (`shown`). Records that
         // are published later are not part of this read.
@@ -270,7 +273,7 @@ impl<'a> Reading<'a> {
             self.unread = unread;
         }
         // A `Filter::Table` read (the newest record of each key) selects its records only once, and ends when they are
-        // all written. It must not select again for a later page: a key that was overwritten in the meantime would be
+        // all written. If it selected again for a later page, a key that was overwritten in the meantime would be
         // missing from the table.
         let ends_table =
             matches!(query.filter, Filter::Table { .. }) && self.shown.is_some() && self.unread.is_empty();

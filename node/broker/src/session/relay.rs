@@ -9,8 +9,8 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use super::{AccessError, Session};
 use crate::rights::TopicRight;
 
-/// A listener that is more than this many texts behind loses the oldest ones. If all texts have the maximum length, the
-/// backlog takes 32 MiB per node.
+/// A listener that falls more than this many texts behind loses the oldest texts. With texts of the maximum length, a
+/// full backlog uses 32 MiB per node.
 const BACKLOG: usize = 1_024;
 
 /// Receives the texts that other sessions relay.
@@ -20,8 +20,8 @@ pub struct RelayListener {
 }
 
 impl RelayListener {
-    /// Waits for the next text. A listener that lags loses texts without an error. It can detect the loss because
-    /// senders number their texts.
+    /// Waits for the next text. A listener that falls behind loses texts, and no error reports this. Senders number
+    /// their texts, so a gap in the numbers reveals the loss.
     pub async fn next(&mut self) -> String {
         loop {
             match self.texts.recv().await {
@@ -34,8 +34,8 @@ impl RelayListener {
 }
 
 impl Session {
-    /// Starts listening to relayed texts. This needs the right to read all topics, because presence texts reveal who reads
-    /// which topic.
+    /// Starts listening to relayed texts. This needs the right to read all topics, because the texts about who is
+    /// online or typing reveal which user reads which topic.
     pub fn listen_to_relay(&self) -> Result<RelayListener, AccessError> {
         self.rights.check_follow(">")?;
         let relay = self.broker.relay.get_or_init(|| broadcast::Sender::new(BACKLOG));

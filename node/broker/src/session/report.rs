@@ -64,7 +64,8 @@ impl Report {
         self.0.broker.source.status_with_all_topics()
     }
 
-    /// Returns the consumer groups that have problems. The findings may be a few seconds old.
+    /// Returns the consumer groups that have problems, as found by the last periodic check. That check can be a few
+    /// seconds old.
     pub fn troubled_groups(&self) -> Arc<Findings> {
         self.0.broker.troubles.lock().clone()
     }
@@ -122,8 +123,8 @@ impl Report {
         self.0.broker.source.counters()
     }
 
-    /// Returns `(earlier changes of the node's role, subscription to the trace)`. The subscription begins with the most
-    /// recent past events.
+    /// Returns `(old role changes, subscription to the trace)`. The subscription starts with the past events in the
+    /// trace's ring buffer. The list holds the role changes that have already dropped out of that buffer.
     pub fn trace(&self) -> (Vec<TraceEvent>, TraceSubscription) {
         let trace = self.0.broker.source.trace();
         (trace.earlier_roles(), trace.subscribe())
@@ -137,7 +138,7 @@ impl Report {
         self.0.broker.has_warning(name)
     }
 
-    /// Returns the members as this node knows them, and the leader if that is another node.
+    /// Returns this node's view of the members, and the leader. The leader is `None` unless it is another node.
     pub fn members(&self) -> (Members, Option<NodeSpec>) {
         let operator = self.0.broker.operator();
         (operator.members(), operator.other_leader())
@@ -182,8 +183,8 @@ impl Report {
         Ok(report)
     }
 
-    /// Reports what the groups have done with one message. The user needs the right to read `topic`, because the
-    /// workers' errors may quote the message.
+    /// Reports how each group has handled one message. The user needs the right to read `topic`, because the workers'
+    /// errors can quote the message.
     pub async fn message_lifecycle(&self, topic: &str, offset: u64) -> Result<Life, AccessError> {
         let life = self
             .0

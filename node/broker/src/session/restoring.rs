@@ -1,4 +1,4 @@
-//! Commits the records with which `wiber restore --topic` brings topics back (`wiber_protocol::restore`).
+//! Commits the records that `wiber restore --topic` sends to restore topics (`wiber_protocol::restore`).
 //!
 //! These records set the internal state of groups and jobs, and can name any user as a job's owner. So a restore needs
 //! all rights for all topics.
@@ -45,8 +45,8 @@ impl<E: Into<AccessError>> From<E> for RestoreError {
 const RECORDS_MISMATCH_MESSAGE: &str = "the records do not fit the restore; use a `wiber` of the nodes' version, and restore a dead-letter topic that is in use under another name";
 
 impl Session {
-    /// Fails unless the user may restore topics. A port calls this first, so that it does not read a large request only
-    /// to refuse it.
+    /// Fails unless the user has the rights to restore topics. A port calls this before it reads the request's body, so
+    /// that it does not read a large request only to refuse it.
     pub fn check_restorer(&self) -> Result<(), Forbidden> {
         let checked = self
             .rights

@@ -1,7 +1,7 @@
 //! Names a session's connection, and revokes other connections of the same user ([`wiber_protocol::revocation`]).
 //!
-//! A client that gets no answer repeats its change at another node. It revokes the old connection first, so that the first
-//! attempt cannot take effect later.
+//! If a change is not answered, the client repeats the change at another node. Before that, the client revokes its old
+//! connection, so that the first attempt cannot take effect later.
 
 use wiber_protocol::{
     record::{Extras, Record},
@@ -28,8 +28,8 @@ impl Session {
     /// Names the connection, so that its later changes can be revoked. Returns `false` and changes nothing if the
     /// connection already has a name.
     ///
-    /// `opened_index` is the [`Sender::opened_index`] that the client has supplied. If the client supplies no index,
-    /// the client must wait for the reply to this request before it sends a change.
+    /// `opened_index` is the [`Sender::opened_index`] that the client has supplied. If it is `None`, this node's
+    /// applied index is used. The client must then wait for the reply to this request before it sends a change.
     pub fn name_connection(&self, name: ConnectionName, opened_index: Option<u64>) -> bool {
         let applied_index = || self.broker.replica().map_or(0, |replica| replica.applied_index());
         let sender = Sender {
@@ -49,8 +49,9 @@ impl Session {
             return Ok(false);
         }
         let replica = self.broker.serving_replica().map_err(AccessError::from)?;
-        // Skip the revocation if the log format does not support revocations, because a revocation must not trigger a format
-        // switch. This node may not have applied a recent switch yet, so check again after a strong read.
+        // Skip the revocation if the log format is too old for revocations. A revocation must not trigger a format
+        // switch. Before skipping, check again after a strong read, because this node might not have applied a recent
+        // switch yet.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
         if is_older() {
             replica.await_read_index().await.map_err(AccessError::from)?;
@@ -94,7 +95,7 @@ impl Session {
         self.memory.sender.get().copied()
     }
 
-    /// Commits records, marked with the name of this session's connection (its `Sender`).
+    /// Sets each record's `sender` to this connection, so that the record can be revoked, and commits the records.
     pub(super) async fn commit(&self, mut records: Vec<Record>, route: Route) -> PublishResult {
         for record in &mut records {
             record.sender = self.sender();

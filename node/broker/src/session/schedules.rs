@@ -28,8 +28,8 @@ use crate::{broker::Route, replica::Replica, rights::SubjectUse, write::PublishR
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {
-    /// Returns the replica after a strong read. A request that names a `queue` needs log format 5. With an older
-    /// format, the request fails instead of switching the format.
+    /// Returns the replica after a strong read. If `queue` is given, fails unless the log format is at least 5. Such a
+    /// request never switches the format.
     async fn replica_for_schedules(&self, queue: Option<&str>) -> Result<Arc<Replica>, ScheduleError> {
         let replica = self.strong_replica().await?;
         let format = &replica.log_format;
@@ -67,8 +67,8 @@ impl Session {
             .await
     }
 
-    /// Returns the cluster time in milliseconds. Waits briefly for the clock to be synchronised, and fails otherwise,
-    /// because a wrong clock would make the first run early or late.
+    /// Returns the cluster time in milliseconds. If the clock is not synchronised yet, waits briefly, and fails if it
+    /// still is not. With a wrong clock, the schedule's first run would be early or late.
     async fn synchronised_ms(&self) -> Result<i64, ScheduleError> {
         let until = Instant::now() + CLOCK_TIMEOUT;
         while Instant::now() < until {

@@ -38,9 +38,9 @@ fn expired_refusal(expiry: Expiry) -> GroupRefusal {
 }
 
 impl Session {
-    /// Looks up the job that the parameter `of` identifies, and calls `read` with the job's serial (its internal
-    /// number). If `of` is a receipt, the receipt is checked under the same state lock as `read` runs, so the job
-    /// cannot be deleted in between.
+    /// Looks up the job that `of` identifies, and calls `read` with the job's serial (its internal number). If `of` is
+    /// a receipt, checks the receipt and calls `read` without releasing the state's lock, so the job cannot be deleted
+    /// in between.
     async fn read_job<T>(
         &self,
         queue: &str,
@@ -109,8 +109,8 @@ impl Session {
             .load_all(NOTES_TOPIC, notes.iter().map(|(_, offset)| *offset).collect())
             .await?;
         for (at, offset) in notes {
-            // Fail if the record with the step's value (its note) is missing, which means that the job was just
-            // deleted. A missing value must not look like an empty value.
+            // A step's value is stored in a separate record, its note. If the note is missing, the job was just
+            // deleted. Fail in that case, so that the caller does not mistake the missing value for an empty value.
             let (step, note) = (
                 &mut page.steps[at],
                 &loaded.get(&offset).ok_or(FetchError::Incomplete)?.record,
@@ -121,8 +121,8 @@ impl Session {
         Ok(Some(page))
     }
 
-    /// Returns a page of the child jobs in a join (the children that one call of a parent job has listed). Returns
-    /// `None` for an unknown job or join.
+    /// Returns a page of the child jobs in a join. A *join* is the set of children that a parent job listed in one
+    /// call. Returns `None` for an unknown job or join.
     pub async fn children(
         &self,
         queue: &str,
@@ -145,8 +145,8 @@ impl Session {
         }
         let _room = account.reserve_answer_page(0).await;
         for (queue, children) in by_queue {
-            // A user who may publish but not read sees only the results of their own jobs. The same rule applies when a
-            // user waits for a job.
+            // A user with the right to publish but not to read sees only the results of their own jobs. The same rule
+            // applies when a user waits for a job.
             let of_others = match self
                 .right_or_ownership(SubjectUse::read(&queue, None), true)
                 .await
@@ -175,7 +175,7 @@ impl Session {
         Ok(Some(page))
     }
 
-    /// Gives a job a signal. Returns false for an unknown job.
+    /// Sends a signal to a job. Returns false for an unknown job.
     pub async fn signal(&self, queue: &str, job: &JobRef, signal: JobSignal) -> Result<bool, GroupRefusal> {
         self.authorize(SubjectUse::publish(queue, None)).await?;
         let of_others = self
@@ -208,7 +208,7 @@ impl Session {
     }
 }
 
-/// Marks `child`, an ended child job, as having no result or error to show. `cause` is the reason.
+/// Marks the result or the error of the ended job `child` as unavailable, with `cause` as the explanation.
 fn mark_result_missing(child: &mut ChildJob, cause: &str) {
     child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
     child.error = (child.state == JobStatus::Dead).then(|| format!("its error is unknown: {cause}"));

@@ -50,7 +50,7 @@ pub struct Streams {
     as_of: Instant,
 }
 
-/// A handle for a stream name that the user may see in listings. The stream need not exist.
+/// A handle for a stream name. The user is allowed to see this name in listings. The stream need not exist.
 #[derive(Clone, Copy)]
 pub struct Stream<'a> {
     session: &'a Session,
@@ -59,8 +59,8 @@ pub struct Stream<'a> {
 }
 
 impl Session {
-    /// Waits until this node has applied everything that was committed before the call. Waits for a leader until
-    /// `deadline`, but tries at least once.
+    /// Waits until this node has applied everything that was committed before the call, and returns a view of the
+    /// streams. If there is no leader, retries until `deadline`. Makes at least one attempt, even after the deadline.
     pub async fn streams(&self, deadline: Instant) -> Result<Streams, Unavailable> {
         Ok(Streams {
             as_of: Instant::now(),

@@ -2,8 +2,8 @@ use std::time::Duration;
 
 use super::*;
 
-/// Simulates a group with a worker for `seconds`, and returns the problems that are then reported. The callback
-/// `second` updates the group's sample in each second.
+/// Simulates a group with a worker for `seconds`, and returns the problems reported at the end. Calls `second` once per
+/// simulated second, to update the group's sample.
 fn harms_after(seconds: u64, second: impl Fn(u64, &mut GroupSample)) -> Vec<Harm> {
     let start = Instant::now();
     let (mut pace, mut harms) = (RatesAndTimers::new(start, AttemptTotals::default()), Vec::new());

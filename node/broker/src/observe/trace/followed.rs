@@ -1,7 +1,7 @@
 //! Chooses and tracks *followed* publishes. Every node traces every step of a followed publish, whatever the load.
 //!
-//! The node that receives a publish decides whether to follow it. If that node is not the leader, it tells the leader
-//! by tracing the forward RPC. The leader tells all nodes with a flag in the log entry.
+//! The node that receives a publish decides whether to follow it. A follower passes this decision to the leader by
+//! marking the `Forward` RPC as traced. The leader passes it to all nodes by setting a flag in the log entry.
 
 use std::ops::RangeInclusive;
 
@@ -22,8 +22,8 @@ impl Trace {
         self.0.permits.allow_following(self.monotonic_us())
     }
 
-    /// Remembers that the log entry at `index` is sampled for tracing. Forgets all higher indexes, because appending at
-    /// `index` has replaced those entries.
+    /// Marks the log entry at `index` as followed, so that its every step is traced. Removes the marks of all higher
+    /// indexes, because the append at `index` has replaced those entries.
     pub(crate) fn follow_entry(&self, index: u64) {
         let mut followed = self.0.followed.lock();
         let earlier = followed.partition_point(|known| *known < index);
@@ -41,13 +41,15 @@ impl Trace {
         newest.is_some_and(|index| index >= entries.start())
     }
 
-    /// Like [`Self::allow_local_event`], but an event of a publish that is sampled for tracing has priority.
+    /// Like [`Self::allow_local_event`], but with a larger burst allowance if `is_followed`. So the events of a
+    /// followed publish still pass when other events are already omitted.
     pub fn allow_step(&self, kind: EventKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.allow_followed_local(kind, self.monotonic_us()))
             || self.allow_local_event(kind)
     }
 
-    /// Like [`Self::sample_rpc`], but an RPC for a publish that is sampled for tracing has priority.
+    /// Like [`Self::sample_rpc`], but with a larger burst allowance if `is_followed`. So the RPCs of a followed publish
+    /// are still traced when other RPCs are already omitted.
     pub(crate) fn sample_step(&self, kind: RpcKind, is_followed: bool) -> bool {
         (is_followed && self.0.permits.allow_followed_rpc(self.monotonic_us())) || self.sample_rpc(kind)
     }

@@ -11,16 +11,16 @@ const RPCS_PER_S: u64 = 200;
 /// Maximum number of traced heartbeats a second, to all peers together. More heartbeats would push other events out of
 /// the trace's ring buffer.
 const HEARTBEATS_PER_S: u64 = 10;
-/// Maximum number of flushes that a node traces a second. The same limit applies separately to appends, commits,
-/// applies, publishes and deliveries.
+/// Maximum number of flush events that a node traces per second. Appends, commits, applies, publishes and deliveries
+/// each have a separate limit of the same size.
 const LOCAL_EVENTS_PER_S: u64 = 100;
 /// Maximum number of submissions per second that a node *follows*, which means tracing their every step. Unused permits
 /// accumulate for up to [`FOLLOWED_BURST_US`].
 const FOLLOWED_PER_S: u64 = 10;
 const FOLLOWED_BURST_US: u64 = 10_000_000;
-/// The burst allowance for events of *followed* publishes (those traced step by step). It replaces the smaller
-/// `BURST_US` for these events. They share one rate limit with all other events, so they still pass when the others are
-/// already rejected. The long-term rate stays the same.
+/// The burst allowance for events of *followed* publishes (those traced step by step), in place of the smaller
+/// `BURST_US`. Followed and ordinary events share one rate limiter. The larger allowance lets followed events pass when
+/// ordinary events are already rejected. It does not raise the long-term rate.
 const PRIORITY_BURST_US: u64 = 4_000_000;
 
 #[derive(Debug)]
@@ -60,9 +60,9 @@ impl TraceRateLimits {
             RpcKind::Probe | RpcKind::Join | RpcKind::Append | RpcKind::Snapshot | RpcKind::ReadIndex => {
                 self.rpcs.take(now_us)
             }
-            // Never trace a `Forward` merely because the rate limit has room. The leader takes a traced `Forward` as
-            // the order to trace every step of the forwarded records. Only the publishes that `follow` has chosen
-            // should cause that.
+            // Never trace a `Forward` merely because the rate limit has room. When the leader receives a traced
+            // `Forward`, it traces every step of the forwarded records. That should happen only for the publishes that
+            // `allow_following` has chosen.
             RpcKind::Forward | RpcKind::Hello | RpcKind::History => false,
         }
     }
@@ -101,16 +101,16 @@ impl TraceRateLimits {
     }
 }
 
-/// Limits the number of events a second. After a second without events, accepts a whole second's events at once.
+/// Limits the number of events per second. After an idle second, it accepts a burst of one second's quota.
 #[derive(Debug)]
 struct RateLimiter {
     interval_us: u64,
-    /// The time until which the rate limit is used up. Each accepted event adds `interval_us`. An event is rejected if
-    /// this time would then be further in the future than the burst allowance.
+    /// The time up to which accepted events have spent the quota. Each accepted event advances it by `interval_us`. An
+    /// event is rejected if it would push this time more than the burst allowance ahead of the clock.
     next_us: AtomicU64,
 }
 
-/// How far `RateLimiter::next_us` may be ahead of the clock, in microseconds.
+/// The burst allowance, in microseconds: the maximum lead of `RateLimiter::next_us` over the clock.
 const BURST_US: u64 = 1_000_000;
 
 impl RateLimiter {

@@ -113,7 +113,7 @@ async fn a_cancelled_read_loses_no_event() {
     let (_folder, _, trace) = trace();
     let mut subscription = trace.subscribe();
     record(&trace, 1);
-    // The read has already received one event and waits for more when the timeout cancels it.
+    // `next_batch` receives one event and waits for more. The timeout cancels it during that wait.
     let cancelled = tokio::time::timeout(Duration::from_millis(1), subscription.next_batch()).await;
     assert!(cancelled.is_err());
     record(&trace, 1);

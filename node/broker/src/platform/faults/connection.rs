@@ -1,8 +1,9 @@
-//! Faults of a connection, as TCP shows them to a program: frames arrive late, but in order and without gaps.
+//! Applies network faults to a connection. The program sees them as it would over TCP: frames arrive late, but in order
+//! and without gaps.
 //!
-//! Sent frames wait in a queue, each with the time of its sending, so that delays overlap. A cut link blocks the queue
-//! until it is healed or a node closes the connection. A lost frame waits for its retransmission, and so do the frames
-//! behind it. Frames are queued before TLS encrypts them.
+//! Outgoing frames wait in a queue. Each frame's delay counts from the time it was sent, so the delays of consecutive
+//! frames do not add up. A cut link blocks the queue until the link is healed or a node closes the connection. A lost
+//! frame waits for its retransmission, and blocks the frames behind it. Frames are queued before TLS encrypts them.
 
 use std::{
     io,
@@ -27,10 +28,11 @@ use crate::platform::{
     transport::{Connecting, Connection, FramesOut, Transport},
 };
 
-/// The bounds of a connection's queue. At either bound the sender waits, as with a full TCP window.
+/// The maximum number of frames and of bytes in a connection's queue. When either limit is reached, the sender waits,
+/// as it would for a full TCP window.
 const WINDOW_FRAMES: usize = 4_096;
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
-/// The shortest retransmission timeout of Linux. It doubles with each further loss of the same frame.
+/// Linux's minimum TCP retransmission timeout. The timeout doubles each time the same frame is lost again.
 const MIN_RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 /// A frame is lost at most this many times.
 const MAX_LOSSES: u32 = 6;
@@ -101,8 +103,8 @@ impl Sink<Bytes> for FaultlessSender {
 }
 
 impl Faults {
-    /// Wraps an accepted connection, so that the faults affect its outgoing frames. `sender` extracts the peer's name
-    /// from a received frame.
+    /// Wraps an accepted connection, so that the faults affect its outgoing frames. The peer is unknown at first, so
+    /// `sender` is called on each received frame until it returns the peer's name.
     pub(crate) fn wrap_accepted(
         &self,
         connection: Connection,
@@ -178,7 +180,8 @@ impl Faults {
         Ok(())
     }
 
-    /// Waits until a packet that was first sent at `sent` has passed the link.
+    /// Waits until a packet sent at `sent` would reach `peer`. The wait includes the link's delay and the
+    /// retransmissions after losses, and does not end while the link is cut.
     async fn await_arrival(&self, peer: Peer, sent: Instant) {
         let link = self.link(peer);
         let losses = (0..MAX_LOSSES).take_while(|_| link.loses_packet());

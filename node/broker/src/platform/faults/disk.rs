@@ -18,7 +18,7 @@ pub(super) struct FlushDelay {
 }
 
 impl FlushDelay {
-    /// Sets the delay, also for the flushes that are waiting.
+    /// Sets the delay. The new value also applies to flushes that are already waiting.
     pub(super) fn set(&self, delay: Duration) {
         *self.delay.lock() = delay;
         self.changed.notify_all();

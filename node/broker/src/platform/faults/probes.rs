@@ -30,8 +30,8 @@ const MAX_DELAYED: usize = 1_024;
 pub struct FaultyProbes {
     socket: Arc<dyn ProbeSocket>,
     faults: Faults,
-    /// The node that sent the most recent probe, and so the destination of the next answer. One value is enough,
-    /// because a node answers each probe before it receives the next.
+    /// The node that sent the most recent probe. The next answer goes to this node. One value is enough, because a node
+    /// answers each probe before it receives the next probe.
     asker: AtomicU32,
     delayed: Arc<Semaphore>,
 }

@@ -1,5 +1,5 @@
-//! Handles damage to the log. A read that finds a damaged entry can wait for its repair. If recovery has truncated a
-//! damaged end of the log, this module keeps an upper bound on the ids of the lost entries.
+//! Handles damage to the log. A read that finds a damaged entry can wait until the entry is repaired. If recovery
+//! truncated the log because its end was damaged, this module keeps an upper bound on the ids of the lost entries.
 
 use std::{
     io,
@@ -36,7 +36,8 @@ impl LostEntriesBound {
         )))
     }
 
-    /// Returns whether a log that ends at `last` may lack entries that this node has acknowledged.
+    /// Returns whether the bound is above `last`, the log's last entry. If so, the log might lack entries that this
+    /// node has acknowledged.
     pub(crate) fn is_above(&self, last: Option<LogId>) -> bool {
         *self.0.lock() > last
     }
@@ -61,8 +62,8 @@ impl LogStore {
             .filter(|_| self.lost_entries_bound().is_above(self.last()))
     }
 
-    /// Marks the entries that recovery truncated from the log's damaged end as accounted for. See
-    /// [`Log::settle_lost_tail`].
+    /// Stops reporting the entries that recovery truncated from the log's damaged end as lost. Waits until this is on
+    /// disk. See [`Log::settle_lost_tail`].
     pub(crate) async fn settle_lost_tail(&self) -> io::Result<()> {
         let (done, wait) = completion_channel();
         self.log.settle_lost_tail(done);
@@ -88,8 +89,8 @@ impl LogStore {
             .map(|()| std::mem::take(&mut *found.lock()))
     }
 
-    /// Waits for the log to be repaired if a read failed with an `error` that indicates damage. Returns true if the
-    /// damage is repaired, so that the caller should repeat the read.
+    /// If `error` is a read error caused by damage, waits briefly for the log to be repaired. Returns true if the
+    /// damage is repaired. The caller should then repeat the read.
     pub(crate) async fn await_repair(&self, error: &io::Error) -> bool {
         if !wiber_storage::is_damage(error) {
             return false;

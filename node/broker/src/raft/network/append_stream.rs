@@ -120,8 +120,8 @@ pub(super) fn send_appends<C: PeerCheck>(
                     let Some(stored) = stored else { return };
                     let holds_purge = is_late && last.is_some_and(|last| peer.purge_goal.is_after(last.index));
                     if stored < last {
-                        // The follower stored only some of the entries. Return an error, after which the engine waits
-                        // and then sends the rest again.
+                        // The follower stored only some of the entries. Return an error, so that the engine waits and
+                        // then resends the rest.
                         link.partial_append_error()
                     } else if holds_purge && !mutant::is_broken(Mutant::SlowFollowerHoldsPurge) {
                         // End the stream with a timeout, because this slow follower is holding up a purge. The engine

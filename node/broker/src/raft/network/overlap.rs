@@ -1,8 +1,11 @@
 //! Keeps a leader from sending entries that a follower already has, or cannot use yet.
 //!
-//! The engine finds the end of a follower's log by binary search, and sends entries with each attempt. It also resends the
-//! entries whose answers were lost. On a slow link, the engine can thus send many times more data than the follower lacks.
-//! So the leader first probes with empty appends: a follower accepts an empty append only if it has the previous entry.
+//! The engine finds the end of a follower's log by binary search, and sends entries with each step of the search. It
+//! also resends entries if their acknowledgement was lost. On a slow link, that can add up to many times the data that
+//! the follower lacks.
+//!
+//! So the leader first probes with empty appends. The follower accepts an empty append only if it has the append's
+//! previous entry, so each answer shows whether the follower has that entry.
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -19,8 +22,8 @@ use crate::raft::{
 type Append = AppendEntriesRequest<TypeConfig>;
 type Answer = Rpc<AppendResult<TypeConfig>>;
 
-/// An append below this size is sent without first asking which entries the follower has. This saves round trips after an
-/// election.
+/// An append smaller than this is sent at once, without probing for the entries that the follower already has. This
+/// saves round trips after an election.
 const MIN_BYTES: usize = 4 << 10;
 
 pub(super) fn size_bytes(append: &Append) -> usize {
@@ -31,8 +34,8 @@ pub(super) fn size_bytes(append: &Append) -> usize {
         .sum()
 }
 
-/// Removes from `append` the entries that the peer already has. Returns `Break` with the answer if nothing needs to be sent.
-/// No other append may be in flight.
+/// Removes the entries that the peer already has from `append`. If nothing needs to be sent, returns `Break` with the
+/// answer for the engine. Call this only while no other append is in flight.
 pub(super) async fn skip_stored_entries<C: PeerCheck>(
     peer: &Peer<C>,
     append: &mut Append,
@@ -45,8 +48,9 @@ pub(super) async fn skip_stored_entries<C: PeerCheck>(
         Ok(Ok(_)) => {}
         refused => return ControlFlow::Break(refused),
     }
-    // The peer has the first `held` entries, and lacks the entries from `lacked` on. Usually it has either none or all of
-    // the entries.
+    // Search for the first entry that the peer lacks. The peer is known to have `entries[..held]` and to lack
+    // `entries[lacked..]`. Usually it has none or all of the entries, so probe the first and the last entry before
+    // bisecting.
     let count = append.entries.len();
     let (mut held, mut lacked) = (0, count);
     while held < lacked {

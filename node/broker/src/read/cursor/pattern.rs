@@ -33,7 +33,7 @@ pub(in crate::read) struct PatternCursor {
     place: LogPlace,
     /// The log entries that the last lookup found and that are not delivered yet.
     found: VecDeque<MatchedEntry>,
-    /// The log index at which the next lookup begins.
+    /// The log index where the next lookup starts.
     found_up_to: u64,
     /// Whether the last lookup reached the end of the log.
     is_end: bool,
@@ -41,10 +41,10 @@ pub(in crate::read) struct PatternCursor {
     progress: Option<(u64, u64, u64)>,
     /// How many records of the log entry at `place` were already delivered.
     delivered: usize,
-    /// The position at the last check for deleted records.
+    /// The value of `place` at the last check for deleted records.
     checked_place: LogPlace,
-    /// The index of the first log entry that is not yet checked for deletions of unread records. `None` unless the
-    /// client has asked to be told about such deletions.
+    /// The next check for deletions of unread records starts at this log index. `None` if the client has not asked for
+    /// reports of deletions.
     pub(super) unchecked_index: Option<u64>,
     pub(super) watch: PatternWatch,
 }
@@ -143,19 +143,19 @@ impl PatternCursor {
         }))
     }
 
-    /// Refills `found` with the next matching log entries, if `found` is empty.
+    /// If `found` is empty, refills it with the next matching log entries.
     ///
-    /// The returned list is usually empty. It has records only if the matches are in a chunk (copied by cleaning) or
-    /// are not indexed. Such records bypass `found`, and the cursor moves past them. If both `found` and the returned
-    /// list are empty, the cursor is at the end of the log.
+    /// Some matches bypass `found`: records in a chunk (copied by cleaning), and records that are not indexed. This
+    /// function returns those records directly, and moves the cursor past them. Otherwise it returns an empty list. If
+    /// `found` is then empty too, the cursor is at the end of the log.
     async fn refill_found_entries(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
         yield_if_slice_used().await;
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
-        // Read `applied` first, and the watch's first match second. A matching entry notifies the watch before
-        // `applied` advances. So with this order, the watch has seen every match up to `applied`, and the jump below
-        // cannot skip a match.
+        // Read `applied` before `first_match`. A matching entry notifies the watch before `applied` advances. So this
+        // order ensures that `first_match` accounts for every entry up to `applied`, and the jump below cannot skip a
+        // match.
         let applied = *replica.watermarks.watch_applied().borrow();
         let first_match = self.watch.take_first_match();
         if std::mem::take(&mut self.is_end) {
@@ -287,8 +287,8 @@ impl PatternCursor {
         self.add_until_full(page, records)
     }
 
-    /// Adds `records` to `page` until it is full, and returns whether all were added. The remaining records are not
-    /// cached for the next page but read again, because they may be deleted in the meantime.
+    /// Adds `records` to `page` until the page is full, and returns whether all of them fit. Drops the rest, and the
+    /// next page reads them again. Caching them could deliver records that were deleted in the meantime.
     fn add_until_full(&mut self, page: &mut PageRecords, records: Vec<Committed>) -> bool {
         for committed in records {
             if page.records.len() >= PAGE_RECORDS || page.bytes >= PAGE_BYTES {
@@ -313,8 +313,8 @@ impl PatternCursor {
         self.progress = Some((first, address, records + count as u64));
     }
 
-    /// Removes the first entry from `found`, and moves the cursor to the next one. If none is left, moves the cursor to
-    /// the log index at which the last lookup ended.
+    /// Removes the first entry from `found`, and moves the cursor to the next entry in `found`. If `found` is then
+    /// empty, moves the cursor to `found_up_to`, where the last lookup ended.
     fn advance_to_next_entry(&mut self) {
         self.found.pop_front();
         self.delivered = 0;

@@ -25,13 +25,14 @@ pub(in crate::read) struct TopicCursor {
     pub(super) topic: String,
     /// The next offset to deliver.
     next: u64,
-    /// What a read does if the record at `next` is already deleted: true skips to the oldest stored record, false
-    /// fails.
+    /// If true and the record at `next` is already deleted, a read skips to the oldest stored record. If false, that
+    /// read fails.
     follows_start: bool,
-    /// The log index at which the topic was created, once known. A read compares this index to detect that the topic
-    /// was deleted and created again.
+    /// The index of the log entry that created the topic, once known. If a read finds a different index, the topic was
+    /// deleted and recreated.
     created_index: Option<u64>,
-    /// For `SUBSCRIBE --table`: the current values of the keys that must still be delivered before any new records.
+    /// For `SUBSCRIBE --table`: the undelivered part of the table (the newest record of each key). It is delivered
+    /// before any new records.
     pub table: Option<TableRest>,
     /// The key filter, if any. Boxed, so that subscriptions without a filter stay small.
     pub(super) keys: Option<Box<FollowedKeys>>,
@@ -165,9 +166,9 @@ impl TopicCursor {
 
     /// Moves forward to `offset`, because the records before it are not wanted.
     pub(super) fn skip_to(&mut self, offset: u64) {
-        // Clear `created_index` if the cursor is still at offset 1. Such a cursor does not check whether its topic was
-        // recreated (see `query`), so the value may be outdated. Past offset 1, the check applies, and an outdated
-        // value would fail the next read.
+        // Clear `created_index` if the cursor is still at offset 1. At that offset, `query` does not check for a
+        // recreated topic, so the value can be outdated. After the skip, `query` does check, and an outdated value
+        // would fail the next read.
         self.created_index = self.created_index.filter(|_| self.next > 1);
         self.next = self.next.max(offset);
     }

@@ -1,7 +1,8 @@
 //! Detects when a reader of a pattern misses records because of a purge, a deleted topic or a topic's own limits.
 //!
-//! Only deletions at a topic's start count, just as for a reader of one topic. The times of deleted records are not kept, so
-//! a loss is reported whenever it cannot be ruled out.
+//! As for a reader of one topic, only deletions at the start of a topic count as a loss. The state does not keep the
+//! times of deleted records, so this module cannot always tell whether the reader had already read them. In doubt, it
+//! reports a loss.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,8 +17,8 @@ use crate::replica::Replica;
 const MAX_CHECKED_TOPICS: usize = 16;
 
 impl Replica {
-    /// Returns whether matching records after `place` may have been deleted by a log entry at or after the index
-    /// `*unchecked`. Then moves `unchecked` to the end of the log.
+    /// Returns whether matching records after `place` might have been deleted. Checks the deletions by all log entries
+    /// from the index `*unchecked` on, and then advances `*unchecked` to the end of the log.
     pub(in crate::read) async fn may_miss_deleted_records(
         &self,
         pattern: &Pattern,

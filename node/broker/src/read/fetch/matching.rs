@@ -23,7 +23,8 @@ const SCAN_RECORDS: usize = 512;
 pub struct LogPlace {
     pub next_index: u64,
     pub lamport: u64,
-    /// The last retention step that was checked. Up to that step, retention deleted nothing that the reader needs.
+    /// The latest retention step that this position was checked against. Up to and including that step, retention
+    /// deleted nothing that the reader needs.
     pub(super) checked: Option<RetentionStep>,
 }
 

@@ -24,7 +24,8 @@ use crate::{
     read::live::LiveReader,
 };
 
-/// A read of up to this many records may load only pieces of an entry. A larger read loads whole entries.
+/// A read of up to this many records is allowed to load single pieces of an entry. A larger read always loads whole
+/// entries.
 const FEW_RECORDS: usize = 16;
 
 /// Where the next records of a page are.
@@ -42,8 +43,8 @@ pub(super) struct Page {
     pub records: Vec<Committed>,
     /// In a text search, collects the offsets of the matching records. `records` then stays empty.
     pub collector: Option<Box<MatchCollector>>,
-    /// The index whose locators (files with each record's position) this page may use. `None` if the page must read
-    /// whole entries, as a text search does.
+    /// The index that provides the locators (files with each record's position) for this page. `None` if the page must
+    /// read whole entries, for example in a text search.
     pub index: Option<Arc<Index>>,
 }
 
@@ -217,7 +218,7 @@ impl Page {
     /// In a text search, skips all records of `entry` if the entry's bytes do not contain the text. Returns whether the
     /// records were skipped.
     ///
-    /// `next` is the position of the following entry, and gives the offset to skip to. If `next` is `None`, nothing is
+    /// `next` is the position of the following entry, and the page skips to its offset. If `next` is `None`, nothing is
     /// skipped.
     fn skip_entry_without_match(&mut self, entry: &Entry, next: Option<&Position>) -> bool {
         let Some((collector, next)) = self.collector.as_mut().zip(next) else {
@@ -252,9 +253,11 @@ impl Page {
         (position.note.log_index, self.topic.clone(), piece)
     }
 
-    /// Adds records from an entry whose layout is cached. `read` returns a byte range of the entry. Returns false if
-    /// the caller must read the whole entry. An unreadable or damaged piece also returns false, because the full read
-    /// reports the cause and starts the repair.
+    /// Adds records from an entry whose layout is cached. Calls `read` to load each needed byte range (piece) of the
+    /// entry.
+    ///
+    /// Returns false if the caller must read the whole entry instead. That includes an unreadable or damaged piece: the
+    /// read of the whole entry then reports the error and starts the repair.
     fn add_by_cached_layout(
         &mut self,
         position: &Position,

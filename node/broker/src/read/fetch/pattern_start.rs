@@ -25,7 +25,8 @@ impl Replica {
         Ok(place)
     }
 
-    /// Returns the position before the log entry `log_index`, or before the first remaining entry if that one is deleted.
+    /// Returns the position just before the log entry `log_index`. If that entry is deleted, returns the position
+    /// before the oldest remaining entry.
     pub(crate) async fn place_before(&self, log_index: u64) -> Result<LogPlace, FetchError> {
         let next_index = log_index.max(self.first_retained_index());
         let lamport = self.lamport_before(next_index).await?;
@@ -36,10 +37,11 @@ impl Replica {
         })
     }
 
-    /// Returns the position from which to read the records after the Lamport time `lamport`.
+    /// Returns the start position for reading the records that are newer than the Lamport time `lamport`.
     ///
     /// # Errors
-    /// Returns [`FetchError::OutOfRange`] if retention may have deleted some of these records. The error's bounds are
+    ///
+    /// Returns [`FetchError::OutOfRange`] if retention might have deleted some of these records. The error's bounds are
     /// Lamport times, not offsets.
     pub(crate) async fn place_after(&self, pattern: &Pattern, lamport: u64) -> Result<LogPlace, FetchError> {
         let mut place = LogPlace {
@@ -50,8 +52,8 @@ impl Replica {
         self.with_address(place).await
     }
 
-    /// Returns the position from which to read the records that are newer than the Lamport time `lamport`. Unlike
-    /// `place_after`, does not fail if retention has deleted some of them, but starts at the oldest remaining one.
+    /// Returns the start position for reading the records that are newer than the Lamport time `lamport`. If retention
+    /// has deleted some of these records, starts at the oldest remaining record, where `place_after` would fail.
     pub(crate) async fn place_after_or_oldest(
         &self,
         pattern: &Pattern,
@@ -65,14 +67,13 @@ impl Replica {
         .await
     }
 
-    /// Fills in `place.next_index`: the log address at which to start reading, in order to get every record that is
-    /// newer than `place.lamport`.
+    /// Sets `place.next_index`, so that a read from that log address finds every record newer than `place.lamport`.
     async fn with_address(&self, mut place: LogPlace) -> Result<LogPlace, FetchError> {
         let lamport = place.lamport;
         place.next_index = self.entry_after(lamport).await?;
-        // If `lamport` is older than the log's first remaining entry (the cut), search the chunks, which hold the only
-        // copies of such old records. Look up the cut after calling `entry_after`, because the log may be cut during
-        // that call.
+        // If `lamport` is older than the log's first remaining entry (the cut), search the chunks. Records from before
+        // the cut exist only there. Look up the cut only after `entry_after` has returned, because the log can be cut
+        // during that call.
         if lamport < self.lamport_of_cut().await? {
             let older = self.last_in_chunks(|record| record.lamport <= lamport).await?;
             place.next_index = older.map_or(0, |older| older.log_id.index);
@@ -80,13 +81,14 @@ impl Replica {
         Ok(place)
     }
 
-    /// Returns the position from which to read the records that were published at or after the cluster time
+    /// Returns the start position for reading the records that were published at or after the cluster time
     /// `corrected_us`.
     ///
-    /// The log is not sorted exactly by time, so a few of these records may come before that position.
+    /// The log is not sorted exactly by time, so a read from this position can miss a few of these records.
     ///
     /// # Errors
-    /// Returns [`FetchError::OutOfRange`] if retention may have deleted some of these records. The error's bounds are
+    ///
+    /// Returns [`FetchError::OutOfRange`] if retention might have deleted some of these records. The error's bounds are
     /// Lamport times, not offsets.
     pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
         let is_older = |record: &Committed| record.record.arrived_us() < corrected_us;
@@ -109,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// Finds the last record for which `is_older` is true, by a binary search in the log entries from `first` on.
+    /// Returns the last record that satisfies `is_older`. Uses a binary search over the log entries from `first` on.
     async fn last_in_entries(
         &self,
         mut first: u64,
@@ -127,7 +129,7 @@ impl Replica {
         Ok(last)
     }
 
-    /// Finds the last record for which `is_older` is true, by a binary search in the chunks.
+    /// Returns the last record that satisfies `is_older`. Uses a binary search over the chunks.
     async fn last_in_chunks(
         &self,
         is_older: impl Fn(&Committed) -> bool,

@@ -88,9 +88,9 @@ impl Replica {
             let within = move || {
                 let tables = index.tables_of(tables)?;
                 let entry = tables.entry_after(lamport);
-                // If no record in the segment is newer than `lamport`, `entry_after` returns the segment's last entry,
-                // which may have no records. So return `None` for the last entry. The function then falls back to
-                // searching all segments.
+                // Return `None` if `entry` is the segment's last entry, so that the code below searches all segments.
+                // `entry_after` also returns the last entry when the segment has no record newer than `lamport`, and
+                // that entry might have no records.
                 Ok::<_, io::Error>(tables.entry_note(entry + 1).map(|_| entry))
             };
             if let Ok(Some(entry)) = runtime::blocking(within).await? {

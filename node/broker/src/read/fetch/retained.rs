@@ -1,8 +1,8 @@
-//! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them. Such
-//! a loss ends the subscription.
+//! Detects when a subscriber to a topic pattern has missed records because the cluster's `retention` deleted them. This
+//! loss ends the subscription.
 //!
-//! All other deletions are handled in `deletions.rs`, because one topic's settings must not end a subscription to many
-//! topics.
+//! `deletions.rs` handles all other deletions, and only reports them. One topic's settings must not end a subscription
+//! to many topics.
 
 use wiber_protocol::pattern::Pattern;
 use wiber_state::{RetentionStep, Topic};

@@ -1,5 +1,6 @@
-//! Finding an offset in a topic by log index, Lamport time or cluster time. A binary search reads one record in each
-//! step. If deleted offsets directly precede the wanted record, the result may be one of the deleted offsets.
+//! Finds an offset in a topic by log index, Lamport time or cluster time. Uses a binary search that reads one record
+//! per step. If the offsets just before the wanted record are deleted, the search can return one of those deleted
+//! offsets.
 
 use super::{Committed, FetchError};
 use crate::replica::Replica;
@@ -45,8 +46,9 @@ impl Replica {
         Ok(stored.unwrap_or_else(|| state.topics.next_offset(topic)))
     }
 
-    /// Finds the first offset at or after `from` whose record satisfies `condition`. The binary search expects that all
-    /// later records satisfy `condition`, too. Otherwise, the result is approximate.
+    /// Finds the first offset at or after `from` whose record satisfies `condition`. This is a binary search, so it
+    /// assumes that all later records satisfy `condition`, too. If some later records fail it, the result is
+    /// approximate.
     async fn first_where(
         &self,
         topic: &str,

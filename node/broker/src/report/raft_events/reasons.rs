@@ -4,12 +4,12 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// If the leader has been silent for this many election timeouts, the log message gives an outage as the election's
-/// cause. A node first asks for votes much sooner, after the leader's lease plus one timeout. So such a long silence
-/// means that earlier elections found no majority.
+/// If the leader has been silent for this many election timeouts, the log message names an outage as the election's
+/// cause. A node starts its first election much sooner, after the leader's lease plus one timeout. So a silence this
+/// long means that earlier elections found no majority.
 const OUTAGE_TIMEOUTS: u32 = 3;
 
-/// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
+/// Returns why this node is a candidate in `term`. `last_leader` is `(id, term)` of the last leader known to this node.
 pub(super) fn election_cause(
     replica: &Replica,
     names: &Names,
@@ -83,8 +83,8 @@ pub(super) fn describe_silence(Elapsed { ran, starved }: Elapsed) -> String {
     format!("silent for {} ms{stalled}", (ran + starved).as_millis())
 }
 
-/// Describes a won election. `others` names the other nodes that voted for this node. `voters` counts all nodes that
-/// may vote.
+/// Describes an election that this node has won. `others` lists the other nodes that voted for this node. `voters` is
+/// the total number of voters.
 pub(super) fn describe_election_win(term: u64, mut others: Vec<String>, voters: usize) -> String {
     others.sort();
     let won = others.len() + 1;

@@ -39,7 +39,8 @@ impl StatusBoard {
         }
         let (_, members) = self.voters();
         let mut known = members.iter().map(|(member, _)| member).chain(&self.configured);
-        // Refuse an unknown node only when injecting a fault, so that the link to a removed node can still be healed.
+        // Refuse to inject a fault on the link to an unknown node. Allow healing (`amount == 0`), so that a fault on
+        // the link to a removed node can still be cleared.
         if let Some(to) = &fault.to
             && fault.amount != 0
             && !known.any(|member| member.name == *to)

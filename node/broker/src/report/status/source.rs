@@ -1,4 +1,4 @@
-//! The trait through which the admin port reads a node's status. It lets the port be tested without a real node.
+//! The trait that the admin port uses to read a node's status. Tests implement it to run the port without a real node.
 
 use std::{io, pin::Pin, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Lists the terms of the log's entries for `/status`. They show where two logs diverge, even if the logs diverged long ago.
+//! Lists the terms of the log's entries for `/status`. Comparing the lists of two nodes shows where their logs diverge,
+//! even if that happened long ago.
 
 use wiber_protocol::status::{STATUS_TERMS, TermRun};
 

@@ -1,8 +1,8 @@
-//! The handshake between two nodes: each says who it is and which frames it can read.
+//! The handshake between two nodes: each sends its identity and the frame versions that it can read.
 //!
-//! Wiber's first release has no handshake, and closes the connection on [`Request::Hello`]. If a peer closes two
-//! connections in a row without answering, it is assumed to run that release. A third connection is then opened and
-//! used without a handshake.
+//! Wiber's first release has no handshake, and closes the connection when it receives [`Request::Hello`]. So if a peer
+//! closes two connections in a row without answering, this node assumes that the peer runs that release. It then opens
+//! a third connection and skips the handshake.
 
 use std::io;
 

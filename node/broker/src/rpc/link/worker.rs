@@ -65,14 +65,14 @@ impl Worker {
                     tracing::warn!(target: "rpc", "lost the connection to {name}, reconnecting: {reason}");
                     let lived_us = self.local.clock.monotonic_us().saturating_sub(since_us);
                     if u128::from(lived_us) >= FIRST_PAUSE.as_micros() {
-                        // Reconnect without a pause. If the peer refuses the connection, its process has probably
-                        // ended, and failover can begin at once.
+                        // Reconnect without a pause, to detect a dead peer quickly. A refused connection suggests that
+                        // the peer's process has ended, and failover can then begin at once.
                         continue;
                     }
                 }
                 Err(error) => {
-                    // A debug message is enough: the loss of an earlier connection was already logged as a warning, and
-                    // a peer that was never connected has probably not started yet.
+                    // A debug message is enough. If there was an earlier connection, its loss was already logged as a
+                    // warning. If there was none, the peer has probably not started yet.
                     tracing::debug!(target: "rpc", "cannot connect to {name}, trying again: {error}");
                 }
             }
@@ -84,8 +84,8 @@ impl Worker {
         }
     }
 
-    /// Tries the peer's possible addresses, the most likely one first, and returns the first connection that succeeds.
-    /// A failed attempt updates the peer's [`PeerProcessState`] only if it used the first address.
+    /// Tries the peer's possible addresses, the most likely address first, and returns the first connection that
+    /// succeeds. Only a failure at the first address updates the peer's [`PeerProcessState`].
     async fn connect(&mut self) -> io::Result<(Connection, Connected)> {
         let stored = self.shared.stored.lock().clone();
         let mut failed = None;
@@ -186,8 +186,8 @@ async fn write_requests(
     "the node is stopping".to_owned()
 }
 
-/// Builds the frame of a request and registers the request, so that its answer finds the caller. Returns `None` if the
-/// caller no longer waits or too many requests are unanswered.
+/// Builds the frame of a request, and adds the request to `pending` so that its answer can be routed to the caller.
+/// Returns `None` if the caller has stopped waiting, or if too many requests are unanswered.
 fn register_and_frame_request(
     outgoing: QueuedRequest,
     shared: &LinkState,
@@ -250,8 +250,9 @@ fn register_and_frame_request(
 
 async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<LocalNode>) -> String {
     let mut heard_us = local.clock.monotonic_us();
-    // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. Only in the first case
-    // will it answer requests. So record the peer as an old version only after its first answer.
+    // A peer that sent no handshake (`Hello`) either runs an old version or is shutting down. An old version answers
+    // requests, and a peer that is shutting down does not. So record the peer as an old version only after its first
+    // answer.
     let mut without_hello = shared
         .connected
         .lock()
@@ -304,8 +305,8 @@ async fn read_answers(mut input: FramesIn, shared: Arc<LinkState>, local: Arc<Lo
     }
 }
 
-/// Returns whether a request has waited for a long time ([`crate::timings::Timings::silence`]) and the peer has sent
-/// nothing in this time.
+/// Returns whether the peer has gone silent: a request has been unanswered for [`crate::timings::Timings::silence`],
+/// and the peer has sent nothing during that time.
 fn is_silent(shared: &LinkState, local: &LocalNode, heard_us: u64) -> bool {
     let oldest_us = shared
         .pending

@@ -1,5 +1,6 @@
-//! Writes to the hidden topics that store read markers and removed users, one record per key. A write succeeds only if
-//! the key's current record is the expected one, so a late or repeated write cannot undo a newer write.
+//! Writes to the hidden topics that store read markers and removed users, one record per key. Each write is a
+//! compare-and-set: it names the record that it replaces, and fails if that is no longer the key's current record. So a
+//! late or repeated write cannot undo a newer write.
 
 use wiber_protocol::{
     conversation::MARKERS_FORMAT,
@@ -32,7 +33,7 @@ pub enum NotStored {
     /// The write is refused until an operator acts. The text says what the operator must do.
     #[error("{0}")]
     Refused(String),
-    /// The change may have been stored. It is safe to try again.
+    /// The outcome is unknown: the change might have been stored. It is safe to try again.
     #[error("the change was not committed in time")]
     Unconfirmed,
 }
@@ -40,7 +41,7 @@ pub enum NotStored {
 /// A hidden topic with one record for each key.
 pub(super) struct HiddenTopic {
     pub name: &'static str,
-    /// Limits the topic's keys to `1 / share_of_tracked` of the cluster's limit for tracked records.
+    /// The topic's limit of keys is the cluster's limit of tracked records, divided by this number.
     pub share_of_tracked: u64,
     /// Which key is discarded when the topic has reached its limit of keys.
     pub discard: Discard,
@@ -94,8 +95,8 @@ impl HiddenTopic {
 }
 
 impl Session {
-    /// Commits `writes` together, and returns whether all are stored. `false` means that the state has changed meanwhile,
-    /// and that a retry can succeed.
+    /// Commits `writes` together, and returns whether all of them were stored. `false` means that a concurrent change
+    /// got in between, so the caller should retry.
     pub(super) async fn write_hidden(
         &self,
         replica: &Replica,

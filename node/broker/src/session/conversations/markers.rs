@@ -33,9 +33,11 @@ pub(super) fn offset_in(body: &[u8], origin: u64) -> u64 {
 }
 
 impl Session {
-    /// Moves read markers in one commit, and returns the resulting offset of each marker. A marker never moves backwards or
-    /// past the end of its topic. Like an acknowledgement, this needs the right to read the topics. After an error, some of
-    /// the markers may have moved.
+    /// Moves read markers in one commit, and returns the resulting offset of each marker. A marker never moves
+    /// backwards or past the end of its topic.
+    ///
+    /// The user needs the right to read the topics, as for an acknowledgement. An error does not mean that nothing
+    /// changed: some of the markers might have moved.
     pub async fn mark_read(&self, marks: &[Mark]) -> Result<Vec<u64>, NotStored> {
         let mut offsets = BTreeMap::new();
         for mark in marks {

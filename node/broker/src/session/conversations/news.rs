@@ -16,8 +16,8 @@ use crate::{
     session::{ReadError, Session},
 };
 
-/// How long a request waits for changes before it returns none. Each new request checks again that this node has caught
-/// up with the leader.
+/// How long a request waits for changes before it returns an empty page. The client's next request then checks again
+/// that this node has caught up with the leader.
 const MAX_NEWS_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
@@ -49,9 +49,9 @@ impl Session {
 }
 
 async fn page(replica: &Replica, after: NewsPosition) -> Result<NewsPage, FetchError> {
-    // Use the index that was last announced to watchers. The state's applied index can already include an entry whose
-    // news are not recorded yet, and the page would then skip those news. Use the state's index only until this process
-    // has announced its first entry.
+    // End the page at the index that was last announced to watchers, not at the state's applied index. The state can
+    // already include an entry whose news are not recorded yet, and the page would skip those news. Fall back to the
+    // state's index only if this process has not announced any entry yet.
     let (loaded, announced) = (
         replica.applied_index(),
         *replica.watermarks.watch_applied().borrow(),

@@ -15,8 +15,8 @@ use crate::{
     session::{ReadError, Session},
 };
 
-/// The hidden topic of user removals. When the topic is full, old removals are never discarded for new ones, because
-/// the tokens that a removal blocks may never expire.
+/// The hidden topic of user removals. When the topic is full, it does not discard old removals to make room. A removal
+/// must be kept, because the tokens that it blocks might never expire.
 const REMOVALS: HiddenTopic = HiddenTopic {
     name: REMOVALS_TOPIC,
     share_of_tracked: 20,
@@ -62,7 +62,7 @@ impl Session {
         Ok(removals)
     }
 
-    /// Removes a user now. The time is always later than that of the user's previous removal.
+    /// Removes a user as of now. The stored removal time is always later than the time of the user's previous removal.
     pub async fn remove_user(&self, person: &str) -> Result<Removal, NotStored> {
         let entry = self.audit("remove user", person);
         let removed = self.store_removal(person).await;

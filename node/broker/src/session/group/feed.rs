@@ -35,7 +35,7 @@ pub enum FeedError {
     Read(ReadError),
 }
 
-/// The side of a membership that receives the jobs.
+/// The receiving half of a group membership. It yields the member's jobs.
 pub struct MemberFeed {
     pub(super) session: Session,
     pub(super) key: Key,
@@ -49,8 +49,8 @@ pub(super) enum FeedSource {
 }
 
 impl MemberFeed {
-    /// Waits until there is something to send and the memory budget for output has space for it. Then returns that
-    /// output.
+    /// Returns the next output for the member's client. Waits until there is output, and until the output budget has
+    /// space for it.
     pub async fn next(&mut self, account: &Arc<Account>) -> Result<MemberNews, FeedError> {
         loop {
             let news = match &mut self.source {

@@ -20,8 +20,8 @@ const BACKWARD_STEP_RECORDS: u64 = 1_024;
 /// Pages of formatted lines that wait to be sent. Each page is charged to the output budget while it waits.
 pub(super) type Pages = VecDeque<(Vec<u8>, MemoryCharge)>;
 
-/// Returns the position at which the last `count` records of a topic begin. A large `count` is walked in steps, and the
-/// state's lock is released between them.
+/// Returns the start position of the last `count` records of a topic. For a large `count`, walks backwards in several
+/// steps, and releases the state's lock between the steps.
 pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
     while count > max_selection_steps() {
@@ -63,7 +63,8 @@ pub(super) async fn read_newest_pages(
     }
 }
 
-/// Does the work of `pages`. Returns `None` if the lines exceed `room_bytes` before the read is complete.
+/// Makes one attempt at the backward read for `read_newest_pages`. Returns `None` if the lines exceed `room_bytes`
+/// before the read is complete.
 async fn read_back(
     replica: &Replica,
     mut query: Query<'_>,
@@ -107,8 +108,9 @@ async fn read_back(
     }
 }
 
-/// Returns the byte position from which a text's last whole lines fit into `max_bytes`. `starts` has the start of each
-/// line, and `end` is the text's length. With `needs_one`, the last line is included even if it is too long.
+/// Finds the last whole lines of a text that fit into `max_bytes`, and returns the byte position where they start.
+/// `starts` lists the start of each line, and `end` is the text's length. If `needs_one` is set, includes the last line
+/// even if it is too long.
 fn start_of_fitting_lines(starts: &[usize], end: usize, max_bytes: usize, needs_one: bool) -> usize {
     let fits = starts.partition_point(|start| end - start > max_bytes);
     match starts.get(fits) {

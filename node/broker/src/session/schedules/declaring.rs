@@ -16,8 +16,8 @@ use super::{
 use crate::{cron, replica::Replica, upkeep::schedules::plan};
 
 impl Session {
-    /// Creates or replaces a schedule. The next run moves only if the schedule's times change. A paused schedule stays
-    /// paused.
+    /// Creates or replaces a schedule. A replacement keeps the time of the next run, unless the schedule's times
+    /// change. A paused schedule stays paused.
     pub async fn set_schedule(
         &self,
         name: &str,
@@ -129,7 +129,8 @@ fn find_replaced_schedule<'a>(
     })
 }
 
-/// Rewrites `times` in a form that every possible leader can parse, even after a downgrade to an earlier release.
+/// Rewrites a cron expression in `times`, so that any node that becomes the leader can parse it, even after a downgrade
+/// to an earlier release. Fails if the expression has no such form and the log format is too old for it.
 fn rewrite_for_older_releases(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
     let Times::Cron { expression, zone } = times else {
         return Ok(());

@@ -6,8 +6,8 @@ use wiber_telemetry::audit::Outcome;
 use super::super::{AccessError, WriteError};
 use crate::cron::CronError;
 
-/// Why a change of a schedule failed. After [`Self::Unknown`], the change may have taken effect. After any other error,
-/// it has not.
+/// Why a change of a schedule failed. After [`Self::Unknown`], the change might have taken effect. Every other error
+/// guarantees that nothing changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ScheduleError {
     #[error(transparent)]

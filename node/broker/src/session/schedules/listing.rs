@@ -1,6 +1,6 @@
-//! Lists and describes schedules. A request that names a `queue` sees only that queue's schedules, under the names with
-//! which they were declared. A request without a queue sees all schedules, under their [listed
-//! names](wiber_state::Schedules::listed_name), which can have the form `<queue>/<name>`.
+//! Lists and describes schedules. A request that names a `queue` sees only that queue's schedules, under their declared
+//! names. A request without a queue sees all schedules, under their [listed
+//! names](wiber_state::Schedules::listed_name), such as `<queue>/<name>`.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -49,8 +49,9 @@ impl Session {
         let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
         let (mut found, mut bytes) = (Vec::<(String, String, ScheduleState)>::new(), 0);
         for (listed, name, known) in self.visible_schedules(&replica.state.read(), queue, after)? {
-            // Never end a page between two schedules with the same listed name, because the next page would skip the
-            // second. Names can collide: a schedule named `a/b` is listed like the schedule `b` of the queue `a`.
+            // Never end a page between two schedules with the same listed name. The next page starts after that name,
+            // so it would skip the second schedule. For example, a schedule named `a/b` and the schedule `b` of the
+            // queue `a` are both listed as `a/b`.
             if let Some((last, ..)) = found.last().filter(|(last, ..)| *last != listed)
                 && (found.len() as u64 >= limit || bytes >= PAGE_BYTES)
             {
@@ -126,8 +127,8 @@ impl Session {
         (details.last_outcome, details.last_offset) = (known.last_outcome(), known.last_offset);
         [details.stored, details.skipped, details.refused] = known.counts;
         (details.paused, details.declared) = (known.is_paused, known.owner == ScheduleOwner::Worker);
-        // For a paused schedule, show the next run as if it were resumed now. If this node cannot compute that run,
-        // because it does not know the time zone, the stored time is shown.
+        // For a paused schedule, show the time of the next run if the schedule were resumed now. If this node does not
+        // know the time zone and so cannot compute that time, show the stored time.
         if known.is_paused
             && let Ok(plan) = plan_after_resume(known, self.now_us() / 1_000)
         {

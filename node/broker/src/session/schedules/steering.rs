@@ -96,8 +96,8 @@ impl Session {
                 PublishOutcome::Job(JobOutcome::Repeated { serial }) => {
                     (true, (serial > 0).then_some(serial))
                 }
-                // Treat a conflict as a duplicate. It means that a run with this token already exists, and that the
-                // schedule's message has changed since that run was enqueued.
+                // Treat a conflict as a duplicate. A conflict occurs if a run with this token was already enqueued, and
+                // the schedule's message has changed since then.
                 PublishOutcome::Conflict => (true, None),
                 other => return Err(refusal(other).map_or(ScheduleError::Unknown, ScheduleError::RunRefused)),
             };
@@ -106,8 +106,8 @@ impl Session {
         self.audit_schedule("run schedule", Some(queue), name, run).await
     }
 
-    /// Finds a schedule, and checks that the user may manage it. A user who may not manage `queue` is refused even for
-    /// an unknown name, and so cannot probe which schedules exist.
+    /// Finds a schedule, and checks that the user has the right to manage it. A user without the right to manage
+    /// `queue` is refused even if the name is unknown. So the error does not reveal which schedules exist.
     async fn managed_schedule<'a>(
         &self,
         replica: &Replica,

@@ -1,6 +1,6 @@
-//! The operations with which a port changes streams and consumers. Each operation writes an audit line, unless it
-//! changes nothing or concerns a temporary consumer. The underlying methods, which do not audit, are private to the
-//! parent module, so a port cannot call them.
+//! The operations that a port calls to change streams and consumers. Each operation writes an audit line, unless it
+//! changes nothing or concerns a temporary consumer. They wrap methods that write no audit line. Those methods are
+//! private to the parent module, so a port cannot bypass the audit.
 
 use std::time::Duration;
 
@@ -169,8 +169,8 @@ impl Streams {
                 }
                 Ok((entry, consumer))
             }
-            // A missing consumer gets no audit line, because libraries routinely delete temporary consumers that have
-            // already expired.
+            // Write no audit line if the consumer does not exist. Libraries routinely delete temporary consumers that
+            // have already expired.
             Err(error) if error.code == 404 => {
                 entry.end(Outcome::Void);
                 Err(error)
@@ -188,11 +188,11 @@ fn end_audit<T>(entry: Entry, result: Result<T, ApiError>) -> Result<T, ApiError
 fn audit_outcome(result: Result<Option<u64>, &ApiError>) -> Outcome {
     match result {
         Ok(messages) => Outcome::Done(messages),
-        // Write no audit line for this attempt. The port repeats a request that fails with `OUTDATED`, and the
-        // repetition gets its own line.
+        // Write no audit line for this attempt. The port retries a request that fails with `OUTDATED`, and the retry
+        // writes its own line.
         Err(error) if *error == ApiError::OUTDATED => Outcome::Void,
-        // Audit the outcome as unknown, because the change may have been committed. This error also occurs if the node
-        // loses its leader after the commit.
+        // Audit the outcome as unknown, not as refused, because the change might have been committed. For example, this
+        // error occurs if the node loses its leader after the commit.
         Err(error) if error.err_code == ApiError::UNKNOWN_RESULT.err_code => Outcome::Unknown,
         Err(error) => Outcome::refused(&error.description),
     }

@@ -13,7 +13,7 @@ use crate::{
     rights::{SubjectUse, TopicRight},
 };
 
-/// The name of a stream for which the user has the right `manage`. The stream need not exist.
+/// A handle for a stream name. The user has the right `manage` for this name. The stream need not exist.
 pub(super) struct ManagedStream<'a>(pub(super) Stream<'a>);
 
 /// Selects the messages that a purge deletes. A field that is 0 or empty counts as not set.
@@ -31,9 +31,9 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.complete_and_check_config(config)?);
-        // While the cluster keeps an older log format, turn `allow_msg_ttl` off for a key-value bucket that uses no
-        // delete markers. The client nats.py turns the setting on for every bucket. That would switch the log to a
-        // newer format, and make a downgrade impossible.
+        // The client nats.py turns `allow_msg_ttl` on for every key-value bucket. That setting would switch the log to
+        // a newer format, and make a downgrade impossible. So while the cluster keeps an older log format, turn the
+        // setting off unless the bucket uses delete markers.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.delete_marker_ttl_seconds().is_some();
         }
@@ -62,8 +62,9 @@ impl ManagedStream<'_> {
         let (stream, config) = (&self.0, self.complete_and_check_config(config)?);
         let (old, revision) = stream.config()?;
         stream.require_manage(None)?;
-        // An update needs the right to read all of the stream's subjects. Otherwise a user could narrow the stream to
-        // the subjects that they may read, and then read all stored messages.
+        // An update needs the right to read all of the stream's subjects. Otherwise a user could reduce the stream's
+        // subjects to those that the user is allowed to read. The user would then pass the check for the whole stream,
+        // and could read all stored messages.
         let read = SubjectUse::read(stream.name, None);
         stream
             .session
@@ -88,8 +89,8 @@ impl ManagedStream<'_> {
                 }
             }
         }
-        // The user must be allowed to subscribe to each subject. Otherwise the stream could collect messages that the
-        // user must not read.
+        // Require the right to subscribe to each of the stream's subjects. Otherwise the user could create a stream to
+        // collect messages that the user is not allowed to read.
         for subject in &config.subjects {
             rights.check_topic(TopicRight::Subscribe, subject)?;
         }

@@ -16,7 +16,7 @@ use crate::{
     rights::{Forbidden, TopicRight},
 };
 
-/// Whether a request may only create a consumer, only update an existing one, or do either.
+/// Whether a request is allowed to create a consumer, to update an existing consumer, or both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CreateOrUpdate {
@@ -35,7 +35,8 @@ pub(super) struct ManagedConsumer<'a> {
 }
 
 impl<'a> Stream<'a> {
-    /// Calls `look` with the consumer `name`. The consumer may be local to this node, or in the replicated state.
+    /// Calls `look` with the consumer `name`. Finds both local consumers, which exist only on this node, and consumers
+    /// in the replicated state.
     pub(super) fn with_consumer<T>(
         &self,
         name: &str,
@@ -70,9 +71,9 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
-    /// Returns whether the user may see a consumer's filters, which can reveal keys. Users who may read from the
-    /// consumer see the filters. Users who manage a durable consumer also see them, because an update needs the
-    /// filters.
+    /// Returns whether to show a consumer's filters to the user. Filters can reveal keys, so only two kinds of user see
+    /// them: users who are allowed to read from the consumer, and users who manage a durable consumer. The latter need
+    /// the filters to update the consumer.
     pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
         self.session.check_consumer(self.name, name).is_ok()
             || (!config.durable_name.is_empty() && self.require_manage_durable(config).is_ok())
@@ -152,8 +153,8 @@ impl<'a> Stream<'a> {
             text,
         )?;
         let start = self.consumer_start(&config, &definition).await?;
-        // With interest retention, every consumer must be replicated, because the stream keeps messages only for
-        // consumers in the replicated state.
+        // With interest retention, replicate even a consumer that would otherwise be local. The stream keeps a message
+        // only for the consumers in the replicated state, so a local consumer would miss messages.
         if config.is_local() && stream_config.retention != Retention::Interest {
             session
                 .broker
@@ -176,7 +177,7 @@ impl<'a> Stream<'a> {
             .map(drop)
     }
 
-    /// Replaces a consumer's definition. `replaces` is the revision that the consumer is expected to have.
+    /// Replaces a consumer's definition. Fails unless the consumer's current revision is `replaces`.
     async fn redefine(
         &self,
         name: &str,
@@ -248,8 +249,8 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// Returns whether an update of a consumer could lose messages. A short `inactive_threshold` would delete the consumer, a
-/// changed filter would skip messages, and changed rules could reorder or drop messages.
+/// Returns whether an update of a consumer could lose messages. For example, a short `inactive_threshold` could delete
+/// the consumer, a changed filter could skip messages, and changed rules could reorder or drop messages.
 fn may_lose_messages(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
     new.durable_name != old.durable_name
         || new.inactivity_timeout() != old.inactivity_timeout()
@@ -264,7 +265,7 @@ impl ManagedConsumer<'_> {
             local.end();
         } else {
             stream.change_consumer(self.name, ConsumerOp::Delete).await?;
-            // Look up the deleted consumer only for the side effect: the lookup notices the deletion, and stops the
+            // This lookup is only for its side effect: it notices that the consumer is deleted, and stops the
             // consumer's task.
             broker.consumer(stream.name, self.name);
         }

@@ -47,7 +47,7 @@ pub struct Progress {
     pub remaining: u64,
     /// The sequence of the previous message, or 0.
     pub last: u64,
-    /// For `multi_last`, the highest sequence that was considered in finding each subject's last message.
+    /// For `multi_last`: each subject's last message was searched for only up to this sequence.
     pub up_to: Option<u64>,
 }
 
@@ -102,7 +102,8 @@ impl Stream<'_> {
         )
     }
 
-    /// Returns the subjects and the first offset of a request, if the user may read them.
+    /// Returns the subject filters and the first offset that `request` selects. Fails unless the user has the right to
+    /// read those subjects.
     async fn selection(&self, request: &GetRequest) -> Result<(Vec<Pattern>, u64), ApiError> {
         self.require(TopicRight::Subscribe)?;
         request
@@ -175,8 +176,8 @@ impl Stream<'_> {
         let mut room = requested_or_max(request.max_bytes, MAX_BATCH_BYTES);
         for part in offsets.chunks(READ_AT_ONCE) {
             let records = self.replica.read_offsets(self.name, part.to_vec()).await?;
-            // Fail a `multi_last` request if a selected message was just replaced, because its subject would be missing
-            // from the answer.
+            // Fail a `multi_last` request if a newer message has just replaced one of the selected messages. Otherwise
+            // that subject would be missing from the answer.
             require(
                 up_to.is_none() || records.len() == part.len(),
                 (409, 0),

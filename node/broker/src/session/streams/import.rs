@@ -1,4 +1,4 @@
-//! The steps with which `wiber import --from` copies a stream from `nats-server` (`wiber_protocol::import`).
+//! The steps that `wiber import --from` runs to copy a stream from `nats-server` (`wiber_protocol::import`).
 //!
 //! Each step first checks how much is already copied, and writes only what is missing. So any step can be repeated, on
 //! any node.
@@ -32,7 +32,7 @@ struct Import<'a> {
 }
 
 impl Streams {
-    /// Does one step of an import. After an error with the code 503, the same request may succeed.
+    /// Runs one step of an import. An error with the code 503 is temporary, so the client can retry the request.
     pub async fn import(&self, request: Request) -> Result<Answer, ApiError> {
         let Request {
             stream: name,

@@ -1,5 +1,6 @@
-//! Checks the rights for NATS subjects. Core NATS messages bypass the log, and with it the session's usual checks. So
-//! the port's router accepts only the types defined here, which can be obtained only by passing a rights check.
+//! Checks the rights for NATS subjects. Core NATS messages bypass the log, so the session's usual checks never see
+//! them. Instead, the port's router accepts only the types defined here, and only a successful rights check creates
+//! those types.
 
 use std::ops::Deref;
 
@@ -23,21 +24,21 @@ pub struct Message<'a> {
     pub body: &'a [u8],
 }
 
-/// A message that has passed the rights check, so its user may send it.
+/// A message that has passed the rights check of its sender.
 #[derive(Clone, Copy)]
 pub struct AllowedMessage<'a> {
     message: Message<'a>,
     is_public: bool,
 }
 
-/// Which subject of a message the user has no right to use: the destination or the reply subject.
+/// The subject that failed a message's rights check: the destination or the reply subject.
 #[derive(Clone, Copy, Debug)]
 pub enum DeniedSubject {
     Subject,
     Reply,
 }
 
-/// Subjects to which a user may subscribe.
+/// A subject pattern that has passed the rights check for a subscription.
 pub struct AllowedPattern(Pattern);
 
 /// A new reply subject that nobody can guess. Using it needs no right.
@@ -57,9 +58,8 @@ impl<'a> Message<'a> {
 }
 
 impl<'a> AllowedMessage<'a> {
-    /// Returns whether subscribers and streams may receive the message. That is the case if the user has the right to
-    /// publish to the message's subject. A request to the `JetStream` API is accepted even without that right, but is
-    /// then not public.
+    /// Returns whether the message can be passed to subscribers and streams. True if the user has the right to publish
+    /// to the message's subject. False for a request to the `JetStream` API that was accepted without that right.
     pub fn is_public(&self) -> bool {
         self.is_public
     }
@@ -119,8 +119,8 @@ impl Session {
         Ok(AllowedPattern(pattern))
     }
 
-    /// Fails unless the user may direct replies or deliveries to `subject`. Without this check, a user could make a
-    /// responder publish to a subject that is forbidden to the user.
+    /// Fails unless the user is allowed to name `subject` as the destination of replies or deliveries. Without this
+    /// check, a user could publish to a forbidden subject indirectly, by making a responder reply to it.
     #[inline]
     pub(super) fn check_destination(&self, subject: &str) -> Result<(), Forbidden> {
         let rights = &self.rights;

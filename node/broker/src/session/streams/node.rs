@@ -96,8 +96,8 @@ impl NatsNode {
         self.broker.connect_side(id, member).await
     }
 
-    /// Keeps checking whether this node keeps up with the leader, and stores the result in [`Self::standing`]. Runs
-    /// forever. `has_port(name)` says whether the node `name` serves NATS clients.
+    /// Repeatedly checks whether this node keeps up with the leader, and stores the result in [`Self::standing`]. Runs
+    /// forever. `has_port(name)` returns whether the node `name` serves NATS clients.
     pub async fn monitor_freshness(&self, has_port: impl Fn(&str) -> bool) {
         self.standing
             .keep_checking(&*self.broker.await_replica().await, has_port)
@@ -117,8 +117,7 @@ impl NatsNode {
     }
 
     /// Stores `message` in the stream that captures the subject `to`. The message is a reply, a delivery or a
-    /// republished message. No rights are checked here, because the session that chose the subject has already checked
-    /// them.
+    /// republished message. Checks no rights, because they were checked when a session chose the subject.
     pub fn store(&self, publisher: &mut Publisher, to: &str, message: &Message<'_>) {
         publisher.store_own_message(to, message);
     }

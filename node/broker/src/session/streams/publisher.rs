@@ -1,4 +1,4 @@
-//! Turns one connection's messages for streams, and its acknowledgements, into batches of records.
+//! Collects one connection's stream messages and acknowledgements into batches of records.
 
 mod acks;
 mod batch;
@@ -57,13 +57,14 @@ impl BodyArena {
     }
 }
 
-/// Collects the records that one connection publishes to streams. Some replies need no commit. The methods return such
-/// a reply at once, by calling `answer(reply subject, reply)`.
+/// Collects the records that one connection publishes to streams. If a reply needs no commit, the methods pass it at
+/// once to their callback, as `answer(reply subject, reply)`.
 pub struct Publisher {
     session: Session,
     /// Identifies the connection's open atomic batches.
     id: u64,
-    /// `(routes from subjects to streams, timestamp)`. Each is read once, and then used for all messages of `batch`.
+    /// `(routes from subjects to streams, timestamp)`. Both are read once per `batch`, and reused for all of its
+    /// messages.
     current: Option<(Arc<Routes>, Option<Moment>)>,
     batch: Batch,
     /// A complete atomic batch that waits to be appended after the records in `batch`.
@@ -106,7 +107,8 @@ impl Publisher {
             (Some(entry), Ok(Some(Request::Store(_) | Request::Finish(_)))) => {
                 self.batch.audited.push((self.batch.records.len() - 1, entry));
             }
-            // Discard this audit line: the message is part of an atomic batch, whose commit writes the audit lines.
+            // Discard this audit line. The message is part of an atomic batch, and the audit lines of such a batch are
+            // written when it is committed.
             (Some(entry), Ok(_)) => entry.end(Outcome::Void),
             (None, _) => {}
         }
@@ -178,8 +180,8 @@ impl Publisher {
         Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
     }
 
-    /// Begins an audit line if the message's headers (`block`) request a rollup that purges a key or deletes the
-    /// messages of other subjects. Other rollups only replace a value, and are not audited.
+    /// Begins an audit line if the message's headers (`block`) request a destructive rollup: one that purges a key, or
+    /// deletes the messages of other subjects. Any other rollup only replaces a value, and is not audited.
     fn audit_purge(&self, target: &StreamTarget, subject: &str, block: &[u8]) -> Option<Entry> {
         if block.is_empty() {
             return None;
@@ -258,17 +260,17 @@ impl Publisher {
         self.batch.records.push(record);
     }
 
-    /// Stores a message that the node itself has sent to the subject `to`. The message's headers were meant for another
-    /// stream, so only the id and the time to live take effect.
+    /// Stores a message that the node itself has sent to the subject `to`. Of the message's headers, only the id and
+    /// the time to live take effect. The others were meant for a different stream.
     pub(super) fn store_own_message(&mut self, to: &str, message: &Message<'_>) {
         let Some((target, moment)) = self.target(to) else {
             return;
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = MessageDraft::new(message.subject, block, self.bodies.copy(body));
-        // Drop a consumer's delivery if the target is the stream that it came from, or a stream that stores its
-        // subject. A delivery keeps the original message's subject, so copying it there could cause a loop, or bypass
-        // the rights check for that subject.
+        // If the message is a consumer's delivery, drop it in two cases: the target is the consumer's own stream, or
+        // the target stores the message's subject. A delivery keeps the original message's subject. So storing it there
+        // could cause a loop, or bypass the rights check for that subject.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

@@ -1,8 +1,8 @@
-//! Follows some keys of a topic.
+//! Lets a topic cursor read only the records with certain keys.
 //!
-//! The reader registers a *watch* for its keys. The first record with a matching key wakes the reader, and the watch
-//! stores that record's offset. The reader jumps straight there, so it needs no search, and it does not matter if the
-//! records in between were deleted.
+//! The cursor registers a *watch* for its keys. When the first record with a matching key arrives, the watch stores the
+//! record's offset and wakes the cursor. The cursor then jumps straight to that offset. So it needs no search, and is
+//! not affected if the skipped records were deleted.
 
 use wiber_protocol::line::Keys;
 use wiber_state::Committed;

@@ -9,10 +9,10 @@ use crate::{
     replica::Replica,
 };
 
-/// Maximum number of a table's records that are selected at once; such a selection takes 128 KiB.
+/// Maximum number of table records that are selected in one step. A selection of this size uses 128 KiB.
 ///
-/// A larger table is selected in steps. If a key is overwritten before its step runs, the table omits that key. The
-/// client then gets the new value with the new records, which follow the `LIVE` line.
+/// A larger table needs several steps. If a key is overwritten before its step runs, the table omits that key. The
+/// client then receives the key's new value among the new records, after the `LIVE` line.
 const SELECTED_RECORDS: u64 = 4_096;
 
 /// The part of a table that is not delivered yet.
@@ -54,7 +54,7 @@ impl TableRest {
 }
 
 impl TopicCursor {
-    /// Returns a cursor that begins with `table`.
+    /// Makes this cursor deliver `table` before any new records.
     pub(in crate::read) fn with_table(mut self, table: TableRest) -> Self {
         self.move_to(&table.unread);
         self.table = Some(table);

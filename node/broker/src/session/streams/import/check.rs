@@ -59,9 +59,9 @@ impl Import<'_> {
                     "num_replicas is {replicas}, but the cluster has only {nodes}"
                 ));
             }
-            // `num_replicas` was checked above. Set it to 1 for the call to `checked`, so that the call validates the
-            // other settings instead of failing on this one. Then restore the imported value, because each consumer's
-            // `num_replicas` is compared with it.
+            // `num_replicas` was checked above. Set it to 1 for `complete_and_check_config`, so that this call
+            // validates the other settings instead of failing on `num_replicas`. Restore the imported value afterwards,
+            // because each consumer's `num_replicas` is compared with it.
             config.num_replicas = 1;
             let mut config = ManagedStream(self.stream).complete_and_check_config(config)?;
             config.num_replicas = replicas.max(1);

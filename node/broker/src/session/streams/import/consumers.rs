@@ -15,8 +15,8 @@ use crate::{
     platform::pauses::yield_if_slice_used,
 };
 
-/// Maximum number of consumers imported in one commit. A commit takes fewer consumers if their positions together list
-/// `MESSAGES_AT_ONCE` messages.
+/// Limits of one commit of imported consumers. A commit is full at `CONSUMERS_AT_ONCE` consumers, or earlier if their
+/// positions list `MESSAGES_AT_ONCE` messages in total.
 const CONSUMERS_AT_ONCE: usize = 64;
 const MESSAGES_AT_ONCE: usize = 4_096;
 

@@ -17,7 +17,7 @@ use crate::{
     write::{BATCH_BYTES, BATCH_RECORDS},
 };
 
-/// The largest gap in the sequence numbers of imported messages that is filled with placeholder records. A longer gap
+/// A gap in the imported sequence numbers is filled with placeholder records if it is at most this long. A longer gap
 /// is skipped with a new log entry, which costs about as much as this many placeholders.
 const MAX_FILLED_GAP: u64 = 256;
 /// The maximum number of messages that a single deletion record lists.
