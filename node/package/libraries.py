@@ -1,7 +1,9 @@
-"""Makes the wheels and the npm packages `wiber` and `wiber-server`: `libraries.py PROGRAMS OUT VERSION`.
+"""Builds the wheels and the npm packages `wiber` and `wiber-server`: `libraries.py PROGRAMS OUT VERSION`.
 
-It needs no build tool from the network. The TypeScript library must be compiled already.
-`libraries.py --launcher OUT VERSION` makes npm's `wiber-server` again, after OUT has received further platforms.
+It downloads no build tool. The TypeScript library must be compiled already.
+
+`libraries.py --launcher OUT VERSION` rebuilds npm's `wiber-server`. Run it after adding the packages of more
+platforms to OUT.
 """
 
 import base64
@@ -63,8 +65,8 @@ def write_wheel(
 
 
 def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> None:
-    # Add the repository, because npm checks that the package is published from the repository that it names. Add the
-    # commit, so that a repeated release can compare it with its own commit.
+    # Add the repository, because npm checks that a package is published from the repository in its manifest. Add the
+    # commit, so that a rerun of the release can check that the published package came from the same commit.
     if repository := os.environ.get("GITHUB_REPOSITORY"):
         source = {"type": "git", "url": f"git+https://github.com/{repository}.git"}
         manifest = manifest | {"repository": source, "gitHead": os.environ["GITHUB_SHA"]}
@@ -78,7 +80,7 @@ def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> N
 
 
 def platform_tag(programs: Path) -> str:
-    """Returns the wheel's platform tag, which names the oldest system that runs the programs."""
+    """Returns the wheel's platform tag, which names the oldest system version that can run the programs."""
     if sys.platform == "darwin":
         # `./dev package` builds for macOS 11.0.
         return f"macosx_11_0_{platform.machine()}"
@@ -93,9 +95,11 @@ def write_npm_server(out: Path, name: str, version: str, fields: dict[str, objec
 
 
 def write_npm_launcher(out: Path, version: str) -> None:
-    """Writes `wiber-server`, whose commands start the programs in the package of the user's platform.
+    """Writes the npm package `wiber-server`. Its commands launch the programs from the package for the user's
+    platform.
 
-    It depends only on the platforms that `out` has, so that an installation from these files asks no registry.
+    It depends only on the platform packages found in `out`, so that installing from these files needs no
+    registry.
     """
     suffix = f"-{version}.tgz"
     platforms = {path.name.removesuffix(suffix): version for path in sorted(out.glob(f"npm/wiber-server-*{suffix}"))}

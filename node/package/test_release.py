@@ -50,7 +50,9 @@ def write_bundle(platform: str, tag: str) -> None:
 
 @pytest.fixture(autouse=True)
 def stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Works in an empty folder, and returns a folder whose scripts replace the machine's programs."""
+    """Changes to an empty folder. Returns a folder at the front of `PATH`, so that scripts placed there replace the
+    machine's programs.
+    """
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{Path(sys.executable).parent}", prepend=os.pathsep)
     monkeypatch.setenv("GITHUB_REPOSITORY", "Owner/wiber")

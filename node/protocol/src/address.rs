@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-/// The client port of an address without a port. It is the port of the first node of a default cluster.
+/// The client port to use if an address names no port. The first node of a default cluster listens on this port.
 pub const DEFAULT_PORT: u16 = 9101;
 
 /// The error for a text that is not the address of a node.
@@ -19,8 +19,8 @@ pub fn parse_list(text: &str) -> Result<Vec<NodeSpec>, AddressError> {
         address: address.to_owned(),
         reason,
     };
-    // Refuse a text that may contain a password, and quote no part of it in the error, because the password may contain
-    // a separator.
+    // Refuse a text that looks as if it contains a password. Hide the whole text in the error, not only one address: a
+    // password with a separator in it would span several addresses.
     if text.contains(['@', '?', '=']) {
         return Err(error(
             crate::text::HIDDEN,
@@ -72,7 +72,8 @@ pub(crate) fn parse(address: &str) -> Result<(&str, u16), &'static str> {
     }
 }
 
-/// Checks a host name or an IP address. Returns it as the system's resolver takes it: an IPv6 address has no brackets.
+/// Validates a host name or an IP address. Returns it in the form that the system's resolver expects, without brackets
+/// around an IPv6 address.
 pub fn host(text: &str) -> Option<&str> {
     let is_name = |name: &str| {
         let is_allowed = |c: char| c.is_alphanumeric() || "-._".contains(c);
@@ -109,7 +110,7 @@ pub struct NodeSpec {
     /// The node's name, `[A-Za-z0-9_-]{1,32}`. Two names must not differ only in case, because the names are also
     /// folder names, and some file systems ignore case.
     pub id: String,
-    /// The host name or IP address at which others connect to the node.
+    /// The host name or IP address that other machines use to connect to the node.
     pub host: String,
     /// The port of the client line protocol, 1 to [`MAX_PORT`].
     pub port: u16,

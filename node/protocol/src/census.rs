@@ -1,10 +1,10 @@
-//! Decides to which cluster a list of addresses belongs.
+//! Decides which cluster a list of addresses belongs to.
 //!
-//! The problem: a node of another cluster can take the address of a stopped node. After a restore, on the other hand,
-//! the same addresses rightly lead to a new cluster.
+//! The problem: a node of another cluster can reuse the address of a stopped node, and a client must not follow it. But
+//! after a restore, the same addresses rightly lead to a new cluster.
 //!
-//! The method: each address votes for the cluster of its node. If no cluster has a majority, the member lists of the
-//! answering nodes show to which cluster the silent addresses belong.
+//! The method: the node at each address reports its cluster, which counts as one vote. If no cluster has a majority,
+//! the addresses that did not answer are assigned to clusters by the member lists of the nodes that did answer.
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,8 @@ pub struct Census {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     Open,
-    /// No cluster has a majority of the answers, but one lists most of the addresses as its members.
+    /// No cluster has the votes of more than half of the addresses. But the leading cluster has a majority if the
+    /// silent addresses in its member list are counted too.
     Likely,
     Decided,
 }
@@ -46,7 +47,7 @@ pub struct Doubt(String);
 
 /// The support for one cluster.
 struct Candidate<'a> {
-    /// The first address that has named the cluster, and its answer.
+    /// The first address that voted for the cluster. `line` is the answer from that address.
     voter: &'a NodeSpec,
     line: &'a NodesLine,
     answers: usize,
@@ -84,20 +85,21 @@ impl Census {
         census
     }
 
-    /// Returns the `statuses` whose lists of members can be trusted. Statuses from other clusters are left out.
+    /// Filters `statuses` down to those whose member lists can be trusted: statuses from the chosen cluster, and
+    /// statuses without a cluster id.
     pub fn trusted<'a>(&self, statuses: &[&'a NodeStatus]) -> Result<Vec<&'a NodeStatus>, Doubt> {
         let chosen = self.choice()?.map(|choice| choice.cluster_id);
         let is_own = |status: &&NodeStatus| status.cluster_id.is_none_or(|id| Some(id.to_string()) == chosen);
         Ok(statuses.iter().copied().filter(is_own).collect())
     }
 
-    /// Returns the addresses that have not named a cluster.
+    /// Returns the addresses that have not reported a cluster yet.
     pub fn silent(&self) -> impl Iterator<Item = &NodeSpec> {
         let silent = self.votes.iter().filter(|(_, vote)| vote.is_none());
         silent.map(|(node, _)| node)
     }
 
-    /// Stores the answer of `node`. Ignores an address that does not vote.
+    /// Stores the answer of `node` as its vote. Ignores a node whose address is not in the census.
     pub fn note(&mut self, node: &NodeSpec, line: NodesLine) {
         let mut votes = self.votes.iter_mut();
         if let Some((_, vote)) = votes.find(|(voter, _)| is_same_address(voter, node)) {
@@ -155,7 +157,8 @@ impl Census {
         }))
     }
 
-    /// Returns an error unless the addresses belong to the cluster `cluster_id`, or to no cluster at all.
+    /// Returns an error if the vote has chosen a cluster other than `cluster_id`, or if the vote is in doubt. Succeeds
+    /// if no address has reported a cluster.
     pub fn check(&self, cluster_id: &str) -> Result<(), Doubt> {
         match self.choice()? {
             Some(choice) if choice.cluster_id != cluster_id => Err(Doubt(format!(
@@ -172,7 +175,7 @@ impl Census {
         voters.find(|voter| is_same_address(voter, node))
     }
 
-    /// Returns the named clusters, the best first.
+    /// Returns the clusters that have received votes, with the leading cluster first.
     fn candidates(&self) -> Vec<Candidate<'_>> {
         let answers = || (self.votes.iter()).filter_map(|(voter, vote)| Some((voter, vote.as_ref()?)));
         let mut candidates: Vec<Candidate<'_>> = Vec::new();
@@ -205,7 +208,8 @@ impl Census {
         let mut members = line.nodes.iter();
         let (member, voter) = members.find_map(|member| Some((member, self.voter_with_address(member)?)))?;
         let has_names = member.id == voter.id;
-        // Ignore a member with a new name, because it may have replaced one of the given nodes.
+        // Ignore a member whose id is not in the census, because it could be the replacement of one of the census's
+        // nodes. This applies only if the census uses the nodes' real ids (`has_names`).
         let is_new_name =
             |member: &NodeSpec| has_names && self.votes.iter().all(|(voter, _)| voter.id != member.id);
         (line.nodes.iter()).find(|member| self.voter_with_address(member).is_none() && !is_new_name(member))

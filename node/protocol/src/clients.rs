@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A node lists at most this many connections of each kind, and `MAX_LISTED_SUBSCRIPTIONS` subscriptions of each connection.
+/// A node lists at most `MAX_LISTED_CLIENTS` connections of each kind, and at most `MAX_LISTED_SUBSCRIPTIONS`
+/// subscriptions per connection.
 pub const MAX_LISTED_CLIENTS: usize = 200;
 pub const MAX_LISTED_SUBSCRIPTIONS: usize = 8;
 

@@ -128,7 +128,8 @@ impl Reader {
         }
     }
 
-    /// Reads a byte that is a position in `all`, such as the variants of an enum without fields.
+    /// Reads one byte as an index into `all`, and returns that item. `all` is typically the list of variants of an enum
+    /// without fields.
     pub fn variant<T: Copy>(&mut self, what: &'static str, all: &[T]) -> Result<T, DecodeError> {
         let tag = self.u8(what)?;
         all.get(usize::from(tag))
@@ -199,7 +200,7 @@ impl Reader {
         self.text_as(what)
     }
 
-    /// Like [`Self::string`], for any type of text, with one allocation.
+    /// Like [`Self::string`], but returns any type that can be built from a `&str`. Allocates only once.
     #[inline]
     pub(crate) fn text_as<T: for<'a> From<&'a str>>(&mut self, what: &'static str) -> Result<T, DecodeError> {
         let len = self.count(what)?;
@@ -292,7 +293,7 @@ pub fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// Writes a flag, and then the number as a varint if there is one.
+/// Writes a flag that says whether `value` is present. If so, writes the number as a varint after the flag.
 pub fn put_option(out: &mut BytesMut, value: Option<u64>) {
     out.put_u8(u8::from(value.is_some()));
     if let Some(value) = value {
@@ -300,7 +301,7 @@ pub fn put_option(out: &mut BytesMut, value: Option<u64>) {
     }
 }
 
-/// Writes a flag, and then the text with its length if there is one.
+/// Writes a flag that says whether `text` is present. If so, writes its length and its bytes after the flag.
 pub fn put_optional_text(out: &mut BytesMut, text: Option<&str>) {
     out.put_u8(u8::from(text.is_some()));
     if let Some(text) = text {

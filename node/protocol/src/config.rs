@@ -28,7 +28,7 @@ pub use self::summary::{FileSummary, in_words};
 pub use crate::address::{MAX_HOST_BYTES, NodeSpec};
 use crate::{ids::ClusterId, record::MAX_BODY_BYTES};
 
-/// Maximum client port. A node also uses the port that is 1,000 above its client port, and no port can be above 65,535.
+/// Maximum client port. The node-to-node port is the client port plus 1,000, and must not exceed 65,535.
 pub const MAX_PORT: u16 = 64_535;
 /// Maximum length of a node id, in bytes.
 pub const MAX_NODE_ID_BYTES: usize = 32;
@@ -49,7 +49,7 @@ pub struct ClusterConfig {
     pub limits: Limits,
 }
 
-/// The whole configuration file. Nodes and the gateway read it. For clients, [`ClusterConfig`] is enough.
+/// The whole configuration file, as nodes and the gateway read it. Clients need only the subset in [`ClusterConfig`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a mapping with the list `nodes`")]
 pub struct ConfigFile {
@@ -63,12 +63,12 @@ pub struct ConfigFile {
     #[serde(default)]
     pub nats: NatsEntry,
     pub tls: Option<TlsEntry>,
-    /// Without this list, every client has all rights.
+    /// The users and their rights. If this is `None`, every client has all rights.
     pub users: Option<Vec<UserEntry>>,
-    /// If true, the warning about a node that anyone can access is silenced, and `users` is allowed without `tls`.
+    /// If true, a node does not warn that anyone can access it, and `users` is allowed without `tls`.
     #[serde(default)]
     pub insecure: bool,
-    /// Names that lead to any of the nodes, such as that of a load balancer.
+    /// Additional host names that can reach any of the nodes, such as the name of a load balancer.
     #[serde(default)]
     pub aliases: Vec<String>,
     /// The id of the existing cluster. If it is set, nodes with empty data folders never form a new cluster.
@@ -94,13 +94,13 @@ pub struct NodeEntry {
     /// The node's host name or IP address. `listen` and `advertise` can override it.
     pub host: String,
     pub port: u16,
-    /// The address on which the node listens. With `0.0.0.0` or `::`, the node listens on all addresses of its machine.
+    /// The node's listen address. With `0.0.0.0` or `::`, the node listens on all addresses of its machine.
     pub listen: Option<String>,
-    /// The address at which others connect to the node, for example in front of a NAT gateway.
+    /// The address that other machines use to connect to the node, such as the public address of a NAT gateway.
     pub advertise: Option<String>,
-    /// The port for NATS clients. Without it, the node serves none.
+    /// The port for NATS clients. If it is not set, the node does not open this port.
     pub nats: Option<u16>,
-    /// The port with the monitoring documents of NATS.
+    /// The port that serves the NATS monitoring documents.
     pub nats_monitor: Option<u16>,
     /// The port for NATS clients that use a WebSocket.
     pub nats_websocket: Option<u16>,
@@ -111,13 +111,14 @@ pub struct NodeEntry {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NatsEntry {
-    /// Whether a node still starts if another program uses some of its NATS ports. The node then runs without those ports.
+    /// If true, a node starts even if another program occupies some of the node's NATS ports. The node then runs
+    /// without those ports.
     pub optional: bool,
     /// The origins of the web pages that may connect to `nats_websocket`.
     pub origins: Vec<String>,
     /// The `JetStream` domain that clients may name.
     pub domain: Option<String>,
-    /// The user whose rights a NATS client has if it sends no login.
+    /// A NATS client that sends no login gets the rights of this user.
     pub no_auth_user: Option<String>,
 }
 
@@ -157,7 +158,7 @@ impl NodeEntry {
         self.listen.as_ref().unwrap_or(&self.host)
     }
 
-    /// Returns the address at which other machines reach one of the node's ports.
+    /// Returns `host:port` for one of the node's ports, with the host that other machines use to reach the node.
     pub fn address(&self, port: u16) -> String {
         let host = self.spec().host;
         if host.contains(':') {
@@ -177,7 +178,7 @@ impl NodeEntry {
         ports.into_iter().filter_map(|(key, port)| Some((key, port?)))
     }
 
-    /// Returns the node as other machines see it.
+    /// Returns the node's id, its client port, and the host that other machines use to reach it.
     pub fn spec(&self) -> NodeSpec {
         NodeSpec {
             id: self.id.clone(),
@@ -253,7 +254,7 @@ impl ConfigFile {
         self.cluster_id.as_ref()?.parse().ok()
     }
 
-    /// Returns the cluster as its clients see it.
+    /// Returns the subset of the configuration that clients need.
     pub fn cluster(&self) -> ClusterConfig {
         ClusterConfig {
             nodes: self.nodes.iter().map(NodeEntry::spec).collect(),

@@ -1,16 +1,16 @@
 //! Recognises the errors that deny access. Each function takes an error's text, with or without `ERR `.
 
-/// A running program exits when the nodes have denied it access for this long. It tolerates a shorter denial, which can
-/// occur while passwords are being changed.
+/// A running program exits once the nodes have denied it access for this long. It does not exit at the first denial,
+/// because brief denials can occur while passwords are being changed.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Returns whether the error says that a connection failed because of a password or a certificate. Another node may
-/// accept the same credentials.
+/// Returns whether the error says that a connection failed because of a password or a certificate. The same credentials
+/// can still work at another node.
 pub fn is_of_connection(text: &str) -> bool {
     matches!(first_word(text), Some("unauthorized" | "untrusted"))
 }
 
-/// Returns whether the user lacks the right to a command.
+/// Returns whether the error says that the user has no permission for a command.
 pub fn is_of_command(text: &str) -> bool {
     first_word(text) == Some("forbidden")
 }

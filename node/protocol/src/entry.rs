@@ -25,8 +25,8 @@ use crate::{
 
 /// The size of the header before the payload, in bytes.
 pub const HEADER_BYTES: usize = 40;
-/// Maximum size of an entry's payload, in bytes. No batch reaches it: a batch is closed once it has 1 MiB, and the
-/// submission that crosses this mark adds at most 13 MiB.
+/// Maximum size of an entry's payload, in bytes. A batch always fits: it is closed once it reaches 1 MiB, and its last
+/// submission adds at most 13 MiB.
 pub const MAX_PAYLOAD_BYTES: usize = 16 << 20;
 const VERSION: u8 = 1;
 const FLAG_TRACED: u8 = 1;
@@ -155,8 +155,8 @@ impl Entry {
         Ok(entry)
     }
 
-    /// Decodes an entry from this node's log, without verifying the checksum. That was done before the entry was
-    /// appended, and the log verifies what it reads from its files.
+    /// Decodes an entry from this node's log, without verifying the checksum. The checksum was verified before the
+    /// entry was appended, and the log runs its own checks when it reads from its files.
     pub fn decode_stored(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes.clone());
         let version = reader.u8("entry version")?;

@@ -1,6 +1,7 @@
-//! Sorts the errors of jobs into kinds: errors that differ only in numbers and ids.
+//! Groups the errors of jobs into kinds. Errors that differ only in numbers and ids are of the same kind.
 //!
-//! The gateway counts the jobs of each kind, and a node searches for them. Both must give a kind the same name.
+//! The gateway counts the jobs of each kind, and a node searches for the jobs of a kind. Both use this module, because
+//! they must compute the same name for a kind.
 
 use std::hash::{Hash as _, Hasher as _};
 
@@ -14,7 +15,8 @@ const MAX_KIND_CHARS: usize = 160;
 /// The [`cause`] of a job that its worker has deferred.
 pub const DEFERRED_CAUSE: &str = "deferred by its worker";
 
-/// Returns the line of a job's error that names the cause, or else how its last attempt has ended.
+/// Returns one line that says why a job is not done. This is the line of the job's error that names the cause, or a
+/// fixed text such as "no answer within the timeout" if no error describes the last attempt.
 pub fn cause(job: &ListedJob) -> String {
     let error = job
         .cause
@@ -39,7 +41,8 @@ pub fn cause(job: &ListedJob) -> String {
     cause.to_owned()
 }
 
-/// Returns the start of the line that names the cause of an error. `kind` is the worker's name for the error.
+/// Returns the line of `error` that names the cause, truncated to `MAX_KIND_CHARS` characters. `kind` is the worker's
+/// name for the error.
 pub fn cause_line(error: &str, kind: Option<&str>) -> String {
     error_headline(error, kind).chars().take(MAX_KIND_CHARS).collect()
 }
@@ -48,8 +51,9 @@ fn is_error_type_name(word: &str) -> bool {
     word.ends_with("Error") || word.ends_with("Exception")
 }
 
-/// Splits a cause into words with their separators. Returns each word twice: unchanged, and with `#` in place of a number,
-/// an id or a mail address. An HTTP status is kept, because it tells errors apart.
+/// Splits a cause into words, each with its trailing separator. Returns a pair for each word: the original, and a
+/// masked form where a number, an id or a mail address is replaced by `#`. An HTTP status is not masked, because it
+/// distinguishes errors.
 pub fn pieces(cause: &str) -> impl Iterator<Item = (&str, String)> {
     let (is_in_word, mut after_http) = (
         |letter: char| letter.is_alphanumeric() || "-_.@+".contains(letter),

@@ -1,8 +1,9 @@
 //! The events of a node's `/events` stream: status changes and a bounded trace of recent operations.
 //!
-//! The stream is `text/event-stream`. A `status` event carries a [`crate::status::NodeStatus`], a `trace` event a
-//! [`TraceBatch`]. A new subscriber first receives one `status` event and the trace events that are still buffered.
-//! If role events have left the buffer, an `earlier_roles` event with an array of the newest of them comes in between.
+//! The stream is `text/event-stream`. A `status` event carries a [`crate::status::NodeStatus`], and a `trace` event
+//! carries a [`TraceBatch`]. A new subscriber first receives one `status` event, and then the trace events that are
+//! still buffered. If the buffer has already dropped role events, an `earlier_roles` event is sent between the two. It
+//! carries an array of the newest dropped role events.
 
 use serde::{Deserialize, Serialize};
 
@@ -155,7 +156,8 @@ impl TraceEvent {
         }
     }
 
-    /// Returns the detail without the white space around it, unless it is empty.
+    /// Returns the event's detail without leading and trailing white space. Returns `None` if the detail is missing or
+    /// blank.
     pub fn detail_text(&self) -> Option<&str> {
         Some(self.detail.as_deref()?.trim()).filter(|detail| !detail.is_empty())
     }

@@ -1,17 +1,18 @@
-//! The newest events of a consumer group, which show where the records of a lost member went. First deliveries and
-//! their acknowledgements are not recorded.
+//! Keeps the newest events of a consumer group. They show, for example, which member received the records of a lost
+//! member. First deliveries and their acknowledgements are not recorded.
 
 use crate::{
     codec::Compact,
     group_report::{GroupEvent, GroupEventKind as Kind, OffsetRange},
 };
 
-/// Maximum number of events about members, and separately of all other events. When one category is full, its oldest
-/// event is dropped, so a flood of timeouts does not displace the event about a lost member.
+/// Maximum number of events in each of two categories: events about members, and all other events. A full category
+/// drops only its own oldest event, so a flood of timeouts does not displace the event about a lost member.
 const MAX_EVENTS: usize = 24;
-/// Maximum number of offset ranges in an event. Further records are only counted.
+/// Maximum number of offset ranges in an event. Records beyond this limit are counted, but their offsets are not
+/// listed.
 const MAX_RANGES: usize = 8;
-/// If the same thing happens to further records within this time, they are merged into the existing event.
+/// Events of the same kind and with the same members are merged into one event if they occur within this time.
 const MERGE_WINDOW_MS: i64 = 2_000;
 
 /// A bounded list of events, oldest first.

@@ -24,7 +24,7 @@ use crate::{
 /// Maximum length of a consumer group's name, in bytes. Like a topic name, the name has no white space or control
 /// characters.
 pub const MAX_GROUP_BYTES: usize = 64;
-/// The header of a dead letter that names the topic of its original.
+/// The header of a dead letter that names the topic of the original record.
 pub const HEADER_DEAD_TOPIC: &str = "dead-topic";
 /// Maximum number of offset ranges in one action.
 pub const MAX_OP_RANGES: usize = 1_024;
@@ -32,8 +32,8 @@ pub const MAX_OP_RANGES: usize = 1_024;
 /// The redelivery settings of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
-    /// The time in milliseconds after which an unacknowledged record is delivered again. It goes to another member if
-    /// one can take it.
+    /// The time in milliseconds until an unacknowledged record is delivered again. The group prefers another member for
+    /// the redelivery, if one is available.
     pub ack_timeout_ms: u64,
     /// The maximum number of deliveries of a record. If the last delivery is not acknowledged either, the record goes
     /// to the dead-letter topic.
@@ -83,8 +83,8 @@ pub enum GroupAction {
         topic: String,
         offset: u64,
     },
-    /// Continues the group at `next_offset`. Earlier records count as acknowledged. All others are delivered, even if
-    /// they were acknowledged before.
+    /// Moves the group's position to `next_offset`. Earlier records count as acknowledged. All records from
+    /// `next_offset` on are delivered, even if they were acknowledged before.
     Seek {
         next_offset: u64,
     },
@@ -159,16 +159,17 @@ impl GroupOp {
     }
 }
 
-/// The suffix of the name under which a NATS consumer is listed as a group. No real group has such a name, because
-/// group names cannot contain a space.
+/// Group listings also show NATS consumers, with this suffix appended to their names. The result cannot collide with a
+/// real group, because group names cannot contain a space.
 const NATS_SUFFIX: &str = " (NATS)";
 
-/// Returns the name under which a NATS consumer is listed as a group.
+/// Returns the name of a NATS consumer in group listings: `<consumer> (NATS)`.
 pub fn nats_group(consumer: &str) -> String {
     [consumer, NATS_SUFFIX].concat()
 }
 
-/// Returns the name of the NATS consumer that is listed as `group`, or `None` for a consumer group.
+/// Returns the consumer's name if `group` has the form `<consumer> (NATS)`. Returns `None` for an ordinary consumer
+/// group.
 pub fn nats_consumer(group: &str) -> Option<&str> {
     group.strip_suffix(NATS_SUFFIX)
 }

@@ -74,7 +74,8 @@ impl GroupSummary {
         self.progress.as_deref().map_or_else(of_line, Cow::Borrowed)
     }
 
-    /// Derives the progress from the summary's other fields, for nodes that are too old to report it.
+    /// Derives the progress from the summary's other fields. Use it for nodes that are too old to report the progress.
+    /// `open_letters` is the number of dead letters to count as dead jobs.
     pub fn plain_progress(&self, open_letters: u64) -> Progress {
         let harms = [
             (self.members == Some(0) && self.lag > 0).then_some(Harm::NoWorker),
@@ -184,7 +185,8 @@ pub struct GroupReport {
 }
 
 impl GroupReport {
-    /// Removes the keys, and the filters that can name keys, for a user who may not read the topic.
+    /// Removes the record keys from the report, and also the filters, which can contain keys. Call it if the user is
+    /// not allowed to read the topic.
     pub fn hide_keys(&mut self) {
         self.locked.clear();
         self.parked.iter_mut().for_each(|parked| parked.key.clear());
@@ -379,8 +381,8 @@ impl OffsetRange {
     }
 }
 
-/// Truncates the list to [`MAX_REPORTED_GROUPS`] groups, and sorts it by name. The least healthy groups are kept first,
-/// and then those with the largest lag.
+/// Truncates the list to [`MAX_REPORTED_GROUPS`] groups, and then sorts it by name. Keeps the least healthy groups.
+/// Among equally healthy groups, keeps those with the largest lag.
 pub fn keep_most_lagging(groups: &mut Vec<GroupSummary>) {
     let harm = |group: &GroupSummary| group.progress.as_ref().map(|progress| progress.rank().0);
     groups.sort_by_key(|group| std::cmp::Reverse((harm(group), group.lag)));

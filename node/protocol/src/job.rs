@@ -19,25 +19,25 @@ use crate::jobs::JobState;
 
 /// The first log format in which nodes keep the details of each job.
 pub const JOBS_FORMAT: u32 = 5;
-/// The first log format in which the guarantees for child jobs and unique names hold in combination with all other
-/// features.
+/// The log format that child jobs and unique names need for their full guarantees. From this format on, the guarantees
+/// also hold in combination with all other features.
 pub const FLOWS_FORMAT: u32 = 6;
 
 /// The header with a job's name.
 pub const HEADER_JOB_NAME: &str = "job-name";
-/// The header that tells a worker of a job's own limit of attempts.
+/// The header that passes a job's own attempt limit to the worker.
 pub const HEADER_MAX_DELIVERIES: &str = "job-max-deliveries";
 /// The header of a job that asks for its result. Its value says how long to keep the result, in milliseconds.
 pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
 pub const DEFAULT_KEEP_RESULT_MS: u64 = 3_600_000;
 
-/// Maximum length of the name of a job or a worker, of a unique name, a version and the kind of an error, in bytes.
+/// Maximum length in bytes of a job name, a worker name, a unique name, a version, and an error kind.
 pub const MAX_NAME_BYTES: usize = 256;
 /// Maximum size of a job's error, in bytes. The middle of a longer error is cut out.
 pub const MAX_JOB_ERROR_BYTES: usize = 16 << 10;
 /// The highest priority. The lowest is its negative.
 pub const MAX_PRIORITY: i8 = 2;
-/// Maximum number of waits of one connection. A further one is refused.
+/// Maximum number of open waits on one connection. The node refuses any further wait.
 pub const MAX_WAITS: usize = 65_536;
 /// Maximum number of schedules that one worker declares.
 pub const MAX_WORKER_SCHEDULES: usize = 64;
@@ -67,17 +67,17 @@ pub struct JobOptions {
     pub max_deliveries: Option<u64>,
     pub unique: Option<String>,
     pub on_duplicate: OnDuplicate,
-    /// Limits how far replacements can postpone a unique job. If replacements follow each other, each is due at most
+    /// Limits how long repeated replacements can postpone a unique job. Every replacement in the chain is due at most
     /// this long after the original job was enqueued.
     pub max_delay_ms: Option<u64>,
     /// How long the result is kept. The default is the job's header `result-ttl-ms`, or else an hour. With 0, no result is
     /// kept.
     pub keep_result_ms: Option<u64>,
-    /// Whether a duplicate id of this job fails its whole batch, as it does for a plain message. The job then also gets
-    /// the answers of a plain message. Cannot be combined with `unique`.
+    /// If true, a duplicate id of this job fails the whole batch, and the node answers as it would for a plain message.
+    /// Cannot be combined with `unique`.
     pub is_sole: bool,
-    /// If true, the job may replace only this user's own delayed jobs, even if the user has the right `manage`. It
-    /// needs nodes of version 0.4.0.
+    /// If true, the job can replace only delayed jobs of the same user, even if the user has the right `manage`. This
+    /// option needs nodes of version 0.4.0.
     pub only_own: bool,
 }
 
@@ -96,8 +96,8 @@ pub struct Enqueued {
     pub serial: Option<u64>,
 }
 
-/// When a job dies in a crash, the cluster offers it to a worker, which has this long to report the death. The job is
-/// offered up to `CRASH_OFFERS` times. Both values are part of log format 5.
+/// When a job dies because its worker crashed, the cluster asks a worker to report the crash. That worker has
+/// `CRASH_CLAIM_MS` to do so. The cluster asks up to `CRASH_OFFERS` times. Both values are part of log format 5.
 pub const CRASH_CLAIM_MS: u64 = 60_000;
 pub const CRASH_OFFERS: u64 = 3;
 
@@ -105,7 +105,7 @@ pub const CRASH_OFFERS: u64 = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobRef {
     pub id: String,
-    /// Without a serial, the id names the newest job with that id.
+    /// The job's serial. If it is `None`, the reference selects the newest job with the id.
     pub serial: Option<u64>,
 }
 
@@ -157,7 +157,7 @@ impl JobStatus {
         Self::ALL.iter().copied().find(|status| status.word() == word)
     }
 
-    /// Returns `None` for a delayed or sleeping job.
+    /// Converts this status to a `JobState`. Returns `None` for a delayed or sleeping job.
     pub fn state(self) -> Option<JobState> {
         JobState::ALL.into_iter().find(|state| Self::from(*state) == self)
     }
@@ -329,7 +329,8 @@ pub struct JobFilter {
     /// Selects only retrying or dead jobs whose error is of this kind. The kinds are listed in the gateway's count of
     /// errors.
     pub kind: Option<String>,
-    /// Selects only jobs with exactly this unique name. Jobs that have ended match only if `state` asks for them.
+    /// Selects only jobs with exactly this unique name. Ended jobs are included only if `state` selects them
+    /// explicitly.
     pub unique: Option<String>,
     /// Selects only jobs whose id, name, key, data, result or error contains this text, ignoring ASCII case.
     pub find: Option<String>,
@@ -337,7 +338,7 @@ pub struct JobFilter {
     pub since_ms: Option<u64>,
     /// Selects only jobs that were enqueued at this time or earlier. A dead job must also have died by then.
     pub until_ms: Option<u64>,
-    /// The `next` of the previous answer.
+    /// The cursor for paging: pass the `next` field of the previous answer to continue the search.
     pub next: Option<String>,
     /// The maximum number of jobs to examine; at least one is always examined. If set, the answer has a [`JobPage::scan`].
     pub visits: Option<u64>,
@@ -361,7 +362,7 @@ pub struct JobPage {
 /// An operator's action on jobs: retry or cancel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steering {
-    /// Runs a delayed or retrying job now, and a dead one again.
+    /// Runs a delayed or retrying job immediately, or runs a dead job again.
     Retry,
     Cancel,
 }
@@ -383,17 +384,18 @@ pub struct Steered {
     pub next: Option<String>,
 }
 
-/// What a worker says about itself.
+/// The description that a worker sends to identify itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WorkerInfo {
     pub name: String,
     pub version: Option<String>,
-    /// The machine on which the worker runs.
+    /// The name of the worker's machine.
     pub host: Option<String>,
     /// The names of the queue's schedules that the worker declares.
     pub schedules: Vec<String>,
-    /// Whether the worker skips stored steps. Only such a worker gets jobs that have stored steps.
+    /// Whether the worker supports steps, so that it skips the steps whose values are already stored. A job with stored
+    /// steps is delivered only to workers that set this flag.
     pub knows_steps: bool,
 }
 
@@ -402,8 +404,8 @@ pub struct WorkerInfo {
 #[non_exhaustive]
 pub struct WorkerTerms {
     pub name: String,
-    /// The cluster's maximum message size. With this limit, a worker can refuse a large message while its handler still
-    /// runs.
+    /// The cluster's maximum message size. The worker uses it to refuse an oversized message early, while the handler
+    /// is still running.
     pub max_message_bytes: u64,
 }
 
@@ -426,7 +428,8 @@ pub fn kept_error(error: &str) -> String {
     )
 }
 
-/// Returns how long a job with these headers wants its result kept, or `None` if it asks for none.
+/// Returns how long to keep the result of a job, from its `result-ttl-ms` header. Returns `None` if the header is
+/// missing, and the default if its value is 0 or invalid.
 pub fn keep_result_ms(headers: &[(String, String)]) -> Option<u64> {
     let (_, value) = headers.iter().find(|(name, _)| name == HEADER_RESULT_TTL)?;
     Some(
@@ -438,8 +441,9 @@ pub fn keep_result_ms(headers: &[(String, String)]) -> Option<u64> {
     )
 }
 
-/// Returns a job's data or result for a [`JobRecord`]: as text, or else as Base64. A large text that is mostly control characters
-/// counts as binary, because it would grow sixfold in JSON.
+/// Converts a job's data or result to the pair (text, Base64) for a [`JobRecord`]. Exactly one of the two is set. Uses
+/// Base64 for invalid UTF-8, and for a large text with many control characters, which JSON would expand to six bytes
+/// each.
 #[doc(hidden)]
 pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     const LARGEST_JSON_BYTES: usize = 11 << 20;

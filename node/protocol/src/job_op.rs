@@ -14,9 +14,10 @@ use crate::{
     work_op::Receipt,
 };
 
-/// The hidden topic with the *notes* of all jobs: their results, errors, steps and signals. No client can name it, because of the space.
+/// The hidden topic with the *notes* of all jobs: their results, errors, steps and signals. Clients cannot access this
+/// topic, because its name contains a space, which is invalid in their commands.
 pub const NOTES_TOPIC: &str = "job notes";
-/// This header and the next one describe a note. If a result was not stored, its note has
+/// `HEADER_CONTENT_TYPE` and `HEADER_ERROR_KIND` are headers of a note. If a result was not stored, its note has
 /// [`crate::jobs::HEADER_RESULT_ERROR`] instead.
 pub const HEADER_CONTENT_TYPE: &str = "content-type";
 pub const HEADER_ERROR_KIND: &str = "error-kind";
@@ -30,8 +31,8 @@ pub const HEADER_KILL: &str = "kill";
 pub enum JobOp {
     /// The message is a job with these options.
     Enqueue(Terms),
-    /// The message is a job's result or error, and follows the worker's answer for that job. It is stored only if that
-    /// answer has taken effect.
+    /// The message is a job's result or error. In the log, it follows the worker's answer for that job, and it is
+    /// stored only if that answer has taken effect.
     Note {
         queue: Arc<str>,
         receipt: Receipt,
@@ -45,7 +46,7 @@ pub enum JobOp {
     },
     Step(Arc<StepOp>),
     Signal(SignalOp),
-    /// The record cancels a delayed message only under this condition.
+    /// The record cancels a delayed message, but only if the message meets this condition.
     CancelIf(Cancellable),
 }
 
@@ -60,18 +61,18 @@ impl JobOp {
     }
 }
 
-/// The condition under which a delayed message may be cancelled. A node checks the user's right before it writes the
-/// cancellation. But another message can take over the id before the commit, so the state machine checks this condition
-/// again.
+/// A condition that a delayed message must meet to be cancelled. A node checks the user's permission before it writes
+/// the cancellation. But another message with the same id can replace the checked message before the commit. So the
+/// state machine checks this condition when it applies the cancellation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cancellable {
-    /// Only the message that was written at this position of the log may be cancelled.
+    /// Cancels the message only if it was written at this position of the log.
     At { log_index: u64, ordinal: u32 },
-    /// Only a plain message, or a job of this user, may be cancelled.
+    /// Cancels the message only if it is a plain message or a job of this user.
     Own(Option<Arc<str>>),
 }
 
-/// Which jobs of other users a new job may replace.
+/// Specifies which jobs of other users a new job is allowed to replace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replaceable {
     #[default]
@@ -111,7 +112,7 @@ pub enum JobOutcome {
     Repeated {
         serial: u64,
     },
-    /// Nothing was stored, because the job named here has the same unique name.
+    /// Nothing was stored, because the existing job with this `serial` has the same unique name.
     Kept {
         serial: u64,
     },
@@ -128,8 +129,7 @@ pub enum JobOutcome {
         skipped: u32,
         is_full: bool,
     },
-    /// The result of a step or a signal. If the step or signal has a value to store, its outcome is `Published`
-    /// instead.
+    /// The result of a step or a signal that stored no value. If a value is stored, the outcome is `Published` instead.
     Stepped(Stepped),
     StepRefused(StepRefusal),
 }

@@ -14,13 +14,13 @@ use crate::{
 
 /// The name of the consumer group that every queue has.
 pub const QUEUE_GROUP: &str = "workers";
-/// The warning for an operator who moves a queue's position back. The jobs that run again have no unique names, because
-/// a job releases its name when it ends, and the cluster then forgets the name.
+/// The warning shown to an operator who rewinds a queue's position. Ended jobs then run again without their unique
+/// names, because the cluster forgets a job's unique name when the job ends.
 pub const REPLAY_WARNING: &str = "ended jobs that a move brings back have no unique names, so they can run beside other jobs of those names";
-/// The results of a topic's jobs are in the topic whose name has this prefix.
+/// The prefix of results topics. The results of the jobs in the topic `t` are stored in `results.t`.
 pub const RESULTS_PREFIX: &str = "results.";
-/// This header and the next one name the job that a result belongs to. They distinguish the result from that of another
-/// group, or of an earlier job with the same id.
+/// `HEADER_JOB_GROUP` and `HEADER_JOB_OFFSET` identify the job that produced a result. The id alone is not enough:
+/// another group, or an earlier job with the same id, can also have stored a result.
 pub const HEADER_JOB_GROUP: &str = "job-group";
 pub const HEADER_JOB_OFFSET: &str = "job-offset";
 /// The header of a placeholder record for a result that could not be stored. Its value is the cause.
@@ -28,11 +28,12 @@ pub const HEADER_RESULT_ERROR: &str = "result-error";
 /// The default and the maximum number of jobs in a [`JobList`].
 pub const LISTED_JOBS: u64 = 100;
 pub const MAX_LISTED_JOBS: u64 = 1_000;
-/// Maximum number of offsets that one request to run or cancel jobs names.
+/// Maximum number of offsets in one request to run or cancel jobs.
 pub const MAX_NAMED_JOBS: usize = 10_000;
 /// Maximum length of [`JobQuery::find`], in bytes.
 pub const MAX_FIND_BYTES: usize = 256;
-/// Maximum number of cancelled jobs that lie ahead of the group's position.
+/// Maximum number of cancelled jobs in a group's backlog. The group must remember each of them until its position
+/// passes the job.
 pub const MAX_CANCELLED_AHEAD: usize = 65_536;
 
 /// The state of a job. Each record that a group selects is in exactly one state.
@@ -123,12 +124,12 @@ pub struct JobQuery {
     pub state: Option<JobState>,
     /// Only jobs with a higher offset.
     pub after: u64,
-    /// Lists the dead jobs in the order of their dead letters, starting after this offset of the dead-letter topic. It
-    /// replaces `state` and `after`, and also finds dead jobs from before log format 4. [`JobList::next_after`] has the
-    /// value for the next page.
+    /// If set, lists the dead jobs in the order of their dead letters, starting after this offset of the dead-letter
+    /// topic. `state` and `after` are then ignored. This listing also finds dead jobs from before log format 4. For the
+    /// next page, pass [`JobList::next_after`].
     pub after_letter: Option<u64>,
-    /// Only the jobs whose id, key, error or body contains this text, in any case of ASCII letters. A page may then be
-    /// short or empty although more follow.
+    /// Only the jobs whose id, key, error or body contains this text, ignoring ASCII case. With this filter, a page can
+    /// be short or empty even though more pages follow.
     pub find: Option<String>,
     /// Only the job with this offset.
     pub offset: Option<u64>,
@@ -148,7 +149,7 @@ pub enum Whereabouts {
     Delayed,
     /// The message was cancelled while it was delayed.
     Cancelled,
-    /// The search has reached its limit, and can go on below this offset.
+    /// The search stopped at its limit without finding the message. A further search can continue below this offset.
     Earlier {
         offset: u64,
     },
@@ -215,7 +216,7 @@ pub struct ListedJob {
     pub sleeping: bool,
 }
 
-/// The retrying jobs to make due now.
+/// Selects the retrying jobs that should run now instead of waiting for their next attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobsToRun {
@@ -295,7 +296,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Returns whether a declaration with these changes would leave the settings as they are.
+    /// Returns whether the queue already has the settings in `changes`, so that declaring them would change nothing.
     pub fn has_settings(&self, changes: &QueueChanges) -> bool {
         let keeps_as_long = self.retention != Retention::Done
             || changes.keep_done_ms.is_none_or(|ms| ms == self.keep_done_ms);
@@ -303,7 +304,8 @@ impl Queue {
     }
 }
 
-/// New settings for a queue. `None` keeps a setting, or gives a new queue its default.
+/// New settings for a queue. For a setting that is `None`, an existing queue keeps its value, and a new queue uses the
+/// default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueChanges {

@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::settings::LanePolicy;
 
-/// The lane of the jobs without a key. In a group without lanes, it has all jobs.
+/// The lane for jobs without a key. In a group that does not use lanes, this lane contains all jobs.
 pub const NO_KEY_LANE: &str = "(none)";
-/// The overflow lane, which the jobs of all further lanes share while a group has [`MAX_LANES`] lanes.
+/// The overflow lane. While a group has [`MAX_LANES`] lanes, jobs that would need a new lane are put here.
 pub const REST_LANE: &str = "(rest)";
 pub const MAX_LANES: usize = 100_000;
 /// Maximum number of a group's lanes that have settings of their own.

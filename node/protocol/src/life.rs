@@ -1,4 +1,4 @@
-//! The document `/life` of the admin port: what the groups have done with one message.
+//! The document `/life` of the admin port: the history of one message in each consumer group.
 
 use serde::{Deserialize, Serialize};
 

@@ -64,8 +64,8 @@ pub use self::error::LineError;
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
 /// bytes for the verb, the topic and the id. See [`InputLimits`] for larger messages.
 pub const MAX_LINE_BYTES: usize = crate::record::MAX_BODY_BYTES + 4096;
-/// Maximum length of a reply line in bytes. The largest message may need three times its size as text. Another 64 KiB are for
-/// headers and names.
+/// Maximum length of a reply line in bytes: three times the size of the largest message, which can grow that much when
+/// encoded as text, plus 64 KiB for headers and names.
 pub const MAX_ANSWER_LINE_BYTES: usize = 3 * crate::record::LARGEST_BODY_BYTES + (64 << 10);
 /// Maximum number of records that one `HISTORY` returns. The limit keeps one reply from occupying the connection for
 /// too long.
@@ -92,7 +92,7 @@ pub const MAX_IN_FLIGHT: u32 = 1_024;
 pub const DEFAULT_IN_FLIGHT: u32 = 64;
 /// Maximum time for which `--order` may hold back a record, in milliseconds.
 pub const MAX_ORDER_MS: u128 = 60_000;
-/// The key of the header with which a request names the topic for the reply.
+/// The header of a request that names the topic where the reply should be published.
 pub const HEADER_REPLY_TO: &str = "reply-to";
 /// The key of the header that pairs a reply with its request. Both messages have the same value in this header.
 pub const HEADER_CORRELATION_ID: &str = "correlation-id";

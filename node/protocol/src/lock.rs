@@ -10,7 +10,7 @@ pub const LOCK_FILE: &str = "node.lock";
 /// Maximum size of a lock file, in bytes. Readers ignore any bytes after it.
 pub const MAX_LOCK_BYTES: u64 = 1_024;
 
-/// Whether a gateway or a user started the node. A gateway that exits stops only the nodes that a gateway started.
+/// Whether a gateway or a user started the node. When a gateway exits, it stops only nodes marked `Gateway`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StartedBy {

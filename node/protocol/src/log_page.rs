@@ -52,7 +52,8 @@ pub struct SegmentSummary {
     pub bytes: u64,
 }
 
-/// Returns a range of at most `count` positions within `all`, with `wanted` as near to its middle as possible.
+/// Returns a window of at most `count` positions within `all`. The window is centred on `wanted`, and shifted if needed
+/// to stay within `all`.
 pub fn around(wanted: u64, all: RangeInclusive<u64>, count: u64) -> RangeInclusive<u64> {
     let (first, last) = all.into_inner();
     let start = wanted

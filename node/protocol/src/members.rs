@@ -1,5 +1,5 @@
-//! The documents of `/members` on a node's HTTP port: the members of the cluster, and the changes of them that an
-//! operator requests.
+//! The documents of `/members` on a node's HTTP port: the list of the cluster's members, and an operator's requests to
+//! change the membership.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +10,7 @@ use crate::{config::is_node_id, status::MemberStatus};
 pub struct Members {
     /// The name of the leader, or `null` if none is known.
     pub leader: Option<String>,
-    /// The index of the log entry that contains the membership. Of two documents, the one with the higher index is
-    /// newer.
+    /// The index of the log entry that contains this membership. A higher index means a newer membership.
     pub membership_index: u64,
     /// The members, sorted by name.
     pub members: Vec<MemberLine>,
@@ -24,8 +23,9 @@ pub struct Members {
 pub struct MemberLine {
     #[serde(flatten)]
     pub member: MemberStatus,
-    /// Whether the member is reachable. On the leader: whether it has had recent contact with the member. If there is
-    /// no leader: whether the answering node is connected to the member. `null` if another node leads.
+    /// Whether the member is reachable. If the answering node is the leader, this is true if it has had recent contact
+    /// with the member. If there is no leader, this is true if the answering node is connected to the member. It is
+    /// `null` if another node is the leader.
     #[serde(default)]
     pub alive: Option<bool>,
     /// The number of log entries that the member does not have yet. `null` if that is unknown.
@@ -40,8 +40,8 @@ impl Members {
         voters.map(|line| line.member.id.as_str())
     }
 
-    /// Returns a text that reports the lost majority and names the voters that do not answer. `None` if a majority answers,
-    /// as far as the answering node knows.
+    /// Returns an error message if so many voters are unreachable that the cluster has no majority. The message names
+    /// these voters. Returns `None` if a majority is reachable, as far as the answering node knows.
     pub fn lost_majority(&self) -> Option<String> {
         let is_silent = |line: &&MemberLine| line.member.voter && line.alive == Some(false);
         let silent = self.members.iter().filter(is_silent);
@@ -57,7 +57,7 @@ impl Members {
     }
 }
 
-/// Returns how many of this number of voters may fail while the others are still a majority.
+/// Returns how many voters can fail in a cluster of `voters` voters, so that the rest still form a majority.
 pub const fn tolerated_failures(voters: usize) -> usize {
     voters.saturating_sub(1) / 2
 }
@@ -70,9 +70,9 @@ pub enum Action {
     Replace,
 }
 
-/// The header of `POST /members` with the [`Members::membership_index`] that the client has just seen. If the members
-/// have changed since, the answer is 412. This keeps a delayed copy of the request from taking effect after a retry has
-/// succeeded.
+/// A header of `POST /members`. The client sets it to the [`Members::membership_index`] that it has just read. If the
+/// membership has changed since then, the node answers 412. So a delayed copy of a request cannot take effect after its
+/// retry has succeeded.
 pub const HEADER_SEEN_INDEX: &str = "wiber-membership-index";
 
 /// The body of `POST /members`.
@@ -85,19 +85,19 @@ pub struct ChangeRequest {
     /// For [`Action::Replace`]: the name of the new member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub with: Option<String>,
-    /// For a new member: accept the node only if this is its host.
+    /// If set when a member is added, the new node is accepted only if it has this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// For a new member: accept the node only if this is its client port.
+    /// If set when a member is added, the new node is accepted only if it has this client port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// Whether this request repeats an earlier one whose result is unknown. If so, the request succeeds even if the
-    /// member to remove is already gone.
+    /// Whether this request repeats an earlier request whose result is unknown. If true, the request succeeds even if
+    /// the member to remove is already gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
 }
 
-/// A valid change of the members, without the address of a new member.
+/// A validated membership change. It does not include the address of a new member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Add { id: String },
@@ -106,7 +106,7 @@ pub enum Change {
 }
 
 impl ChangeRequest {
-    /// Returns the requested change, or what is wrong with the request.
+    /// Validates the request. Returns the requested change, or an error message.
     pub fn change(&self) -> Result<Change, String> {
         let id = self.id.clone();
         let change = match (self.action, self.with.clone()) {

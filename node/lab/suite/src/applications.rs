@@ -1,5 +1,5 @@
-//! Measures what applications do, with the unchanged client async-nats. Each round starts each system anew, and moves the
-//! producer and the worker to the next nodes, regardless of which node leads.
+//! Measures typical application workloads with the unmodified client async-nats. Each round restarts each system from
+//! scratch, and connects the producer and the worker to the next nodes, regardless of which node is the leader.
 
 mod jobs;
 

@@ -32,7 +32,7 @@ pub(super) const NODE_OPTIONS: NodeOptions = [
 ];
 /// The position of the node whose clock is set wrong during the measurement.
 const WRONG_CLOCK_NODE: usize = 2;
-/// The error in milliseconds that the clock of node [`WRONG_CLOCK_NODE`] gets.
+/// The error, in milliseconds, that the suite adds to the clock of node [`WRONG_CLOCK_NODE`].
 const WRONG_BY_MS: f64 = 5_000.0;
 /// Timeout for each step of the measurement. No successful step takes this long.
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -199,7 +199,8 @@ fn check_bounds_were_correct(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let peers = || clocks.iter().flat_map(|clock| &clock.peers);
     let checked: u64 = peers().map(|peer| peer.truth_checked).sum();
     let inside: u64 = peers().map(|peer| peer.truth_inside).sum();
-    // Only nodes that detect that they share a machine can check their error bounds. If none did, leave the figure out.
+    // A node can check its error bounds only if it detects that it shares a machine with another node. If no node has
+    // checked its bounds, leave the figure out.
     if checked == 0 {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! The test kit's cluster, with the gauges and the long waits that measurements need.
+//! Wraps the test kit's cluster for measurements: adds gauges such as memory and disk use, and longer timeouts.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ use super::{
 
 /// Timeout for a node to stop, and for all nodes to follow the same leader. Both take less time even on a busy machine.
 const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Timeout for a node to start and catch up. That takes long with millions of keys.
+/// Timeout for a node to start and catch up. It is long, because a start with millions of keys is slow.
 const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Additional command-line options of each node, by position.
@@ -195,7 +195,8 @@ impl Cluster {
         self.pids().filter_map(machine::memory).collect()
     }
 
-    /// Returns the size of the files in a folder of the first node, without the space that they reserve.
+    /// Returns the total size of the files in one of the first node's folders. Disk space that is only reserved does
+    /// not count.
     pub(super) fn disk_bytes(&self, folder: &str) -> anyhow::Result<u64> {
         let files = fs::read_dir(self.data_root().join(&self.nodes[0].id).join(folder))?;
         let size = |file: std::io::Result<fs::DirEntry>| match file?.metadata() {
@@ -226,7 +227,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the last line of a node that wrote to stderr, for an error message.
+    /// Returns the last line that the nodes wrote to stderr, for an error message. If several nodes wrote there, uses
+    /// the last of these nodes.
     pub(super) fn last_error_line(&self) -> String {
         let read = |at| fs::read_to_string(self.launcher.stderr_file(at)).unwrap_or_default();
         let said: String = (0..self.nodes.len()).map(read).collect();
@@ -244,8 +246,8 @@ impl Cluster {
 
     fn kill_all(&mut self) {
         for pid in self.pids() {
-            // Ignore the error. The call fails only if the guard's shell has ended, and then there is no risk that the
-            // shell later kills another process with this id.
+            // Ignore the error. `forget` only keeps the guard's shell from killing a later process with the same id. It
+            // fails only if that shell has ended, and an ended shell kills nothing.
             drop(self.guard.forget(pid));
         }
         self.launcher.kill_all();

@@ -53,7 +53,7 @@ impl Conn {
         Ok(())
     }
 
-    /// Sends a command, and passes the lines of the answer to `each`. The final `OK` line is returned instead.
+    /// Sends a command, and passes each line of the answer to `each`, except the final `OK` line. Returns that line.
     pub(super) fn ask(
         &mut self,
         command: &str,

@@ -1,7 +1,7 @@
-//! Measures the row `conversations`: the cost of reading the last messages of one conversation among many from a restarted
-//! node.
+//! Measures the row `conversations`: the cost of reading the last messages of one conversation among many from a
+//! restarted node.
 //!
-//! The conversations take turns, so the messages of each are spread over the whole log.
+//! The suite publishes to the conversations in rotation, so each conversation's messages are spread over the whole log.
 #![expect(
     clippy::cast_precision_loss,
     reason = "counts and sizes have fewer than 53 bits"
@@ -40,7 +40,7 @@ pub(super) fn measure(
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    // Leave out the case of ten times as many messages with one commit each, because it would take too long.
+    // Skip the case with ten times the conversations and one message per commit, because it would take too long.
     for (times, per_commit) in [(1, 1), (1, BATCH), (10, 10), (10, BATCH)] {
         let conversations = times * plan.conversations;
         let among = format!("last {MESSAGES} among {}", format_count(conversations));
@@ -100,7 +100,7 @@ fn clean(cluster: &Cluster) -> anyhow::Result<()> {
     })
 }
 
-/// Returns the time until the first node's index has stopped changing.
+/// Waits until the size of the first node's index has stopped changing. Returns the time until the last change.
 fn await_index(cluster: &Cluster) -> anyhow::Result<Duration> {
     let began = Instant::now();
     let (mut known, mut changed) = (0, began);

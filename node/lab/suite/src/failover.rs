@@ -19,7 +19,7 @@ const TOPIC: &str = "failover";
 const TICK: Duration = Duration::from_millis(2);
 /// Time between two attempts to publish the message.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(4);
-/// Maximum number of unanswered attempts. A further attempt replaces the oldest one.
+/// Maximum number of unanswered attempts. At this limit, a new attempt replaces the oldest attempt.
 const MAX_ATTEMPTS: usize = 256;
 /// Timeout for a single failover.
 const FAILOVER_TIMEOUT: Duration = Duration::from_mins(1);

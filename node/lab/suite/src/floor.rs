@@ -29,7 +29,8 @@ pub(super) struct HardwareFloor {
     /// The median time to append 4 KiB and call `fdatasync`.
     pub(super) flush_us: f64,
     pub(super) flush_p99_us: f64,
-    /// The median time until one writer for each node has overwritten 4 KiB and called `fdatasync`, all at once.
+    /// The median time of a round of concurrent flushes. In a round, one writer per node overwrites 4 KiB and calls
+    /// `fdatasync`. The slowest writer determines the round's time.
     pub(super) shared_flush_us: f64,
     /// The median round trip of 256 bytes over the loopback interface, between two threads.
     pub(super) round_trip_us: f64,
@@ -86,8 +87,9 @@ fn measure_flushes(folder: &Path) -> anyhow::Result<Latencies> {
     Ok(latencies)
 }
 
-/// Lets one writer for each node flush at the same time, in many rounds. Returns the median, over the rounds, of each
-/// round's slowest flush, in microseconds. Like a node, each writer overwrites zeros that it has written in advance.
+/// Runs many rounds of concurrent flushes, with one writer per node. A round's time is the time of its slowest flush.
+/// Returns the median round time in microseconds. Like a node, each writer overwrites zeros that it has written in
+/// advance.
 fn measure_concurrent_flushes(folder: &Path) -> anyhow::Result<f64> {
     const SHARED_FLUSHES: usize = 4 * FLUSHES;
     let paths: Vec<_> = (0..NODES)
@@ -108,7 +110,7 @@ fn measure_concurrent_flushes(folder: &Path) -> anyhow::Result<f64> {
             file.write_all_at(&[0x5a; BLOCK_BYTES], (at * BLOCK_BYTES) as u64)?;
             file.sync_data().map(|()| began.elapsed())
         };
-        // A writer takes part in every round even after an error, because the others wait for it.
+        // A writer must not stop after an error, because the other writers wait for it at the start of each round.
         let round = |at| {
             start.wait();
             flush(at)

@@ -1,5 +1,5 @@
-//! Measures the rows `groups` and `work`: how many records a second one member processes, and what order by key, lanes and idle
-//! groups cost.
+//! Measures the rows `groups` and `work`: how many records one member processes per second, and the cost of three
+//! things: ordering by key, lanes, and idle groups.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
 use std::time::Instant;
@@ -17,8 +17,8 @@ use super::{
 use crate::numbers::format_count;
 
 const KEYS: u64 = 10_000;
-/// The number of groups that read past the same backlog of a locked key. With several groups, any state that grows with
-/// the backlog shows in the nodes' memory.
+/// The number of groups that must read past the backlog of the same locked key. Using several groups multiplies any
+/// state that grows with the backlog, so that it becomes visible in the nodes' memory use.
 const BLOCKED_GROUPS: u32 = 20;
 /// Maximum number of connections that create groups at the same time.
 const CREATORS: u64 = 50;
@@ -60,7 +60,7 @@ fn median(values: &mut [f64]) -> f64 {
 /// for three rounds.
 fn measure_order_by_key(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (few, many) = (bench.plan.latency_messages, 100 * bench.plan.latency_messages);
-    // The keys are spread like random ones, so some records meet a locked key.
+    // Spread the keys pseudo-randomly, so that some records arrive while their key is locked.
     let key = |n: u64| (n.wrapping_mul(n).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % KEYS;
     send_all(&mut connect_to_leader(bench)?, many, |n| {
         format!("PUBLISH none 256\n{n:0256}\n")

@@ -48,7 +48,7 @@ impl Guard {
                 "wiber: not finished after {} minutes, stopping",
                 time_limit.as_secs() / 60
             );
-            // The shell cleans up after this exit.
+            // The guard's shell notices this exit, kills the nodes and removes their data.
             std::process::exit(1);
         });
         Ok(Self { shell, shared })

@@ -17,8 +17,8 @@ use super::{
 /// The number of records in each read.
 const PAGE: u64 = 1_000;
 const TOPIC: &str = "history";
-/// From this number of messages on, the suite pauses before it measures the publish speed. After large writes, the disk
-/// of a virtual machine is slow for a while.
+/// In runs with at least this many messages, the suite pauses before it measures the publish speed, because the disk of
+/// a virtual machine is slow for a while after large writes.
 const PAUSE_THRESHOLD_MESSAGES: u64 = 5_000_000;
 const PAUSE: Duration = Duration::from_mins(1);
 

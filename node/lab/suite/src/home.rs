@@ -10,7 +10,8 @@ use anyhow::{Context as _, bail, ensure};
 use wiber_protocol::config::NodeSpec;
 
 pub(super) const NODES: u16 = 3;
-/// The ports to try for the first node. Nodes with default ports, tests and outgoing connections use other ports.
+/// The ports to try for the first node. This range does not collide with the default ports of nodes, the ports of
+/// tests, or outgoing connections.
 const FIRST_PORTS: std::ops::Range<u16> = 7300..7390;
 
 pub(super) struct BenchEnvironment {
@@ -73,7 +74,7 @@ fn memory_only(folder: &Path) -> io::Result<Option<&'static str>> {
     })
 }
 
-/// Systems other than Linux have no folders in memory by default.
+/// Always returns `None`, because systems other than Linux have no in-memory folders by default.
 #[cfg(not(target_os = "linux"))]
 fn memory_only(_: &Path) -> io::Result<Option<&'static str>> {
     Ok(None)

@@ -29,7 +29,7 @@ use super::{
 
 pub(super) const SERVER: &str = "nats-server";
 const START_TIMEOUT: Duration = Duration::from_mins(1);
-/// Servers without a leader do not answer. After this time, the request is repeated.
+/// A request is repeated if it gets no answer within this time. Servers do not answer while they have no leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const COMPARED_ROWS: [Row; 4] = [Row::Latency, Row::Pipelined, Row::Kilobyte, Row::Large];
 
@@ -140,7 +140,7 @@ impl<'a> Servers<'a> {
 impl Drop for Servers<'_> {
     fn drop(&mut self) {
         for child in &mut self.running {
-            // If this fails, the guard kills the server at the end.
+            // If the kill fails, leave the server registered with the guard, which kills it when the suite ends.
             if child.kill().and_then(|()| child.wait()).is_ok() {
                 drop(self.guard.forget(child.id()));
             }

@@ -1,5 +1,5 @@
-//! Measures the row `jobs`: a queue as it is used, with many connections that have one job each. Each round starts each
-//! system anew.
+//! Measures the row `jobs`: a queue under a realistic load, with many connections that each hold one job. Each round
+//! restarts each system from scratch.
 
 mod libraries;
 mod loads;
@@ -28,7 +28,7 @@ enum TimeMeaning {
     StepRate,
     /// Like `Rate`, with a target: Wiber should reach this multiple of the rate of `BullMQ`.
     RateAbovePeer(f64),
-    /// The median result was this late.
+    /// The time is the median delay of the results.
     Lateness,
 }
 
@@ -38,7 +38,7 @@ const MAX_LATENESS_MS: f64 = 10.0;
 struct Measured {
     name: String,
     reading: TimeMeaning,
-    /// Jobs a second, or milliseconds of lateness.
+    /// The result of the load: jobs per second, or the lateness in milliseconds.
     value: f64,
     /// The processor time of all servers for one job.
     processor_us: f64,
@@ -52,7 +52,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Runs a load of `count` jobs, which returns the time that they took.
+    /// Runs `load` and records the measurement. `load` processes `count` jobs, and returns the time that they took.
     fn measure(
         &mut self,
         reading: TimeMeaning,
@@ -129,7 +129,7 @@ pub(super) fn measure(
     Ok(())
 }
 
-/// Notes the median of each load's rounds, and compares Wiber's with that of `BullMQ`.
+/// Records the median of each load's rounds as a figure, and compares Wiber's median with the median of `BullMQ`.
 fn report(mut all: Vec<Measured>, results: &mut Results) {
     while let Some((name, reading)) = all.first().map(|first| (first.name.clone(), first.reading)) {
         let rounds: Vec<_> = all.extract_if(.., |measured| measured.name == name).collect();

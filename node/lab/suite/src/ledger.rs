@@ -42,7 +42,7 @@ pub(super) struct TopicLedger {
     without_offset: HashSet<u64>,
     /// The offsets that nodes reported for more than one message. This must never happen.
     reported_twice: Vec<u64>,
-    /// Whether some messages got no answer. Such messages may or may not be stored.
+    /// Whether some publishes got no answer. The ledger cannot tell whether those messages were stored.
     unknown: bool,
 }
 

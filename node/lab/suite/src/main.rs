@@ -194,7 +194,8 @@ fn measure_session(
         [&[]; 3]
     };
     let mut cluster = Cluster::start(home, Arc::clone(guard), options, false, "")?;
-    // The clocks row measures how long the clocks take to agree, so it starts without waiting for the cluster.
+    // Do not wait for the cluster in the `clocks` row, because that row measures how long the clocks take to agree
+    // after the start.
     if !has_false_clocks {
         cluster.await_settled()?;
     }
@@ -240,7 +241,7 @@ fn measure_session(
     cluster.end()
 }
 
-/// The cluster, the settings and the results for the measurement of a row.
+/// Everything that the measurement of a row needs: the cluster, the settings, and the results so far.
 struct Bench<'a> {
     plan: &'a Plan,
     cluster: &'a mut Cluster,

@@ -102,7 +102,7 @@ impl Row {
         }
     }
 
-    /// Returns the row's session. Rows of the same session are measured on the same cluster.
+    /// Returns the number of the row's session. A session is a group of rows that are measured on the same cluster.
     fn session(self) -> usize {
         match self {
             Self::Latency
@@ -149,7 +149,7 @@ impl Scale {
     }
 }
 
-/// The rows of a run, and how many messages or how much time each measurement gets.
+/// The rows that a run measures, and the message count or duration of each measurement.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     rows: Vec<Row>,
@@ -166,7 +166,7 @@ pub(super) struct Plan {
     pub(super) history_messages: u64,
     pub(super) topics: u64,
     pub(super) conversations: u64,
-    /// Whether the keyed records fill enough index segments to be cleaned.
+    /// Whether the run writes enough keyed records for cleaning to start. They must fill several index segments.
     pub(super) cleans: bool,
     pub(super) pages: usize,
     pub(super) subscribers: usize,
@@ -174,14 +174,14 @@ pub(super) struct Plan {
     pub(super) kills: usize,
     pub(super) stops: usize,
     pub(super) silences: usize,
-    /// How long after the start of the cluster the error bounds of idle nodes are read.
+    /// The time to wait after the cluster starts before the suite reads the error bounds of the idle nodes.
     pub(super) clocks_settle: Duration,
     pub(super) clocks_idle: Duration,
     pub(super) clocks_load: Duration,
     pub(super) clock_faults: usize,
     /// The number of records whose cluster times are compared.
     pub(super) stamps: usize,
-    /// How often each job of an application runs on each system.
+    /// The number of times that each application workload is run on each system.
     pub(super) rounds: usize,
 }
 
@@ -273,7 +273,8 @@ impl Plan {
         }
     }
 
-    /// Returns whether a load of the rows `jobs` and `conversations` is wanted.
+    /// Returns whether to run the load `name` of the row `jobs` or `conversations`. True if `only` is empty, or if
+    /// `name` contains one of its texts.
     pub(super) fn has_load(&self, name: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
     }

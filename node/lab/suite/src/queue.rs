@@ -1,6 +1,6 @@
-//! `./dev bench soak-queue`: passes many jobs through a queue while one is stuck, and fails if the nodes keep growing. Also
-//! lets many jobs retry or sleep at once, and fails if the nodes get large or slow. `records.rs` does the same for jobs that
-//! are kept, and `children.rs` for one large join.
+//! `./dev bench soak-queue`: passes many jobs through a queue while one job is stuck, and fails if the nodes' memory or
+//! disk use keeps growing. Also lets many jobs retry or sleep at once, and fails if the nodes become large or slow.
+//! `records.rs` runs such checks for ended jobs that the queue keeps, and `children.rs` for one large join.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
 mod children;
@@ -24,7 +24,7 @@ use crate::{
     cluster::Cluster, conn::Conn, guard::Guard, home::BenchEnvironment, print_line, topics::send_all,
 };
 
-/// The producer sends this many jobs at once, and stays at most twice as many ahead of the worker.
+/// The producer sends this many jobs at once. It stays at most two such rounds ahead of the worker.
 const JOBS_PER_ROUND: u64 = 10_000;
 /// Growth is checked only in runs of at least this many jobs. The check compares tenths of the run, and the log is
 /// cleaned in steps of 64 MiB. In a shorter run, one such step would distort the figures of a tenth.
@@ -67,7 +67,7 @@ enum Part {
     Results,
 }
 
-/// Returns what is wrong; nothing if the run has passed.
+/// Runs the queue soak test. Returns a description of each failed check, so an empty list means that the run passed.
 pub(super) fn run(options: &QueueOptions, home: &Arc<BenchEnvironment>) -> anyhow::Result<Vec<String>> {
     let guard = Arc::new(Guard::start(home.folder(), Duration::from_hours(2))?);
     let mut wrong = Vec::new();
@@ -115,15 +115,15 @@ fn receipt_of(record: &[u8]) -> anyhow::Result<&str> {
     Ok(str::from_utf8(receipt.context("a job has no receipt")?)?)
 }
 
-/// Returns a function that sends the `job` for each of some numbers.
+/// Returns a function that takes a range of numbers, and sends the command `job(number)` for each number.
 fn job_sender(
     job: impl Fn(u64) -> String + Sync,
 ) -> impl Fn(&mut Conn, Range<u64>) -> anyhow::Result<()> + Sync {
     move |conn, numbers| send_all(conn, numbers.end - numbers.start, |at| job(numbers.start + at))
 }
 
-/// Passes `jobs` jobs through the queue. `send` enqueues them in rounds, and a group member answers each job with the
-/// command that `answer` makes from its receipt. Calls `sample` with the number of answered jobs.
+/// Passes `jobs` jobs through the queue. `send` enqueues the jobs in rounds. A group member answers each job with the
+/// command `answer(receipt)`. Calls `sample` with the number of jobs answered so far.
 fn work(
     cluster: &Cluster,
     jobs: u64,
@@ -184,7 +184,7 @@ fn memory_mb(cluster: &Cluster) -> f64 {
     all.max().unwrap_or(0) as f64 / 1e6
 }
 
-/// Publishes a job, and returns the receipt with which a pull gets it.
+/// Publishes a job, pulls it, and returns the delivery's receipt.
 fn start_job(conn: &mut Conn) -> anyhow::Result<String> {
     ask(conn, "PUBLISH q 1 --key alone\nx")?;
     let mut receipt = String::new();
@@ -232,7 +232,8 @@ fn run_past_stuck_job(cluster: &Cluster, options: &QueueOptions) -> anyhow::Resu
     Ok(wrong)
 }
 
-/// Lets all jobs retry in a month, or sleep for that long.
+/// Postpones all jobs by a month, and checks the cost. With `Part::Sleeping`, each job sleeps in a wait. Otherwise each
+/// job fails and waits for its retry.
 fn run_postponed_jobs(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Result<Vec<String>> {
     let (mut conn, jobs, mut peak) = (connect(cluster)?, options.retrying, 0.0_f64);
     let (before, order) = (

@@ -1,4 +1,5 @@
-//! Checks that all nodes have the same records, and each acknowledged message exactly once, at its offset.
+//! Checks that all nodes store the same records, and that each acknowledged message is stored exactly once, at its
+//! acknowledged offset.
 
 use std::{
     collections::HashSet,

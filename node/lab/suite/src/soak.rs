@@ -1,8 +1,8 @@
-//! `./dev bench soak`: runs three nodes and a gateway under churn, and fails if their memory, descriptors, threads or files keep
-//! growing.
+//! `./dev bench soak`: runs three nodes and a gateway under churn, and fails if their memory, descriptors, threads or
+//! files keep growing.
 //!
-//! Every activity leaves nothing behind, or stays within a bound that it reaches early. So after a warm-up, whatever
-//! still grows is a leak. No process is restarted, because that would hide one.
+//! Each activity either cleans up after itself, or reaches a fixed limit early in the run. So any growth after the
+//! warm-up is a leak. No process is restarted, because a restart would hide a leak.
 
 mod gauges;
 mod growth;
@@ -38,11 +38,11 @@ use crate::{
 /// The nodes remember the names of deleted topics, up to `max_topics`. The limit is low, so that they reach it during
 /// the warm-up and this growth is not mistaken for a leak.
 const SETTINGS: &str = "retention: { max_age: 1m }\nlimits: { max_topics: 1000 }\n";
-/// The number of samples in a run. An hour has one every five seconds.
+/// The number of samples in a run. A one-hour run takes a sample every five seconds.
 const SAMPLES: u32 = 720;
 /// The leader is frozen this often, so that every node leads at times.
 const FAILOVER_PERIOD: Duration = Duration::from_mins(4);
-/// An activity may fail at most once per this many rounds. Some failures are expected, because of the failovers.
+/// The run tolerates one failure of an activity per this many rounds, because the failovers cause some failures.
 const ROUNDS_PER_FAILURE: u64 = 20;
 
 /// Run a private cluster under churn, and fail if its memory, descriptors or disk keep growing
@@ -110,7 +110,7 @@ struct Tally {
     last_error: String,
 }
 
-/// Returns what is wrong; nothing if the run has passed.
+/// Runs the soak test. Returns a description of each failed check, so an empty list means that the run passed.
 pub(super) fn run(options: &SoakOptions, home: &Arc<BenchEnvironment>) -> anyhow::Result<Vec<String>> {
     ensure!(cfg!(target_os = "linux"), "it reads /proc, so it needs Linux");
     let mut csv =
@@ -218,7 +218,8 @@ fn observe(cluster: &Cluster, gateway: u32, length: Duration, csv: &mut File) ->
     Ok(series)
 }
 
-/// Prints the rounds of an activity. Returns a complaint if it has failed too often to prove anything.
+/// Prints how many rounds of an activity ran and failed. Returns an error message if so many failed that the run proves
+/// nothing about the activity.
 fn report(name: &str, tally: &Tally) -> Option<String> {
     let mut line = format!("{name}: {} rounds, {} failed", tally.rounds, tally.failures);
     if tally.failures > 0 {

@@ -23,7 +23,7 @@ impl Bench<'_> {
     }
 }
 
-/// Returns a load in which the nodes choose the message ids.
+/// Returns a load whose messages have no ids, so that the nodes generate the ids.
 pub(super) fn load(topic: &str, size_bytes: usize, inflight: usize, conns: usize, count: u64) -> Load {
     Load {
         topic: topic.to_owned(),

@@ -37,7 +37,7 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let ms = |us: f64| us / 1e3;
     let name = format!("{all} subscribers: rate at which all get everything");
     let figure = Figure::new(Row::Subscribers, name, reading.per_second, "msg/s")
-        // The publisher never quite reaches the chosen rate, so 99 % of it is enough.
+        // Accept 99 % of the target rate, because the publisher always stays slightly below the rate that it aims for.
         .at_least(0.99 * per_second(RATES[0]))
         .with_note(reasons);
     bench.record_figure(figure);
@@ -77,7 +77,8 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Finds the highest rate at which every subscriber received everything. Also returns why the higher rates failed.
+/// Finds the highest of the `RATES` that lets every subscriber receive all messages. Also returns why the higher rates
+/// failed.
 fn find_sustained_rate(bench: &mut Bench<'_>) -> anyhow::Result<(u64, Delivered, String)> {
     let mut reasons = Vec::new();
     for rate in RATES {
@@ -291,7 +292,7 @@ impl Reader {
         })
     }
 
-    /// Processes the lines that have arrived. They all get the same arrival time.
+    /// Processes the lines that have arrived. Uses one arrival time for all of these lines.
     fn read(&mut self, chunk: &mut [u8], sent: &Sent, latencies: &mut Latencies) -> anyhow::Result<()> {
         let count = match self.stream.read(chunk) {
             Ok(0) => bail!("a subscription was closed"),

@@ -1,5 +1,5 @@
-//! Measures the rows `topics`, `keys` and `delayed`: what many topics, keyed records and delayed messages cost, and what
-//! cleaning returns.
+//! Measures the rows `topics`, `keys` and `delayed`: the cost of many topics, keyed records and delayed messages, and
+//! how much disk space cleaning frees.
 #![expect(
     clippy::cast_precision_loss,
     reason = "counts and sizes have fewer than 53 bits"
@@ -25,7 +25,7 @@ const TABLE: &str = "table";
 const CLEANING_QUIET_PERIOD: Duration = Duration::from_secs(50);
 const CLEANING_TIMEOUT: Duration = Duration::from_mins(15);
 
-/// The fields that are needed from the JSON of a topic or a record.
+/// The fields that the suite reads from the JSON document of a topic or a record.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Document {
@@ -35,7 +35,7 @@ struct Document {
     text: String,
 }
 
-/// What the nodes need at one moment.
+/// A snapshot of the nodes' resource use and performance.
 struct ResourceUsage {
     /// The memory of the largest node.
     memory_bytes: f64,
@@ -57,8 +57,8 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, began) = (connect_to_leader(bench)?, Instant::now());
     let (mut listed, mut after) = (0, "dm:".to_owned());
     while after.starts_with("dm:") {
-        // No page can be empty here. The loop ends at the first name that is not a conversation, and the topic of the
-        // speed measurements is such a name and sorts after all conversations.
+        // An empty page is an error here. The loop stops at the first topic that is not a conversation. Such a topic
+        // always follows, because the topic of the speed measurements sorts after all conversations.
         let page = documents(&mut conn, &format!("TOPICS --after {after}\n"))?;
         let names: Vec<_> = page.iter().map(|line| line.topic.as_str()).collect();
         listed += names.iter().filter(|name| name.starts_with("dm:")).count();
@@ -69,7 +69,8 @@ pub(super) fn many_topics(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     first_pages(bench)
 }
 
-/// Times the first pages of a person who is in 100,000 conversations, with both read markers in each.
+/// Measures how long `CONVERSATIONS` takes to return the first page for a person with 100,000 conversations. After the
+/// first request, sets the read markers of both people in each conversation on that page.
 fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, mut line, mut times_ms) = (connect_to_leader(bench)?, Vec::new(), Vec::new());
     for round in 0..=21 {
@@ -93,7 +94,8 @@ fn first_pages(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Publishes two records for each key, and then keeps only the newer one. So half of every log entry is dead.
+/// Publishes two records for each key, and then keeps only the newer record. So half of the records in every log entry
+/// are dead.
 pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (row, records) = (Row::Keys, bench.plan.history_messages);
     let before = costs(bench)?;
@@ -120,10 +122,11 @@ pub(super) fn keys(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the memory of remembered ids, and then that of delayed messages.
+/// Measures the memory per remembered message id, and then the memory per delayed message.
 ///
-/// The ids come first. In a full run they fill the node's table of ids, so the ids of the delayed messages only replace
-/// older ones. In a shorter run, the figure for a delayed message includes its id.
+/// The order matters. In a full run, the first measurement fills the node's table of ids. The ids of the delayed
+/// messages then only replace older ids, and add no memory. In a shorter run, the table is not full, so the figure for
+/// a delayed message includes its id.
 pub(super) fn ids_and_delayed(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut conn, total) = (connect_to_leader(bench)?, bench.plan.topics);
     for (topic, options, what) in [
@@ -205,7 +208,7 @@ fn disk_mb(bench: &Bench<'_>) -> anyhow::Result<[f64; 2]> {
     .map(|bytes| bytes as f64 / 1e6))
 }
 
-/// Reads the whole topic from one node, and counts its records. Fails unless each is the newer record of its key.
+/// Reads the whole topic from one node, and counts its records. Fails if it finds the older of a key's two records.
 fn count_values(conn: &mut Conn, records: u64) -> anyhow::Result<u64> {
     let (mut next, mut values) = (1, 0);
     while next <= records {

@@ -67,7 +67,8 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
         met("records of different nodes that can be compared"),
         Some(json!(true))
     );
-    // This figure needs the true clock offsets, which the nodes know only on Linux.
+    // Check this figure only on Linux, because it needs the true clock offsets, and the nodes can find those only on
+    // Linux.
     if cfg!(target_os = "linux") {
         assert_eq!(met("measurements that held the truth"), Some(json!(true)));
     }
@@ -81,7 +82,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
     assert_eq!(left.len(), 1, "only the figures are left: {left:?}");
 }
 
-/// Every activity of the soak works, and the leak that `--leak` adds fails the run.
+/// Checks that every activity of the soak test works, and that the soak test detects the deliberate leak of `--leak`.
 #[cfg(target_os = "linux")]
 #[test]
 fn the_soak_fails_for_leaked_descriptors() {
@@ -98,7 +99,7 @@ fn the_soak_fails_for_leaked_descriptors() {
     let complaints = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}{complaints}");
     assert!(complaints.contains("descriptors grew from"), "{said}{complaints}");
-    // A busy machine can fail single rounds, but not all of an activity.
+    // On a busy machine, some rounds can fail. But each activity must succeed in at least one round.
     let tallies: Vec<_> = said
         .lines()
         .filter_map(|line| line.split_once(" rounds, "))
@@ -142,8 +143,8 @@ fn the_soak_of_a_queue_counts_every_job() {
     );
 }
 
-/// Takes a lock for the suite's ports. Every run of the suite takes the first free ports of one range, so a second run
-/// could take the ports of a node that is restarting.
+/// Acquires a lock, so that only one run of the suite uses the ports at a time. Every run picks the first free ports of
+/// the same range, so a second run could pick the ports of a node that is restarting.
 fn lock_suite_ports() -> std::fs::File {
     let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/suite-ports.lock");
     let file = std::fs::File::create(path).expect("the folder can be written");

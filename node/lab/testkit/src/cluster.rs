@@ -22,7 +22,7 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for a change of the members, which includes the start of a node.
 const MEMBERS_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A cluster of real node processes. Its methods take the index of a node: index 0 is the node `n1`.
+/// A cluster of real node processes. The methods identify a node by its index: index 0 is the node `n1`.
 pub struct Cluster {
     /// This is the first field, so that it is dropped first: the processes must end before the directory and the ports
     /// are released.
@@ -33,7 +33,7 @@ pub struct Cluster {
     /// The client address of each node.
     addresses: Vec<SocketAddr>,
     open_files: Option<usize>,
-    /// The position of a node, and the name and value of a variable in its environment.
+    /// Environment variables for single nodes, as (node index, name, value).
     variables: Vec<(usize, String, String)>,
 }
 
@@ -42,8 +42,8 @@ pub fn node_id(at: usize) -> String {
     format!("n{}", at + 1)
 }
 
-/// Requests a change of the members from the node with this client address. Returns status code and body, or `None` if
-/// there is no response.
+/// Asks the node at the client address `node` to change the cluster's membership. Returns the status code and the body,
+/// or `None` if there is no response.
 pub fn change_members(node: SocketAddr, json: &str) -> Option<(u16, String)> {
     ask_admin(node, admin::post("/members", json.to_owned()), MEMBERS_TIMEOUT)
 }
@@ -94,7 +94,8 @@ impl Cluster {
         cluster
     }
 
-    /// Writes a new configuration with `count` nodes, at least as many as before. Running nodes do not read it.
+    /// Rewrites the configuration file with `count` nodes. `count` must not be lower than before. Running nodes do not
+    /// reread the file.
     pub fn configure_nodes(&mut self, count: usize) {
         while self.addresses.len() < count {
             let address = (Ipv4Addr::LOCALHOST, self.free_port());
@@ -110,7 +111,7 @@ impl Cluster {
         fs::write(self.config(), format!("nodes:\n{lines}")).expect("a configuration");
     }
 
-    /// Returns a port of this cluster's block that no node has.
+    /// Returns a port of this cluster's block that is not assigned to any node.
     fn free_port(&self) -> u16 {
         let is_free = |port: &u16| self.addresses.iter().all(|address| address.port() != *port);
         self.ports
@@ -137,7 +138,7 @@ impl Cluster {
         self.move_node_to(at, SocketAddr::new(self.address(at).ip(), port));
     }
 
-    /// Gives a node another host in `cluster.yaml`. A running node uses its old one until it is restarted.
+    /// Changes a node's host in `cluster.yaml`. A running node uses its old host until it is restarted.
     #[track_caller]
     pub fn move_node_to_host(&mut self, at: usize, host: IpAddr) {
         self.move_node_to(at, SocketAddr::new(host, self.port(at)));
@@ -174,7 +175,7 @@ impl Cluster {
         fs::write(self.config(), config + text).expect("a configuration");
     }
 
-    /// Lets each node that is started from now on open only this many files and connections.
+    /// Limits the number of open files and connections for each node that is started after this call.
     pub fn limit_open_files(&mut self, open_files: usize) {
         self.open_files = Some(open_files);
     }
@@ -186,8 +187,8 @@ impl Cluster {
             self.start_node(at);
         }
         let leader = self.wait_for_leader();
-        // Wait until the new cluster has left log format 1. Do not wait for released versions, whose clusters begin in
-        // format 1. They are recognised by the missing `commit` in their status.
+        // Wait until the new cluster has switched from log format 1 to its own format. Skip the wait for released
+        // versions, because their clusters begin in format 1. A released version has no `commit` field in its status.
         wait_for("a new cluster has its log format", TIMEOUT, || {
             let status = self.status(leader)?;
             (status["log_format"] != 1 || status["record_count"] != 0 || status["commit"].is_null())
@@ -214,8 +215,8 @@ impl Cluster {
         self.path("cluster.yaml")
     }
 
-    /// Gives a node its own configuration file: the common file with `text` appended. The first call must precede the node's
-    /// start.
+    /// Writes a separate configuration file for one node: the common file with `text` appended. Call it for the first
+    /// time before the node starts.
     pub fn configure_node(&self, at: usize, text: &str) {
         let config = fs::read_to_string(self.config()).expect("a configuration");
         fs::write(self.own_config(at), config + text).expect("a configuration");
@@ -343,8 +344,8 @@ impl Cluster {
         ask_admin(self.address(at), request, ADMIN_TIMEOUT)
     }
 
-    /// Returns the command that starts a second process of a node, with a port and a data folder of its own, as a user
-    /// could do by mistake.
+    /// Returns a command that starts a second process with the same node id, but with its own port and data folder.
+    /// This imitates a mistake by a user.
     pub fn duplicate_node_command(&self, at: usize) -> Command {
         let config = fs::read_to_string(self.config()).expect("a configuration");
         let moved = format!("port: {} ", self.free_port());
@@ -376,7 +377,7 @@ impl Cluster {
         self.leader_among(&self.running())
     }
 
-    /// Returns the leader if all of these nodes report the same one, and it is one of them.
+    /// Returns the leader if all of `nodes` report the same leader, and that leader is in `nodes`.
     pub fn leader_among(&self, nodes: &[usize]) -> Option<usize> {
         let statuses: Vec<Value> = nodes.iter().map(|at| self.status(*at)).collect::<Option<_>>()?;
         let mut leaders = nodes

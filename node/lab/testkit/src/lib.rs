@@ -36,7 +36,7 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Opti
     }
 }
 
-/// Makes the kernel drop every packet for `stream`. To its peer, this machine has vanished.
+/// Makes the kernel drop every incoming packet for `stream`. To the peer, this looks as if the machine had vanished.
 #[cfg(target_os = "linux")]
 pub fn drop_packets(stream: &std::net::TcpStream) {
     // Require a TTL of 255, because the kernel drops packets with a lower TTL than the socket's minimum. The

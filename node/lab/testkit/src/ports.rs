@@ -1,8 +1,8 @@
 //! Reserves blocks of ports for tests.
 //!
-//! A test locks a block by binding a UDP port that stands for the block. Unlike a lock file, that works between all
-//! users of a machine. The test also checks that no other program listens on the ports. All ports are below 32768: the
-//! system uses higher ones for outgoing connections.
+//! Each block has one UDP port that serves as its lock. A test locks the block by binding that port. Unlike a lock
+//! file, this works across all users of a machine. The test also checks that no other program listens on the block's
+//! ports. All ports are below 32768, because the system uses higher ports for outgoing connections.
 
 use std::net::{TcpListener, UdpSocket};
 

@@ -18,8 +18,8 @@ pub struct Process {
     guard: Child,
 }
 
-/// Returns a command that runs `command` in a process that may open only `open_files` files and connections. Both
-/// commands have the same arguments and environment, but not the same standard input and outputs.
+/// Wraps `command` so that its process can open at most `open_files` files and connections. The returned command keeps
+/// the arguments and the environment of `command`, but not its stdin, stdout and stderr settings.
 pub fn with_open_files(open_files: usize, command: &Command) -> Command {
     let mut limited = Command::new("sh");
     limited
@@ -48,7 +48,8 @@ impl Process {
         Self { child, guard }
     }
 
-    /// Sends a signal. After `STOP`, waits until the process has stopped: its threads can run for a moment after the signal.
+    /// Sends a signal. For `STOP`, also waits until the process has stopped, because its threads can keep running for a
+    /// moment after the signal is sent.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).expect("a running process");

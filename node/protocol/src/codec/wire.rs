@@ -1,7 +1,8 @@
-//! Makes the encoder and the decoder of a type from one list of its fields, so that the two cannot disagree.
+//! Generates the encoder and the decoder of a type from one list of its fields, so that the two cannot disagree.
 //!
-//! A struct is its listed fields in order. An enum is a tag byte, and then the fields of its variant. An option begins with
-//! a flag. A list, a text and bytes begin with their length as a varint. The *style* says how numbers are written.
+//! A struct is encoded as its listed fields, in order. An enum is encoded as a tag byte, followed by the fields of its
+//! variant. An option begins with a flag. Lists, strings and byte strings begin with their length as a varint. The
+//! *style*, `Compact` or `Fixed`, selects how numbers are encoded.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -153,7 +154,8 @@ wire_with! { Fixed, u32, |number, out| out.put_u32_le(*number), |reader, what| r
 wire_with! { Fixed, u64, |number, out| out.put_u64_le(*number), |reader, what| reader.u64(what) }
 wire_with! { Fixed, u128, |number, out| out.put_u128_le(*number), |reader, what| reader.u128(what) }
 
-/// Implements [`Wire`] in every style, for a type whose parameters implement it.
+/// Implements [`Wire`] for a generic type. The implementation covers every style that all of the type's parameters
+/// support.
 macro_rules! in_every_style {
     ($([$($item:ident $(: $bound:ident)?),*] $name:ty, |$own:ident, $out:ident| $put:expr, |$reader:ident, $what:ident| $read:expr;)+) => {$(
         impl<S, $($item: Wire<S> $(+ $bound)?),*> Wire<S> for $name {

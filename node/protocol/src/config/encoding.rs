@@ -1,9 +1,11 @@
-//! Reads the text of a configuration file as editors save it, and explains the mistakes that come from pasting.
+//! Decodes a configuration file from the encodings that editors use. Also provides hints for mistakes caused by pasted
+//! text.
 
 use super::fault::LineFault;
 use crate::text::Decoder;
 
-/// Converts a file to text. Comments may have any encoding, and the indentation may have no-break spaces.
+/// Decodes the bytes of a file to text. Tolerates invalid UTF-8 in comments, and replaces no-break spaces in the
+/// indentation with plain spaces.
 pub(super) fn decode_text(bytes: &[u8]) -> Result<String, LineFault> {
     let bytes = Decoder::detect(bytes).decode(bytes, true);
     let mut text = String::new();

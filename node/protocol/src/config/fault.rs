@@ -1,4 +1,4 @@
-//! A mistake in a configuration file, and the line that has it.
+//! The error type for a mistake in a configuration file, with its line number.
 
 use super::rules::EXPECTED;
 use crate::text::HIDDEN;

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use super::{Limits, rules};
 use crate::upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS};
 
-/// The section `limits`. For clients, [`Limits`] is enough.
+/// The whole section `limits`. Clients need only the subset in [`Limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsEntry {
@@ -31,7 +31,7 @@ impl Default for LimitsEntry {
 }
 
 impl LimitsEntry {
-    /// Returns the limits that a leader writes to the log from format 2 on.
+    /// Returns the limits that the leader writes to the log, in log format 2 and later.
     pub fn of_cluster(self) -> ClusterLimits {
         ClusterLimits {
             topics: self.max_topics,

@@ -95,7 +95,8 @@ fn remove_brackets(node: &mut NodeEntry) {
     }
 }
 
-/// Parsing a YAML document as this type always fails. The error contains the line of the document.
+/// A type that no YAML document can be parsed as. Parse a document as this type to get an error that contains the
+/// document's line number.
 #[derive(Deserialize)]
 enum AlwaysFails {}
 
@@ -115,7 +116,8 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), LineFault> {
                 if place.ends_with("password_hash")
                     || (place == "users[].name" && value.as_str().is_some_and(|name| name.contains(':')))
                 {
-                    // Do not quote the value, because it may be the password itself, which must not reach a log.
+                    // Do not quote the value in the error. It could be a plain password, which must not appear in a
+                    // log.
                     return fault(&path, &format!("expected {expected}"));
                 }
                 let value = serde_yaml::to_string(value)?;
@@ -195,8 +197,9 @@ fn value_at<'a>(tree: &'a Value, path: &str) -> Option<&'a Value> {
     })
 }
 
-/// Returns the first line that causes an error. Parses the first line, then the first two lines, and so on, until
-/// `shows` returns true. Returns 1 if it never does.
+/// Finds the line that causes an error. Parses the first line of `text`, then the first two lines, and so on, and
+/// passes each result to `shows`. Returns the number of lines parsed when `shows` first returns true, or 1 if that
+/// never happens.
 fn first_failing_line(text: &str, shows: impl Fn(serde_yaml::Result<Value>) -> bool) -> usize {
     let mut part = String::new();
     let mut contains_error = |line: &str| {

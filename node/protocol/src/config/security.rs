@@ -10,11 +10,11 @@ use serde::Deserialize;
 pub struct TlsEntry {
     /// The folder with certificates and keys, relative to the configuration file.
     pub dir: String,
-    /// Whether the nodes still work with nodes and clients that have neither TLS nor a password. A running cluster needs
-    /// this while it turns TLS on.
+    /// If true, the nodes also accept nodes and clients that use neither TLS nor a password. Set it while turning TLS
+    /// on in a running cluster.
     #[serde(default)]
     pub optional: bool,
-    /// Whether clients that connect from a loopback address need neither TLS nor a password.
+    /// If true, clients that connect from a loopback address can omit both TLS and the password.
     #[serde(default = "yes")]
     pub trust_loopback: bool,
 }
@@ -32,7 +32,7 @@ pub struct UserEntry {
     pub password_hash: String,
     /// The hash of a second valid password, for use while programs switch to a new password.
     pub next_password_hash: Option<String>,
-    /// Whether a NATS client may send the password alone, as its token.
+    /// Whether a NATS client can log in as this user by sending only the password, as a token.
     #[serde(default)]
     pub token: bool,
     #[serde(default)]

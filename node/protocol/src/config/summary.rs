@@ -1,7 +1,7 @@
-//! What a node tells the others about its configuration file, so that they can compare their files.
+//! The summary of a configuration file. Nodes exchange their summaries to detect differences between their files.
 //!
-//! Each key has one canonical text, so comments, order and spelling make no difference. Keys that describe one machine are
-//! left out: `listen`, `tls.dir`, and `host` beside `advertise`.
+//! Each value is converted to a canonical text, so comments, order and spelling make no difference. Keys that describe
+//! only one machine are left out: `listen`, `tls.dir`, and `host` if `advertise` is set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +25,14 @@ const MAX_ENDED_JOBS: &str = "limits.max_ended_jobs";
 pub struct FileSummary {
     pub policy: Policy,
     pub limits: ClusterLimits,
-    /// The text of each key that has a value, by its path, such as `nodes.n1.nats`.
+    /// Maps the path of each key that is set, such as `nodes.n1.nats`, to the canonical text of its value.
     pub keys: BTreeMap<String, String>,
 }
 
 crate::wire! { Compact: struct FileSummary { policy, limits, keys } }
 
-/// Returns the keys of `retention` and `limits` that have a value, each with that value as a file would have it.
+/// Returns each key of `retention` and `limits` that is set, with its value in the syntax of the configuration file,
+/// such as `10GiB`.
 pub fn in_words(policy: Policy, limits: ClusterLimits) -> impl Iterator<Item = (&'static str, String)> {
     let count = |count: u64| Some(count.to_string());
     let values = [
@@ -46,7 +47,7 @@ pub fn in_words(policy: Policy, limits: ClusterLimits) -> impl Iterator<Item = (
 }
 
 impl FileSummary {
-    /// Returns the summary of these two sections.
+    /// Creates a summary that contains only the sections `retention` and `limits`.
     pub fn new(retention: Retention, limits: LimitsEntry) -> Self {
         let policy = Policy {
             max_age_ms: retention.max_age_ms,

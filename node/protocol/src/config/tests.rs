@@ -17,7 +17,7 @@ fn assert_refused(text: &str, line: usize, words: &str) {
     assert!(!error.to_string().contains(['\n', '\r']), "{error:?}");
 }
 
-/// Returns a configuration in YAML's block style. The line with the number `replaced` (from 1) has the text `by`.
+/// Returns a configuration in YAML's block style, with line number `replaced` (from 1) replaced by the text `by`.
 fn block_style_config(replaced: usize, by: &str) -> String {
     let lines = [
         "# a comment",

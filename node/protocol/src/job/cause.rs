@@ -1,11 +1,11 @@
 //! Finds the line of an error that says why a job has failed.
 //!
-//! Python prints the handled exceptions first and the raised one last. JavaScript and Java begin with the thrown error,
-//! and append its causes. A message can have several lines, and these can look like errors, too. So if the worker has
-//! reported the error's kind, the line that begins with that kind is chosen. Otherwise, the stack frames show where the
-//! message begins.
+//! Python prints the handled exceptions first and the raised exception last. JavaScript and Java begin with the thrown
+//! error, and append its causes. An exception's message can span several lines, and each of those lines can look like
+//! another error. So if the worker has reported the error's kind, the line that begins with that kind is chosen.
+//! Otherwise, the position of the stack frames shows where the message begins.
 
-/// The sentences between the exceptions of a chain in Python.
+/// The sentences that Python prints between chained exceptions.
 const CHAIN_MARKS: [&str; 2] = [
     "During handling of the above exception",
     "The above exception was the direct cause",
@@ -16,8 +16,9 @@ const MAX_GROUP_DEPTH: usize = 10;
 /// A longer line is truncated to this size.
 const MAX_LINE_BYTES: usize = 1_024;
 
-/// Returns one line: the raised exception with the start of its message, and the innermost cause if a stack lists causes.
-/// Of a group of exceptions, it returns the first one. The line is empty if the error has no text.
+/// Summarises an error in one line: the raised exception, the start of its message, and the innermost cause if the
+/// stack trace lists causes. For an exception group, uses the group's first exception. Returns an empty line if the
+/// error has no text.
 pub fn error_cause(error: &str, kind: Option<&str>) -> String {
     let (lines, kind) = (
         raised_exception_lines(error),
@@ -55,7 +56,7 @@ pub fn error_cause(error: &str, kind: Option<&str>) -> String {
     text
 }
 
-/// Like [`error_cause`], but begins with the kind if the line lacks it.
+/// Like [`error_cause`], but prefixes the line with `kind` if the line does not contain the kind already.
 pub fn error_headline(error: &str, kind: Option<&str>) -> String {
     let cause = error_cause(error, kind);
     match kind.filter(|kind| !cause.contains(last_path_segment(kind))) {

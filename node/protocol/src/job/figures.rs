@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 /// The length of a bucket in milliseconds and the number of buckets, for ten minutes, an hour and a day.
 pub const FIGURE_SERIES: [(u64, u64); 3] = [(10_000, 60), (120_000, 30), (1_800_000, 48)];
-/// A queue has separate figures for up to this many job names, as long as the cluster has fewer than `MAX_NAMES` rows.
-/// Further names of a queue share one row.
+/// A queue keeps a separate row of figures for each of up to this many job names, as long as the cluster has fewer than
+/// `MAX_NAMES` rows in total. All further job names of the queue share one row.
 pub const MAX_NAMES_OF_QUEUE: usize = 64;
 pub const MAX_NAMES: usize = 256;
-/// Once the cluster has this many rows, further queues get no figures.
+/// Once the cluster has this many rows of figures, it keeps no figures for additional queues.
 pub const MAX_FIGURE_ROWS: usize = 320;
 /// A queue remembers this many changes of its workers' version, and forgets older ones.
 pub const MAX_VERSION_MARKS: usize = 24;
@@ -99,7 +99,7 @@ crate::wire! { crate::codec::Compact:
 }
 
 impl Bucket {
-    /// Adds the figures of another bucket, and keeps `at_ms`.
+    /// Adds the figures of `other` to this bucket. Leaves `at_ms` unchanged.
     pub fn merge(&mut self, other: &Self) {
         self.done += other.done;
         self.failed += other.failed;

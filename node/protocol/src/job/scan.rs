@@ -5,18 +5,18 @@ use serde::{Deserialize, Serialize};
 
 use super::JobRecord;
 
-/// How far one step of a search has come. Times are milliseconds since the Unix epoch.
+/// The progress of a search after one step. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobScan {
     /// The number of jobs that the queue has stored. It is an estimate while the queue has jobs from before log format 5.
     pub stored: u64,
     /// The number of jobs that this step has looked at.
     pub looked: u64,
-    /// The time of the last job that this step has looked at. The remaining jobs are not newer.
+    /// The time of the last job that this step has examined. No job that remains to be examined is newer.
     pub reached_ms: Option<i64>,
     /// The newest job whose id equals the search text: its time and its details. Set only in the first step.
     pub exact: Option<Box<(i64, JobRecord)>>,
-    /// The position in the search of each job on the page.
+    /// One item for each job on the page, with the job's position in the search.
     pub places: Vec<ScanPlace>,
 }
 
@@ -25,7 +25,7 @@ pub struct JobScan {
 pub struct ScanPlace {
     /// When the job was enqueued, or when its delay has ended.
     pub at_ms: i64,
-    /// The value of `next` that makes a search start at this job.
+    /// A cursor. Pass it as `next` to start a search at this job.
     pub from: String,
     /// The number of jobs that the step has looked at before this one.
     pub looked: u64,

@@ -8,10 +8,10 @@ use super::JobStatus;
 
 /// Maximum number of steps of one job. Each wait and each join counts as one.
 pub const MAX_STEPS: usize = 1_000;
-/// Maximum number of signals that one job keeps for waits that have not begun.
+/// Maximum number of early signals that one job stores. A signal is early if it arrives before the job waits for it.
 pub const MAX_EARLY_SIGNALS: usize = 100;
 pub const MAX_SIGNAL_BYTES: usize = 256 << 10;
-/// Maximum size of all values and signals of one job. A worker may read them all.
+/// Maximum total size of one job's step values and signals. It is limited because a worker can read all of them.
 pub const MAX_STEP_BYTES: u64 = 64 << 20;
 /// Maximum timeout of a wait: ten years.
 pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
@@ -19,8 +19,8 @@ pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
 pub const MAX_CHILDREN: u64 = 1_000_000;
 /// A job has at most this many levels of children below it.
 pub const MAX_LEVELS: u8 = 8;
-/// Maximum number of sleeping jobs. This limit and the next two apply to the whole cluster. The limits of steps and
-/// children count only unfinished and dead jobs.
+/// Maximum number of sleeping jobs. This limit, `MAX_OPEN_STEPS` and `MAX_OPEN_CHILDREN` apply to the whole cluster.
+/// The last two count only the steps and children of unfinished and dead jobs.
 pub const MAX_SLEEPERS: u64 = 2_000_000;
 pub const MAX_OPEN_STEPS: u64 = 20_000_000;
 pub const MAX_OPEN_CHILDREN: u64 = 5_000_000;
@@ -173,7 +173,7 @@ pub struct JobProgress {
     pub text: Option<String>,
 }
 
-/// `Eq` holds, because a `NaN` fraction is refused.
+/// `Eq` is sound despite the float field, because a fraction of `NaN` is refused.
 impl Eq for JobProgress {}
 
 /// The answer to a step, a wait, a piece of a join or a report of progress.
@@ -218,7 +218,7 @@ pub struct ChildQuery {
     pub limit: Option<u64>,
 }
 
-/// A signal for a job that waits for it, now or later.
+/// A signal to a job. The job can already be waiting for the signal, or begin to wait later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobSignal {
     pub name: String,

@@ -25,27 +25,28 @@ pub struct StepOp {
     pub name: String,
     pub action: StepAction,
     pub progress: Option<Reported>,
-    /// The fingerprints of the first children of a [`Piece`]. They are sent in place of the children that the join has
-    /// already stored.
+    /// The fingerprints of the first children of a [`Piece`]. For children that the join has already stored, the worker
+    /// sends only these fingerprints, not the whole jobs.
     pub known: Vec<u32>,
-    /// Whether the job stays with its worker for now instead of going to sleep. This applies only to a job that holds a
-    /// unique name or a key. It needs log format 6.
+    /// If true, the job stays with its worker for now, even if the step would put it to sleep. The flag is ignored
+    /// unless the job holds a unique name or a key. It needs log format 6.
     pub stays: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepAction {
-    /// Stores the value of a function that took `ran_ms`.
+    /// Stores the return value of a step's function. The function ran for `ran_ms`.
     Value {
         ran_ms: u64,
     },
-    /// Takes the signal of this name, or puts the job to sleep until that signal arrives. If the job runs several
-    /// times, only the timeout of the first run counts.
+    /// Consumes the signal with the step's name, or puts the job to sleep until that signal arrives. If the job reaches
+    /// this wait in several runs, the timeout from the first run applies.
     Wait {
         timeout_ms: Option<u64>,
     },
     Join(Piece),
-    /// Stores only the progress. The last report of a run is always stored, however recent the previous one is.
+    /// Stores only the job's progress. `is_last` marks the last report of a run, which is stored even if the previous
+    /// report is very recent.
     Progress {
         is_last: bool,
     },
@@ -57,7 +58,7 @@ pub struct Piece {
     /// The position of the piece's first child.
     pub from: u64,
     pub has_more: bool,
-    /// Whether the parent does not wait for its children, and they outlive it.
+    /// If true, the parent does not wait for its children, and the children continue after the parent has ended.
     pub is_detached: bool,
 }
 
@@ -161,7 +162,8 @@ pub enum StepRefusal {
     ChildReplacesParent,
 }
 
-/// Splits the ending ` (message <n>)` off the refusal of a step. `n` is the position of the refused message, from 0.
+/// Splits a step's refusal into its text and the number in a trailing ` (message <n>)`. `n` is the position of the
+/// refused message, from 0.
 pub fn split_message_number(line: &str) -> (&str, Option<usize>) {
     let split = || {
         let (refusal, number) = line.strip_suffix(')')?.rsplit_once(" (message ")?;
@@ -170,10 +172,10 @@ pub fn split_message_number(line: &str) -> (&str, Option<usize>) {
     split().unwrap_or((line, None))
 }
 
-/// The error of a job that has died of [`StepRefusal::OtherChildren`].
+/// The error text stored for a job that died because of [`StepRefusal::OtherChildren`].
 pub const OTHER_CHILDREN: &str = "a join has listed other children than in an earlier run, so the job is dead: each run must list the same children in the same order, for example from the value of a step";
 
-/// The flag for [`StepOp::stays`] in the tag of the action.
+/// The bit in the action's tag byte that encodes [`StepOp::stays`].
 const STAYS_FLAG: u8 = 128;
 
 impl Wire for StepOp {

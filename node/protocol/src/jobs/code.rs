@@ -1,7 +1,8 @@
 //! The queue settings that a program declares in its code.
 //!
-//! A program declares its queue at every start. That must not undo what an operator has changed since, such as a lower rate
-//! during an incident. So the queue remembers what code has declared, and a start applies only the values that are new.
+//! A program declares its queue at every start. This must not undo an operator's changes, such as a lower rate during
+//! an incident. So the queue remembers the values that programs have declared. When a program starts, only the values
+//! that differ from the remembered ones are applied.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ use crate::{
     wire,
 };
 
-/// Why a program declares a queue. Each of these creates a queue that is missing.
+/// The reason that a program declares a queue. Every variant creates the queue if it does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Declarer {
@@ -75,8 +76,8 @@ pub struct Difference {
 }
 
 impl Queue {
-    /// Compares the queue's settings with `code`, the settings that programs have declared. Leaves out the key pattern,
-    /// which not every user may see.
+    /// Returns the differences between the queue's current settings and `code`, the settings that programs have
+    /// declared. Leaves out the key pattern, because some users are not allowed to see it.
     pub fn differences_from(&self, code: &QueueChanges) -> Vec<Difference> {
         let (declared, mut all) = (code.group.values().0, Vec::new());
         let mut compare = |setting: &str, [code, now]: [String; 2]| {

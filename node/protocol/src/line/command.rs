@@ -98,7 +98,7 @@ pub enum Command<'a> {
         text: &'a str,
     },
     Publish(PublishCommand<'a>),
-    /// Announces `count` `PUBLISH` commands, whose messages are stored all together or not at all.
+    /// Announces that `count` `PUBLISH` commands follow. Their messages are stored atomically: all or none.
     Batch {
         count: usize,
     },
@@ -143,7 +143,8 @@ pub enum Command<'a> {
     },
     /// Lists the members of the cluster with their addresses.
     Nodes,
-    /// Asks for the log entry that created a topic, and so began its offsets. A pattern counts as an unknown topic.
+    /// Asks which log entry created a topic. The topic's offsets count from that entry. A pattern is treated as an
+    /// unknown topic.
     Origin {
         topic: &'a str,
     },
@@ -175,7 +176,8 @@ pub enum CommandError {
     Line(LineError),
     /// An invalid `PUBLISH` line. The caller must skip the message that follows the line.
     Publish(PublishError),
-    /// An invalid `BATCH` line. The caller must stop reading, or else the batch's messages would be stored one by one.
+    /// An invalid `BATCH` line. The caller must stop reading from the connection. Otherwise the `PUBLISH` commands that
+    /// follow would be stored one by one, not atomically.
     Batch(LineError),
 }
 
@@ -324,8 +326,8 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Returns the error for a line that is not UTF-8. `PUBLISH` and `BATCH` get their own kinds of error, because messages
-/// follow these lines.
+/// Returns the error for a line that is not UTF-8. Uses separate error variants for `PUBLISH` and `BATCH`, because the
+/// caller must also deal with the messages that follow these lines.
 fn not_utf8_error(line: &[u8]) -> CommandError {
     // Read the verb from a lossy conversion. `from_utf8_lossy` inserts no white space, so the first word is still the
     // verb.

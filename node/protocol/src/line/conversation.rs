@@ -1,4 +1,5 @@
-//! The conversation of two people: its topic `dm:<a>:<b>`, the sender of a message, and the documents of a person's list.
+//! Conversations between two people: the topic name `dm:<a>:<b>`, how to find a message's sender, and the documents
+//! that list a person's conversations.
 
 use std::{borrow::Cow, fmt::Write as _};
 
@@ -12,11 +13,12 @@ use crate::{
 
 /// The header that names the sender of a message.
 pub const HEADER_SENDER: &str = "sender";
-/// The hidden topic that says how far each person has read. No client can name it, because of the space.
+/// The hidden topic that stores how far each person has read. Clients cannot access this topic, because its name
+/// contains a space, which is invalid in their commands.
 pub const MARKERS_TOPIC: &str = "read markers";
-/// The first log format whose nodes all hide [`MARKERS_TOPIC`] from their clients.
+/// The log format that read markers need. From this format on, every node hides [`MARKERS_TOPIC`] from its clients.
 pub const MARKERS_FORMAT: u32 = 6;
-/// The number of conversations on a page, unless the request names another one.
+/// The number of conversations on a page if the request sets no limit.
 pub const DEFAULT_CONVERSATIONS: u64 = 20;
 /// Maximum number of conversations on a page. A higher limit is reduced to this one.
 pub const MAX_CONVERSATIONS: u64 = 200;
@@ -57,7 +59,8 @@ pub fn topic_of(one: &str, other: &str) -> Result<String, LineError> {
         .ok_or(NAMES_TOO_LONG)
 }
 
-/// Returns the two people whom a topic names, in its order. The topic need not be the one that [`topic_of`] makes.
+/// Returns the two people named in a topic `dm:<a>:<b>`, in that order. Also accepts a topic that [`topic_of`] would
+/// not produce, such as `dm:bob:ada`.
 pub fn people_of(topic: &str) -> Option<[Cow<'_, str>; 2]> {
     let (first, second) = topic.strip_prefix(CONVERSATION_PREFIX)?.split_once(':')?;
     let are_two = !first.is_empty() && !second.is_empty() && !second.contains(':');
@@ -69,7 +72,7 @@ pub fn people_of(topic: &str) -> Option<[Cow<'_, str>; 2]> {
     })
 }
 
-/// Returns the position of `person` among the [`people_of`] a topic, which is 0 or 1.
+/// Returns 0 if `person` is the first of the [`people_of`] the topic, 1 if the second, and otherwise `None`.
 pub fn side_of(topic: &str, person: &str) -> Option<usize> {
     people_of(topic)?.iter().position(|name| name == person)
 }
@@ -80,8 +83,9 @@ pub fn sorted_topic(topic: &str) -> Option<String> {
     topic_of(&first, &second).ok().filter(|sorted| sorted != topic)
 }
 
-/// Splits a record's text into the sender and the message. `header` is the record's [`HEADER_SENDER`], and takes
-/// precedence. Without that header, a prefix `<name>: ` counts only if the topic names that person.
+/// Splits a record's text into the sender and the message. `header` is the record's [`HEADER_SENDER`]. If it is set, it
+/// is the sender. Otherwise the sender comes from a prefix `<name>: ` in the text, but only if that name is one of the
+/// people in `topic`.
 pub fn split_sender<'a>(text: &'a str, topic: &str, header: Option<&'a str>) -> (Option<&'a str>, &'a str) {
     let behind = |name: &str| text.strip_prefix(name)?.strip_prefix(": ");
     if let Some(sender) = header {

@@ -1,4 +1,5 @@
-//! A `GROUP` line with all of its fields. [`GroupLine`] cannot gain fields, because programs build it with struct literals.
+//! A `GROUP` line with all of its fields. This is a separate type because a new field in [`GroupLine`] would break
+//! programs that build it with struct literals.
 
 use std::ops::Deref;
 

@@ -1,11 +1,11 @@
 //! Detects HTTP requests on the port of the line protocol.
 //!
-//! A web page can make a browser send an HTTP request to this port, with commands in its body. The node must not
-//! execute them. So it closes the connection if the first line is an HTTP request.
+//! A web page can make a browser send an HTTP request to this port, with commands in the request's body. The node must
+//! not execute these commands. So the node closes a connection whose first line is an HTTP request.
 
 /// Returns whether the first line of a connection is HTTP or TLS.
 ///
-/// Requests with an unknown HTTP method are detected too, because a web page can choose any method (DNS rebinding).
+/// Also detects requests with an unknown HTTP method, because a web page that uses DNS rebinding can send any method.
 pub fn looks_like_http(line: &[u8]) -> bool {
     const METHODS: [&str; 10] = [
         "GET", "POST", "HEAD", "OPTIONS", "PUT", "DELETE", "PATCH", "CONNECT", "TRACE", "PRI",

@@ -1,13 +1,13 @@
-//! The limits of lines and batches, which grow with a `limits.max_message` above its default.
+//! The size limits for lines and batches. They grow if `limits.max_message` is set above its default.
 
 use super::{MAX_BATCH_BYTES, MAX_LINE_BYTES};
 use crate::record::{LARGEST_BODY_BYTES, MAX_BODY_BYTES};
 
-/// The size limits for a client's input. Each method returns either a limit in bytes, or the error line for exceeding a
-/// limit, without its line end.
+/// The size limits for a client's input. Some methods return a limit in bytes. The others return the error line for
+/// input that exceeds a limit, without the line end.
 #[derive(Clone, Copy, Debug)]
 pub struct InputLimits {
-    /// How far the limit of a message is above its default.
+    /// The number of bytes by which the maximum message size exceeds its default.
     extra_bytes: usize,
 }
 
@@ -23,7 +23,7 @@ impl InputLimits {
         }
     }
 
-    /// The limit of the message in a `PUB` line.
+    /// Returns the maximum size of the message in a `PUB` line.
     pub const fn text_bytes(self) -> usize {
         MAX_BODY_BYTES + self.extra_bytes
     }

@@ -14,11 +14,12 @@ pub struct NodesLine {
     pub nodes: Vec<NodeSpec>,
 }
 
-/// The separator between a removed node's reason for refusing `NODES` and the list of members that follows.
+/// A removed node refuses `NODES` with a reason and a list of members. This text separates the two.
 const REFERRAL_SEPARATOR: &str = "; last known members: ";
 
 impl NodesLine {
-    /// Returns what a removed node appends to its refusal of `NODES`, so that its clients find the other members.
+    /// Formats the members' addresses as a referral. A removed node appends the referral when it refuses `NODES`, so
+    /// that its clients can find the other members.
     pub fn referral(&self) -> String {
         let addresses = self
             .nodes
@@ -27,7 +28,7 @@ impl NodesLine {
         [REFERRAL_SEPARATOR, &addresses.collect::<Vec<_>>().join(",")].concat()
     }
 
-    /// Returns the addresses of a [referral](Self::referral) at the end of `refusal`.
+    /// Parses the [referral](Self::referral) at the end of `refusal`, and returns its addresses.
     pub fn referred(refusal: &str) -> Option<Vec<NodeSpec>> {
         address::parse_list(refusal.split_once(REFERRAL_SEPARATOR)?.1).ok()
     }
@@ -54,7 +55,8 @@ impl NodesLine {
         out.push(b'\n');
     }
 
-    /// Returns `None` for any other line. Ignores unknown words, which later versions may add.
+    /// Parses an `OK nodes` line. Returns `None` for any other line. Ignores unknown words, so that later versions can
+    /// add some.
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.strip_prefix("OK nodes ")?.split_whitespace();
         let node = |word: &str| {

@@ -2,11 +2,11 @@
 
 use super::{Seconds, parse_seconds, push_fmt};
 
-/// The log entry at which the offsets of a topic began. If this entry differs from the one that a reader saw earlier,
+/// Identifies the log entry that created a topic. A reader can compare it with an earlier answer: if the entry differs,
 /// the topic's offsets have restarted at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginLine {
-    /// The index of that entry. `None` for an unknown topic.
+    /// The index of the log entry that created the topic. `None` for an unknown topic.
     pub created_index: Option<u64>,
     /// The index of the last entry that the answering node has applied.
     pub applied_index: u64,
@@ -24,7 +24,7 @@ impl OriginLine {
         push_fmt(out, format_args!("OK origin {created} {applied} {now}\n"));
     }
 
-    /// Returns `None` for any other line.
+    /// Parses an `OK origin` line. Returns `None` for any other line.
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.strip_prefix("OK origin ")?.split(' ');
         Some(Self {

@@ -1,5 +1,5 @@
-//! A `RECORD` line with all of its fields. [`RecordLine`] cannot gain fields, because programs build it with struct
-//! literals.
+//! A `RECORD` line with all of its fields. This is a separate type because a new field in [`RecordLine`] would break
+//! programs that build it with struct literals.
 
 use std::ops::Deref;
 
@@ -56,7 +56,7 @@ pub struct RecordDetails {
 }
 
 impl RecordDetails {
-    /// Returns the name with which this job was enqueued.
+    /// Returns the job's name, as set when the job was enqueued.
     pub fn job_name(&self) -> Option<&str> {
         self.line
             .headers
@@ -66,8 +66,8 @@ impl RecordDetails {
 
     /// Parses a `RECORD` line without its line end.
     pub fn parse(line: &str) -> Result<Self, RecordLineError> {
-        // Parse the extra fields in a second pass, and only if the line has any. This is quicker than serde's
-        // `flatten`, which buffers all fields, and most records need only one pass.
+        // Parse the extra fields in a second pass, and only if the line contains any. Most records then need only one
+        // pass. serde's `flatten` would be slower, because it buffers all fields.
         let has_rest = [r#""key""#, r#""ttl_ms""#, r#""receipt""#]
             .iter()
             .any(|name| line.contains(name));

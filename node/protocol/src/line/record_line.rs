@@ -37,16 +37,16 @@ pub struct RecordView<'a> {
     pub node: &'a str,
     pub log_index: u64,
     pub headers: &'a [(String, String)],
-    /// The JSON document shows the key, the tombstone flag and the time to live.
+    /// The record's extras. Of these, the JSON document includes the key, the tombstone flag and the time to live.
     pub extras: &'a Extras,
     pub body: &'a [u8],
-    /// Whether the message was published with `PUBLISH`, so that it may contain any bytes. `MSG` and `HISTORY` lines
-    /// escape its LF, CR and backslashes.
+    /// Whether the message was published with `PUBLISH`, and so can contain any bytes. If true, LF, CR and backslashes
+    /// are escaped in `MSG` and `HISTORY` lines.
     pub binary_safe: bool,
 }
 
-/// The extra fields of a delivered job: its receipt, its acknowledgement timeout, its backoff, and two flags (last
-/// attempt, may have steps).
+/// The extra fields of a delivered job: the receipt, the acknowledgement timeout, the backoff, and two flags. The first
+/// flag marks the job's last attempt. The second says that the job possibly has stored steps.
 type JobDelivery<'a> = (&'a dyn fmt::Display, u64, Option<u64>, [bool; 2]);
 
 impl RecordView<'_> {
@@ -100,8 +100,8 @@ impl RecordView<'_> {
         self.write_json_with(how, None, out);
     }
 
-    /// Like [`Self::write_record_with`], with the receipt of the delivery, the group's acknowledgement timeout, and its backoff
-    /// after this attempt.
+    /// Like [`Self::write_record_with`], but adds three fields: the delivery's receipt, the group's acknowledgement
+    /// timeout, and the backoff that applies after this attempt.
     pub fn write_job(
         &self,
         how: HandedOut<'_>,
@@ -159,8 +159,9 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
-        // Send the NATS header block only if it has more headers than the record. Leave the `dead-` headers out of both
-        // counts: a dead letter gains them in its record, but keeps the header block of its original message.
+        // Send the original NATS header block only if it contains more headers than the record's own list. Ignore the
+        // `dead-` headers in both counts. A dead letter adds them to its own list, but keeps the header block of the
+        // original message, so they would distort the comparison.
         if let Some(block) = block.filter(|block| {
             let lines = block.split(|byte| *byte == b'\n');
             let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));
@@ -223,14 +224,14 @@ impl RecordView<'_> {
     }
 }
 
-/// Appends `before`, and `value` as JSON.
+/// Appends the literal text `before`, followed by `value` encoded as JSON.
 fn push_json_field(out: &mut Vec<u8>, before: &str, value: &(impl Serialize + ?Sized)) {
     out.extend_from_slice(before.as_bytes());
     serde_json::to_writer(out, value).expect("writing into memory cannot fail");
 }
 
-/// Converts bytes to text: borrows valid UTF-8, and replaces invalid sequences. Valid text bypasses the lossy
-/// conversion, which is slow because it reads byte by byte.
+/// Converts bytes to text, and replaces invalid UTF-8 sequences. Tries `from_utf8` first and borrows valid text,
+/// because the lossy conversion reads byte by byte and is slow.
 fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
@@ -240,7 +241,7 @@ fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
 pub struct HandedOut<'a> {
     /// The consumer group and the number of the delivery attempt, from 1.
     pub group: Option<(&'a str, u32)>,
-    /// Whether a record with a later publish time was delivered before this one.
+    /// Whether this record is out of order: a record with a later publish time was already delivered.
     pub late: bool,
 }
 
@@ -379,7 +380,8 @@ impl RecordLine {
     }
 }
 
-/// Writes microseconds as seconds in JSON, and reads them back. Times from the year 1834 to 2106 stay exact.
+/// Serializes microseconds as a JSON number of seconds, and deserializes them again. The round trip is exact for times
+/// from the year 1834 to 2106.
 mod seconds {
     use super::{Deserialize as _, Deserializer, Serializer};
 

@@ -40,7 +40,7 @@ pub enum Reply<'a> {
         topic: &'a str,
         next_offset: Option<u64>,
     },
-    /// The subscription with `--table` began. The table consists of records up to the offset `end`.
+    /// A subscription with `--table` began. The table covers the records up to the offset `end`.
     SubscribedTable {
         topic: &'a str,
         next_offset: u64,
@@ -143,8 +143,8 @@ pub enum Reply<'a> {
         topic: &'a str,
         group: &'a str,
     },
-    /// The reply to an `ACK` if the consumer group has not delivered this record yet, and to a `NACK` if this
-    /// connection does not hold the record.
+    /// The record cannot be answered. For an `ACK`, the consumer group has not delivered the record yet. For a `NACK`,
+    /// this connection does not hold the record.
     NotDelivered {
         offset: u64,
     },
@@ -154,18 +154,21 @@ pub enum Reply<'a> {
         start: u64,
         end: u64,
     },
-    /// The record is committed, and gets its offset when it is due. A retry gets this reply, too.
+    /// The delayed record is committed. It has no offset yet, and receives one when its delay ends. A retry of the
+    /// publish receives the same reply.
     Delayed {
         id: &'a str,
     },
-    /// The node expects `count` `PUBLISH` commands, and answers them after the last one.
+    /// The node has accepted a `BATCH`, and expects `count` `PUBLISH` commands. It answers them only after the last has
+    /// arrived.
     Batch {
         count: u64,
     },
     TopicCreated {
         topic: &'a str,
     },
-    /// The new settings are in effect. If they lowered the topic's limits, `removed` records were deleted.
+    /// The new settings are in effect. `removed` is the number of records deleted because the topic's limits were
+    /// lowered.
     TopicSet {
         topic: &'a str,
         removed: u64,
@@ -182,12 +185,12 @@ pub enum Reply<'a> {
     Cancelled {
         id: &'a str,
     },
-    /// The key's value does not have the expected offset. The reply has the actual offset, or 0 if the key has no
-    /// value. Nothing was published.
+    /// The key's current value is not at the expected offset, so nothing was published. `offset` is the actual offset,
+    /// or 0 if the key has no value.
     KeyMismatch {
         offset: u64,
     },
-    /// The record does not fit into the topic's bounds. Nothing was published.
+    /// The record would exceed the topic's limits. Nothing was published.
     TopicFull {
         topic: &'a str,
     },
@@ -198,11 +201,11 @@ pub enum Reply<'a> {
     TooManyDelayed {
         max: u64,
     },
-    /// Nothing was published, because of another message of the batch.
+    /// This message was not published, because another message of the same batch was refused.
     BatchRefused {
         id: &'a str,
     },
-    /// The topic exists with other settings.
+    /// The topic cannot be created, because it already exists with different settings.
     TopicExists {
         topic: &'a str,
     },

@@ -2,8 +2,8 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Message bodies below this size, in bytes, are copied. Otherwise a small body would keep the whole receive buffer in
-/// memory.
+/// Message bodies below this size, in bytes, are copied out of the receive buffer. A body that shares the buffer keeps
+/// the whole buffer in memory, which is wasteful for a small body.
 const MIN_SHARED_BODY_BYTES: usize = 16 << 10;
 
 /// An empty receive buffer is freed if it is more than this many times larger than needed.
@@ -34,7 +34,7 @@ enum State {
     SkippedBody {
         left: u64,
     },
-    /// A line end that may follow a message body. It is skipped.
+    /// The position right after a message body. If a line end follows, the splitter skips it.
     AfterBody,
 }
 
@@ -64,7 +64,7 @@ impl LineSplitter {
         }
     }
 
-    /// Changes the limit, also for a line that has begun.
+    /// Changes the maximum line length. The new limit also applies to a line that is partly received.
     pub fn set_max_line_bytes(&mut self, bytes: usize) {
         self.max_line_bytes = bytes;
     }
@@ -74,7 +74,7 @@ impl LineSplitter {
         &mut self.buf
     }
 
-    /// Reserves space for `bytes` more bytes. An empty buffer that is much larger is freed first.
+    /// Reserves space for `bytes` more bytes. If the buffer is empty and much larger than needed, frees it first.
     pub fn make_room(&mut self, bytes: usize) {
         if self.buf.is_empty() && self.buf.capacity() > bytes.saturating_mul(MAX_SPARE_FACTOR) {
             self.buf = BytesMut::new();
@@ -136,7 +136,8 @@ impl LineSplitter {
         }
     }
 
-    /// Returns `part` of a received `line` as a message body. Only a large body shares the memory of the line.
+    /// Converts `part`, a slice of the received `line`, to a message body. A small body is copied. A large body shares
+    /// the line's memory.
     pub fn body_in(line: &Bytes, part: &[u8]) -> Bytes {
         if part.len() < MIN_SHARED_BODY_BYTES {
             Bytes::copy_from_slice(part)

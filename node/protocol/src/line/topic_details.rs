@@ -1,5 +1,5 @@
-//! A `TOPIC` line with all of its fields. [`TopicLine`] cannot gain fields, because programs build it with struct
-//! literals.
+//! A `TOPIC` line with all of its fields. This is a separate type because a new field in [`TopicLine`] would break
+//! programs that build it with struct literals.
 
 use std::ops::Deref;
 
@@ -79,7 +79,7 @@ impl Deref for TopicDetails {
 }
 
 impl From<TopicLine> for TopicDetails {
-    /// Describes a topic without settings and without gaps between its offsets.
+    /// Converts a basic `TOPIC` line. Assumes that the topic has no settings and no gaps between its offsets.
     fn from(line: TopicLine) -> Self {
         Self {
             records: line

@@ -1,4 +1,4 @@
-//! The answers to the commands of workers, beyond those of [`super::Reply`].
+//! The replies to worker commands that [`super::Reply`] does not cover.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ use crate::{
 #[non_exhaustive]
 pub enum WorkReply {
     GroupSet(GroupConfig),
-    /// The number of `RECORD` lines before this one.
+    /// The end of the reply to a pull, with the number of `RECORD` lines that preceded it.
     Pulled(u64),
     /// The reply to a drain: whether the connection has a member of that group.
     Draining(bool),
@@ -50,7 +50,7 @@ pub enum WorkReply {
     Found(Whereabouts),
     /// The reply to `HOLD` or `TAKEN`: whether the connection has a member of that group.
     Holding(bool),
-    /// Whether the connection has accepted the name. A connection that already has a name keeps it.
+    /// Whether the connection has accepted the requested name. A connection that already has a name keeps its old name.
     Named(bool),
     /// Whether the connections are revoked. Always false before log format 5.
     Revoked(bool),
@@ -76,18 +76,20 @@ impl WorkReply {
 #[non_exhaustive]
 pub enum WorkRefusal {
     ReceiptExpired,
-    /// One of the messages that were sent with an acknowledgement (a finish) is a duplicate. Its id follows.
+    /// A message that was sent together with an acknowledgement (a finish) is a duplicate. The message's id follows the
+    /// refusal's word.
     AlreadyStored,
     /// The settings of a group contradict each other.
     BadSettings,
-    /// An offset has no dead letter that the request can use.
+    /// The request names an offset where there is no usable dead letter.
     NoDeadLetter,
     TooManyMarks,
     /// A member of the cluster does not accept the log format that the request needs.
     NeedsUpgrade,
-    /// The job was cancelled. The refused command has freed the job's key anyway, unless that command was an extension.
+    /// The job was cancelled. Although the command is refused, it releases the job's key. The exception is a refused
+    /// extension, which leaves the key locked.
     Cancelled,
-    /// The group has too many cancelled jobs that it has not reached yet.
+    /// The group's backlog contains too many cancelled jobs that the group has not reached yet.
     TooManyCancelled,
     /// The queue has too many pending jobs. Further jobs can be retried or cancelled only after its workers have caught
     /// up.
@@ -96,7 +98,7 @@ pub enum WorkRefusal {
     StepRefused,
     /// A join has listed different child jobs than in an earlier run, so the job is dead now.
     OtherChildren,
-    /// The job cannot take this signal.
+    /// The signal was refused, and was not stored for the job.
     SignalRefused,
 }
 
@@ -126,7 +128,7 @@ impl WorkRefusal {
         Reply::Refused { text }.write(out);
     }
 
-    /// Returns the refusal in a line, and its cause.
+    /// Parses a line `ERR <word> <cause>` into the refusal and its cause. Returns `None` for any other line.
     pub fn parse(line: &str) -> Option<(Self, &str)> {
         let (word, cause) = line.strip_prefix("ERR ")?.split_once(' ')?;
         let (refusal, _) = REFUSAL_WORDS.iter().find(|(_, known)| *known == word)?;

@@ -1,9 +1,9 @@
 //! One person's devices mark a conversation as read through all nodes at once, while nodes are cut off in turn.
 //!
-//! The oracle tracks two bounds. An answer must not be below a read marker that was confirmed before its request, and
-//! not above the highest requested marker.
+//! The oracle checks the read marker in each answer against two bounds. The marker must be at least the highest marker
+//! that was confirmed before the request, and at most the highest marker requested.
 //!
-//! Two smaller runs let markers race against deletions, and the removals of one user against each other.
+//! Two smaller runs test races: markers against deletions, and several removals of the same user against each other.
 
 use std::{cell::Cell, time::Duration};
 

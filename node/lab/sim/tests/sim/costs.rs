@@ -46,8 +46,8 @@ async fn fill(cluster: &Cluster, jobs: u64) {
     }
 }
 
-/// Acts as a worker: sends `first`, and then acknowledges each job, with `then` appended to the acknowledgement. Sends
-/// `at_once` answers together, and stops when `left` is 0.
+/// Acts as a worker. Sends the command `first`, and acknowledges each job that arrives, with the text `then` appended.
+/// Sends the acknowledgements in groups of `at_once`, and stops when `left` is 0.
 async fn work(mut wire: Wire, [first, then]: [&str; 2], at_once: usize, left: &Cell<u64>) {
     let mut answers = Vec::new();
     wire.send(first).await;
@@ -132,7 +132,8 @@ fn workers_with_one_job_each_read_a_cleaned_backlog_once() {
     assert_eq!(outcome.failure, None);
 }
 
-/// The count is that of all three nodes. It includes three allocations of this test, and those of the simulated network.
+/// Counts the allocations of all three nodes together. The count also includes three allocations by this test, and the
+/// allocations of the simulated network.
 #[test]
 fn an_acknowledged_job_takes_few_allocations() {
     const JOBS: u64 = 5_000;

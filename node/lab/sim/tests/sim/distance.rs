@@ -69,8 +69,8 @@ fn three_cities_with_slow_disks_keep_one_leader() {
     }
 }
 
-/// In a cluster of five, three nodes reach each other, and the old leader reaches only one of them. Its heartbeats to
-/// that node must not keep the three from electing a new leader.
+/// In a cluster of five, three nodes reach each other, and the old leader reaches only one of the three. The old
+/// leader's heartbeats to that node must not prevent the three from electing a new leader.
 #[test]
 fn a_leader_that_reaches_a_minority_makes_way_for_another() {
     for seed in 0..SEEDS {
@@ -140,8 +140,8 @@ fn a_machine_that_stops_for_a_moment_keeps_its_leader() {
     }
 }
 
-/// A node allows for its own pauses before it suspects the leader. That must not delay the replacement of a leader that
-/// really fails.
+/// A node that was itself paused waits longer before it suspects the leader. This extra wait must not delay the
+/// replacement of a leader that really fails.
 #[test]
 fn a_paused_leader_is_replaced_within_a_second() {
     for seed in 0..SEEDS {
@@ -182,7 +182,7 @@ fn slowest_failover(round_trip_ms: u64, fail: impl Fn(&Host)) -> Duration {
     slowest
 }
 
-/// `docs/operations.md` has these times in the section "Several cities".
+/// Checks the failover times that `docs/operations.md` states in the section "Several cities".
 #[test]
 fn a_failed_leader_in_another_city_is_replaced_in_time() {
     for round_trip_ms in [150, 300] {
@@ -217,7 +217,7 @@ fn nodes_that_are_too_far_apart_for_a_lan_say_so() {
     assert_eq!(outcome.failure, None);
 }
 
-/// A follower does not answer for a moment, for example because it copies a long log.
+/// Makes a follower unresponsive for a moment, as if it were copying a long log. It must not be reported as too slow.
 #[test]
 fn a_node_that_is_busy_for_a_moment_is_not_reported_as_too_slow() {
     let outcome = with_healthy_cluster(1, 3, async |cluster| {

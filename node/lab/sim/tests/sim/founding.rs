@@ -1,4 +1,4 @@
-//! Loses the founder of a new cluster at each moment between its start and the first commit.
+//! Crashes the founder of a new cluster at every point between its start and the first commit, one point per run.
 
 use std::{
     ops::ControlFlow,
@@ -85,7 +85,8 @@ async fn lose_founder(
     Ok(flow)
 }
 
-/// Tries every `stride`th moment, or all with `WIBER_EVERY_MOMENT=1`, and returns the first failure.
+/// Crashes the founder after every `stride`th number of polls, one run each, and returns the first failure. With
+/// `WIBER_EVERY_MOMENT=1`, tries every number of polls.
 fn first_failure(size: u16, stride: usize, returns_at_once: bool, broken: Option<Mutant>) -> Option<String> {
     catch_panics();
     let stride = std::env::var_os("WIBER_EVERY_MOMENT").map_or(stride, |_| 1);

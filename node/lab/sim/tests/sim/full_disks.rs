@@ -1,4 +1,4 @@
-//! What nodes still do when another program has taken all of their disks.
+//! Tests which operations still work when another program has used up the disk space of all nodes.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests that need a healthy simulated cluster. With real nodes, they would take too long or could not count disk
-//! reads.
+//! Tests that run on a healthy simulated cluster. With real nodes, these tests would take too long, or could not count
+//! disk reads.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -49,8 +49,8 @@ fn an_expired_numbered_id_is_refused_by_every_node() {
                 assert_eq!(ask(wire, &format!("PUBLISH t 1 --id {id}\ny")).await, expired);
             }
         }
-        // Both ids are accepted. The first is new enough. The second never expires, because it does not look like an id
-        // of the client library.
+        // Both ids must be accepted. The first is newer than the expired ids. The second never expires, because it is
+        // not in the client library's format `<producer>-<number>`.
         for id in ["e4db4a4bdd913d3d-4", "m-1"] {
             let answer = ask(&mut wires[0], &format!("PUB t --id {id} x")).await;
             assert!(answer.starts_with("OK "), "{answer}");
@@ -59,10 +59,12 @@ fn an_expired_numbered_id_is_refused_by_every_node() {
     assert_eq!(outcome.failure, None);
 }
 
-/// A leader cannot send an entry whose only copy is damaged, so nothing is committed until it steps down.
+/// If the only copy of an uncommitted entry is damaged, the leader cannot replicate the entry, and nothing more can be
+/// committed. So the leader must step down.
 #[test]
 fn a_leader_whose_only_copy_of_an_uncommitted_entry_is_damaged_makes_way() {
-    // In some runs the entry still reaches a follower, and the leader stays. Every run must store messages again.
+    // In some runs, the entry reaches a follower despite the damage, and the leader keeps its role. So require a new
+    // leader in at least one run. In every run, the cluster must accept messages again.
     let runs = [0, 1, 2, 3].map(is_replaced_after_damage);
     assert!(runs.contains(&true));
 }
@@ -103,8 +105,8 @@ fn is_replaced_after_damage(seed: u64) -> bool {
     is_replaced.into_inner()
 }
 
-/// On a full disk, no group member can acknowledge. Expiring records still advance the replicated clock past the
-/// members' deadlines, which must not use up attempts.
+/// On a full disk, group members cannot acknowledge. The replicated clock still advances whenever a record expires, so
+/// the members miss their deadlines. These timeouts must not use up a job's attempts.
 #[test]
 fn a_full_disk_does_not_use_up_the_attempts_of_a_job() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {
@@ -151,8 +153,8 @@ async fn run_in_node_process<T: Send + 'static>(
     runtime::spawn_in(&process, what).await.expect("it does not end")
 }
 
-/// Searches for records by time, in one topic and in the whole log. For each of the two, returns the most that a single
-/// search read from disk.
+/// Searches for records by time, in one topic and in the whole log. Returns the disk reads of the most expensive search
+/// of each kind.
 async fn most_reads(cluster: &Cluster) -> [DiskCounts; 2] {
     const SEARCH_POSITIONS: u64 = 7;
     let host = &cluster.hosts[0];

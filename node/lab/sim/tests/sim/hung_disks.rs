@@ -1,4 +1,5 @@
-//! Disks that hang or are slow in a cluster without clients, where only the nodes' own probes flush.
+//! Tests hung and slow disks in a cluster without clients. In such a cluster, the nodes' own disk probes cause the only
+//! flushes.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 

@@ -1,6 +1,6 @@
-//! A stream is copied in two passes while nodes lose power. Each step is sent to all nodes at once, as when retries
-//! race with the original request. Then the messages that the stream's consumer has given up are redriven in the same
-//! way.
+//! Imports a stream in two passes while nodes lose power. Each import step is sent to all nodes at once, to imitate
+//! retries that race with the original request. Then the test redrives the messages that the stream's consumer has
+//! given up, also through all nodes at once.
 
 use std::time::Duration;
 
@@ -47,7 +47,8 @@ async fn retry_step(cluster: &Cluster, dice: &Dice, step: Step) {
     );
 }
 
-/// Deletes a message of `source`, adds some with short and long gaps, and copies that.
+/// Runs one pass of the import. Deletes one message from `source`, appends messages with short and long gaps between
+/// their sequences, and sends these changes to the cluster.
 async fn run_copy_pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
     let config = json!({ "name": "S", "subjects": ["s.>"] }).to_string();
     retry_step(cluster, dice, Step::Begin { config }).await;
@@ -121,7 +122,7 @@ async fn run_copy_pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>
     retry_step(cluster, dice, Step::End { consumers, last_us }).await;
 }
 
-/// Redrives what the consumer has given up, at all nodes at once.
+/// Redrives the messages that the consumer has given up. Sends the request to all nodes at once.
 async fn redrive(cluster: &Cluster, dice: &Dice) {
     let at_node = async |at| {
         let mut wire = Wire::connect(cluster, at)?;
@@ -169,7 +170,7 @@ async fn compare_with_source(host: &Host, source: &[Message]) -> Option<Verdict>
     })
 }
 
-/// Returns the [`compare_with_source`] of each node that answers.
+/// Runs the simulation, and returns the result of [`compare_with_source`] for each node that answers.
 fn verdicts(seed: u64, broken: Option<Mutant>) -> Vec<Verdict> {
     let mut all = Vec::new();
     let outcome = with_healthy_cluster(seed, 3, async |cluster| {

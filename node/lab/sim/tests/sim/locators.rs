@@ -1,6 +1,6 @@
-//! A node reads one conversation among many with its locators (files with the position of each record). If these files
-//! are lost or damaged, the node must give the same answers, and soon read few bytes again. The general simulation has
-//! locators, too, but does not count bytes.
+//! Tests the locators: files that store the position of each record, so that a node can read one conversation among
+//! many cheaply. If the locators are lost or damaged, the node must return the same answers, and its reads must soon be
+//! cheap again. The general simulation also uses locators, but does not count the bytes read.
 
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration};
 
@@ -13,7 +13,8 @@ const TOPICS: usize = 70;
 const ROUNDS: usize = 10;
 /// The time within which a node restarts and writes its locators, even after an error.
 const LOCATOR_REBUILD_TIME: Duration = Duration::from_secs(15);
-/// The most that a read with locators may load. For comparison, the entries of one topic have about 70 KB.
+/// The maximum number of bytes that reading one topic with locators is allowed to load from disk. For comparison, the
+/// log entries of one topic total about 70 KB.
 const MAX_READ_BYTES: u64 = 12_000;
 
 struct Case<'a> {
@@ -22,7 +23,7 @@ struct Case<'a> {
     expected: Vec<Vec<String>>,
 }
 
-/// Sends commands to the first node, and returns its lines up to the last of `count` answers.
+/// Sends `commands` to the first node, and returns all lines received until `count` answers are complete.
 async fn ask(cluster: &Cluster, commands: &str, mut count: usize) -> Vec<String> {
     let (mut wire, mut lines) = (
         Wire::connect(cluster, 0).expect("a node that listens"),
@@ -38,7 +39,8 @@ async fn ask(cluster: &Cluster, commands: &str, mut count: usize) -> Vec<String>
     lines
 }
 
-/// Returns the lines of each topic, and the median of the bytes that the node has read for one.
+/// Reads every topic. Returns the lines of each topic, and the median number of bytes that the node read from disk per
+/// topic.
 async fn read_all(cluster: &Cluster) -> (Vec<Vec<String>>, u64) {
     let read_bytes = || cluster.hosts[0].disk().counts().read_bytes;
     let (mut topics, mut costs) = (Vec::new(), Vec::new());
@@ -57,8 +59,8 @@ fn leader(cluster: &Cluster) -> std::sync::Arc<wiber_broker::Replica> {
 }
 
 impl<'a> Case<'a> {
-    /// Fills the topics. The entries also have duplicates, replaced keys, neighbours of one topic, and a topic that
-    /// starts again at offset 1.
+    /// Fills the topics. Includes the special cases that locators must handle: duplicates, replaced keys, adjacent
+    /// records of the same topic, and a topic that is deleted and starts again at offset 1.
     async fn new(cluster: &'a Cluster) -> Self {
         let switched = leader(cluster)
             .switch_format(NEWEST_LOG_FORMAT, "switch-format")
@@ -236,7 +238,7 @@ fn an_unreadable_segment_does_not_block_the_locators_of_the_others() {
         }
         host.set_free_bytes(None);
         sleep(LOCATOR_REBUILD_TIME).await;
-        // A locator's name begins with its first and its last entry.
+        // The file name of a locator begins with the indexes of the first and the last log entry that it covers.
         let entries = |path: PathBuf| -> Option<(u64, u64)> {
             let mut parts = path.file_name()?.to_str()?.split(['-', '.']);
             parts.next()?.parse().ok().zip(parts.next()?.parse().ok())

@@ -5,7 +5,7 @@ use wiber_sim::run::{Outcome, Plan, catch_panics, filling, full_queue, restored,
 use wiber_state::{Invariant, mutant::Mutant};
 
 const SEEDS: u64 = 100;
-/// A failed assertion of the Raft engine has this in its path.
+/// Identifies a failed assertion in the Raft engine: the path of its source file contains this text.
 const RAFT_ASSERTION: &str = "/openraft-";
 
 pub(crate) fn assert_detected_as(broken: Mutant, words: &str) {

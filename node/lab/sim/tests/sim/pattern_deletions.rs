@@ -1,5 +1,5 @@
-//! A reader that resumes a pattern subscription with `--deletions` is told of every deletion that it missed, wherever
-//! the deleted records were in the node's index.
+//! Tests that a reader that resumes a pattern subscription with `--deletions` is notified of every deletion that it
+//! missed. The position of the deleted records in the node's index must not matter.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use wiber_protocol::{line::RecordDetails, upkeep::NEWEST_LOG_FORMAT};
 use wiber_sim::{clients::Wire, cluster::Cluster, host::ProcessEnd, run::with_healthy_cluster};
 
-/// Sends a command to the first node, and returns all lines up to a pause.
+/// Sends a command to the first node, and returns all lines that arrive until the node stops sending.
 async fn ask(cluster: &Cluster, command: &str) -> Vec<String> {
     let (mut wire, mut lines) = (
         Wire::connect(cluster, 0).expect("a node that listens"),
@@ -21,7 +21,8 @@ async fn ask(cluster: &Cluster, command: &str) -> Vec<String> {
     lines
 }
 
-/// `times` has the Lamport times of the records of `a.b`, whose first five are purged.
+/// Resumes a subscription after each record of the topic `a.b`, and checks the `DELETED` lines. `times` lists the
+/// Lamport times of these records. The first five records are purged.
 async fn check(cluster: &Cluster, times: &[u64]) {
     for (read, time) in (1..).zip(times) {
         for (pattern, is_asked) in [

@@ -1,4 +1,5 @@
-//! Brings a queue back from a backup under faults, and tests that the right check detects each mutant of a restore.
+//! Restores a queue from a backup while faults are injected. Also tests that each mutant (deliberate bug) of the
+//! restore is detected by the intended check.
 
 use wiber_sim::run::{Plan, catch_panics, restore_queue};
 use wiber_state::mutant::Mutant;

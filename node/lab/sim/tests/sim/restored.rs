@@ -1,4 +1,4 @@
-//! Restores the data folders of some nodes from earlier copies, in any order of starts.
+//! Restores the data folders of some nodes from earlier copies, and starts the nodes in any order.
 
 use wiber_sim::run::{Plan, catch_panics, restored};
 
@@ -19,6 +19,7 @@ fn restored_nodes_overwrite_nothing_and_never_serve_a_second_history() {
         assert_eq!(outcome.failure, None, "{replay}");
         conflicts += u64::from(has_conflict);
     }
-    // Both endings must occur: the restored nodes catch up, or they have committed a second history.
+    // The seeds must cover both outcomes: in some, the restored nodes catch up, and in others they have committed a
+    // conflicting history.
     assert!((1..SEEDS).contains(&conflicts), "{conflicts} of {SEEDS}");
 }

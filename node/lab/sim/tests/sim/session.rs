@@ -13,8 +13,8 @@ use wiber_sim::{clients::Wire, run::with_healthy_cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Between its permission check and its first page, a read may wait for space in the output budget. A stream can be
-/// created in that gap.
+/// A read can wait for space in the output budget between its permission check and its first page. If the topic becomes
+/// a stream during that wait, the read must not return subjects that the user is not allowed to read.
 #[test]
 fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_first_page() {
     let outcome = with_healthy_cluster(1, 1, async |cluster| {

@@ -1,4 +1,4 @@
-//! A node behind a slow link must catch up with little more than the bytes that it lacks.
+//! Tests that a node behind a slow link catches up without receiving many more bytes than it is missing.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -65,8 +65,9 @@ fn message_count(host: &Host) -> Option<u64> {
     Some(host.replica()?.state().topics.high_watermark("t"))
 }
 
-/// Runs a catch-up scenario. A node stores `count` messages of `bytes` each, stops as `end` says, and misses as many
-/// messages again. It then returns to a leader that does not know where the node's log ends.
+/// Runs a catch-up scenario. A node stores `count` messages of `bytes` each, and is stopped in the way that `end`
+/// selects. It misses another `count` messages. When the node restarts, the leader does not know where the node's log
+/// ends.
 fn catch_up(
     bytes_per_s: u64,
     (count, bytes): (u64, u64),

@@ -1,5 +1,5 @@
-//! A purge that takes many log entries, while nodes lose power in the middle of it. The topics of the general simulation
-//! are too small for that.
+//! Tests a purge that spans many log entries, and cuts the power of nodes in the middle of it. The general simulation
+//! cannot cover this, because its topics are too small.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ async fn cut_power_during_purge(host: &Host, at_offset: u64) {
     host.end_process(ProcessEnd::PowerLoss);
 }
 
-/// Returns the first offset of each node in the end.
+/// Runs the purge with power cuts. Returns the topic's first offset on each node at the end of the run.
 fn purge_with_failures(seed: u64, broken: Option<Mutant>) -> Vec<Option<u64>> {
     let mut firsts = Vec::new();
     let outcome = with_healthy_cluster(seed, 3, async |cluster| {

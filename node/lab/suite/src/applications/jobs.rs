@@ -44,7 +44,7 @@ pub(super) struct Measured {
 
 struct Round<'a> {
     processor_time: &'a dyn Fn() -> Duration,
-    /// The number of messages for a job with one message in flight. The next field is for a job with many in flight.
+    /// Message counts: `few` for a job that has one message in flight, and `many` for a job that has many in flight.
     few: u64,
     many: u64,
     measured: Vec<Measured>,
@@ -85,7 +85,7 @@ pub(super) fn run(
         .map(|()| round.measured)
 }
 
-/// Repeats a step of the setup while the servers find each other.
+/// Retries a setup step until it succeeds. Steps can fail while the servers are still connecting to each other.
 async fn retry_setup_step<T, E: Into<anyhow::Error>>(
     step: impl AsyncFn() -> Result<T, E>,
 ) -> anyhow::Result<T> {

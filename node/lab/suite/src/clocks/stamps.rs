@@ -188,8 +188,8 @@ fn outside_range_us(earlier: &Stamp, later: &Stamp, time_us: impl Fn(&Stamp) -> 
     (least_us - apart_us).max(apart_us - most_us).max(0)
 }
 
-/// Compares the time between two timestamps with the time between sending the two messages. The difference has no
-/// target, because it includes the delays of the messages.
+/// For each pair of consecutive messages, returns how much the interval between their timestamps differs from the
+/// interval between their send times. This figure has no target, because it includes the delays of the messages.
 fn deviations_from_send_times(stamps: &[Stamp]) -> Latencies {
     let mut besides = Latencies::default();
     for pair in stamps.windows(2) {

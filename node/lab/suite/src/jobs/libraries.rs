@@ -1,4 +1,4 @@
-//! Wiber's libraries beside `BullMQ` and Celery. The programs are `node/sdk/tests/bench.*`.
+//! Compares Wiber's client libraries with `BullMQ` and Celery. The benchmark programs are `node/sdk/tests/bench.*`.
 
 use std::{
     fs,
@@ -21,11 +21,11 @@ const DEFAULTS_LABEL: &str = "with defaults";
 pub(super) struct Library {
     language: &'static str,
     program: [&'static str; 2],
-    /// Whether done jobs and their results are kept, in the words that are passed to the program.
+    /// The argument that tells the benchmark program whether to keep done jobs and their results.
     settings: &'static str,
     adds: &'static str,
     jobs: u64,
-    /// Empty if the peer is not installed.
+    /// The other systems to compare this library with. Empty if they are not installed.
     pub(super) peers: &'static [Peer],
 }
 
@@ -97,7 +97,8 @@ pub(super) fn installed_libraries(plan: &Plan) -> Vec<Library> {
 }
 
 impl Library {
-    /// Returns the program's word for each task, the name of its figure, its number of jobs, and what it measures.
+    /// Lists the benchmark tasks. Each item contains the argument that selects the task in the program (such as `add`),
+    /// the name of the figure, the number of jobs, and the meaning of the measured time.
     fn tasks(&self) -> Vec<(&'static str, String, u64, TimeMeaning)> {
         let name = |does: &str| format!("one {} process {does}, {}", self.language, self.settings);
         let add = ("add", name(self.adds), self.jobs, TimeMeaning::Rate);
@@ -184,7 +185,8 @@ impl<'a> Redis<'a> {
 
 impl Drop for Redis<'_> {
     fn drop(&mut self) {
-        // If this fails, the guard kills the server and removes the folder at the end.
+        // If the kill fails, leave the server registered with the guard, which kills it and removes the folder when the
+        // suite ends.
         if self.running.kill().and_then(|()| self.running.wait()).is_ok() {
             drop((
                 self.guard.forget(self.running.id()),

@@ -34,7 +34,8 @@ enum Role {
     Puller,
     /// A member that stores a message with each acknowledgement.
     Finisher(u32),
-    /// A member that holds one job, and stores [`STEPS`] values one after the other. Its load counts steps in place of jobs.
+    /// A member that holds one job, and stores [`STEPS`] step values one after the other. A load with this role counts
+    /// steps, not jobs.
     Stepper,
 }
 
@@ -47,7 +48,8 @@ struct JobWithSteps {
 }
 
 impl JobWithSteps {
-    /// Sends the next step, once the previous one has its answer. The acknowledgement follows the last step at once.
+    /// Sends the next step once the previous step is answered. After the last step, sends the job's acknowledgement
+    /// without waiting.
     fn send_next_step(&mut self, queue: &str, line: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
         self.is_waiting &= !line.starts_with(STEP_STORED_REPLY.as_bytes());
         if self.is_waiting || self.unsent == 0 {
@@ -69,16 +71,16 @@ impl JobWithSteps {
 struct Load<'a> {
     leader: &'a NodeSpec,
     queue: &'a str,
-    /// The number of jobs that no producer has begun.
+    /// The number of jobs that the producers have not sent yet.
     unsent: Cell<u64>,
-    /// The number of jobs whose last answer is missing.
+    /// The number of jobs that have not received their final answer yet.
     left: Cell<u64>,
-    /// Whether a producer's answer ends its job.
+    /// Whether the load has only producers. If so, a job counts as finished when its publish is answered.
     only_produces: bool,
 }
 
-/// Runs the loads of one round. Returns false if the nodes do not support queues. The loads then use a plain consumer
-/// group, which deletes nothing.
+/// Runs the loads of one round. Returns false if the nodes do not support queues. In that case the loads use a plain
+/// consumer group, which does not delete finished jobs.
 pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyhow::Result<bool> {
     let mut conn = Conn::open(leader)?;
     let has_queues = conn.ask("QUEUES\n", |_| Ok(())).is_ok();
@@ -193,7 +195,7 @@ impl Load<'_> {
         first.context("there is no connection")?.map(|()| began.elapsed())
     }
 
-    /// Returns when the last job has ended on this connection.
+    /// Plays `role` on one connection. Returns once the connection's last job has ended.
     async fn serve(&self, role: Role, mut socket: TcpStream, has_joined: bool) -> anyhow::Result<()> {
         let (queue, mut input, mut out) = (self.queue, Vec::with_capacity(1 << 10), Vec::new());
         match role {
@@ -266,7 +268,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// Takes an answer. Returns whether it ends a job.
+    /// Handles one answer line from the node. Returns whether the answer finishes a job.
     fn handle_answer(&self, role: Role, line: &[u8], out: &mut Vec<u8>) -> anyhow::Result<bool> {
         let is = |start: &str| line.starts_with(start.as_bytes());
         Ok(match role {

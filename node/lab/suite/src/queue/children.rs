@@ -1,4 +1,5 @@
-//! Compares the children of one parent with as many plain jobs, and then cancels a parent whose children all wait.
+//! Compares the speed of one parent's children with the speed of the same number of plain jobs. Then cancels a parent
+//! while all its children are waiting.
 
 use std::{
     ops::Range,
@@ -15,11 +16,12 @@ use super::{
 use crate::{cluster::Cluster, conn::Conn, print_line, topics::send_all, wait_for};
 
 const CHILDREN_PER_REQUEST: u64 = 1_000;
-/// The targets hold for this number of children.
+/// The performance targets below are set for this number of children.
 const CHILDREN_FOR_TARGETS: u64 = 100_000;
 const MIN_SPEED_PERCENT: f64 = 70.0;
 const MAX_CANCEL_S: f64 = 5.0;
-/// A request that needs a node's thread and its state, and neither its disk nor another node.
+/// The request that detects pauses of a node. To answer it, the node needs only its thread and its state, not its disk
+/// or another node.
 const PROBE: &str = "FORMAT";
 
 fn job(number: u64) -> String {
@@ -35,7 +37,8 @@ fn pull_parent(conn: &mut Conn) -> anyhow::Result<String> {
     Ok(receipt)
 }
 
-/// Lists the children at some `positions` of a join that has `total` of them.
+/// Sends the `STEP --join` requests that add the children at `positions` to a join. `total` is the number of children
+/// in the whole join.
 fn list_children(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> anyhow::Result<()> {
     let piece = |at| {
         let from = positions.start + at * CHILDREN_PER_REQUEST;
@@ -55,7 +58,7 @@ fn list_children(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u
     )
 }
 
-/// Returns how many seconds `task` takes, and the longest pause of a node meanwhile in milliseconds.
+/// Runs `task`. Returns its duration in seconds, and the longest pause of any node during that time in milliseconds.
 fn timed(cluster: &Cluster, task: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<(f64, f64)> {
     let conns = cluster.nodes().iter().map(Conn::open).collect::<Result<_, _>>()?;
     let began = Instant::now();

@@ -1,4 +1,5 @@
-//! Passes jobs with results through a queue with the default settings, and then looks for those that are kept.
+//! Passes jobs with results through a queue with the default settings, and then searches the ended jobs that the queue
+//! has kept.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},

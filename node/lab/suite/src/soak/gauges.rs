@@ -1,4 +1,4 @@
-//! What is sampled of each process and each data folder, and how much each may grow.
+//! The gauges that are sampled for each process and each data folder, and the growth allowed for each gauge.
 
 use std::{
     fs,
@@ -14,8 +14,8 @@ use super::growth::PeriodMedians;
 use crate::{cluster::Cluster, machine, print_line};
 
 const MIB: u64 = 1 << 20;
-/// Memory and disk are checked only in runs of at least this length. The warm-up, which is the first third of the run,
-/// then covers the ten minutes for which the nodes remember message ids.
+/// Memory and disk are checked only in runs of at least this length. The nodes remember message ids for ten minutes,
+/// and these minutes must fit into the warm-up, which is the first third of the run.
 pub(super) const FULL_RUN_DURATION: Duration = Duration::from_mins(30);
 
 enum Gauge {
@@ -42,7 +42,7 @@ impl Gauge {
         }
     }
 
-    /// The growth between the first and the last period that counts as noise.
+    /// Returns how much the gauge can grow from the first to the last period and still count as noise.
     fn tolerance(&self) -> u64 {
         match self {
             Self::Memory(_) => 2 * MIB,
@@ -103,7 +103,7 @@ impl Series {
     }
 }
 
-/// Returns the empty series of the nodes and the gateway.
+/// Creates an empty series of samples for each gauge of the nodes and the gateway.
 pub(super) fn new_series(cluster: &Cluster, gateway: u32) -> anyhow::Result<Vec<Series>> {
     let mut series = Vec::new();
     let mut add = |process: &str, gauges: [Gauge; 3]| {
@@ -165,7 +165,8 @@ pub(super) fn progress(series: &[Series], elapsed: Duration) -> String {
     format!("{:3}:{:02}  memory: {memories}", seconds / 60, seconds % 60)
 }
 
-/// Prints a line for each series, and returns a complaint for each that keeps growing. The first third of the run is the warm-up.
+/// Prints a line for each series, and returns an error message for each series that keeps growing. Ignores the first
+/// third of the run, which is the warm-up.
 pub(super) fn report_growth(series: &[Series], length: Duration) -> Vec<String> {
     print_line(format_args!("\nmedians of three periods after the warm-up"));
     let mut growing = Vec::new();

@@ -1,7 +1,8 @@
 //! Decides whether a series of samples keeps growing.
 //!
-//! Disk and memory use follow a sawtooth pattern, and a cache or an allocator can step up once. So the samples are divided
-//! into three periods, and the medians must rise from each period to the next.
+//! Disk and memory use follow a sawtooth pattern, and a cache or an allocator can step up once. Neither is a leak. So
+//! the samples are divided into three periods, and a series counts as growing only if the median rises from each period
+//! to the next.
 
 /// The medians of three periods of equal length.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +20,8 @@ impl PeriodMedians {
         Some(Self([median(0)?, median(1)?, median(2)?]))
     }
 
-    /// Returns whether the series has risen by more than `tolerance` in all, and by a quarter of that in each step.
+    /// Returns whether the median has risen by more than `tolerance` from the first period to the third, and by more
+    /// than a quarter of `tolerance` from each period to the next.
     pub(super) fn keeps_growing(self, tolerance: u64) -> bool {
         let [first, second, third] = self.0;
         third > first + tolerance && second > first + tolerance / 4 && third > second + tolerance / 4

@@ -15,7 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const UPGRADE: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
                        sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
 
-/// Sends a request, such as `GET /status`, and reads the answer up to its status, which must be a success.
+/// Sends a request, such as `GET /status`, and reads the answer up to the HTTP status. Fails unless the status is a
+/// success.
 fn open(port: u16, request: &str, headers: &str, body: &str) -> anyhow::Result<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -58,7 +59,8 @@ pub(super) fn is_healthy(gateway_port: u16) -> bool {
     ask(gateway_port, "GET /api/topics", "").is_ok()
 }
 
-/// Creates and deletes a topic and its group, with a stream, sockets and a worker that disconnect without closing properly.
+/// Creates and deletes a topic and its group through the gateway. In between, connects a stream, sockets and a worker,
+/// and drops these connections without closing them properly.
 pub(super) fn churn_gateway_clients(round: &Round<'_>) -> anyhow::Result<()> {
     let (port, topic) = (round.gateway_port, format!("web.{}", round.number));
     let group = format!("/api/groups/{topic}/workers");

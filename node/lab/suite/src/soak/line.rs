@@ -66,7 +66,8 @@ pub(super) fn prepare(node: &NodeSpec) -> anyhow::Result<()> {
     )
 }
 
-/// Fails unless the node has the whole archive and, after a long run, retention and cleaning have worked.
+/// Checks that the node still stores all records of the topic `archive`. After a long run, also checks that retention
+/// and cleaning have run: cleaning must have copied some bytes.
 pub(super) fn check(node: &NodeSpec, length: Duration) -> anyhow::Result<()> {
     let kept = ask(&mut Conn::open(node)?, "READ archive --from 1 --limit 10000")?.len();
     ensure!(
@@ -82,7 +83,7 @@ pub(super) fn check(node: &NodeSpec, length: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes about a megabyte a second in all, so that the log is cut every minute.
+/// Publishes about 1 MB per second in total, so that retention truncates the log every minute.
 pub(super) fn publish_for_retention(round: &Round<'_>) -> anyhow::Result<()> {
     // Use a new producer id for each message. A node remembers up to 10,000 producers whose message ids have expired,
     // and should reach that limit during the warm-up.
@@ -145,7 +146,7 @@ pub(super) fn churn_topics(round: &Round<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// Answers the jobs of one pull in every way. Some get no answer.
+/// Pulls jobs, and answers them with a mix of `ACK`, `NACK`, `REJECT` and `BATCH --ack`. Leaves some jobs unanswered.
 fn work(conn: &mut Conn, group: &str) -> anyhow::Result<()> {
     let jobs = ask(conn, &format!("PULL {group} --max 100 --wait 2000"))?;
     ensure!(!jobs.is_empty(), "no jobs");
@@ -169,7 +170,8 @@ fn work(conn: &mut Conn, group: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates one group on a new topic, and another on a permanent topic. Deletes both while they have open jobs and a member.
+/// Creates one group on a new topic, and another group on a permanent topic. Deletes both groups while they still have
+/// open jobs and a member.
 pub(super) fn churn_groups(round: &Round<'_>) -> anyhow::Result<()> {
     let (topic, group) = (format!("batch.{}", round.number), format!("g{}", round.number));
     let cleanup = [
@@ -193,7 +195,8 @@ pub(super) fn churn_groups(round: &Round<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// One group works through ever new keys, with failures and dead letters.
+/// Publishes jobs with new keys in every round, and processes them in one permanent group. Some jobs fail or become
+/// dead letters.
 pub(super) fn churn_queue(round: &Round<'_>) -> anyhow::Result<()> {
     let conn = &mut Conn::open(round.node)?;
     let job = |at| publish("jobs", 200, &format!("--key order-{}-{}", round.number, at / 2));
@@ -205,7 +208,7 @@ pub(super) fn churn_queue(round: &Round<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Clients that leave while they subscribe, wait, or are in the middle of a command.
+/// Opens a connection, and drops it while it has subscriptions, waits for an answer, or is in the middle of a command.
 pub(super) fn abandon_connections(round: &Round<'_>) -> anyhow::Result<()> {
     let number = round.number;
     let mut conn = Conn::open(round.node)?;

@@ -30,7 +30,8 @@ fn with_client(
     runtime.block_on(async { tokio::time::timeout(TIMEOUT, Box::pin(connect)).await? })
 }
 
-/// Publishes ten messages on new subjects, and acknowledges eight. The consumer ends by inactivity or with its stream.
+/// Publishes ten messages on new subjects, and acknowledges eight. The consumer is removed later, when it has been
+/// inactive for too long or when its stream is deleted.
 async fn consume(context: &Context, name: &str, number: u64) -> anyhow::Result<()> {
     let stream = context
         .get_or_create_stream(stream::Config {

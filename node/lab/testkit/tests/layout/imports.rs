@@ -1,4 +1,4 @@
-//! Reads which modules of a crate import which others.
+//! Builds the import graph of a crate's modules from the source text.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,11 +9,11 @@ use std::{
 /// The segments of a path such as `a::b`. The path of a crate's root is empty.
 type Segments = Vec<String>;
 
-/// Modules such as `a::b`, each with the siblings that it imports. A module stands for its submodules, too. A parent and
-/// its children may use each other, so those imports are left out.
+/// Maps each module, such as `a::b`, to the sibling modules that it imports. An import by or of a submodule counts for
+/// the enclosing module. Imports between a parent and its children are always allowed, so they are left out.
 pub(crate) type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// For each module, the paths in its code, each with the name that it is imported as.
+/// Maps each module to the paths that appear in its code. A path that is imported is paired with its local name.
 type Modules = BTreeMap<Segments, Vec<(Segments, Option<String>)>>;
 
 /// Returns a file without its comment lines and its inline tests.
@@ -30,13 +30,14 @@ fn is_in_word(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// Splits a text behind its first identifier.
+/// Splits `text` into its first identifier and the rest. Skips leading white space.
 pub(crate) fn first_word(text: &str) -> (&str, &str) {
     let text = text.trim_start();
     text.split_at(text.find(|letter| !is_in_word(letter)).unwrap_or(text.len()))
 }
 
-/// Adds the paths at the start of `text` to `found`: one for `a::b`, and three for `{a::{b, c}, d}`. Returns the rest.
+/// Parses the `use` tree at the start of `text`, and adds its paths to `found`: one path for `a::b`, and three for
+/// `{a::{b, c}, d}`. Returns the rest of `text`.
 fn read_tree<'a>(text: &'a str, prefix: &[String], found: &mut Vec<(Segments, String)>) -> &'a str {
     let (word, mut rest) = first_word(text);
     if word.is_empty() && rest.starts_with('{') {
@@ -59,7 +60,7 @@ fn read_tree<'a>(text: &'a str, prefix: &[String], found: &mut Vec<(Segments, St
     rest
 }
 
-/// Reads the module in `file` and its submodules, except those that only tests have.
+/// Reads the module in `file` and its submodules, except test-only submodules.
 fn read_module(file: &Path, folder: &Path, module: Segments, modules: &mut Modules) {
     let code = code_without_tests(file);
     for (at, word) in code.match_indices("mod ") {
@@ -89,8 +90,8 @@ fn read_module(file: &Path, folder: &Path, module: Segments, modules: &mut Modul
     }
 }
 
-/// Returns the module that defines what `path` names in the module `from`. Follows names that a module only imports.
-/// For a name of another crate, returns the module that imports it.
+/// Resolves `path`, as written in the module `from`, to the module that defines the item. If a module on the path only
+/// imports the name, follows that import. For an item of another crate, returns the module that imports it.
 fn resolve(modules: &Modules, from: &[String], path: &[String]) -> Segments {
     let mut module = from.to_vec();
     for segment in path {

@@ -1,4 +1,4 @@
-//! Checks the rules of the source tree that the compiler does not.
+//! Checks the rules for the source tree that the compiler cannot enforce.
 
 mod imports;
 
@@ -28,9 +28,10 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The imports in `node/broker` that may form a cycle, because two types are defined in terms of each other.
+/// The imports in `node/broker` that are allowed to form a cycle, because two types are defined in terms of each other.
 const RECURSIVE_TYPES: [(&str, &str); 2] = [
-    // `openraft` wants a configuration that names the type of the entries, and entries that use the configured types.
+    // `openraft` requires this cycle: its type configuration names the entry type, and the entry type uses the
+    // configured types.
     ("raft::types", "raft::entry"),
     // A consumer owns its receivers, and passes itself to their methods.
     ("broker::consumers::port", "broker::consumers::served"),
@@ -59,7 +60,8 @@ fn no_modules_import_each_other_in_a_circle() {
     );
 }
 
-/// Several layers add methods to `Consumer`, and calling those needs no import. So this also looks at the calls.
+/// Checks method calls as well as imports. Several layers add methods to `Consumer`, and a lower layer could call the
+/// method of a higher layer without any import.
 #[test]
 fn a_layer_of_the_consumers_uses_only_those_below_it() {
     const LAYERS: [&str; 5] = ["all", "views", "rules", "consumer", "parts"];
@@ -128,8 +130,8 @@ fn no_port_imports_another_port() {
     }
 }
 
-/// Code that has a `Broker` can open a session with all rights. So only three parts may have a `Broker`: the code that
-/// assembles the node, the gate, and the port for other nodes.
+/// Code with access to a `Broker` can open a session with all rights. So only three parts are allowed to use a
+/// `Broker`: the code that assembles the node, the gate, and the port for other nodes.
 #[test]
 fn a_port_for_clients_gets_only_sessions() {
     let files = rust_files(&root().join("node/src"));

@@ -14,9 +14,9 @@ const USAGE_REVOKE: LineError = LineError::Usage("REVOKE <name>..., with 1 to 10
 /// A command about a client's connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnectionCommand {
-    /// Names the connection on which it is sent.
+    /// Assigns this name to the connection that sends the command.
     Name(ConnectionName),
-    /// Makes the cluster refuse all changes of these connections from now on.
+    /// Revokes these connections. From now on, the cluster refuses every change that they request.
     Revoke(Vec<ConnectionName>),
 }
 
@@ -30,7 +30,7 @@ impl ConnectionCommand {
         }
     }
 
-    /// Parses 1 to [`MAX_REVOKED_NAMES`] names, which white space separates.
+    /// Parses 1 to [`MAX_REVOKED_NAMES`] connection names, separated by white space.
     pub fn parse_names(text: &str) -> Option<Vec<ConnectionName>> {
         let words = text.split_whitespace().take(MAX_REVOKED_NAMES + 1);
         let names: Vec<_> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;

@@ -1,5 +1,5 @@
-//! `CONVERSATIONS`, `MARK` and `READ --before`, with which a chat application lists conversations, marks them as read,
-//! and pages back through their messages.
+//! The chat commands: `CONVERSATIONS` lists a person's conversations, `MARK` marks them as read, and `READ --before`
+//! pages back through their messages.
 
 use super::{
     Command, CommandError, ReadCommand, ReadSelect, ReadStart,
@@ -51,7 +51,7 @@ impl ConversationQuery {
         }
     }
 
-    /// Returns the log index and the topic that `after` names.
+    /// Parses the cursor `after`, which has the form `<log index>-<topic>`. Returns `None` if it is missing or invalid.
     pub fn place(&self) -> Option<(u64, &str)> {
         let (log_index, topic) = self.after.as_ref()?.split_once('-')?;
         check_topic(topic).ok()?;
@@ -80,7 +80,7 @@ fn check_participant(topic: &str, person: &str) -> Result<(), LineError> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConversationCommand {
     List(ConversationQuery),
-    /// Like `List`, and sends the page again whenever it changes.
+    /// Like `List`, but the node also sends the page again whenever the page changes.
     Watch(ConversationQuery),
     /// Moves these read markers.
     Mark(Vec<Mark>),
@@ -197,7 +197,7 @@ pub enum ConversationReply {
     Page(ConversationPage),
     /// An updated page, sent to a client that watches its conversations.
     Changed(ConversationPage),
-    /// The offset at which each marker stands now.
+    /// The current offset of each read marker in the `MARK` command.
     Marked(Vec<u64>),
 }
 
@@ -235,7 +235,8 @@ impl ConversationReply {
 }
 
 impl<'a> ReadCommand<'a> {
-    /// Parses a `READ` that ends with `--before <offset>`, and returns that offset, too. Returns `None` for any other line.
+    /// Parses a `READ` that ends with `--before <offset>`. Returns the command and that offset, or `None` for any other
+    /// line.
     pub fn parse_before(line: &'a [u8]) -> Option<Result<(Self, u64), LineError>> {
         let line = str::from_utf8(line)
             .ok()

@@ -14,8 +14,8 @@ use crate::{
 
 const NEEDS_KEY: LineError = LineError::Usage("--end-key and --expect-key need --key");
 const BAD_TTL: LineError = LineError::Usage("--ttl is at least 1 millisecond");
-/// The latest allowed delivery time: the start of the year 10,000. A later time is surely a mistake, and its record
-/// would count towards the limit of delayed records for ever.
+/// The latest allowed delivery time: the start of the year 10,000. A later time is refused as a mistake, because the
+/// record would stay delayed for ever and count towards the limit of delayed records.
 const LATEST_DELIVERY_US: i64 = 253_402_300_800_000_000;
 const BAD_AT: LineError =
     LineError::Usage("--at is a time before the year 10000 in Unix seconds, not milliseconds");
@@ -29,7 +29,8 @@ pub struct PublishOptions {
     pub key: Option<String>,
     /// Whether the record is a tombstone.
     pub ends_key: bool,
-    /// The message is stored only if the key's value has this offset. 0 means that the key has no value.
+    /// If set, the message is stored only if the key's current value is at this offset. 0 requires that the key has no
+    /// value.
     pub expect_key: Option<u64>,
     pub ttl_ms: Option<u64>,
     pub delay: Option<Delay>,

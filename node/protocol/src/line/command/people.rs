@@ -1,4 +1,4 @@
-//! `NEWS`, `REMOVE`, `REMOVED` and `RELAY`, with which gateways serve the users of an application.
+//! The commands `NEWS`, `REMOVE`, `REMOVED` and `RELAY`. Gateways use them to serve the users of an application.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,8 @@ use crate::line::{
     push_fmt,
 };
 
-/// The hidden topic that says when each user was last removed. No client can name it, because of the space.
+/// The hidden topic that stores when each user was last removed. Clients cannot access this topic, because its name
+/// contains a space, which is invalid in their commands.
 pub const REMOVALS_TOPIC: &str = "removed users";
 /// Maximum length of a relayed text. A longer one is refused.
 pub const MAX_RELAYED_BYTES: usize = 32 << 10;
@@ -40,7 +41,7 @@ pub struct News {
     pub channel: String,
     /// The offset of the message or of the read marker. 0 for a deletion.
     pub offset: u64,
-    /// The person who has sent or read, if that is known.
+    /// The person who sent the message or moved the read marker, if known.
     pub user: Option<String>,
 }
 
@@ -66,7 +67,7 @@ pub struct NewsPosition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPage {
     pub news: Vec<News>,
-    /// Whether changes of conversations were missed before this page. Removals of users are never missed.
+    /// Whether the reader has missed conversation changes before this page. User removals are never missed.
     pub lost: bool,
     pub removals: Vec<Removal>,
     pub next: NewsPosition,
@@ -75,12 +76,13 @@ pub struct NewsPage {
 /// A command about the users of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleCommand {
-    /// Waits a short time for news after a position. Without a position, it returns the current position.
+    /// Asks for the news after a position, and waits briefly if there is none yet. Without a position, asks only for
+    /// the current position.
     News(Option<NewsPosition>),
     Remove(String),
     /// Asks when these users were last removed.
     Removed(Vec<String>),
-    /// Asks for the texts that other connections relay through this node.
+    /// Subscribes this connection to the texts that other connections relay through this node.
     Listen,
     Relay(String),
 }
@@ -148,7 +150,7 @@ impl PeopleCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeopleReply {
     News(NewsPage),
-    /// One removal for each person of the command.
+    /// The last removal of each person named in the command.
     Removed(Vec<Removal>),
     /// The answer to both forms of `RELAY`.
     Relaying,

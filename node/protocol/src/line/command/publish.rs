@@ -22,7 +22,7 @@ pub struct PublishCommand<'a> {
     pub id: Option<&'a str>,
     /// The decoded headers. Every key is unique.
     pub headers: Vec<(String, String)>,
-    /// The message is stored only if the topic's newest record has this offset.
+    /// If set, the message is stored only if the topic's newest record has this offset.
     pub expect: Option<u64>,
     pub options: PublishOptions,
 }
@@ -44,8 +44,8 @@ impl<'a> PublishCommand<'a> {
         })
     }
 
-    /// Parses the options of a `PUBLISH` line. The callback `take` parses any option that is not a field of this type,
-    /// like [`PublishOptions::parse_option`].
+    /// Parses the options of a `PUBLISH` line. Options that are not fields of this type are passed to the callback
+    /// `take`, such as [`PublishOptions::parse_option`].
     pub(super) fn parse_options(
         topic: &'a str,
         body_bytes: u64,
@@ -109,7 +109,8 @@ impl<'a> PublishCommand<'a> {
     }
 }
 
-/// Parses the arguments of a command that a body follows: a topic, the body's size, and then the rest by `parse`.
+/// Parses the arguments of a command that is followed by a body. Reads the topic and the body's size, and passes them
+/// to `parse` with the rest of the line.
 pub(super) fn parse_body_command<'a, T>(
     rest: &'a str,
     usage: LineError,
@@ -121,7 +122,7 @@ pub(super) fn parse_body_command<'a, T>(
     };
     let (topic, rest) = take_word(rest, usage).map_err(unknown_size)?;
     let (bytes, rest) = take_word(rest, usage).map_err(unknown_size)?;
-    // Refuse `u64::MAX` as a size, because `number` returns that value for numbers that are too large.
+    // Refuse `u64::MAX` as a size, because `parse_number` returns that value for numbers that are too large.
     let body_bytes = parse_number(bytes)
         .ok()
         .filter(|count| *count < u64::MAX)
@@ -146,7 +147,7 @@ pub(super) fn check_batch(count: usize) -> Result<(), LineError> {
 pub(super) fn parse_pub(rest: &str) -> Result<Command<'_>, LineError> {
     let (topic, mut rest) = take_topic(rest, USAGE_PUB)?;
     let mut id = None;
-    // Most messages have no `--id`, and this check is faster than `next_word`.
+    // Test the prefix first. Most messages have no `--id`, and `starts_with` is faster than `next_word`.
     if rest.trim_start().starts_with("--id")
         && let ("--id", after) = next_word(rest)
     {

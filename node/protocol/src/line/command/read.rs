@@ -22,12 +22,13 @@ const BAD_TABLE_START: LineError =
 pub enum ReadSelect {
     #[default]
     All,
-    /// The current value of this key, or nothing after a tombstone. The start is ignored, and parsed as `Last(1)`.
+    /// The current value of this key, or nothing if the key's newest record is a tombstone. The command's start is
+    /// ignored. The parser sets it to `Last(1)`.
     Value(String),
     /// The stored records of this key, including tombstones. The start is `Last` or `From`.
     Versions(String),
-    /// The first page of the table: the newest record of each key, without tombstones. The start is ignored, and parsed
-    /// as `From(0)`.
+    /// The first page of the table: the newest record of each key, without tombstones. The command's start is ignored.
+    /// The parser sets it to `From(0)`.
     Table,
     /// A later page of the table, with tombstones. The start is `From`.
     TableFrom,

@@ -1,5 +1,5 @@
-//! `RECEIPT`, which asks whether an answer has taken effect. It is not a variant of [`super::Command`], because a new
-//! variant would break programs that match that type exhaustively.
+//! The `RECEIPT` command, which asks whether a worker's answer to a job has taken effect. It is not a variant of
+//! [`super::Command`], because a new variant would break programs that match that type exhaustively.
 
 use super::words::{
     check_group, check_topic, ensure, expect_no_more_words, next_word, percent_decode, push_words,

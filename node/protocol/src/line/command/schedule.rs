@@ -27,7 +27,7 @@ pub enum ScheduleCommand {
     /// Creates or replaces the schedule of this name.
     Set(String, Schedule),
     Delete(String),
-    /// Asks for a page that has only this schedule, if it exists.
+    /// Asks for the schedule with this name. The answer is a page that contains only this schedule, if it exists.
     Show(String),
     List {
         after: Option<String>,
@@ -117,7 +117,7 @@ impl ScheduleCommand {
     }
 }
 
-/// An answer that only a [`ScheduleCommand`] gets.
+/// A reply that is specific to a [`ScheduleCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScheduleReply {

@@ -13,7 +13,7 @@ use crate::{
 
 /// The option value that clears a text setting.
 const NONE_WORD: &str = "none";
-/// The encoding of the literal text "none", which would otherwise clear the setting.
+/// The percent-encoded form of the literal text "none". It is needed because a plain `none` clears the setting.
 const ENCODED_NONE: &str = "%6Eone";
 
 pub(super) static GROUP_USAGE: LazyLock<String> = LazyLock::new(|| {
@@ -110,7 +110,7 @@ impl GroupChanges {
     }
 }
 
-/// Lets an enum be written and parsed with the same words that it has in JSON.
+/// Implements formatting and parsing for an enum, using the same variant names as its JSON form.
 macro_rules! words {
     ($type:ty, $refusal:literal) => {
         impl fmt::Display for $type {

@@ -1,5 +1,5 @@
-//! `STOP`, with which a member says where it has stopped taking records. It is not a variant of [`super::Command`],
-//! because a new variant would break programs that match that type exhaustively.
+//! The `STOP` command. A member uses it to stop deliveries, and to name the last record that it has accepted. It is not
+//! a variant of [`super::Command`], because a new variant would break programs that match that type exhaustively.
 
 use super::words::{
     check_group, check_topic, ensure, next_word, percent_decode, push_words, set_option_once, take_topic,
@@ -12,15 +12,16 @@ use crate::{
 
 const USAGE: LineError = LineError::Usage("STOP <topic> <group> [--after <receipt>] [--detach]");
 
-/// Stops deliveries to the connection's group member, and gives back the records that were delivered after `after`.
-/// Those deliveries do not count as attempts.
+/// Stops deliveries to the connection's group member. Returns the records that were delivered after the receipt `after`
+/// to the group. Those deliveries do not count as attempts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopCommand<'a> {
     pub topic: &'a str,
     pub group: &'a str,
-    /// The receipt of the last record that the worker has taken. `None` if it has taken none.
+    /// The receipt of the last record that the worker has accepted. `None` if the worker has accepted no record.
     pub after: Option<String>,
-    /// If true, the membership ends, but the worker keeps the records that it has taken until their deadlines.
+    /// If true, the membership also ends. The worker still holds the records that it has accepted, until their
+    /// deadlines.
     pub detaches: bool,
 }
 

@@ -84,14 +84,14 @@ pub struct SubscribeCommand<'a> {
     /// The first record to deliver. An existing consumer group ignores this, and continues at its own position.
     pub start: SubscribeStart,
     pub group: Option<Membership<'a>>,
-    /// The node sorts the records by publish time, and holds each one back for at most this long. `None` means log
-    /// order, without a delay.
+    /// If set, the node sorts the records by publish time, and delays each record by at most this long to do so. If
+    /// `None`, the node delivers the records in log order, without a delay.
     pub order: Option<Duration>,
-    /// Whether the subscription begins with the newest record of each key. Then `start` is `New` for the whole table,
-    /// or `From` to resume.
+    /// If true, the subscription first delivers the table: the newest record of each key. `start` must then be `New` to
+    /// receive the whole table, or `From` to resume.
     pub table: bool,
-    /// If true, a pattern subscription may start `After` a time even though retention has deleted some of the later
-    /// records.
+    /// If true, a pattern subscription with the start `After` is accepted even if retention has already deleted some
+    /// records after that time.
     pub kept: bool,
 }
 
@@ -115,7 +115,7 @@ impl<'a> SubscribeCommand<'a> {
         }
     }
 
-    /// Like [`Self::parse`], and also returns the keys, and whether the line has `--deletions`.
+    /// Like [`Self::parse`], but also returns the key filter, and whether the line has `--deletions`.
     pub(super) fn parse_with_keys(rest: &'a str) -> Result<(Self, Option<Keys>, bool), LineError> {
         let usage = USAGE_SUBSCRIBE;
         let (pattern, mut rest) = take_word(rest, usage)?;

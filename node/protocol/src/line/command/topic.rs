@@ -26,7 +26,8 @@ const SETTING_TWICE: LineError = LineError::Usage("give each setting only once")
 pub struct TopicCommand<'a> {
     pub topic: &'a str,
     pub op: TopicAction,
-    /// The id of the change. A retry with the same id changes nothing and gets the first answer.
+    /// The id of the change. A retry with the same id changes nothing, and receives the same answer as the first
+    /// request.
     pub id: Option<&'a str>,
 }
 
@@ -103,8 +104,8 @@ impl<'a> TopicCommand<'a> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         match &self.op {
-            // Refuse a name that looks like a pattern only in `Create`. The other changes must accept such a name,
-            // because a publish can create a topic that has it.
+            // Only `Create` refuses a name that looks like a pattern. A publish can still create a topic with such a
+            // name, so the other actions must accept the name.
             TopicAction::Create { settings, .. } => {
                 ensure(
                     Pattern::new(self.topic).is_ok_and(|name| name.is_literal()),

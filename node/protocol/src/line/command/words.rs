@@ -30,8 +30,8 @@ pub(super) fn next_word(text: &str) -> (&str, &str) {
     let end = match text.bytes().position(|byte| !byte.is_ascii_graphic()) {
         None => text.len(),
         Some(at) if text.as_bytes()[at] == b' ' => at,
-        // This byte may be part of a non-ASCII letter, so search on by characters for the white space that ends the
-        // word.
+        // This byte can be part of a non-ASCII character. So continue character by character to find the white space
+        // that ends the word.
         Some(at) => text[at..]
             .find(char::is_whitespace)
             .map_or(text.len(), |found| at + found),

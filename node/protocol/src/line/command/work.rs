@@ -1,4 +1,5 @@
-//! The commands of workers: they set up a group, take its records, answer by receipt, and redrive dead letters.
+//! The commands that workers send to set up a group, fetch its records, answer them by receipt, and redrive dead
+//! letters.
 
 mod job_requests;
 mod job_words;
@@ -85,7 +86,7 @@ pub enum WorkRequest {
     Work {
         max_in_flight: u64,
     },
-    /// Asks for no further records for the member on this connection.
+    /// Stops new deliveries to this connection's member. The member keeps the records that it already holds.
     Drain,
     Pull {
         max: u64,
@@ -95,7 +96,8 @@ pub enum WorkRequest {
         receipt: String,
         verdict: Verdict,
     },
-    /// Announces `count` `PUBLISH` commands, which are stored together with the acknowledgement.
+    /// Acknowledges the job of `receipt`, and announces that `count` `PUBLISH` commands follow. Their messages are
+    /// stored together with the acknowledgement.
     Finish {
         receipt: String,
         count: usize,
@@ -105,7 +107,7 @@ pub enum WorkRequest {
         redrives: bool,
         letters: Letters,
         within: Range<u64>,
-        /// Whether the name means a NATS consumer even if a group has the same name.
+        /// If true, the name refers to a NATS consumer, even if a group has the same name.
         is_nats: bool,
     },
 }
@@ -188,14 +190,15 @@ impl<'a> Options<'a> {
         self.take_parsed("--receipt", percent_decode)?.ok_or(self.usage)
     }
 
-    /// Takes the worker's error text. Invalid UTF-8 is tolerated, because a worker may have truncated its error inside
-    /// a character.
+    /// Removes the option `--error`, and returns its decoded text. Tolerates invalid UTF-8, because a worker can
+    /// truncate its error in the middle of a character.
     fn take_error_text(&mut self) -> Result<Option<String>, LineError> {
         let bytes = self.take_parsed("--error", |word| decode_bytes(word).ok_or(BAD_ERROR))?;
         Ok(bytes.map(|bytes| stored_error(&String::from_utf8_lossy(&bytes)).to_owned()))
     }
 
-    /// Consumes the first start option. A second one is left over, and is refused as an unused option.
+    /// Consumes one start option, such as `--start`. If the line has a second start option, it stays unconsumed, and is
+    /// refused later as an unused option.
     fn take_start(&mut self) -> Result<SubscribeStart, LineError> {
         Ok(if self.take("--start").is_some() {
             SubscribeStart::Beginning
@@ -255,7 +258,7 @@ impl<'a> Options<'a> {
 }
 
 impl<'a> WorkCommand<'a> {
-    /// Parses what follows the verb. Returns `None` if the line is no command of this kind.
+    /// Parses the text after the verb. Returns `None` if the line is not one of these worker commands.
     pub(super) fn parse(verb: &str, rest: &'a str) -> Option<Result<Self, LineError>> {
         let first_option = next_word(next_word(next_word(rest).1).1).0;
         let by_receipt = || first_option.starts_with("--") && rest.contains("--receipt");
@@ -353,8 +356,8 @@ impl<'a> WorkCommand<'a> {
             |receipt: &str| ensure((1..=MAX_RECEIPT_BYTES).contains(&receipt.len()), BAD_RECEIPT);
         check_topic(self.topic)?;
         match &self.request {
-            // Also accept a valid topic name here, because the name of a NATS consumer may be as long as that of a
-            // topic.
+            // Also accept any valid topic name here. The name can belong to a NATS consumer, whose name can be as long
+            // as a topic name.
             WorkRequest::Settle { .. } => check_topic(self.group).or_else(|_| check_group(self.group))?,
             _ => check_group(self.group)?,
         }
@@ -558,7 +561,8 @@ mod tests {
             let error = Command::parse(line.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(cause), "{line}: {error}");
         }
-        // An invalid finish must give a batch error, so that its messages are not stored one by one.
+        // An invalid `BATCH --ack` must fail with `CommandError::Batch`, so that its messages are not stored one by
+        // one.
         assert!(matches!(
             Command::parse(b"BATCH 1 --ack t g"),
             Err(CommandError::Batch(_))

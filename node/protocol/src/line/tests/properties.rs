@@ -50,7 +50,8 @@ fn an_endless_line_is_reported_once_and_is_not_buffered() {
     assert_eq!(out, [Line::TooLong, Line::Text(Bytes::from_static(b"PING"))]);
 }
 
-/// Generates lines from the words of real commands, because random text would fail at its first word.
+/// Generates lines from the words of real commands. Random text would be refused at its first word, and would not
+/// exercise the rest of the parser.
 fn command_like_line() -> impl Strategy<Value = String> {
     let word = prop_oneof![
         Just("PUB"),

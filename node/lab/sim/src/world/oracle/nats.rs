@@ -1,8 +1,10 @@
 //! Checks what NATS clients see. A naive model computes the messages of each stream from the committed log.
 //!
-//! Real-time order needs no model: a *floor* is the highest sequence of a stream or a subject that any client knows,
-//! and no later operation may fall below it. What clients were told about messages is compared with the model at the
-//! end, because the oracle may not have read the log that far yet.
+//! Real-time order is checked without the model. A *floor* is the highest sequence of a stream or a subject that any
+//! client has seen. An operation that begins later must not report a lower sequence.
+//!
+//! The answers to clients are compared with the model only at the end of the simulation. When an answer arrives, the
+//! oracle may not have read the log that far yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,9 +38,11 @@ pub(super) struct Streams {
     /// The messages of each stream according to the log, including deleted ones.
     stored: BTreeMap<&'static str, Vec<StreamMessage>>,
     stored_bodies: BTreeSet<String>,
-    /// What the nodes have claimed: the node, the message, and its sequence. `None` means that the message is never stored.
+    /// The sequences that nodes have reported to clients, as (node, message, sequence). A sequence of `None` is the
+    /// claim that the message will never be stored.
     claims: Vec<(String, StreamMessage, Option<u64>)>,
-    /// Each rise of the floor of a stream or a subject, with its time in simulated microseconds.
+    /// The history of the floor of each stream and subject. An item is added whenever the floor rises, with the time in
+    /// simulated microseconds.
     floors: BTreeMap<String, Vec<(u64, u64)>>,
     /// The consumer, the sequence and the attempt of every delivery.
     deliveries: BTreeSet<(&'static str, u64, u64)>,
@@ -47,7 +51,8 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Applies a committed record. Returns whether it adds a message, or `None` unless it comes from the NATS port.
+    /// Applies a committed record. Returns `None` if the record did not come from the NATS port. Otherwise, returns
+    /// whether the record adds a message to a stream.
     pub(super) fn apply(&mut self, world: &World, record: &Record) -> Option<bool> {
         let extras = record.extras();
         let Some(conditions) = &extras.stream_message else {
@@ -123,7 +128,8 @@ impl Oracle {
         self.0.lock().streams.floor_at(name, time_us)
     }
 
-    /// Notes that the node `who` claims a sequence for a message. `None` means that the message is never stored.
+    /// Records that the node `who` reported a sequence for a message, so that the claim is checked at the end. Pass
+    /// `None` if the node claimed that the message will never be stored.
     pub(crate) fn record_nats_claim(
         &self,
         world: &World,
@@ -138,7 +144,8 @@ impl Oracle {
         }
     }
 
-    /// Checks a strong read of a stream or a subject, whose floor was `floor` when the read began.
+    /// Checks that a strong read of a stream or a subject did not return a `sequence` below `floor`, the floor when the
+    /// read began. Then raises the floor to `sequence`.
     pub(crate) fn check_nats_strong_read(
         &self,
         world: &World,

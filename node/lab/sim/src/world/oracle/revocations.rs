@@ -1,6 +1,7 @@
-//! Checks that no copy of a call takes effect after the call has succeeded, and that exactly the revoked connections are refused.
+//! Checks the revocation of connections. Once a call has succeeded, no late copy of the call must take effect. The
+//! nodes must refuse the records of revoked connections, and accept those of other connections.
 //!
-//! Unlike the nodes, the oracle forgets no revocation.
+//! The nodes remember a limited number of revocations, but the oracle remembers all.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +27,8 @@ pub(super) struct Revocations {
 }
 
 impl Revocations {
-    /// Checks the records of the entry `index`. Removes the records that are irrelevant to the other checks from `batch` and
-    /// `outcomes`.
+    /// Checks the records of the entry `index`. Then removes revocations, refused records and the records of
+    /// `CALL_COUNTER_TOPIC` from `batch` and `outcomes`, because the other checks do not need them.
     pub(super) fn check_and_filter_batch(
         &mut self,
         world: &World,
@@ -71,8 +72,9 @@ impl Revocations {
         is_refused || *record.topic == *CALL_COUNTER_TOPIC
     }
 
-    /// Returns whether this connection may have been revoked without the nodes still knowing it. That needs a
-    /// revocation after the connection was opened, and more revocations than the nodes remember.
+    /// Returns whether the nodes could have forgotten a revocation of this connection, and so are allowed to refuse it.
+    /// This is the case if there were more revocations than the nodes remember, and the last came after the connection
+    /// was opened.
     fn may_be_forgotten(&self, sender: Sender) -> bool {
         self.indexes.len() > STATE_LIMITS.revoked_names && self.indexes.last() > Some(&sender.opened_index)
     }

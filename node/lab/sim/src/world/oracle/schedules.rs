@@ -43,7 +43,8 @@ pub(super) struct Schedules {
 }
 
 impl Schedules {
-    /// Notes a record. Returns false if it concerns neither a schedule nor a queue that only schedules use.
+    /// Applies a record to the model of the schedules. Returns true if the record is a schedule operation or belongs to
+    /// one of the `SCHEDULED_QUEUES`.
     pub(super) fn apply(
         &mut self,
         world: &World,
@@ -113,7 +114,8 @@ impl Schedules {
         true
     }
 
-    /// If a schedule with the name in `key` belongs to no queue, moves it to the topic in `key`, and ends its pause.
+    /// Moves a schedule to another topic and unpauses it. `key` is the new topic and the schedule's name. Schedules
+    /// that belong to a queue are not moved.
     fn move_to(&mut self, key: (Arc<str>, Arc<str>)) {
         let moved = self
             .by_name
@@ -125,7 +127,8 @@ impl Schedules {
         }
     }
 
-    /// Checks that the reference has exactly the declared schedules, with their pauses.
+    /// Checks that the reference state contains exactly the declared schedules, and that the right schedules are
+    /// paused.
     pub(super) fn audit(&self, world: &World, reference: &State) {
         let found = reference.schedules.iter();
         let mut found: Vec<_> = found

@@ -37,12 +37,13 @@ pub(super) struct Shop {
 
     /// The earliest and the latest end of each session in the world's time, by sequence.
     sessions: BTreeMap<u64, (u64, u64)>,
-    /// The simulated time that has certainly been reached, according to the log.
+    /// A lower bound for the current simulated time, derived from the records in the log.
     known_us: u64,
 }
 
 impl Shop {
-    /// Notes an atomic batch or a single record. Returns false if it concerns no stream of the shop.
+    /// Applies an atomic batch or a single record to the shop's model. Returns false if its topic is not one of the
+    /// shop's `STREAMS`.
     pub(super) fn apply(
         &mut self,
         world: &World,
@@ -135,7 +136,8 @@ impl Shop {
         }
     }
 
-    /// Checks what the reference has kept after an entry.
+    /// Checks the reference state after an entry: unbilled orders are still stored, and each session expires neither
+    /// too early nor too late.
     pub(super) fn audit(&mut self, world: &World, reference: &State) {
         let has = |stream, offset| {
             reference

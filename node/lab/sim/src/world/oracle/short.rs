@@ -73,8 +73,8 @@ impl Histories {
         history.open.insert(operation, thread);
     }
 
-    /// Passes an operation's result to the tester. Once an operation outside the history has begun, drops the result
-    /// instead, because that operation may have influenced it.
+    /// Passes an operation's result to the tester. If an operation outside the history has already begun, drops the
+    /// result instead: the tester does not see the outside operation, which could have influenced the result.
     pub(super) fn end(&mut self, topic: &str, operation: &Operation, offset: u64) {
         if let Some(history) = self.0.get_mut(topic)
             && let Some(Some(thread)) = history.open.remove(operation)

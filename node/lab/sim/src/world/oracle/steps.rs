@@ -51,14 +51,15 @@ pub(super) struct StepOracle {
     /// In the order of the log, so a parent comes before its children.
     jobs: Vec<Job>,
     joins: Vec<Join>,
-    /// The position in `jobs`, by queue and serial. A job that was delayed has two serials here: its own, and the one
-    /// that follows from its later offset.
+    /// Maps a queue and a serial to the job's position in `jobs`. A delayed job is listed twice: under its own serial,
+    /// and under the serial of the offset that it got later.
     places: BTreeMap<(&'static str, u64), usize>,
-    /// The ids of the purges and deletions that were made.
+    /// The record ids of the purges and deletions applied so far, so that a repeated request is applied only once.
     changes: BTreeSet<String>,
     /// The tokens of the current entry's pulls.
     pulls: Vec<u64>,
-    /// The number of entries with records. Only such entries continue the work that earlier entries left unfinished.
+    /// The number of log entries so far that contained records. Delays are measured in these batches, because an entry
+    /// without records does not continue the unfinished work of earlier entries.
     batches: u64,
     clock_ms: u64,
     format: u32,
@@ -82,8 +83,8 @@ struct Job {
     priority: i8,
     offset: Option<u64>,
     life: JobLifecycle,
-    /// The batch in which `life` last changed. The next field is the batch in which the job was last retried while
-    /// dead.
+    /// `changed_at` is the batch that last changed `life`. `retried_at` is the batch that last retried the job while it
+    /// was dead.
     changed_at: u64,
     retried_at: u64,
     /// Whether a purge or the deletion of the queue has selected the job.
@@ -96,7 +97,8 @@ struct Job {
     retry: Option<Retry>,
     /// The join that the error of the job's last attempt names as the cause.
     blamed: Option<usize>,
-    /// With `--pairs`: whether it was delivered, and whether a worker has extended it.
+    /// With `--pairs`: `has_started` is set once the job was delivered, and `has_run` once a worker has extended its
+    /// lease.
     has_started: bool,
     has_run: bool,
     lease: Option<Lease>,
@@ -109,17 +111,19 @@ struct Job {
     values: BTreeMap<String, (String, u64)>,
     waits: BTreeMap<String, Wait>,
     signals: BTreeMap<String, String>,
-    /// The positions in [`StepOracle::joins`] of the job's own joins, and of the join in which the job is a child.
+    /// Positions in [`StepOracle::joins`]. `joins` lists the joins that this job started as a parent, by name.
+    /// `child_of` is the join that lists this job as a child.
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
     /// The job's last join, unless the job has stored a step's value since.
     last_join: Option<usize>,
-    /// The name of the wait or join in which it sleeps.
+    /// The name of the wait or join that the job is sleeping in, if any.
     sleeps_in: Option<String>,
     /// The offsets of its values and signals in the hidden topic.
     notes: Vec<u64>,
-    /// The batch since which the job should wake. The next two fields are the batch since which it should follow the
-    /// end of its parent, and the batch since which the state has no details of it.
+    /// These three fields record the batch when a change became due, so that the audit can detect a late change.
+    /// `wakes_since`: the job should wake. `orphan_since`: the job should be cancelled, because an ancestor has ended.
+    /// `removed_since`: the job's details are gone, so its step values and signals should be deleted.
     wakes_since: Option<u64>,
     orphan_since: Option<u64>,
     removed_since: Option<u64>,
@@ -154,8 +158,8 @@ struct Join {
     is_listed: bool,
     /// The state of each child at the time when the parent's handler continued past the join.
     ends: Option<Vec<JobLifecycle>>,
-    /// The `ends` and `children` that retries of the parent have undone, keyed by the parent's last delivery before each
-    /// retry.
+    /// The earlier `ends` and `children` of this join, saved each time a retry of the parent reopened it. The key is
+    /// the parent's last delivery before that retry.
     former: BTreeMap<u64, (Vec<JobLifecycle>, Vec<usize>)>,
     /// The batch that last reopened the join.
     reopened_at: u64,
@@ -189,7 +193,8 @@ impl Job {
         }
     }
 
-    /// Returns whether a join may show `status` for this job if the job ended as `life`.
+    /// Returns whether `status` is a valid status for this job in a join's list of children, given that the job ended
+    /// as `life`.
     fn may_show(&self, life: JobLifecycle, status: JobStatus) -> bool {
         match (life, status) {
             (JobLifecycle::Done, JobStatus::Done)
@@ -197,7 +202,8 @@ impl Job {
             | (JobLifecycle::Cancelled | JobLifecycle::Gone, JobStatus::Cancelled) => true,
             (JobLifecycle::Dead, JobStatus::Cancelled) => self.is_purged,
             (JobLifecycle::Gone, JobStatus::Lost) => self.has_ttl,
-            // If a child was purged, its join keeps showing the last end that it counted, which may be `Dead`.
+            // A purge does not change the status that the join has already recorded for a child. So a purged child that
+            // died earlier can still be listed as `Dead`.
             (_, JobStatus::Dead) => self.is_purged && self.deaths > 0,
             _ => false,
         }
@@ -208,7 +214,7 @@ fn queues() -> impl Iterator<Item = &'static str> {
     FLOW_QUEUES.into_iter().chain(PAIRS)
 }
 
-/// Returns the queue to which a topic belongs, also as the topic of its dead letters.
+/// Returns the queue of a topic. The topic is either the queue's own topic or its dead-letter topic.
 fn queue_of(topic: &str) -> Option<&'static str> {
     queues().find(|queue| topic.split('.').any(|part| part == *queue))
 }
@@ -352,8 +358,8 @@ impl StepOracle {
             {
                 for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
                     job.is_purged = true;
-                    // Mark the result as deleted only with usual sweeps. With tiny sweeps, the deletion happens in some
-                    // later entry.
+                    // With usual sweeps, the results of done jobs are deleted in this entry. With tiny sweeps, they are
+                    // deleted in some later entry, so do not mark them as deleted.
                     job.lacks_result |=
                         job.life == JobLifecycle::Done && world.settings().steps == Some(Sweeps::Usual);
                 }
@@ -397,14 +403,15 @@ impl StepOracle {
         (!join.is_detached && join.ends.is_none()).then(|| &self.jobs[join.parent])
     }
 
-    /// Returns whether the job may leave its group without a request that names it.
+    /// Returns whether the job is allowed to disappear from its group without a request for this specific job: because
+    /// of a purge, its time to live, a replacement, or the end of an ancestor.
     fn may_leave_group(&self, job: &Job) -> bool {
         let mut above = std::iter::successors(self.parent_of(job), |job| self.parent_of(job));
         job.is_purged || job.has_ttl || job.may_be_replaced || above.any(Job::is_over)
     }
 
-    /// Like [`Self::may_leave_group`], in the middle of an entry. An ancestor of this job may have left its group since the last
-    /// audit.
+    /// Like [`Self::may_leave_group`], but for use in the middle of an entry. Also returns true if an ancestor is
+    /// allowed to leave its group, because the model learns of that only at the next audit.
     fn may_have_left_group(&self, job: &Job) -> bool {
         std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_leave_group(job))
     }

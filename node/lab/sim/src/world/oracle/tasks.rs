@@ -34,7 +34,7 @@ pub(super) struct Tasks {
     jobs: Vec<Job>,
     /// The position in `jobs` for each id, including the ids of duplicates.
     ids: BTreeMap<String, usize>,
-    /// The ids of the purges and deletions that were made.
+    /// The record ids of the purges and deletions applied so far.
     changes: BTreeSet<String>,
     /// The index of the last applied entry.
     index: u64,
@@ -53,7 +53,7 @@ struct Job {
     unique: Option<Unique>,
     /// The job's end status after each entry that changed it, by log index. `None` stands for an open job.
     ends: BTreeMap<u64, Option<JobStatus>>,
-    /// The entry with the first accepted answer to each delivery.
+    /// Maps each delivery to the log index of its first accepted answer.
     answers: BTreeMap<u64, u64>,
     successor: Option<String>,
     has_started: bool,
@@ -63,7 +63,7 @@ struct Job {
     is_older: bool,
     /// From this log index on, the cluster may delete the details of the ended job.
     kept_until: Option<u64>,
-    /// The entry that has deleted its queue.
+    /// The index of the log entry that deleted the job's queue.
     deleted_at: Option<u64>,
 }
 
@@ -81,8 +81,8 @@ impl Job {
     }
 }
 
-/// Returns whether a record belongs to the tasks' queue, to its dead letters, or to the topic in which released clients
-/// expect its results.
+/// Returns whether a record belongs to the tasks' queue, to its dead letters, or to its results topic, which released
+/// clients read.
 pub(super) fn is_task_record(record: &Record) -> bool {
     record.topic.split('.').any(|part| part == TASKS)
 }
@@ -268,7 +268,8 @@ impl Tasks {
         self.jobs[at].aliases.push(record.id.clone());
     }
 
-    /// Notes a purge of the whole queue, which spares the delayed jobs, or its deletion.
+    /// Applies the deletion of the queue if `deletes` is true, and otherwise a purge of the whole queue. A purge does
+    /// not affect delayed jobs.
     fn remove(&mut self, deletes: bool) {
         for job in self.jobs.iter_mut().filter(|job| deletes || job.offset.is_some()) {
             job.kept_until.get_or_insert(self.index);
@@ -341,7 +342,8 @@ impl Tasks {
     }
 }
 
-/// Checks the jobs of one unique name that are open, or cancelled and still at their workers.
+/// Checks that the jobs that share a unique name are allowed to exist together. `jobs` contains the open jobs, and the
+/// cancelled jobs that a worker still holds.
 fn check_name(world: &World, jobs: &[&Job]) -> Result<(), String> {
     let has = |job: &Job, term: fn(&Unique) -> bool| job.unique.as_ref().is_some_and(term);
     let fault = match jobs {

@@ -1,5 +1,6 @@
-//! A naive model of topics: a list of the live records, which is copied for every log entry that changes it. So the
-//! oracle knows what each topic contained after each entry. The model knows nothing of index segments and cleaning.
+//! A naive model of topics. A topic is a list of its live records. Every log entry that changes a topic creates a new
+//! copy of the list, so the oracle can look up the topic as it was after any entry. The model has no index segments and
+//! no cleaning.
 
 mod nodes;
 mod reads;
@@ -21,7 +22,7 @@ pub(super) struct Topic {
     /// How many times a topic of this name was deleted.
     generation: u64,
     pub settings: Option<TopicPolicy>,
-    /// The offset before the log start offset.
+    /// The last trimmed offset, which is the log start offset minus 1.
     pub trimmed: u64,
     pub high_watermark: u64,
     /// Oldest first.
@@ -37,7 +38,7 @@ pub(super) struct Topics {
     unknown: Topic,
 }
 
-/// Why a record expires. If both causes apply at the same time, the age limit comes first.
+/// Why a record expires. If the age limit and the time to live end at the same time, the cause is `Age`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Expiry {
     Age,
@@ -73,7 +74,8 @@ impl Topics {
             .collect()
     }
 
-    /// Returns the version of a topic that the log entry `index` changes.
+    /// Returns the topic's version for the log entry `index`, for modification. If that version does not exist yet,
+    /// creates it as a copy of the newest version.
     pub(super) fn edit(&mut self, name: &str, index: u64) -> &mut Topic {
         let all = self.versions.entry(name.to_owned()).or_default();
         let topic = all.remove(&index).or_else(|| all.values().next_back().cloned());
@@ -88,7 +90,8 @@ impl Topics {
             .collect()
     }
 
-    /// Applies the cluster's retention to the records up to the log entry `last`.
+    /// Applies the cluster's retention, which deletes the records up to the log entry `last`. Topics with their own
+    /// settings are exempt.
     pub(super) fn apply_retention(&mut self, world: &World, index: u64, last: u64) {
         let newest = |topic: &Topic| {
             let record = topic.live.iter().rfind(|record| record.line.log_index <= last);
@@ -169,8 +172,8 @@ impl Topic {
         value.map_or(0, |record| record.line.offset)
     }
 
-    /// Returns when and why the next record expires, and its position in `live`. A tombstone's default time to live is
-    /// longer than any simulation.
+    /// Returns when and why the next record expires, and its position in `live`. Ignores the default time to live of
+    /// tombstones, because it is longer than any simulation.
     fn next_expiry(&self) -> Option<(u64, Expiry, usize)> {
         let max_age_ms = self.settings.as_ref().and_then(|settings| settings.max_age_ms);
         let by_age = self

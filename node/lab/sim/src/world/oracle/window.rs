@@ -18,7 +18,7 @@ pub(super) struct Window {
     pub(super) clock_ms: u64,
     /// The remembered ids, oldest first. Each has the time at which its record was stored, by the replicated clock.
     ids: VecDeque<(TopicAndName, u64)>,
-    /// For each remembered id, the number in the answer to a retry.
+    /// Maps each remembered id to the number that a node must return when a client retries with that id.
     results: BTreeMap<TopicAndName, u64>,
     /// For each producer, the highest number among its expired ids.
     forgotten: BTreeMap<TopicAndName, u64>,

@@ -23,10 +23,10 @@ const TOPIC_NOT_QUEUE: LineError = LineError::Usage("the topic of a queue's sche
 
 /// The options without a value.
 const FLAGS: [&str; 5] = ["--delete", "--pause", "--resume", "--run", "--declared"];
-/// A line with more options is refused. No valid line has this many.
+/// Maximum number of options in a line. A line with more is refused. Valid lines stay below this limit.
 const MAX_OPTIONS: usize = 64;
 
-/// A command about the schedules of one queue. Each text is a schedule's name.
+/// A command about the schedules of one queue. The strings in the variants are schedule names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueScheduleCommand {
     Set {
@@ -37,7 +37,7 @@ pub enum QueueScheduleCommand {
     Delete(String),
     Pause(String),
     Resume(String),
-    /// Enqueues an extra run. Requests with the same token store one job.
+    /// Enqueues an extra run of the schedule. Repeated requests with the same `token` store only one job.
     Run {
         name: String,
         token: Option<u64>,
@@ -49,7 +49,8 @@ pub enum QueueScheduleCommand {
     },
 }
 
-/// Splits the text behind the verb into the name and the options. A missing name or value is empty.
+/// Splits the text after the verb into the schedule's name and the options. A missing name or option value is returned
+/// as an empty string.
 fn split_name_and_options(text: &str) -> (&str, impl Iterator<Item = (&str, &str)>) {
     let (name, mut rest) = Some(next_word(text))
         .filter(|(word, _)| !word.starts_with("--"))
@@ -79,7 +80,7 @@ fn take_option<'a>(options: &mut Vec<(&str, &'a str)>, name: &str) -> Option<&'a
     Some(options.remove(at).1)
 }
 
-/// Returns the queue and the command.
+/// Parses the `text` that follows `verb`. Returns the queue's name and the command.
 pub(super) fn parse(verb: &str, text: &str) -> Result<(String, QueueScheduleCommand), LineError> {
     use QueueScheduleCommand::{Delete, List, Pause, Resume, Run, Set, Show};
     let (name, options) = split_name_and_options(text);
@@ -150,7 +151,7 @@ impl QueueScheduleCommand {
         }
     }
 
-    /// Appends the line, without its end.
+    /// Appends the command line to `out`, without a line end.
     pub(super) fn write(&self, queue: &str, out: &mut Vec<u8>) {
         let mut change = |name, flag| push_words(out, &["SCHEDULE", name, "--queue", queue, flag]);
         match self {

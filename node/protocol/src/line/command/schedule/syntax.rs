@@ -62,7 +62,8 @@ impl Times {
 }
 
 impl Schedule {
-    /// Checks the names and the sizes. Only a node checks the fields of a cron expression, and its zone.
+    /// Checks the names and the sizes. Does not check the fields of a cron expression or its time zone: only a node
+    /// checks those.
     pub fn check(&self) -> Result<(), LineError> {
         check_topic(&self.topic)?;
         self.key.as_deref().map_or(Ok(()), check_key)?;

@@ -18,12 +18,13 @@ const KEYS_WITH_GROUP: LineError = LineError::Usage(
     "--key and --keys cannot be combined with --group; the group's own setting `keys` selects its records",
 );
 
-/// The keys to which a subscription is limited.
+/// A filter that limits a subscription to certain keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// This key. A `*` or `>` in it is no wildcard.
+    /// Exactly this key. `*` and `>` are ordinary characters here, not wildcards.
     One(String),
-    /// The keys that match. As for a group, `>` alone stands for all records, also those without a key.
+    /// The keys that match this pattern. As in a group's filter, `>` alone matches all records, including records
+    /// without a key.
     Matching(Pattern),
 }
 
@@ -42,12 +43,12 @@ impl Keys {
         }
     }
 
-    /// Returns whether no record is left out.
+    /// Returns whether this filter matches every record, which is true only for the pattern `>`.
     pub fn is_all(&self) -> bool {
         matches!(self, Self::Matching(pattern) if pattern.as_str() == ">")
     }
 
-    /// Checks that the subscription `subscribe` may be limited to these keys.
+    /// Checks that the key or pattern is valid, and that the options of `subscribe` can be combined with a key filter.
     pub(super) fn check(&self, subscribe: &SubscribeCommand<'_>) -> Result<(), LineError> {
         check_key(self.as_str())?;
         ensure(subscribe.group.is_none(), KEYS_WITH_GROUP)?;
@@ -58,7 +59,8 @@ impl Keys {
     }
 }
 
-/// A `SUBSCRIBE` command that may be limited to keys. [`crate::line::Command::parse`] refuses a command with such a limit.
+/// A `SUBSCRIBE` command with an optional key filter. Use this type to parse a line with `--key` or `--keys`, because
+/// [`crate::line::Command::parse`] refuses these options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySubscribeCommand<'a> {
     pub subscribe: SubscribeCommand<'a>,

@@ -1,4 +1,5 @@
-//! The commands that read, await, retry and cancel the jobs of a queue by their ids, and the answers to all commands about single jobs.
+//! The commands that read, await, retry and cancel a queue's jobs by id. Also defines the replies to all commands about
+//! single jobs.
 
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +53,8 @@ pub enum JobRequest {
     Format,
     /// Asks for the leader's address. A worker that connects there saves a network hop for each job.
     Leader,
-    /// Describes the worker of this connection's later memberships and pulls.
+    /// Identifies the worker on this connection. The description applies to the connection's later memberships and
+    /// pulls.
     Worker(WorkerInfo),
     Workers {
         queue: Option<String>,
@@ -66,7 +68,8 @@ pub enum JobRequest {
         queue: String,
         job: JobRef,
     },
-    /// Like `Get`, but without the fields that a node must read from its log. With a serial, the id may be empty.
+    /// Like `Get`, but omits the fields that a node would have to read from its log. If `job` has a serial, its id can
+    /// be empty.
     Outline {
         queue: String,
         job: JobRef,
@@ -87,7 +90,8 @@ pub enum JobRequest {
         filter: JobFilter,
         steering: Steering,
     },
-    /// Makes the node send [`JobReply::Ended`] with this `tag` when the job has ended. If `is_ahead`, the job need not be stored yet.
+    /// Asks the node to send [`JobReply::Ended`] with this `tag` when the job has ended. If `is_ahead` is true, the
+    /// wait can begin before the job is stored.
     Wait {
         queue: String,
         job: JobRef,
@@ -97,8 +101,8 @@ pub enum JobRequest {
     Unwait {
         tag: u64,
     },
-    /// Claims the next crashed job: one that has died without an answer from its worker. With `reported`, claims
-    /// nothing, and confirms that the crash with this ticket was reported.
+    /// Claims the next crashed job, which is a job that died without an answer from its worker. If `reported` is set,
+    /// the request claims nothing. It confirms instead that the crash with that ticket was reported.
     Crashed {
         queue: String,
         reported: Option<u64>,
@@ -151,8 +155,8 @@ impl JobFilter {
             .ok_or(BAD_NEXT)
     }
 
-    /// Returns the unique name, if the filter selects only jobs that still hold that name. An index finds such jobs
-    /// without a scan.
+    /// Returns the filter's unique name if the filter selects only jobs that currently hold this name. The node can
+    /// then use an index instead of a scan.
     #[doc(hidden)]
     pub fn held_name(&self) -> Option<&str> {
         self.unique
@@ -441,13 +445,14 @@ impl JobRequest {
     }
 }
 
-/// A line `OK <word> <JSON>`, whose word is the name of the variant, or else `JOBEND <tag> <JSON>`.
+/// A reply about jobs. Its line is `OK <word> <JSON>`, where the word is the variant's name. The exception is `Ended`,
+/// whose line is `JOBEND <tag> <JSON>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum JobReply {
     Format(u32),
-    /// The client address of the leader, if that is another node.
+    /// The leader's client address, if the leader is a node other than the answering node.
     Leader(Option<String>),
     Worker(WorkerTerms),
     Workers(WorkerList),
@@ -468,11 +473,11 @@ pub enum JobReply {
     Steps(Option<StepPage>),
     /// `None` if the cluster does not know the job, or the job has no such join.
     Children(Option<ChildPage>),
-    /// Whether the cluster knows the job. If so, the job has the signal now.
+    /// True if the job received the signal. False if the job is unknown to the cluster.
     Signalled(bool),
-    /// The job of the wait with this tag has ended. The line is not an answer to a command, and can arrive between any
-    /// two answers. The job's details lack its data, key and attempts. `None` means that the job is unknown to the
-    /// cluster or has been deleted.
+    /// A notification that an awaited job has ended, with the tag of the wait. It is not a reply to a command, and can
+    /// arrive between any two replies. The job's details omit its data, key and attempts. `None` means that the job is
+    /// unknown to the cluster or has been deleted.
     #[serde(skip)]
     Ended(u64, Option<Box<JobRecord>>),
 }
@@ -520,11 +525,11 @@ impl JobReply {
     }
 }
 
-/// A job that is dead because its last attempt got no answer, so that no worker has seen it fail.
+/// A job that died because its last attempt got no answer. No worker has seen this failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Crashed {
-    /// The number with which the worker confirms that it has reported this crash.
+    /// Identifies this crash. The worker sends the ticket back to confirm that it has reported the crash.
     pub ticket: u64,
     /// `member_left`, `ack_timeout` or `not_acknowledged`, as in the dead letter.
     pub reason: String,

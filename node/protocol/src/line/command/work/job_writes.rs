@@ -43,14 +43,14 @@ const BAD_DELAY: LineError = LineError::Usage("the delay of a retry is at most 3
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobWrite<'a> {
-    /// `ENQUEUE`. Its data follows like the message of a `PUBLISH`, and it can be a part of a batch.
+    /// `ENQUEUE`. The job's data follows the line, like the message of a `PUBLISH`. The command can be part of a batch.
     Enqueue(PublishCommand<'a>, JobOptions),
     Done(DoneCommand),
     Fail(FailCommand),
-    /// `STEP`. Parsing does not check the command's values; the caller checks them later. A parse error could force the
-    /// node to close the connection, and an invalid value should not do that.
+    /// `STEP`. The parser does not check the command's values, so the caller must check them. This keeps an invalid
+    /// value from causing a parse error, which could force the node to close the connection.
     Step(StepCommand),
-    /// `FAIL` with the name of the join whose children have caused the error. A retry of the job runs those children again.
+    /// A `FAIL` whose error was caused by the children of the named join. A retry of the job runs those children again.
     FailInJoin(FailCommand, String),
     /// `STEP` with `--stay`, see [`crate::job_op::StepOp::stays`].
     StayingStep(StepCommand),
@@ -65,7 +65,7 @@ pub struct DoneCommand {
     /// handler has returned nothing.
     pub result_bytes: u64,
     pub content_type: Option<String>,
-    /// Why the worker cannot send the result, such as a value that is no JSON.
+    /// If the worker cannot send the result, the reason. For example, the value cannot be encoded as JSON.
     pub missing: Option<String>,
     /// The number of messages that follow the result. If set, these messages are stored together with the
     /// acknowledgement (a *finish*), and the command is answered like `BATCH --ack`.
@@ -81,7 +81,7 @@ pub struct FailCommand {
     pub kind: Option<String>,
     /// Replaces the queue's backoff.
     pub delay_ms: Option<u64>,
-    /// Whether the job is dead without further attempts.
+    /// If true, the job becomes dead at once, without further attempts.
     pub rejects: bool,
 }
 
@@ -168,9 +168,9 @@ impl JobOptions {
 }
 
 impl FailCommand {
-    /// Returns this failure as an answer for the consumer group. The group's lists and dead letters keep only a part of
-    /// the error, so this keeps the part that names the cause. For a Python traceback, that is the end. For a
-    /// JavaScript stack, which begins with the error's kind, it is the start.
+    /// Converts this failure to a `Verdict` for the consumer group. The group's lists and dead letters store only a
+    /// part of the error, so the verdict contains the part that names the cause. That is the end of a Python traceback,
+    /// or the start of a JavaScript stack. A JavaScript stack is recognised because it begins with the error's kind.
     pub fn verdict(&self) -> Verdict {
         let is_stack = self
             .kind
@@ -276,7 +276,7 @@ impl<'a> JobWrite<'a> {
         Self::failure(command, options.take_parsed("--join", percent_decode)?).validate_parsed(&options)
     }
 
-    /// Returns a `FAIL` with or without a join.
+    /// Wraps `command` in `FailInJoin` if `join` is set, and otherwise in `Fail`.
     pub fn failure(command: FailCommand, join: Option<String>) -> Self {
         match join {
             Some(join) => Self::FailInJoin(command, join),

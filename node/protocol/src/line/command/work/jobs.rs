@@ -80,7 +80,7 @@ pub enum JobsCommand {
         after: Option<String>,
         limit: u64,
     },
-    /// Lists only the queue of this name, if there is one.
+    /// Lists only the queue with this name, if it exists.
     FindQueue(String),
     /// Pauses or resumes an existing group.
     Pause {
@@ -110,25 +110,28 @@ pub enum JobsCommand {
         id: String,
         before: Option<u64>,
     },
-    /// Asks the node to extend the deadline of each job of this connection's member, for up to this many milliseconds.
+    /// Asks the node to extend the deadlines of the jobs that this connection's member holds. The node extends each job
+    /// for up to this many milliseconds.
     Hold(GroupName, u64),
-    /// Says that the jobs that were sent so far have reached the worker of this connection's member.
+    /// Confirms that this connection's worker has received the jobs sent to it so far. The node can then tell which
+    /// jobs never arrived, and return them to the group.
     Taken(GroupName),
 }
 
-/// A group, or else the NATS consumer of this name.
+/// The name of a consumer group. If no group has this name, it refers to the NATS consumer with this name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupName {
     pub topic: String,
     pub group: String,
-    /// Whether the name means a NATS consumer even if a group has the same name.
+    /// If true, the name refers to a NATS consumer, even if a group has the same name.
     pub is_nats: bool,
 }
 
 impl GroupName {
     fn check(&self) -> Result<(), LineError> {
         check_topic(&self.topic)?;
-        // Also accept a valid topic name here, because the name of a NATS consumer may be as long as that of a topic.
+        // Also accept any valid topic name here. The name can belong to a NATS consumer, whose name can be as long as a
+        // topic name.
         check_topic(&self.group).or_else(|_| check_group(&self.group))
     }
 
@@ -163,7 +166,7 @@ impl Options<'_> {
 }
 
 impl JobsCommand {
-    /// Parses a line without its end. Returns `None` if it is no command of this kind.
+    /// Parses a line without its line end. Returns `None` if the line is not a command about queues or jobs.
     pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
         let (verb, rest) = next_word(str::from_utf8(line).ok()?);
         // `CANCEL` is a command about jobs only if it has `--offsets` or `--key`. Otherwise it deletes a delayed

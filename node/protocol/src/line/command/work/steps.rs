@@ -38,8 +38,8 @@ const BAD_TIMEOUT: LineError =
 const SIGNAL_TOO_LARGE: LineError =
     LineError::Usage("a signal has at most 256 KiB: store its data elsewhere, and send the address");
 
-/// `STEP` is a request of a running handler. The value follows like the message of a `PUBLISH`, and then `with` messages. All of
-/// them together get one answer.
+/// `STEP`, which a running handler sends. The step's value follows the line, like the message of a `PUBLISH`. After the
+/// value come `with` messages. The node sends one answer for the step and all its messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepCommand {
     pub queue: String,
@@ -57,7 +57,7 @@ pub struct StepCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepRequest {
-    /// Reads the steps from the place `from` on. With `name`, reads only those of this name.
+    /// Reads a job's steps, starting at the position `from`. If `name` is set, reads only the steps with that name.
     Steps {
         of: StepsOf,
         name: Option<String>,

@@ -12,7 +12,7 @@ use wiber_state::{Key, State};
 use super::{Job, JobLifecycle, StepOracle, Wait, queues, require};
 use crate::{count::Count, settings::Sweeps, world::World};
 
-/// The values of all jobs are looked up once in this many batches.
+/// The audit looks up the step values of all jobs only once in this many batches.
 const BATCHES_PER_SEARCH: u64 = 16;
 
 /// Returns how many batches the state may take to update its job cards and joins after a deletion or the end of a
@@ -25,8 +25,8 @@ fn allowed_delay_batches(world: &World) -> u64 {
     }
 }
 
-/// Tracks in `since` the batch since which `is_due` has been true without a break. Returns how many batches have passed
-/// since then.
+/// Returns for how many batches `is_due` has been true without interruption. Stores the first of these batches in
+/// `since`, and clears `since` when `is_due` is false.
 fn batches_since_due(since: &mut Option<u64>, is_due: bool, batch: u64) -> u64 {
     *since = since.or(Some(batch)).filter(|_| is_due);
     since.map_or(0, |first| batch - first)
@@ -106,7 +106,8 @@ impl StepOracle {
         job.life == JobLifecycle::Open && self.parent_of(job).is_some_and(dooms)
     }
 
-    /// Checks the entry's deliveries, and returns the job and the number of each.
+    /// Checks the deliveries that the current entry started. Returns the job's position and the delivery number for
+    /// each.
     fn check_starts(&mut self, world: &World, state: &State) -> Result<Vec<(usize, u64)>, String> {
         let (pulls, mut starts) = (std::mem::take(&mut self.pulls), Vec::new());
         for queue in queues() {
@@ -145,7 +146,8 @@ impl StepOracle {
         Ok(starts)
     }
 
-    /// Follows indirect changes of a job's state, which no request asked for. `found` is the state of the job in its group.
+    /// Checks a change of a job's state that no request asked for directly, such as the cancellation of an orphan, and
+    /// applies it to the model. `found` is the job's state in its group, or `None` if the job is not in the group.
     fn apply_indirect_change(
         &mut self,
         world: &World,
@@ -197,7 +199,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks that a job wakes exactly when it has a reason. `sleeps` is what its group says.
+    /// Checks that a sleeping job wakes when it has a reason to wake, and not otherwise. `sleeps` is whether the job's
+    /// group lists it as sleeping.
     fn check_sleep(&mut self, world: &World, at: usize, sleeps: bool) -> Result<(), String> {
         let job = &self.jobs[at];
         let Some(name) = &job.sleeps_in else {
@@ -260,8 +263,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Checks the children that the model still had as open when their join completed. Each must have left its group
-    /// earlier in the same entry.
+    /// Checks each child that was still open in the model when its join completed. Such a child must have left its
+    /// group earlier in the same entry.
     fn check_completed_joins(&mut self) -> Result<(), String> {
         for join in &mut self.joins {
             let ends = join.ends.iter_mut().flatten().zip(&join.children);

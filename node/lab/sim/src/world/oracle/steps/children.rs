@@ -29,8 +29,8 @@ impl Oracle {
 }
 
 impl StepOracle {
-    /// Checks that the first piece of a join is refused if, and only if, the parent and its children together exceed
-    /// `keep_per_key`.
+    /// Checks that the first piece of a join is refused exactly if the parent and the children with the parent's key
+    /// together exceed `keep_per_key`. Storing these children would delete the parent.
     pub(super) fn check_displacement(
         &self,
         world: &World,

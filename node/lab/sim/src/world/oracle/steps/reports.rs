@@ -38,7 +38,7 @@ pub(crate) enum Report {
     Signalled { id: String, data: String },
 }
 
-/// What a job needs from outside in order to end.
+/// The outside input that a job needs before it can end: a signal, an operator's action, or nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AwaitedInput {
     Nothing,
@@ -47,10 +47,10 @@ pub(crate) enum AwaitedInput {
     Operator,
 }
 
-/// What the known part of the log says about a job.
+/// The state of a job according to the log entries that the oracle has read so far.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct JobInLog {
-    /// `None` unless the job is open or dead.
+    /// The outside input that the job waits for. `None` if the job can never run again.
     pub need: Option<AwaitedInput>,
     pub has_run: bool,
     pub values: usize,
@@ -83,7 +83,8 @@ impl StepOracle {
     fn check_report(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
         let find = |(queue, offset): (&str, u64)| Some(&self.jobs[self.find(queue, serial_at(offset))?]);
         let fault = match report {
-            // A stale worker may still run a step that a later delivery has stored.
+            // A step can run again after its value was stored, if the worker is stale and a later delivery stored the
+            // value. Only a value from an earlier delivery forbids the run.
             Report::Ran { job, name, delivery } => {
                 let job = find(*job).filter(|job| job.delivery >= *delivery || job.is_over())?;
                 let earlier = job.values.get(name).filter(|(_, stored_by)| stored_by < delivery);

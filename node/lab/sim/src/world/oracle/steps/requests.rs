@@ -32,7 +32,8 @@ fn start_of(piece: Piece) -> usize {
 }
 
 impl Job {
-    /// Keeps the offset of a stored value. Returns `None` if the request was refused because of its receipt or its messages.
+    /// Converts the outcome of a step request to an `Answer`. If a value was stored, adds its offset to `notes`.
+    /// Returns `None` if the request was refused because of its receipt or its messages.
     fn take_answer(&mut self, outcome: PublishOutcome) -> Option<Answer> {
         match outcome {
             PublishOutcome::Published { offset, .. } => {
@@ -146,7 +147,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// Follows the messages of a step of the job `at`, or the children of its join.
+    /// Applies the messages sent with a step of the job `at` to the model. If the step is a join, also registers the
+    /// stored messages as the join's children.
     fn add_messages(
         &mut self,
         world: &World,
@@ -172,7 +174,8 @@ impl StepOracle {
         }
     }
 
-    /// Returns the right answer to a piece of a join, and the number of its messages that are children already.
+    /// Returns the answer that a piece of a join must get, and how many of the piece's messages are already children of
+    /// the join.
     fn expected_piece_answer(
         &mut self,
         world: &World,

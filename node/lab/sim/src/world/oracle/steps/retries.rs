@@ -93,7 +93,8 @@ impl StepOracle {
         Ok(())
     }
 
-    /// When a parent lists the child `at` again, checks that the child was stored anew exactly if it had to be.
+    /// Checks the child `at` when its parent lists it again. If the join renews its children, a child that was
+    /// cancelled, is gone or lacks its result must be stored again as a new job. No other child must be stored twice.
     pub(super) fn check_renewal(&self, join: usize, at: usize, is_renewed: bool) -> Result<(), String> {
         let (renews, child) = (self.joins[join].renews, &self.jobs[at]);
         let must = child.lacks_result || matches!(child.life, JobLifecycle::Cancelled | JobLifecycle::Gone);

@@ -33,7 +33,7 @@ pub(super) struct QueueRules {
 pub(super) struct Lease {
     token: u64,
     delivery: u64,
-    /// The handler may rely on having its job until this time. `None` after a timeout.
+    /// The end of the lease: until this time, the handler can rely on holding the job. `None` after a timeout.
     until_ms: Option<u64>,
 }
 
@@ -264,7 +264,8 @@ impl StepOracle {
         Ok(stays)
     }
 
-    /// Checks a dead job whose retry was skipped because of its unique name.
+    /// Checks a dead job whose retry was skipped because of its unique name. Fails on a deadlock: the dead job blocks
+    /// its key, while an open job with the same unique name waits for that key.
     fn check_skipped(&self, job: &Job) -> Result<(), String> {
         let waits =
             |other: &Job| self.is_surely_open(other) && job.shares_name(other) && job.shares_key(other);
@@ -277,8 +278,8 @@ impl StepOracle {
         )
     }
 
-    /// Notes that `new` replaces the open jobs with the same unique name that have not started. A job whose delivery
-    /// reached no worker may or may not be replaced.
+    /// Marks the open jobs that share the unique name of `new` and have not started as replaced. If a job was delivered
+    /// but reached no worker, the oracle accepts both outcomes: replaced or not.
     pub(super) fn replace(&mut self, world: &World, new: &Job) {
         for old in (self.jobs.iter_mut()).filter(|old| old.life == JobLifecycle::Open && old.shares_name(new))
         {

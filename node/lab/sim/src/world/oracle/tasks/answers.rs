@@ -14,7 +14,7 @@ use crate::{
     world::{World, oracle::Oracle},
 };
 
-/// If a job's details list this many attempts, further attempts may have been dropped.
+/// A job's details keep at most this many attempts. If the list is full, some attempts can be missing.
 const KEPT_ATTEMPTS: usize = 11;
 
 /// An attempt as its worker saw it.
@@ -24,9 +24,10 @@ pub(crate) struct SeenAttempt {
     /// The number in the receipt.
     pub delivery: u64,
     pub attempt: u64,
-    /// `None` if the worker may have joined before the nodes kept names.
+    /// The worker's name. `None` if the worker possibly joined before the nodes began to store worker names.
     pub worker: Option<String>,
-    /// The worker's answer, which may never arrive, and its result or error.
+    /// The outcome that the worker sent. `text` is the result or the error. The answer can be lost before it reaches a
+    /// node.
     pub outcome: AttemptOutcome,
     pub text: String,
 }
@@ -44,10 +45,11 @@ pub(crate) enum RequestKind {
 struct Request {
     id: String,
     asked: RequestKind,
-    /// The last committed entry, and the number of seen attempts, when the request began.
+    /// Two values from the start of the request: `since` is the index of the last committed entry, and `seen` is the
+    /// number of attempts that workers had seen.
     since: u64,
     seen: usize,
-    /// The last entry that any node may have applied when the answer arrived.
+    /// An upper bound for the log index that any node had applied when the answer arrived.
     until: u64,
 }
 
@@ -79,7 +81,8 @@ impl Oracle {
         clients.last_tag
     }
 
-    /// Notes an answer. The oracle must have read the nodes' logs since the answer arrived.
+    /// Records the answer to the request `tag`, to be checked later. Call it only once the oracle has read the nodes'
+    /// logs after the answer arrived.
     pub(crate) fn record_task_answer(&self, tag: u64, record: Option<JobRecord>) {
         let inner = &mut *self.0.lock();
         if let Some(mut request) = inner.tasks.clients.open.remove(&tag) {
@@ -122,7 +125,8 @@ impl Oracle {
 }
 
 impl Job {
-    /// Returns the ends that the job had during a request.
+    /// Returns every end status that the job had between the start of `request` and its answer. `None` stands for an
+    /// open job.
     fn ends_during(&self, request: &Request) -> impl Iterator<Item = Option<JobStatus>> {
         let before = self.ends.range(..=request.since).next_back();
         // Also allow `Cancelled` if the queue was deleted. If a job ends and its queue is deleted before a wait checks
@@ -148,7 +152,7 @@ impl Job {
 }
 
 impl Tasks {
-    /// Returns the jobs of an id. There are several if an enqueue was sent again after the queue's deletion.
+    /// Returns the jobs with this id. There are several if an enqueue was repeated after the queue was deleted.
     fn jobs_with_id(&self, id: &str) -> impl Iterator<Item = &Job> {
         self.jobs
             .iter()
@@ -258,7 +262,7 @@ fn attempts_agree(
     };
     let has_answer = |attempt: &Attempt, seen: &SeenAttempt| {
         let error = matches!(seen.outcome, Failed | Rejected).then_some(&seen.text);
-        // Errors may be deleted together with the job's data.
+        // Accept a missing error if the job's data could be gone, because the errors are deleted with the data.
         let may_lack = record.text.is_none() || job.may_have_gone(request);
         attempt.outcome == Some(seen.outcome)
             && (attempt.error.as_ref() == error || (may_lack && attempt.error.is_none()))

@@ -14,13 +14,14 @@ use crate::topic_names::TASKS;
 pub(super) struct Figures {
     /// The offsets of the done jobs.
     done: BTreeSet<u64>,
-    /// The deliveries that workers have reported as failed. Timeouts and crashes are further failures.
+    /// The deliveries that workers have reported as failed. The queue's statistics can show more failures, because they
+    /// also count timeouts and crashes.
     failed: BTreeSet<u64>,
 }
 
 impl Figures {
-    /// Counts an accepted answer. Failures of an `is_older` job are left out, because its attempt may have begun before
-    /// the statistics did.
+    /// Counts a worker's answer that the log has accepted. Does not count a failure if the job `is_older` than log
+    /// format 5, because the attempt could have begun before the queue kept statistics.
     pub(super) fn count_answer(
         &mut self,
         receipt: Receipt,

@@ -1,5 +1,5 @@
-//! Checks what the tasks' queue remembers for programs: the settings that their code has declared, and the crashes to
-//! report.
+//! Checks two things that the tasks' queue stores for programs: the settings that the programs declare in code, and the
+//! crashes that must be reported to them.
 //!
 //! The only setting checked is `keep_done`, which the clients vary.
 
@@ -20,7 +20,7 @@ use crate::{count::Count, topic_names::TASKS, world::World};
 pub(super) struct Programs {
     keep_done_ms: Option<u64>,
     in_code_ms: Option<u64>,
-    /// For each dead letter, the time from which it may be claimed. A dead letter is removed once it is reported.
+    /// Maps the offset of each unreported dead letter to the earliest time when a program can claim it.
     letters: BTreeMap<u64, u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Compares the nodes' topics with the model, and tells whether timers and cleaning have work left.
+//! Compares the nodes' topics with the model. Also reports whether timers or cleaning still have work to do.
 
 use wiber_broker::Replica;
 use wiber_protocol::record::Delay;

@@ -1,5 +1,6 @@
-//! Checks reads of topics with gaps. A topic can change during a read. So a returned record must belong to the answer in
-//! some version of the topic, and a record that belongs to it in all versions must be returned.
+//! Checks reads of topics with gaps. A topic can change during a read, so the check considers every version of the
+//! topic during the read. A returned record must match the query in at least one version. A record that matches in all
+//! versions must be returned.
 
 use std::ops::RangeInclusive;
 
@@ -28,11 +29,11 @@ pub enum Query {
 pub struct Page<'a> {
     pub topic: &'a str,
     pub query: Query,
-    /// The offsets for which the answer claims to be complete.
+    /// The range of offsets that the answer covers. No matching record in this range must be missing.
     pub offsets: RangeInclusive<u64>,
     /// The high watermark and the log start offset, if the node has reported them.
     pub ends: Option<(u64, u64)>,
-    /// The log entries after which the node may have read the topic.
+    /// The range of log indexes that the node could have applied when it read the topic.
     pub entries: RangeInclusive<u64>,
 }
 
@@ -106,7 +107,7 @@ impl Oracle {
         true
     }
 
-    /// Checks that a delivered record was not deleted yet after the log entry `since`.
+    /// Checks that a delivered record still existed after the log entry `since` was applied.
     pub fn check_was_live(&self, world: &World, who: &str, logical_time: u64, since: u64) {
         let log = &self.0.lock().log;
         if let Some(Stored { line, .. }) = log.at_time(logical_time)

@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Default)]
 pub(in crate::world::oracle) struct Requests {
-    /// By the id of the first record.
+    /// The requests that clients have sent, keyed by the id of their first record.
     asked: BTreeMap<String, Request>,
     /// Answers that the oracle has not confirmed yet: the node, the id of the request, and the lines.
     unproven: Vec<(String, String, Vec<String>)>,
@@ -30,7 +30,7 @@ pub(in crate::world::oracle) struct Requests {
 struct Request {
     records: Vec<Record>,
     asked_us: u64,
-    /// The answer to each attempt in the log, with a line for each record.
+    /// The expected answer for each time that the request appears in the log. An answer has one line for each record.
     answers: Vec<Vec<String>>,
 }
 
@@ -152,8 +152,8 @@ impl Inner {
         records.iter().zip(refusals).map(answer).collect()
     }
 
-    /// Returns the name under which the dedup window knows a topic. The name includes the topic's generation, because a
-    /// topic that is deleted and created again does not remember the old topic's ids.
+    /// Returns the topic's key in the dedup window: its name and its generation. A topic that is deleted and created
+    /// again gets a new key, because it does not remember the old topic's ids.
     fn dedup_scope(&self, topic: &str) -> String {
         format!("{topic} {}", self.log.model.current(topic).generation)
     }
@@ -194,7 +194,8 @@ impl Inner {
         format!("OK published {id} {offset} {}", self.log.last_lamport_time())
     }
 
-    /// Applies the leader's copy of a delayed record. It has no effect after a cancellation or after another copy.
+    /// Applies the copy of a delayed record that the leader appends when the delay ends. The copy has no effect if the
+    /// record was cancelled or another copy was already applied.
     fn apply_delayed_copy(&mut self, world: &World, at: LogId, copy: &Record) {
         let Some(waiting) = self
             .log
